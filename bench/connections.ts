@@ -27,7 +27,7 @@ interface Sample {
   readonly beatMicros: number;
   readonly connectionBytes: number;
   readonly backSeconds: number;
-  readonly stillMs: number;
+  readonly blockedMs: number;
 }
 
 async function measure(transport: Transport): Promise<Sample> {
@@ -74,13 +74,13 @@ async function measure(transport: Transport): Promise<Sample> {
       );
       backSeconds = (performance.now() - startedMs) / 1000;
     }
-    const { stillMs } = await next.ask({ type: 'look' });
+    const { blockedMs } = await next.ask({ type: 'look' });
     if (next !== server) await next.end();
     return {
       beatMicros: heartbeatMicros,
       connectionBytes: (full.rssBytes - empty.rssBytes) / workers,
       backSeconds,
-      stillMs,
+      blockedMs,
     };
   } finally {
     await Promise.all([server.end(), load.end()]);

@@ -40,7 +40,7 @@ const workers = Array.from(
       capacity: { cpuMillis: 0, memoryMiB: 0, slots: Math.ceil(due / WORKERS) },
       handlers: { noop: () => void startedMs.push(Date.now()) },
       exec: false,
-      state: null,
+      dataDir: null,
     }),
 );
 
@@ -118,7 +118,7 @@ try {
       `the last of ${due} tasks started ${lateMs} ms after its time; ${MAX_LATE_MS} are allowed`,
     );
 } finally {
-  await Promise.all(workers.map((worker) => worker.stop()));
+  await Promise.all(workers.map((worker) => worker.close()));
   await client.close();
   await quorate.stop();
 }

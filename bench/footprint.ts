@@ -107,7 +107,7 @@ const workers = Array.from(
       capacity: { cpuMillis: 0, memoryMiB: 0, slots: SLOTS },
       handlers: { noop: () => void ran++ },
       exec: false,
-      state: null,
+      dataDir: null,
     }),
 );
 const databases = Array.from({ length: MANAGERS }, (_, at) =>
@@ -167,7 +167,7 @@ try {
   }
 } finally {
   clearInterval(looking);
-  await Promise.all(workers.map((worker) => worker.stop()));
+  await Promise.all(workers.map((worker) => worker.close()));
   await client.close();
   await quorate.stop();
 }

@@ -41,7 +41,7 @@ const worker = new Worker({
   },
   capacity: { slots: due },
   logger: silentLogger,
-  state: null,
+  dataDir: null,
 });
 
 /** Creates `count` schedules, CALLERS at a time. */
@@ -170,7 +170,7 @@ try {
   );
   writeResult('schedules', result);
 } finally {
-  await worker.stop();
+  await worker.close();
   await client.close();
   await quorate.stop();
 }

@@ -23,6 +23,6 @@ export {
   type ScheduleOptions,
 } from './client/quorate-client.js';
 export { defineHandlers, StoppedError } from './worker/executors/handler/handler.js';
-export { FinalError } from './worker/executors/errors.js';
+export { NonRetryableError } from './worker/executors/errors.js';
 export type { WorkerOptions } from './worker/options.js';
 export { Worker } from './worker/worker.js';

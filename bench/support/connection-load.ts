@@ -35,7 +35,7 @@ const body = (id: string): object => ({
   incarnation: 'aaaaaaaa-aaaa-4aaa-8aaa-aaaaaaaaaaaa',
   held: [],
 });
-const HEARTBEAT = JSON.stringify({ type: 'beat', session: 4711, stillMs: 3 });
+const HEARTBEAT = JSON.stringify({ type: 'beat', session: 4711, blockedMs: 3 });
 
 /** A worker over plain HTTP: one connection for calls and another for the stream. */
 class HttpWorker implements WorkerEnd {
@@ -97,7 +97,7 @@ function standing(
 
 function connectSocket(id: string, port: number): Promise<WorkerEnd> {
   return new Promise((resolve, reject) => {
-    const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/line`, { perMessageDeflate: false });
+    const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/workers/connect`, { perMessageDeflate: false });
     const { end, heard: received } = standing(id, (text) => socket.send(text));
     socket.on('message', (data) => received((data as Buffer).toString('utf8')));
     socket.on('open', () => resolve(end));
@@ -110,7 +110,7 @@ function connectFrames(id: string, port: number): Promise<WorkerEnd> {
     const request = httpRequest({
       host: '127.0.0.1',
       port,
-      path: '/v1/line',
+      path: '/v1/workers/connect',
       headers: { connection: 'upgrade', upgrade: 'quorate' },
     });
     request.once('upgrade', (_answer, socket: Duplex) => {

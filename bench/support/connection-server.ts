@@ -28,7 +28,7 @@ export interface Look {
   readonly beats: number;
   readonly rssBytes: number;
   /** The longest event loop stall since this server became the leader. */
-  readonly stillMs: number;
+  readonly blockedMs: number;
 }
 
 interface Line {
@@ -163,7 +163,7 @@ serve<ServerCommand, Look>(async (order) => {
     registered,
     beats: heartbeats,
     rssBytes: process.memoryUsage().rss,
-    stillMs: delay.max / 1e6,
+    blockedMs: delay.max / 1e6,
   };
   return look;
 });

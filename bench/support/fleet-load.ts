@@ -7,10 +7,10 @@ import { silentLogger } from '../../src/logger.js';
 import { systemRandom } from '../../src/random.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
 import { WorkerKeys } from '../../src/worker/connection/keys.js';
-import { LineClient } from '../../src/worker/connection/client.js';
-import type { LinePort } from '../../src/worker/connection/port.js';
-import { Lines, type Order, type Word } from '../../src/worker/connection/manager-connections.js';
-import { dialWith } from '../../src/worker/connection/websocket.js';
+import { ConnectionClient } from '../../src/worker/connection/client.js';
+import type { ConnectionPort } from '../../src/worker/connection/port.js';
+import { ManagerConnections, type ConnectionCommand, type ConnectionEvent } from '../../src/worker/connection/manager-connections.js';
+import { createDialer } from '../../src/worker/connection/websocket.js';
 import { serve } from './processes.js';
 
 /** Starts workers for the nodes `NAME-0` and so on. Answered when the last one is registered. */
@@ -52,21 +52,21 @@ function inTurns<What>(take: (what: What) => void): (what: What) => void {
   };
 }
 
-function openLines({ managers, token }: FleetCommand, nodeId: string): LinePort {
+function openConnections({ managers, token }: FleetCommand, nodeId: string): ConnectionPort {
   const keys = new WorkerKeys({ token, nodeId, file: null }, systemClock);
-  const client: LineClient = new LineClient({
+  const client: ConnectionClient = new ConnectionClient({
     managers,
     clock: systemClock,
-    post: inTurns((order: Order) => lines.take(order)),
+    post: inTurns((order: ConnectionCommand) => lines.handle(order)),
     onClose: () => keys.close(),
   });
-  const tell = inTurns((word: Word) => client.heard(word));
-  const lines = new Lines({
-    dial: dialWith(keys, token),
+  const tell = inTurns((word: ConnectionEvent) => client.onMessage(word));
+  const lines = new ManagerConnections({
+    dial: createDialer(keys, token),
     clock: systemClock,
     random: systemRandom,
-    stillMs: () => 0,
-    tell,
+    blockedMs: () => 0,
+    emit: tell,
   });
   return client;
 }
@@ -79,11 +79,11 @@ serve<FleetCommand, number>(async (order) => {
     const worker = new Worker({
       nodeId,
       managers: order.managers,
-      line: openLines(order, nodeId),
+      connection: openConnections(order, nodeId),
       capacity: { cpuMillis: 0, memoryMiB: 0, slots: order.slots },
       handlers,
       exec: false,
-      state: null,
+      dataDir: null,
       logger: silentLogger,
     });
     starts.push(worker.start());

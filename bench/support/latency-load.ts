@@ -31,7 +31,7 @@ async function connect({ managers, workers, slots }: PickupLoad): Promise<Quorat
           },
         }),
         exec: false,
-        state: null,
+        dataDir: null,
       }),
   );
   await Promise.all(fleet.map((worker) => worker.start()));

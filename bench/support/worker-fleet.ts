@@ -23,7 +23,7 @@ let standing: { readonly key: string; readonly workers: readonly Worker[] } | nu
 async function stand({ managers, workers, slots, token }: Fleet): Promise<void> {
   const key = JSON.stringify([managers, workers, slots]);
   if (standing?.key === key) return;
-  await Promise.all(standing?.workers.map((worker) => worker.stop()) ?? []);
+  await Promise.all(standing?.workers.map((worker) => worker.close()) ?? []);
   const started = Array.from(
     { length: workers },
     (_, at) =>
@@ -33,7 +33,7 @@ async function stand({ managers, workers, slots, token }: Fleet): Promise<void> 
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
         handlers: defineHandlers({ noop: async () => null }),
         exec: false,
-        state: null,
+        dataDir: null,
         ...(token === undefined ? {} : { token }),
       }),
   );

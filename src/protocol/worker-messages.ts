@@ -9,16 +9,16 @@ import type { AssignmentLine } from './worker-schemas.js';
  * (docs/decisions/0012-worker-connections.md). Each message is a JSON object. Calls have the same
  * inputs and answers as in the HTTP API.
  */
-export const LINE_PATH = '/v1/line';
+export const WORKER_CONNECT_PATH = '/v1/workers/connect';
 /** The routes that can be called over a line. */
-export const LINE_ROUTES = [
+export const WORKER_ROUTES = [
   'registerNode',
   'reportNode',
   'getNode',
   'leaveNode',
   'watchAssignments',
 ] as const;
-export type LineRoute = (typeof LINE_ROUTES)[number];
+export type WorkerRoute = (typeof WORKER_ROUTES)[number];
 
 export type FromWorker =
   /**
@@ -27,48 +27,48 @@ export type FromWorker =
    */
   | { readonly hello: true; readonly cluster?: ClusterMark; readonly node?: string }
   /** The worker chooses the `id`, and the answer has the same one. */
-  | { readonly id: number; readonly call: LineRoute; readonly input: CallInput<LineRoute> }
+  | { readonly id: number; readonly call: WorkerRoute; readonly input: CallInput<WorkerRoute> }
   /** Ends the stream with this id. */
   | { readonly stop: number }
   /**
-   * A heartbeat. `got` is how many assignment lines have arrived over this connection. If the
+   * A heartbeat. `updatesReceived` is how many assignment lines have arrived over this connection. If the
    * worker is lost, it never started assignments in later lines.
    */
-  | { readonly beat: Beat; readonly got: number }
-  | Told;
+  | { readonly heartbeat: Heartbeat; readonly updatesReceived: number }
+  | WorkerResponse;
 
-/** The answer to `ask`. */
-export interface Told {
-  readonly told: number;
+/** The answer to `requestId`. */
+export interface WorkerResponse {
+  readonly responseTo: number;
   readonly log: LogAnswer;
 }
 /**
- * A question to the worker. The manager chooses the number `ask`, and the answer has the same one.
+ * A question to the worker. The manager chooses the number `requestId`, and the answer has the same one.
  */
-export interface Ask {
-  readonly ask: number;
+export interface ManagerRequest {
+  readonly requestId: number;
   readonly log: LogQuestion;
 }
 
-/** A heartbeat. `stillMs` is how long a handler has blocked the worker's main loop, or 0. */
-export interface Beat {
+/** A heartbeat. `blockedMs` is how long a handler has blocked the worker's main loop, or 0. */
+export interface Heartbeat {
   readonly nodeId: string;
   readonly session: number;
-  readonly stillMs: number;
+  readonly blockedMs: number;
 }
 
 /** `id` is always the first key, so that the message can be forwarded without parsing it. */
 export type FromManager =
-  | { readonly id: number; readonly answer: unknown }
+  | { readonly id: number; readonly response: unknown }
   | { readonly id: number; readonly problem: Problem }
   /** A line of watchAssignments. The answer to that call is null, and comes first. */
-  | { readonly id: number; readonly line: AssignmentLine }
+  | { readonly id: number; readonly update: AssignmentLine }
   | { readonly id: number; readonly end: true }
-  | { readonly leader: LeaderWord }
-  | Ask;
+  | { readonly leader: LeaderInfo }
+  | ManagerRequest;
 
 /** Who leads, as this manager knows it. Sent as the answer to `hello`, and after each change. */
-export interface LeaderWord {
+export interface LeaderInfo {
   readonly term: number;
   /** The base URL of the leader's API, or null if this manager knows no leader. */
   readonly address: string | null;
@@ -80,9 +80,9 @@ export interface LeaderWord {
 }
 
 /** A connection that delivers texts in order, or breaks. */
-export interface Wire {
-  /** Calls `written` when the text has left the memory of this process, or the connection broke. */
-  send(text: string, written?: () => void): void;
+export interface Socket {
+  /** Calls `onWritten` when the text has left the memory of this process, or the connection broke. */
+  send(text: string, onWritten?: () => void): void;
   /**
    * Sends buffered messages now, instead of together with the next ones. Missing if nothing is
    * buffered.
@@ -93,11 +93,11 @@ export interface Wire {
 }
 
 /** The events of a wire. `onClosed` is called exactly once, and is the last one. */
-export interface WireEvents {
+export interface SocketEvents {
   onOpen(): void;
   onText(text: string): void;
-  /** `reason` is a readable text. `lasting` is set if another try cannot succeed. */
-  onClosed(reason: string, lasting?: Problem): void;
+  /** `reason` is a readable text. `permanentError` is set if another try cannot succeed. */
+  onClosed(reason: string, permanentError?: Problem): void;
 }
 
 /**
@@ -105,4 +105,4 @@ export interface WireEvents {
  * null. A manager with an empty disk refuses the connection, but learns from the id that a cluster
  * exists, and does not found another one.
  */
-export type Dial = (address: string, events: WireEvents, cluster: string | null) => Wire;
+export type Dial = (address: string, events: SocketEvents, cluster: string | null) => Socket;

@@ -108,13 +108,13 @@ export const ReportsAnswerSchema = Type.Object({
 });
 export type ReportsAnswer = Static<typeof ReportsAnswerSchema>;
 
-/** `stillMs` is how long a handler has blocked the worker's main loop, or 0. */
+/** `blockedMs` is how long a handler has blocked the worker's main loop, or 0. */
 export const BeatsBodySchema = Type.Object({
   beats: Type.Array(
     Type.Object({
       nodeId: Id,
       session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
-      stillMs: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+      blockedMs: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
     }),
     { maxItems: 100_000 },
   ),

@@ -1,7 +1,7 @@
 import type { Json } from '../model/model.js';
 import type { Logger } from '../logger.js';
 import type { Assignment } from '../protocol/worker-schemas.js';
-import type { AttemptEnding } from './executors/executor.js';
+import type { ExecutionOutcome } from './executors/executor.js';
 
 interface AttemptEvent {
   readonly taskId: string;
@@ -12,7 +12,7 @@ interface AttemptEvent {
   /** The name of the handler, or null for a program or container. */
   readonly handler: string | null;
 }
-export interface CompletedEvent extends AttemptEvent {
+export interface SucceededEvent extends AttemptEvent {
   /** What the handler returned, or null for a program or container. */
   readonly value: Json;
 }
@@ -31,7 +31,7 @@ export interface FailedEvent extends AttemptEvent {
  * assigned the task elsewhere meanwhile.
  */
 export interface WorkerEvents {
-  completed: CompletedEvent;
+  succeeded: SucceededEvent;
   /** The last attempt of the task failed. */
   failed: FailedEvent;
   /** An attempt failed, and the task runs again, here or elsewhere. */
@@ -39,9 +39,9 @@ export interface WorkerEvents {
 }
 export type WorkerListener<Name extends keyof WorkerEvents> = (event: WorkerEvents[Name]) => void;
 
-export class Events {
+export class WorkerEmitter {
   readonly #listeners: { readonly [Name in keyof WorkerEvents]: Set<WorkerListener<Name>> } = {
-    completed: new Set(),
+    succeeded: new Set(),
     failed: new Set(),
     retrying: new Set(),
   };
@@ -60,9 +60,9 @@ export class Events {
   }
 
   /** PERF: creates no event objects without listeners. */
-  ended(
+  emitOutcome(
     { taskId, epoch, attempt, attemptsMax, run }: Assignment,
-    { state, result }: AttemptEnding,
+    { state, result }: ExecutionOutcome,
   ): void {
     const common = (): AttemptEvent => ({
       taskId,
@@ -72,7 +72,7 @@ export class Events {
       handler: run.type === 'handler' ? run.name : null,
     });
     if (state === 'succeeded')
-      this.#emit('completed', () => ({ ...common(), value: result.value }));
+      this.#emit('succeeded', () => ({ ...common(), value: result.value }));
     else if (state === 'failed' || state === 'timedOut') {
       const { error, exitCode, signal } = result;
       this.#emit(attempt < attemptsMax ? 'retrying' : 'failed', () => ({
@@ -85,10 +85,10 @@ export class Events {
     }
   }
 
-  #emit<Name extends keyof WorkerEvents>(name: Name, make: () => WorkerEvents[Name]): void {
+  #emit<Name extends keyof WorkerEvents>(name: Name, createEvent: () => WorkerEvents[Name]): void {
     const listeners = this.#listeners[name];
     if (listeners.size === 0) return;
-    const event = make();
+    const event = createEvent();
     for (const listener of listeners) {
       try {
         listener(event);

@@ -10,14 +10,14 @@ import { type Random, uuidBytes } from '../random.js';
  * Which worker this is. A worker that restarts has the same key, and gets its node back. A second
  * copy has another key, and serves another node.
  */
-export interface Identity {
+export interface WorkerIdentity {
   /** A random UUID, made at the first start. */
   readonly key: string;
   readonly nodeId: string;
   /** The file of its certificate, or null if that is not stored. */
   readonly keysFile: string | null;
   /** The folder for logs of tasks, or null if they are not stored. */
-  readonly logsFolder: string | null;
+  readonly logsDir: string | null;
   /**
    * From now on this worker serves another node, because a worker of the same name has the first
    * one.
@@ -27,18 +27,18 @@ export interface Identity {
 }
 
 /** More copies of one worker on one machine must be a mistake. */
-const COPIES_MAX = 1000;
+const MAX_COPIES = 1000;
 const FILE = 'worker.json';
 const KEYS = 'keys.json';
 const LOGS = 'logs';
 
 /** An identity that is not stored. */
-export function newIdentity(nodeId: string, random: Random): Identity {
+export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
   return {
-    key: keyOf(random),
+    key: generateKey(random),
     nodeId,
     keysFile: null,
-    logsFolder: null,
+    logsDir: null,
     rename(to) {
       (this as { nodeId: string }).nodeId = to;
     },
@@ -46,41 +46,41 @@ export function newIdentity(nodeId: string, random: Random): Identity {
   };
 }
 
-const keyOf = (random: Random): string => stringify(versioned(uuidBytes(random)));
+const generateKey = (random: Random): string => stringify(setUuidVersion(uuidBytes(random)));
 
 /**
  * QUORATE_STATE, or /var/lib/quorate for root, or the state folder of the XDG base directory
  * specification for other users.
  */
-export function defaultStateFolder(): string {
-  const given = process.env['QUORATE_STATE'];
-  if (given !== undefined && given !== '') return given;
+export function getDefaultDataDir(): string {
+  const configured = process.env['QUORATE_STATE'];
+  if (configured !== undefined && configured !== '') return configured;
   if (process.getuid?.() === 0) return '/var/lib/quorate';
   return join(process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state'), 'quorate');
 }
 
 /**
- * Opens the identity that is stored under `folder` for a worker of this name and these managers.
+ * Opens the identity that is stored under `dataDir` for a worker of this name and these managers.
  * The first copy on a machine serves the node `name`, the second `name-2`, and so on. Each holds a
  * lock until its process ends. Rejects if the folder cannot be used.
  */
 export async function openIdentity(
-  folder: string,
+  dataDir: string,
   name: string,
   managers: readonly string[],
   random: Random,
   logger: Logger,
-): Promise<Identity> {
+): Promise<WorkerIdentity> {
   const cluster = [...managers].sort()[0] as string;
-  const places = join(folder, 'workers', new URL(cluster).host.replace(/[^A-Za-z0-9.-]/g, '_'));
-  for (let copy = 1; copy <= COPIES_MAX; copy += 1) {
+  const parent = join(dataDir, 'workers', new URL(cluster).host.replace(/[^A-Za-z0-9.-]/g, '_'));
+  for (let copy = 1; copy <= MAX_COPIES; copy += 1) {
     const nodeId = copy === 1 ? name : `${name}-${copy}`;
-    const place = join(places, nodeId.replaceAll(':', '_'));
-    mkdirSync(place, { recursive: true });
+    const directory = join(parent, nodeId.replaceAll(':', '_'));
+    mkdirSync(directory, { recursive: true });
     // Only this directory: its parents may also hold the data of a manager that runs as another
     // user.
-    chmodSync(place, 0o700);
-    const lock = await lockFolder(join(place, 'lock'));
+    chmodSync(directory, 0o700);
+    const lock = await lockFolder(join(directory, 'lock'));
     if (lock !== null) {
       if (copy > 1)
         logger.log(
@@ -88,34 +88,34 @@ export async function openIdentity(
           `another worker named ${name} runs on this machine: this one serves the node ${nodeId}`,
           { nodeId },
         );
-      return new KeptIdentity(place, lock, nodeId, random);
+      return new StoredIdentity(directory, lock, nodeId, random);
     }
   }
-  throw new Error(`${COPIES_MAX} workers named ${name} run on this machine already`);
+  throw new Error(`${MAX_COPIES} workers named ${name} run on this machine already`);
 }
 
-interface Kept {
+interface IdentityFile {
   readonly key: string;
   readonly nodeId: string;
 }
 
-class KeptIdentity implements Identity {
+class StoredIdentity implements WorkerIdentity {
   readonly key: string;
   nodeId: string;
   readonly keysFile: string;
-  readonly logsFolder: string;
-  readonly #place: string;
+  readonly logsDir: string;
+  readonly #directory: string;
   readonly #lock: FolderLock;
 
-  constructor(place: string, lock: FolderLock, nodeId: string, random: Random) {
-    this.#place = place;
-    this.keysFile = join(place, KEYS);
-    this.logsFolder = join(place, LOGS);
+  constructor(directory: string, lock: FolderLock, nodeId: string, random: Random) {
+    this.#directory = directory;
+    this.keysFile = join(directory, KEYS);
+    this.logsDir = join(directory, LOGS);
     this.#lock = lock;
-    const kept = read(join(place, FILE));
-    this.key = kept?.key ?? keyOf(random);
-    this.nodeId = kept?.nodeId ?? nodeId;
-    if (kept === null) this.#write();
+    const stored = read(join(directory, FILE));
+    this.key = stored?.key ?? generateKey(random);
+    this.nodeId = stored?.nodeId ?? nodeId;
+    if (stored === null) this.#write();
   }
 
   rename(nodeId: string): void {
@@ -129,19 +129,19 @@ class KeptIdentity implements Identity {
 
   /** Atomic, but not synced: after a power loss the file may be gone, and this is a new worker. */
   #write(): void {
-    const path = join(this.#place, FILE);
+    const path = join(this.#directory, FILE);
     writeFileSync(
       `${path}.new`,
-      `${JSON.stringify({ key: this.key, nodeId: this.nodeId } satisfies Kept)}\n`,
+      `${JSON.stringify({ key: this.key, nodeId: this.nodeId } satisfies IdentityFile)}\n`,
     );
     renameSync(`${path}.new`, path);
   }
 }
 
 /** Returns null if there is no valid identity. */
-function read(path: string): Kept | null {
+function read(path: string): IdentityFile | null {
   try {
-    const { key, nodeId } = JSON.parse(readFileSync(path, 'utf8')) as Partial<Kept>;
+    const { key, nodeId } = JSON.parse(readFileSync(path, 'utf8')) as Partial<IdentityFile>;
     return typeof key === 'string' && /^[0-9a-f-]{36}$/.test(key) && typeof nodeId === 'string'
       ? { key, nodeId }
       : null;
@@ -151,7 +151,7 @@ function read(path: string): Kept | null {
 }
 
 /** RFC 9562, version 4. */
-function versioned(bytes: Uint8Array): Uint8Array {
+function setUuidVersion(bytes: Uint8Array): Uint8Array {
   bytes[6] = ((bytes[6] as number) & 0x0f) | 0x40;
   bytes[8] = ((bytes[8] as number) & 0x3f) | 0x80;
   return bytes;

@@ -13,19 +13,19 @@ export {
 } from '../protocol/handlers.js';
 export type { Random } from '../random.js';
 export type { Executors } from './task/attempts.js';
-export type { CompletedEvent, FailedEvent, WorkerEvents, WorkerListener } from './events.js';
+export type { SucceededEvent, FailedEvent, WorkerEvents, WorkerListener } from './events.js';
 export type {
-  AttemptEnding,
+  ExecutionOutcome,
   AttemptResult,
   Executor,
   ExecutorHooks,
   RunningAttempt,
   StopReason,
 } from './executors/executor.js';
-export type { ContainerRules } from './executors/docker/policy.js';
+export type { ContainerPolicy } from './executors/docker/policy.js';
 export { defineHandlers, StoppedError } from './executors/handler/handler.js';
-export { FinalError } from './executors/errors.js';
-export { type Containment, CONTAINMENTS } from './executors/exec/launcher.js';
+export { NonRetryableError } from './executors/errors.js';
+export { type Isolation, ISOLATION_MODES } from './executors/exec/launcher.js';
 export type { Resources } from '../model/model.js';
 export type { WorkerOptions } from './options.js';
 export { Worker, type WorkerStats } from './worker.js';

@@ -7,14 +7,14 @@ import { createHistogram, MetricsPage, type Sample, TASK_BUCKETS } from '../metr
 import { problem } from '../protocol/errors.js';
 import { packageVersion } from '../package.js';
 import type { Attempts } from './task/attempts.js';
-import type { Logs } from './task/logs.js';
+import type { TaskLogs } from './task/logs.js';
 import type { Session } from './connection/session.js';
 
-export interface MetricsOptions {
+export interface WorkerMetricsOptions {
   readonly listen: Endpoint;
   readonly slots: number;
   readonly attempts: Attempts;
-  readonly logs: Logs;
+  readonly logs: TaskLogs;
   readonly session: Session;
 }
 
@@ -24,29 +24,29 @@ export interface MetricsServer {
    * HOST:PORT for other machines. Has the name of this machine if the worker listens on all
    * addresses.
    */
-  readonly reachedAt: string;
+  readonly advertisedAddress: string;
   close(): Promise<void>;
 }
 
-const CONNECTIONS_MAX = 100;
+const MAX_CONNECTIONS = 100;
 const ALL_ADDRESSES = ['0.0.0.0', '::'];
 
 /**
  * Serves `/metrics`, `/healthz` and `/readyz` of a worker. Rejects with the address and the reason
  * if it cannot listen there.
  */
-export async function serveMetrics(options: MetricsOptions): Promise<MetricsServer> {
+export async function serveMetrics(options: WorkerMetricsOptions): Promise<MetricsServer> {
   const { listen, session } = options;
-  const page = pageOf(options);
-  const answer = async (path: string | undefined, response: ServerResponse): Promise<void> => {
+  const page = createPage(options);
+  const handle = async (path: string | undefined, response: ServerResponse): Promise<void> => {
     if (path === '/metrics')
       response.setHeader('content-type', page.contentType).end(await page.scrape());
     else if (path === '/healthz') send(response, 200, { status: 'ok' });
     else if (path !== '/readyz')
-      refuse(response, problem('routeNotFound', 'a worker serves /metrics, /healthz and /readyz'));
+      sendError(response, problem('routeNotFound', 'a worker serves /metrics, /healthz and /readyz'));
     else if (session.isRegistered) send(response, 200, { status: 'ok' });
     else
-      refuse(
+      sendError(
         response,
         problem(
           'noLeader',
@@ -57,14 +57,14 @@ export async function serveMetrics(options: MetricsOptions): Promise<MetricsServ
   };
   const server = createServer((request, response) => {
     if (request.method === 'GET' || request.method === 'HEAD')
-      void answer(request.url?.split('?')[0], response).catch(() => response.destroy());
+      void handle(request.url?.split('?')[0], response).catch(() => response.destroy());
     else
-      refuse(
+      sendError(
         response.setHeader('allow', 'GET, HEAD'),
         problem('methodNotAllowed', `${request.method} is not allowed here: use GET or HEAD`),
       );
   });
-  server.maxConnections = CONNECTIONS_MAX;
+  server.maxConnections = MAX_CONNECTIONS;
   try {
     server.listen({ host: listen.host, port: listen.port });
     await once(server, 'listening');
@@ -85,7 +85,7 @@ export async function serveMetrics(options: MetricsOptions): Promise<MetricsServ
   const host = ALL_ADDRESSES.includes(listen.host) ? hostname() : listen.host;
   return {
     port,
-    reachedAt: `${host.includes(':') ? `[${host}]` : host}:${port}`,
+    advertisedAddress: `${host.includes(':') ? `[${host}]` : host}:${port}`,
     close: async () => {
       const closed = once(server, 'close');
       server.close();
@@ -95,7 +95,7 @@ export async function serveMetrics(options: MetricsOptions): Promise<MetricsServ
   };
 }
 
-function pageOf({ attempts, logs, session, slots }: MetricsOptions): MetricsPage {
+function createPage({ attempts, logs, session, slots }: WorkerMetricsOptions): MetricsPage {
   const page = new MetricsPage(packageVersion());
   const { counter, gauge } = page;
   gauge('worker_registered', '1 while this worker is registered with a leader', () =>
@@ -132,8 +132,8 @@ function pageOf({ attempts, logs, session, slots }: MetricsOptions): MetricsPage
   return page;
 }
 
-function refuse(response: ServerResponse, answer: ReturnType<typeof problem>): void {
-  send(response, answer.status, answer, 'application/problem+json');
+function sendError(response: ServerResponse, error: ReturnType<typeof problem>): void {
+  send(response, error.status, error, 'application/problem+json');
 }
 
 function send(

@@ -4,10 +4,10 @@ import type { ForeignLogger, Logger } from '../logger.js';
 import type { Handlers } from '../protocol/handlers.js';
 import type { Random } from '../random.js';
 import type { Executors } from './task/attempts.js';
-import type { ContainerRules } from './executors/docker/policy.js';
-import type { Containment } from './executors/exec/launcher.js';
-import type { Identity } from './identity.js';
-import type { LinePort } from './connection/port.js';
+import type { ContainerPolicy } from './executors/docker/policy.js';
+import type { Isolation } from './executors/exec/launcher.js';
+import type { WorkerIdentity } from './identity.js';
+import type { ConnectionPort } from './connection/port.js';
 import type { Resources } from '../model/model.js';
 
 export interface WorkerOptions {
@@ -72,24 +72,24 @@ export interface WorkerOptions {
    * Whether tasks may run containers here, and what the containers may use. Default: as for `exec`,
    * with any mounts, users and networks.
    */
-  readonly containers?: boolean | ContainerRules;
+  readonly containers?: boolean | ContainerPolicy;
   /**
    * The unix socket of the container engine. Default: the one in DOCKER_HOST, else that of Docker
    * or Podman.
    */
-  readonly engine?: string;
+  readonly dockerHost?: string;
   /**
    * How the worker finds all processes that a program starts: docs/worker.md. Default: the best way
    * that works on this machine.
    */
-  readonly containment?: Containment;
+  readonly isolation?: Isolation;
   /**
    * Where this worker serves `/metrics`, `/healthz` and `/readyz`. Port 0 takes a free one: see
    * `Worker.metricsPort`. Default: nowhere.
    */
   readonly listenMetrics?: Endpoint;
   /** For tests: replaces the WebSockets, which run in a thread. */
-  readonly line?: LinePort;
+  readonly connection?: ConnectionPort;
   readonly clock?: Clock;
   readonly random?: Random;
   /** `console`, pino or a similar logger. Default: warnings and errors go to stderr. */
@@ -99,15 +99,15 @@ export interface WorkerOptions {
    * each start is a new worker. Default: QUORATE_STATE, else /var/lib/quorate for root and
    * ~/.local/state/quorate for other users.
    */
-  readonly state?: string | null;
+  readonly dataDir?: string | null;
   /**
-   * The most disk space for logs of tasks under `state`, in bytes. A log longer than 64 KiB is
+   * The most disk space for logs of tasks under `dataDir`, in bytes. A log longer than 64 KiB is
    * stored there while its task runs, or for as long as the task asks. 0 stores none. Default: 1
    * GiB, or a tenth of the disk if that is less.
    */
-  readonly logBytesMax?: number;
-  /** For tests: replaces the identity under `state`. */
-  readonly identity?: Identity;
+  readonly maxLogSize?: number;
+  /** For tests: replaces the identity under `dataDir`. */
+  readonly identity?: WorkerIdentity;
   /** For tests: replaces the built-in executors. */
   readonly executors?: Executors;
 }

@@ -4,17 +4,17 @@
  */
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 
-interface Stoppable {
-  stop(options: { readonly drainMs: number }): Promise<void>;
+interface Closable {
+  close(options: { readonly drainMs: number }): Promise<void>;
 }
 const DRAIN_MS = 10_000;
-const workers = new Set<Stoppable>();
+const workers = new Set<Closable>();
 
 /**
  * Returns a function that undoes it. Does nothing if the program has a listener for the signal:
  * such a program must call stop().
  */
-export function stopWithProcess(worker: Stoppable): () => void {
+export function closeOnSignals(worker: Closable): () => void {
   if (workers.size === 0)
     for (const signal of SIGNALS)
       if (process.listenerCount(signal) === 0) process.on(signal, onSignal);
@@ -30,8 +30,8 @@ export function stopWithProcess(worker: Stoppable): () => void {
  * once.
  */
 function onSignal(signal: NodeJS.Signals): void {
-  for (const each of SIGNALS) process.off(each, onSignal);
-  void Promise.allSettled([...workers].map((worker) => worker.stop({ drainMs: DRAIN_MS }))).then(
+  for (const item of SIGNALS) process.off(item, onSignal);
+  void Promise.allSettled([...workers].map((worker) => worker.close({ drainMs: DRAIN_MS }))).then(
     () => {
       process.kill(process.pid, signal);
     },

@@ -8,39 +8,39 @@ import { type Random, systemRandom } from '../random.js';
 import { Attempts, type AttemptStats, type Executors } from './task/attempts.js';
 import type { ContainerExecutor } from './executors/docker/executor.js';
 import type { ExecUser } from './executors/exec/exec-user.js';
-import type { Containment } from './executors/exec/launcher.js';
-import { describeThrown } from './executors/errors.js';
+import type { Isolation } from './executors/exec/launcher.js';
+import { formatErrorChain } from './executors/errors.js';
 import type { CodeOwner } from './executors/handler/code-owner.js';
-import { Claims } from './resources/claims.js';
+import { DeviceClaims } from './resources/claims.js';
 import { ownLimits } from './resources/cgroups.js';
 import { Devices } from './resources/devices.js';
-import { containersOf, executorsOf, threadsOf } from './executors/create-executors.js';
-import { Events, type WorkerEvents, type WorkerListener } from './events.js';
-import { guardProcess } from './executors/handler/faults.js';
+import { createContainerExecutor, createExecutors, getThreadCount } from './executors/create-executors.js';
+import { WorkerEmitter, type WorkerEvents, type WorkerListener } from './events.js';
+import { installFaultHandlers } from './executors/handler/faults.js';
 import { findGpus } from './resources/gpus.js';
-import { defaultStateFolder, type Identity, newIdentity, openIdentity } from './identity.js';
-import { Logs } from './task/logs.js';
-import type { LinePort } from './connection/port.js';
-import { openLines } from './connection/thread.js';
+import { getDefaultDataDir, type WorkerIdentity, createIdentity, openIdentity } from './identity.js';
+import { TaskLogs } from './task/logs.js';
+import type { ConnectionPort } from './connection/port.js';
+import { openConnections } from './connection/thread.js';
 import type { MetricsServer } from './metrics.js';
 import type { WorkerOptions } from './options.js';
 import { Outbox } from './task/reports.js';
 import { Secrets } from './resources/secrets.js';
 import { Session, type SessionStats } from './connection/session.js';
-import { stopWithProcess } from './signals.js';
+import { closeOnSignals } from './signals.js';
 import type { Resources } from '../model/model.js';
 
 export type WorkerStats = Readonly<AttemptStats & SessionStats & { readonly running: number }>;
 
 /** How long a stopping worker waits for each of these. */
 const LAST_ASSIGNMENTS_MS = 2000;
-const LAST_ANSWERS_MS = 5000;
+const LAST_ACKS_MS = 5000;
 const REMOVE_NODE_MS = 2000;
 /** How long a process that ends in a handler waits for the answer to its last report. */
 const LAST_REPORT_MS = 2000;
 /** The grace of attempts that do not count any more. */
 const ABANDON_GRACE_MS = 5000;
-const SLOTS = 10;
+const DEFAULT_SLOTS = 10;
 
 /** Serves one node: runs the tasks that the leader assigns to it, and reports how they end. */
 export class Worker {
@@ -50,7 +50,7 @@ export class Worker {
    * How the worker finds all processes of a program, or null if it runs no programs. Rejects if the
    * requested way does not work here.
    */
-  readonly containment: Promise<Containment | null>;
+  readonly isolation: Promise<Isolation | null>;
   /**
    * The user that programs run as, or null if that is the worker's own user or it runs no programs.
    */
@@ -58,19 +58,19 @@ export class Worker {
   /** The names of the handlers. Rejects if their module cannot be loaded, and so does start(). */
   readonly handlers: Promise<readonly string[]>;
   #handlerNames: readonly string[] = [];
-  #identity: Identity;
-  #line: LinePort | null;
+  #identity: WorkerIdentity;
+  #connection: ConnectionPort | null;
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #outbox = new Outbox();
-  readonly #logs: Logs;
+  readonly #logs: TaskLogs;
   readonly #attempts: Attempts;
   readonly #session: Session;
   readonly #slots: number;
   readonly #devices: Devices;
-  readonly #claims: Claims;
+  readonly #claims: DeviceClaims;
   #secrets: Secrets | null = null;
-  readonly #events: Events;
+  readonly #events: WorkerEmitter;
   readonly #closeExecutors: () => void;
   /** null if tasks may not run containers here. */
   readonly #containers: ContainerExecutor | null;
@@ -93,28 +93,28 @@ export class Worker {
     this.#clock = options.clock ?? systemClock;
     this.#logger = anyLogger(options.logger).child({ nodeId: options.nodeId });
     this.#random = options.random ?? systemRandom;
-    this.#identity = options.identity ?? newIdentity(options.nodeId, this.#random);
-    this.#line = options.line ?? null;
-    this.#line?.onLog?.((question) => this.#logs.read(question));
+    this.#identity = options.identity ?? createIdentity(options.nodeId, this.#random);
+    this.#connection = options.connection ?? null;
+    this.#connection?.onLog?.((request) => this.#logs.read(request));
     const start = (this.#random.uint32() + 0x1_0000_0000).toString(16).slice(1);
     const worker = this;
     this.#devices = new Devices(options.devices);
-    this.#claims = new Claims({
+    this.#claims = new DeviceClaims({
       devices: this.#devices,
       clock: this.#clock,
       logger: this.#logger,
-      onOffer: () => this.#session.registerAgain(),
+      onDevicesChanged: () => this.#session.reregister(),
     });
     const {
       executors: others,
-      containment,
+      isolation,
       limits,
       maxMemoryMiB,
       execUser,
       handlers,
       close,
-    } = executorsOf(options, this.#devices, () => this.nodeId, this.#clock, this.#logger);
-    this.#containers = containersOf(options, {
+    } = createExecutors(options, this.#devices, () => this.nodeId, this.#clock, this.#logger);
+    this.#containers = createContainerExecutor(options, {
       worker: {
         get key() {
           return worker.#identity.key;
@@ -128,19 +128,19 @@ export class Worker {
         },
       },
       hasGpus: () => this.#devices.has('gpu'),
-      wanted: (epoch) => this.#attempts.has(epoch) || this.#outbox.hasEnd(epoch),
-      onChange: () => this.#session.registerAgain(),
+      isNeeded: (epoch) => this.#attempts.has(epoch) || this.#outbox.hasOutcome(epoch),
+      onChange: () => this.#session.reregister(),
       clock: this.#clock,
       logger: this.#logger,
     });
     const executors: Executors =
       this.#containers === null ? others : { ...others, container: this.#containers };
-    this.containment = containment;
+    this.isolation = isolation;
     this.execUser = execUser;
     this.handlers = handlers;
     this.#closeExecutors = close;
-    this.#events = new Events(this.#logger);
-    this.#logs = new Logs(this.#clock, this.#logger);
+    this.#events = new WorkerEmitter(this.#logger);
+    this.#logs = new TaskLogs(this.#clock, this.#logger);
     this.#attempts = new Attempts({
       executors,
       events: this.#events,
@@ -150,7 +150,7 @@ export class Worker {
       logger: this.#logger,
       devices: this.#devices,
       secrets: () => this.#secrets,
-      onOffer: () => this.#session.registerAgain(),
+      onDevicesChanged: () => this.#session.reregister(),
     });
     this.#registered = new Promise((resolve, reject) => {
       this.#settleRegistered = { resolve, reject };
@@ -159,9 +159,9 @@ export class Worker {
     this.failed = new Promise((resolve) => {
       this.#fail = resolve;
     });
-    const capacity = capacityOf(
+    const capacity = resolveCapacity(
       { ...(maxMemoryMiB === null ? null : { memoryMiB: maxMemoryMiB }), ...options.capacity },
-      options.handlers instanceof URL ? threadsOf(options) : SLOTS,
+      options.handlers instanceof URL ? getThreadCount(options) : DEFAULT_SLOTS,
     );
     this.#slots = capacity.slots;
     this.#session = new Session({
@@ -171,7 +171,7 @@ export class Worker {
       labels: options.labels ?? {},
       capacity,
       get devices() {
-        return worker.#devices.offer;
+        return worker.#devices.allocatable;
       },
       get secrets() {
         return worker.#secrets?.names ?? [];
@@ -190,17 +190,17 @@ export class Worker {
         return `${worker.#identity.key}.${start}`;
       },
       get metrics() {
-        return worker.#metrics?.reachedAt ?? null;
+        return worker.#metrics?.advertisedAddress ?? null;
       },
-      get line() {
-        return worker.#line as LinePort;
+      get connection() {
+        return worker.#connection as ConnectionPort;
       },
       attempts: this.#attempts,
       outbox: this.#outbox,
       clock: this.#clock,
       random: this.#random,
       logger: this.#logger,
-      onTaken: (reason) => this.#renameNode(reason),
+      onNodeConflict: (reason) => this.#renameNode(reason),
       onRegistered: () => this.#settleRegistered.resolve(),
       onFatal: (error) => this.#fatal(error),
     });
@@ -232,20 +232,20 @@ export class Worker {
   }
 
   async #run(): Promise<void> {
-    const { line, managers } = this.#options;
-    if (line === undefined) {
+    const { connection, managers } = this.#options;
+    if (connection === undefined) {
       const undo = [
-        stopWithProcess(this),
-        guardProcess({ processEnds: (by, state, how) => this.#processEnds(by, state, how) }),
+        closeOnSignals(this),
+        installFaultHandlers({ onProcessExit: (owner, state, cause) => this.#onProcessExit(owner, state, cause) }),
       ];
       this.#unhook = () => {
-        for (const each of undo) each();
+        for (const unhook of undo) unhook();
       };
-      await this.#identify();
+      await this.#loadIdentity();
       if (this.#stopping !== null) return;
-      this.#line = this.#openLines(managers);
+      this.#connection = this.#openConnections(managers);
     }
-    this.#keepLogs();
+    this.#openLogStore();
     if (
       this.#options.listenMetrics !== undefined &&
       !(await this.#listen(this.#options.listenMetrics))
@@ -265,10 +265,10 @@ export class Worker {
     await this.#session.run();
   }
 
-  #keepLogs(): void {
-    const { logBytesMax } = this.#options;
-    const { logsFolder } = this.#identity;
-    if (logsFolder !== null && logBytesMax !== 0) this.#logs.storeIn(logsFolder, logBytesMax);
+  #openLogStore(): void {
+    const { maxLogSize } = this.#options;
+    const { logsDir } = this.#identity;
+    if (logsDir !== null && maxLogSize !== 0) this.#logs.storeIn(logsDir, maxLogSize);
   }
 
   /** Whether tasks may run containers here and the container engine answers. */
@@ -276,15 +276,15 @@ export class Worker {
     return this.#containers?.available === true;
   }
 
-  #openLines(managers: readonly string[]): LinePort {
+  #openConnections(managers: readonly string[]): ConnectionPort {
     const { nodeId, keysFile } = this.#identity;
-    const line = openLines(
+    const connection = openConnections(
       managers,
       { token: this.#options.token ?? null, nodeId, file: keysFile },
       (error) => this.#fatal(error),
     );
-    line.onLog?.((question) => this.#logs.read(question));
-    return line;
+    connection.onLog?.((request) => this.#logs.read(request));
+    return connection;
   }
 
   /** Returns false if the worker cannot listen there, and has to end. */
@@ -308,21 +308,21 @@ export class Worker {
    * the worker has to end.
    */
   async #findDevicesAndSecrets(): Promise<boolean> {
-    const { devices, secrets, line } = this.#options;
-    if (devices?.['gpu'] === undefined && line === undefined) {
+    const { devices, secrets, connection } = this.#options;
+    if (devices?.['gpu'] === undefined && connection === undefined) {
       const gpus = await findGpus(this.#clock, this.#logger);
       if (gpus.length > 0) {
         this.#devices.add('gpu', gpus);
         this.#logger.log('info', 'nvidia-smi found GPUs', { gpus });
       }
     }
-    if (line === undefined) await this.#claims.begin();
+    if (connection === undefined) await this.#claims.begin();
     if (secrets === undefined) return true;
     try {
       this.#secrets = await Secrets.open(secrets, {
         clock: this.#clock,
         logger: this.#logger,
-        onChange: () => this.#session.registerAgain(),
+        onChange: () => this.#session.reregister(),
       });
       return true;
     } catch (error) {
@@ -336,12 +336,12 @@ export class Worker {
     }
   }
 
-  async #identify(): Promise<void> {
-    const { identity, state, nodeId, managers } = this.#options;
-    if (identity !== undefined || state === null) return;
+  async #loadIdentity(): Promise<void> {
+    const { identity, dataDir, nodeId, managers } = this.#options;
+    if (identity !== undefined || dataDir === null) return;
     try {
       this.#identity = await openIdentity(
-        state ?? defaultStateFolder(),
+        dataDir ?? getDefaultDataDir(),
         nodeId,
         managers,
         this.#random,
@@ -349,9 +349,9 @@ export class Worker {
       );
     } catch (error) {
       const { message } = error as Error;
-      if (state !== undefined)
+      if (dataDir !== undefined)
         throw Object.assign(
-          new Error(`the state folder ${state} cannot be used: ${message}`, { cause: error }),
+          new Error(`the state folder ${dataDir} cannot be used: ${message}`, { cause: error }),
           { code: 'invalidConfig' },
         );
       this.#logger.log(
@@ -370,11 +370,11 @@ export class Worker {
     this.#identity.rename(own);
     // The certificate of this worker names the first node.
     if (
-      this.#options.line === undefined &&
+      this.#options.connection === undefined &&
       this.#options.managers.some((address) => address.startsWith('https:'))
     ) {
-      void this.#line?.close();
-      this.#line = this.#openLines(this.#options.managers);
+      void this.#connection?.close();
+      this.#connection = this.#openConnections(this.#options.managers);
     }
     this.#logger.log('warn', `node ${nodeId} is served by another worker: this one serves ${own}`, {
       reason,
@@ -386,7 +386,7 @@ export class Worker {
    * (default 0). Then each is stopped within its own grace, or within `graceMs` if that is less.
    * Such an attempt is reported as `returned`: its task runs elsewhere, at no cost of a try.
    */
-  stop(options: { readonly drainMs?: number; readonly graceMs?: number } = {}): Promise<void> {
+  close(options: { readonly drainMs?: number; readonly graceMs?: number } = {}): Promise<void> {
     this.#stopping ??= this.#shutDown(
       options.drainMs ?? 0,
       options.graceMs ?? Number.POSITIVE_INFINITY,
@@ -418,10 +418,10 @@ export class Worker {
     const timeout = new AbortController();
     await Promise.race([
       this.#outbox.drained(),
-      pause(this.#clock, LAST_ANSWERS_MS, timeout.signal),
+      pause(this.#clock, LAST_ACKS_MS, timeout.signal),
     ]);
     timeout.abort();
-    const unreported = this.#outbox.unanswered().length;
+    const unreported = this.#outbox.unacknowledged().length;
     if (unreported > 0)
       this.#logger.log(
         'warn',
@@ -436,24 +436,24 @@ export class Worker {
   }
 
   /** Must be synchronous: the process ends when it returns. */
-  #processEnds(by: CodeOwner | null, state: 'failed' | 'timedOut', how: Error): void {
-    if (by !== null) {
-      const { taskId, epoch } = by;
+  #onProcessExit(owner: CodeOwner | null, state: 'failed' | 'timedOut', cause: Error): void {
+    if (owner !== null) {
+      const { taskId, epoch } = owner;
       this.#logger.log(
         'error',
         `task ${taskId} ends this worker's process: its other tasks return to the cluster`,
-        { taskId, epoch, error: how.message },
+        { taskId, epoch, error: cause.message },
       );
-      this.#attempts.processEnds(by, state, describeThrown(how));
+      this.#attempts.onProcessExit(owner, state, formatErrorChain(cause));
     }
-    this.#session.reportNow(LAST_REPORT_MS);
+    this.#session.reportSync(LAST_REPORT_MS);
   }
 
   #fatal(error: Error): void {
     this.#logger.log('error', 'the worker cannot continue, and stops', { error: error.message });
     this.#settleRegistered.reject(error);
     // systemd and its like must see that this was a failure.
-    if (this.#options.line === undefined) process.exitCode ??= 1;
+    if (this.#options.connection === undefined) process.exitCode ??= 1;
     void this.#abandon().then(() => this.#fail(error));
   }
 
@@ -468,7 +468,7 @@ export class Worker {
     this.#closeExecutors();
     this.#logs.close();
     await this.#containers?.close();
-    await this.#line?.close();
+    await this.#connection?.close();
     await this.#running;
     // run() may have opened these until it ended.
     this.#claims.close();
@@ -479,7 +479,7 @@ export class Worker {
   }
 }
 
-function capacityOf(given: Partial<Resources> | undefined, slots: number): Resources {
-  const { cpuMillis, memoryMiB } = { ...ownLimits(), ...given };
-  return { cpuMillis, memoryMiB, slots: given?.slots ?? slots };
+function resolveCapacity(configured: Partial<Resources> | undefined, slots: number): Resources {
+  const { cpuMillis, memoryMiB } = { ...ownLimits(), ...configured };
+  return { cpuMillis, memoryMiB, slots: configured?.slots ?? slots };
 }

@@ -165,7 +165,7 @@ const OTHER_PATHS = [
   '/readyz',
   '/metrics',
   '/v1/openapi.json',
-  '/v1/line',
+  '/v1/workers/connect',
   '/v1',
   '//',
   '/v1/tasks/',

@@ -148,11 +148,11 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         task('unreachable', { image: 'registry.invalid/a/b:1' }),
         ({ result }) => [
           result?.thrown[0]?.code,
-          /^imageNotFetched: image registry.invalid\/a\/b:1 could not be pulled: /.test(
+          /^imagePullFailed: image registry.invalid\/a\/b:1 could not be pulled: /.test(
             result?.error ?? '',
           ),
         ],
-        ['imageNotFetched', true],
+        ['imagePullFailed', true],
       ],
       [
         task('nothing', { command: ['no-such-program'] }),

@@ -18,7 +18,7 @@ import { certify } from '../../src/manager/keys/certificates.js';
 import { readKeyring } from '../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../src/manager/manager.js';
 import type { ErrorCode } from '../../src/protocol/errors.js';
-import { LINE_PATH } from '../../src/protocol/worker-messages.js';
+import { WORKER_CONNECT_PATH } from '../../src/protocol/worker-messages.js';
 import { type RouteName, routes } from '../../src/protocol/routes.js';
 import { systemRandom } from '../../src/random.js';
 import { ALLOWED_ROLES, WORK } from '../unit/manager/route-roles.js';
@@ -296,7 +296,7 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
       'sec-websocket-version': '13',
       'sec-websocket-key': Buffer.alloc(16).toString('base64'),
     };
-    const sent = begin(caller, manager, 'GET', LINE_PATH, upgrade).end();
+    const sent = begin(caller, manager, 'GET', WORKER_CONNECT_PATH, upgrade).end();
     sent.on('response', ({ statusCode }) =>
       sent.emit('error', new Error(`WebSocket: ${statusCode}`)),
     );

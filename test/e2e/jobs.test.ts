@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { type } from 'arktype';
 import {
   defineHandlers,
-  FinalError,
+  NonRetryableError,
   InvalidInputError,
   QuorateClient,
   type StandardSchema,
@@ -73,7 +73,7 @@ const jobs = defineHandlers({
   },
   breaks: function openTheFile({ final }: { readonly final: boolean }) {
     const cause = Object.assign(new Error('no such disk'), { code: 'ENOENT' });
-    if (final) throw new FinalError('this file will never open', { cause });
+    if (final) throw new NonRetryableError('this file will never open', { cause });
     throw Object.assign(new Error('the file did not open', { cause }), { code: 'E_FILE' });
   },
 });
@@ -98,7 +98,7 @@ t.test('typed handlers, over a real manager', async (t) => {
   const careful = new QuorateClient({ managers, jobs });
   t.teardown(async () => {
     await Promise.all([client.close(), careful.close()]);
-    await worker.stop();
+    await worker.close();
     await manager.stop();
     await rm(directory, { recursive: true, force: true });
   });

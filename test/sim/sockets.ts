@@ -4,11 +4,11 @@ import type { AcceptedLine } from '../../src/manager/api/workers/gateway.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import type { CallInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
-import type { Dial, Wire, WireEvents } from '../../src/protocol/worker-messages.js';
+import type { Dial, Socket, SocketEvents } from '../../src/protocol/worker-messages.js';
 import type { Random } from '../../src/random.js';
-import { LineClient } from '../../src/worker/connection/client.js';
-import type { LinePort } from '../../src/worker/connection/port.js';
-import { Lines } from '../../src/worker/connection/manager-connections.js';
+import { ConnectionClient } from '../../src/worker/connection/client.js';
+import type { ConnectionPort } from '../../src/worker/connection/port.js';
+import { ManagerConnections } from '../../src/worker/connection/manager-connections.js';
 import type { CallHooks, Server, ServerTable } from './calls.js';
 import { SimFailure } from './failure.js';
 import type { Network } from './network.js';
@@ -24,18 +24,18 @@ export function simLines(
   dial: Dial,
   clock: Clock,
   random: Random,
-): LinePort {
-  const client = new LineClient({
+): ConnectionPort {
+  const client = new ConnectionClient({
     managers,
     clock,
-    post: (order) => clock.soon(() => lines.take(order)),
+    post: (order) => clock.soon(() => lines.handle(order)),
   });
-  const lines = new Lines({
+  const lines = new ManagerConnections({
     dial,
     clock,
     random,
-    stillMs: () => 0,
-    tell: (word) => clock.soon(() => client.heard(word)),
+    blockedMs: () => 0,
+    emit: (word) => clock.soon(() => client.onMessage(word)),
   });
   return client;
 }
@@ -46,14 +46,14 @@ export const simDial =
   (address, events) =>
     new SimSocket(network, process, endpoint, servers.get(address) ?? null, events);
 
-class SimSocket implements Wire {
+class SimSocket implements Socket {
   readonly #network: Network;
   readonly #worker: Process;
   readonly #from: string;
   readonly #server: Server | null;
   /** The manager process at the other end. The line does not survive a restart. */
   readonly #manager: Process | null;
-  readonly #events: WireEvents;
+  readonly #events: SocketEvents;
   #accepted: AcceptedLine | null = null;
   /** Delivery has stopped, and neither end has noticed. */
   #stalled = false;
@@ -68,7 +68,7 @@ class SimSocket implements Wire {
     worker: Process,
     from: string,
     server: Server | null,
-    events: WireEvents,
+    events: SocketEvents,
   ) {
     this.#network = network;
     this.#worker = worker;

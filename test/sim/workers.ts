@@ -1,7 +1,7 @@
 import { type HandlerContext, Worker } from '../../src/worker/index.js';
 import type { Json } from '../../src/model/model.js';
 import { sleep } from '../../src/clock.js';
-import { type Identity, newIdentity } from '../../src/worker/identity.js';
+import { type WorkerIdentity, createIdentity } from '../../src/worker/identity.js';
 import { SimFailure } from './failure.js';
 import type { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
@@ -18,7 +18,7 @@ export class SimWorker {
   readonly #world: World;
   readonly #random: SimRandom;
   /** Its state folder outlives crashes. */
-  readonly #identity: Identity;
+  readonly #identity: WorkerIdentity;
   process: Process | null = null;
   worker: Worker | null = null;
   /** A stop was requested but has not completed. */
@@ -31,7 +31,7 @@ export class SimWorker {
     this.nodeId = nodeId;
     this.#zone = zone;
     this.#random = random;
-    this.#identity = newIdentity(nodeId, random.fork('identity'));
+    this.#identity = createIdentity(nodeId, random.fork('identity'));
   }
 
   start(): void {
@@ -55,7 +55,7 @@ export class SimWorker {
             return this.#work(process, input as WorkInput, context);
           },
         },
-        line: world.lines(process, this.nodeId, this.#random.fork('lines')),
+        connection: world.lines(process, this.nodeId, this.#random.fork('lines')),
         identity: this.#identity,
         clock: process.clock,
         random: this.#random.fork('worker'),
@@ -95,7 +95,7 @@ export class SimWorker {
     this.#world.stats.workerStops++;
     this.stopping = true;
     process.at(0, 'SIGTERM', () => {
-      worker.stop(how).then(
+      worker.close(how).then(
         () => {
           if (!process.alive) return;
           if (this.#abortableRuns.size > 0)

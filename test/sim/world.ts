@@ -20,7 +20,7 @@ import type { Clock } from '../../src/clock.js';
 import { StorageError, type Storage } from '../../storage/storage.js';
 import { LineServer } from '../../src/manager/api/workers/gateway.js';
 import { lineSource } from '../../src/manager/api/workers/relay.js';
-import type { LinePort } from '../../src/worker/connection/port.js';
+import type { ConnectionPort } from '../../src/worker/connection/port.js';
 import { checkedHandlers, simDial, simLines } from './sockets.js';
 import { type CallHooks, type ServerTable, SimCallPort } from './calls.js';
 import type { SimManager, Planted } from './box.js';
@@ -228,7 +228,7 @@ export class World {
   }
 
   /** One worker's lines to the managers. */
-  lines(process: Process, endpoint: string, random: SimRandom): LinePort {
+  lines(process: Process, endpoint: string, random: SimRandom): ConnectionPort {
     return simLines(
       this.addresses,
       simDial(this.network, process, endpoint, this.#servers),

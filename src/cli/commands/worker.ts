@@ -5,9 +5,9 @@ import { pathToFileURL } from 'node:url';
 import { Command, Option } from 'commander';
 import { nodeId } from '../../model/ids.js';
 import { isLoopback } from '../../client/loopback.js';
-import type { ContainerRules } from '../../worker/executors/docker/policy.js';
+import type { ContainerPolicy } from '../../worker/executors/docker/policy.js';
 import { chooseExecUser, warnIfReadable } from '../../worker/executors/exec/exec-user.js';
-import { type Containment, CONTAINMENTS } from '../../worker/executors/exec/launcher.js';
+import { type Isolation, ISOLATION_MODES } from '../../worker/executors/exec/launcher.js';
 import { collect, managersOption } from '../lib/command.js';
 import { configurable } from '../lib/config/configuration.js';
 import { EXIT, ExitWith, errorLine, UsageError } from '../lib/exit.js';
@@ -47,7 +47,7 @@ interface Flags {
   execUser?: string;
   maxProcesses?: string;
   engine?: string;
-  contain?: Containment;
+  contain?: Isolation;
   insecure?: boolean;
   tokenFile?: string;
   grace: string;
@@ -142,7 +142,7 @@ const worker = (): Command =>
       new Option(
         '--contain <way>',
         'how to find all processes of a command, so that they end with its task: see docs/worker.md (default: the best way that works here)',
-      ).choices(CONTAINMENTS),
+      ).choices(ISOLATION_MODES),
     )
     .option('--insecure', 'talk to managers beyond loopback without TLS')
     .option(
@@ -228,17 +228,17 @@ function settingsFrom(flags: Flags) {
       ...(flags.maxProcesses === undefined
         ? {}
         : { maxProcesses: integer(flags.maxProcesses, '--max-processes', 1, 4_000_000) }),
-      ...(flags.engine === undefined ? {} : { engine: flags.engine }),
+      ...(flags.engine === undefined ? {} : { dockerHost: flags.engine }),
       maxBlockMs: durationMs(flags.maxBlock, '--max-block'),
       ...pass,
       ...(flags.listenMetrics === undefined
         ? {}
         : { listenMetrics: endpoint(flags.listenMetrics, '--listen-metrics') }),
-      ...(flags.state === undefined ? {} : { state: flags.state }),
+      ...(flags.state === undefined ? {} : { dataDir: flags.state }),
       ...(flags.logSpace === undefined
         ? {}
-        : { logBytesMax: memoryMiB(flags.logSpace, '--log-space') * 2 ** 20 }),
-      ...(flags.contain === undefined ? {} : { containment: flags.contain }),
+        : { maxLogSize: memoryMiB(flags.logSpace, '--log-space') * 2 ** 20 }),
+      ...(flags.contain === undefined ? {} : { isolation: flags.contain }),
     },
     file,
     graceMs: durationMs(flags.grace, '--grace'),
@@ -256,7 +256,7 @@ const USER = /^[\w.-]+(:[\w.-]+)?$/;
 function allowedHere(
   flags: Flags,
   local: boolean,
-): { readonly exec: boolean; readonly containers: false | ContainerRules } {
+): { readonly exec: boolean; readonly containers: false | ContainerPolicy } {
   const { allow, allowMount, allowUser, allowNetwork } = flags;
   const unknown = allow?.find((what) => !KINDS.includes(what));
   if (unknown !== undefined)
@@ -336,12 +336,12 @@ async function serve(
   const worker = new Worker({ ...options, ...(handlers === null ? {} : { handlers }), logger });
   if (worker.execUser !== null && flags.tokenFile !== undefined)
     warnIfReadable(worker.execUser, flags.tokenFile, logger);
-  const containment = await worker.containment.catch(async (error: Error) => {
-    await worker.stop();
+  const isolation = await worker.isolation.catch(async (error: Error) => {
+    await worker.close();
     throw new UsageError(`--contain ${flags.contain ?? ''}: ${error.message}`, 'invalidConfig');
   });
   const names = await worker.handlers.catch(async (error: Error) => {
-    await worker.stop();
+    await worker.close();
     return notHandlers(error);
   });
   announce(
@@ -359,7 +359,7 @@ async function serve(
     const { nodeId: node } = worker;
     service.status(`registered as ${node}`);
     const able = [
-      ...(containment === null ? [] : [`commands, each in its own process ${containment}`]),
+      ...(isolation === null ? [] : [`commands, each in its own process ${isolation}`]),
       ...(worker.runsContainers ? ['containers'] : []),
       ...names,
     ].join(', ');
@@ -371,7 +371,7 @@ async function serve(
         handlers: names,
         exec,
         containers: worker.runsContainers,
-        containment,
+        isolation,
         pid: process.pid,
       },
       `worker ${node} is registered (runs ${able || 'nothing'})`,
@@ -382,7 +382,7 @@ async function serve(
   stopWithin(graceMs + worker.graceMs + STOP_EXTRA_MS, `worker ${node}`);
   if (why instanceof Error) note(errorLine(why));
   started.catch(() => {});
-  await worker.stop({ drainMs: graceMs });
+  await worker.close({ drainMs: graceMs });
   if (why instanceof Error) throw new ExitWith(EXIT.failed);
   announce(
     flags.json === true,

@@ -1,5 +1,5 @@
 import fastify, { type FastifyReply } from 'fastify';
-import { LINE_PATH } from '../../protocol/worker-messages.js';
+import { WORKER_CONNECT_PATH } from '../../protocol/worker-messages.js';
 import { routes } from '../../protocol/routes.js';
 import { sendProblem } from '../api/http/errors.js';
 import type { Endpoint } from '../shared/config.js';
@@ -28,7 +28,7 @@ export async function serveBootstrap(
     const [path, query] = request.url.split('?');
     // Clients and workers that know a cluster name it when they look for its leader.
     const clusterId = new URLSearchParams(query).get('cluster');
-    if ((path === routes.getLeader.path || path === LINE_PATH) && clusterId)
+    if ((path === routes.getLeader.path || path === WORKER_CONNECT_PATH) && clusterId)
       bootstrapper.clusterRequested(clusterId.slice(0, 128));
     // The real server takes over this port soon.
     reply.header('connection', 'close');

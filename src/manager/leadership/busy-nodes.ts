@@ -13,9 +13,9 @@ interface Busy {
 export class BusyNodes {
   readonly #nodes = new Map<NodeId, Busy>();
 
-  /** Records a heartbeat. The worker's main loop has been blocked for `stillMs`. */
-  heard(nodeId: NodeId, session: Session, stillMs: number, nowMs: MonotonicTime): void {
-    if (stillMs > 0) this.#nodes.set(nodeId, { session, sinceMs: nowMs - stillMs });
+  /** Records a heartbeat. The worker's main loop has been blocked for `blockedMs`. */
+  heard(nodeId: NodeId, session: Session, blockedMs: number, nowMs: MonotonicTime): void {
+    if (blockedMs > 0) this.#nodes.set(nodeId, { session, sinceMs: nowMs - blockedMs });
     else if (this.#nodes.size > 0) this.#nodes.delete(nodeId);
   }
 

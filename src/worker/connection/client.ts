@@ -4,89 +4,89 @@ import type { CallPort, CallResult } from '../../protocol/transport.js';
 import type { ClusterMark } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type { AnswerOf, CallInput } from '../../protocol/http.js';
-import type { FromManager, FromWorker, LineRoute } from '../../protocol/worker-messages.js';
+import type { FromManager, FromWorker, WorkerRoute } from '../../protocol/worker-messages.js';
 import type { LogAnswer, LogQuestion } from '../../protocol/log-schemas.js';
 import type { AssignmentLine } from '../../protocol/worker-schemas.js';
 import type { RouteName } from '../../protocol/routes.js';
-import type { BeatOrder, LinePort } from './port.js';
-import type { Order, Word } from './manager-connections.js';
+import type { HeartbeatConfig, ConnectionPort } from './port.js';
+import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
 
-type Answered = Exclude<FromManager, { readonly leader: unknown }>;
-interface Waiting {
-  heard(message: Answered): void;
-  broken(sent: boolean, reason: string): void;
+type ResponseMessage = Exclude<FromManager, { readonly leader: unknown }>;
+interface ResponseListener {
+  onMessage(message: ResponseMessage): void;
+  onError(sent: boolean, reason: string): void;
 }
 type Unreachable = {
   readonly kind: 'unreachable';
   readonly sent: boolean;
   readonly reason: string;
 };
-type Watch = Awaited<ReturnType<CallPort['watch']>>;
+type WatchResult = Awaited<ReturnType<CallPort['watch']>>;
 
 /**
  * The main thread's side of the lines. It matches answers to calls by their ids. Timeouts run in
  * the thread of the lines, because a handler can block this one.
  */
-export class LineClient implements LinePort {
-  readonly #post: (order: Order) => void;
+export class ConnectionClient implements ConnectionPort {
+  readonly #post: (command: ConnectionCommand) => void;
   readonly #clock: Clock;
   readonly #onClose: () => void;
-  readonly #receive: (timeoutMs: number) => readonly Word[];
-  readonly #waiting = new Map<number, Waiting>();
-  #finders: ((address: string | null) => void)[] = [];
+  readonly #receive: (timeoutMs: number) => readonly ConnectionEvent[];
+  readonly #pending = new Map<number, ResponseListener>();
+  #leaderWaiters: ((address: string | null) => void)[] = [];
   #target: string | null = null;
-  #said = 'no manager was reached yet';
-  #refused: Problem | null = null;
-  #answer: (question: LogQuestion) => Promise<LogAnswer> = () => Promise.resolve(null);
+  #status = 'no manager was reached yet';
+  #permanentError: Problem | null = null;
+  #readLog: (request: LogQuestion) => Promise<LogAnswer> = () => Promise.resolve(null);
   #lastId = 0;
   #closed = false;
 
   constructor(options: {
     readonly managers: readonly string[];
     readonly clock: Clock;
-    readonly post: (order: Order) => void;
+    readonly post: (command: ConnectionCommand) => void;
     readonly onClose?: () => void;
-    /** Blocks until messages from the lines arrive, or for `timeoutMs`. Needed for callNow. */
-    readonly receive?: (timeoutMs: number) => readonly Word[];
+    /** Blocks until messages from the lines arrive, or for `timeoutMs`. Needed for callSync. */
+    readonly receive?: (timeoutMs: number) => readonly ConnectionEvent[];
   }) {
     this.#post = options.post;
     this.#clock = options.clock;
     this.#onClose = options.onClose ?? (() => {});
     this.#receive = options.receive ?? (() => []);
-    this.learn(options.managers);
+    this.addManagers(options.managers);
   }
 
   /** Handles a message from the lines. */
-  heard(word: Word): void {
-    switch (word.type) {
+  onMessage(event: ConnectionEvent): void {
+    switch (event.type) {
       case 'target':
-        this.#target = word.address;
-        if (word.address !== null) this.#found(word.address);
+        this.#target = event.address;
+        if (event.address !== null) this.#resolveLeaderWaiters(event.address);
         return;
       case 'text':
         // PERF: answers are parsed only here.
-        this.#waiting.get(word.id)?.heard(JSON.parse(word.text) as Answered);
+        this.#pending.get(event.id)?.onMessage(JSON.parse(event.text) as ResponseMessage);
         return;
       case 'broken': {
-        const waiting = this.#waiting.get(word.id);
-        this.#waiting.delete(word.id);
-        waiting?.broken(word.sent, word.reason);
+        const listener = this.#pending.get(event.id);
+        this.#pending.delete(event.id);
+        listener?.onError(event.sent, event.reason);
         return;
       }
-      case 'ask':
-        void this.#answer(word.ask.log).then((log) =>
-          this.#post({ type: 'tell', address: word.address, told: { told: word.ask.ask, log } }),
+      case 'request':
+        void this.#readLog(event.request.log).then((log) =>
+          this.#post({ type: 'response', address: event.address, response: { responseTo: event.request.requestId, log } }),
         );
         return;
       case 'summary':
-        this.#said = word.text;
-        this.#refused = word.refusal;
+        this.#status = event.text;
+        this.#permanentError = event.permanentError;
         // The worker can choose another name at once.
-        if (word.refusal?.code === 'nodeTaken') this.#found(null);
+        if (event.permanentError?.code === 'nodeTaken') this.#resolveLeaderWaiters(null);
     }
   }
 
-  find(timeoutMs: number): Promise<string | null> {
+  findLeader(timeoutMs: number): Promise<string | null> {
     if (this.#closed || this.#target !== null)
       return Promise.resolve(this.#closed ? null : this.#target);
     return new Promise((resolve) => {
@@ -95,37 +95,37 @@ export class LineClient implements LinePort {
         resolve(address);
       };
       const timer = this.#clock.after(timeoutMs, () => {
-        this.#finders = this.#finders.filter((each) => each !== done);
+        this.#leaderWaiters = this.#leaderWaiters.filter((waiter) => waiter !== done);
         resolve(null);
       });
-      this.#finders.push(done);
+      this.#leaderWaiters.push(done);
     });
   }
 
-  failed(address: string, said: string): void {
+  markFailed(address: string, status: string): void {
     // find() must not return this manager again before the lines have chosen anew.
     if (this.#target === address) this.#target = null;
-    this.#post({ type: 'failed', address, said });
+    this.#post({ type: 'failed', address, status });
   }
 
-  learn(addresses: readonly string[], cluster: ClusterMark | null = null): void {
-    this.#post({ type: 'learn', addresses, cluster });
+  addManagers(addresses: readonly string[], cluster: ClusterMark | null = null): void {
+    this.#post({ type: 'addManagers', addresses, cluster });
   }
 
-  beat(to: BeatOrder | null): void {
-    this.#post({ type: 'beat', to });
+  setHeartbeat(config: HeartbeatConfig | null): void {
+    this.#post({ type: 'heartbeat', config });
   }
 
-  onLog(answer: (question: LogQuestion) => Promise<LogAnswer>): void {
-    this.#answer = answer;
+  onLog(readLog: (request: LogQuestion) => Promise<LogAnswer>): void {
+    this.#readLog = readLog;
   }
 
   summary(): string {
-    return this.#said;
+    return this.#status;
   }
 
-  refusal(): Problem | null {
-    return this.#refused;
+  permanentError(): Problem | null {
+    return this.#permanentError;
   }
 
   call<Name extends RouteName>(
@@ -142,70 +142,70 @@ export class LineClient implements LinePort {
       }
       const id = ++this.#lastId;
       const settle = (result: CallResult<Name>): void => {
-        this.#waiting.delete(id);
-        signal?.removeEventListener('abort', aborted);
+        this.#pending.delete(id);
+        signal?.removeEventListener('abort', onAbort);
         resolve(result);
       };
-      const aborted = (): void => {
-        this.#post({ type: 'forget', address, id });
+      const onAbort = (): void => {
+        this.#post({ type: 'cancel', address, id });
         settle(unreachable(true, 'aborted'));
       };
-      this.#waiting.set(id, {
-        heard: (message) => {
-          if ('answer' in message) settle({ kind: 'ok', answer: message.answer as AnswerOf<Name> });
+      this.#pending.set(id, {
+        onMessage: (message) => {
+          if ('response' in message) settle({ kind: 'ok', answer: message.response as AnswerOf<Name> });
           else if ('problem' in message) settle({ kind: 'refused', problem: message.problem });
         },
-        broken: (sent, reason) => settle(unreachable(sent, reason)),
+        onError: (sent, reason) => settle(unreachable(sent, reason)),
       });
-      signal?.addEventListener('abort', aborted);
+      signal?.addEventListener('abort', onAbort);
       this.#send(
         address,
-        { id, call: route as LineRoute, input: input as CallInput<LineRoute> },
+        { id, call: route as WorkerRoute, input: input as CallInput<WorkerRoute> },
         options.timeoutMs,
       );
     });
   }
 
-  callNow<Name extends RouteName>(
+  callSync<Name extends RouteName>(
     address: string,
     route: Name,
     inputs: readonly CallInput<Name>[],
     timeoutMs: number,
   ): AnswerOf<Name>[] {
-    const unanswered = new Set<number>();
-    const answers: AnswerOf<Name>[] = [];
+    const pendingIds = new Set<number>();
+    const responses: AnswerOf<Name>[] = [];
     for (const input of inputs) {
       const id = ++this.#lastId;
       const done = (): void => {
-        unanswered.delete(id);
+        pendingIds.delete(id);
       };
-      unanswered.add(id);
-      const heard = (message: Answered): void => {
+      pendingIds.add(id);
+      const onMessage = (message: ResponseMessage): void => {
         done();
-        if ('answer' in message) answers.push(message.answer as AnswerOf<Name>);
+        if ('response' in message) responses.push(message.response as AnswerOf<Name>);
       };
-      this.#waiting.set(id, { heard, broken: done });
+      this.#pending.set(id, { onMessage, onError: done });
       this.#send(
         address,
-        { id, call: route as LineRoute, input: input as CallInput<LineRoute> },
+        { id, call: route as WorkerRoute, input: input as CallInput<WorkerRoute> },
         timeoutMs,
       );
     }
-    const untilMs = this.#clock.nowMs() + timeoutMs;
+    const deadline = this.#clock.nowMs() + timeoutMs;
     for (
-      let leftMs = timeoutMs;
-      unanswered.size > 0 && leftMs > 0;
-      leftMs = untilMs - this.#clock.nowMs()
+      let remainingMs = timeoutMs;
+      pendingIds.size > 0 && remainingMs > 0;
+      remainingMs = deadline - this.#clock.nowMs()
     )
-      for (const word of this.#receive(leftMs)) this.heard(word);
-    return answers;
+      for (const event of this.#receive(remainingMs)) this.onMessage(event);
+    return responses;
   }
 
   watch(
     address: string,
     input: CallInput<'watchAssignments'>,
     options: { readonly silenceMs: number; readonly signal: AbortSignal },
-  ): Promise<Watch> {
+  ): Promise<WatchResult> {
     return new Promise((resolve) => {
       const { signal } = options;
       if (this.#closed || signal.aborted) {
@@ -213,35 +213,35 @@ export class LineClient implements LinePort {
         return;
       }
       const id = ++this.#lastId;
-      const leave = (): void => {
-        if (!this.#waiting.has(id)) return;
-        this.#post({ type: 'forget', address, id });
-        over('aborted');
+      const cancel = (): void => {
+        if (!this.#pending.has(id)) return;
+        this.#post({ type: 'cancel', address, id });
+        finish('aborted');
       };
-      const lines = new LineQueue<AssignmentLine>({
+      const updates = new LineQueue<AssignmentLine>({
         onFull: () => {},
         onDrained: () => {},
-        onLeft: leave,
+        onLeft: cancel,
       });
-      const over = (reason: string, sent = true): void => {
-        this.#waiting.delete(id);
-        signal.removeEventListener('abort', leave);
-        lines.end();
+      const finish = (reason: string, sent = true): void => {
+        this.#pending.delete(id);
+        signal.removeEventListener('abort', cancel);
+        updates.end();
         resolve(unreachable(sent, reason));
       };
-      this.#waiting.set(id, {
-        heard: (message) => {
-          if ('line' in message) lines.push(message.line);
-          else if ('answer' in message) resolve({ kind: 'ok', lines });
+      this.#pending.set(id, {
+        onMessage: (message) => {
+          if ('update' in message) updates.push(message.update);
+          else if ('response' in message) resolve({ kind: 'ok', lines: updates });
           else {
             if ('problem' in message)
               resolve({ kind: 'refused', problem: message.problem as Problem });
-            over('ended');
+            finish('ended');
           }
         },
-        broken: (sent, reason) => over(reason, sent),
+        onError: (sent, reason) => finish(reason, sent),
       });
-      signal.addEventListener('abort', leave);
+      signal.addEventListener('abort', cancel);
       this.#send(address, { id, call: 'watchAssignments', input }, options.silenceMs);
     });
   }
@@ -249,8 +249,8 @@ export class LineClient implements LinePort {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    for (const waiting of [...this.#waiting.values()]) waiting.broken(true, 'closed');
-    for (const done of this.#finders.splice(0)) done(null);
+    for (const listener of [...this.#pending.values()]) listener.onError(true, 'closed');
+    for (const done of this.#leaderWaiters.splice(0)) done(null);
     this.#post({ type: 'close' });
     this.#onClose();
   }
@@ -270,8 +270,8 @@ export class LineClient implements LinePort {
     });
   }
 
-  #found(address: string | null): void {
-    for (const done of this.#finders.splice(0)) done(address);
+  #resolveLeaderWaiters(address: string | null): void {
+    for (const done of this.#leaderWaiters.splice(0)) done(address);
   }
 }
 

@@ -2,84 +2,84 @@
 import { workerData } from 'node:worker_threads';
 import { systemClock } from '../../clock.js';
 import { systemRandom } from '../../random.js';
-import { askMain } from './inspect-main.js';
+import { inspectMainThread } from './inspect-main.js';
 import { WorkerKeys } from './keys.js';
-import { Lines, type Order, type Word } from './manager-connections.js';
-import { type Opening, SAID, type ThreadData, type To, TURNS } from './thread.js';
-import { dialWith } from './websocket.js';
+import { ManagerConnections, type ConnectionCommand, type ConnectionEvent } from './manager-connections.js';
+import { type OpenCommand, MESSAGE_COUNT, type ThreadData, type Envelope, TICK_COUNT } from './thread.js';
+import { createDialer } from './websocket.js';
 
 const { counts, port } = workerData as ThreadData;
-const LOOK_MS = 100;
+const CHECK_INTERVAL_MS = 100;
 /** Shorter pauses of the main loop are normal, and are not reported. */
-const STILL_MS_MIN = 1000;
-let seenTurns = -1;
-let turnedMs = systemClock.nowMs();
+const MIN_BLOCKED_MS = 1000;
+let lastTick = -1;
+let lastTickAt = systemClock.nowMs();
 
 /**
  * How long code has blocked the main loop. A pause of the whole process (SIGSTOP) counts as at most
- * STILL_MS_MIN.
+ * MIN_BLOCKED_MS.
  */
-let heldMs = 0;
-/** The value of `heldMs` at which the main thread is asked whose code blocks it. */
-let askAtMs = STILL_MS_MIN;
-let lookedMs = turnedMs;
+let busyMs = 0;
+/** The value of `busyMs` at which the main thread is asked whose code blocks it. */
+let inspectAfterMs = MIN_BLOCKED_MS;
+let lastCheckAt = lastTickAt;
 
 /** Checks whether the main loop has turned since the last check. */
-function look(): void {
-  const now = Atomics.load(counts, TURNS);
+function checkMainLoop(): void {
+  const tick = Atomics.load(counts, TICK_COUNT);
   const nowMs = systemClock.nowMs();
-  if (now !== seenTurns) {
-    seenTurns = now;
-    turnedMs = nowMs;
-    heldMs = 0;
-    askAtMs = STILL_MS_MIN;
-  } else heldMs += Math.min(nowMs - lookedMs, STILL_MS_MIN);
-  lookedMs = nowMs;
-  if (heldMs >= askAtMs) {
-    askAtMs = Number.POSITIVE_INFINITY;
-    askMain(heldMs, now, (againMs) => {
-      if (now === seenTurns) askAtMs = heldMs + Math.max(againMs, STILL_MS_MIN);
+  if (tick !== lastTick) {
+    lastTick = tick;
+    lastTickAt = nowMs;
+    busyMs = 0;
+    inspectAfterMs = MIN_BLOCKED_MS;
+  } else busyMs += Math.min(nowMs - lastCheckAt, MIN_BLOCKED_MS);
+  lastCheckAt = nowMs;
+  if (busyMs >= inspectAfterMs) {
+    inspectAfterMs = Number.POSITIVE_INFINITY;
+    inspectMainThread(busyMs, tick, (recheckMs) => {
+      if (tick === lastTick) inspectAfterMs = busyMs + Math.max(recheckMs, MIN_BLOCKED_MS);
     });
   }
-  systemClock.after(LOOK_MS, look);
+  systemClock.after(CHECK_INTERVAL_MS, checkMainLoop);
 }
-look();
+checkMainLoop();
 
-function stillMs(): number {
-  const ms = systemClock.nowMs() - turnedMs;
-  return ms < STILL_MS_MIN ? 0 : ms;
+function blockedMs(): number {
+  const ms = systemClock.nowMs() - lastTickAt;
+  return ms < MIN_BLOCKED_MS ? 0 : ms;
 }
 
 /** PERF: all messages of one pass of the event loop are posted as one. */
-let words: To<Word>[] = [];
+let events: Envelope<ConnectionEvent>[] = [];
 
-function tell(worker: number, word: Word): void {
-  if (words.push([worker, word]) > 1) return;
+function emit(worker: number, event: ConnectionEvent): void {
+  if (events.push([worker, event]) > 1) return;
   systemClock.soon(() => {
-    port.postMessage(words);
-    words = [];
+    port.postMessage(events);
+    events = [];
     // Wakes a main thread that waits in callNow().
-    Atomics.add(counts, SAID, 1);
-    Atomics.notify(counts, SAID);
+    Atomics.add(counts, MESSAGE_COUNT, 1);
+    Atomics.notify(counts, MESSAGE_COUNT);
   });
 }
 
-const workers = new Map<number, { readonly lines: Lines; readonly keys: WorkerKeys }>();
+const workers = new Map<number, { readonly connections: ManagerConnections; readonly keys: WorkerKeys }>();
 
-port.on('message', (orders: readonly To<Order | Opening>[]) => {
-  for (const [worker, order] of orders) {
-    if (order.type === 'open') {
-      const keys = new WorkerKeys(order.pass, systemClock);
+port.on('message', (commands: readonly Envelope<ConnectionCommand | OpenCommand>[]) => {
+  for (const [worker, command] of commands) {
+    if (command.type === 'open') {
+      const keys = new WorkerKeys(command.credentials, systemClock);
       const options = {
-        dial: dialWith(keys, order.pass.token),
+        dial: createDialer(keys, command.credentials.token),
         clock: systemClock,
         random: systemRandom,
-        stillMs,
-        tell: (word: Word) => tell(worker, word),
+        blockedMs,
+        emit: (event: ConnectionEvent) => emit(worker, event),
       };
-      workers.set(worker, { lines: new Lines(options), keys });
-    } else workers.get(worker)?.lines.take(order);
-    if (order.type !== 'close') continue;
+      workers.set(worker, { connections: new ManagerConnections(options), keys });
+    } else workers.get(worker)?.connections.handle(command);
+    if (command.type !== 'close') continue;
     workers.get(worker)?.keys.close();
     workers.delete(worker);
   }

@@ -11,7 +11,7 @@ import { type ErrorCode, isLasting, QuorateError } from '../../protocol/errors.j
 import { parseToken } from '../../protocol/token.js';
 
 /** The credentials of a worker. */
-export interface Pass {
+export interface WorkerCredentials {
   readonly token: string | null;
   /** The node that the certificate is for. */
   readonly nodeId: string;
@@ -19,7 +19,7 @@ export interface Pass {
   readonly file: string | null;
 }
 
-interface Kept {
+interface StoredKeys {
   readonly nodeId: string;
   readonly key: string;
   readonly certificate: string;
@@ -32,19 +32,19 @@ interface Kept {
  * PERF: parsed once, because parsing keys and certificates costs milliseconds, also for a
  * connection that is refused.
  */
-interface Parsed {
+interface ParsedKeys {
   readonly authorities: readonly string[];
   readonly tls: TlsOptions;
   /** All in milliseconds since 1970. */
-  readonly validFromMs: number;
-  readonly renewAtMs: WallTime;
-  readonly expiresAtMs: WallTime;
+  readonly validAt: number;
+  readonly renewAt: WallTime;
+  readonly expiresAt: WallTime;
 }
 
-const ASK_MS = 5000;
+const REQUEST_TIMEOUT_MS = 5000;
 /** A certificate is renewed when less than a third of its lifetime is left. */
-const LEFT_MIN = 1 / 3;
-const LOOK_MS = 3_600_000;
+const RENEWAL_FRACTION = 1 / 3;
+const CHECK_INTERVAL_MS = 3_600_000;
 /** While a clock is wrong, a new certificate is no better than the last. */
 const MIN_RENEWAL_INTERVAL_MS = 10_000;
 
@@ -55,35 +55,35 @@ const MIN_RENEWAL_INTERVAL_MS = 10_000;
  * lost can be repeated.
  */
 export class WorkerKeys {
-  readonly #pass: Pass;
+  readonly #credentials: WorkerCredentials;
   readonly #clock: Clock;
-  #kept: Parsed | null;
+  #current: ParsedKeys | null;
   #renewing: Promise<void> | null = null;
   /** The manager that was dialled last. */
   #address = '';
-  #looking: Timer;
+  #checkTimer: Timer;
   /** PEM, or null until one is needed. */
   #privateKey: string | null;
   /** Why a manager rejected the current certificate, or null. */
   #rejection: ErrorCode | null = null;
-  #renewedAtMs = Number.NEGATIVE_INFINITY;
+  #renewedAt = Number.NEGATIVE_INFINITY;
 
-  constructor(pass: Pass, clock: Clock) {
-    this.#pass = pass;
+  constructor(credentials: WorkerCredentials, clock: Clock) {
+    this.#credentials = credentials;
     this.#clock = clock;
-    this.#kept = pass.file === null ? null : read(pass.file, pass.nodeId);
-    this.#privateKey = this.#kept?.tls.key ?? null;
-    this.#looking = clock.after(LOOK_MS, () => this.#look());
+    this.#current = credentials.file === null ? null : read(credentials.file, credentials.nodeId);
+    this.#privateKey = this.#current?.tls.key ?? null;
+    this.#checkTimer = clock.after(CHECK_INTERVAL_MS, () => this.#check());
   }
 
   close(): void {
-    this.#looking.cancel();
+    this.#checkTimer.cancel();
   }
 
-  #look(): void {
-    this.#looking = this.#clock.after(LOOK_MS, () => this.#look());
+  #check(): void {
+    this.#checkTimer = this.#clock.after(CHECK_INTERVAL_MS, () => this.#check());
     // After a failure the next check follows in an hour, or when a line is opened.
-    this.#follow().catch(() => {});
+    this.#followCaRotation().catch(() => {});
   }
 
   /**
@@ -93,83 +93,83 @@ export class WorkerKeys {
   async tls(address: string): Promise<TlsOptions> {
     // If the token names no authority, the managers have publicly trusted certificates, and the
     // worker authenticates with its token.
-    if (!this.certified) return {};
+    if (!this.usesCertificate) return {};
     this.#address = address;
-    if (this.#kept === null || this.#needsToken) await this.#renew(address);
-    else if (this.#due(this.#kept)) {
+    if (this.#current === null || this.#needsToken) await this.#renew(address);
+    else if (this.#isRenewalDue(this.#current)) {
       const renewed = this.#renew(address);
       // A certificate that is still valid can be used meanwhile.
-      if (this.#hasWrongDates(this.#kept)) await renewed;
+      if (this.#hasWrongDates(this.#current)) await renewed;
       else renewed.catch(() => {});
     }
-    return (this.#kept as Parsed).tls;
+    return (this.#current as ParsedKeys).tls;
   }
 
   /**
    * A manager rejected a connection with these options. If the certificate is the reason, the next
    * try replaces it.
    */
-  refused(tls: TlsOptions, code: ErrorCode): void {
-    if (tls !== this.#kept?.tls || !(isLasting(code) || code === 'certificateTime')) return;
+  onRejected(tls: TlsOptions, code: ErrorCode): void {
+    if (tls !== this.#current?.tls || !(isLasting(code) || code === 'certificateTime')) return;
     this.#rejection = code;
-    if (code === 'certificateRevoked' && this.#privateKey === tls.key && this.#invited)
+    if (code === 'certificateRevoked' && this.#privateKey === tls.key && this.#hasJoinToken)
       this.#privateKey = null;
   }
 
   get #needsToken(): boolean {
-    return this.#rejection !== null && isLasting(this.#rejection) && this.#invited;
+    return this.#rejection !== null && isLasting(this.#rejection) && this.#hasJoinToken;
   }
 
-  #hasWrongDates({ validFromMs, expiresAtMs }: Parsed): boolean {
+  #hasWrongDates({ validAt, expiresAt }: ParsedKeys): boolean {
     const nowMs = this.#clock.wallMs();
-    return nowMs < validFromMs || nowMs >= expiresAtMs || this.#rejection === 'certificateTime';
+    return nowMs < validAt || nowMs >= expiresAt || this.#rejection === 'certificateTime';
   }
 
   /**
    * Whether the worker has a certificate or can get one. Then it does not send its token with each
    * connection.
    */
-  get certified(): boolean {
-    return this.#kept !== null || this.#invited;
+  get usesCertificate(): boolean {
+    return this.#current !== null || this.#hasJoinToken;
   }
 
   /**
    * Renews the certificate if the cluster has new authorities. A worker that trusts only a removed
    * authority could not connect any more.
    */
-  async #follow(): Promise<void> {
-    const kept = this.#kept;
+  async #followCaRotation(): Promise<void> {
+    const current = this.#current;
     const address = this.#address;
-    if (kept === null) return;
-    const call = createHttpCall({ clock: this.#clock, trust: async () => kept.tls });
+    if (current === null) return;
+    const transport = createHttpCall({ clock: this.#clock, trust: async () => current.tls });
     try {
-      const result = await call.call(
+      const result = await transport.call(
         address,
         'getAuthority',
         { params: {}, query: {}, body: null },
-        { timeoutMs: ASK_MS },
+        { timeoutMs: REQUEST_TIMEOUT_MS },
       );
       if (
         result.kind === 'ok' &&
-        (this.#due(kept) || result.answer.certificates.join() !== kept.authorities.join())
+        (this.#isRenewalDue(current) || result.answer.certificates.join() !== current.authorities.join())
       )
         await this.#renew(address);
     } finally {
-      await call.close();
+      await transport.close();
     }
   }
 
-  get #invited(): boolean {
-    return this.#pass.token !== null && parseToken(this.#pass.token)?.authority != null;
+  get #hasJoinToken(): boolean {
+    return this.#credentials.token !== null && parseToken(this.#credentials.token)?.authority != null;
   }
 
-  #due(kept: Parsed): boolean {
-    if (this.#clock.nowMs() < this.#renewedAtMs + MIN_RENEWAL_INTERVAL_MS) return false;
-    return this.#clock.wallMs() > kept.renewAtMs || this.#hasWrongDates(kept);
+  #isRenewalDue(current: ParsedKeys): boolean {
+    if (this.#clock.nowMs() < this.#renewedAt + MIN_RENEWAL_INTERVAL_MS) return false;
+    return this.#clock.wallMs() > current.renewAt || this.#hasWrongDates(current);
   }
 
   #renew(address: string): Promise<void> {
-    this.#renewing ??= this.#certify(address).finally(() => {
+    this.#renewing ??= this.#requestCertificate(address).finally(() => {
       this.#renewing = null;
     });
     return this.#renewing;
@@ -179,54 +179,54 @@ export class WorkerKeys {
    * Gets a new certificate with the current one, or with the token if there is none or it was
    * rejected.
    */
-  async #certify(address: string): Promise<void> {
-    const { token, nodeId, file } = this.#pass;
-    const kept = this.#needsToken ? null : this.#kept;
+  async #requestCertificate(address: string): Promise<void> {
+    const { token, nodeId, file } = this.#credentials;
+    const current = this.#needsToken ? null : this.#current;
     this.#privateKey ??= (
       await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' })
     ).privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
     const key = this.#privateKey;
     const publicKey = createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
-    const call = createHttpCall({
+    const transport = createHttpCall({
       clock: this.#clock,
-      ...(kept === null
+      ...(current === null
         ? { trust: trustOf(token ?? undefined), ...(token === null ? {} : { token }) }
-        : { trust: async () => kept.tls }),
+        : { trust: async () => current.tls }),
     });
     try {
-      const result = await call.call(
+      const result = await transport.call(
         address,
         'certify',
         { params: {}, query: {}, body: { kind: 'worker', name: nodeId, publicKey } },
-        { timeoutMs: ASK_MS },
+        { timeoutMs: REQUEST_TIMEOUT_MS },
       );
       if (result.kind !== 'ok') {
-        const refusal = result.kind === 'refused' ? result.problem : result.lasting;
-        if (refusal === undefined) throw new Error((result as Unreachable).reason);
-        if (kept !== null) this.refused(kept.tls, refusal.code);
+        const rejection = result.kind === 'refused' ? result.problem : result.lasting;
+        if (rejection === undefined) throw new Error((result as Unreachable).reason);
+        if (current !== null) this.onRejected(current.tls, rejection.code);
         // The token may have expired long ago, while other managers still accept the certificate.
-        else if (isLasting(refusal.code) && this.#rejection !== 'certificateRevoked')
+        else if (isLasting(rejection.code) && this.#rejection !== 'certificateRevoked')
           this.#rejection = null;
-        throw new QuorateError(refusal.code, refusal.detail, refusal.retryAfterMs ?? null);
+        throw new QuorateError(rejection.code, rejection.detail, rejection.retryAfterMs ?? null);
       }
       const { certificate, chain, authorities } = result.answer;
       const issued = { nodeId, key, certificate, chain, authorities };
-      this.#kept = parse(issued);
+      this.#current = parse(issued);
       this.#privateKey = key;
       this.#rejection = null;
-      this.#renewedAtMs = this.#clock.nowMs();
+      this.#renewedAt = this.#clock.nowMs();
       if (file !== null) write(file, issued);
     } finally {
-      await call.close();
+      await transport.close();
     }
   }
 }
 
 /** Throws if the key or the certificate is damaged. */
-function parse({ key, certificate, chain, authorities }: Kept): Parsed {
+function parse({ key, certificate, chain, authorities }: StoredKeys): ParsedKeys {
   const pem = { ca: [...authorities], cert: [certificate, ...chain].join('\n'), key };
   const { validFrom, validTo } = new X509Certificate(certificate);
-  const expiresAtMs = Date.parse(validTo);
+  const expiresAt = Date.parse(validTo);
   return {
     authorities,
     tls: {
@@ -235,23 +235,23 @@ function parse({ key, certificate, chain, authorities }: Kept): Parsed {
       servername: CLUSTER_NAME,
       checkServerIdentity: isManager,
     },
-    renewAtMs: expiresAtMs - (expiresAtMs - Date.parse(validFrom)) * LEFT_MIN,
-    validFromMs: Date.parse(validFrom),
-    expiresAtMs,
+    renewAt: expiresAt - (expiresAt - Date.parse(validFrom)) * RENEWAL_FRACTION,
+    validAt: Date.parse(validFrom),
+    expiresAt,
   };
 }
 
 /** Returns null if the file is missing, damaged, or for another node. */
-function read(file: string, nodeId: string): Parsed | null {
+function read(file: string, nodeId: string): ParsedKeys | null {
   try {
-    const kept = JSON.parse(readFileSync(file, 'utf8')) as Kept;
-    return kept.nodeId === nodeId ? parse(kept) : null;
+    const current = JSON.parse(readFileSync(file, 'utf8')) as StoredKeys;
+    return current.nodeId === nodeId ? parse(current) : null;
   } catch {
     return null;
   }
 }
 
-function write(file: string, kept: Kept): void {
-  writeFileSync(`${file}.new`, `${JSON.stringify(kept)}\n`, { mode: 0o600 });
+function write(file: string, current: StoredKeys): void {
+  writeFileSync(`${file}.new`, `${JSON.stringify(current)}\n`, { mode: 0o600 });
   renameSync(`${file}.new`, file);
 }

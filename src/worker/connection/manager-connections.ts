@@ -2,26 +2,26 @@ import type { Clock, Timer } from '../../clock.js';
 import type { ClusterMark } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type {
-  Ask,
+  ManagerRequest,
   Dial,
   FromManager,
   FromWorker,
-  LeaderWord,
-  Told,
-  Wire,
-  WireEvents,
+  LeaderInfo,
+  WorkerResponse,
+  Socket,
+  SocketEvents,
 } from '../../protocol/worker-messages.js';
 import { jitter, type Random } from '../../random.js';
-import type { BeatOrder } from './port.js';
+import type { HeartbeatConfig } from './port.js';
 
 /** A message from the worker's main thread to its lines. */
-export type Order =
+export type ConnectionCommand =
   /**
    * More addresses of managers. `cluster` is the one that the worker has registered with, or null
    * if it did not change.
    */
   | {
-      readonly type: 'learn';
+      readonly type: 'addManagers';
       readonly addresses: readonly string[];
       readonly cluster: ClusterMark | null;
     }
@@ -38,15 +38,15 @@ export type Order =
       readonly stream: boolean;
     }
   /** The answer of this call, or the rest of this stream, is not needed any more. */
-  | { readonly type: 'forget'; readonly address: string; readonly id: number }
-  | { readonly type: 'failed'; readonly address: string; readonly said: string }
-  | { readonly type: 'beat'; readonly to: BeatOrder | null }
+  | { readonly type: 'cancel'; readonly address: string; readonly id: number }
+  | { readonly type: 'failed'; readonly address: string; readonly status: string }
+  | { readonly type: 'heartbeat'; readonly config: HeartbeatConfig | null }
   /** Answers an `ask` of this manager. */
-  | { readonly type: 'tell'; readonly address: string; readonly told: Told }
+  | { readonly type: 'response'; readonly address: string; readonly response: WorkerResponse }
   | { readonly type: 'close' };
 
 /** A message from the lines to the worker's main thread. */
-export type Word =
+export type ConnectionEvent =
   /** The manager with which the worker can register now, or null. */
   | { readonly type: 'target'; readonly address: string | null }
   /** The unparsed answer of a manager to the call with this id. */
@@ -61,137 +61,137 @@ export type Word =
       readonly reason: string;
     }
   /** A question of a manager. */
-  | { readonly type: 'ask'; readonly address: string; readonly ask: Ask }
+  | { readonly type: 'request'; readonly address: string; readonly request: ManagerRequest }
   /**
    * The last status of each manager. `refusal` says why the managers refuse this worker for good,
    * or is null.
    */
-  | { readonly type: 'summary'; readonly text: string; readonly refusal: Problem | null };
+  | { readonly type: 'summary'; readonly text: string; readonly permanentError: Problem | null };
 
 /** What is known of one manager, and the connection to it. */
-interface Line {
+interface Connection {
   readonly address: string;
-  wire: Wire | null;
+  socket: Socket | null;
   open: boolean;
   /**
    * The leader that this manager named last. null after the line was opened, and after this manager
    * failed.
    */
-  word: LeaderWord | null;
-  said: string;
+  leaderInfo: LeaderInfo | null;
+  status: string;
   /** Why this manager refuses this worker for good, or null. */
-  refusal: Problem | null;
-  heardMs: number;
+  permanentError: Problem | null;
+  lastMessageAt: number;
   /** The number of assignment lines that arrived over this connection. */
-  got: number;
-  connectMs: number;
+  updatesReceived: number;
+  connectTimeoutMs: number;
   /** The pause before the next try to connect, without jitter. */
   retryMs: number;
   /** The timer of that pause, or null while there is a wire. */
   redial: Timer | null;
   /** When the line closed, or when this manager became the leader if that was later. */
-  missedSinceMs: number;
+  unreachableAt: number;
   /** The last term in which this manager was named as the leader, or 0. */
-  ledTerm: number;
+  leaderTerm: number;
   /** Open streams, and calls without an answer. */
-  readonly calls: Map<number, Call>;
+  readonly pending: Map<number, PendingRequest>;
 }
-interface Call {
+interface PendingRequest {
   readonly timer: Timer;
   readonly stream: boolean;
   /**
    * The term of the leader that the manager forwards this call to, or infinite if it does not
    * forward it.
    */
-  readonly detourTerm: number;
+  readonly relayTerm: number;
 }
 
 /**
  * The timeout for connecting. It doubles each time it expires, because a manager answers late when
  * thousands of workers connect at once.
  */
-const CONNECT_MS = 2000;
-const CONNECT_MS_MAX = 16_000;
+const CONNECT_TIMEOUT_MS = 2000;
+const MAX_CONNECT_TIMEOUT_MS = 16_000;
 const RETRY_MS = 100;
 /**
  * While another line is open, a manager that does not answer is dialled less often: its machine may
  * be gone.
  */
-const RETRY_MS_MAX = 8000;
-const RETRY_ALONE_MS_MAX = 1000;
-const ASK_MS = 100;
+const MAX_RETRY_MS = 8000;
+const MAX_DISCONNECTED_RETRY_MS = 1000;
+const HELLO_DELAY_MS = 100;
 /** A silent line is probed after this long. */
 const PROBE_MS = 5000;
 /**
  * Replaces PROBE_MS while the worker is registered, because each manager has thousands of spare
  * lines.
  */
-const SPARE_PROBE_MS = 15_000;
-const ANSWER_MS = 4000;
+const STANDBY_PROBE_MS = 15_000;
+const HELLO_TIMEOUT_MS = 4000;
 /**
  * After this long without a connection to the leader, the worker connects through another manager.
  */
-const DETOUR_MS = 1500;
-const ADDRESSES_MAX = 32;
+const RELAY_DELAY_MS = 1500;
+const MAX_ADDRESSES = 32;
 
 /**
  * The connections of one worker. It keeps one open to each manager, so that it can register at once
  * when a manager becomes the leader. Runs in its own thread, and sends the heartbeats.
  */
-export class Lines {
+export class ManagerConnections {
   readonly #dial: Dial;
   readonly #clock: Clock;
   readonly #random: Random;
-  readonly #tell: (word: Word) => void;
-  readonly #stillMs: () => number;
-  readonly #lines = new Map<string, Line>();
-  #beating: { readonly to: BeatOrder; timer: Timer } | null = null;
+  readonly #emit: (event: ConnectionEvent) => void;
+  readonly #blockedMs: () => number;
+  readonly #connections = new Map<string, Connection>();
+  #heartbeat: { readonly config: HeartbeatConfig; timer: Timer } | null = null;
   #target: string | null = null;
   #cluster: ClusterMark | null = null;
   /** The node of the worker. Every manager is told, because each can have questions. */
   #node: string | null = null;
-  #probing: Timer;
-  #detour: Timer | null = null;
+  #probeTimer: Timer;
+  #relayTimer: Timer | null = null;
   #closed = false;
 
-  /** `stillMs` returns for how long the worker's main loop has been blocked. */
+  /** `blockedMs` returns for how long the worker's main loop has been blocked. */
   constructor(options: {
     readonly dial: Dial;
     readonly clock: Clock;
     readonly random: Random;
-    readonly tell: (word: Word) => void;
-    readonly stillMs: () => number;
+    readonly emit: (event: ConnectionEvent) => void;
+    readonly blockedMs: () => number;
   }) {
     this.#dial = options.dial;
     this.#clock = options.clock;
     this.#random = options.random;
-    this.#tell = options.tell;
-    this.#stillMs = options.stillMs;
-    this.#probing = this.#clock.after(jitter(this.#random, PROBE_MS), () => this.#probe());
+    this.#emit = options.emit;
+    this.#blockedMs = options.blockedMs;
+    this.#probeTimer = this.#clock.after(jitter(this.#random, PROBE_MS), () => this.#probe());
   }
 
-  take(order: Order): void {
+  handle(command: ConnectionCommand): void {
     if (this.#closed) return;
-    switch (order.type) {
-      case 'learn':
-        this.#announceCluster(order.cluster);
-        for (const address of order.addresses) this.#learn(address);
+    switch (command.type) {
+      case 'addManagers':
+        this.#announceCluster(command.cluster);
+        for (const address of command.addresses) this.#addManager(address);
         return;
       case 'send':
-        this.#send(order);
+        this.#send(command);
         return;
-      case 'forget':
-        this.#forget(order.address, order.id);
+      case 'cancel':
+        this.#cancel(command.address, command.id);
         return;
       case 'failed':
-        this.#failed(order.address, order.said);
+        this.#markFailed(command.address, command.status);
         return;
-      case 'beat':
-        this.#beat(order.to);
+      case 'heartbeat':
+        this.#setHeartbeat(command.config);
         return;
-      case 'tell': {
-        const line = this.#lines.get(order.address);
-        if (line?.open === true) this.#say(line, order.told);
+      case 'response': {
+        const connection = this.#connections.get(command.address);
+        if (connection?.open === true) this.#write(connection, command.response);
         return;
       }
       case 'close':
@@ -204,267 +204,267 @@ export class Lines {
     if (cluster === null || (cluster.id === this.#cluster?.id && cluster.era === this.#cluster.era))
       return;
     this.#cluster = cluster;
-    for (const line of this.#lines.values()) this.#askWhoLeads(line);
+    for (const connection of this.#connections.values()) this.#sendHello(connection);
   }
 
-  #learn(given: string): void {
-    const address = given.replace(/\/+$/, '');
-    if (this.#lines.has(address) || this.#lines.size >= ADDRESSES_MAX) return;
-    const line: Line = {
+  #addManager(url: string): void {
+    const address = url.replace(/\/+$/, '');
+    if (this.#connections.has(address) || this.#connections.size >= MAX_ADDRESSES) return;
+    const connection: Connection = {
       address,
-      wire: null,
+      socket: null,
       open: false,
-      word: null,
-      said: 'not reached yet',
-      refusal: null,
-      heardMs: 0,
-      got: 0,
-      connectMs: CONNECT_MS,
+      leaderInfo: null,
+      status: 'not reached yet',
+      permanentError: null,
+      lastMessageAt: 0,
+      updatesReceived: 0,
+      connectTimeoutMs: CONNECT_TIMEOUT_MS,
       retryMs: RETRY_MS,
       redial: null,
-      missedSinceMs: this.#clock.nowMs(),
-      ledTerm: 0,
-      calls: new Map(),
+      unreachableAt: this.#clock.nowMs(),
+      leaderTerm: 0,
+      pending: new Map(),
     };
-    this.#lines.set(address, line);
-    this.#connect(line);
+    this.#connections.set(address, connection);
+    this.#connect(connection);
   }
 
   /** A new leader is dialled at once, because it may have been restarted a moment ago. */
-  #learnLeader(address: string, term: number): void {
-    this.#learn(address);
-    const line = this.#lines.get(address);
-    if (line === undefined || term <= line.ledTerm) return;
-    line.ledTerm = term;
-    line.missedSinceMs = this.#clock.nowMs();
-    line.retryMs = RETRY_MS;
-    if (line.redial !== null) this.#connect(line);
+  #onLeaderNamed(address: string, term: number): void {
+    this.#addManager(address);
+    const connection = this.#connections.get(address);
+    if (connection === undefined || term <= connection.leaderTerm) return;
+    connection.leaderTerm = term;
+    connection.unreachableAt = this.#clock.nowMs();
+    connection.retryMs = RETRY_MS;
+    if (connection.redial !== null) this.#connect(connection);
   }
 
-  #connect(line: Line): void {
-    line.redial?.cancel();
-    line.redial = null;
+  #connect(connection: Connection): void {
+    connection.redial?.cancel();
+    connection.redial = null;
     if (this.#closed) return;
-    const events: WireEvents = {
+    const events: SocketEvents = {
       onOpen: () => {
-        late.cancel();
-        line.open = true;
-        line.refusal = null;
-        line.got = 0;
-        line.heardMs = this.#clock.nowMs();
-        line.connectMs = CONNECT_MS;
-        line.retryMs = RETRY_MS;
-        this.#askWhoLeads(line);
+        connectTimer.cancel();
+        connection.open = true;
+        connection.permanentError = null;
+        connection.updatesReceived = 0;
+        connection.lastMessageAt = this.#clock.nowMs();
+        connection.connectTimeoutMs = CONNECT_TIMEOUT_MS;
+        connection.retryMs = RETRY_MS;
+        this.#sendHello(connection);
       },
       onText: (text) => {
-        line.heardMs = this.#clock.nowMs();
-        this.#heard(line, text);
+        connection.lastMessageAt = this.#clock.nowMs();
+        this.#onMessage(connection, text);
       },
-      onClosed: (reason, lasting) => {
-        late.cancel();
-        line.refusal = lasting ?? null;
-        this.#broken(line, reason);
+      onClosed: (reason, permanentError) => {
+        connectTimer.cancel();
+        connection.permanentError = permanentError ?? null;
+        this.#onClosed(connection, reason);
       },
     };
-    const wire = this.#dial(line.address, events, this.#cluster?.id ?? null);
-    const late = this.#clock.after(line.connectMs, () => {
-      line.connectMs = Math.min(CONNECT_MS_MAX, line.connectMs * 2);
-      wire.close();
+    const socket = this.#dial(connection.address, events, this.#cluster?.id ?? null);
+    const connectTimer = this.#clock.after(connection.connectTimeoutMs, () => {
+      connection.connectTimeoutMs = Math.min(MAX_CONNECT_TIMEOUT_MS, connection.connectTimeoutMs * 2);
+      socket.close();
     });
-    line.wire = wire;
+    connection.socket = socket;
   }
 
-  #say(line: Line, message: FromWorker): void {
-    line.wire?.send(JSON.stringify(message));
+  #write(connection: Connection, message: FromWorker): void {
+    connection.socket?.send(JSON.stringify(message));
   }
 
   /** Asks the manager who leads. Closes the line if there is no answer. */
-  #askWhoLeads(line: Line): void {
-    const { wire } = line;
-    if (wire === null || !line.open) return;
-    const askedMs = this.#clock.nowMs();
-    this.#say(line, {
+  #sendHello(connection: Connection): void {
+    const { socket } = connection;
+    if (socket === null || !connection.open) return;
+    const sentAt = this.#clock.nowMs();
+    this.#write(connection, {
       hello: true,
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
       ...(this.#node === null ? {} : { node: this.#node }),
     });
-    this.#clock.after(ANSWER_MS, () => {
-      if (line.wire === wire && line.heardMs < askedMs) wire.close();
+    this.#clock.after(HELLO_TIMEOUT_MS, () => {
+      if (connection.socket === socket && connection.lastMessageAt < sentAt) socket.close();
     });
   }
 
-  #broken(line: Line, reason: string): void {
+  #onClosed(connection: Connection, reason: string): void {
     const nowMs = this.#clock.nowMs();
-    if (line.open) line.missedSinceMs = nowMs;
-    line.wire = null;
-    line.open = false;
-    line.word = null;
-    line.said = `not reached (${reason})`;
-    this.#abandonCalls(line, reason);
+    if (connection.open) connection.unreachableAt = nowMs;
+    connection.socket = null;
+    connection.open = false;
+    connection.leaderInfo = null;
+    connection.status = `not reached (${reason})`;
+    this.#failPending(connection, reason);
     if (this.#closed) return;
-    const alone = ![...this.#lines.values()].some((other) => other.open);
-    const waitMs = Math.min(line.retryMs, alone ? RETRY_ALONE_MS_MAX : RETRY_MS_MAX);
-    line.retryMs = Math.min(RETRY_MS_MAX, line.retryMs * (alone ? 2 : 4));
-    line.redial = this.#clock.after(jitter(this.#random, waitMs), () =>
-      this.#reconnect(line, RETRY_MS_MAX - waitMs),
+    const allDisconnected = ![...this.#connections.values()].some((other) => other.open);
+    const waitMs = Math.min(connection.retryMs, allDisconnected ? MAX_DISCONNECTED_RETRY_MS : MAX_RETRY_MS);
+    connection.retryMs = Math.min(MAX_RETRY_MS, connection.retryMs * (allDisconnected ? 2 : 4));
+    connection.redial = this.#clock.after(jitter(this.#random, waitMs), () =>
+      this.#reconnect(connection, MAX_RETRY_MS - waitMs),
     );
     this.#retarget();
   }
 
-  #abandonCalls(line: Line, reason: string): void {
-    for (const id of [...line.calls.keys()]) {
-      this.#forget(line.address, id);
-      this.#tell({ type: 'broken', id, sent: true, reason });
+  #failPending(connection: Connection, reason: string): void {
+    for (const id of [...connection.pending.keys()]) {
+      this.#cancel(connection.address, id);
+      this.#emit({ type: 'broken', id, sent: true, reason });
     }
   }
 
   /**
-   * While the leader is reached over another line, this one is a spare, and waits up to `spareMs`
+   * While the leader is reached over another line, this one is a spare, and waits up to `standbyDelayMs`
    * longer: after a failover, registering comes first.
    */
-  #reconnect(line: Line, spareMs: number): void {
+  #reconnect(connection: Connection, standbyDelayMs: number): void {
     if (this.#reachesLeader())
-      line.redial = this.#clock.after(jitter(this.#random, spareMs), () => this.#connect(line));
-    else this.#connect(line);
+      connection.redial = this.#clock.after(jitter(this.#random, standbyDelayMs), () => this.#connect(connection));
+    else this.#connect(connection);
   }
 
   #reachesLeader(): boolean {
-    const word = this.#bestInformed()?.word;
-    return word != null && (word.ready || this.#lines.get(word.address as string)?.open === true);
+    const leaderInfo = this.#bestInformed()?.leaderInfo;
+    return leaderInfo != null && (leaderInfo.ready || this.#connections.get(leaderInfo.address as string)?.open === true);
   }
 
   /** PERF: answers for the main thread are not parsed here. */
-  #heard(line: Line, text: string): void {
-    const start = START.exec(text);
+  #onMessage(connection: Connection, text: string): void {
+    const start = RESPONSE_PREFIX.exec(text);
     if (start !== null) {
       const id = Number(start[1]);
-      const call = line.calls.get(id);
-      if (call === undefined) return;
+      const request = connection.pending.get(id);
+      if (request === undefined) return;
       const key = start[2];
-      if (key === 'line') line.got++;
-      else call.timer.cancel();
-      if (!call.stream || key === 'problem' || key === 'end') line.calls.delete(id);
-      this.#tell({ type: 'text', id, text });
+      if (key === 'update') connection.updatesReceived++;
+      else request.timer.cancel();
+      if (!request.stream || key === 'problem' || key === 'end') connection.pending.delete(id);
+      this.#emit({ type: 'text', id, text });
       return;
     }
     const message = JSON.parse(text) as Partial<
-      Extract<FromManager, { readonly leader: unknown }> & Ask
+      Extract<FromManager, { readonly leader: unknown }> & ManagerRequest
     >;
-    if (message.ask !== undefined)
-      this.#tell({ type: 'ask', address: line.address, ask: message as Ask });
+    if (message.requestId !== undefined)
+      this.#emit({ type: 'request', address: connection.address, request: message as ManagerRequest });
     if (message.leader === undefined) return;
-    line.word = message.leader;
+    connection.leaderInfo = message.leader;
     const { term, address, ready } = message.leader;
-    if (address !== null) this.#learnLeader(address, term);
-    line.said = ready
+    if (address !== null) this.#onLeaderNamed(address, term);
+    connection.status = ready
       ? `leads term ${term}`
       : address === null
         ? `knows no leader in term ${term}`
         : `says ${address} leads term ${term}`;
     this.#retarget();
     // The manager may still wait for an old leader whose machine has died.
-    if ([...line.calls.values()].some(({ detourTerm }) => detourTerm < term))
-      this.#abandonCalls(line, line.said);
+    if ([...connection.pending.values()].some(({ relayTerm }) => relayTerm < term))
+      this.#failPending(connection, connection.status);
   }
 
-  #send({ address, id, text, timeoutMs, stream }: Extract<Order, { readonly type: 'send' }>): void {
-    const line = this.#lines.get(address);
-    if (line === undefined || !line.open || line.wire === null) {
-      this.#tell({ type: 'broken', id, sent: false, reason: line?.said ?? 'no such manager' });
+  #send({ address, id, text, timeoutMs, stream }: Extract<ConnectionCommand, { readonly type: 'send' }>): void {
+    const connection = this.#connections.get(address);
+    if (connection === undefined || !connection.open || connection.socket === null) {
+      this.#emit({ type: 'broken', id, sent: false, reason: connection?.status ?? 'no such manager' });
       return;
     }
     const timer = this.#clock.after(timeoutMs, () => {
-      line.calls.delete(id);
-      this.#tell({
+      connection.pending.delete(id);
+      this.#emit({
         type: 'broken',
         id,
         sent: true,
         reason: `no answer within ${Math.round(timeoutMs)} ms`,
       });
     });
-    line.calls.set(id, {
+    connection.pending.set(id, {
       timer,
       stream,
-      detourTerm: line.word?.ready === false ? line.word.term : Number.POSITIVE_INFINITY,
+      relayTerm: connection.leaderInfo?.ready === false ? connection.leaderInfo.term : Number.POSITIVE_INFINITY,
     });
-    line.wire.send(text);
+    connection.socket.send(text);
   }
 
-  #forget(address: string, id: number): void {
-    const line = this.#lines.get(address);
-    const call = line?.calls.get(id);
-    if (line === undefined || call === undefined) return;
-    call.timer.cancel();
-    line.calls.delete(id);
-    if (line.open) this.#say(line, { stop: id });
+  #cancel(address: string, id: number): void {
+    const connection = this.#connections.get(address);
+    const request = connection?.pending.get(id);
+    if (connection === undefined || request === undefined) return;
+    request.timer.cancel();
+    connection.pending.delete(id);
+    if (connection.open) this.#write(connection, { stop: id });
   }
 
   /** Forgets which leader the manager named, and asks it again. */
-  #failed(address: string, said: string): void {
-    const line = this.#lines.get(address);
-    if (line === undefined) return;
-    line.word = null;
-    line.said = said;
+  #markFailed(address: string, status: string): void {
+    const connection = this.#connections.get(address);
+    if (connection === undefined) return;
+    connection.leaderInfo = null;
+    connection.status = status;
     this.#retarget();
-    this.#clock.after(jitter(this.#random, ASK_MS), () => this.#askWhoLeads(line));
+    this.#clock.after(jitter(this.#random, HELLO_DELAY_MS), () => this.#sendHello(connection));
   }
 
-  #beat(to: BeatOrder | null): void {
-    this.#beating?.timer.cancel();
-    this.#beating = null;
-    if (to === null) return;
-    if (this.#node !== to.nodeId) {
-      this.#node = to.nodeId;
-      for (const line of this.#lines.values()) this.#askWhoLeads(line);
+  #setHeartbeat(config: HeartbeatConfig | null): void {
+    this.#heartbeat?.timer.cancel();
+    this.#heartbeat = null;
+    if (config === null) return;
+    if (this.#node !== config.nodeId) {
+      this.#node = config.nodeId;
+      for (const connection of this.#connections.values()) this.#sendHello(connection);
     }
-    const next = (): Timer => this.#clock.after(to.everyMs, send);
+    const next = (): Timer => this.#clock.after(config.intervalMs, send);
     const send = (): void => {
-      if (this.#beating === null) return;
-      this.#beating.timer = next();
-      const line = this.#lines.get(to.address);
-      if (line === undefined || !line.open) return;
-      if (this.#clock.nowMs() - line.heardMs > to.silenceMs) line.wire?.close();
+      if (this.#heartbeat === null) return;
+      this.#heartbeat.timer = next();
+      const connection = this.#connections.get(config.address);
+      if (connection === undefined || !connection.open) return;
+      if (this.#clock.nowMs() - connection.lastMessageAt > config.silenceMs) connection.socket?.close();
       else
-        this.#say(line, {
-          beat: { nodeId: to.nodeId, session: to.session, stillMs: Math.round(this.#stillMs()) },
-          got: line.got,
+        this.#write(connection, {
+          heartbeat: { nodeId: config.nodeId, session: config.session, blockedMs: Math.round(this.#blockedMs()) },
+          updatesReceived: connection.updatesReceived,
         });
     };
-    this.#beating = { to, timer: next() };
+    this.#heartbeat = { config, timer: next() };
   }
 
   /** Checks the lines that have been silent. */
   #probe(): void {
     const nowMs = this.#clock.nowMs();
-    const quietMs = (this.#beating === null ? PROBE_MS : SPARE_PROBE_MS) - PROBE_MS / 2;
-    for (const line of this.#lines.values())
-      if (nowMs - line.heardMs > quietMs) this.#askWhoLeads(line);
-    this.#probing = this.#clock.after(jitter(this.#random, PROBE_MS), () => this.#probe());
+    const quietMs = (this.#heartbeat === null ? PROBE_MS : STANDBY_PROBE_MS) - PROBE_MS / 2;
+    for (const connection of this.#connections.values())
+      if (nowMs - connection.lastMessageAt > quietMs) this.#sendHello(connection);
+    this.#probeTimer = this.#clock.after(jitter(this.#random, PROBE_MS), () => this.#probe());
   }
 
   #retarget(): void {
-    const target = this.#closed ? null : this.#choose();
-    this.#tell({
+    const target = this.#closed ? null : this.#chooseTarget();
+    this.#emit({
       type: 'summary',
-      text: [...this.#lines.values()].map((line) => `${line.address}: ${line.said}`).join('; '),
-      refusal: this.#refusal,
+      text: [...this.#connections.values()].map((connection) => `${connection.address}: ${connection.status}`).join('; '),
+      permanentError: this.#permanentError,
     });
     if (target === this.#target) return;
     this.#target = target;
-    this.#tell({ type: 'target', address: target });
-    const word = target === null ? null : this.#lines.get(target)?.word;
-    if (word?.ready === true) this.#leaveOthers(word.term, `${target} leads term ${word.term}`);
+    this.#emit({ type: 'target', address: target });
+    const leaderInfo = target === null ? null : this.#connections.get(target)?.leaderInfo;
+    if (leaderInfo?.ready === true) this.#failStaleRequests(leaderInfo.term, `${target} leads term ${leaderInfo.term}`);
   }
 
   /**
    * The leader invites this worker. Ends its calls to an older leader, whose machine may have died
    * without closing the line, and those that take a detour.
    */
-  #leaveOthers(term: number, reason: string): void {
-    for (const line of this.#lines.values()) {
-      const { word } = line;
-      if (word !== null && (word.term < term || (word.term === term && !word.ready)))
-        this.#abandonCalls(line, reason);
+  #failStaleRequests(term: number, reason: string): void {
+    for (const connection of this.#connections.values()) {
+      const { leaderInfo } = connection;
+      if (leaderInfo !== null && (leaderInfo.term < term || (leaderInfo.term === term && !leaderInfo.ready)))
+        this.#failPending(connection, reason);
     }
   }
 
@@ -472,69 +472,69 @@ export class Lines {
    * A new worker stops when one manager refuses it for good and no other can be reached. A worker
    * that was registered before stops only when a majority refuses it.
    */
-  get #refusal(): Problem | null {
-    const lines = [...this.#lines.values()];
-    const refusals = lines.flatMap(({ refusal }) => refusal ?? []);
-    const enough = this.#cluster === null || 2 * refusals.length > lines.length;
-    return enough && lines.every(({ open }) => !open) ? (refusals[0] ?? null) : null;
+  get #permanentError(): Problem | null {
+    const connections = [...this.#connections.values()];
+    const rejections = connections.flatMap(({ permanentError: rejection }) => rejection ?? []);
+    const enough = this.#cluster === null || 2 * rejections.length > connections.length;
+    return enough && connections.every(({ open }) => !open) ? (rejections[0] ?? null) : null;
   }
 
   /**
    * Returns the manager that names the leader of the highest term, or null if none names a leader.
    * Prefers the leader itself.
    */
-  #bestInformed(): Line | null {
-    let newest: LeaderWord | null = null;
-    let by: Line | null = null;
-    for (const line of this.#lines.values()) {
-      const { word } = line;
+  #bestInformed(): Connection | null {
+    let newest: LeaderInfo | null = null;
+    let source: Connection | null = null;
+    for (const connection of this.#connections.values()) {
+      const { leaderInfo } = connection;
       if (
-        word === null ||
-        word.address === null ||
-        (newest !== null && (word.term < newest.term || (word.term === newest.term && !word.ready)))
+        leaderInfo === null ||
+        leaderInfo.address === null ||
+        (newest !== null && (leaderInfo.term < newest.term || (leaderInfo.term === newest.term && !leaderInfo.ready)))
       )
         continue;
-      newest = word;
-      by = line;
+      newest = leaderInfo;
+      source = connection;
     }
-    return by;
+    return source;
   }
 
   /**
    * Chooses the leader of the highest known term. If it cannot be reached, chooses a manager that
    * forwards to it.
    */
-  #choose(): string | null {
-    this.#detour?.cancel();
-    this.#detour = null;
-    const by = this.#bestInformed();
-    if (by?.word == null) return null;
-    const newest = by.word;
-    if (newest.ready) return by.address;
-    const leader = this.#lines.get(newest.address as string);
+  #chooseTarget(): string | null {
+    this.#relayTimer?.cancel();
+    this.#relayTimer = null;
+    const source = this.#bestInformed();
+    if (source?.leaderInfo == null) return null;
+    const newest = source.leaderInfo;
+    if (newest.ready) return source.address;
+    const leader = this.#connections.get(newest.address as string);
     // The leader itself will say when it is ready.
     if (leader === undefined || leader.open) return null;
     // Only a recent answer justifies a detour. After the leader's death, thousands of workers would
     // otherwise take one.
-    const detourAtMs = leader.missedSinceMs + DETOUR_MS;
-    if (by.heardMs >= detourAtMs) return by.address;
-    this.#detour = this.#clock.after(Math.max(1, detourAtMs - this.#clock.nowMs()), () =>
-      this.#askWhoLeads(by),
+    const relayAt = leader.unreachableAt + RELAY_DELAY_MS;
+    if (source.lastMessageAt >= relayAt) return source.address;
+    this.#relayTimer = this.#clock.after(Math.max(1, relayAt - this.#clock.nowMs()), () =>
+      this.#sendHello(source),
     );
     return null;
   }
 
   #close(): void {
     this.#closed = true;
-    this.#beat(null);
-    this.#probing.cancel();
-    this.#detour?.cancel();
-    for (const line of this.#lines.values()) {
-      line.redial?.cancel();
-      line.wire?.close();
+    this.#setHeartbeat(null);
+    this.#probeTimer.cancel();
+    this.#relayTimer?.cancel();
+    for (const connection of this.#connections.values()) {
+      connection.redial?.cancel();
+      connection.socket?.close();
     }
   }
 }
 
 /** The beginning of an answer: the id of its call and its kind. */
-const START = /^\{"id":(\d+),"(\w+)":/;
+const RESPONSE_PREFIX = /^\{"id":(\d+),"(\w+)":/;

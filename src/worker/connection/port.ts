@@ -9,33 +9,33 @@ import type { RouteName } from '../../protocol/routes.js';
  * The port through which a worker reaches the managers. The real one keeps WebSockets open. The
  * simulation has one with a faulty network. Addresses are base URLs such as http://127.0.0.1:7101.
  */
-export interface LinePort extends CallPort {
+export interface ConnectionPort extends CallPort {
   /**
    * Resolves to the manager with which the worker can register now, or to null after `timeoutMs` or
    * when the port is closed.
    */
-  find(timeoutMs: number): Promise<string | null>;
+  findLeader(timeoutMs: number): Promise<string | null>;
   /**
-   * Reports that the manager could not serve this worker, for the reason `said`. `leader` is the
+   * Reports that the manager could not serve this worker, for the reason `status`. `leader` is the
    * leader that this manager named, or null.
    */
-  failed(address: string, said: string, leader?: string | null): void;
+  markFailed(address: string, status: string, leader?: string | null): void;
   /** Adds managers of the same cluster, and after a registration the cluster itself. */
-  learn(addresses: readonly string[], cluster?: ClusterMark): void;
+  addManagers(addresses: readonly string[], cluster?: ClusterMark): void;
   /**
    * Sends heartbeats to this manager, even while a handler blocks the main loop. null ends them.
    */
-  beat(to: BeatOrder | null): void;
+  setHeartbeat(config: HeartbeatConfig | null): void;
   /**
    * Sets the function that answers when a manager asks for the output of an attempt. It must not
    * reject.
    */
-  onLog?(answer: (question: LogQuestion) => Promise<LogAnswer>): void;
+  onLog?(readLog: (request: LogQuestion) => Promise<LogAnswer>): void;
   /**
    * For a process that ends now: blocks until all calls are answered, or for `timeoutMs`. Returns
    * the answers that arrived. Missing in the simulation.
    */
-  callNow?<Name extends RouteName>(
+  callSync?<Name extends RouteName>(
     address: string,
     route: Name,
     inputs: readonly CallInput<Name>[],
@@ -44,14 +44,14 @@ export interface LinePort extends CallPort {
   /** The last status of each manager, for a log line. */
   summary(): string;
   /** Why the managers refuse this worker for good, or null. */
-  refusal(): Problem | null;
+  permanentError(): Problem | null;
 }
 
-export interface BeatOrder {
+export interface HeartbeatConfig {
   readonly address: string;
   readonly nodeId: string;
   readonly session: number;
-  readonly everyMs: number;
+  readonly intervalMs: number;
   /** The line is closed when nothing was received for this long. */
   readonly silenceMs: number;
 }

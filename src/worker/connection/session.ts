@@ -8,14 +8,14 @@ import type { BodyOf } from '../../protocol/http.js';
 import type { AssignmentLine, RegisterAnswer } from '../../protocol/worker-schemas.js';
 import { jitter, type Random } from '../../random.js';
 import type { Attempts } from '../task/attempts.js';
-import { lastReport } from '../task/last-report.js';
-import type { LinePort } from './port.js';
+import { sendLastReport } from '../task/last-report.js';
+import type { ConnectionPort } from './port.js';
 import {
-  EndedEpochs,
+  FinishedEpochs,
   isOlder,
   reconcile,
   type StateVersion,
-  type ViewLine,
+  type StateUpdate,
 } from '../task/reconcile.js';
 import { type ReportStats, ReportSender, type ReportsEnd } from '../task/report-sender.js';
 import type { Outbox } from '../task/reports.js';
@@ -34,7 +34,7 @@ export interface SessionOptions {
   readonly incarnation: string;
   /** HOST:PORT of this worker's metrics, or null. */
   readonly metrics: string | null;
-  readonly line: LinePort;
+  readonly connection: ConnectionPort;
   readonly attempts: Attempts;
   readonly outbox: Outbox;
   readonly clock: Clock;
@@ -42,14 +42,14 @@ export interface SessionOptions {
   readonly logger: Logger;
   readonly onRegistered: () => void;
   /** Another worker serves this node. The callee must choose another `nodeId`. */
-  readonly onTaken: (reason: string) => void;
+  readonly onNodeConflict: (reason: string) => void;
   /** The worker cannot continue. Called at most once. */
   readonly onFatal: (error: Error) => void;
 }
 
 export interface SessionStats extends ReportStats {
   registrations: number;
-  lines: number;
+  updates: number;
 }
 
 /**
@@ -58,8 +58,8 @@ export interface SessionStats extends ReportStats {
  */
 type SessionEnd = ReportsEnd | 'removed' | 'changed';
 
-const REGISTER_MS = 5000;
-const GET_NODE_MS = 3000;
+const REGISTER_TIMEOUT_MS = 5000;
+const GET_NODE_TIMEOUT_MS = 3000;
 const RETRY_MS = 100;
 const REMOVED_PAUSE_MS = 1000;
 /**
@@ -77,20 +77,20 @@ const STREAM_BROKEN = 'the assignment stream ended unexpectedly';
  * reached.
  */
 export class Session {
-  readonly stats: SessionStats = { registrations: 0, reports: 0, items: 0, lines: 0 };
+  readonly stats: SessionStats = { registrations: 0, reports: 0, items: 0, updates: 0 };
   readonly #options: SessionOptions;
   readonly #attempts: Attempts;
   readonly #outbox: Outbox;
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #closing = new AbortController();
-  readonly #endedEpochs = new EndedEpochs();
+  readonly #finishedEpochs = new FinishedEpochs();
   readonly #sender: ReportSender;
   /** The newest state that an assignment line of this session has shown. */
-  #seen: StateVersion = { term: 0, revision: 0 };
-  #endServing: ((why: SessionEnd) => void) | null = null;
+  #latestVersion: StateVersion = { term: 0, revision: 0 };
+  #endServing: ((endReason: SessionEnd) => void) | null = null;
   /** The manager that the worker is registered with now, or null. */
-  #registeredAt: string | null = null;
+  #leaderAddress: string | null = null;
   /** The number of the last registration, or null before the first. */
   #session: number | null = null;
   /**
@@ -101,7 +101,7 @@ export class Session {
   /** The worker wants no more assignments. */
   #leaving = false;
   /** The worker offers something else than it has registered. */
-  #offerChanged = false;
+  #specChanged = false;
   /** The current registration has no capacity. */
   #withoutCapacity = false;
   /**
@@ -116,12 +116,12 @@ export class Session {
     this.#outbox = options.outbox;
     this.#clock = options.clock;
     this.#logger = options.logger;
-    this.#sender = new ReportSender(options, this.#endedEpochs, this.stats);
+    this.#sender = new ReportSender(options, this.#finishedEpochs, this.stats);
   }
 
   /** Whether the worker is registered with a manager that leads, as far as it knows. */
   get isRegistered(): boolean {
-    return this.#registeredAt !== null;
+    return this.#leaderAddress !== null;
   }
 
   /** The cluster that the worker belongs to, or null before the first registration. */
@@ -129,8 +129,8 @@ export class Session {
     return this.#cluster;
   }
 
-  get #line(): LinePort {
-    return this.#options.line;
+  get #connection(): ConnectionPort {
+    return this.#options.connection;
   }
 
   /** Resolves after close(), or when the worker cannot continue. Never rejects. */
@@ -141,9 +141,9 @@ export class Session {
         if (leader === null) break;
         const registered = await this.#register(leader);
         if (registered === null) continue;
-        const why = await this.#serve(leader, registered);
-        if (why === 'superseded') await this.#checkTakeover();
-        else if (why === 'removed') {
+        const endReason = await this.#serve(leader, registered);
+        if (endReason === 'superseded') await this.#checkTakeover();
+        else if (endReason === 'removed') {
           this.#logger.log(
             'warn',
             'the node was removed from the registry while its worker runs: registering again',
@@ -173,15 +173,15 @@ export class Session {
   }
 
   /** Sends the reports that wait, for a process that ends now. Blocks: see task/last-report.ts. */
-  reportNow(timeoutMs: number): void {
-    if (this.#registeredAt === null) return;
-    this.#outbox.putBack();
-    lastReport(this.#line, this.#registeredAt, this.#registration(), this.#outbox, timeoutMs);
+  reportSync(timeoutMs: number): void {
+    if (this.#leaderAddress === null) return;
+    this.#outbox.requeue();
+    sendLastReport(this.#connection, this.#leaderAddress, this.#registration(), this.#outbox, timeoutMs);
   }
 
   /** Registers again, because the worker offers something else now. Attempts keep running. */
-  registerAgain(): void {
-    this.#offerChanged = true;
+  reregister(): void {
+    this.#specChanged = true;
     this.#endServing?.('changed');
   }
 
@@ -195,12 +195,12 @@ export class Session {
    * `timeoutMs`.
    */
   async removeNode(timeoutMs: number): Promise<void> {
-    const registeredAt = this.#registeredAt;
+    const leaderAddress = this.#leaderAddress;
     const session = this.#session;
-    if (registeredAt === null || session === null) return;
+    if (leaderAddress === null || session === null) return;
     const { nodeId } = this.#options;
-    const result = await this.#line.call(
-      registeredAt,
+    const result = await this.#connection.call(
+      leaderAddress,
       'leaveNode',
       { params: { id: nodeId }, query: {}, body: { session } },
       { timeoutMs },
@@ -223,19 +223,19 @@ export class Session {
    */
   async #findLeader(): Promise<string | null> {
     for (let waitMs = NO_LEADER_MS; !this.#closing.signal.aborted; waitMs = NO_LEADER_AGAIN_MS) {
-      const leader = await this.#line.find(waitMs);
+      const leader = await this.#connection.findLeader(waitMs);
       if (leader !== null || this.#closing.signal.aborted) return leader;
-      const refusal = this.#line.refusal();
-      if (refusal?.code === 'nodeTaken' && this.#session === null) {
-        this.#rename(refusal.detail);
+      const rejection = this.#connection.permanentError();
+      if (rejection?.code === 'nodeTaken' && this.#session === null) {
+        this.#rename(rejection.detail);
         continue;
       }
-      if (refusal !== null)
-        throw new QuorateError(refusal.code, `the managers refuse this worker: ${refusal.detail}`);
+      if (rejection !== null)
+        throw new QuorateError(rejection.code, `the managers refuse this worker: ${rejection.detail}`);
       this.#logger.log(
         'warn',
         'no leader is found: running tasks continue, and no new ones arrive',
-        { managers: this.#line.summary() },
+        { managers: this.#connection.summary() },
       );
     }
     return null;
@@ -244,7 +244,7 @@ export class Session {
   /** Throws if the worker has no other name left. */
   #rename(reason: string): void {
     const { nodeId } = this.#options;
-    this.#options.onTaken(reason);
+    this.#options.onNodeConflict(reason);
     if (this.#options.nodeId === nodeId) throw new QuorateError('nodeTaken', reason);
   }
 
@@ -258,7 +258,7 @@ export class Session {
     // The epoch of an ended attempt must stay valid until its report is answered, so it is held
     // like one that runs.
     const held = new Map(
-      [...this.#attempts.held(), ...this.#outbox.unanswered()].map((each) => [each.epoch, each]),
+      [...this.#attempts.held(), ...this.#outbox.unacknowledged()].map((attempt) => [attempt.epoch, attempt]),
     );
     return {
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
@@ -279,20 +279,20 @@ export class Session {
   async #register(leader: string): Promise<RegisterAnswer | null> {
     const { nodeId } = this.#options;
     this.#withoutCapacity = this.#leaving;
-    this.#offerChanged = false;
+    this.#specChanged = false;
     const body = this.#registration();
-    const result = await this.#line.call(
+    const result = await this.#connection.call(
       leader,
       'registerNode',
       { params: {}, query: {}, body },
-      { timeoutMs: REGISTER_MS, signal: this.#closing.signal },
+      { timeoutMs: REGISTER_TIMEOUT_MS, signal: this.#closing.signal },
     );
     if (this.#closing.signal.aborted) return null;
     if (result.kind === 'ok') {
       this.#onRegistered(leader, result.answer, body.held);
       return result.answer;
     }
-    if (result.kind === 'unreachable') this.#line.failed(leader, `not reached (${result.reason})`);
+    if (result.kind === 'unreachable') this.#connection.markFailed(leader, `not reached (${result.reason})`);
     else {
       const { code, detail, retryAfterMs } = result.problem;
       this.#logger.log(
@@ -307,7 +307,7 @@ export class Session {
       else if (code === 'overloaded' || code === 'nodeTaken' || code === 'stateFull')
         await this.#pause(2 * (retryAfterMs ?? RETRY_MS));
       else {
-        this.#line.failed(leader, `${code} (${detail})`);
+        this.#connection.markFailed(leader, `${code} (${detail})`);
         if (code === 'internal') await this.#pause(5 * RETRY_MS);
       }
     }
@@ -316,32 +316,32 @@ export class Session {
 
   #onRegistered(
     leader: string,
-    answer: RegisterAnswer,
+    response: RegisterAnswer,
     held: readonly { readonly taskId: string; readonly epoch: number }[],
   ): void {
     this.stats.registrations++;
-    this.#session = answer.session;
-    this.#cluster = answer.cluster;
-    this.#line.learn(answer.managers, answer.cluster);
-    const kept = new Set(answer.keep.map((attempt) => attempt.epoch));
+    this.#session = response.session;
+    this.#cluster = response.cluster;
+    this.#connection.addManagers(response.managers, response.cluster);
+    const keptEpochs = new Set(response.keep.map((attempt) => attempt.epoch));
     let stopped = 0;
     for (const { epoch } of held) {
-      if (kept.has(epoch)) continue;
+      if (keptEpochs.has(epoch)) continue;
       stopped++;
       this.#attempts.stop(epoch, 'superseded');
       this.#outbox.drop(epoch);
     }
     // Only a leader with a quorum can register a node, and lines of earlier sessions are not read
     // any more. So any version may follow.
-    this.#seen = { term: 0, revision: 0 };
-    const what = this.#withoutCapacity
+    this.#latestVersion = { term: 0, revision: 0 };
+    const message = this.#withoutCapacity
       ? 'registered without capacity, to stop: no more tasks arrive'
       : 'registered';
-    this.#logger.log('info', what, {
+    this.#logger.log('info', message, {
       leader,
-      session: answer.session,
+      session: response.session,
       held: held.length,
-      kept: kept.size,
+      kept: keptEpochs.size,
       stopped,
     });
     this.#options.onRegistered();
@@ -349,14 +349,14 @@ export class Session {
 
   /** Reads assignments and sends reports until one of them finds that the session is over. */
   async #serve(leader: string, registered: RegisterAnswer): Promise<SessionEnd> {
-    const over = new AbortController();
-    let why: SessionEnd | null = null;
+    const aborter = new AbortController();
+    let endReason: SessionEnd | null = null;
     let crash: unknown = null;
     const end = (reason: SessionEnd): void => {
-      if (why !== null) return;
-      why = reason;
+      if (endReason !== null) return;
+      endReason = reason;
       // PERF: without a reason, abort() builds an exception with a stack.
-      over.abort(reason);
+      aborter.abort(reason);
     };
     const crashed = (error: unknown): void => {
       crash ??= error;
@@ -365,83 +365,83 @@ export class Session {
     this.#endServing = end;
     if (this.#closing.signal.aborted) end('lost');
     // The offer changed after this registration was sent.
-    else if (this.#offerChanged || (this.#leaving && !this.#withoutCapacity)) end('changed');
+    else if (this.#specChanged || (this.#leaving && !this.#withoutCapacity)) end('changed');
     const { session, heartbeatMs, leaseMs } = registered;
-    this.#registeredAt = leader;
-    this.#line.beat({
+    this.#leaderAddress = leader;
+    this.#connection.setHeartbeat({
       address: leader,
       nodeId: this.#options.nodeId,
       session,
-      everyMs: heartbeatMs,
+      intervalMs: heartbeatMs,
       silenceMs: leaseMs,
     });
     await Promise.all([
-      this.#readAssignments(leader, registered, over.signal).then(end, crashed),
-      this.#sender.run(leader, registered, over.signal).then(end, crashed),
+      this.#readAssignments(leader, registered, aborter.signal).then(end, crashed),
+      this.#sender.run(leader, registered, aborter.signal).then(end, crashed),
     ]);
-    this.#line.beat(null);
-    this.#registeredAt = null;
+    this.#connection.setHeartbeat(null);
+    this.#leaderAddress = null;
     this.#endServing = null;
-    this.#outbox.putBack();
+    this.#outbox.requeue();
     if (crash !== null) throw crash;
-    return why ?? 'lost';
+    return endReason ?? 'lost';
   }
 
   async #readAssignments(
     leader: string,
     { session, leaseMs }: RegisterAnswer,
-    over: AbortSignal,
+    signal: AbortSignal,
   ): Promise<SessionEnd> {
     const { nodeId } = this.#options;
     for (;;) {
-      const opened = await this.#line.watch(
+      const opened = await this.#connection.watch(
         leader,
         { params: { id: nodeId }, query: { session }, body: null },
-        { silenceMs: leaseMs, signal: over },
+        { silenceMs: leaseMs, signal },
       );
-      if (over.aborted) return 'lost';
+      if (signal.aborted) return 'lost';
       if (opened.kind === 'ok') {
-        for await (const line of opened.lines) {
-          if (over.aborted) return 'lost';
-          const why = this.#onLine(leader, line);
-          if (why !== null) return why;
+        for await (const update of opened.lines) {
+          if (signal.aborted) return 'lost';
+          const endReason = this.#onUpdate(leader, update);
+          if (endReason !== null) return endReason;
         }
-        if (over.aborted) return 'lost';
-        this.#line.failed(leader, STREAM_BROKEN);
+        if (signal.aborted) return 'lost';
+        this.#connection.markFailed(leader, STREAM_BROKEN);
         this.#logger.log('info', STREAM_BROKEN, { leader, session });
         return 'lost';
       }
       if (opened.kind === 'unreachable') {
-        this.#line.failed(leader, `not reached (${opened.reason})`);
+        this.#connection.markFailed(leader, `not reached (${opened.reason})`);
         return 'lost';
       }
       const { code, detail, retryAfterMs } = opened.problem;
       if (code === 'sessionSuperseded') return 'superseded';
       if (code === 'nodeNotFound') return 'unregistered';
       if (code !== 'overloaded') {
-        this.#line.failed(leader, `${code} (${detail})`);
+        this.#connection.markFailed(leader, `${code} (${detail})`);
         return 'lost';
       }
-      await pause(this.#clock, jitter(this.#options.random, 2 * (retryAfterMs ?? RETRY_MS)), over);
-      if (over.aborted) return 'lost';
+      await pause(this.#clock, jitter(this.#options.random, 2 * (retryAfterMs ?? RETRY_MS)), signal);
+      if (signal.aborted) return 'lost';
     }
   }
 
   /** Returns why the session is over, or null if it continues. */
-  #onLine(leader: string, line: AssignmentLine): SessionEnd | null {
-    this.stats.lines++;
-    switch (line.type) {
+  #onUpdate(leader: string, update: AssignmentLine): SessionEnd | null {
+    this.stats.updates++;
+    switch (update.type) {
       case 'beat':
-        return line.term < this.#seen.term ? this.#leaveDeposed(leader) : null;
+        return update.term < this.#latestVersion.term ? this.#leaveDeposed(leader) : null;
       case 'end':
-        if (line.reason === 'sessionSuperseded') return 'superseded';
-        if (line.reason === 'nodeRemoved') return 'removed';
-        this.#line.failed(leader, line.reason, line.leader);
+        if (update.reason === 'sessionSuperseded') return 'superseded';
+        if (update.reason === 'nodeRemoved') return 'removed';
+        this.#connection.markFailed(leader, update.reason, update.leader);
         return 'lost';
       case 'set':
       case 'change':
-        if (line.term < this.#seen.term) return this.#leaveDeposed(leader);
-        if (!isOlder(line, this.#seen)) this.#apply(line);
+        if (update.term < this.#latestVersion.term) return this.#leaveDeposed(leader);
+        if (!isOlder(update, this.#latestVersion)) this.#apply(update);
         return null;
     }
   }
@@ -451,24 +451,24 @@ export class Session {
    * that yet.
    */
   #leaveDeposed(leader: string): SessionEnd {
-    this.#line.failed(leader, 'its term is older than one already seen');
+    this.#connection.markFailed(leader, 'its term is older than one already seen');
     return 'lost';
   }
 
-  #apply(line: ViewLine): void {
+  #apply(update: StateUpdate): void {
     const attempts = this.#attempts;
     const outbox = this.#outbox;
-    const endedEpochs = this.#endedEpochs;
-    this.#seen = { term: line.term, revision: line.revision };
-    const orders = reconcile(line, {
+    const finishedEpochs = this.#finishedEpochs;
+    this.#latestVersion = { term: update.term, revision: update.revision };
+    const plan = reconcile(update, {
       running: attempts.epochs(),
-      isKnown: (epoch) => attempts.has(epoch) || outbox.hasEnd(epoch) || endedEpochs.has(epoch),
+      isKnown: (epoch) => attempts.has(epoch) || outbox.hasOutcome(epoch) || finishedEpochs.has(epoch),
     });
-    for (const { epoch, reason } of orders.stop) attempts.stop(epoch, reason);
-    for (const { taskId, epoch } of orders.neverStarted) attempts.neverStarted(taskId, epoch);
-    for (const assignment of orders.start) attempts.start(assignment);
-    endedEpochs.forgetUntil(line.revision);
-    if (this.#withoutCapacity && line.type === 'set') this.#onLastAssignments?.();
+    for (const { epoch, reason } of plan.stop) attempts.stop(epoch, reason);
+    for (const { taskId, epoch } of plan.neverStarted) attempts.neverStarted(taskId, epoch);
+    for (const assignment of plan.start) attempts.start(assignment);
+    finishedEpochs.pruneThrough(update.revision);
+    if (this.#withoutCapacity && update.type === 'set') this.#onLastAssignments?.();
   }
 
   /**
@@ -483,11 +483,11 @@ export class Session {
     while (!signal.aborted) {
       const leader = await this.#findLeader();
       if (leader === null) return;
-      const result = await this.#line.call(
+      const result = await this.#connection.call(
         leader,
         'getNode',
         { params: { id: nodeId }, query: {}, body: null },
-        { timeoutMs: GET_NODE_MS, signal },
+        { timeoutMs: GET_NODE_TIMEOUT_MS, signal },
       );
       if (signal.aborted) return;
       if (result.kind === 'ok') {
@@ -496,7 +496,7 @@ export class Session {
         return;
       }
       if (result.kind === 'refused' && result.problem.code === 'nodeNotFound') return;
-      this.#line.failed(
+      this.#connection.markFailed(
         leader,
         result.kind === 'unreachable'
           ? `not reached (${result.reason})`
@@ -506,12 +506,12 @@ export class Session {
     }
   }
 
-  #stopTakenOver(by: string): void {
+  #stopTakenOver(incarnation: string): void {
     const { nodeId } = this.#options;
     this.#fatal(
       new QuorateError(
         'sessionSuperseded',
-        `node ${nodeId} was taken over by another worker (incarnation ${by}): two workers use the same node id, or this one was started again elsewhere. This worker stops. Give each worker an id of its own`,
+        `node ${nodeId} was taken over by another worker (incarnation ${incarnation}): two workers use the same node id, or this one was started again elsewhere. This worker stops. Give each worker an id of its own`,
       ),
     );
   }

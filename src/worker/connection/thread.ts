@@ -5,151 +5,151 @@ import {
   Worker as Thread,
 } from 'node:worker_threads';
 import { type Clock, systemClock, type Timer } from '../../clock.js';
-import type { Pass } from './keys.js';
-import { LineClient } from './client.js';
-import type { LinePort } from './port.js';
-import type { Order, Word } from './manager-connections.js';
+import type { WorkerCredentials } from './keys.js';
+import { ConnectionClient } from './client.js';
+import type { ConnectionPort } from './port.js';
+import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
 
 /** How often the main loop shows that it is not blocked. */
-export const TURN_MS = 250;
+export const TICK_INTERVAL_MS = 250;
 
 /**
  * Indexes of the counters that both threads share: the turns of the main loop, and the messages of
  * the line thread.
  */
-export const TURNS = 0;
-export const SAID = 1;
+export const TICK_COUNT = 0;
+export const MESSAGE_COUNT = 1;
 
 export interface ThreadData {
   readonly counts: Int32Array;
   readonly port: MessagePort;
 }
 /** Opens the lines of a worker. */
-export interface Opening {
+export interface OpenCommand {
   readonly type: 'open';
-  readonly pass: Pass;
+  readonly credentials: WorkerCredentials;
 }
 /** A message with the number of its worker in this process. */
-export type To<What> = readonly [worker: number, what: What];
+export type Envelope<Message> = readonly [worker: number, what: Message];
 
 /**
  * The main thread's view of the line thread, which holds the lines of all workers in this process.
  */
-interface Shared {
+interface SharedThread {
   readonly counts: Int32Array;
   readonly thread: Thread;
   readonly port: MessagePort;
-  readonly clients: Map<number, LineClient>;
+  readonly clients: Map<number, ConnectionClient>;
   /** PERF: all messages of one pass of the event loop are posted as one. */
-  orders: To<Order | Opening>[];
-  readonly turning: Timer;
+  commands: Envelope<ConnectionCommand | OpenCommand>[];
+  readonly ticker: Timer;
 }
-let shared: Shared | null = null;
+let shared: SharedThread | null = null;
 let lastWorker = 0;
 
 /** How often the main loop has turned, or -1 without a line thread. */
-export const turnsNow = (): number => (shared === null ? -1 : Atomics.load(shared.counts, TURNS));
+export const getTickCount = (): number => (shared === null ? -1 : Atomics.load(shared.counts, TICK_COUNT));
 
 /**
  * Opens the lines of one worker in the line thread. That thread answers the managers and sends
  * heartbeats even while a handler blocks the main loop. One thread serves all workers of the
  * process, and ends with the last of them.
  */
-export function openLines(
+export function openConnections(
   managers: readonly string[],
-  pass: Pass,
+  credentials: WorkerCredentials,
   onCrash: (error: Error) => void,
-): LinePort {
+): ConnectionPort {
   shared ??= start();
-  const ours = shared;
+  const state = shared;
   const worker = ++lastWorker;
-  const crashed = (error: Error): void =>
+  const onError = (error: Error): void =>
     onCrash(
       new Error(`the thread of the connections to the managers has ended: ${error.message}`, {
         cause: error,
       }),
     );
-  ours.thread.on('error', crashed);
-  post(ours, worker, { type: 'open', pass });
-  const client = new LineClient({
+  state.thread.on('error', onError);
+  post(state, worker, { type: 'open', credentials });
+  const client = new ConnectionClient({
     managers,
     clock: systemClock,
-    post: (order) => post(ours, worker, order),
-    receive: (timeoutMs) => receive(ours, worker, timeoutMs),
+    post: (command) => post(state, worker, command),
+    receive: (timeoutMs) => receive(state, worker, timeoutMs),
     onClose: () => {
-      ours.thread.off('error', crashed);
-      ours.clients.delete(worker);
-      if (ours.clients.size === 0) end(ours);
+      state.thread.off('error', onError);
+      state.clients.delete(worker);
+      if (state.clients.size === 0) stop(state);
     },
   });
-  ours.clients.set(worker, client);
+  state.clients.set(worker, client);
   return client;
 }
 
-function post(ours: Shared, worker: number, order: Order | Opening): void {
-  if (ours.orders.push([worker, order]) === 1) systemClock.soon(() => flush(ours));
+function post(state: SharedThread, worker: number, command: ConnectionCommand | OpenCommand): void {
+  if (state.commands.push([worker, command]) === 1) systemClock.soon(() => flush(state));
 }
 
-function flush(ours: Shared): void {
-  if (ours.orders.length > 0) ours.port.postMessage(ours.orders);
-  ours.orders = [];
+function flush(state: SharedThread): void {
+  if (state.commands.length > 0) state.port.postMessage(state.commands);
+  state.commands = [];
 }
 
-function heard(ours: Shared, words: readonly To<Word>[]): void {
-  for (const [worker, word] of words) ours.clients.get(worker)?.heard(word);
+function dispatch(state: SharedThread, events: readonly Envelope<ConnectionEvent>[]): void {
+  for (const [worker, event] of events) state.clients.get(worker)?.onMessage(event);
 }
 
 /**
  * Blocks until the next messages arrive, and returns those for this worker. Messages for other
  * workers are delivered.
  */
-function receive(ours: Shared, worker: number, timeoutMs: number): readonly Word[] {
-  flush(ours);
-  const said = Atomics.load(ours.counts, SAID);
-  const next = (): readonly To<Word>[] | undefined =>
-    receiveMessageOnPort(ours.port)?.message as readonly To<Word>[] | undefined;
-  let words = next();
-  if (words === undefined) {
-    Atomics.wait(ours.counts, SAID, said, timeoutMs);
-    words = next() ?? [];
+function receive(state: SharedThread, worker: number, timeoutMs: number): readonly ConnectionEvent[] {
+  flush(state);
+  const messageCount = Atomics.load(state.counts, MESSAGE_COUNT);
+  const next = (): readonly Envelope<ConnectionEvent>[] | undefined =>
+    receiveMessageOnPort(state.port)?.message as readonly Envelope<ConnectionEvent>[] | undefined;
+  let events = next();
+  if (events === undefined) {
+    Atomics.wait(state.counts, MESSAGE_COUNT, messageCount, timeoutMs);
+    events = next() ?? [];
   }
-  heard(
-    ours,
-    words.filter(([to]) => to !== worker),
+  dispatch(
+    state,
+    events.filter(([to]) => to !== worker),
   );
-  return words.filter(([to]) => to === worker).map(([, word]) => word);
+  return events.filter(([to]) => to === worker).map(([, event]) => event);
 }
 
-function start(): Shared {
+function start(): SharedThread {
   const counts = new Int32Array(new SharedArrayBuffer(8));
-  const { port1: port, port2: theirs } = new MessageChannel();
+  const { port1: port, port2: threadPort } = new MessageChannel();
   // Flags of the main program, such as --input-type, would break this file.
   const thread = new Thread(new URL('./connection-thread.js', import.meta.url), {
-    workerData: { counts, port: theirs } satisfies ThreadData,
-    transferList: [theirs],
+    workerData: { counts, port: threadPort } satisfies ThreadData,
+    transferList: [threadPort],
     execArgv: [],
-    name: 'quorate-lines',
+    name: 'quorate-connections',
   });
-  const turning = everyTurn(systemClock, () => Atomics.add(counts, TURNS, 1));
-  const ours: Shared = { counts, thread, port, clients: new Map(), orders: [], turning };
+  const ticker = startTicker(systemClock, () => Atomics.add(counts, TICK_COUNT, 1));
+  const state: SharedThread = { counts, thread, port, clients: new Map(), commands: [], ticker };
   thread.setMaxListeners(0);
-  thread.on('error', () => end(ours));
-  port.on('message', (words: readonly To<Word>[]) => heard(ours, words));
-  return ours;
+  thread.on('error', () => stop(state));
+  port.on('message', (events: readonly Envelope<ConnectionEvent>[]) => dispatch(state, events));
+  return state;
 }
 
-function everyTurn(clock: Clock, call: () => void): Timer {
-  let timer = clock.after(TURN_MS, turn);
-  function turn(): void {
-    call();
-    timer = clock.after(TURN_MS, turn);
+function startTicker(clock: Clock, onTick: () => void): Timer {
+  let timer = clock.after(TICK_INTERVAL_MS, tick);
+  function tick(): void {
+    onTick();
+    timer = clock.after(TICK_INTERVAL_MS, tick);
   }
   return { cancel: () => timer.cancel() };
 }
 
-function end(ending: Shared): void {
-  if (shared === ending) shared = null;
-  ending.turning.cancel();
-  ending.port.close();
-  void ending.thread.terminate();
+function stop(state: SharedThread): void {
+  if (shared === state) shared = null;
+  state.ticker.cancel();
+  state.port.close();
+  void state.thread.terminate();
 }

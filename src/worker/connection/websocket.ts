@@ -4,9 +4,9 @@ import { isLasting, type Problem, problem } from '../../protocol/errors.js';
 import type { TlsOptions } from '../../client/trust.js';
 import {
   type Dial,
-  LINE_PATH,
-  type Wire,
-  type WireEvents,
+  WORKER_CONNECT_PATH,
+  type Socket,
+  type SocketEvents,
 } from '../../protocol/worker-messages.js';
 import type { WorkerKeys } from './keys.js';
 import { bearer } from '../../protocol/token.js';
@@ -15,11 +15,11 @@ import { bearer } from '../../protocol/token.js';
  * Assignment lines are split at some megabytes, but a single task with the largest input can be
  * longer.
  */
-const TEXT_BYTES_MAX = 64 << 20;
+const MAX_MESSAGE_BYTES = 64 << 20;
 
-const REFUSAL_MAX = 4096;
+const MAX_ERROR_BODY_CHARS = 4096;
 
-function refusalIn(text: string): Problem | null {
+function parseProblem(text: string): Problem | null {
   try {
     const { code, detail } = JSON.parse(text) as Partial<Problem>;
     return code === undefined || detail === undefined ? null : problem(code, detail);
@@ -28,52 +28,52 @@ function refusalIn(text: string): Problem | null {
   }
 }
 
-interface SocketEvents extends WireEvents {
+interface DialEvents extends SocketEvents {
   /** Called before `onClosed` if there is an error code, permanent or not. */
   onRejected?(code: Problem['code']): void;
 }
 
 /** Reports why the connection is closed. */
-function closed(events: SocketEvents, { code, detail, retryAfterMs }: Problem): void {
+function reportRejection(events: DialEvents, { code, detail, retryAfterMs }: Problem): void {
   events.onRejected?.(code);
   const isPermanent = isLasting(code) || (code === 'nodeTaken' && retryAfterMs === undefined);
   events.onClosed(`${code}: ${detail}`, isPermanent ? problem(code, detail) : undefined);
 }
 
 /** Reports why no connection was made. */
-function failed(events: SocketEvents, error: Error, address: string): void {
-  const lasting = lastingProblem(error, address);
-  if (lasting === null) events.onClosed(messageOf(error));
-  else closed(events, lasting);
+function reportFailure(events: DialEvents, error: Error, address: string): void {
+  const permanentError = lastingProblem(error, address);
+  if (permanentError === null) events.onClosed(messageOf(error));
+  else reportRejection(events, permanentError);
 }
 
 /**
  * Returns a function that connects to managers with the worker's certificate, its token, or
  * neither.
  */
-export const dialWith =
+export const createDialer =
   (keys: WorkerKeys, token: string | null): Dial =>
   (address, events, cluster) => {
-    const url = `${address.replace(/^http/, 'ws')}${LINE_PATH}${cluster === null ? '' : `?cluster=${encodeURIComponent(cluster)}`}`;
+    const url = `${address.replace(/^http/, 'ws')}${WORKER_CONNECT_PATH}${cluster === null ? '' : `?cluster=${encodeURIComponent(cluster)}`}`;
     if (!address.startsWith('https:')) return open(address, url, { token }, events);
-    let wire: Wire | null = null;
-    let over = false;
+    let socket: Socket | null = null;
+    let isClosed = false;
     const close = (error: Error): void => {
-      if (!over && wire === null) failed(events, error, address);
-      over = true;
-      wire?.close();
+      if (!isClosed && socket === null) reportFailure(events, error, address);
+      isClosed = true;
+      socket?.close();
     };
     keys.tls(address).then((tls) => {
-      if (!over)
-        wire = open(
+      if (!isClosed)
+        socket = open(
           address,
           url,
-          { token: keys.certified ? null : token, tls },
-          { ...events, onRejected: (code) => keys.refused(tls, code) },
+          { token: keys.usesCertificate ? null : token, tls },
+          { ...events, onRejected: (code) => keys.onRejected(tls, code) },
         );
     }, close);
     return {
-      send: (text, written) => wire?.send(text, written),
+      send: (text, written) => socket?.send(text, written),
       close: () => close(new Error('no certificate in time')),
     };
   };
@@ -86,36 +86,36 @@ function open(
   address: string,
   url: string,
   { token, tls = {} }: { readonly token: string | null; readonly tls?: TlsOptions },
-  events: SocketEvents,
-): Wire {
+  events: DialEvents,
+): Socket {
   const socket = new WebSocket(url, {
     // @types/ws declares another checkServerIdentity than node:tls, to which ws passes it.
     ...(tls as object),
     perMessageDeflate: false,
-    maxPayload: TEXT_BYTES_MAX,
+    maxPayload: MAX_MESSAGE_BYTES,
     ...(token === null ? {} : { headers: { authorization: bearer(token) } }),
   });
   let error = new Error('closed');
-  let refusal: Problem | null = null;
+  let rejection: Problem | null = null;
   socket.on('open', () => events.onOpen());
   socket.on('message', (data: Buffer) => events.onText(data.toString('utf8')));
-  socket.on('error', (why) => {
-    error = why;
+  socket.on('error', (cause) => {
+    error = cause;
   });
   // The body says why the manager refuses this worker.
   socket.on('unexpected-response', (_request, response) => {
     let text = '';
     response.setEncoding('utf8').on('data', (part: string) => {
-      text = (text + part).slice(0, REFUSAL_MAX);
+      text = (text + part).slice(0, MAX_ERROR_BODY_CHARS);
     });
     response.on('close', () => {
-      refusal = refusalIn(text);
+      rejection = parseProblem(text);
       error = new Error(`status ${response.statusCode}`);
       socket.terminate();
     });
   });
   socket.on('close', () =>
-    refusal === null ? failed(events, error, address) : closed(events, refusal),
+    rejection === null ? reportFailure(events, error, address) : reportRejection(events, rejection),
   );
   return {
     send: (text, written) => socket.send(text, () => written?.()),

@@ -3,16 +3,16 @@ import { isLoopback } from '../../client/loopback.js';
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { Executors } from '../task/attempts.js';
-import { engineSocket } from './docker/client.js';
+import { findDockerSocket } from './docker/client.js';
 import { ContainerExecutor, type ContainerOptions } from './docker/executor.js';
-import { ANYTHING } from './docker/policy.js';
+import { ALLOW_ALL } from './docker/policy.js';
 import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from '../resources/cgroups.js';
 import type { Devices } from '../resources/devices.js';
 import { createExecExecutor } from './exec/exec.js';
 import { chooseExecUser, type ExecUser, warnIfReadable } from './exec/exec-user.js';
 import type { Executor } from './executor.js';
 import { createHandlerExecutor } from './handler/handler.js';
-import type { Containment } from './exec/launcher.js';
+import type { Isolation } from './exec/launcher.js';
 import { openLimits } from './exec/limits.js';
 import { SharedMemoryLimit } from './exec/shared-memory-limit.js';
 import { createHandlerThreads } from './handler/threads.js';
@@ -21,9 +21,9 @@ import type { WorkerOptions } from '../options.js';
 const MAX_BLOCK_MS = 300_000;
 
 /** The executors of a worker, and what they can do. */
-export interface Equipment {
+export interface ExecutorSet {
   readonly executors: Executors;
-  readonly containment: Promise<Containment | null>;
+  readonly isolation: Promise<Isolation | null>;
   /** Programs are held to the memory and processor time that they asked for. */
   readonly limits: boolean;
   /** The memory limit of all programs together, or null if there is none. */
@@ -39,22 +39,22 @@ export interface Equipment {
 const runsProgramsByDefault = ({ handlers, managers }: WorkerOptions): boolean =>
   handlers === undefined && managers.every(isLoopback);
 
-export function executorsOf(
+export function createExecutors(
   options: WorkerOptions,
   devices: Devices,
   nodeId: () => string,
   clock: Clock,
   logger: Logger,
-): Equipment {
+): ExecutorSet {
   const { maxProcesses } = options;
   if (maxProcesses !== undefined && !(Number.isInteger(maxProcesses) && maxProcesses >= 1))
     throw new RangeError(`maxProcesses: expected a whole number from 1, got ${maxProcesses}`);
   const runsPrograms =
     options.executors === undefined && (options.exec ?? runsProgramsByDefault(options));
-  const execUser = runsPrograms ? execUserOf(options, logger) : null;
-  const { handler, handlers, close } = handlersOf(options, clock, logger);
+  const execUser = runsPrograms ? resolveExecUser(options, logger) : null;
+  const { handler, handlers, close } = createHandlers(options, clock, logger);
   const noPrograms = {
-    containment: Promise.resolve(null),
+    isolation: Promise.resolve(null),
     limits: false,
     maxMemoryMiB: null,
     execUser,
@@ -74,7 +74,7 @@ export function executorsOf(
     },
     clock,
     logger,
-    containment: options.containment ?? null,
+    isolation: options.isolation ?? null,
     limits: limits ?? SharedMemoryLimit.open(),
     user: execUser,
     hasGpus: () => devices.has('gpu'),
@@ -89,13 +89,13 @@ export function executorsOf(
     limits: limits !== null,
     maxMemoryMiB: limits?.maxMemoryMiB ?? null,
     execUser,
-    containment: exec.containment,
+    isolation: exec.isolation,
     handlers,
     close: closeBoth,
   };
 }
 
-function execUserOf(
+function resolveExecUser(
   { execUser, token, managers, secrets }: WorkerOptions,
   logger: Logger,
 ): ExecUser | null {
@@ -114,16 +114,16 @@ function execUserOf(
   return user;
 }
 
-function handlersOf(
+function createHandlers(
   options: WorkerOptions,
   clock: Clock,
   logger: Logger,
-): { readonly handler: Executor } & Pick<Equipment, 'handlers' | 'close'> {
+): { readonly handler: Executor } & Pick<ExecutorSet, 'handlers' | 'close'> {
   const { handlers = {}, maxBlockMs = MAX_BLOCK_MS } = options;
   if (handlers instanceof URL) {
     const threads = createHandlerThreads({
       module: handlers,
-      threads: threadsOf(options),
+      threads: getThreadCount(options),
       clock,
       logger,
     });
@@ -140,20 +140,20 @@ function handlersOf(
   };
 }
 
-export function threadsOf({ threads = availableParallelism() }: WorkerOptions): number {
+export function getThreadCount({ threads = availableParallelism() }: WorkerOptions): number {
   if (!Number.isInteger(threads) || threads < 1)
     throw new RangeError(`threads: expected a whole number from 1, got ${threads}`);
   return threads;
 }
 
 /** Returns null if tasks may not run containers here. */
-export function containersOf(
+export function createContainerExecutor(
   options: WorkerOptions,
-  rest: Omit<ContainerOptions, 'socket' | 'rules' | 'limits'>,
+  rest: Omit<ContainerOptions, 'socket' | 'policy' | 'limits'>,
 ): ContainerExecutor | null {
   const { containers = options.exec !== false && runsProgramsByDefault(options), executors } =
     options;
-  const socket = options.engine ?? engineSocket();
+  const socket = options.dockerHost ?? findDockerSocket();
   if (containers === false || executors !== undefined || socket === null) return null;
   const limits = {
     maxMemoryMiB: maxTaskMemoryMiB(options.capacity?.memoryMiB),
@@ -163,6 +163,6 @@ export function containersOf(
     ...rest,
     socket,
     limits,
-    rules: containers === true ? ANYTHING : containers,
+    policy: containers === true ? ALLOW_ALL : containers,
   });
 }

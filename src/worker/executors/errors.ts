@@ -1,40 +1,40 @@
 import type { Thrown } from '../../model/model.js';
-import { type AttemptEnding, ending, thrownText } from './executor.js';
+import { type ExecutionOutcome, createOutcome, safeString } from './executor.js';
 
 /**
  * A handler throws this when another try would fail, too. Its task then fails at once, even if it
- * has tries left. Any error with `final: true` has the same effect.
+ * has tries left. Any error with `nonRetryable: true` has the same effect.
  */
-export class FinalError extends Error {
-  readonly final = true;
+export class NonRetryableError extends Error {
+  readonly nonRetryable = true;
   constructor(message: string, options?: ErrorOptions) {
     super(message, options);
-    this.name = 'FinalError';
+    this.name = 'NonRetryableError';
   }
 }
 
 /** How many errors are reported: the thrown one and its causes. */
-const CHAIN_MAX = 5;
-const MESSAGE_CHARS_MAX = 4096;
-const NAME_CHARS_MAX = 256;
+const MAX_CHAIN_LENGTH = 5;
+const MAX_MESSAGE_CHARS = 4096;
+const MAX_NAME_CHARS = 256;
 
 /** The end of an attempt whose handler threw `error`. */
-export function threw(error: unknown): AttemptEnding {
-  return ending('failed', {
-    error: describeThrown(error),
-    thrown: chainOf(error),
-    final: isFinal(error),
+export function errorToOutcome(error: unknown): ExecutionOutcome {
+  return createOutcome('failed', {
+    error: formatErrorChain(error),
+    thrown: toErrorChain(error),
+    final: isNonRetryable(error),
   });
 }
 
 /** Describes the error and its causes, with their stacks. */
-export function describeThrown(error: unknown): string {
+export function formatErrorChain(error: unknown): string {
   try {
-    if (!(error instanceof Error)) return `the handler threw ${thrownText(error)}`;
-    let text = stackOf(error);
+    if (!(error instanceof Error)) return `the handler threw ${safeString(error)}`;
+    let text = formatStack(error);
     let { cause } = error;
-    for (let depth = 1; cause !== undefined && depth < CHAIN_MAX; depth++) {
-      text += `\ncaused by: ${describeCause(cause)}`;
+    for (let depth = 1; cause !== undefined && depth < MAX_CHAIN_LENGTH; depth++) {
+      text += `\ncaused by: ${formatCause(cause)}`;
       cause = cause instanceof Error ? cause.cause : undefined;
     }
     return text;
@@ -43,34 +43,34 @@ export function describeThrown(error: unknown): string {
   }
 }
 
-function stackOf(error: Error): string {
+function formatStack(error: Error): string {
   const head = `${error.name}: ${error.message}`;
   const stack = typeof error.stack === 'string' ? error.stack : head;
   return stack.startsWith(error.name) ? stack : `${head}\n${stack}`;
 }
 
-function describeCause(cause: unknown): string {
+function formatCause(cause: unknown): string {
   try {
-    return cause instanceof Error ? stackOf(cause) : thrownText(cause);
+    return cause instanceof Error ? formatStack(cause) : safeString(cause);
   } catch {
-    return thrownText(cause);
+    return safeString(cause);
   }
 }
 
 /** The value can be anything, and reading its properties can throw. */
-function chainOf(error: unknown): Thrown[] {
+function toErrorChain(error: unknown): Thrown[] {
   const chain: Thrown[] = [];
   try {
-    for (let next = error; next instanceof Error && chain.length < CHAIN_MAX; next = next.cause) {
+    for (let next = error; next instanceof Error && chain.length < MAX_CHAIN_LENGTH; next = next.cause) {
       const { name, message } = next;
       const { code } = next as { readonly code?: unknown };
       const known = typeof code === 'number' ? Number.isFinite(code) : typeof code === 'string';
       chain.push({
-        name: String(name).slice(0, NAME_CHARS_MAX),
-        message: String(message).slice(0, MESSAGE_CHARS_MAX),
+        name: String(name).slice(0, MAX_NAME_CHARS),
+        message: String(message).slice(0, MAX_MESSAGE_CHARS),
         code: known
           ? typeof code === 'string'
-            ? code.slice(0, NAME_CHARS_MAX)
+            ? code.slice(0, MAX_NAME_CHARS)
             : (code as number)
           : null,
       });
@@ -81,9 +81,9 @@ function chainOf(error: unknown): Thrown[] {
   return chain;
 }
 
-function isFinal(error: unknown): boolean {
+function isNonRetryable(error: unknown): boolean {
   try {
-    return error instanceof Error && (error as { readonly final?: unknown }).final === true;
+    return error instanceof Error && (error as { readonly nonRetryable?: unknown }).nonRetryable === true;
   } catch {
     return false;
   }

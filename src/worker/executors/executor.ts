@@ -2,7 +2,7 @@ import type { Static } from 'typebox';
 import { nonDefaultFields } from '../../cluster/codec/fields.js';
 import { type AttemptResult, NO_RESULT } from '../../model/model.js';
 import type { Assignment, ReportedResultSchema } from '../../protocol/worker-schemas.js';
-import type { Given } from '../resources/attempt-resources.js';
+import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { AttemptOutput } from './output.js';
 
 export type { AttemptResult };
@@ -12,7 +12,7 @@ export type ReportedResult = Static<typeof ReportedResultSchema>;
 export type StopReason = 'cancelled' | 'superseded' | 'timeout' | 'shutdown';
 
 /** How an attempt ended. `bytes` is the approximate length of the result as JSON. */
-export interface AttemptEnding {
+export interface ExecutionOutcome {
   readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'returned';
   readonly result: AttemptResult;
   readonly bytes: number;
@@ -25,7 +25,7 @@ export interface RunningAttempt {
    */
   stop(reason: StopReason, graceMs: number): void;
   /** Settles exactly once, never rejects. */
-  readonly done: Promise<AttemptEnding>;
+  readonly done: Promise<ExecutionOutcome>;
   /**
    * Returns null if nothing of the attempt runs any more. Otherwise a part of it could not be
    * ended, and the promise resolves when that part is gone. Called at most once, after `done`.
@@ -44,28 +44,28 @@ export interface ExecutorHooks {
  * as `failed`.
  */
 export interface Executor {
-  start(assignment: Assignment, hooks: ExecutorHooks, given?: Given): RunningAttempt;
+  start(assignment: Assignment, hooks: ExecutorHooks, resources?: AttemptResources): RunningAttempt;
 }
 
 /** Longer error texts are cut. */
-export const ERROR_CHARS_MAX = 16_384;
+export const MAX_ERROR_CHARS = 16_384;
 
-export const failure = (error: string): AttemptEnding => ending('failed', { error });
+export const failure = (error: string): ExecutionOutcome => createOutcome('failed', { error });
 
 /** A failure with a code, which is also the beginning of the text. */
-export const refusal = (
+export const codedFailure = (
   code: string,
   message: string,
-  what: Partial<AttemptResult> = {},
-): AttemptEnding =>
-  ending('failed', {
-    ...what,
+  fields: Partial<AttemptResult> = {},
+): ExecutionOutcome =>
+  createOutcome('failed', {
+    ...fields,
     error: `${code}: ${message}`,
     thrown: [{ name: 'Error', message, code }],
   });
 
 /** Describes a thrown value. It can be anything, even a proxy that throws when it is converted. */
-export function thrownText(thrown: unknown): string {
+export function safeString(thrown: unknown): string {
   try {
     return String(thrown);
   } catch {
@@ -73,18 +73,18 @@ export function thrownText(thrown: unknown): string {
   }
 }
 
-export function ending(
-  state: AttemptEnding['state'],
-  what: Partial<AttemptResult>,
+export function createOutcome(
+  state: ExecutionOutcome['state'],
+  fields: Partial<AttemptResult>,
   valueBytes = 0,
-): AttemptEnding {
-  const { error = null } = what;
+): ExecutionOutcome {
+  const { error = null } = fields;
   const result: AttemptResult = {
     ...NO_RESULT,
-    ...what,
+    ...fields,
     error:
-      error !== null && error.length > ERROR_CHARS_MAX
-        ? `${error.slice(0, ERROR_CHARS_MAX)}...`
+      error !== null && error.length > MAX_ERROR_CHARS
+        ? `${error.slice(0, MAX_ERROR_CHARS)}...`
         : error,
   };
   const outputBytes =
@@ -97,14 +97,14 @@ export function ending(
 }
 
 /** Adds the output of the attempt, if there is some. */
-export function withOutput(end: AttemptEnding, output: AttemptOutput): AttemptEnding {
+export function withOutput(outcome: ExecutionOutcome, output: AttemptOutput): ExecutionOutcome {
   // PERF: most handlers write nothing.
-  if (output.total === 0) return end;
+  if (output.total === 0) return outcome;
   const written = output.result();
   return {
-    ...end,
-    result: { ...end.result, ...written },
-    bytes: end.bytes + written.output.length,
+    ...outcome,
+    result: { ...outcome.result, ...written },
+    bytes: outcome.bytes + written.output.length,
   };
 }
 
@@ -112,11 +112,11 @@ export function withOutput(end: AttemptEnding, output: AttemptOutput): AttemptEn
  * The result as it is reported, without default values. PERF: they would be most of a report's
  * bytes.
  */
-export const reported = (result: AttemptResult): ReportedResult =>
+export const toReportedResult = (result: AttemptResult): ReportedResult =>
   nonDefaultFields<AttemptResult>(NO_RESULT, result);
 
 /** The state of an attempt that was told to stop, even if it then succeeded. */
-export function stoppedState(reason: StopReason): AttemptEnding['state'] {
+export function stoppedState(reason: StopReason): ExecutionOutcome['state'] {
   switch (reason) {
     case 'cancelled':
       return 'cancelled';
@@ -130,7 +130,7 @@ export function stoppedState(reason: StopReason): AttemptEnding['state'] {
   }
 }
 
-export function stoppedText(reason: StopReason, timeoutMs: number): string {
+export function formatStopReason(reason: StopReason, timeoutMs: number): string {
   switch (reason) {
     case 'cancelled':
       return 'cancelled';

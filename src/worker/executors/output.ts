@@ -3,7 +3,7 @@ import type { Clock } from '../../clock.js';
 import type { AttemptResult } from '../../model/model.js';
 import type { LogAnswer } from '../../protocol/log-schemas.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
-import type { Mask, MaskedStream } from '../task/mask.js';
+import type { SecretMask, MaskedStream } from '../task/mask.js';
 import type { OutputStream } from './exec/launcher.js';
 
 /** How much output stays with the result: the last bytes of stdout and stderr together. */
@@ -12,12 +12,12 @@ export const OUTPUT_BYTES = 64 << 10;
  * How many switches between the streams are kept. A program that switches more often loses its
  * oldest output earlier.
  */
-export const CHANGES_MAX = 4096;
+export const MAX_SEGMENTS = 4096;
 
-const FIRST_BYTES = 1024;
+const INITIAL_BYTES = 1024;
 
 /** A part of what a program wrote, in the order in which it was read. */
-export interface Output {
+export interface OutputChunk {
   /** The position of the first byte in the whole output. */
   readonly from: number;
   readonly bytes: Buffer;
@@ -25,7 +25,7 @@ export interface Output {
    * The lengths in bytes of alternating parts: stdout, stderr, stdout... The first can be 0. Their
    * sum is the length of `bytes`.
    */
-  readonly turns: readonly number[];
+  readonly segments: readonly number[];
 }
 
 /**
@@ -36,10 +36,10 @@ export class OutputRing {
   #capacity: number;
   #ring: Buffer | null = null;
   #written = 0;
-  /** The lengths of the parts, as in `Output`, from the oldest one that is kept. */
-  #turns: number[] = [0];
-  /** The number of bytes before the first part in `turns`. */
-  #forgotten = 0;
+  /** The lengths of the parts, as in `OutputChunk`, from the oldest one that is kept. */
+  #segments: number[] = [0];
+  /** The number of bytes before the first part in `segments`. */
+  #droppedBytes = 0;
 
   constructor(capacity: number) {
     this.#capacity = capacity;
@@ -52,34 +52,34 @@ export class OutputRing {
 
   /** The position of the oldest byte that is kept. */
   get begin(): number {
-    return Math.max(this.#forgotten, this.#written - this.#capacity);
+    return Math.max(this.#droppedBytes, this.#written - this.#capacity);
   }
 
   write(stream: OutputStream, chunk: Uint8Array): void {
     if (chunk.length === 0) return;
-    this.#ring = this.#grown(Math.min(this.#capacity, this.#written + chunk.length));
+    this.#ring = this.#grow(Math.min(this.#capacity, this.#written + chunk.length));
     this.#written += chunk.length;
     const tail =
       chunk.length > this.#capacity ? chunk.subarray(chunk.length - this.#capacity) : chunk;
     // The byte at position N is stored at N modulo the capacity.
-    const at = (this.#written - tail.length) % this.#capacity;
-    const first = Math.min(tail.length, this.#capacity - at);
-    this.#ring.set(tail.subarray(0, first), at);
+    const offset = (this.#written - tail.length) % this.#capacity;
+    const first = Math.min(tail.length, this.#capacity - offset);
+    this.#ring.set(tail.subarray(0, first), offset);
     if (first < tail.length) this.#ring.set(tail.subarray(first), 0);
-    const odd = this.#turns.length % 2 === 0;
-    if (odd !== (stream === 'stderr')) this.#turns.push(0);
-    (this.#turns[this.#turns.length - 1] as number) += chunk.length;
-    if (this.#turns.length > 2 * CHANGES_MAX) this.#forget();
+    const odd = this.#segments.length % 2 === 0;
+    if (odd !== (stream === 'stderr')) this.#segments.push(0);
+    (this.#segments[this.#segments.length - 1] as number) += chunk.length;
+    if (this.#segments.length > 2 * MAX_SEGMENTS) this.#dropOldestSegments();
   }
 
   /**
    * PERF: most programs write a line or two. Nothing has wrapped around before the ring is full, so
    * each byte keeps its index.
    */
-  #grown(bytes: number): Buffer {
+  #grow(bytes: number): Buffer {
     const ring = this.#ring;
     if (ring !== null && ring.length >= bytes) return ring;
-    const larger = Buffer.allocUnsafe(Math.min(this.#capacity, Math.max(FIRST_BYTES, 2 * bytes)));
+    const larger = Buffer.allocUnsafe(Math.min(this.#capacity, Math.max(INITIAL_BYTES, 2 * bytes)));
     ring?.copy(larger);
     return larger;
   }
@@ -88,8 +88,8 @@ export class OutputRing {
    * Returns all output that is kept. If the beginning was cut within a character (UTF-8), it starts
    * with the next character.
    */
-  output(): Output {
-    if (this.#turns.length > CHANGES_MAX) this.#forget();
+  output(): OutputChunk {
+    if (this.#segments.length > MAX_SEGMENTS) this.#dropOldestSegments();
     const whole = this.slice(this.begin, this.#written);
     if (whole.from === 0) return whole;
     let cut = 0;
@@ -100,10 +100,10 @@ export class OutputRing {
   }
 
   /** Returns a copy of the bytes at these positions: begin <= from <= to <= total. */
-  slice(from: number, to: number): Output {
+  slice(from: number, to: number): OutputChunk {
     const ring = this.#ring;
     const capacity = this.#capacity;
-    if (ring === null || from === to) return { from, bytes: Buffer.alloc(0), turns: [] };
+    if (ring === null || from === to) return { from, bytes: Buffer.alloc(0), segments: [] };
     const [start, end] = [from % capacity, ((to - 1) % capacity) + 1];
     const bytes =
       start < end
@@ -112,13 +112,13 @@ export class OutputRing {
     return {
       from,
       bytes,
-      turns: turnsBetween(this.#turns, from - this.#forgotten, to - this.#forgotten),
+      segments: turnsBetween(this.#segments, from - this.#droppedBytes, to - this.#droppedBytes),
     };
   }
 
   /** Whether the ring can take `length` more bytes and still hold the whole output. */
-  holds(length: number): boolean {
-    return this.#written + length <= this.#capacity && this.#turns.length < 2 * CHANGES_MAX;
+  canHold(length: number): boolean {
+    return this.#written + length <= this.#capacity && this.#segments.length < 2 * MAX_SEGMENTS;
   }
 
   /** Frees unused memory. Nothing can be written after this. */
@@ -126,17 +126,17 @@ export class OutputRing {
     const { from, bytes } = this.slice(this.begin, this.#written);
     if (this.#ring === null || bytes.length === this.#capacity) return;
     this.#capacity = Math.max(1, bytes.length);
-    const at = from % this.#capacity;
+    const offset = from % this.#capacity;
     this.#ring = Buffer.concat([
-      bytes.subarray(this.#capacity - at),
-      bytes.subarray(0, this.#capacity - at),
+      bytes.subarray(this.#capacity - offset),
+      bytes.subarray(0, this.#capacity - offset),
     ]);
   }
 
   /** Drops the oldest parts: an even number of them, so that the first one is still of stdout. */
-  #forget(): void {
-    const surplus = this.#turns.length - CHANGES_MAX;
-    for (const length of this.#turns.splice(0, surplus + (surplus % 2))) this.#forgotten += length;
+  #dropOldestSegments(): void {
+    const surplus = this.#segments.length - MAX_SEGMENTS;
+    for (const length of this.#segments.splice(0, surplus + (surplus % 2))) this.#droppedBytes += length;
   }
 }
 
@@ -154,11 +154,11 @@ export interface OutputStore {
    */
   append(stream: OutputStream, chunk: Uint8Array): void;
   /** Reads at most `PAGE_BYTES` from this position. Rejects if they have been removed. */
-  read(from: number): Promise<Output>;
+  read(from: number): Promise<OutputChunk>;
   end(): void;
 }
 /** Creates the stores. */
-export interface OutputShelf {
+export interface OutputStoreFactory {
   open(assignment: Assignment): OutputStore;
 }
 
@@ -173,17 +173,17 @@ export const PAGE_BYTES = 64 << 10;
 export class AttemptOutput {
   readonly #ring = new OutputRing(OUTPUT_BYTES);
   readonly #assignment: Assignment | null;
-  readonly #shelf: OutputShelf | null;
+  readonly #logStore: OutputStoreFactory | null;
   #store: OutputStore | null = null;
   /** PERF: created with the first reader that waits. */
   #readers: Set<() => void> | null = null;
-  #over = false;
+  #finished = false;
   #masked: Readonly<Record<OutputStream, MaskedStream>> | null = null;
 
   /** Without a shelf only the last part of the output is kept. */
-  constructor(assignment: Assignment | null = null, shelf: OutputShelf | null = null) {
+  constructor(assignment: Assignment | null = null, logStore: OutputStoreFactory | null = null) {
     this.#assignment = assignment;
-    this.#shelf = shelf;
+    this.#logStore = logStore;
   }
 
   /** The number of bytes that were written. */
@@ -197,13 +197,13 @@ export class AttemptOutput {
   }
 
   /** From now on, secrets in the output are replaced. */
-  mask(mask: Mask): void {
+  mask(mask: SecretMask): void {
     if (!mask.isEmpty) this.#masked = { stdout: mask.stream(), stderr: mask.stream() };
   }
 
   /** Copies the chunk. */
   write(stream: OutputStream, chunk: Uint8Array): void {
-    this.#keep(stream, this.#masked === null ? chunk : this.#masked[stream].write(chunk));
+    this.#append(stream, this.#masked === null ? chunk : this.#masked[stream].write(chunk));
   }
 
   /**
@@ -212,21 +212,21 @@ export class AttemptOutput {
   #flush(): void {
     if (this.#masked !== null)
       for (const stream of ['stdout', 'stderr'] as const)
-        this.#keep(stream, this.#masked[stream].end());
+        this.#append(stream, this.#masked[stream].end());
   }
 
-  #keep(stream: OutputStream, chunk: Uint8Array): void {
-    if (chunk.length === 0 || this.#over) return;
+  #append(stream: OutputStream, chunk: Uint8Array): void {
+    if (chunk.length === 0 || this.#finished) return;
     const assignment = this.#assignment;
-    const shelf = this.#shelf;
+    const logStore = this.#logStore;
     const ring = this.#ring;
     if (
       this.#store === null &&
-      shelf !== null &&
+      logStore !== null &&
       assignment !== null &&
-      (assignment.keepLog > 0 || !ring.holds(chunk.length))
+      (assignment.keepLog > 0 || !ring.canHold(chunk.length))
     )
-      this.#store = withOutputSoFar(shelf.open(assignment), ring.slice(ring.begin, ring.total));
+      this.#store = withOutputSoFar(logStore.open(assignment), ring.slice(ring.begin, ring.total));
     this.#store?.append(stream, chunk);
     ring.write(stream, chunk);
     this.#wake();
@@ -235,14 +235,14 @@ export class AttemptOutput {
   /** The output for the result of the attempt. */
   result(): OutputFields {
     this.#flush();
-    const { from, bytes, turns } = this.#ring.output();
-    return { ...writtenOf(bytes, turns), outputFrom: from, outputTruncated: from > 0 };
+    const { from, bytes, segments } = this.#ring.output();
+    return { ...writtenOf(bytes, segments), outputFrom: from, outputTruncated: from > 0 };
   }
 
   /** The attempt has ended. Later writes are ignored. */
   end(): void {
     this.#flush();
-    this.#over = true;
+    this.#finished = true;
     this.#ring.shrink();
     this.#store?.end();
     this.#wake();
@@ -253,15 +253,15 @@ export class AttemptOutput {
    * `waitMs` for output if there is none yet.
    */
   async read(from: number, waitMs: number, clock: Clock): Promise<NonNullable<LogAnswer>> {
-    if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.#over)
-      await this.#news(waitMs, clock);
-    return answerOf(
-      await this.#piece(from < 0 ? Math.max(0, this.total + from) : from),
-      (to) => this.#over && to >= this.total,
+    if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.#finished)
+      await this.#waitForOutput(waitMs, clock);
+    return toLogResponse(
+      await this.#readChunk(from < 0 ? Math.max(0, this.total + from) : from),
+      (to) => this.#finished && to >= this.total,
     );
   }
 
-  async #piece(from: number): Promise<Output> {
+  async #readChunk(from: number): Promise<OutputChunk> {
     const ring = this.#ring;
     const store = this.#store;
     if (from < ring.begin && store !== null && from < store.total) {
@@ -276,7 +276,7 @@ export class AttemptOutput {
       : ring.slice(Math.min(from, ring.total), Math.min(from + PAGE_BYTES, ring.total));
   }
 
-  #news(waitMs: number, clock: Clock): Promise<void> {
+  #waitForOutput(waitMs: number, clock: Clock): Promise<void> {
     this.#readers ??= new Set();
     const readers = this.#readers;
     return new Promise((resolve) => {
@@ -296,32 +296,32 @@ export class AttemptOutput {
 }
 
 /** Copies the output so far into a new store. */
-function withOutputSoFar(store: OutputStore, { bytes, turns }: Output): OutputStore {
-  let at = 0;
-  for (const [turn, length] of turns.entries()) {
-    store.append(turn % 2 === 0 ? 'stdout' : 'stderr', bytes.subarray(at, at + length));
-    at += length;
+function withOutputSoFar(store: OutputStore, { bytes, segments }: OutputChunk): OutputStore {
+  let offset = 0;
+  for (const [index, length] of segments.entries()) {
+    store.append(index % 2 === 0 ? 'stdout' : 'stderr', bytes.subarray(offset, offset + length));
+    offset += length;
   }
   return store;
 }
 
-/** `isOver` returns whether the output is complete and ends at this position. */
-export function answerOf(piece: Output, isOver: (to: number) => boolean): NonNullable<LogAnswer> {
-  const end = piece.from + piece.bytes.length;
-  const whole = isOver(end) ? piece : withoutBrokenEnd(piece);
+/** `isComplete` returns whether the output is complete and ends at this position. */
+export function toLogResponse(chunk: OutputChunk, isComplete: (to: number) => boolean): NonNullable<LogAnswer> {
+  const end = chunk.from + chunk.bytes.length;
+  const whole = isComplete(end) ? chunk : trimPartialCharacter(chunk);
   const to = whole.from + whole.bytes.length;
-  return { ...writtenOf(whole.bytes, whole.turns), from: whole.from, to, over: isOver(to) };
+  return { ...writtenOf(whole.bytes, whole.segments), from: whole.from, to, over: isComplete(to) };
 }
 
 /** Cuts off an incomplete character (UTF-8) at the end. The next piece has all of it. */
-function withoutBrokenEnd(piece: Output): Output {
-  const { from, bytes, turns } = piece;
+function trimPartialCharacter(chunk: OutputChunk): OutputChunk {
+  const { from, bytes, segments } = chunk;
   let lead = bytes.length - 1;
   while (lead > bytes.length - 4 && lead > 0 && ((bytes[lead] as number) & 0xc0) === 0x80) lead--;
   const first = bytes[lead] ?? 0;
   const length = first >= 0xf0 ? 4 : first >= 0xe0 ? 3 : first >= 0xc0 ? 2 : 1;
   const surplus = bytes.length - lead;
-  const last = turns.at(-1) ?? 0;
-  if (lead <= 0 || surplus >= length || last < surplus) return piece;
-  return { from, bytes: bytes.subarray(0, lead), turns: [...turns.slice(0, -1), last - surplus] };
+  const last = segments.at(-1) ?? 0;
+  if (lead <= 0 || surplus >= length || last < surplus) return chunk;
+  return { from, bytes: bytes.subarray(0, lead), segments: [...segments.slice(0, -1), last - surplus] };
 }

@@ -1,12 +1,12 @@
 /** The devices and secrets that an attempt has while it runs. */
-export interface Given {
+export interface AttemptResources {
   /** The ids of its devices, by kind. No other attempt uses them. */
   readonly devices: { readonly [kind: string]: readonly string[] };
   /** The values by name. Only the attempt gets them. */
   readonly secrets: { readonly [name: string]: string };
 }
 
-export const NOTHING_GIVEN: Given = { devices: {}, secrets: {} };
+export const NO_ATTEMPT_RESOURCES: AttemptResources = { devices: {}, secrets: {} };
 
 /** `QUORATE_DEVICE_GPU` */
 export const deviceVariable = (kind: string): string =>
@@ -16,7 +16,7 @@ export const deviceVariable = (kind: string): string =>
  * The environment variables for a program: secrets under their names, devices as
  * `QUORATE_DEVICE_GPU=0,1`, and GPUs also as CUDA expects them.
  */
-export function variablesOf({ devices, secrets }: Given): Record<string, string> {
+export function toEnvironment({ devices, secrets }: AttemptResources): Record<string, string> {
   const variables: Record<string, string> = { ...secrets };
   for (const [kind, ids] of Object.entries(devices))
     variables[deviceVariable(kind)] = ids.join(',');

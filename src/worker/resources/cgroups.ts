@@ -7,10 +7,10 @@ import { dirname, join, relative } from 'node:path';
  * limits.
  */
 
-export type Controller = 'memory' | 'cpu' | 'pids';
+export type CgroupController = 'memory' | 'cpu' | 'pids';
 
 /** The group of this process under one controller. */
-export interface Place {
+export interface CgroupPath {
   readonly version: 1 | 2;
   /** Where the hierarchy is mounted, and the group's own directory there or below. */
   readonly mount: string;
@@ -21,7 +21,7 @@ export interface Place {
  * `groups` is the text of /proc/self/cgroup, `mounts` that of /proc/self/mountinfo. Returns null if
  * the controller is not mounted.
  */
-export function placeOf(controller: Controller, groups: string, mounts: string): Place | null {
+export function parseCgroupPath(controller: CgroupController, groups: string, mounts: string): CgroupPath | null {
   const mounted = mounts.split('\n').flatMap((line) => {
     const [before = '', after = ''] = line.split(' - ');
     const [, , , root = '', mount = ''] = before.split(' ');
@@ -40,55 +40,55 @@ export function placeOf(controller: Controller, groups: string, mounts: string):
   const joined = groups.split('\n').map((line) => /^\d+:([^:]*):(.*)$/.exec(line) ?? []);
   // A controller belongs to one version at a time.
   for (const version of [1, 2] as const) {
-    const at = mounted.find(
-      (each) => each.version === version && (version === 2 || each.options.includes(controller)),
+    const hierarchy = mounted.find(
+      (item) => item.version === version && (version === 2 || item.options.includes(controller)),
     );
     const [, , path] =
       joined.find(([, controllers]) =>
         version === 1 ? controllers?.split(',').includes(controller) : controllers === '',
       ) ?? [];
-    if (at === undefined || path === undefined) continue;
+    if (hierarchy === undefined || path === undefined) continue;
     // In a container, the mount's root is the container's own group. Version 1 still shows the path
     // outside of the container.
-    const below = relative(at.root, path);
+    const below = relative(hierarchy.root, path);
     return {
       version,
-      mount: at.mount,
-      directory: below.startsWith('..') ? at.mount : join(at.mount, below),
+      mount: hierarchy.mount,
+      directory: below.startsWith('..') ? hierarchy.mount : join(hierarchy.mount, below),
     };
   }
   return null;
 }
 
-export function ownPlace(controller: Controller): Place | null {
-  const groups = textOf('/proc/self/cgroup');
-  const mounts = textOf('/proc/self/mountinfo');
-  return groups === null || mounts === null ? null : placeOf(controller, groups, mounts);
+export function findOwnCgroup(controller: CgroupController): CgroupPath | null {
+  const groups = tryReadFile('/proc/self/cgroup');
+  const mounts = tryReadFile('/proc/self/mountinfo');
+  return groups === null || mounts === null ? null : parseCgroupPath(controller, groups, mounts);
 }
 
 /**
  * The smallest limit of a group and its ancestors, in bytes, millicores or processes. Infinity if
  * there is none.
  */
-export function limitAt(controller: Controller, { version, mount, directory }: Place): number {
+export function readEffectiveLimit(controller: CgroupController, { version, mount, directory }: CgroupPath): number {
   let least = Number.POSITIVE_INFINITY;
   for (let group = directory; group.startsWith(mount); group = dirname(group))
-    least = Math.min(least, limitOf(controller, version, group));
+    least = Math.min(least, readLimit(controller, version, group));
   return least;
 }
 
 /** The limit of one group, without its ancestors. */
-export function limitOf(controller: Controller, version: 1 | 2, group: string): number {
-  const words = (name: string): string[] => (textOf(join(group, name)) ?? '').trim().split(' ');
+export function readLimit(controller: CgroupController, version: 1 | 2, group: string): number {
+  const readFields = (name: string): string[] => (tryReadFile(join(group, name)) ?? '').trim().split(' ');
   const amount = (text: string | undefined): number =>
     text !== undefined && /^\d+$/.test(text) ? Number(text) : Number.POSITIVE_INFINITY;
   if (controller === 'memory')
-    return amount(words(version === 1 ? 'memory.limit_in_bytes' : 'memory.max')[0]);
-  if (controller === 'pids') return amount(words('pids.max')[0]);
+    return amount(readFields(version === 1 ? 'memory.limit_in_bytes' : 'memory.max')[0]);
+  if (controller === 'pids') return amount(readFields('pids.max')[0]);
   const [quota, period] =
     version === 1
-      ? [words('cpu.cfs_quota_us')[0], words('cpu.cfs_period_us')[0]]
-      : words('cpu.max');
+      ? [readFields('cpu.cfs_quota_us')[0], readFields('cpu.cfs_period_us')[0]]
+      : readFields('cpu.max');
   return (1000 * amount(quota)) / Number(period || Number.NaN) || Number.POSITIVE_INFINITY;
 }
 
@@ -97,9 +97,9 @@ export function limitOf(controller: Controller, version: 1 | 2, group: string): 
  * than the machine.
  */
 export function ownLimits(): { readonly cpuMillis: number; readonly memoryMiB: number } {
-  const limit = (controller: Controller): number => {
-    const place = ownPlace(controller);
-    return place === null ? Number.POSITIVE_INFINITY : limitAt(controller, place);
+  const limit = (controller: CgroupController): number => {
+    const cgroup = findOwnCgroup(controller);
+    return cgroup === null ? Number.POSITIVE_INFINITY : readEffectiveLimit(controller, cgroup);
   };
   return {
     cpuMillis: Math.floor(Math.min(availableParallelism() * 1000, limit('cpu'))),
@@ -127,20 +127,20 @@ export const maxTaskMemoryMiB = (capacityMiB = 0): number =>
  * score already, so only the maximum is above it.
  */
 export function oomScoreAdjFor(memoryMiB: number): number {
-  return memoryMiB === 0 || Number(textOf('/proc/self/oom_score_adj')) > 0 ? 1000 : 500;
+  return memoryMiB === 0 || Number(tryReadFile('/proc/self/oom_score_adj')) > 0 ? 1000 : 500;
 }
 
 /** How many processes of a group the kernel has killed for lack of memory. */
 export function countOomKills(version: 1 | 2, group: string): number {
   return Number(
     /^oom_kill (\d+)/m.exec(
-      textOf(join(group, version === 1 ? 'memory.oom_control' : 'memory.events')) ?? '',
+      tryReadFile(join(group, version === 1 ? 'memory.oom_control' : 'memory.events')) ?? '',
     )?.[1] ?? 0,
   );
 }
 
 /** Returns null if the file cannot be read. */
-export function textOf(path: string): string | null {
+export function tryReadFile(path: string): string | null {
   try {
     return readFileSync(path, 'utf8');
   } catch {

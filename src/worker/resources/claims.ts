@@ -2,7 +2,7 @@ import { createServer, type Server } from 'node:net';
 import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { DeviceIds, Devices } from './devices.js';
-import { orphanedDevices } from '../executors/exec/processes.js';
+import { findOrphanedDevices } from '../executors/exec/processes.js';
 import { deviceVariable } from './attempt-resources.js';
 
 const RETRY_MS = 500;
@@ -14,11 +14,11 @@ const RETRY_MS = 500;
  * seconds. So a worker offers only the devices that it has claimed, and keeps trying to claim the
  * others.
  */
-export class Claims {
+export class DeviceClaims {
   readonly #devices: Devices;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #onOffer: () => void;
+  readonly #onDevicesChanged: () => void;
   readonly #sockets: Server[] = [];
   #timer: Timer | null = null;
   #closed = false;
@@ -27,20 +27,20 @@ export class Claims {
     readonly devices: Devices;
     readonly clock: Clock;
     readonly logger: Logger;
-    readonly onOffer: () => void;
+    readonly onDevicesChanged: () => void;
   }) {
     this.#devices = options.devices;
     this.#clock = options.clock;
     this.#logger = options.logger;
-    this.#onOffer = options.onOffer;
+    this.#onDevicesChanged = options.onDevicesChanged;
   }
 
   /** Resolves after the first try to claim the devices. */
   async begin(): Promise<void> {
-    const wanted = this.#devices.offer;
-    if (isEmpty(wanted)) return;
-    this.#devices.mark(wanted, 'stuck');
-    const unclaimed = await this.#claim(wanted);
+    const requested = this.#devices.allocatable;
+    if (isEmpty(requested)) return;
+    this.#devices.mark(requested, 'stuck');
+    const unclaimed = await this.#claim(requested);
     if (isEmpty(unclaimed)) return;
     this.#logger.log(
       'info',
@@ -59,33 +59,33 @@ export class Claims {
   #retry(unclaimed: DeviceIds): void {
     if (this.#closed || isEmpty(unclaimed)) return;
     this.#timer = this.#clock.after(RETRY_MS, async () => {
-      const left = await this.#claim(unclaimed);
-      if (JSON.stringify(left) !== JSON.stringify(unclaimed)) this.#onOffer();
-      this.#retry(left);
+      const remaining = await this.#claim(unclaimed);
+      if (JSON.stringify(remaining) !== JSON.stringify(unclaimed)) this.#onDevicesChanged();
+      this.#retry(remaining);
     });
   }
 
   /** Returns the devices that could not be claimed. */
-  async #claim(wanted: DeviceIds): Promise<DeviceIds> {
-    const inUse = orphanedDevices();
-    const left: Record<string, string[]> = {};
-    for (const [kind, ids] of Object.entries(wanted)) {
+  async #claim(requested: DeviceIds): Promise<DeviceIds> {
+    const inUse = findOrphanedDevices();
+    const remaining: Record<string, string[]> = {};
+    for (const [kind, ids] of Object.entries(requested)) {
       const variable = `${deviceVariable(kind)}=`;
       const used = new Set(
         inUse
-          .filter((each) => each.startsWith(variable))
-          .flatMap((each) => each.slice(variable.length).split(',')),
+          .filter((item) => item.startsWith(variable))
+          .flatMap((item) => item.slice(variable.length).split(',')),
       );
       for (const id of ids) {
-        if (!used.has(id) && (await this.#hold(`quorate ${kind} ${id}`)))
+        if (!used.has(id) && (await this.#lock(`quorate ${kind} ${id}`)))
           this.#devices.mark({ [kind]: [id] }, 'free');
-        else left[kind] = [...(left[kind] ?? []), id];
+        else remaining[kind] = [...(remaining[kind] ?? []), id];
       }
     }
-    return left;
+    return remaining;
   }
 
-  #hold(name: string): Promise<boolean> {
+  #lock(name: string): Promise<boolean> {
     if (process.platform !== 'linux') return Promise.resolve(true);
     return new Promise((resolve) => {
       const socket = createServer((connection) => connection.destroy());

@@ -1,17 +1,17 @@
 import type { DeviceCounts } from '../../model/model.js';
-import type { Given } from './attempt-resources.js';
+import type { AttemptResources } from './attempt-resources.js';
 
-export type DeviceIds = Given['devices'];
+export type DeviceIds = AttemptResources['devices'];
 
 /** stuck: something that outlived its attempt still uses the device. */
-type State = 'free' | 'taken' | 'stuck';
+type DeviceState = 'free' | 'taken' | 'stuck';
 
 /**
  * The devices of this node. The cluster counts them, and the worker chooses the ids, because only
  * the worker knows when the last process of an attempt is gone (docs/decisions/0023).
  */
 export class Devices {
-  readonly #states = new Map<string, Map<string, State>>();
+  readonly #states = new Map<string, Map<string, DeviceState>>();
 
   constructor(devices: DeviceIds = {}) {
     for (const [kind, ids] of Object.entries(devices)) this.add(kind, ids);
@@ -26,37 +26,37 @@ export class Devices {
   }
 
   /** The devices that the cluster can assign. */
-  get offer(): DeviceIds {
+  get allocatable(): DeviceIds {
     return Object.fromEntries(
       [...this.#states.keys()].map((kind) => [kind, this.#ids(kind, (state) => state !== 'stuck')]),
     );
   }
 
   /** Whether the node offers enough devices of each kind, free or taken. */
-  offers(wanted: DeviceCounts): boolean {
-    return Object.entries(wanted).every(
+  canSatisfy(requested: DeviceCounts): boolean {
+    return Object.entries(requested).every(
       ([kind, count]) => count <= this.#ids(kind, (state) => state !== 'stuck').length,
     );
   }
 
   /** Takes the wanted number of each kind, or returns null if not all of them are free. */
-  take(wanted: DeviceCounts): DeviceIds | null {
-    const taken = Object.entries(wanted).map(
+  allocate(requested: DeviceCounts): DeviceIds | null {
+    const taken = Object.entries(requested).map(
       ([kind, count]) =>
         [kind, this.#ids(kind, (state) => state === 'free').slice(0, count)] as const,
     );
-    if (taken.some(([kind, ids]) => ids.length < (wanted[kind] as number))) return null;
+    if (taken.some(([kind, ids]) => ids.length < (requested[kind] as number))) return null;
     const devices = Object.fromEntries(taken);
     this.mark(devices, 'taken');
     return devices;
   }
 
-  mark(devices: DeviceIds, state: State): void {
+  mark(devices: DeviceIds, state: DeviceState): void {
     for (const [kind, ids] of Object.entries(devices))
       for (const id of ids) this.#states.get(kind)?.set(id, state);
   }
 
-  #ids(kind: string, are: (state: State) => boolean): string[] {
-    return [...(this.#states.get(kind) ?? [])].filter(([, state]) => are(state)).map(([id]) => id);
+  #ids(kind: string, matches: (state: DeviceState) => boolean): string[] {
+    return [...(this.#states.get(kind) ?? [])].filter(([, state]) => matches(state)).map(([id]) => id);
   }
 }

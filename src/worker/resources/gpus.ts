@@ -6,7 +6,7 @@ import type { Logger } from '../../logger.js';
  * A healthy driver without persistence mode may need seconds. One that hangs never answers, and its
  * nvidia-smi cannot be killed.
  */
-const ANSWER_MS = 20_000;
+const TIMEOUT_MS = 20_000;
 
 /**
  * Returns the UUIDs of the GPUs that nvidia-smi lists, because CUDA may number them in another
@@ -16,24 +16,24 @@ const ANSWER_MS = 20_000;
 export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[]> {
   return new Promise((resolve) => {
     const child = spawn('nvidia-smi', ['-L'], { stdio: ['ignore', 'pipe', 'ignore'] });
-    let over = false;
-    const end = (gpus: readonly string[], flaw: string | null = null): void => {
-      if (over) return;
-      over = true;
+    let finished = false;
+    const end = (gpus: readonly string[], error: string | null = null): void => {
+      if (finished) return;
+      finished = true;
       timer.cancel();
-      if (flaw !== null)
+      if (error !== null)
         logger.log(
           'warn',
           'nvidia-smi could not list the GPUs: this worker offers none. Name them with --device gpu=0,1',
-          { reason: flaw },
+          { reason: error },
         );
       resolve(gpus);
     };
-    const timer = clock.after(ANSWER_MS, () => {
+    const timer = clock.after(TIMEOUT_MS, () => {
       child.kill('SIGKILL');
       child.unref();
       child.stdout.destroy();
-      end([], `no answer within ${ANSWER_MS / 1000} s`);
+      end([], `no answer within ${TIMEOUT_MS / 1000} s`);
     });
     let text = '';
     child.stdout?.setEncoding('utf8').on('data', (chunk: string) => {
@@ -45,7 +45,7 @@ export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[
       end([], error.code === 'ENOENT' || error.code === 'EACCES' ? null : error.message),
     );
     child.on('close', (code, signal) =>
-      code === 0 ? end(gpusIn(text)) : end([], `it ended with ${signal ?? `exit code ${code}`}`),
+      code === 0 ? end(parseGpuList(text)) : end([], `it ended with ${signal ?? `exit code ${code}`}`),
     );
   });
 }
@@ -54,7 +54,7 @@ export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[
  * Reads lines like `GPU 0: NVIDIA A100 (UUID: GPU-5c89852c-...)`, with its instances below:
  * `  MIG 1g.5gb Device 0: (UUID: MIG-...)`.
  */
-export function gpusIn(text: string): string[] {
+export function parseGpuList(text: string): string[] {
   const found: string[] = [];
   let whole: string | null = null;
   for (const [, id, kind] of text.matchAll(/\(UUID: ((GPU|MIG)-[^)\s]+)\)/g)) {

@@ -5,10 +5,10 @@ import { join } from 'node:path';
 import type { Clock, Timer } from '../../clock.js';
 import { SECRET_NAME_PATTERN } from '../../model/ids.js';
 import type { Logger } from '../../logger.js';
-import type { Given } from './attempt-resources.js';
+import type { AttemptResources } from './attempt-resources.js';
 
 /** Linux limits an environment variable to 128 KiB. */
-const BYTES_MAX = 65_536;
+const MAX_SECRET_BYTES = 65_536;
 /** How often the directory is read. */
 const SCAN_MS = 2000;
 /** The permission bits of other users: enter a directory, read a file. */
@@ -53,7 +53,7 @@ export class Secrets {
    * Throws an Error that names the secret that cannot be read, and the reason. The error never has
    * a value.
    */
-  read(names: readonly string[]): Given['secrets'] {
+  read(names: readonly string[]): AttemptResources['secrets'] {
     return Object.fromEntries(names.map((name) => [name, this.#value(name)]));
   }
 
@@ -63,31 +63,31 @@ export class Secrets {
   }
 
   #value(name: string): string {
-    const refuse = (why: string): never => {
-      throw new Error(`the secret ${name} cannot be read: ${why}`);
+    const fail = (reason: string): never => {
+      throw new Error(`the secret ${name} cannot be read: ${reason}`);
     };
     // The name comes from a manager, and must not lead to another directory.
-    if (!NAME.test(name)) refuse('this is not a valid name of a secret');
+    if (!NAME.test(name)) fail('this is not a valid name of a secret');
     let bytes: Buffer;
     try {
       bytes = readFileSync(join(this.#directory, name));
     } catch (error) {
-      return refuse(
+      return fail(
         (error as NodeJS.ErrnoException).code === 'ENOENT'
           ? 'its file is gone'
           : `its file cannot be read (${(error as NodeJS.ErrnoException).code})`,
       );
     }
-    if (bytes.length > BYTES_MAX)
-      refuse(`it has ${bytes.length} bytes, and at most ${BYTES_MAX} are allowed`);
-    if (!isUtf8(bytes) || bytes.includes(0)) refuse('it is not text: store it as base64');
+    if (bytes.length > MAX_SECRET_BYTES)
+      fail(`it has ${bytes.length} bytes, and at most ${MAX_SECRET_BYTES} are allowed`);
+    if (!isUtf8(bytes) || bytes.includes(0)) fail('it is not text: store it as base64');
     // Editors and `echo` end the last line.
     return bytes.toString().replace(/\r?\n$/, '');
   }
 
   async #scan(): Promise<void> {
     const found: string[] = [];
-    let open = false;
+    let worldReadable = false;
     for (const name of await readdir(this.#directory)) {
       // stat fails for a file that is gone, and for a broken link.
       const file = NAME.test(name)
@@ -95,12 +95,12 @@ export class Secrets {
         : null;
       if (file?.isFile() !== true) continue;
       found.push(name);
-      if ((file.mode & OTHERS_READ) !== 0) open = true;
+      if ((file.mode & OTHERS_READ) !== 0) worldReadable = true;
     }
     const names = found.sort();
     if (names.join() === this.names.join()) return;
     this.names = names;
-    if (open && ((await stat(this.#directory)).mode & OTHERS_ENTER) !== 0)
+    if (worldReadable && ((await stat(this.#directory)).mode & OTHERS_ENTER) !== 0)
       this.#logger.log(
         'warn',
         `every user of this machine can read secrets in ${this.#directory}: chmod -R o= ${this.#directory}`,

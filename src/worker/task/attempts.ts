@@ -6,25 +6,25 @@ import type { Logger } from '../../logger.js';
 import { EndCounts } from '../../metrics/counts.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
 import {
-  type AttemptEnding,
-  ending,
+  type ExecutionOutcome,
+  createOutcome,
   type Executor,
   type ExecutorHooks,
   failure,
-  refusal,
+  codedFailure,
   type RunningAttempt,
   type StopReason,
   stoppedState,
-  stoppedText,
-  reported,
-  thrownText,
+  formatStopReason,
+  toReportedResult,
+  safeString,
 } from '../executors/executor.js';
 import { NO_DEVICES } from '../../model/model.js';
 import type { Devices } from '../resources/devices.js';
-import type { Events } from '../events.js';
-import type { Logs } from './logs.js';
-import { type Given, NOTHING_GIVEN } from '../resources/attempt-resources.js';
-import { Mask } from './mask.js';
+import type { WorkerEmitter } from '../events.js';
+import type { TaskLogs } from './logs.js';
+import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
+import { SecretMask } from './mask.js';
 import type { Secrets } from '../resources/secrets.js';
 import type { Outbox } from './reports.js';
 
@@ -41,16 +41,16 @@ interface Attempt {
    * still use.
    */
   run: RunningAttempt | null;
-  given: Given;
+  resources: AttemptResources;
   /** Hides the secrets in its output. null if it has none. */
-  mask: Mask | null;
+  mask: SecretMask | null;
   /** Why it was told to stop, or null. A superseded attempt is not reported. */
   reason: StopReason | null;
   /**
    * When it began. Before that, the negative of how long an earlier process of this worker has run
    * it.
    */
-  startedMs: number;
+  startedAt: number;
   timeout: Timer | null;
   /** A newer attempt of the same task. It starts when this one has ended. */
   next: Attempt | null;
@@ -70,15 +70,15 @@ export interface AttemptStats {
 export interface AttemptsOptions {
   readonly executors: Executors;
   readonly outbox: Outbox;
-  readonly events: Events;
-  readonly logs: Logs;
+  readonly events: WorkerEmitter;
+  readonly logs: TaskLogs;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly devices: Devices;
   /** Returns null if this worker has no secrets. */
   readonly secrets: () => Pick<Secrets, 'read'> | null;
   /** Called when the worker offers other devices than before. */
-  readonly onOffer: () => void;
+  readonly onDevicesChanged: () => void;
 }
 
 /**
@@ -106,20 +106,20 @@ export class Attempts {
   runSeconds: Histogram | null = null;
   readonly #executors: Executors;
   readonly #outbox: Outbox;
-  readonly #logs: Logs;
+  readonly #logs: TaskLogs;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #events: Events;
+  readonly #events: WorkerEmitter;
   readonly #byEpoch = new TransientMap<number, Attempt>();
   /** The running attempt of each task. */
   readonly #byTask = new TransientMap<string, Attempt>();
   readonly #devices: Devices;
   readonly #secrets: () => Pick<Secrets, 'read'> | null;
-  readonly #onOffer: () => void;
+  readonly #onDevicesChanged: () => void;
   /** Attempts that wait for devices, oldest first. */
   #deviceQueue: Attempt[] = [];
   readonly #idleWaiters: (() => void)[] = [];
-  #graceMaxMs = Number.POSITIVE_INFINITY;
+  #maxGraceMs = Number.POSITIVE_INFINITY;
   #closed = false;
 
   constructor(options: AttemptsOptions) {
@@ -131,7 +131,7 @@ export class Attempts {
     this.#logger = options.logger;
     this.#devices = options.devices;
     this.#secrets = options.secrets;
-    this.#onOffer = options.onOffer;
+    this.#onDevicesChanged = options.onDevicesChanged;
   }
 
   get size(): number {
@@ -169,17 +169,17 @@ export class Attempts {
     if (this.#closed) {
       this.#report(
         assignment,
-        ending(stoppedState('shutdown'), { error: stoppedText('shutdown', 0) }),
+        createOutcome(stoppedState('shutdown'), { error: formatStopReason('shutdown', 0) }),
       );
       return;
     }
     const attempt: Attempt = {
       assignment,
       run: null,
-      given: NOTHING_GIVEN,
+      resources: NO_ATTEMPT_RESOURCES,
       mask: null,
       reason: null,
-      startedMs: -ranMs,
+      startedAt: -ranMs,
       timeout: null,
       next: null,
     };
@@ -203,7 +203,7 @@ export class Attempts {
       this.#outbox.drop(epoch);
     } else attempt.reason ??= reason;
     if (run !== null) {
-      run.stop(reason, Math.min(assignment.graceMs, this.#graceMaxMs));
+      run.stop(reason, Math.min(assignment.graceMs, this.#maxGraceMs));
       return;
     }
     this.#byEpoch.delete(epoch);
@@ -212,8 +212,8 @@ export class Attempts {
     if (reason !== 'superseded')
       this.#report(
         assignment,
-        ending(stoppedState(reason), {
-          error: `${stoppedText(reason, assignment.timeoutMs)} before it was started`,
+        createOutcome(stoppedState(reason), {
+          error: `${formatStopReason(reason, assignment.timeoutMs)} before it was started`,
         }),
       );
     if (before === attempt) this.#leaveDeviceQueue(attempt);
@@ -225,10 +225,10 @@ export class Attempts {
    * waits for it.
    */
   neverStarted(taskId: string, epoch: number): void {
-    const { state, result, bytes } = ending('cancelled', {
+    const { state, result, bytes } = createOutcome('cancelled', {
       error: 'cancelled before it was started',
     });
-    this.#outbox.end({ taskId, epoch, state, result: reported(result) }, bytes);
+    this.#outbox.end({ taskId, epoch, state, result: toReportedResult(result) }, bytes);
   }
 
   /**
@@ -243,34 +243,34 @@ export class Attempts {
       await Promise.race([this.#idle(), pause(this.#clock, drainMs, timeout.signal)]);
       timeout.abort();
     }
-    this.#graceMaxMs = graceMs;
+    this.#maxGraceMs = graceMs;
     for (const epoch of [...this.#byEpoch.keys()]) this.stop(epoch, reason);
     await this.#idle();
   }
 
   /**
-   * The process ends now, and the attempt `by` caused it. That one gets this state and error. The
+   * The process ends now, and the attempt `owner` caused it. That one gets this state and error. The
    * others return to the cluster, at no cost of a try.
    */
-  processEnds(
-    by: { readonly taskId: string; readonly epoch: number },
+  onProcessExit(
+    owner: { readonly taskId: string; readonly epoch: number },
     state: 'failed' | 'timedOut',
     error: string,
   ): void {
     for (const { assignment, mask, reason } of this.#byEpoch.values()) {
       const { taskId, epoch, timeoutMs } = assignment;
       if (reason === 'superseded') continue;
-      if (epoch === by.epoch && taskId === by.taskId)
-        this.#report(assignment, ending(state, { error: mask?.text(error) ?? error }));
+      if (epoch === owner.epoch && taskId === owner.taskId)
+        this.#report(assignment, createOutcome(state, { error: mask?.text(error) ?? error }));
       else if (reason !== null)
         this.#report(
           assignment,
-          ending(stoppedState(reason), { error: stoppedText(reason, timeoutMs) }),
+          createOutcome(stoppedState(reason), { error: formatStopReason(reason, timeoutMs) }),
         );
       else
         this.#report(
           assignment,
-          ending('returned', { error: `task ${by.taskId} ended the worker` }),
+          createOutcome('returned', { error: `task ${owner.taskId} ended the worker` }),
         );
     }
   }
@@ -306,12 +306,12 @@ export class Attempts {
       attempt = this.#deviceQueue[0]
     ) {
       const { assignment } = attempt;
-      const wanted = assignment.devices ?? NO_DEVICES;
-      const devices = this.#devices.take(wanted);
-      if (devices === null && this.#devices.offers(wanted)) return;
+      const requested = assignment.devices ?? NO_DEVICES;
+      const devices = this.#devices.allocate(requested);
+      if (devices === null && this.#devices.canSatisfy(requested)) return;
       this.#deviceQueue.shift();
       if (devices !== null) {
-        attempt.given = { ...NOTHING_GIVEN, devices };
+        attempt.resources = { ...NO_ATTEMPT_RESOURCES, devices };
         this.#launch(attempt);
         continue;
       }
@@ -319,7 +319,7 @@ export class Attempts {
       this.#byTask.delete(assignment.taskId);
       this.#report(
         assignment,
-        ending('returned', {
+        createOutcome('returned', {
           error: 'the devices that it needs are still used by an attempt that could not be ended',
         }),
       );
@@ -331,7 +331,7 @@ export class Attempts {
    * Some attempts cannot be ended: a handler that ignores its signal, a process that hangs in a
    * driver. Their devices are free only when they are gone.
    */
-  #releaseDevices({ assignment, run, given: { devices } }: Attempt): void {
+  #releaseDevices({ assignment, run, resources: { devices } }: Attempt): void {
     const leftover = run?.leftover?.() ?? null;
     this.#devices.mark(devices, leftover === null ? 'free' : 'stuck');
     if (leftover === null) return;
@@ -341,11 +341,11 @@ export class Attempts {
       'a part of an attempt could not be ended: its devices are not offered until that part is gone',
       names,
     );
-    this.#onOffer();
+    this.#onDevicesChanged();
     void leftover.then(() => {
       this.#logger.log('info', 'the devices of an attempt are free again', names);
       this.#devices.mark(devices, 'free');
-      this.#onOffer();
+      this.#onDevicesChanged();
       this.#serveDeviceQueue();
     });
   }
@@ -353,7 +353,7 @@ export class Attempts {
   /** The attempt was stopped while it waited for devices. */
   #leaveDeviceQueue(attempt: Attempt): void {
     this.#byTask.delete(attempt.assignment.taskId);
-    this.#deviceQueue = this.#deviceQueue.filter((each) => each !== attempt);
+    this.#deviceQueue = this.#deviceQueue.filter((item) => item !== attempt);
     if (attempt.next !== null) this.#begin(attempt.next);
     this.#serveDeviceQueue();
   }
@@ -362,15 +362,15 @@ export class Attempts {
     const { assignment } = attempt;
     const { taskId, epoch, run, timeoutMs } = assignment;
     this.stats.started++;
-    const ranMs = -attempt.startedMs;
-    attempt.startedMs += this.#clock.nowMs();
+    const ranMs = -attempt.startedAt;
+    attempt.startedAt += this.#clock.nowMs();
     const executor = this.#executors[run.type];
-    const over = (end: AttemptEnding): RunningAttempt => ({
+    const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({
       stop() {},
-      done: Promise.resolve(end),
+      done: Promise.resolve(outcome),
     });
     try {
-      const refused = this.#readSecrets(attempt);
+      const secretsFailure = this.#readSecrets(attempt);
       const output = this.#logs.begin(assignment);
       if (attempt.mask !== null) output.mask(attempt.mask);
       const hooks: ExecutorHooks = {
@@ -384,26 +384,26 @@ export class Attempts {
         output,
       };
       if (executor === undefined)
-        attempt.run = over(
+        attempt.run = finishedAttempt(
           failure(
             `this worker does not run ${run.type} tasks: constrain the task to nodes that do`,
           ),
         );
       else
         attempt.run =
-          refused === null ? executor.start(assignment, hooks, attempt.given) : over(refused);
+          secretsFailure === null ? executor.start(assignment, hooks, attempt.resources) : finishedAttempt(secretsFailure);
     } catch (error) {
       // Executors must not throw. If one does, only this attempt fails, not the worker.
-      attempt.run = over(failure(`the ${run.type} executor failed: ${thrownText(error)}`));
+      attempt.run = finishedAttempt(failure(`the ${run.type} executor failed: ${safeString(error)}`));
     }
     // PERF: most tasks have no timeout, and need no timer.
     if (timeoutMs > 0)
       attempt.timeout = this.#clock.after(timeoutMs - ranMs, () => this.stop(epoch, 'timeout'));
     this.#outbox.running(taskId, epoch, null);
     void attempt.run.done.then(
-      (end) => this.#ended(attempt, end),
+      (outcome) => this.#onFinished(attempt, outcome),
       (error) =>
-        this.#ended(attempt, failure(`the ${run.type} executor failed: ${thrownText(error)}`)),
+        this.#onFinished(attempt, failure(`the ${run.type} executor failed: ${safeString(error)}`)),
     );
   }
 
@@ -411,27 +411,27 @@ export class Attempts {
    * Reads the secrets that the attempt needs. Returns how it ends if one is missing, otherwise
    * null.
    */
-  #readSecrets(attempt: Attempt): AttemptEnding | null {
+  #readSecrets(attempt: Attempt): ExecutionOutcome | null {
     const { secrets } = attempt.assignment;
     if (secrets === undefined || secrets.length === 0) return null;
     const source = this.#secrets();
     if (source === null)
-      return refusal(
+      return codedFailure(
         'secretMissing',
         `the task needs ${secrets.join(', ')}, and this worker has no secrets`,
       );
     try {
-      attempt.given = { ...attempt.given, secrets: source.read(secrets) };
-      attempt.mask = new Mask(attempt.given.secrets);
+      attempt.resources = { ...attempt.resources, secrets: source.read(secrets) };
+      attempt.mask = new SecretMask(attempt.resources.secrets);
       return null;
     } catch (error) {
-      return refusal('secretMissing', (error as Error).message);
+      return codedFailure('secretMissing', (error as Error).message);
     }
   }
 
-  #ended(attempt: Attempt, how: AttemptEnding): void {
+  #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {
     const { assignment, next } = attempt;
-    const end = attempt.mask === null ? how : { ...how, result: attempt.mask.result(how.result) };
+    const outcome = attempt.mask === null ? unmasked : { ...unmasked, result: attempt.mask.result(unmasked.result) };
     attempt.timeout?.cancel();
     this.#logs.end(assignment);
     if (assignment.devices !== undefined) this.#releaseDevices(attempt);
@@ -444,34 +444,34 @@ export class Attempts {
         epoch: assignment.epoch,
       });
     } else {
-      this.stats[end.state]++;
-      this.ends.count(end.state, assignment.run.type === 'handler' ? assignment.run.name : null);
-      this.runSeconds?.observe((this.#clock.nowMs() - attempt.startedMs) / 1000);
-      if (end.state === 'failed' && assignment.run.type === 'handler')
+      this.stats[outcome.state]++;
+      this.ends.count(outcome.state, assignment.run.type === 'handler' ? assignment.run.name : null);
+      this.runSeconds?.observe((this.#clock.nowMs() - attempt.startedAt) / 1000);
+      if (outcome.state === 'failed' && assignment.run.type === 'handler')
         this.#logger.log('warn', 'a handler failed', {
           taskId: assignment.taskId,
           epoch: assignment.epoch,
           attempt: assignment.attempt,
           handler: assignment.run.name,
-          error: end.result.error,
+          error: outcome.result.error,
         });
-      this.#report(assignment, end);
+      this.#report(assignment, outcome);
     }
     if (next !== null) this.#begin(next);
     if (this.#deviceQueue.length > 0) this.#serveDeviceQueue();
     this.#wakeIfIdle();
   }
 
-  #report(assignment: Assignment, end: AttemptEnding): void {
-    this.#events.ended(assignment, end);
+  #report(assignment: Assignment, outcome: ExecutionOutcome): void {
+    this.#events.emitOutcome(assignment, outcome);
     this.#outbox.end(
       {
         taskId: assignment.taskId,
         epoch: assignment.epoch,
-        state: end.state,
-        result: reported(end.result),
+        state: outcome.state,
+        result: toReportedResult(outcome.result),
       },
-      end.bytes,
+      outcome.bytes,
     );
   }
 

@@ -1,26 +1,26 @@
 import type { BodyOf, CallInput } from '../../protocol/http.js';
-import type { LinePort } from '../connection/port.js';
+import type { ConnectionPort } from '../connection/port.js';
 import type { Outbox } from './reports.js';
 
 /** The limits of one report. */
-export const ITEMS_MAX = 1000;
-export const BYTES_MAX = 4 << 20;
+export const MAX_REPORT_ITEMS = 1000;
+export const MAX_REPORT_BYTES = 4 << 20;
 
 /**
  * For a process that ends now: registers the node again without capacity, and then sends all
  * reports. In the other order the leader would assign the returned tasks to this same node. Blocks
  * until both calls are answered, for at most `timeoutMs` each.
  */
-export function lastReport(
-  line: LinePort,
+export function sendLastReport(
+  connection: ConnectionPort,
   leader: string,
   registration: BodyOf<'registerNode'>,
   outbox: Outbox,
   timeoutMs: number,
 ): void {
-  if (line.callNow === undefined || outbox.size === 0) return;
+  if (connection.callSync === undefined || outbox.size === 0) return;
   const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
-  const [registered] = line.callNow(
+  const [registered] = connection.callSync(
     leader,
     'registerNode',
     [{ params: {}, query: {}, body: { ...registration, capacity } }],
@@ -33,7 +33,7 @@ export function lastReport(
     reports.push({
       params: { id: registration.id },
       query: {},
-      body: { session, items: outbox.take(ITEMS_MAX, BYTES_MAX) },
+      body: { session, items: outbox.take(MAX_REPORT_ITEMS, MAX_REPORT_BYTES) },
     });
-  line.callNow(leader, 'reportNode', reports, timeoutMs);
+  connection.callSync(leader, 'reportNode', reports, timeoutMs);
 }

@@ -4,31 +4,31 @@ import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
-import type { OutputShelf } from '../executors/output.js';
-import { dataPath, StoredLog, turnsPath } from './stored-log.js';
+import type { OutputStoreFactory } from '../executors/output.js';
+import { dataPath, StoredLog, segmentsPath } from './stored-log.js';
 
 interface Entry {
   readonly path: string;
   readonly taskId: string;
-  readonly keepMs: number;
+  readonly retentionMs: number;
   bytes: number;
   /** null while the attempt runs. */
-  endedMs: MonotonicTime | null;
+  finishedAt: MonotonicTime | null;
 }
 
 /** How long a log is kept after the end of its attempt if its task did not ask for more. */
-const KEEP_MS_MIN = 60_000;
+const MIN_RETENTION_MS = 60_000;
 const SWEEP_MS = 60_000;
 /** The largest share of the space that one such log can take. */
-const UNWANTED_SHARE = 0.5;
+const MAX_TEMPORARY_SHARE = 0.5;
 /** The default limit is the smaller of these two. */
-const DEFAULT_BYTES_MAX = 1 << 30;
+const DEFAULT_MAX_BYTES = 1 << 30;
 const DEFAULT_DISK_SHARE = 0.1;
 /** EPOCH-KEEPMS-TASKID */
 const NAME = /^(\d+)-(\d+)-(.+)\.log$/;
 
 /** Whether the task asked to keep the log. */
-const isWanted = ({ keepMs }: Entry): boolean => keepMs > KEEP_MS_MIN;
+const isRetained = ({ retentionMs }: Entry): boolean => retentionMs > MIN_RETENTION_MS;
 
 /**
  * The logs on this worker's disk. Logs that do not fit in memory are kept until a minute after
@@ -36,9 +36,9 @@ const isWanted = ({ keepMs }: Entry): boolean => keepMs > KEEP_MS_MIN;
  * of ended attempts are deleted. Logs that a task asked to keep are deleted last, and only for
  * another such log. A log that gets no more space keeps its beginning.
  */
-export class Shelf implements OutputShelf {
-  readonly #folder: string;
-  readonly #bytesMax: number;
+export class LogStore implements OutputStoreFactory {
+  readonly #directory: string;
+  readonly #maxBytes: number;
   readonly #clock: Clock;
   readonly #logger: Logger;
   /** By epoch, oldest first. */
@@ -48,34 +48,34 @@ export class Shelf implements OutputShelf {
   #timer: Timer;
 
   /**
-   * Also finds the logs of earlier processes. With `bytesMax` null the limit is 1 GiB, or a tenth
+   * Also finds the logs of earlier processes. With `maxBytes` null the limit is 1 GiB, or a tenth
    * of the disk if that is less. Throws if the folder cannot be used.
    */
   constructor(options: {
-    readonly folder: string;
-    readonly bytesMax: number | null;
+    readonly directory: string;
+    readonly maxBytes: number | null;
     readonly clock: Clock;
     readonly logger: Logger;
   }) {
-    this.#folder = options.folder;
+    this.#directory = options.directory;
     this.#clock = options.clock;
     this.#logger = options.logger;
-    mkdirSync(this.#folder, { recursive: true, mode: 0o700 });
-    this.#bytesMax = options.bytesMax ?? defaultBytesMax(this.#folder);
-    const found = readdirSync(this.#folder).flatMap((file) => {
-      const [, epoch, keepMs, taskId] = NAME.exec(file) ?? [];
-      return taskId === undefined ? [] : [{ epoch: Number(epoch), keepMs: Number(keepMs), taskId }];
+    mkdirSync(this.#directory, { recursive: true, mode: 0o700 });
+    this.#maxBytes = options.maxBytes ?? getDefaultMaxBytes(this.#directory);
+    const found = readdirSync(this.#directory).flatMap((file) => {
+      const [, epoch, retentionMs, taskId] = NAME.exec(file) ?? [];
+      return taskId === undefined ? [] : [{ epoch: Number(epoch), retentionMs: Number(retentionMs), taskId }];
     });
-    for (const { epoch, keepMs, taskId } of found.sort((a, b) => a.epoch - b.epoch)) {
-      const path = this.#pathOf(epoch, keepMs, taskId);
+    for (const { epoch, retentionMs, taskId } of found.sort((a, b) => a.epoch - b.epoch)) {
+      const path = this.#buildPath(epoch, retentionMs, taskId);
       const { size, mtimeMs } = statSync(dataPath(path));
       const ageMs = Math.max(0, this.#clock.wallMs() - (mtimeMs as WallTime));
       this.#entries.set(epoch, {
         path,
         taskId,
-        keepMs,
+        retentionMs,
         bytes: size,
-        endedMs: this.#clock.nowMs() - ageMs,
+        finishedAt: this.#clock.nowMs() - ageMs,
       });
       this.bytes += size;
     }
@@ -83,25 +83,25 @@ export class Shelf implements OutputShelf {
   }
 
   open({ taskId, epoch, keepLog }: Assignment): StoredLog {
-    const keepMs = Math.max(keepLog, KEEP_MS_MIN);
+    const retentionMs = Math.max(keepLog, MIN_RETENTION_MS);
     const entry: Entry = {
-      path: this.#pathOf(epoch, keepMs, taskId),
+      path: this.#buildPath(epoch, retentionMs, taskId),
       taskId,
-      keepMs,
+      retentionMs,
       bytes: 0,
-      endedMs: null,
+      finishedAt: null,
     };
     this.#entries.set(epoch, entry);
-    const log = (text: string, more: object = {}): void =>
-      this.#logger.log('warn', text, { taskId, epoch, ...more });
+    const log = (text: string, extra: object = {}): void =>
+      this.#logger.log('warn', text, { taskId, epoch, ...extra });
     return new StoredLog(
       entry.path,
       (bytes) => {
-        const wanted = isWanted(entry);
-        const isTooLong = !wanted && entry.bytes + bytes > this.#bytesMax * UNWANTED_SHARE;
-        if (isTooLong || !(this.#fits(bytes) || this.#makeRoom(bytes, wanted))) {
+        const retained = isRetained(entry);
+        const isTooLong = !retained && entry.bytes + bytes > this.#maxBytes * MAX_TEMPORARY_SHARE;
+        if (isTooLong || !(this.#fits(bytes) || this.#evict(bytes, retained))) {
           log(
-            `the log of a task is cut off: the logs on this worker have reached their limit of ${this.#bytesMax} bytes`,
+            `the log of a task is cut off: the logs on this worker have reached their limit of ${this.#maxBytes} bytes`,
           );
           return false;
         }
@@ -113,9 +113,9 @@ export class Shelf implements OutputShelf {
     );
   }
 
-  ended(epoch: number): void {
+  markFinished(epoch: number): void {
     const entry = this.#entries.get(epoch);
-    if (entry !== undefined) entry.endedMs = this.#clock.nowMs();
+    if (entry !== undefined) entry.finishedAt = this.#clock.nowMs();
   }
 
   /** Returns the path of the log for readStored(), or null if there is none. */
@@ -128,17 +128,17 @@ export class Shelf implements OutputShelf {
     this.#timer.cancel();
   }
 
-  #pathOf(epoch: number, keepMs: number, taskId: string): string {
-    return join(this.#folder, `${epoch}-${keepMs}-${taskId}`);
+  #buildPath(epoch: number, retentionMs: number, taskId: string): string {
+    return join(this.#directory, `${epoch}-${retentionMs}-${taskId}`);
   }
 
-  #makeRoom(bytes: number, wanted: boolean): boolean {
-    const older = [...this.#entries].filter(([, { endedMs }]) => endedMs !== null);
-    const leaving = [
-      ...older.filter(([, entry]) => !isWanted(entry)),
-      ...(wanted ? older.filter(([, entry]) => isWanted(entry)) : []),
+  #evict(bytes: number, retained: boolean): boolean {
+    const older = [...this.#entries].filter(([, { finishedAt }]) => finishedAt !== null);
+    const candidates = [
+      ...older.filter(([, entry]) => !isRetained(entry)),
+      ...(retained ? older.filter(([, entry]) => isRetained(entry)) : []),
     ];
-    for (const [epoch] of leaving) {
+    for (const [epoch] of candidates) {
       if (this.#fits(bytes)) break;
       this.#remove(epoch);
     }
@@ -146,14 +146,14 @@ export class Shelf implements OutputShelf {
   }
 
   #fits(bytes: number): boolean {
-    return this.bytes + bytes <= this.#bytesMax;
+    return this.bytes + bytes <= this.#maxBytes;
   }
 
   /** Deletes the logs whose time is over. */
   #sweep(): void {
     const nowMs = this.#clock.nowMs();
-    for (const [epoch, { endedMs, keepMs }] of this.#entries)
-      if (endedMs !== null && endedMs + keepMs <= nowMs) this.#remove(epoch);
+    for (const [epoch, { finishedAt, retentionMs }] of this.#entries)
+      if (finishedAt !== null && finishedAt + retentionMs <= nowMs) this.#remove(epoch);
     this.#timer = this.#clock.after(SWEEP_MS, () => this.#sweep());
   }
 
@@ -163,11 +163,11 @@ export class Shelf implements OutputShelf {
     this.#entries.delete(epoch);
     this.bytes -= entry.bytes;
     // The data file last: if the process crashes in between, the next one finds the log by it.
-    for (const path of [turnsPath(entry.path), dataPath(entry.path)]) rmSync(path, { force: true });
+    for (const path of [segmentsPath(entry.path), dataPath(entry.path)]) rmSync(path, { force: true });
   }
 }
 
-function defaultBytesMax(folder: string): number {
-  const { blocks, bsize } = statfsSync(folder);
-  return Math.min(DEFAULT_BYTES_MAX, Math.floor(blocks * bsize * DEFAULT_DISK_SHARE));
+function getDefaultMaxBytes(directory: string): number {
+  const { blocks, bsize } = statfsSync(directory);
+  return Math.min(DEFAULT_MAX_BYTES, Math.floor(blocks * bsize * DEFAULT_DISK_SHARE));
 }

@@ -1,25 +1,25 @@
 import type { AttemptResult, Json } from '../../model/model.js';
-import type { Given } from '../resources/attempt-resources.js';
+import type { AttemptResources } from '../resources/attempt-resources.js';
 
 /** Replaces a secret. */
 const MASK = '***';
 /**
  * Shorter values are not masked: with `1` or `yes` as a secret, half of the output would be gone.
  */
-const LENGTH_MIN = 4;
+const MIN_SECRET_LENGTH = 4;
 
 /**
  * Replaces secrets in the output and result of an attempt before they leave the worker. Finds a
  * value as a whole, and each of its lines. Does not find a value in another form, such as base64.
  */
-export class Mask {
+export class SecretMask {
   /** Longest first. */
   readonly #values: readonly string[];
 
-  constructor(secrets: Given['secrets']) {
+  constructor(secrets: AttemptResources['secrets']) {
     const values = Object.values(secrets).flatMap((value) => [value, ...value.split(/\r?\n/)]);
     this.#values = [...new Set(values)]
-      .filter((value) => value.length >= LENGTH_MIN)
+      .filter((value) => value.length >= MIN_SECRET_LENGTH)
       .sort((a, b) => b.length - a.length);
   }
 
@@ -38,9 +38,9 @@ export class Mask {
     if (typeof value === 'number')
       return this.#values.some((secret) => String(value).includes(secret)) ? MASK : value;
     if (typeof value !== 'object' || value === null) return value;
-    if (Array.isArray(value)) return value.map((each: Json) => this.json(each));
+    if (Array.isArray(value)) return value.map((item: Json) => this.json(item));
     return Object.fromEntries(
-      Object.entries(value).map(([key, each]) => [this.text(key), this.json(each as Json)]),
+      Object.entries(value).map(([key, item]) => [this.text(key), this.json(item as Json)]),
     );
   }
 
@@ -77,36 +77,36 @@ export class MaskedStream {
   write(chunk: Uint8Array): Uint8Array {
     const text =
       this.#held + Buffer.from(chunk.buffer, chunk.byteOffset, chunk.length).toString('latin1');
-    return this.#pass(text, true);
+    return this.#redact(text, true);
   }
 
   /** Returns the bytes that were held back. */
   end(): Uint8Array {
-    return this.#pass(this.#held, false);
+    return this.#redact(this.#held, false);
   }
 
-  #pass(text: string, more: boolean): Uint8Array {
-    let passed = '';
-    let at = 0;
+  #redact(text: string, hasMore: boolean): Uint8Array {
+    let redacted = '';
+    let offset = 0;
     for (;;) {
-      const whole = this.#next(text, at);
-      const begun = more ? this.#begun(text, at) : text.length;
+      const match = this.#findMatch(text, offset);
+      const partialStart = hasMore ? this.#findPartialMatch(text, offset) : text.length;
       // A value that begins here or earlier, and is not complete yet, may be longer than this one.
-      if (whole === null || begun <= whole.at) {
-        this.#held = text.slice(begun);
-        return Buffer.from(passed + text.slice(at, begun), 'latin1');
+      if (match === null || partialStart <= match.offset) {
+        this.#held = text.slice(partialStart);
+        return Buffer.from(redacted + text.slice(offset, partialStart), 'latin1');
       }
-      passed += text.slice(at, whole.at) + MASK;
-      at = whole.at + whole.length;
+      redacted += text.slice(offset, match.offset) + MASK;
+      offset = match.offset + match.length;
     }
   }
 
   /** Finds the first value in the text, and the longest of those that begin there. */
-  #next(text: string, from: number): { readonly at: number; readonly length: number } | null {
-    let first: { readonly at: number; readonly length: number } | null = null;
+  #findMatch(text: string, from: number): { readonly offset: number; readonly length: number } | null {
+    let first: { readonly offset: number; readonly length: number } | null = null;
     for (const value of this.#values) {
-      const at = text.indexOf(value, from);
-      if (at >= 0 && (first === null || at < first.at)) first = { at, length: value.length };
+      const offset = text.indexOf(value, from);
+      if (offset >= 0 && (first === null || offset < first.offset)) first = { offset, length: value.length };
     }
     return first;
   }
@@ -115,16 +115,16 @@ export class MaskedStream {
    * Returns where an incomplete value at the end of the text begins, or the length of the text if
    * there is none.
    */
-  #begun(text: string, from: number): number {
+  #findPartialMatch(text: string, from: number): number {
     let first = text.length;
     for (const value of this.#values) {
       const start = value.charAt(0);
       for (
-        let at = text.indexOf(start, Math.max(from, text.length - value.length + 1));
-        at >= 0 && at < first;
-        at = text.indexOf(start, at + 1)
+        let offset = text.indexOf(start, Math.max(from, text.length - value.length + 1));
+        offset >= 0 && offset < first;
+        offset = text.indexOf(start, offset + 1)
       )
-        if (value.startsWith(text.slice(at))) first = at;
+        if (value.startsWith(text.slice(offset))) first = offset;
     }
     return first;
   }

@@ -6,10 +6,10 @@ export interface StateVersion {
   readonly revision: number;
 }
 
-export type ViewLine = Extract<AssignmentLine, { readonly type: 'set' | 'change' }>;
+export type StateUpdate = Extract<AssignmentLine, { readonly type: 'set' | 'change' }>;
 
-export const isOlder = (line: StateVersion, seen: StateVersion): boolean =>
-  line.term < seen.term || (line.term === seen.term && line.revision < seen.revision);
+export const isOlder = (update: StateVersion, seen: StateVersion): boolean =>
+  update.term < seen.term || (update.term === seen.term && update.revision < seen.revision);
 
 export interface LocalAttempts {
   /** The epochs of attempts that run here or wait to start. */
@@ -18,7 +18,7 @@ export interface LocalAttempts {
   isKnown(epoch: number): boolean;
 }
 
-export interface Orders {
+export interface ReconcilePlan {
   readonly stop: { readonly epoch: number; readonly reason: 'cancelled' | 'superseded' }[];
   readonly start: Assignment[];
   /** Cancelled before they reached this worker. It only has to report their end. */
@@ -30,27 +30,27 @@ export interface Orders {
  * other attempt must stop. A `change` line lists new orders only. A known attempt is never started
  * again. The caller must carry out stops before starts.
  */
-export function reconcile(line: ViewLine, local: LocalAttempts): Orders {
-  const orders: Orders = { stop: [], start: [], neverStarted: [] };
-  const assignments = line.type === 'set' ? line.assignments : line.start;
-  if (line.type === 'set') {
-    const wanted = new Set<number>();
-    for (const assignment of assignments) wanted.add(assignment.epoch);
-    for (const stop of line.stop) wanted.add(stop.epoch);
-    for (const epoch of line.later ?? []) wanted.add(epoch);
+export function reconcile(update: StateUpdate, local: LocalAttempts): ReconcilePlan {
+  const plan: ReconcilePlan = { stop: [], start: [], neverStarted: [] };
+  const assignments = update.type === 'set' ? update.assignments : update.start;
+  if (update.type === 'set') {
+    const desired = new Set<number>();
+    for (const assignment of assignments) desired.add(assignment.epoch);
+    for (const stop of update.stop) desired.add(stop.epoch);
+    for (const epoch of update.later ?? []) desired.add(epoch);
     for (const epoch of local.running)
-      if (!wanted.has(epoch)) orders.stop.push({ epoch, reason: 'superseded' });
+      if (!desired.has(epoch)) plan.stop.push({ epoch, reason: 'superseded' });
   }
-  for (const stop of line.stop) {
-    if (local.isKnown(stop.epoch)) orders.stop.push({ epoch: stop.epoch, reason: stop.reason });
-    else if (stop.reason === 'cancelled') orders.neverStarted.push(stop);
+  for (const stop of update.stop) {
+    if (local.isKnown(stop.epoch)) plan.stop.push({ epoch: stop.epoch, reason: stop.reason });
+    else if (stop.reason === 'cancelled') plan.neverStarted.push(stop);
   }
   for (const assignment of assignments) {
     if (local.isKnown(assignment.epoch)) continue;
-    if (line.stop.length > 0 && line.stop.some((stop) => stop.epoch === assignment.epoch)) continue;
-    orders.start.push(assignment);
+    if (update.stop.length > 0 && update.stop.some((stop) => stop.epoch === assignment.epoch)) continue;
+    plan.start.push(assignment);
   }
-  return orders;
+  return plan;
 }
 
 /**
@@ -58,10 +58,10 @@ export function reconcile(line: ViewLine, local: LocalAttempts): Orders {
  * than the answer may still list them, so they are remembered until a line at least as new as the
  * answer has arrived.
  */
-export class EndedEpochs {
+export class FinishedEpochs {
   readonly #epochs = new Set<number>();
   readonly #queue: { readonly epoch: number; readonly revision: number }[] = [];
-  #at = 0;
+  #head = 0;
 
   has(epoch: number): boolean {
     return this.#epochs.has(epoch);
@@ -74,16 +74,16 @@ export class EndedEpochs {
   }
 
   /** Forgets the epochs that no line after this revision can list. */
-  forgetUntil(revision: number): void {
+  pruneThrough(revision: number): void {
     while (
-      this.#at < this.#queue.length &&
-      (this.#queue[this.#at] as { revision: number }).revision <= revision
+      this.#head < this.#queue.length &&
+      (this.#queue[this.#head] as { revision: number }).revision <= revision
     ) {
-      this.#epochs.delete((this.#queue[this.#at++] as { epoch: number }).epoch);
+      this.#epochs.delete((this.#queue[this.#head++] as { epoch: number }).epoch);
     }
-    if (this.#at > 1024 && this.#at * 2 > this.#queue.length) {
-      this.#queue.splice(0, this.#at);
-      this.#at = 0;
+    if (this.#head > 1024 && this.#head * 2 > this.#queue.length) {
+      this.#queue.splice(0, this.#head);
+      this.#head = 0;
     }
   }
 }

@@ -5,16 +5,16 @@ import type { CallResult } from '../../protocol/transport.js';
 import type { RegisterAnswer, ReportsAnswer } from '../../protocol/worker-schemas.js';
 import { jitter, type Random } from '../../random.js';
 import type { Attempts } from './attempts.js';
-import { ending, reported } from '../executors/executor.js';
-import { BYTES_MAX, ITEMS_MAX } from './last-report.js';
-import type { LinePort } from '../connection/port.js';
-import type { EndedEpochs } from './reconcile.js';
+import { createOutcome, toReportedResult } from '../executors/executor.js';
+import { MAX_REPORT_BYTES, MAX_REPORT_ITEMS } from './last-report.js';
+import type { ConnectionPort } from '../connection/port.js';
+import type { FinishedEpochs } from './reconcile.js';
 import type { Outbox, ReportItem } from './reports.js';
 
-/** `nodeId` and `line` can change while the worker runs, so they are read at each use. */
+/** `nodeId` and `connection` can change while the worker runs, so they are read at each use. */
 export interface ReportSenderOptions {
   readonly nodeId: string;
-  readonly line: LinePort;
+  readonly connection: ConnectionPort;
   readonly attempts: Attempts;
   readonly outbox: Outbox;
   readonly clock: Clock;
@@ -38,75 +38,75 @@ const TIMEOUT_MS = 3000;
 const PROGRESS_MS = 200;
 const RETRY_MS = 100;
 /** After this many reports in a row that were not accepted, the worker looks for another leader. */
-const FAILURES_MAX = 5;
-const REFUSED = 'the report of this attempt was refused:';
+const MAX_FAILURES = 5;
+const REJECTED_PREFIX = 'the report of this attempt was refused:';
 
 /** Sends what is in the outbox to the leader, one report at a time. */
 export class ReportSender {
   readonly #options: ReportSenderOptions;
-  readonly #endedEpochs: EndedEpochs;
+  readonly #finishedEpochs: FinishedEpochs;
   readonly #stats: ReportStats;
   /** Set while the sender waits for something to send. */
   #endWait: (() => void) | null = null;
   #progressTimer: Timer | null = null;
-  #sentMs = Number.NEGATIVE_INFINITY;
+  #sentAt = Number.NEGATIVE_INFINITY;
   /** Halved while a manager refuses the whole report, to find the item that it refuses. */
-  #itemsMax = ITEMS_MAX;
+  #maxItems = MAX_REPORT_ITEMS;
 
-  constructor(options: ReportSenderOptions, endedEpochs: EndedEpochs, stats: ReportStats) {
+  constructor(options: ReportSenderOptions, finishedEpochs: FinishedEpochs, stats: ReportStats) {
     this.#options = options;
-    this.#endedEpochs = endedEpochs;
+    this.#finishedEpochs = finishedEpochs;
     this.#stats = stats;
     options.outbox.onItem = (urgent) => this.#onItem(urgent);
   }
 
-  /** Runs until `over` is aborted, or until this manager does not accept reports any more. */
-  async run(leader: string, { session }: RegisterAnswer, over: AbortSignal): Promise<ReportsEnd> {
+  /** Runs until `signal` is aborted, or until this manager does not accept reports any more. */
+  async run(leader: string, { session }: RegisterAnswer, signal: AbortSignal): Promise<ReportsEnd> {
     const { outbox, clock, random } = this.#options;
-    over.addEventListener('abort', () => this.#wakeSoon(), { once: true });
+    signal.addEventListener('abort', () => this.#wakeSoon(), { once: true });
     let failures = 0;
-    while (!over.aborted) {
+    while (!signal.aborted) {
       await this.#waitForItems();
-      if (over.aborted) break;
+      if (signal.aborted) break;
       if (outbox.size === 0) continue;
-      const items = outbox.take(this.#itemsMax, BYTES_MAX);
-      this.#sentMs = clock.nowMs();
-      const { nodeId, line } = this.#options;
+      const items = outbox.take(this.#maxItems, MAX_REPORT_BYTES);
+      this.#sentAt = clock.nowMs();
+      const { nodeId, connection } = this.#options;
       const input = { params: { id: nodeId }, query: {}, body: { session, items } };
-      const result = await line.call(leader, 'reportNode', input, {
+      const result = await connection.call(leader, 'reportNode', input, {
         timeoutMs: TIMEOUT_MS,
-        signal: over,
+        signal,
       });
       if (result.kind === 'ok' && result.answer.verdicts.length === items.length) {
-        this.#onAnswer(items, result.answer);
+        this.#onResponse(items, result.answer);
         failures = 0;
         continue;
       }
-      outbox.putBack();
-      if (over.aborted) break;
+      outbox.requeue();
+      if (signal.aborted) break;
       const end = this.#onFailure(leader, items, result);
       if (end !== null) return end;
-      if (++failures >= FAILURES_MAX) {
-        line.failed(leader, `accepted none of ${failures} reports`);
+      if (++failures >= MAX_FAILURES) {
+        connection.markFailed(leader, `accepted none of ${failures} reports`);
         return 'lost';
       }
       const retryAfterMs =
         result.kind === 'refused' ? (result.problem.retryAfterMs ?? RETRY_MS) : RETRY_MS;
-      await pause(clock, retryAfterMs + jitter(random, retryAfterMs), over);
+      await pause(clock, retryAfterMs + jitter(random, retryAfterMs), signal);
     }
     return 'lost';
   }
 
-  #onAnswer(items: readonly ReportItem[], { verdicts, revision }: ReportsAnswer): void {
+  #onResponse(items: readonly ReportItem[], { verdicts, revision }: ReportsAnswer): void {
     const { attempts, outbox, logger } = this.#options;
     this.#stats.reports++;
     this.#stats.items += items.length;
-    this.#itemsMax = Math.min(ITEMS_MAX, this.#itemsMax * 2);
-    outbox.answered();
-    for (let at = 0; at < items.length; at++) {
-      const { taskId, epoch, state } = items[at] as ReportItem;
-      const verdict = verdicts[at];
-      if (state !== 'running') this.#endedEpochs.add(epoch, revision);
+    this.#maxItems = Math.min(MAX_REPORT_ITEMS, this.#maxItems * 2);
+    outbox.acknowledge();
+    for (let index = 0; index < items.length; index++) {
+      const { taskId, epoch, state } = items[index] as ReportItem;
+      const verdict = verdicts[index];
+      if (state !== 'running') this.#finishedEpochs.add(epoch, revision);
       if (verdict === 'accepted') continue;
       logger.log('info', 'the cluster did not accept the report of an attempt', {
         taskId,
@@ -124,9 +124,9 @@ export class ReportSender {
     items: readonly ReportItem[],
     result: CallResult<'reportNode'>,
   ): ReportsEnd | null {
-    const { line, logger } = this.#options;
+    const { connection, logger } = this.#options;
     if (result.kind === 'unreachable') {
-      line.failed(leader, `not reached (${result.reason})`);
+      connection.markFailed(leader, `not reached (${result.reason})`);
       return 'lost';
     }
     if (result.kind === 'ok') {
@@ -146,11 +146,11 @@ export class ReportSender {
         return 'unregistered';
       case 'noLeader':
       case 'shuttingDown':
-        line.failed(leader, `${code} (${detail})`);
+        connection.markFailed(leader, `${code} (${detail})`);
         return 'lost';
       case 'invalidRequest':
       case 'bodyTooLarge':
-        this.#isolateRefused(items, detail);
+        this.#isolateRejected(items, detail);
         return null;
       // overloaded, outcomeUnknown, internal: the same report is sent again later.
       default:
@@ -162,20 +162,20 @@ export class ReportSender {
    * An item that managers always refuse must not block the others. Smaller reports find it. It is
    * then replaced by a plain failure, and dropped if that is refused, too.
    */
-  #isolateRefused(items: readonly ReportItem[], detail: string): void {
+  #isolateRejected(items: readonly ReportItem[], detail: string): void {
     const { outbox, logger } = this.#options;
     if (items.length > 1) {
-      this.#itemsMax = Math.max(1, items.length >> 1);
+      this.#maxItems = Math.max(1, items.length >> 1);
       return;
     }
     const item = items[0];
     if (item === undefined) return;
     const { taskId, epoch } = item;
     logger.log('error', 'a manager refused the report of an attempt', { taskId, epoch, detail });
-    const failed = ending('failed', { error: `${REFUSED} ${detail}`.slice(0, 1000) });
-    if (item.state !== 'running' && item.result?.error?.startsWith(REFUSED) !== true)
+    const failed = createOutcome('failed', { error: `${REJECTED_PREFIX} ${detail}`.slice(0, 1000) });
+    if (item.state !== 'running' && item.result?.error?.startsWith(REJECTED_PREFIX) !== true)
       outbox.end(
-        { taskId, epoch, state: failed.state, result: reported(failed.result) },
+        { taskId, epoch, state: failed.state, result: toReportedResult(failed.result) },
         failed.bytes,
       );
     else outbox.drop(epoch);
@@ -196,7 +196,7 @@ export class ReportSender {
   #onItem(urgent: boolean): void {
     if (this.#endWait === null) return;
     const { clock } = this.#options;
-    const waitMs = urgent ? 0 : this.#sentMs + PROGRESS_MS - clock.nowMs();
+    const waitMs = urgent ? 0 : this.#sentAt + PROGRESS_MS - clock.nowMs();
     if (waitMs <= 0) this.#wakeSoon();
     else this.#progressTimer ??= clock.after(waitMs, () => this.#wakeSoon());
   }

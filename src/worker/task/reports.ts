@@ -3,14 +3,14 @@ import type { ReportsBody } from '../../protocol/worker-schemas.js';
 import type { Progress } from '../../model/model.js';
 
 export type ReportItem = ReportsBody['items'][number];
-export type EndItem = Exclude<ReportItem, { readonly state: 'running' }>;
+export type OutcomeItem = Exclude<ReportItem, { readonly state: 'running' }>;
 
 interface Entry {
   readonly item: ReportItem;
   readonly bytes: number;
 }
 
-const isEnd = (item: ReportItem): item is EndItem => item.state !== 'running';
+const isOutcome = (item: ReportItem): item is OutcomeItem => item.state !== 'running';
 const RUNNING_BYTES = 150;
 
 /**
@@ -25,7 +25,7 @@ export class Outbox {
   /** Sent and not answered yet. */
   #inFlight: Entry[] = [];
   /** Ends that were not answered yet, pending or in flight. */
-  readonly #ends = new TransientMap<number, Entry>();
+  readonly #outcomes = new TransientMap<number, Entry>();
   readonly #drainWaiters: (() => void)[] = [];
 
   /** The number of items to send. */
@@ -33,17 +33,17 @@ export class Outbox {
     return this.#pending.size;
   }
 
-  hasEnd(epoch: number): boolean {
-    return this.#ends.has(epoch);
+  hasOutcome(epoch: number): boolean {
+    return this.#outcomes.has(epoch);
   }
 
   /** Attempts that ended here and whose end the cluster has not acknowledged. */
-  unanswered(): { taskId: string; epoch: number }[] {
-    return [...this.#ends.values()].map(({ item }) => ({ taskId: item.taskId, epoch: item.epoch }));
+  unacknowledged(): { taskId: string; epoch: number }[] {
+    return [...this.#outcomes.values()].map(({ item }) => ({ taskId: item.taskId, epoch: item.epoch }));
   }
 
   running(taskId: string, epoch: number, progress: Progress | null): void {
-    if (this.#ends.has(epoch)) return;
+    if (this.#outcomes.has(epoch)) return;
     this.#pending.set(epoch, {
       item: { taskId, epoch, state: 'running', progress },
       bytes: RUNNING_BYTES + (progress?.message?.length ?? 0),
@@ -55,30 +55,30 @@ export class Outbox {
    * Replaces an earlier item of this attempt. `bytes` is the approximate length of the item as
    * JSON.
    */
-  end(item: EndItem, bytes: number): void {
+  end(item: OutcomeItem, bytes: number): void {
     const entry = { item, bytes };
     this.#pending.set(item.epoch, entry);
-    this.#ends.set(item.epoch, entry);
+    this.#outcomes.set(item.epoch, entry);
     this.onItem(true);
   }
 
   /** Removes the items of an attempt that does not count any more. */
   drop(epoch: number): void {
     this.#pending.delete(epoch);
-    this.#ends.delete(epoch);
+    this.#outcomes.delete(epoch);
     this.#wakeIfDrained();
   }
 
   /**
-   * Returns the next items to send, oldest first. They are in flight until `answered` or `putBack`
+   * Returns the next items to send, oldest first. They are in flight until `acknowledge` or `requeue`
    * is called.
    */
-  take(itemsMax: number, bytesMax: number): ReportItem[] {
+  take(maxItems: number, maxBytes: number): ReportItem[] {
     const items: ReportItem[] = [];
     let bytes = 0;
     for (const [epoch, entry] of this.#pending) {
       bytes += entry.bytes;
-      if (items.length > 0 && (items.length >= itemsMax || bytes > bytesMax)) break;
+      if (items.length > 0 && (items.length >= maxItems || bytes > maxBytes)) break;
       items.push(entry.item);
       this.#inFlight.push(entry);
       this.#pending.delete(epoch);
@@ -87,8 +87,8 @@ export class Outbox {
   }
 
   /** The items in flight were answered. Whatever the verdicts, they are not sent again. */
-  answered(): void {
-    for (const { item } of this.#inFlight) if (isEnd(item)) this.#ends.delete(item.epoch);
+  acknowledge(): void {
+    for (const { item } of this.#inFlight) if (isOutcome(item)) this.#outcomes.delete(item.epoch);
     this.#inFlight = [];
     this.#wakeIfDrained();
   }
@@ -97,34 +97,34 @@ export class Outbox {
    * The items in flight were not answered: they are sent again before the others, unless the
    * attempt has a newer item.
    */
-  putBack(): void {
+  requeue(): void {
     if (this.#inFlight.length === 0) return;
-    const again = new TransientMap<number, Entry>();
+    const requeued = new TransientMap<number, Entry>();
     for (const entry of this.#inFlight) {
       const { item } = entry;
       if (
-        isEnd(item)
-          ? this.#ends.get(item.epoch) === entry
-          : !this.#pending.has(item.epoch) && !this.#ends.has(item.epoch)
+        isOutcome(item)
+          ? this.#outcomes.get(item.epoch) === entry
+          : !this.#pending.has(item.epoch) && !this.#outcomes.has(item.epoch)
       )
-        again.set(item.epoch, entry);
+        requeued.set(item.epoch, entry);
     }
-    for (const [epoch, entry] of this.#pending) again.set(epoch, entry);
-    this.#pending = again;
+    for (const [epoch, entry] of this.#pending) requeued.set(epoch, entry);
+    this.#pending = requeued;
     this.#inFlight = [];
     this.#wakeIfDrained();
   }
 
   /** Resolves when every end has been answered. */
   drained(): Promise<void> {
-    if (this.#ends.size === 0) return Promise.resolve();
+    if (this.#outcomes.size === 0) return Promise.resolve();
     return new Promise((resolve) => {
       this.#drainWaiters.push(resolve);
     });
   }
 
   #wakeIfDrained(): void {
-    if (this.#ends.size === 0 && this.#drainWaiters.length > 0)
+    if (this.#outcomes.size === 0 && this.#drainWaiters.length > 0)
       for (const resolve of this.#drainWaiters.splice(0)) resolve();
   }
 }

@@ -1,10 +1,10 @@
 import { closeSync, constants, openSync, writeSync } from 'node:fs';
 import { type FileHandle, open } from 'node:fs/promises';
 import type { OutputStream } from '../executors/exec/launcher.js';
-import { type Output, type OutputStore, PAGE_BYTES } from '../executors/output.js';
+import { type OutputChunk, type OutputStore, PAGE_BYTES } from '../executors/output.js';
 
 /** The most switches between the streams in one piece that is read. */
-const SWITCHES_MAX = 4096;
+const MAX_SWITCHES = 4096;
 const POSITION_BYTES = 8;
 
 /** The output as it was written, so that people can read the file. */
@@ -13,7 +13,7 @@ export const dataPath = (path: string): string => `${path}.log`;
  * The positions at which the output switches to the other stream, 8 bytes each, big-endian. It
  * begins with stdout.
  */
-export const turnsPath = (path: string): string => `${path}.turns`;
+export const segmentsPath = (path: string): string => `${path}.turns`;
 
 /**
  * Stores the log of one attempt in two files. Writes are synchronous, so that no data piles up in
@@ -24,7 +24,7 @@ export class StoredLog implements OutputStore {
   readonly #path: string;
   readonly #mayGrow: (bytes: number) => boolean;
   readonly #onError: (error: Error) => void;
-  #files: { readonly data: number; readonly turns: number } | null = null;
+  #files: { readonly data: number; readonly segments: number } | null = null;
   #stream: OutputStream = 'stdout';
   #full = false;
 
@@ -45,11 +45,11 @@ export class StoredLog implements OutputStore {
       return;
     }
     try {
-      this.#files ??= { data: create(dataPath(this.#path)), turns: create(turnsPath(this.#path)) };
+      this.#files ??= { data: create(dataPath(this.#path)), segments: create(segmentsPath(this.#path)) };
       if (stream !== this.#stream) {
         const position = Buffer.alloc(POSITION_BYTES);
         position.writeBigUInt64BE(BigInt(this.total));
-        writeAll(this.#files.turns, position);
+        writeAll(this.#files.segments, position);
         this.#stream = stream;
       }
       writeAll(this.#files.data, chunk);
@@ -60,7 +60,7 @@ export class StoredLog implements OutputStore {
     }
   }
 
-  read(from: number): Promise<Output> {
+  read(from: number): Promise<OutputChunk> {
     return readStored(this.#path, from);
   }
 
@@ -68,7 +68,7 @@ export class StoredLog implements OutputStore {
     const files = this.#files;
     this.#files = null;
     this.#full = true;
-    if (files !== null) for (const file of [files.data, files.turns]) closeSync(file);
+    if (files !== null) for (const file of [files.data, files.segments]) closeSync(file);
   }
 }
 
@@ -77,7 +77,7 @@ const create = (path: string): number =>
   openSync(path, constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC, 0o600);
 
 function writeAll(file: number, bytes: Uint8Array): void {
-  for (let at = 0; at < bytes.length; ) at += writeSync(file, bytes, at);
+  for (let offset = 0; offset < bytes.length; ) offset += writeSync(file, bytes, offset);
 }
 
 /**
@@ -87,25 +87,25 @@ function writeAll(file: number, bytes: Uint8Array): void {
 export async function readStored(
   path: string,
   from: number,
-): Promise<Output & { readonly size: number }> {
+): Promise<OutputChunk & { readonly size: number }> {
   const data = await open(dataPath(path));
   try {
-    const turns = await open(turnsPath(path));
+    const segments = await open(segmentsPath(path));
     try {
       const size = (await data.stat()).size;
       const begin = from < 0 ? Math.max(0, size + from) : Math.min(from, size);
-      const switches = await switchesFrom(turns, begin);
-      const cut = switches.next[SWITCHES_MAX - 1] ?? Number.POSITIVE_INFINITY;
+      const switches = await readSwitches(segments, begin);
+      const cut = switches.next[MAX_SWITCHES - 1] ?? Number.POSITIVE_INFINITY;
       const bytes = Buffer.alloc(Math.min(size, begin + PAGE_BYTES, cut) - begin);
       const { bytesRead } = await data.read(bytes, 0, bytes.length, begin);
       return {
         from: begin,
         bytes: bytes.subarray(0, bytesRead),
-        turns: turnsIn(begin, begin + bytesRead, switches),
+        segments: toSegments(begin, begin + bytesRead, switches),
         size,
       };
     } finally {
-      await turns.close();
+      await segments.close();
     }
   } finally {
     await data.close();
@@ -122,34 +122,34 @@ interface Switches {
   readonly next: readonly number[];
 }
 
-async function switchesFrom(file: FileHandle, position: number): Promise<Switches> {
+async function readSwitches(file: FileHandle, position: number): Promise<Switches> {
   let [low, high] = [0, Math.floor((await file.stat()).size / POSITION_BYTES)];
   while (low < high) {
     const middle = (low + high) >> 1;
-    const [at = 0] = await positionsAt(file, middle, 1);
-    if (at <= position) low = middle + 1;
+    const [offset = 0] = await readPositions(file, middle, 1);
+    if (offset <= position) low = middle + 1;
     else high = middle;
   }
-  return { before: low, next: await positionsAt(file, low, SWITCHES_MAX) };
+  return { before: low, next: await readPositions(file, low, MAX_SWITCHES) };
 }
 
-async function positionsAt(file: FileHandle, index: number, count: number): Promise<number[]> {
+async function readPositions(file: FileHandle, index: number, count: number): Promise<number[]> {
   const buffer = Buffer.alloc(count * POSITION_BYTES);
   const { bytesRead } = await file.read(buffer, 0, buffer.length, index * POSITION_BYTES);
-  return Array.from({ length: Math.floor(bytesRead / POSITION_BYTES) }, (_, at) =>
-    Number(buffer.readBigUInt64BE(at * POSITION_BYTES)),
+  return Array.from({ length: Math.floor(bytesRead / POSITION_BYTES) }, (_, offset) =>
+    Number(buffer.readBigUInt64BE(offset * POSITION_BYTES)),
   );
 }
 
-function turnsIn(from: number, to: number, { before, next }: Switches): number[] {
+function toSegments(from: number, to: number, { before, next }: Switches): number[] {
   if (from === to) return [];
-  const turns = before % 2 === 0 ? [] : [0];
-  let at = from;
+  const segments = before % 2 === 0 ? [] : [0];
+  let offset = from;
   for (const position of next) {
     if (position >= to) break;
-    turns.push(position - at);
-    at = position;
+    segments.push(position - offset);
+    offset = position;
   }
-  turns.push(to - at);
-  return turns;
+  segments.push(to - offset);
+  return segments;
 }

@@ -10,7 +10,7 @@ import { Questions } from '../../../src/manager/api/workers/requests.js';
 import { ANYBODY, type Caller } from '../../../src/manager/api/access/roles.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
-import type { LeaderWord } from '../../../src/protocol/worker-messages.js';
+import type { LeaderInfo } from '../../../src/protocol/worker-messages.js';
 import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { memoryLogger } from './process-helpers.js';
@@ -19,7 +19,7 @@ const HEARTBEAT: AssignmentLine = { type: 'beat', term: 1, revision: 2 };
 
 function setUp(handlers: object = {}, options: Partial<LinesOptions> = {}) {
   const clock = new ManualClock();
-  const leading = { word: { term: 0, address: null, ready: false } as LeaderWord };
+  const leading = { word: { term: 0, address: null, ready: false } as LeaderInfo };
   const logger = memoryLogger();
   const server = new LineServer({
     handlers: handlers as Handlers,
@@ -96,7 +96,7 @@ t.test('a new leader invites its workers a few at a time, over their open lines'
   t.ok(most <= INVITED_MAX, `${most} at once`);
   t.match(workers.at(-1)?.heard, [
     { leader: { term: 4, ready: true } },
-    { id: 1, answer: { session: 1 } },
+    { id: 1, response: { session: 1 } },
   ]);
 
   // A busy worker does not delay the others.
@@ -120,7 +120,7 @@ t.test(
       workers.filter(
         ({ heard: received }) =>
           received.length === 1 &&
-          (received[0] as { readonly leader: LeaderWord }).leader.ready === ready,
+          (received[0] as { readonly leader: LeaderInfo }).leader.ready === ready,
       );
     t.same([reported(true).length, reported(false).length], [INVITED_MAX, 36]);
     const [waiting] = reported(false);
@@ -142,7 +142,7 @@ t.test(
     t.match(late.heard, [
       { leader: { ready: false } },
       { leader: { ready: true } },
-      { id: 1, answer: { session: 1 } },
+      { id: 1, response: { session: 1 } },
     ]);
   },
 );
@@ -227,7 +227,7 @@ t.test(
     line.heard('{not json');
     t.ok(state.closed);
     const other = connect();
-    other.say({ beat: { nodeId: 'n' } });
+    other.say({ heartbeat: { nodeId: 'n' } });
     t.ok(other.state.closed);
   },
 );
@@ -250,7 +250,7 @@ t.test('a worker that is no longer authorized is told so, and its line is closed
   say({ id: 3, call: 'registerNode', input: register });
   await settle();
   t.match(received, [
-    { id: 1, answer: { session: 1 } },
+    { id: 1, response: { session: 1 } },
     { id: 2, problem: { code: 'noLeader' } },
     { id: 3, problem: { code: 'certificateForeign' } },
   ]);
@@ -320,10 +320,10 @@ t.test(
     first.say(watch);
     await settle();
     t.same(first.heard, [
-      { id: 9, answer: null },
-      { id: 9, line: HEARTBEAT },
-      { id: 9, line: HEARTBEAT },
-      { id: 9, line: HEARTBEAT },
+      { id: 9, response: null },
+      { id: 9, update: HEARTBEAT },
+      { id: 9, update: HEARTBEAT },
+      { id: 9, update: HEARTBEAT },
       { id: 9, end: true },
     ]);
     t.same(relayed, []);
@@ -396,13 +396,13 @@ t.test('a heartbeat confirms received messages, but never more than were sent', 
     input: { params: { id: 'n' }, query: { session: 3 }, body: null },
   });
   await settle();
-  for (const [actual, expected] of [
+  for (const [ack, expected] of [
     [0, 0],
     [2, 2],
     [2, 2],
     [9, 3],
   ]) {
-    say({ beat: { nodeId: 'n', session: 3, stillMs: 0 }, got: actual });
+    say({ heartbeat: { nodeId: 'n', session: 3, blockedMs: 0 }, ack });
     t.equal(received, expected);
   }
 });
@@ -416,7 +416,7 @@ t.test('heartbeats from many lines are forwarded in one call', async (t) => {
     },
   });
   for (let session = 1; session <= 50; session += 1)
-    connect().say({ beat: { nodeId: `n${session}`, session, stillMs: 0 } });
+    connect().say({ heartbeat: { nodeId: `n${session}`, session, blockedMs: 0 } });
   await clock.advance(1000);
   t.equal(calls.length, 1);
   t.equal(calls[0]?.body.beats.length, 50);

@@ -47,7 +47,7 @@ t.test(
         },
         reportNode: { session: 1, items: [] },
         leaveNode: { session: 1 },
-        beatNodes: { beats: [{ nodeId: 'n', session: 1, stillMs: 0 }] },
+        beatNodes: { beats: [{ nodeId: 'n', session: 1, blockedMs: 0 }] },
         joinCluster: {
           clusterId: 'c',
           name: 'm4',

@@ -9,7 +9,7 @@ import type {
   LogPlace,
   LogQuestion,
 } from '../../../src/protocol/log-schemas.js';
-import type { Wire } from '../../../src/protocol/worker-messages.js';
+import type { Socket } from '../../../src/protocol/worker-messages.js';
 import { type VirtualManager, VirtualCluster, running } from './helpers.js';
 
 /** A fake worker with the output of its attempts, by epoch. `null` marks the end of an attempt. */
@@ -20,16 +20,16 @@ class FakeWorker {
 
   /** Opens its line to this manager. */
   connect(manager: VirtualManager, node = 'n1'): void {
-    const socket: Wire = {
+    const socket: Socket = {
       send: (text) => {
-        const { ask: sendRequest, log } = JSON.parse(text) as { ask: number; log: LogQuestion };
+        const { requestId, log } = JSON.parse(text) as { requestId: number; log: LogQuestion };
         this.asked.push(log);
         const response = this.#answer(log);
         // Without new output, it answers at the timeout.
         const waitMs =
           response !== null && response.to === response.from && !response.over ? log.waitMs : 0;
         manager.process.at(waitMs + 0.5, 'told', () =>
-          manager.questions.told(socket, sendRequest, this.#answer(log)),
+          manager.questions.told(socket, requestId, this.#answer(log)),
         );
       },
       close() {},
@@ -268,9 +268,9 @@ t.test(
       { output: '', missing, next: { epoch, from: 0 } },
       'reported without waiting',
     );
-    const socket: Wire = {
+    const socket: Socket = {
       send: (text) =>
-        leader.questions.told(socket, (JSON.parse(text) as { ask: number }).ask, { from: 'far' }),
+        leader.questions.told(socket, (JSON.parse(text) as { requestId: number }).requestId, { from: 'far' }),
       close() {},
     };
     leader.questions.opened('n1', socket);

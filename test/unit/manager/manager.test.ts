@@ -8,7 +8,7 @@ import { silentLogger } from '../../../src/logger.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
 import { WorkerKeys } from '../../../src/worker/connection/keys.js';
-import { dialWith } from '../../../src/worker/connection/websocket.js';
+import { createDialer } from '../../../src/worker/connection/websocket.js';
 import { StorageError } from '../../../storage/storage.js';
 import { freePort, memoryLogger, until } from './process-helpers.js';
 import { CALL_MS, EMPTY_INPUT, tasks, Trio } from './trio.js';
@@ -122,7 +122,7 @@ t.test(
     const keys = new WorkerKeys({ nodeId: 'n', token: null, file: null }, systemClock);
     t.teardown(() => keys.close());
     const rejected = await new Promise<string>((resolve) => {
-      dialWith(keys, null)(
+      createDialer(keys, null)(
         getAddress(0),
         { onOpen: () => resolve('opened'), onText: () => {}, onClosed: resolve },
         'older',

@@ -105,7 +105,7 @@ async function startWorker(
     logger: silentLogger,
   };
   const worker = new Worker({ ...options, managers: managers.map(({ apiAddress }) => apiAddress) });
-  t.teardown(() => worker.stop());
+  t.teardown(() => worker.close());
   await worker.start();
   return worker;
 }
@@ -181,12 +181,12 @@ t.test('workers outlive their expired token, and are revoked by node or by token
     endsAtMs: Date.now() + DAY_MS,
     labels: { zone: 'dmz' },
   });
-  for (const name of ['a', 'b']) await (await startWorker(t, name, token, name)).stop();
+  for (const name of ['a', 'b']) await (await startWorker(t, name, token, name)).close();
   // Expiry deletes the record like this: see node-owners.test.ts.
   for (const { replica } of managers) replica.state.access.tokens.delete(id);
   const worker = await startWorker(t, 'a', token, 'a');
   t.match(await admin.getNode('a'), { joinToken: { id, name: 'brief' }, labels: { zone: 'dmz' } });
-  await worker.stop();
+  await worker.close();
   t.ok((await admin.listTokens()).tokens.some((each) => each.id === id));
   for (const [name, revoke] of Object.entries({
     a: () => admin.removeNode('a'),
@@ -224,7 +224,7 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
     "the owner's public key does not move the node to another token",
   );
   t.match((await startWorker(t, 'n', ours, 'twin')).nodeId, /^n-/);
-  await first.stop();
+  await first.close();
   t.match((await startWorker(t, 'n', theirs, 'stranger')).nodeId, /^n-/);
   t.equal((await startWorker(t, 'n', ours, 'replacement')).nodeId, 'n');
   t.equal(await results(withKeys(workerKeys('first')), 'getCaller'), 'certificateRevoked');
@@ -246,7 +246,7 @@ t.test(
   'the replacement of a dead worker waits until the node is lost, and keeps its name',
   async (t) => {
     const { token } = await admin.makeToken({ name: 'machines', role: 'worker' });
-    await (await startWorker(t, 'dead', token, 'dead')).stop();
+    await (await startWorker(t, 'dead', token, 'dead')).close();
     const registration = {
       id: 'dead',
       incarnation: 'dead.1',
@@ -272,7 +272,7 @@ t.test('workers that start together under one name all get a node', async (t) =>
 
 t.test('a worker renews a certificate that is dated in the future, or has expired', async (t) => {
   const { id, token } = await admin.makeToken({ name: 'clocks', role: 'worker' });
-  await (await startWorker(t, 'c', token, 'c')).stop();
+  await (await startWorker(t, 'c', token, 'c')).close();
   for (const days of [10, -400]) {
     const keys = workerKeys('c');
     const holder = { clusterId, kind: 'worker', name: 'c', token: id } as const;
@@ -283,7 +283,7 @@ t.test('a worker renews a certificate that is dated in the future, or has expire
       nowMs: Date.now() + days * DAY_MS,
     });
     writeFileSync(keysFile('c'), JSON.stringify({ ...keys, certificate }));
-    await (await startWorker(t, 'c', token, 'c')).stop();
+    await (await startWorker(t, 'c', token, 'c')).close();
     t.equal(await requesterOf(workerKeys('c')), 'worker c');
   }
 });

@@ -135,7 +135,7 @@ t.test(
       nodeId: 'n1',
       managers: [fixture.address],
       token: fixture.token,
-      state: join(folder, 'worker'),
+      dataDir: join(folder, 'worker'),
       capacity: { slots: 1 },
       logger: silentLogger,
       handlers: {
@@ -149,7 +149,7 @@ t.test(
       },
     });
     await worker.start();
-    t.teardown(() => worker.stop());
+    t.teardown(() => worker.close());
     const run = { type: 'handler', name: 'work' } as const;
     await client.submit({ id: 'done', run });
     await client.waitFor('done');

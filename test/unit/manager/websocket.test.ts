@@ -67,7 +67,7 @@ const WEBSOCKET = [
 
 t.test('a line is a WebSocket on the API port, and carries calls', async (t) => {
   const { port, lines } = await setUp(t);
-  const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/line`);
+  const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/workers/connect`);
   // The line also announces the leader between answers.
   const response = await new Promise<unknown>((resolve, reject) => {
     socket.on('error', reject);
@@ -77,7 +77,7 @@ t.test('a line is a WebSocket on the API port, and carries calls', async (t) => 
       if (message.id === 1) resolve(message);
     });
   });
-  t.same(response, { id: 1, answer: { id: 'n' } });
+  t.same(response, { id: 1, response: { id: 'n' } });
   t.equal(lines.size, 1);
   const closed = new Promise((resolve) => socket.on('close', resolve));
   lines.close();
@@ -88,12 +88,12 @@ t.test('a line cannot be opened from a web page, or on another path', async (t) 
   const { port, lines } = await setUp(t);
   const page = await raw(
     port,
-    upgrade(port, 'GET /v1/line HTTP/1.1', ...WEBSOCKET, 'origin: https://evil.example'),
+    upgrade(port, 'GET /v1/workers/connect HTTP/1.1', ...WEBSOCKET, 'origin: https://evil.example'),
   );
   t.match(page, /^HTTP\/1\.1 400 .*"code":"invalidRequest".*requests of other web pages/s);
   t.match(
     await raw(port, upgrade(port, 'GET /chat HTTP/1.1', ...WEBSOCKET)),
-    /^HTTP\/1\.1 404 .*workers connect to \/v1\/line/s,
+    /^HTTP\/1\.1 404 .*workers connect to \/v1\/workers\/connect/s,
   );
   t.equal(lines.size, 0);
 });
@@ -130,7 +130,7 @@ t.test(
     const ahead = `GET /v1/leader HTTP/1.1\r\nhost: 127.0.0.1:${port}\r\n\r\n`;
     for (const more of [['upgrade: h2c'], WEBSOCKET]) {
       t.notMatch(
-        await raw(port, ahead + upgrade(port, 'GET /v1/line HTTP/1.1', ...more)),
+        await raw(port, ahead + upgrade(port, 'GET /v1/workers/connect HTTP/1.1', ...more)),
         /HTTP.*HTTP/s,
         'no second answer',
       );

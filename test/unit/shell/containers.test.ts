@@ -8,14 +8,14 @@ import t from 'tap';
 import type { ContainerRun } from '../../../src/model/model.js';
 import type { Logger } from '../../../src/logger.js';
 import { imageNameFlaw } from '../../../src/protocol/image-name.js';
-import { Engine, engineSocket } from '../../../src/worker/executors/docker/client.js';
+import { DockerClient, findDockerSocket } from '../../../src/worker/executors/docker/client.js';
 import { ContainerExecutor } from '../../../src/worker/executors/docker/executor.js';
-import { LogFrames } from '../../../src/worker/executors/docker/log-frames.js';
-import { credentialsFor } from '../../../src/worker/executors/docker/registry-login.js';
+import { LogFrameDecoder } from '../../../src/worker/executors/docker/log-frames.js';
+import { findRegistryLogin } from '../../../src/worker/executors/docker/registry-login.js';
 import {
-  ANYTHING,
-  type ContainerRules,
-  permitted,
+  ALLOW_ALL,
+  type ContainerPolicy,
+  applyPolicy,
 } from '../../../src/worker/executors/docker/policy.js';
 import { ManualClock } from '../../manual-clock.js';
 import { until } from '../manager/process-helpers.js';
@@ -79,7 +79,7 @@ t.test(
       'stdout:one\n|stderr:bad\n|stdout:a long line |stdout:of two pieces\n|stdout:\n|stderr:ü without an end';
     for (const size of [1, 3, 8, 1000]) {
       const pieces: string[] = [];
-      const frames = new LogFrames((stream, piece) =>
+      const frames = new LogFrameDecoder((stream, piece) =>
         pieces.push(`${stream}:${Buffer.from(piece)}`),
       );
       for (let from = 0; from < log.length; from += size)
@@ -87,7 +87,7 @@ t.test(
       t.equal(pieces.join('|'), expected, `in parts of ${size}`);
     }
     t.throws(
-      () => new LogFrames(() => {}).read(Buffer.from('this is no log at all')),
+      () => new LogFrameDecoder(() => {}).read(Buffer.from('this is no log at all')),
       /unknown format/,
     );
   },
@@ -107,29 +107,29 @@ t.test("a container's access to the host is checked against the worker's rules",
     image: 'a',
     ...more,
   });
-  const strict: ContainerRules = {
+  const strict: ContainerPolicy = {
     mounts: [data],
     users: ['1000:1000', '1001'],
     networks: ['jobs'],
   };
-  const nothing: ContainerRules = { mounts: [], users: [], networks: [] };
+  const nothing: ContainerPolicy = { mounts: [], users: [], networks: [] };
   const mount = (source: string) => run({ mounts: [{ source, target: '/x', readOnly: false }] });
-  const code = (what: ContainerRun, rules: ContainerRules): string => {
+  const code = (what: ContainerRun, rules: ContainerPolicy): string => {
     try {
-      permitted(what, rules);
+      applyPolicy(what, rules);
       return 'allowed';
     } catch (error) {
       return (error as { readonly code: string }).code;
     }
   };
   t.equal(
-    permitted(run({}), strict).user,
+    applyPolicy(run({}), strict).user,
     '1000:1000',
     'a task without a user gets the first allowed one',
   );
-  t.equal(permitted(run({}), nothing).user, null);
+  t.equal(applyPolicy(run({}), nothing).user, null);
   t.equal(
-    permitted(mount(join(data, 'way-in')), strict).mounts?.[0]?.source,
+    applyPolicy(mount(join(data, 'way-in')), strict).mounts?.[0]?.source,
     join(data, 'in'),
     'the engine gets the resolved path',
   );
@@ -137,7 +137,7 @@ t.test("a container's access to the host is checked against the worker's rules",
     [run({ user: '1001' }), strict, 'allowed'],
     [run({ user: '1001:0' }), strict, 'userNotAllowed'],
     [run({ user: 'root' }), nothing, 'userNotAllowed'],
-    [run({ user: 'root', network: 'host' }), ANYTHING, 'allowed'],
+    [run({ user: 'root', network: 'host' }), ALLOW_ALL, 'allowed'],
     [run({ network: 'none' }), nothing, 'allowed'],
     [run({ network: 'jobs' }), strict, 'allowed'],
     [run({ network: 'host' }), strict, 'networkNotAllowed'],
@@ -149,8 +149,8 @@ t.test("a container's access to the host is checked against the worker's rules",
     [mount(join(data, 'absent')), strict, 'mountMissing'],
     [mount('/absent'), strict, 'mountNotAllowed'],
     [mount('/etc'), nothing, 'mountNotAllowed'],
-    [mount('/etc'), ANYTHING, 'allowed'],
-    [mount(join(data, 'absent')), ANYTHING, 'mountMissing'],
+    [mount('/etc'), ALLOW_ALL, 'allowed'],
+    [mount(join(data, 'absent')), ALLOW_ALL, 'mountMissing'],
   ] as const)
     t.equal(code(what, rules), expected, JSON.stringify([what, rules]));
 });
@@ -159,7 +159,7 @@ t.test("registry credentials and the engine's socket are found", async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-login-'));
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const environment = { DOCKER_CONFIG: folder };
-  t.equal(credentialsFor('alpine', environment), null, 'no credentials are stored');
+  t.equal(findRegistryLogin('alpine', environment), null, 'no credentials are stored');
   const auth = (text: string) => ({ auth: Buffer.from(text).toString('base64') });
   writeFileSync(
     join(folder, 'config.json'),
@@ -167,7 +167,7 @@ t.test("registry credentials and the engine's socket are found", async (t) => {
       auths: { 'ghcr.io': auth('ann:a:b'), 'https://index.docker.io/v1/': auth('bob:c') },
     }),
   );
-  const told = (image: string) => credentialsFor(image, environment);
+  const told = (image: string) => findRegistryLogin(image, environment);
   t.same(told('ghcr.io/team/app:1'), {
     username: 'ann',
     password: 'a:b',
@@ -177,13 +177,13 @@ t.test("registry credentials and the engine's socket are found", async (t) => {
     t.match(told(image), { username: 'bob' }, image);
   t.equal(told('other.example/app'), null);
 
-  t.equal(engineSocket({ DOCKER_HOST: 'unix:///x/y' }), '/x/y');
-  t.equal(engineSocket({ DOCKER_HOST: 'tcp://elsewhere:2375' }), null);
+  t.equal(findDockerSocket({ DOCKER_HOST: 'unix:///x/y' }), '/x/y');
+  t.equal(findDockerSocket({ DOCKER_HOST: 'tcp://elsewhere:2375' }), null);
   mkdirSync(join(folder, 'podman'));
   writeFileSync(join(folder, 'podman', 'podman.sock'), '');
   t.ok(
     [join(folder, 'podman', 'podman.sock'), '/var/run/docker.sock'].includes(
-      engineSocket({ XDG_RUNTIME_DIR: folder }) as string,
+      findDockerSocket({ XDG_RUNTIME_DIR: folder }) as string,
     ),
   );
 });
@@ -200,11 +200,11 @@ t.test('a worker logs once that the container engine does not answer', async (t)
   const socket = join(t.testdir(), 'none.sock');
   const executor = new ContainerExecutor({
     socket,
-    rules: ANYTHING,
+    policy: ALLOW_ALL,
     limits: { maxMemoryMiB: 1024, maxProcesses: 100 },
     hasGpus: () => false,
     worker: { key: 'k', start: '1', nodeId: 'n', cluster: null },
-    wanted: () => false,
+    isNeeded: () => false,
     onChange: () => t.fail('the engine never answered, so nothing may change'),
     clock,
     logger,
@@ -233,7 +233,7 @@ t.test(
       rmSync(folder, { recursive: true });
     });
     t.intercept(process, 'env', { value: { ...process.env, DOCKER_HOST: 'tcp://127.0.0.1:2376' } });
-    const engine = new Engine(join(folder, 'socket'));
+    const engine = new DockerClient(join(folder, 'socket'));
     t.equal(await engine.create('a', { Env: ['TOKEN=secret'] }), '/containers/create?name=a');
     await t.rejects(engine.list('a=b', 10), /no response within 10 ms/);
   },

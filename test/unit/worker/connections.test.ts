@@ -1,6 +1,6 @@
 import t from 'tap';
-import type { FromWorker, LeaderWord, WireEvents } from '../../../src/protocol/worker-messages.js';
-import { Lines, type Word } from '../../../src/worker/connection/manager-connections.js';
+import type { FromWorker, LeaderInfo, SocketEvents } from '../../../src/protocol/worker-messages.js';
+import { ManagerConnections, type ConnectionEvent } from '../../../src/worker/connection/manager-connections.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { seededRandom } from '../../seeded-random.js';
 
@@ -10,8 +10,8 @@ const C = 'http://c:1';
 
 interface Opened {
   readonly address: string;
-  readonly said: FromWorker[];
-  readonly events: WireEvents;
+  readonly sent: FromWorker[];
+  readonly events: SocketEvents;
   readonly cluster: string | null;
   closed: boolean;
 }
@@ -23,17 +23,17 @@ function setUp(
   slow: ReadonlySet<string> = new Set(),
 ) {
   const clock = new ManualClock();
-  const wires: Opened[] = [];
-  const words: Word[] = [];
-  let stillMs = 0;
-  const lines = new Lines({
+  const sockets: Opened[] = [];
+  const emitted: ConnectionEvent[] = [];
+  let blockedMs = 0;
+  const connections = new ManagerConnections({
     clock,
     random: seededRandom(1),
-    tell: (word) => words.push(word),
-    stillMs: () => stillMs,
+    emit: (event) => emitted.push(event),
+    blockedMs: () => blockedMs,
     dial: (address, events, cluster) => {
-      const opened: Opened = { address, said: [], events, cluster, closed: false };
-      wires.push(opened);
+      const opened: Opened = { address, sent: [], events, cluster, closed: false };
+      sockets.push(opened);
       const close = (reason: string): void => {
         if (opened.closed) return;
         opened.closed = true;
@@ -42,25 +42,25 @@ function setUp(
       if (refused.has(address)) close('connection refused');
       else if (!slow.has(address)) setImmediate(() => events.onOpen());
       return {
-        send: (text) => opened.said.push(JSON.parse(text) as FromWorker),
+        send: (text) => opened.sent.push(JSON.parse(text) as FromWorker),
         close: () => close('closed'),
       };
     },
   });
-  lines.take({ type: 'learn', addresses, cluster: null });
-  const wire = (address: string): Opened =>
-    wires.filter((each) => each.address === address && !each.closed).at(-1) as Opened;
+  connections.handle({ type: 'addManagers', addresses, cluster: null });
+  const socket = (address: string): Opened =>
+    sockets.filter((each) => each.address === address && !each.closed).at(-1) as Opened;
   return {
     clock,
-    lines,
-    words,
-    wires,
-    wire,
-    leads: (address: string, word: LeaderWord) =>
-      wire(address).events.onText(JSON.stringify({ leader: word })),
-    target: () => words.filter((word) => word.type === 'target').at(-1)?.address ?? null,
+    lines: connections,
+    words: emitted,
+    wires: sockets,
+    wire: socket,
+    leads: (address: string, event: LeaderInfo) =>
+      socket(address).events.onText(JSON.stringify({ leader: event })),
+    target: () => emitted.filter((event) => event.type === 'target').at(-1)?.address ?? null,
     hold: (ms: number) => {
-      stillMs = ms;
+      blockedMs = ms;
     },
   };
 }
@@ -68,37 +68,37 @@ function setUp(
 t.test(
   'a failover opens no connection: the new leader is reached over the existing line',
   async (t) => {
-    const { wires, wire, leads, target } = setUp();
+    const { wires: sockets, wire: socket, leads, target } = setUp();
     await settle();
     t.same(
-      wires.map(({ address }) => address).sort(),
+      sockets.map(({ address }) => address).sort(),
       [A, B, C],
       'there is a line to every manager before there is a leader',
     );
-    t.same(wire(A).said, [{ hello: true }]);
+    t.same(socket(A).sent, [{ hello: true }]);
     leads(B, { term: 1, address: A, ready: false });
     t.equal(target(), null, 'a follower names the leader, which has not invited this worker yet');
     leads(A, { term: 1, address: A, ready: true });
     t.equal(target(), A);
 
-    wire(A).events.onClosed('reset');
+    socket(A).events.onClosed('reset');
     t.equal(target(), null);
     leads(C, { term: 2, address: B, ready: false });
     t.equal(target(), null);
     leads(B, { term: 2, address: B, ready: true });
     t.equal(target(), B);
-    t.equal(wires.filter(({ address }) => address === B).length, 1, 'no new connection was opened');
+    t.equal(sockets.filter(({ address }) => address === B).length, 1, 'no new connection was opened');
   },
 );
 
 t.test('a manager that is slow to open a line is given more time with each try', async (t) => {
-  const { clock, wires } = setUp([A], new Set(), new Set([A]));
+  const { clock, wires: sockets } = setUp([A], new Set(), new Set([A]));
   const triedMs: number[] = [];
   const tookMs: number[] = [];
   for (let tries = 1; tries <= 5; tries += 1) {
-    await clock.until(() => wires.length === tries, `try ${tries}`, 10_000);
+    await clock.until(() => sockets.length === tries, `try ${tries}`, 10_000);
     triedMs.push(clock.nowMs());
-    await clock.until(() => wires[tries - 1]?.closed === true, `the end of try ${tries}`, 20_000);
+    await clock.until(() => sockets[tries - 1]?.closed === true, `the end of try ${tries}`, 20_000);
     tookMs.push(Math.round((clock.nowMs() - (triedMs.at(-1) as number)) / 1000) * 1000);
   }
   t.same(tookMs, [2000, 4000, 8000, 16_000, 16_000]);
@@ -107,24 +107,24 @@ t.test('a manager that is slow to open a line is given more time with each try',
 t.test(
   'the worker tells every manager its cluster, including a manager that restarts',
   async (t) => {
-    const { clock, lines, wire, wires } = setUp([A, B]);
+    const { clock, lines: connections, wire: socket, wires: sockets } = setUp([A, B]);
     await settle();
     const cluster = { id: 'c', era: '2.new' };
-    lines.take({ type: 'learn', addresses: [C], cluster });
-    lines.take({ type: 'learn', addresses: [C], cluster });
+    connections.handle({ type: 'addManagers', addresses: [C], cluster });
+    connections.handle({ type: 'addManagers', addresses: [C], cluster });
     await settle();
-    t.same(wire(A).said, [{ hello: true }, { hello: true, cluster }]);
-    t.same(wire(C).said, [{ hello: true, cluster }]);
-    wire(B).events.onClosed('reset');
+    t.same(socket(A).sent, [{ hello: true }, { hello: true, cluster }]);
+    t.same(socket(C).sent, [{ hello: true, cluster }]);
+    socket(B).events.onClosed('reset');
     await clock.until(
-      () => wires.filter(({ address }) => address === B).length === 2,
+      () => sockets.filter(({ address }) => address === B).length === 2,
       'another line',
       10_000,
     );
     await settle();
-    t.same(wire(B).said, [{ hello: true, cluster }]);
+    t.same(socket(B).sent, [{ hello: true, cluster }]);
     t.equal(
-      wire(B).cluster,
+      socket(B).cluster,
       'c',
       'even before the line opens, because an empty manager accepts no line',
     );
@@ -141,12 +141,12 @@ t.test('the worker does not use a deposed manager that still claims to lead', as
 });
 
 t.test('a worker that cannot reach the leader goes through a manager that can', async (t) => {
-  const { clock, leads, target, wire } = setUp([B], new Set([A]));
+  const { clock, leads, target, wire: socket } = setUp([B], new Set([A]));
   await settle();
   leads(B, { term: 1, address: A, ready: false });
   await clock.advance(500);
   t.equal(target(), null, 'first the leader itself is tried');
-  await clock.until(() => wire(B).said.length === 2, 'the follower is asked again', 1600);
+  await clock.until(() => socket(B).sent.length === 2, 'the follower is asked again', 1600);
   t.equal(target(), null, 'an old answer is not enough: the leader may be dead');
   leads(B, { term: 1, address: A, ready: false });
   t.equal(target(), B);
@@ -155,18 +155,18 @@ t.test('a worker that cannot reach the leader goes through a manager that can', 
 t.test(
   "the leader's invitation ends calls to a silent old leader and over a detour, but not to the leader's other address",
   async (t) => {
-    const cases: [what: string, word: LeaderWord, ended: boolean][] = [
+    const cases: [what: string, word: LeaderInfo, ended: boolean][] = [
       ['an old leader', { term: 1, address: A, ready: true }, true],
       ['a detour', { term: 2, address: B, ready: false }, true],
       ['another address of the leader', { term: 2, address: B, ready: true }, false],
       ['a manager in a newer term', { term: 3, address: null, ready: false }, false],
     ];
-    for (const [what, word, ended] of cases) {
-      const { lines, leads, words, wire } = setUp();
-      const broken = () => words.some(({ type }) => type === 'broken');
+    for (const [what, event, ended] of cases) {
+      const { lines: connections, leads, words: emitted, wire: socket } = setUp();
+      const broken = () => emitted.some(({ type }) => type === 'broken');
       await settle();
-      leads(A, word);
-      lines.take({
+      leads(A, event);
+      connections.handle({
         type: 'send',
         address: A,
         id: 1,
@@ -177,17 +177,17 @@ t.test(
       leads(B, { term: 2, address: B, ready: false });
       t.notOk(broken(), `${what}: the stream stays until the invitation`);
       leads(B, { term: 2, address: B, ready: true });
-      t.same([broken(), wire(A).said.some((message) => 'stop' in message)], [ended, ended], what);
+      t.same([broken(), socket(A).sent.some((message) => 'stop' in message)], [ended, ended], what);
     }
   },
 );
 
 t.test('a detour ends when its manager reports a new term', async (t) => {
-  const { lines, leads, words } = setUp([B], new Set([A, C]));
-  const broken = () => words.some(({ type }) => type === 'broken');
+  const { lines: connections, leads, words: emitted } = setUp([B], new Set([A, C]));
+  const broken = () => emitted.some(({ type }) => type === 'broken');
   await settle();
   leads(B, { term: 1, address: A, ready: false });
-  lines.take({ type: 'send', address: B, id: 1, text: '{"id":1}', timeoutMs: 6000, stream: true });
+  connections.handle({ type: 'send', address: B, id: 1, text: '{"id":1}', timeoutMs: 6000, stream: true });
   leads(B, { term: 1, address: A, ready: false });
   t.notOk(broken());
   leads(B, { term: 2, address: C, ready: false });
@@ -198,8 +198,8 @@ t.test(
   'a dead follower is dialled rarely, and at once when it is named as the leader',
   async (t) => {
     const dead = new Set([A]);
-    const { clock, wires, leads, target } = setUp([A, B], dead);
-    const dials = () => wires.filter(({ address }) => address === A).length;
+    const { clock, wires: sockets, leads, target } = setUp([A, B], dead);
+    const dials = () => sockets.filter(({ address }) => address === A).length;
     const elapse = async (seconds: number): Promise<void> => {
       for (let second = 0; second < seconds; second += 1) {
         leads(B, { term: 1, address: B, ready: true });
@@ -221,24 +221,24 @@ t.test(
 t.test(
   'heartbeats are sent even when the main loop is blocked, and report for how long',
   async (t) => {
-    const { clock, lines, wire, leads, words, hold } = setUp([A]);
+    const { clock, lines: connections, wire: socket, leads, words: emitted, hold } = setUp([A]);
     await settle();
     leads(A, { term: 1, address: A, ready: true });
-    lines.take({
-      type: 'beat',
-      to: { address: A, nodeId: 'n1', session: 7, everyMs: 1000, silenceMs: 6000 },
+    connections.handle({
+      type: 'heartbeat',
+      config: { address: A, nodeId: 'n1', session: 7, intervalMs: 1000, silenceMs: 6000 },
     });
-    const beats = () => wire(A).said.filter((message) => 'beat' in message);
+    const heartbeats = () => socket(A).sent.filter((message) => 'heartbeat' in message);
     await clock.advance(1000);
-    t.same(beats(), [{ beat: { nodeId: 'n1', session: 7, stillMs: 0 }, got: 0 }]);
+    t.same(heartbeats(), [{ heartbeat: { nodeId: 'n1', session: 7, blockedMs: 0 }, ack: 0 }]);
     hold(8000);
     await clock.advance(1000);
-    t.same(beats().at(-1), { beat: { nodeId: 'n1', session: 7, stillMs: 8000 }, got: 0 });
-    lines.take({ type: 'beat', to: null });
+    t.same(heartbeats().at(-1), { heartbeat: { nodeId: 'n1', session: 7, blockedMs: 8000 }, ack: 0 });
+    connections.handle({ type: 'heartbeat', config: null });
     await clock.advance(3000);
-    t.equal(beats().length, 2);
+    t.equal(heartbeats().length, 2);
 
-    lines.take({
+    connections.handle({
       type: 'send',
       address: A,
       id: 5,
@@ -246,17 +246,17 @@ t.test(
       timeoutMs: 60_000,
       stream: true,
     });
-    lines.take({
-      type: 'beat',
-      to: { address: A, nodeId: 'n1', session: 8, everyMs: 1000, silenceMs: 6000 },
+    connections.handle({
+      type: 'heartbeat',
+      config: { address: A, nodeId: 'n1', session: 8, intervalMs: 1000, silenceMs: 6000 },
     });
     await clock.until(
-      () => words.some((word) => word.type === 'broken'),
+      () => emitted.some((event) => event.type === 'broken'),
       'a silent line is given up',
       20_000,
     );
     t.match(
-      words.find((word) => word.type === 'broken'),
+      emitted.find((event) => event.type === 'broken'),
       { id: 5, sent: true },
     );
   },
@@ -265,9 +265,9 @@ t.test(
 t.test(
   'an idle line is probed periodically, and more often while the worker is not registered',
   async (t) => {
-    const { clock, lines, wire, wires, leads } = setUp([A, B]);
+    const { clock, lines: connections, wire: socket, wires: sockets, leads } = setUp([A, B]);
     await settle();
-    const asked = () => wire(B).said.filter((message) => 'hello' in message).length;
+    const asked = () => socket(B).sent.filter((message) => 'hello' in message).length;
     let answered = 0;
     const within = async (ms: number): Promise<number> => {
       const before = asked();
@@ -278,24 +278,24 @@ t.test(
       return asked() - before;
     };
     const alone = await within(60_000);
-    lines.take({
-      type: 'beat',
-      to: { address: A, nodeId: 'n1', session: 7, everyMs: 1000, silenceMs: 6000 },
+    connections.handle({
+      type: 'heartbeat',
+      config: { address: A, nodeId: 'n1', session: 7, intervalMs: 1000, silenceMs: 6000 },
     });
     const registered = await within(60_000);
     t.ok(registered >= 3 && registered <= 6, `${registered} times`);
     t.ok(alone > 2 * registered, `${alone} times`);
-    t.equal(wires.length, 2, 'no line was closed');
+    t.equal(sockets.length, 2, 'no line was closed');
   },
 );
 
 t.test(
   'calls are answered once, streams run until they end, and a broken line fails pending calls',
   async (t) => {
-    const { clock, lines, wire, words } = setUp([A]);
+    const { clock, lines: connections, wire: socket, words: emitted } = setUp([A]);
     const of = (id: number) =>
-      words.filter((word) => (word.type === 'text' || word.type === 'broken') && word.id === id);
-    lines.take({
+      emitted.filter((event) => (event.type === 'text' || event.type === 'broken') && event.id === id);
+    connections.handle({
       type: 'send',
       address: A,
       id: 1,
@@ -306,7 +306,7 @@ t.test(
     t.match(of(1), [{ type: 'broken', sent: false }], 'the line is not open yet');
     await settle();
     for (const id of [2, 3, 4, 5])
-      lines.take({
+      connections.handle({
         type: 'send',
         address: A,
         id,
@@ -314,19 +314,19 @@ t.test(
         timeoutMs: 1000,
         stream: id > 3,
       });
-    const { events } = wire(A);
-    events.onText('{"id":2,"answer":{"x":1}}');
-    events.onText('{"id":2,"answer":{"x":2}}');
-    t.same(of(2), [{ type: 'text', id: 2, text: '{"id":2,"answer":{"x":1}}' }]);
-    events.onText('{"id":4,"answer":null}');
-    events.onText('{"id":4,"line":{}}');
+    const { events } = socket(A);
+    events.onText('{"id":2,"response":{"x":1}}');
+    events.onText('{"id":2,"response":{"x":2}}');
+    t.same(of(2), [{ type: 'text', id: 2, text: '{"id":2,"response":{"x":1}}' }]);
+    events.onText('{"id":4,"response":null}');
+    events.onText('{"id":4,"update":{}}');
     await clock.advance(1000);
     t.match(of(3), [{ type: 'broken', sent: true, reason: 'no answer within 1000 ms' }]);
     t.equal(of(4).length, 2, 'an open stream has no deadline');
     events.onText('{"id":4,"end":true}');
-    events.onText('{"id":4,"line":{}}');
+    events.onText('{"id":4,"update":{}}');
     t.equal(of(4).length, 3);
-    lines.take({
+    connections.handle({
       type: 'send',
       address: A,
       id: 6,
@@ -340,16 +340,16 @@ t.test(
 );
 
 t.test('a failed manager is retried, and an unresponsive line is reopened', async (t) => {
-  const { clock, lines, wire, wires, leads, target } = setUp([A]);
+  const { clock, lines: connections, wire: socket, wires: sockets, leads, target } = setUp([A]);
   await settle();
   leads(A, { term: 1, address: A, ready: true });
-  lines.take({ type: 'failed', address: A, said: 'takes no reports' });
+  connections.handle({ type: 'failed', address: A, status: 'takes no reports' });
   t.equal(target(), null);
-  await clock.until(() => wire(A).said.length === 2, 'asked again', 1000);
+  await clock.until(() => socket(A).sent.length === 2, 'asked again', 1000);
   leads(A, { term: 1, address: A, ready: true });
   t.equal(target(), A);
   await clock.until(
-    () => wires.length === 2,
+    () => sockets.length === 2,
     'nothing is heard any more: a new connection',
     30_000,
   );

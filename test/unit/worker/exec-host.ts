@@ -1,19 +1,19 @@
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
-import type { Containment } from '../../../src/worker/executors/exec/launcher.js';
+import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
 /**
  * A stand-in for a worker process. Runs each argument after the first as a shell script, prints
  * which have ended, and stays until it is killed.
  */
-const [containment, ...scripts] = process.argv.slice(2) as [Containment, ...string[]];
+const [isolation, ...scripts] = process.argv.slice(2) as [Isolation, ...string[]];
 const executor = createExecExecutor({
   nodeId: 'host',
   clock: systemClock,
   logger: silentLogger,
-  containment,
+  isolation,
 });
 for (const [at, script] of scripts.entries()) {
   const run = { type: 'exec', argv: ['bash', '-c', script], env: {}, cwd: null } as const;

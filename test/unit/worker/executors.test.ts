@@ -11,10 +11,10 @@ import {
   createHandlerExecutor,
   StoppedError,
 } from '../../../src/worker/executors/handler/handler.js';
-import { responsible } from '../../../src/worker/executors/handler/code-owner.js';
+import { getCurrentOwner } from '../../../src/worker/executors/handler/code-owner.js';
 import {
   AttemptOutput,
-  CHANGES_MAX,
+  MAX_SEGMENTS,
   OUTPUT_BYTES,
   OutputRing,
 } from '../../../src/worker/executors/output.js';
@@ -171,7 +171,7 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
 
   const ring = new OutputRing(16);
   const text = (): string => ring.output().bytes.toString();
-  const write = (words: string): void => ring.write('stdout', Buffer.from(words));
+  const write = (emitted: string): void => ring.write('stdout', Buffer.from(emitted));
   t.same(ring.output(), { from: 0, bytes: Buffer.alloc(0), turns: [] });
   write('0123456789');
   write('');
@@ -194,14 +194,14 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
       -100,
     );
     other.write(stream, Buffer.from(chunk));
-    const { bytes, turns } = other.output();
+    const { bytes, segments: turns } = other.output();
     const told = turns.flatMap((length, turn) =>
       Array.from({ length }, () => (turn % 2 === 0 ? 'stdout' : 'stderr')),
     );
     const [begin, end] = [other.begin + (at % 7), other.total - (at % 5)];
     if (begin < end) {
       const part = other.slice(begin, end);
-      const of = part.turns.flatMap((length, turn) =>
+      const of = part.segments.flatMap((length, turn) =>
         Array.from({ length }, () => (turn % 2 === 0 ? 'stdout' : 'stderr')),
       );
       const wanted = whole.slice(
@@ -223,11 +223,11 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
   const restless = new OutputRing(1 << 16);
   for (let at = 0; at < 30_000; at++)
     restless.write(at % 2 === 0 ? 'stdout' : 'stderr', Buffer.from(at % 2 === 0 ? 'o' : 'e'));
-  const { from, bytes, turns } = restless.output();
+  const { from, bytes, segments: turns } = restless.output();
   t.ok(
-    turns.length <= CHANGES_MAX &&
+    turns.length <= MAX_SEGMENTS &&
       from + bytes.length === 30_000 &&
-      bytes.length > CHANGES_MAX / 2 &&
+      bytes.length > MAX_SEGMENTS / 2 &&
       bytes.length === turns.reduce((sum, length) => sum + length, 0),
   );
   t.match(bytes.toString(), /^(oe)+$/, 'stdout stays stdout');
@@ -420,7 +420,7 @@ t.test(
         new Promise((_resolve, reject) => {
           signal.addEventListener('abort', () => {
             reasons.push(signal.reason);
-            owners.push(responsible()?.epoch);
+            owners.push(getCurrentOwner()?.epoch);
             reject(signal.reason);
           });
         }),

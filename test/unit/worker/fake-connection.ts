@@ -2,25 +2,25 @@ import { Managers } from '../../../src/client/managers.js';
 import type { Clock, Timer } from '../../../src/clock.js';
 import type { CallPort } from '../../../src/protocol/transport.js';
 import type { Random } from '../../../src/random.js';
-import type { BeatOrder, LinePort } from '../../../src/worker/connection/port.js';
+import type { HeartbeatConfig, ConnectionPort } from '../../../src/worker/connection/port.js';
 
 /**
  * A worker's line to a fake cluster that supports only calls. It looks the leader up, and sends
  * empty reports as heartbeats.
  */
-export function calledLine(
+export function createFakeConnection(
   call: CallPort,
   addresses: readonly string[],
   clock: Clock,
   random: Random,
-): LinePort {
+): ConnectionPort {
   const managers = new Managers({ addresses, call, clock, random });
-  let beating: { readonly to: BeatOrder; timer: Timer } | null = null;
+  let heartbeat: { readonly to: HeartbeatConfig; timer: Timer } | null = null;
   let broken = new AbortController();
   const beat = (): void => {
-    if (beating === null) return;
-    const { address, nodeId, session, everyMs } = beating.to;
-    beating.timer = clock.after(everyMs, beat);
+    if (heartbeat === null) return;
+    const { address, nodeId, session, intervalMs: everyMs } = heartbeat.to;
+    heartbeat.timer = clock.after(everyMs, beat);
     void call
       .call(
         address,
@@ -46,23 +46,23 @@ export function calledLine(
         ...options,
         signal: AbortSignal.any([options.signal, broken.signal]),
       }),
-    find: (timeoutMs) => managers.find(timeoutMs),
-    failed: (address, said, leader) => {
-      managers.failed(address, said);
+    findLeader: (timeoutMs) => managers.find(timeoutMs),
+    markFailed: (address, status, leader) => {
+      managers.failed(address, status);
       if (leader === undefined || leader === null) return;
       managers.learn([leader]);
       managers.target = leader;
     },
-    learn: (more) => managers.learn(more),
-    beat: (to) => {
-      beating?.timer.cancel();
-      beating = to === null ? null : { to, timer: clock.after(to.everyMs, beat) };
+    addManagers: (more) => managers.learn(more),
+    setHeartbeat: (to) => {
+      heartbeat?.timer.cancel();
+      heartbeat = to === null ? null : { to, timer: clock.after(to.intervalMs, beat) };
     },
     summary: () => managers.summary(),
-    refusal: () => null,
+    permanentError: () => null,
     close: async () => {
-      beating?.timer.cancel();
-      beating = null;
+      heartbeat?.timer.cancel();
+      heartbeat = null;
       managers.close();
     },
   };

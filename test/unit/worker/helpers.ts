@@ -10,7 +10,7 @@ import {
 import { FakeCluster } from '../client/fake-cluster.js';
 import { ManualClock } from '../../manual-clock.js';
 import { seededRandom } from '../../seeded-random.js';
-import { calledLine } from './fake-connection.js';
+import { createFakeConnection } from './fake-connection.js';
 
 /** One attempt of handler `h`, as a manager gives it to a worker. */
 export const assignment = (epoch: number, taskId = `t${epoch}`): Assignment => ({
@@ -66,7 +66,7 @@ export async function setUp(
   const worker = new Worker({
     nodeId: 'n1',
     managers: cluster.addresses,
-    line: calledLine(
+    connection: createFakeConnection(
       cluster.port(),
       options.managers ?? cluster.addresses,
       clock,
@@ -84,7 +84,7 @@ export async function setUp(
     failure.error = error;
   });
   t.teardown(async () => {
-    const stopped = worker.stop({ graceMs: 0 });
+    const stopped = worker.close({ graceMs: 0 });
     await clock.advance(30_000);
     await stopped;
   });

@@ -47,18 +47,18 @@ t.test('an unusable folder is reported', async (t) => {
 t.test(
   'external loggers are adapted: console takes the message first, and pino the fields',
   async (t) => {
-    const said: unknown[][] = [];
+    const status: unknown[][] = [];
     const levels = {
       debug() {},
       info() {},
       error() {},
-      warn: (...args: unknown[]) => said.push(args),
+      warn: (...args: unknown[]) => status.push(args),
     };
     const log = (to: Parameters<typeof anyLogger>[0]): void =>
       anyLogger(to).child({ a: 1 }).log('warn', 'words', { b: 2 });
     log({ ...levels, log() {} } as never);
     log({ ...levels, child() {} } as never);
-    t.same(said, [
+    t.same(status, [
       ['words', { a: 1, b: 2 }],
       [{ a: 1, b: 2 }, 'words'],
     ]);

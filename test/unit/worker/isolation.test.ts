@@ -9,14 +9,14 @@ import t, { type Test } from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { type Logger, silentLogger } from '../../../src/logger.js';
-import { allocatableMiB, ownPlace } from '../../../src/worker/resources/cgroups.js';
+import { allocatableMiB, findOwnCgroup } from '../../../src/worker/resources/cgroups.js';
 import { Devices } from '../../../src/worker/resources/devices.js';
-import { executorsOf } from '../../../src/worker/executors/create-executors.js';
+import { createExecutors } from '../../../src/worker/executors/create-executors.js';
 import { createExecExecutor, type ExecOptions } from '../../../src/worker/executors/exec/exec.js';
 import { chooseExecUser } from '../../../src/worker/executors/exec/exec-user.js';
-import { CONTAINMENTS } from '../../../src/worker/executors/exec/launcher.js';
+import { ISOLATION_MODES } from '../../../src/worker/executors/exec/launcher.js';
 import { openLimits } from '../../../src/worker/executors/exec/limits.js';
-import { OWN_MARK } from '../../../src/worker/executors/exec/processes.js';
+import { OWN_PROCESS_KEY } from '../../../src/worker/executors/exec/processes.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { ScratchDirectories } from '../../../src/worker/executors/exec/scratch.js';
 import { SharedMemoryLimit } from '../../../src/worker/executors/exec/shared-memory-limit.js';
@@ -27,7 +27,7 @@ import { folder, waitUntil } from './programs.js';
 const isRoot = process.getuid?.() === 0;
 const needsRoot = { skip: isRoot ? false : 'needs root' };
 
-/** Returns null, and reports a skip, if the containment does not work here. */
+/** Returns null, and reports a skip, if the isolation does not work here. */
 async function shell(t: Test, options: Partial<ExecOptions>) {
   const executor = createExecExecutor({
     nodeId: 'n',
@@ -37,9 +37,9 @@ async function shell(t: Test, options: Partial<ExecOptions>) {
   });
   t.teardown(() => executor.close());
   try {
-    await executor.containment;
+    await executor.isolation;
   } catch (error) {
-    if (options.containment !== 'namespace') throw error;
+    if (options.isolation !== 'namespace') throw error;
     t.pass('namespace', { skip: (error as Error).message });
     return null;
   }
@@ -57,12 +57,12 @@ async function shell(t: Test, options: Partial<ExecOptions>) {
     );
 }
 
-for (const containment of CONTAINMENTS) {
+for (const isolation of ISOLATION_MODES) {
   t.test(
-    `${containment}: programs run as another user, in a scratch directory`,
+    `${isolation}: programs run as another user, in a scratch directory`,
     needsRoot,
     async (t) => {
-      const start = await shell(t, { containment, user: chooseExecUser('54321', false) });
+      const start = await shell(t, { isolation, user: chooseExecUser('54321', false) });
       if (start === null) return;
       const output = async (script: string) => (await start(script).done).result.output.trim();
       const shared = folder(t);
@@ -94,17 +94,17 @@ for (const containment of CONTAINMENTS) {
   );
 
   t.test(
-    `${containment}: programs share a memory limit, and their processes are limited`,
+    `${isolation}: programs share a memory limit, and their processes are limited`,
     needsRoot,
     async (t) => {
       const limits =
-        ownPlace('pids')?.version === 1
+        findOwnCgroup('pids')?.version === 1
           ? openLimits(systemClock, silentLogger, { maxMemoryMiB: 64, maxProcesses: 20 })
           : null;
       if (limits === null)
         return void t.pass('limits', { skip: 'needs writable control groups of version 1' });
       t.teardown(() => limits.close());
-      const start = await shell(t, { containment, limits, user: chooseExecUser('54321', false) });
+      const start = await shell(t, { isolation, limits, user: chooseExecUser('54321', false) });
       if (start === null) return;
       t.match(await start(`${allocate(40)} | cat`, 16).done, {
         state: 'failed',
@@ -141,7 +141,7 @@ t.test('a worker that was started without HOME and USER still sets them', async 
 t.test('a new worker removes the scratch directories of a dead one only', async (t) => {
   const live = new ScratchDirectories('orphans', null, silentLogger).create();
   t.teardown(() => rmSync(live, { recursive: true }));
-  const orphan = live.replace(OWN_MARK, '99999999.1');
+  const orphan = live.replace(OWN_PROCESS_KEY, '99999999.1');
   mkdirSync(join(orphan, 'a'), { recursive: true });
   new ScratchDirectories('orphans', null, silentLogger);
   await waitUntil('the orphan is removed', () => !existsSync(orphan));
@@ -174,14 +174,14 @@ t.test('a worker switches users by default, or warns that it cannot', async (t) 
       log: (level, message) => void (level === 'warn' && warnings.push(message)),
     };
     const all = { nodeId: 'n', managers: ['https://127.0.0.1:1'], token: 'token', ...options };
-    const { execUser, containment, close } = executorsOf(
+    const { execUser, isolation, close } = createExecutors(
       all,
       new Devices({}),
       () => 'n',
       systemClock,
       logger,
     );
-    await containment;
+    await isolation;
     close();
     return { user: execUser?.name ?? null, warnings: warnings.join('\n') };
   };
@@ -219,7 +219,7 @@ t.test("a kill at a container's limit is attributed only on evidence", async (t)
   writeFileSync(join(directory, 'memory.max'), '1000000');
   setKills(1);
   const limit = SharedMemoryLimit.open(cgroup) as SharedMemoryLimit;
-  const [victim, bystander] = [limit.make(), limit.make()];
+  const [victim, bystander] = [limit.create(), limit.create()];
   t.equal(victim.outOfMemory(true), null, 'an earlier kill');
   setKills(2);
   t.equal(victim.outOfMemory(true), 'node');

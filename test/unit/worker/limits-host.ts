@@ -9,7 +9,7 @@ import { silentLogger } from '../../../src/logger.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { Limits } from '../../../src/worker/executors/exec/limits.js';
+import { CgroupLimits } from '../../../src/worker/executors/exec/limits.js';
 
 const [memory, cpu] = process.argv
   .slice(2)
@@ -19,7 +19,7 @@ const executor = createExecExecutor({
   nodeId: 'n',
   clock: systemClock,
   logger: silentLogger,
-  limits: new Limits(systemClock, { cgroups: { memory, cpu, pids: null } }),
+  limits: new CgroupLimits(systemClock, { cgroups: { memory, cpu, pids: null } }),
 });
 const run = {
   type: 'exec',

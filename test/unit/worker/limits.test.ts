@@ -13,11 +13,11 @@ import { pathToFileURL } from 'node:url';
 import t from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
-import { limitAt, ownPlace, placeOf } from '../../../src/worker/resources/cgroups.js';
+import { readEffectiveLimit, findOwnCgroup, parseCgroupPath } from '../../../src/worker/resources/cgroups.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { Limits } from '../../../src/worker/executors/exec/limits.js';
+import { CgroupLimits } from '../../../src/worker/executors/exec/limits.js';
 import { packageRoot } from '../../package-root.js';
 import { waitUntil, folder, isRunning } from './programs.js';
 
@@ -29,35 +29,35 @@ t.test('the worker finds its own control group', async (t) => {
     '/ /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory',
   );
   const groups1 = '9:memory:/system.slice/q.service\n4:cpu,cpuacct:/\n0::/system.slice/q.service\n';
-  t.same(placeOf('memory', groups1, v1), {
+  t.same(parseCgroupPath('memory', groups1, v1), {
     version: 1,
     mount: '/sys/fs/cgroup/memory',
     directory: '/sys/fs/cgroup/memory/system.slice/q.service',
   });
-  t.same(placeOf('cpu', groups1, v1), {
+  t.same(parseCgroupPath('cpu', groups1, v1), {
     version: 1,
     mount: '/sys/fs/cgroup/cpu',
     directory: '/sys/fs/cgroup/cpu',
   });
   const docker1 = mounts('/docker/5f /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory');
-  t.same(placeOf('memory', '9:memory:/docker/5f\n', docker1), {
+  t.same(parseCgroupPath('memory', '9:memory:/docker/5f\n', docker1), {
     version: 1,
     mount: '/sys/fs/cgroup/memory',
     directory: '/sys/fs/cgroup/memory',
   });
   t.same(
-    placeOf('memory', '9:memory:/\n', docker1)?.directory,
+    parseCgroupPath('memory', '9:memory:/\n', docker1)?.directory,
     '/sys/fs/cgroup/memory',
     'with a namespace of its own',
   );
   const v2 = mounts('/ /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw,nsdelegate');
-  t.same(placeOf('cpu', '0::/user.slice/q.scope\n', v2), {
+  t.same(parseCgroupPath('cpu', '0::/user.slice/q.scope\n', v2), {
     version: 2,
     mount: '/sys/fs/cgroup',
     directory: '/sys/fs/cgroup/user.slice/q.scope',
   });
-  t.equal(placeOf('memory', '', v2), null);
-  t.equal(placeOf('memory', '0::/\n', mounts('/ /proc rw - proc proc rw')), null);
+  t.equal(parseCgroupPath('memory', '', v2), null);
+  t.equal(parseCgroupPath('memory', '0::/\n', mounts('/ /proc rw - proc proc rw')), null);
 });
 
 t.test('the smallest limit of a control group and its ancestors applies', async (t) => {
@@ -67,7 +67,7 @@ t.test('the smallest limit of a control group and its ancestors applies', async 
   const put = (path: string, text: string) => writeFileSync(join(mount, path), `${text}\n`);
   const limits = (version: 1 | 2) =>
     (['memory', 'cpu'] as const).map((controller) =>
-      limitAt(controller, { version, mount, directory }),
+      readEffectiveLimit(controller, { version, mount, directory }),
     );
   t.same(limits(1), [Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY]);
   t.same(limits(2), [Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY]);
@@ -88,9 +88,9 @@ t.test('the smallest limit of a control group and its ancestors applies', async 
 t.test('cgroup v2: the worker moves into its own group, and creates sibling groups', async (t) => {
   const mount = folder(t);
   const place = { version: 2, mount, directory: mount } as const;
-  const limits = new Limits(systemClock, { cgroups: { memory: place, cpu: place, pids: null } });
+  const limits = new CgroupLimits(systemClock, { cgroups: { memory: place, cpu: place, pids: null } });
   t.ok(existsSync(join(mount, 'quorate-worker', 'cgroup.procs')));
-  const group = limits.make(7, { cpuMillis: 500, memoryMiB: 64 });
+  const group = limits.create(7, { cpuMillis: 500, memoryMiB: 64 });
   t.equal(group.directories.length, 1);
   const [directory] = group.directories as [string];
   t.same(
@@ -107,8 +107,8 @@ t.test('cgroup v2: the worker moves into its own group, and creates sibling grou
  * not allow it.
  */
 function serviceGroup(): { readonly memory: string; readonly cpu: string } | null {
-  const memory = ownPlace('memory');
-  const cpu = ownPlace('cpu');
+  const memory = findOwnCgroup('memory');
+  const cpu = findOwnCgroup('cpu');
   if (process.getuid?.() !== 0 || memory?.version !== 1 || cpu?.version !== 1) return null;
   const name = `quorate-test-${process.pid}`;
   const group = { memory: join(memory.mount, name), cpu: join(cpu.mount, name) };
@@ -150,13 +150,13 @@ t.test('real control groups limit programs to the resources that they requested'
       readdirSync(directory).filter((name) => name.startsWith('quorate-')),
     );
 
-  for (const containment of ['namespace', 'tree', 'group'] as const) {
-    const limits = new Limits(systemClock, { cgroups: places });
+  for (const isolation of ['namespace', 'tree', 'group'] as const) {
+    const limits = new CgroupLimits(systemClock, { cgroups: places });
     const executor = createExecExecutor({
       nodeId: 'n',
       clock: systemClock,
       logger: silentLogger,
-      containment,
+      isolation,
       limits,
     });
     let epoch = 0;
@@ -191,9 +191,9 @@ t.test('real control groups limit programs to the resources that they requested'
           thrown: [{ code: 'outOfMemory' }],
         },
       },
-      containment,
+      isolation,
     );
-    t.match(modest, { state: 'succeeded', result: { output: String(20 << 20) } }, containment);
+    t.match(modest, { state: 'succeeded', result: { output: String(20 << 20) } }, isolation);
     // Half a second of CPU time takes two seconds on a quarter of a core. A busy machine only makes
     // it longer.
     const slow = await run(
@@ -201,7 +201,7 @@ t.test('real control groups limit programs to the resources that they requested'
       0,
       250,
     );
-    t.ok(Number(slow.result.output) > 1.5, `${containment}: ${slow.result.output} s`);
+    t.ok(Number(slow.result.output) > 1.5, `${isolation}: ${slow.result.output} s`);
     t.match(
       await executor.start(
         {
@@ -234,9 +234,9 @@ t.test('real control groups limit programs to the resources that they requested'
     JSON.parse(execFileSync('/bin/sh', [...inside, process.execPath, ask], { encoding: 'utf8' })),
     { cpuMillis: 500, memoryMiB: 768 },
   );
-  const limits = new Limits(systemClock, { cgroups: places });
+  const limits = new CgroupLimits(systemClock, { cgroups: places });
   t.doesNotThrow(
-    () => limits.make(1_000_000, { cpuMillis: 4000, memoryMiB: 4096 }).remove(),
+    () => limits.create(1_000_000, { cpuMillis: 4000, memoryMiB: 4096 }).remove(),
     'a task that requests more than is available is limited to what is available',
   );
   limits.close();
@@ -254,6 +254,6 @@ t.test('real control groups limit programs to the resources that they requested'
   t.equal(groups().length, 2);
   host.kill('SIGKILL');
   await waitUntil('it is gone', () => !isRunning(host.pid as number));
-  new Limits(systemClock, { cgroups: places });
+  new CgroupLimits(systemClock, { cgroups: places });
   await waitUntil('its groups are removed', () => groups().length === 0);
 });

@@ -1,15 +1,15 @@
 import t from 'tap';
 import { silentLogger } from '../../../src/logger.js';
-import { Shelf } from '../../../src/worker/task/log-store.js';
+import { LogStore } from '../../../src/worker/task/log-store.js';
 import { ManualClock } from '../../manual-clock.js';
 
 t.test('a log is kept for its retention time, even if the wall clock jumps', async (t) => {
   const folder = t.testdir();
   for (const byMs of [86_400_000, -86_400_000]) {
     const clock = new ManualClock();
-    const logs = new Shelf({ folder, bytesMax: 1 << 20, clock, logger: silentLogger });
+    const logs = new LogStore({ directory: folder, maxBytes: 1 << 20, clock, logger: silentLogger });
     logs.open({ taskId: 'a', epoch: 1, keepLog: 600_000 } as never).end();
-    logs.ended(1);
+    logs.markFinished(1);
     clock.wallOffsetMs += byMs;
     await clock.advance(590_000);
     t.not(logs.find('a', 1), null);

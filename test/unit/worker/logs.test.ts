@@ -5,7 +5,7 @@ import { piecesOf } from '../../../src/client/output.js';
 import type { LogAnswer } from '../../../src/protocol/log-schemas.js';
 import { silentLogger } from '../../../src/logger.js';
 import { AttemptOutput, OUTPUT_BYTES } from '../../../src/worker/executors/output.js';
-import { Logs } from '../../../src/worker/task/logs.js';
+import { TaskLogs } from '../../../src/worker/task/logs.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';
 import { assignment } from './helpers.js';
@@ -23,18 +23,18 @@ async function readAll(
   const [out, err]: [Buffer[], Buffer[]] = [[], []];
   let gone = 0;
   for (let from = begin; ; ) {
-    const answer = await read(from);
-    if (answer === null) throw new Error('nothing is known of it');
-    gone += answer.from - from;
-    for (const { stream, bytes } of piecesOf(answer)) (stream === 'stdout' ? out : err).push(bytes);
-    if (answer.over || answer.to === from)
+    const response = await read(from);
+    if (response === null) throw new Error('nothing is known of it');
+    gone += response.from - from;
+    for (const { stream, bytes } of piecesOf(response)) (stream === 'stdout' ? out : err).push(bytes);
+    if (response.over || response.to === from)
       return {
         out: Buffer.concat(out).toString(),
         err: Buffer.concat(err).toString(),
         gone,
-        over: answer.over,
+        over: response.over,
       };
-    from = answer.to;
+    from = response.to;
   }
 }
 
@@ -44,7 +44,7 @@ t.test(
     const clock = new ManualClock();
     const output = new AttemptOutput();
     const answers: LogAnswer[] = [];
-    void output.read(0, 1000, clock).then((answer) => answers.push(answer));
+    void output.read(0, 1000, clock).then((response) => answers.push(response));
     await settle();
     t.same(answers, [], 'it waits');
     output.write('stdout', Buffer.from('grün').subarray(0, 3));
@@ -87,7 +87,7 @@ t.test(
   'output that exceeds the memory buffer is read from disk, and short output stays in memory',
   async (t) => {
     const clock = new ManualClock();
-    const logs = new Logs(clock, silentLogger);
+    const logs = new TaskLogs(clock, silentLogger);
     const directory = folder(t);
     logs.storeIn(directory, 10 << 20);
     t.teardown(() => logs.close());
@@ -101,17 +101,17 @@ t.test(
     t.match(await readAll(read(1)), { out: 'x'.repeat(OUTPUT_BYTES), gone: 0, over: true });
 
     const long = logs.begin(assignment(2, 'task-1'));
-    const said = { stdout: '', stderr: '' };
+    const status = { stdout: '', stderr: '' };
     for (let at = 0; at < 30_000; at++) {
       const stream = at % 3 === 0 ? 'stderr' : 'stdout';
       const line = `${at} ü\n`;
-      said[stream] += line;
+      status[stream] += line;
       long.write(stream, Buffer.from(line));
     }
     t.equal(readdirSync(directory).length, 2);
-    t.same(await readAll(read(2)), { out: said.stdout, err: said.stderr, gone: 0, over: false });
+    t.same(await readAll(read(2)), { out: status.stdout, err: status.stderr, gone: 0, over: false });
     logs.end(assignment(2, 'task-1'));
-    t.same(await readAll(read(2)), { out: said.stdout, err: said.stderr, gone: 0, over: true });
+    t.same(await readAll(read(2)), { out: status.stdout, err: status.stderr, gone: 0, over: true });
 
     const program = {
       ...assignment(9, 'task-1'),
@@ -125,14 +125,14 @@ t.test(
     const kept = logs.begin({ ...assignment(3, 'task-1'), keepLog: HOUR });
     kept.write('stderr', Buffer.from('in short'));
     logs.end(assignment(3, 'task-1'));
-    const later = new Logs(clock, silentLogger);
+    const later = new TaskLogs(clock, silentLogger);
     later.storeIn(directory, 10 << 20);
     t.teardown(() => later.close());
     const readLater = (epoch: number) => (from: number) =>
       later.read({ taskId: 'task-1', epoch, from, waitMs: 0 });
     t.same(await readAll(readLater(2)), {
-      out: said.stdout,
-      err: said.stderr,
+      out: status.stdout,
+      err: status.stderr,
       gone: 0,
       over: true,
     });
@@ -144,7 +144,7 @@ t.test(
 
 t.test('logs on disk have a size limit, and the oldest are deleted first', async (t) => {
   const clock = new ManualClock();
-  const logs = new Logs(clock, silentLogger);
+  const logs = new TaskLogs(clock, silentLogger);
   const directory = folder(t);
   logs.storeIn(directory, 1_000_000);
   t.teardown(() => logs.close());

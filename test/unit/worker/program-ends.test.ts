@@ -3,12 +3,12 @@ import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import t, { type Test } from 'tap';
-import type { Containment } from '../../../src/worker/executors/exec/launcher.js';
+import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import { waitUntil, folder, launcher, processes, uniqueSleep, written } from './programs.js';
 
 /**
  * An attempt includes every process that its program starts. Uses real processes, with each kind of
- * containment.
+ * isolation.
  */
 t.setTimeout(300_000);
 
@@ -46,19 +46,19 @@ const SHAPES: readonly {
   },
 ];
 
-for (const containment of [
+for (const isolation of [
   'namespace',
   'tree',
   'group',
-] as const satisfies readonly Containment[]) {
+] as const satisfies readonly Isolation[]) {
   const shapes = SHAPES.filter(
-    ({ leavesGroup }) => leavesGroup !== true || containment !== 'group',
+    ({ leavesGroup }) => leavesGroup !== true || isolation !== 'group',
   );
 
   t.test(
-    `${containment}: the grace period covers every process of the attempt, and ends with the last one`,
+    `${isolation}: the grace period covers every process of the attempt, and ends with the last one`,
     async (t) => {
-      const { sh } = launcher(t, containment);
+      const { sh } = launcher(t, isolation);
       await Promise.all(
         shapes.map(async ({ name, script }) => {
           const at = folder(t);
@@ -75,9 +75,9 @@ for (const containment of [
   );
 
   t.test(
-    `${containment}: a process that is still writing when the program exits may finish`,
+    `${isolation}: a process that is still writing when the program exits may finish`,
     async (t) => {
-      const { sh } = launcher(t, containment);
+      const { sh } = launcher(t, isolation);
       const at = folder(t);
       t.match(await sh(`seq 300000 > >(sleep 0.2; gzip > ${at}/dump.gz)`).done, {
         state: 'succeeded',
@@ -91,14 +91,14 @@ for (const containment of [
   );
 
   t.test(
-    `${containment}: a process that outlives the program is asked to stop, and then killed`,
+    `${isolation}: a process that outlives the program is asked to stop, and then killed`,
     async (t) => {
-      const { sh } = launcher(t, containment);
+      const { sh } = launcher(t, isolation);
       const at = folder(t);
       const mark = uniqueSleep();
       const deaf = `bash -c 'trap "echo asked >> ${at}/asked" TERM; echo up > ${at}/up; while :; do sleep ${mark}; done'`;
       const end = await sh(
-        `${containment === 'group' ? '' : 'setsid '}${deaf} & until [ -s ${at}/up ]; do sleep 0.01; done; echo done; exit 3`,
+        `${isolation === 'group' ? '' : 'setsid '}${deaf} & until [ -s ${at}/up ]; do sleep 0.01; done; echo done; exit 3`,
         { finishMs: 50 },
         { graceMs: 300 },
       ).done;
@@ -112,16 +112,16 @@ for (const containment of [
     },
   );
 
-  t.test(`${containment}: no program outlives a killed worker`, async (t) => {
+  t.test(`${isolation}: no program outlives a killed worker`, async (t) => {
     const at = folder(t);
     const mark = uniqueSleep();
     const TMPDIR = folder(t);
-    const out = containment === 'group' ? '' : 'setsid ';
+    const out = isolation === 'group' ? '' : 'setsid ';
     const host = spawn(
       process.execPath,
       [
         join(import.meta.dirname, 'exec-host.js'),
-        containment,
+        isolation,
         'echo one that ends',
         `touch $TMPDIR/file; echo > ${at}/1; exec sleep ${mark}`,
         `trap '' TERM; echo > ${at}/2; while :; do ${out}sleep ${mark}; done`,
@@ -132,13 +132,13 @@ for (const containment of [
       { stdio: ['ignore', 'pipe', 'inherit'], env: { ...process.env, TMPDIR } },
     );
     t.teardown(() => host.kill('SIGKILL'));
-    let said = '';
+    let status = '';
     host.stdout.setEncoding('utf8').on('data', (text: string) => {
-      said += text;
+      status += text;
     });
     await waitUntil(
       'the first has ended, the others run',
-      () => said === 'ended 0\n' && [1, 2, 3, 4].every((name) => written(`${at}/${name}`) !== ''),
+      () => status === 'ended 0\n' && [1, 2, 3, 4].every((name) => written(`${at}/${name}`) !== ''),
     );
     await waitUntil('all sleep', () => processes(mark).length >= 3);
     host.kill('SIGKILL');
@@ -148,7 +148,7 @@ for (const containment of [
     );
     t.equal(written(`${at}/asked`), 'asked\n', 'they got the stop signal first');
     // Without a supervisor, that is left to the next worker.
-    if (containment !== 'group')
+    if (isolation !== 'group')
       await waitUntil(
         'their scratch directories are removed',
         () => readdirSync(TMPDIR).length === 0,
@@ -162,7 +162,7 @@ t.test(
   'killing a supervisor kills its programs, and the next attempt gets a new one',
   async (t) => {
     const { sh, executor } = launcher(t, 'namespace');
-    await executor.containment;
+    await executor.isolation;
     const before = new Set(helpers());
     const mark = uniqueSleep();
     const attempt = sh(`setsid sleep ${mark} & exec sleep ${mark}`);

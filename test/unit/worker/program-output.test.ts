@@ -105,8 +105,8 @@ t.test(
   'each part of the output keeps its stream, and bytes that are not UTF-8 survive',
   async (t) => {
     const { sh } = launcher(t);
-    const said = await sh('echo 1; sleep 0.1; echo two >&2; sleep 0.1; echo 3').done;
-    t.match(said, { result: { output: '1\ntwo\n3\n', outputTurns: [2, 4, 2] } });
+    const status = await sh('echo 1; sleep 0.1; echo two >&2; sleep 0.1; echo 3').done;
+    t.match(status, { result: { output: '1\ntwo\n3\n', outputTurns: [2, 4, 2] } });
     t.match(await sh('echo err >&2').done, { result: { outputTurns: [0, 4] } });
     t.match(
       await sh('echo out').done,
@@ -187,11 +187,11 @@ t.test(
   },
 );
 
-for (const containment of ['tree', 'group'] as const)
+for (const isolation of ['tree', 'group'] as const)
   t.test(
-    `${containment}: a program that cannot start fails with the reason, and the exit code that a shell would give`,
+    `${isolation}: a program that cannot start fails with the reason, and the exit code that a shell would give`,
     async (t) => {
-      const { start } = launcher(t, containment);
+      const { start } = launcher(t, isolation);
       const at = folder(t);
       const file = (name: string, text: string, mode = 0o755): string => {
         writeFileSync(`${at}/${name}`, text);

@@ -8,7 +8,7 @@ import { silentLogger } from '../../../src/logger.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
 import { createExecExecutor, type ExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
-import type { Containment } from '../../../src/worker/executors/exec/launcher.js';
+import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
 /** Helpers for tests that run real programs. */
@@ -83,12 +83,12 @@ export interface Launched {
 }
 
 /** An executor for programs that is closed after the test. */
-export function launcher(t: Test, containment: Containment | null = null): Launched {
+export function launcher(t: Test, isolation: Isolation | null = null): Launched {
   const executor = createExecExecutor({
     nodeId: 'node-9',
     clock: systemClock,
     logger: silentLogger,
-    containment,
+    isolation,
   });
   t.teardown(() => executor.close());
   let epoch = 0;

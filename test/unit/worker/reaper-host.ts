@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, openSync } from 'node:fs';
 import type { Logger } from '../../../src/logger.js';
-import { Guard } from '../../../src/worker/executors/exec/reaper.js';
+import { ProcessReaper } from '../../../src/worker/executors/exec/reaper.js';
 
 /**
  * A worker that is out of file descriptors when its first program needs a guard, but not for the
@@ -13,7 +13,7 @@ const logger: Logger = {
   child: () => logger,
 };
 const program = (): ChildProcess => spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
-const guard = new Guard(logger);
+const guard = new ProcessReaper(logger);
 const [first, second] = [program(), program()];
 const open: number[] = [];
 try {

@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 import { silentLogger } from '../../../src/logger.js';
-import { Guard } from '../../../src/worker/executors/exec/reaper.js';
+import { ProcessReaper } from '../../../src/worker/executors/exec/reaper.js';
 import { waitUntil, folder, isRunning } from './programs.js';
 
 /** The guard process, which stops the programs of a killed worker. */
@@ -13,7 +13,7 @@ t.test(
   'exec: a killed guard is replaced, and the new one knows the running programs',
   async (t) => {
     const directory = folder(t);
-    const guard = new Guard(silentLogger);
+    const guard = new ProcessReaper(silentLogger);
     const first = spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
     t.teardown(() => first.kill('SIGKILL'));
     const shells = (): number[] =>
@@ -86,16 +86,16 @@ t.test(
       text += chunk;
     });
     await waitUntil('the host has spoken', () => text.endsWith('\n'), 60_000);
-    const said = JSON.parse(text) as { threw: boolean; warned: string[]; pids: number[] };
+    const status = JSON.parse(text) as { threw: boolean; warned: string[]; pids: number[] };
     t.teardown(() => {
-      for (const pid of said.pids) if (isRunning(pid)) process.kill(pid, 'SIGKILL');
+      for (const pid of status.pids) if (isRunning(pid)) process.kill(pid, 'SIGKILL');
     });
-    t.match(said, {
+    t.match(status, {
       threw: false,
       warned: [/^warn \/bin\/sh cannot be started to guard programs/],
     });
-    t.ok(said.pids.every(isRunning));
+    t.ok(status.pids.every(isRunning));
     host.kill('SIGKILL');
-    await waitUntil('both programs have ended', () => !said.pids.some(isRunning), 60_000);
+    await waitUntil('both programs have ended', () => !status.pids.some(isRunning), 60_000);
   },
 );

@@ -1,6 +1,6 @@
 import t from 'tap';
-import { ending } from '../../../src/worker/executors/executor.js';
-import { EndedEpochs, isOlder, reconcile } from '../../../src/worker/task/reconcile.js';
+import { createOutcome } from '../../../src/worker/executors/executor.js';
+import { FinishedEpochs, isOlder, reconcile } from '../../../src/worker/task/reconcile.js';
 import { Outbox } from '../../../src/worker/task/reports.js';
 import { settle } from '../../manual-clock.js';
 import { assignment } from './helpers.js';
@@ -72,9 +72,9 @@ t.test(
     t.ok(isOlder({ term: 2, revision: 0 }, { term: 2, revision: 1 }));
     t.notOk(isOlder({ term: 2, revision: 1 }, { term: 2, revision: 1 }));
     t.notOk(isOlder({ term: 3, revision: 0 }, { term: 2, revision: 1 }));
-    const ended = new EndedEpochs();
+    const ended = new FinishedEpochs();
     for (let epoch = 1; epoch <= 5000; epoch++) ended.add(epoch, epoch * 10);
-    ended.forgetUntil(40_000);
+    ended.pruneThrough(40_000);
     t.same([ended.has(4000), ended.has(4001), ended.has(5000)], [false, true, true]);
   },
 );
@@ -84,10 +84,10 @@ t.test(
   async (t) => {
     const outbox = new Outbox();
     const end = (epoch: number) => {
-      const { state, result, bytes } = ending('succeeded', { value: epoch });
+      const { state, result, bytes } = createOutcome('succeeded', { value: epoch });
       outbox.end({ taskId: `t${epoch}`, epoch, state, result }, bytes);
     };
-    const said = (items: { readonly epoch: number; readonly state: string }[]) =>
+    const status = (items: { readonly epoch: number; readonly state: string }[]) =>
       items.map((item) => `${item.epoch} ${item.state}`);
     const urgent: boolean[] = [];
     outbox.onItem = (now) => urgent.push(now);
@@ -101,33 +101,33 @@ t.test(
       [true, false, true, true],
       'nothing is reported for an attempt after its result',
     );
-    t.same(said(outbox.take(1000, 1 << 20)), ['1 succeeded', '2 running']);
+    t.same(status(outbox.take(1000, 1 << 20)), ['1 succeeded', '2 running']);
     end(2);
     end(3);
-    outbox.putBack();
+    outbox.requeue();
     t.same(
-      said(outbox.take(1000, 1 << 20)),
+      status(outbox.take(1000, 1 << 20)),
       ['1 succeeded', '2 succeeded', '3 succeeded'],
       'unanswered items are resent first, unless superseded',
     );
     t.same(
-      outbox.unanswered().map(({ epoch }) => epoch),
+      outbox.unacknowledged().map(({ epoch }) => epoch),
       [1, 2, 3],
     );
     let drained = false;
     void outbox.drained().then(() => {
       drained = true;
     });
-    outbox.answered();
+    outbox.acknowledge();
     await settle();
     t.ok(drained);
     t.equal(outbox.size, 0);
     for (const epoch of [4, 5, 6]) end(epoch);
-    t.same(said(outbox.take(2, 1 << 20)), ['4 succeeded', '5 succeeded']);
+    t.same(status(outbox.take(2, 1 << 20)), ['4 succeeded', '5 succeeded']);
     outbox.drop(5);
-    outbox.putBack();
-    t.same(said(outbox.take(10, 1)), ['4 succeeded'], 'at least one, however large');
-    outbox.answered();
-    t.same(said(outbox.take(10, 1000)), ['6 succeeded']);
+    outbox.requeue();
+    t.same(status(outbox.take(10, 1)), ['4 succeeded'], 'at least one, however large');
+    outbox.acknowledge();
+    t.same(status(outbox.take(10, 1000)), ['6 succeeded']);
   },
 );

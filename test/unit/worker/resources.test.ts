@@ -6,9 +6,9 @@ import t from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import type { Logger } from '../../../src/logger.js';
 import { Devices } from '../../../src/worker/resources/devices.js';
-import { variablesOf } from '../../../src/worker/resources/attempt-resources.js';
-import { findGpus, gpusIn } from '../../../src/worker/resources/gpus.js';
-import { Mask } from '../../../src/worker/task/mask.js';
+import { toEnvironment } from '../../../src/worker/resources/attempt-resources.js';
+import { findGpus, parseGpuList } from '../../../src/worker/resources/gpus.js';
+import { SecretMask } from '../../../src/worker/task/mask.js';
 import { Secrets } from '../../../src/worker/resources/secrets.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';
@@ -20,25 +20,25 @@ t.test(
   'devices are allocated all or nothing, lowest first, and those of hung attempts are not offered',
   async (t) => {
     const devices = new Devices({ ...GPUS, fpga: ['x'] });
-    t.same(devices.take({ gpu: 2, fpga: 1 }), { gpu: ['0', '1'], fpga: ['x'] });
-    t.equal(devices.take({ gpu: 1, fpga: 1 }), null);
-    t.same(devices.take({ gpu: 2 }), { gpu: ['2', '3'] }, 'a failed allocation takes no device');
-    t.equal(devices.take({ gpu: 1 }), null);
-    t.equal(devices.take({ tpu: 1 }), null);
+    t.same(devices.allocate({ gpu: 2, fpga: 1 }), { gpu: ['0', '1'], fpga: ['x'] });
+    t.equal(devices.allocate({ gpu: 1, fpga: 1 }), null);
+    t.same(devices.allocate({ gpu: 2 }), { gpu: ['2', '3'] }, 'a failed allocation takes no device');
+    t.equal(devices.allocate({ gpu: 1 }), null);
+    t.equal(devices.allocate({ tpu: 1 }), null);
     devices.mark({ gpu: ['1', '3'] }, 'free');
     devices.mark({ gpu: ['2'] }, 'stuck');
-    t.same(devices.offer, { gpu: ['0', '1', '3'], fpga: ['x'] });
+    t.same(devices.allocatable, { gpu: ['0', '1', '3'], fpga: ['x'] });
     t.same(
-      [devices.offers({ gpu: 3 }), devices.offers({ gpu: 4 }), devices.offers({ tpu: 1 })],
+      [devices.canSatisfy({ gpu: 3 }), devices.canSatisfy({ gpu: 4 }), devices.canSatisfy({ tpu: 1 })],
       [true, false, false],
     );
-    t.same(devices.take({ gpu: 1 }), { gpu: ['1'] });
+    t.same(devices.allocate({ gpu: 1 }), { gpu: ['1'] });
   },
 );
 
 t.test('devices and secrets become environment variables of a program', async (t) => {
   t.same(
-    variablesOf({
+    toEnvironment({
       devices: { gpu: ['0', 'GPU-5c'], 'usb-stick': ['/dev/sdb'] },
       secrets: { DB_PASSWORD: 'hunter2' },
     }),
@@ -49,7 +49,7 @@ t.test('devices and secrets become environment variables of a program', async (t
       CUDA_VISIBLE_DEVICES: '0,GPU-5c',
     },
   );
-  t.same(variablesOf({ devices: {}, secrets: {} }), {});
+  t.same(toEnvironment({ devices: {}, secrets: {} }), {});
 });
 
 t.test('GPUs are identified by UUID, and partitioned ones by their instances', async (t) => {
@@ -60,8 +60,8 @@ t.test('GPUs are identified by UUID, and partitioned ones by their instances', a
     'GPU 1: NVIDIA A100-SXM4-40GB (UUID: GPU-e1)',
     'Unable to determine the device handle for gpu 0000:03:00.0: Unknown Error',
   ].join('\n');
-  t.same(gpusIn(text), ['MIG-1a', 'MIG-2b', 'GPU-e1']);
-  t.same(gpusIn('No devices were found\n'), []);
+  t.same(parseGpuList(text), ['MIG-1a', 'MIG-2b', 'GPU-e1']);
+  t.same(parseGpuList('No devices were found\n'), []);
 });
 
 t.test('GPU discovery handles a missing, a broken and a working nvidia-smi', async (t) => {
@@ -269,7 +269,7 @@ t.test(
 
 t.test('a secret is redacted however the output is chunked', async (t) => {
   const secrets = { A: 'secret', B: 'secretive-word', C: 'ette-two\nlines of a key', D: 'no' };
-  const mask = new Mask(secrets);
+  const mask = new SecretMask(secrets);
   t.equal(mask.text('secretive-word, secret, ette-two, no'), '***, ***, ***, no');
   fc.assert(
     fc.property(
@@ -289,8 +289,8 @@ t.test('a secret is redacted however the output is chunked', async (t) => {
         { maxLength: 12 },
       ),
       fc.array(fc.integer({ min: 1, max: 9 })),
-      (words, cuts) => {
-        const bytes = Buffer.from(words.join(''));
+      (emitted, cuts) => {
+        const bytes = Buffer.from(emitted.join(''));
         const stream = mask.stream();
         const parts: Uint8Array[] = [];
         for (let at = 0, cut = 0; at < bytes.length; cut++) {

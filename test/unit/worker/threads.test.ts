@@ -3,7 +3,7 @@ import t, { type Test } from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
-import type { AttemptEnding, RunningAttempt } from '../../../src/worker/index.js';
+import type { ExecutionOutcome, RunningAttempt } from '../../../src/worker/index.js';
 import { createHandlerThreads } from '../../../src/worker/executors/handler/threads.js';
 import { Worker } from '../../../src/worker/worker.js';
 import { assignment, handler } from './helpers.js';
@@ -30,20 +30,20 @@ function open(t: Test, threads: number, module = MODULE) {
     executor,
     start,
     progress,
-    run: (name: string): Promise<AttemptEnding> => start(name).done,
+    run: (name: string): Promise<ExecutionOutcome> => start(name).done,
   };
 }
 
 t.test('a handler gets the same input and context in a thread as in the main thread', async (t) => {
   const { executor, run, progress } = open(t, 2);
   t.match(await executor.handlers, ['tell', 'throws']);
-  const given = { devices: { gpu: ['1'] }, secrets: { TOKEN: 'x' } };
+  const provided = { devices: { gpu: ['1'] }, secrets: { TOKEN: 'x' } };
   const told = executor.start(
     { ...assignment(99), run: handler('given') },
     { progress() {}, output: new AttemptOutput() },
-    given,
+    provided,
   );
-  t.match(await told.done, { state: 'succeeded', result: { value: given } });
+  t.match(await told.done, { state: 'succeeded', result: { value: provided } });
   const value = { input: { x: 1 }, taskId: 't1', epoch: 1, attempt: 1, aborted: false };
   t.match(await run('tell'), { state: 'succeeded', result: { value, output: 'grüße\n' } });
   t.same(progress, [[0.5, 'half way']]);

@@ -15,9 +15,9 @@ t.test(
     const ready = worker.start();
     await clock.until(() => cluster.open > 0, 'the stream is open', 20_000);
     await ready;
-    const [said] = cluster.calls.filter(({ name }) => name === 'registerNode');
+    const [status] = cluster.calls.filter(({ name }) => name === 'registerNode');
     t.match(
-      said,
+      status,
       { input: { body: { metrics: `127.0.0.1:${worker.metricsPort}` } } },
       'it registers its metrics address',
     );
@@ -46,7 +46,7 @@ t.test(
     t.match(text, /^quorate_worker_log_bytes 0$/m);
     t.match(text, /^quorate_worker_run_duration_seconds_count 3$/m);
 
-    const stopped = worker.stop({ graceMs: 0 });
+    const stopped = worker.close({ graceMs: 0 });
     await clock.advance(30_000);
     await stopped;
     await t.rejects(ask('/healthz'), 'a worker that was stopped serves nothing');
@@ -59,8 +59,8 @@ t.test('a worker without a leader is healthy but not ready', async (t) => {
   worker.start().catch(() => {});
   await clock.until(() => worker.metricsPort !== null, 'it serves', 20_000);
   t.equal((await fetch(`http://127.0.0.1:${worker.metricsPort}/healthz`)).status, 200);
-  const answer = await fetch(`http://127.0.0.1:${worker.metricsPort}/readyz`);
-  t.match([answer.status, await answer.json()], [503, { code: 'noLeader' }]);
+  const response = await fetch(`http://127.0.0.1:${worker.metricsPort}/readyz`);
+  t.match([response.status, await response.json()], [503, { code: 'noLeader' }]);
 });
 
 t.test('a metrics address that is invalid or in use stops the worker with a reason', async (t) => {

@@ -10,7 +10,7 @@ t.test(
     cluster.assign('n1', 'b', handler('deaf'), { graceMs: 3_600_000 });
     await settle();
     let stopped = false;
-    const stopping = worker.stop({ graceMs: 2000 }).then(() => {
+    const stopping = worker.close({ graceMs: 2000 }).then(() => {
       stopped = true;
     });
     await clock.advance(500);
@@ -53,7 +53,7 @@ t.test(
     let stopped = false;
     void worker
       .start()
-      .then(() => worker.stop())
+      .then(() => worker.close())
       .then(() => {
         stopped = true;
       });
@@ -72,7 +72,7 @@ t.test(
     cluster.assign('n1', 'b', handler('hold'));
     await settle();
     let stopped = false;
-    const stopping = worker.stop({ drainMs: 2000, graceMs: 100 }).then(() => {
+    const stopping = worker.close({ drainMs: 2000, graceMs: 100 }).then(() => {
       stopped = true;
     });
     cluster.assign('n1', 'c', handler('now'));
@@ -100,7 +100,7 @@ t.test('stop completes in bounded time when the cluster is down', async (t) => {
   for (const address of cluster.addresses) cluster.down.add(address);
   cluster.endStreams();
   let stopped = false;
-  void worker.stop().then(() => {
+  void worker.close().then(() => {
     stopped = true;
   });
   await clock.until(() => stopped, 'stopped', 10_000);

@@ -1,6 +1,6 @@
 import t from 'tap';
 import { failure as failed } from '../../../src/worker/executors/executor.js';
-import type { AttemptEnding, Executor } from '../../../src/worker/index.js';
+import type { ExecutionOutcome, Executor } from '../../../src/worker/index.js';
 import { problem } from '../../../src/protocol/errors.js';
 import { refusal } from '../client/fake-cluster.js';
 import { settle } from '../../manual-clock.js';
@@ -61,8 +61,8 @@ t.test(
 
     const before = cluster.count('reportNode');
     await clock.advance(10 * cluster.heartbeatMs);
-    const beats = cluster.count('reportNode') - before;
-    t.ok(beats >= 9 && beats <= 11, `${beats} heartbeats in ten intervals`);
+    const heartbeats = cluster.count('reportNode') - before;
+    t.ok(heartbeats >= 9 && heartbeats <= 11, `${heartbeats} heartbeats in ten intervals`);
   },
 );
 
@@ -585,7 +585,7 @@ t.test('an executor that breaks its contract fails only its own attempt', async 
     start: ({ taskId }) => {
       if (taskId === 'throws') throw new Error('cannot start');
       let stop = (): void => {};
-      const stopped = new Promise<AttemptEnding>((resolve) => {
+      const stopped = new Promise<ExecutionOutcome>((resolve) => {
         stop = () => resolve(failed('stopped'));
       });
       return {

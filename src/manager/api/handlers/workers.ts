@@ -161,9 +161,9 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       for (const { nodeId } of body.beats) refuseOtherNode(caller, nodeId);
       const leading = leadershipOf(replica);
       const nowMs = clock.nowMs();
-      for (const { nodeId, session, stillMs } of body.beats) {
+      for (const { nodeId, session, blockedMs } of body.beats) {
         leading.heard(toNodeId(nodeId), toSession(session));
-        leading.busy.heard(toNodeId(nodeId), toSession(session), stillMs, nowMs);
+        leading.busy.heard(toNodeId(nodeId), toSession(session), blockedMs, nowMs);
       }
       return { revision: replica.state.revision };
     },

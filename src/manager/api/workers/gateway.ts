@@ -5,11 +5,11 @@ import type { ClusterMark } from '../../../protocol/timeline.js';
 import { ERROR_STATUS, isLasting, problem, QuorateError } from '../../../protocol/errors.js';
 import { type CallInput, type Contract, contracts } from '../../../protocol/http.js';
 import {
-  type Beat,
-  LINE_ROUTES,
-  type LeaderWord,
-  type LineRoute,
-  type Wire,
+  type Heartbeat,
+  WORKER_ROUTES,
+  type LeaderInfo,
+  type WorkerRoute,
+  type Socket,
 } from '../../../protocol/worker-messages.js';
 import type { AssignmentLine } from '../../../protocol/worker-schemas.js';
 import { lineText } from '../../leadership/assignment-update.js';
@@ -31,7 +31,7 @@ export interface LinesOptions {
    */
   readonly self?: Caller | null;
   /** Who leads, as this manager knows it now. `ready`: it leads itself, and takes registrations. */
-  readonly leader: () => LeaderWord;
+  readonly leader: () => LeaderInfo;
   /**
    * Called repeatedly for each node whose worker waits for this leader's invitation to register.
    */
@@ -83,7 +83,7 @@ const WITNESS_BATCH_SIZE = 10;
 type Lines = AsyncIterable<AssignmentLine> & { confirms?: boolean; received?(): void };
 
 interface Line {
-  readonly wire: Wire;
+  readonly wire: Socket;
   readonly visitor: Visitor;
   /** The streams that are open, by the worker's number. */
   readonly streams: Map<number, AbortController>;
@@ -126,7 +126,7 @@ export class LineServer {
   readonly #options: LinesOptions;
   readonly #clock: Clock;
   readonly #log: LimitedLog;
-  readonly #validators = new Map<LineRoute, Validator>();
+  readonly #validators = new Map<WorkerRoute, Validator>();
   readonly #lines = new Set<Line>();
   /** Lines that must still be told who leads. */
   readonly #waiting = new Set<Line>();
@@ -136,8 +136,8 @@ export class LineServer {
    */
   readonly #registering = new Set<Line>();
   #waitsAtMs = 0;
-  #word: LeaderWord = { term: 0, address: null, ready: false };
-  #beats: Beat[] = [];
+  #word: LeaderInfo = { term: 0, address: null, ready: false };
+  #beats: Heartbeat[] = [];
   #telling = false;
   #looking: Timer;
   #over = false;
@@ -147,7 +147,7 @@ export class LineServer {
     this.#options = options;
     this.#clock = options.clock;
     this.#log = new LimitedLog(options.logger, options.clock);
-    for (const name of LINE_ROUTES) this.#validators.set(name, inputValidator(contracts[name]));
+    for (const name of WORKER_ROUTES) this.#validators.set(name, inputValidator(contracts[name]));
     this.#reauthorization = reauthorizePeriodically(
       this.#clock,
       this.#lines,
@@ -161,7 +161,7 @@ export class LineServer {
     return this.#lines.size;
   }
 
-  accept(wire: Wire, visitor: Visitor = ANYWAY): AcceptedLine {
+  accept(wire: Socket, visitor: Visitor = ANYWAY): AcceptedLine {
     const line: Line = {
       wire,
       visitor,
@@ -254,14 +254,14 @@ export class LineServer {
       this.#refuseLine(line, 'a message is not a JSON object');
       return;
     }
-    const { id, call, beat, got, stop, told } = message;
+    const { id, call, heartbeat, ack, stop, responseTo } = message;
     if (typeof id === 'number' && Number.isSafeInteger(id) && id >= 0)
       void this.#call(line, id, call, message.input);
-    else if (beat !== undefined) this.#beat(line, beat, got);
+    else if (heartbeat !== undefined) this.#beat(line, heartbeat, ack);
     else if (typeof stop === 'number') line.streams.get(stop)?.abort();
     else if (message.hello === true) this.#hello(line, message.cluster, message.node);
-    else if (told !== undefined) {
-      const flaw = this.#options.questions.told(line.wire, told, message.log);
+    else if (responseTo !== undefined) {
+      const flaw = this.#options.questions.told(line.wire, responseTo, message.log);
       if (flaw !== null) this.#refuseLine(line, flaw);
     } else this.#refuseLine(line, 'a message is none of those that a worker may send');
   }
@@ -302,17 +302,17 @@ export class LineServer {
     questions.opened(node, line.wire);
   }
 
-  #beat(line: Line, value: unknown, got: unknown): void {
-    const { nodeId, session, stillMs } = (value ?? {}) as Partial<Beat>;
+  #beat(line: Line, value: unknown, ack: unknown): void {
+    const { nodeId, session, blockedMs } = (value ?? {}) as Partial<Heartbeat>;
     if (
       typeof nodeId !== 'string' ||
       !Number.isSafeInteger(session) ||
-      typeof stillMs !== 'number'
+      typeof blockedMs !== 'number'
     ) {
-      this.#refuseLine(line, 'a heartbeat lacks nodeId, session or stillMs');
+      this.#refuseLine(line, 'a heartbeat lacks nodeId, session or blockedMs');
       return;
     }
-    if (typeof got === 'number') confirm(line, got);
+    if (typeof ack === 'number') confirm(line, ack);
     try {
       refuseOtherNode(line.visitor.caller, nodeId);
     } catch (error) {
@@ -324,7 +324,7 @@ export class LineServer {
       this.#beats.push({
         nodeId,
         session: session as number,
-        stillMs: Math.max(0, Math.round(stillMs)),
+        blockedMs: Math.max(0, Math.round(blockedMs)),
       }) > 1
     )
       return;
@@ -342,9 +342,9 @@ export class LineServer {
   }
 
   async #call(line: Line, id: number, name: unknown, input: unknown): Promise<void> {
-    const validate = this.#validators.get(name as LineRoute);
+    const validate = this.#validators.get(name as WorkerRoute);
     const wrong =
-      validate === undefined ? `call: expected one of ${LINE_ROUTES.join(', ')}` : validate(input);
+      validate === undefined ? `call: expected one of ${WORKER_ROUTES.join(', ')}` : validate(input);
     const registers = name === 'registerNode';
     if (registers) {
       this.#invited.delete(line);
@@ -358,7 +358,7 @@ export class LineServer {
         await this.#stream(line, id, input as CallInput<'watchAssignments'>);
         return;
       }
-      const handle = this.#options.handlers[name as Exclude<LineRoute, 'watchAssignments'>] as (
+      const handle = this.#options.handlers[name as Exclude<WorkerRoute, 'watchAssignments'>] as (
         input: unknown,
         context: CallContext,
       ) => Promise<unknown>;
@@ -370,7 +370,7 @@ export class LineServer {
         line.calls -= 1;
       }
       if (registers) this.#registered(line);
-      line.wire.send(`{"id":${id},"answer":${JSON.stringify(answer)}}`);
+      line.wire.send(`{"id":${id},"response":${JSON.stringify(answer)}}`);
     } catch (error) {
       line.wire.send(
         `{"id":${id},"problem":${JSON.stringify(this.#problem(String(name), error))}}`,
@@ -415,14 +415,14 @@ export class LineServer {
           ? await handlers.watchAssignments(input, { forwarded: false, signal, caller })
           : await relay(input, signal, caller);
       lines.confirms = true;
-      line.wire.send(`{"id":${id},"answer":null}`);
+      line.wire.send(`{"id":${id},"response":null}`);
       for await (const each of lines) {
         if (signal.aborted) return;
         line.sent.push(lines);
         // A slow reader gets the next line when it has taken this one: what happens meanwhile is
         // one change.
         await new Promise<void>((resolve) => {
-          line.wire.send(`{"id":${id},"line":${lineText(each)}}`, resolve);
+          line.wire.send(`{"id":${id},"update":${lineText(each)}}`, resolve);
           // PERF: a task waits for it. An answer that comes out of the same block shares the system
           // call.
           if (line.calls === 0) line.wire.flush?.();
@@ -447,9 +447,9 @@ export class LineServer {
   }
 }
 
-/** The worker has `got` lines of assignments. */
-function confirm(line: Line, got: number): void {
-  const more = Math.min(got - line.confirmed, line.sent.length);
+/** The worker has `ack` lines of assignments. */
+function confirm(line: Line, ack: number): void {
+  const more = Math.min(ack - line.confirmed, line.sent.length);
   if (more <= 0) return;
   line.confirmed += more;
   for (const lines of line.sent.splice(0, more)) lines.received?.();

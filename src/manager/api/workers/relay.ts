@@ -3,7 +3,7 @@ import type { ClusterMark } from '../../../protocol/timeline.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { CallInput } from '../../../protocol/http.js';
-import type { LeaderWord } from '../../../protocol/worker-messages.js';
+import type { LeaderInfo } from '../../../protocol/worker-messages.js';
 import type { AssignmentLine } from '../../../protocol/worker-schemas.js';
 import type { Caller } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
@@ -15,7 +15,7 @@ export interface LineSource {
   readonly isWitness: boolean;
   /** Throws a QuorateError if the worker belongs elsewhere. */
   meet(cluster: ClusterMark): void;
-  leader(): LeaderWord;
+  leader(): LeaderInfo;
   waits(nodeId: string): void;
   relay(
     input: CallInput<'watchAssignments'>,

@@ -1,5 +1,5 @@
 import type { Clock, Timer } from '../../../clock.js';
-import type { Ask, Wire } from '../../../protocol/worker-messages.js';
+import type { ManagerRequest, Socket } from '../../../protocol/worker-messages.js';
 import {
   type LogAnswer,
   LogAnswerSchema,
@@ -14,7 +14,7 @@ import { compileValidator } from '../http/validate.js';
 export type Unanswered = 'unconnected' | 'silent';
 
 interface Asked {
-  readonly wire: Wire;
+  readonly wire: Socket;
   readonly timer: Timer;
   readonly settle: (answer: LogAnswer | Unanswered) => void;
 }
@@ -29,7 +29,7 @@ const validAnswer = compileValidator(LogAnswerSchema, 'body');
  */
 export class Questions {
   readonly #clock: Clock;
-  readonly #wires = new Map<string, Wire>();
+  readonly #wires = new Map<string, Socket>();
   readonly #asked = new Map<number, Asked>();
   #lastId = 0;
 
@@ -53,23 +53,23 @@ export class Questions {
       const timer = this.#clock.after(log.waitMs + LATE_MS, left);
       signal.addEventListener('abort', left);
       this.#asked.set(ask, { wire, timer, settle });
-      wire.send(JSON.stringify({ ask, log } satisfies Ask));
+      wire.send(JSON.stringify({ requestId: ask, log } satisfies ManagerRequest));
     });
   }
 
   /** The worker at the other end of this line serves the node. */
-  opened(nodeId: string, wire: Wire): void {
+  opened(nodeId: string, wire: Socket): void {
     this.#wires.set(nodeId, wire);
   }
 
-  closed(nodeId: string, wire: Wire): void {
+  closed(nodeId: string, wire: Socket): void {
     if (this.#wires.get(nodeId) === wire) this.#wires.delete(nodeId);
     for (const asked of [...this.#asked.values()])
       if (asked.wire === wire) asked.settle('unconnected');
   }
 
   /** Returns why the answer is invalid, or null. */
-  told(wire: Wire, id: unknown, log: unknown): string | null {
+  told(wire: Socket, id: unknown, log: unknown): string | null {
     const asked = this.#asked.get(id as number);
     // It came too late.
     if (asked === undefined || asked.wire !== wire) return null;

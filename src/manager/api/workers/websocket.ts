@@ -3,7 +3,7 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { WebSocketServer } from 'ws';
 import { type Problem, problem, QuorateError } from '../../../protocol/errors.js';
-import { LINE_PATH } from '../../../protocol/worker-messages.js';
+import { WORKER_CONNECT_PATH } from '../../../protocol/worker-messages.js';
 import { PROBLEM_TYPE } from '../http/errors.js';
 import type { Gate } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
@@ -17,7 +17,7 @@ export interface LineDoor {
 }
 
 /**
- * Takes the workers' lines at LINE_PATH of the API's port. A request that asks for another protocol
+ * Takes the workers' lines at WORKER_CONNECT_PATH of the API's port. A request that asks for another protocol
  * (curl offers HTTP/2 with --http2) is answered as if it had not asked, as RFC 9110, section 7.8
  * allows.
  */
@@ -44,13 +44,13 @@ export function acceptLines(
     }
     const wrong = guard.check(request.headers.host, request.headers.origin);
     if (wrong !== null) refuse(request, socket, problem('invalidRequest', wrong));
-    else if (request.url?.split('?', 1)[0] !== LINE_PATH)
+    else if (request.url?.split('?', 1)[0] !== WORKER_CONNECT_PATH)
       refuse(
         request,
         socket,
         problem(
           'routeNotFound',
-          `there is no WebSocket at ${request.url?.slice(0, 200)}; workers connect to ${LINE_PATH}`,
+          `there is no WebSocket at ${request.url?.slice(0, 200)}; workers connect to ${WORKER_CONNECT_PATH}`,
         ),
       );
     else if (gate === null) open(request, socket, head, ANYWAY);

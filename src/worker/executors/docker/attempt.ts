@@ -6,25 +6,25 @@ import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import {
-  type AttemptEnding,
-  ending,
+  type ExecutionOutcome,
+  createOutcome,
   type ExecutorHooks,
   failure,
-  refusal,
+  codedFailure,
   type RunningAttempt,
   type StopReason,
   stoppedState,
-  stoppedText,
+  formatStopReason,
 } from '../executor.js';
-import { type ContainerState, type Engine, EngineError, EngineGone } from './client.js';
-import { LogFrames } from './log-frames.js';
-import { credentialsFor } from './registry-login.js';
-import { NotAllowed, permitted, type ContainerRules } from './policy.js';
+import { type ContainerState, type DockerClient, DockerApiError, DockerUnavailableError } from './client.js';
+import { LogFrameDecoder } from './log-frames.js';
+import { findRegistryLogin } from './registry-login.js';
+import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
 
 /** What an attempt needs from its executor. */
 export interface AttemptContext {
-  readonly engine: Engine;
-  readonly rules: ContainerRules;
+  readonly docker: DockerClient;
+  readonly policy: ContainerPolicy;
   readonly clock: Clock;
   readonly logger: Logger;
   /** The labels by which the worker finds its containers after a restart. */
@@ -33,7 +33,7 @@ export interface AttemptContext {
    * The name depends on the attempt only, and the engine accepts a name once. So no attempt gets a
    * second container.
    */
-  nameOf(epoch: number): string;
+  containerName(epoch: number): string;
   nodeId(): string;
   /** Environment variables that the task can override. */
   readonly defaults: { readonly [name: string]: string };
@@ -42,12 +42,12 @@ export interface AttemptContext {
   /** Environment variables for its devices and secrets. */
   readonly variables: { readonly [name: string]: string };
   /** Resolves when the engine answers again. */
-  engineBack(): Promise<void>;
+  waitForEngine(): Promise<void>;
 }
 
 /** The smallest limits that Docker accepts. */
-const MEMORY_MIB_MIN = 6;
-const CPU_MILLIS_MIN = 10;
+const MIN_MEMORY_MIB = 6;
+const MIN_CPU_MILLIS = 10;
 /**
  * How long a new task waits for an engine that does not answer. After that it returns to the
  * cluster.
@@ -65,154 +65,154 @@ const LOG_CONFIG = { Type: 'json-file', Config: { 'max-size': '8m', 'max-file': 
  * container, and continues from there.
  */
 export class ContainerAttempt implements RunningAttempt {
-  readonly done: Promise<AttemptEnding>;
+  readonly done: Promise<ExecutionOutcome>;
   readonly #assignment: Assignment;
   readonly #run: ContainerRun;
   readonly #context: AttemptContext;
   readonly #hooks: ExecutorHooks;
-  readonly #frames: LogFrames;
+  readonly #frames: LogFrameDecoder;
   readonly #pulling = new AbortController();
-  #resolve!: (end: AttemptEnding) => void;
+  #resolve!: (outcome: ExecutionOutcome) => void;
   /** The id of the container, or null while there is none. */
   #id: string | null;
   /** The container ended while the worker did not watch it, so perhaps not by itself. */
-  #endedUnseen = false;
+  #exitedUnobserved = false;
   #pulled = false;
-  #ended = false;
-  #over = false;
-  #stopped: StopReason | null = null;
-  #killAtMs = Number.POSITIVE_INFINITY;
+  #exited = false;
+  #finished = false;
+  #stopReason: StopReason | null = null;
+  #killAt = Number.POSITIVE_INFINITY;
   #timer: Timer | null = null;
 
   /**
-   * `found` is the container of this attempt that an earlier process of the worker has left, or
+   * `existingId` is the container of this attempt that an earlier process of the worker has left, or
    * null.
    */
   constructor(
     assignment: Assignment,
     run: ContainerRun,
-    found: string | null,
+    existingId: string | null,
     hooks: ExecutorHooks,
     context: AttemptContext,
   ) {
     this.#assignment = assignment;
     this.#run = run;
-    this.#id = found;
+    this.#id = existingId;
     this.#hooks = hooks;
     this.#context = context;
-    this.#frames = new LogFrames((stream, piece) => hooks.output.write(stream, piece));
+    this.#frames = new LogFrameDecoder((stream, chunk) => hooks.output.write(stream, chunk));
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
-    void this.#runToEnd().then((end) => this.#finish(end));
+    void this.#runToEnd().then((outcome) => this.#finish(outcome));
   }
 
   stop(reason: StopReason, graceMs: number): void {
     // A container that has ended by itself keeps its outcome.
-    if (this.#over || this.#ended) return;
-    this.#stopped ??= reason;
+    if (this.#finished || this.#exited) return;
+    this.#stopReason ??= reason;
     this.#pulling.abort();
-    const killAtMs = this.#context.clock.nowMs() + graceMs;
-    if (killAtMs >= this.#killAtMs) return;
-    this.#killAtMs = killAtMs;
-    this.#askToEnd();
+    const killAt = this.#context.clock.nowMs() + graceMs;
+    if (killAt >= this.#killAt) return;
+    this.#killAt = killAt;
+    this.#requestStop();
     this.#timer?.cancel();
     this.#timer = this.#context.clock.after(graceMs, () => {
-      if (this.#id !== null) this.#context.engine.kill(this.#id).catch(() => {});
+      if (this.#id !== null) this.#context.docker.kill(this.#id).catch(() => {});
       this.#timer = this.#context.clock.after(KILL_WAIT_MS, () => {
         this.#context.logger.log(
           'error',
           'a container could not be killed, or its engine does not answer: its attempt counts as ended',
-          this.#names(),
+          this.#logFields(),
         );
-        this.#finish(this.#stoppedEnd());
+        this.#finish(this.#stoppedOutcome());
       });
     });
   }
 
-  #names(): Record<string, unknown> {
+  #logFields(): Record<string, unknown> {
     return { taskId: this.#assignment.taskId, epoch: this.#assignment.epoch };
   }
 
-  #askToEnd(): void {
+  #requestStop(): void {
     if (this.#id === null) return;
-    const leftS = Math.max(0, Math.ceil((this.#killAtMs - this.#context.clock.nowMs()) / 1000));
-    this.#context.engine.stop(this.#id, leftS).catch(() => {});
+    const remainingSeconds = Math.max(0, Math.ceil((this.#killAt - this.#context.clock.nowMs()) / 1000));
+    this.#context.docker.stop(this.#id, remainingSeconds).catch(() => {});
   }
 
-  #finish(end: AttemptEnding): void {
-    if (this.#over) return;
-    this.#over = true;
+  #finish(outcome: ExecutionOutcome): void {
+    if (this.#finished) return;
+    this.#finished = true;
     this.#timer?.cancel();
-    this.#resolve(end);
+    this.#resolve(outcome);
   }
 
   /** Never rejects. */
-  async #runToEnd(): Promise<AttemptEnding> {
+  async #runToEnd(): Promise<ExecutionOutcome> {
     for (;;) {
       try {
         return await this.#continue();
       } catch (error) {
-        if (this.#over) return this.#stoppedEnd();
-        if (!(error instanceof EngineGone)) return this.#refused(error as Error);
-        const back = this.#context.engineBack();
+        if (this.#finished) return this.#stoppedOutcome();
+        if (!(error instanceof DockerUnavailableError)) return this.#errorToOutcome(error as Error);
+        const reconnected = this.#context.waitForEngine();
         if (this.#id !== null) {
-          await back;
+          await reconnected;
           continue;
         }
-        if (this.#stopped !== null) return this.#stoppedEnd();
-        if (!(await this.#within(ENGINE_WAIT_MS, back)))
-          return ending('returned', { error: error.message });
+        if (this.#stopReason !== null) return this.#stoppedOutcome();
+        if (!(await this.#waitAtMost(ENGINE_WAIT_MS, reconnected)))
+          return createOutcome('returned', { error: error.message });
       }
     }
   }
 
   /** Returns false if the promise takes longer. */
-  async #within(ms: number, promise: Promise<unknown>): Promise<boolean> {
-    const late = new AbortController();
+  async #waitAtMost(ms: number, promise: Promise<unknown>): Promise<boolean> {
+    const timeout = new AbortController();
     const inTime = await Promise.race([
       promise.then(() => true),
-      pause(this.#context.clock, ms, late.signal).then(() => false),
+      pause(this.#context.clock, ms, timeout.signal).then(() => false),
     ]);
-    late.abort();
+    timeout.abort();
     return inTime;
   }
 
   /**
    * Continues from the current state of the container to its end. Throws the errors of the engine.
    */
-  async #continue(): Promise<AttemptEnding> {
-    const { engine } = this.#context;
+  async #continue(): Promise<ExecutionOutcome> {
+    const { docker } = this.#context;
     let state: ContainerState['Status'] = 'created';
     if (this.#id === null) this.#id = await this.#create();
     else {
-      state = (await engine.inspect(this.#id)).State.Status;
-      this.#endedUnseen = state === 'exited';
+      state = (await docker.inspect(this.#id)).State.Status;
+      this.#exitedUnobserved = state === 'exited';
     }
     const id = this.#id;
-    if (id === null || (state === 'created' && this.#stopped !== null)) return this.#stoppedEnd();
-    if (state === 'created') await engine.start(id);
-    if (this.#stopped !== null) this.#askToEnd();
+    if (id === null || (state === 'created' && this.#stopReason !== null)) return this.#stoppedOutcome();
+    if (state === 'created') await docker.start(id);
+    if (this.#stopReason !== null) this.#requestStop();
     const log = this.#followLog(id);
-    await engine.ended(id);
-    this.#ended = true;
-    await this.#within(LOG_WAIT_MS, log);
-    return this.#outcome((await engine.inspect(id)).State);
+    await docker.wait(id);
+    this.#exited = true;
+    await this.#waitAtMost(LOG_WAIT_MS, log);
+    return this.#outcome((await docker.inspect(id)).State);
   }
 
   /** Returns the id of the container, or null if the attempt was stopped meanwhile. */
   async #create(): Promise<string | null> {
-    const { engine, rules, nameOf } = this.#context;
-    const run = permitted(this.#run, rules);
+    const { docker, policy, containerName } = this.#context;
+    const run = applyPolicy(this.#run, policy);
     if (run.pull === 'always' && !this.#pulled) await this.#pull(run.image);
     for (;;) {
-      if (this.#stopped !== null) return null;
+      if (this.#stopReason !== null) return null;
       try {
-        return await engine.create(nameOf(this.#assignment.epoch), this.#description(run));
+        return await docker.create(containerName(this.#assignment.epoch), this.#buildCreateRequest(run));
       } catch (error) {
-        if (!(error instanceof EngineError)) throw error;
+        if (!(error instanceof DockerApiError)) throw error;
         // An earlier call created the container, and its answer was lost.
-        if (error.status === 409) return this.#findCreated(nameOf(this.#assignment.epoch), error);
+        if (error.status === 409) return this.#findCreated(containerName(this.#assignment.epoch), error);
         if (error.status !== 404 || run.pull === 'never' || this.#pulled) throw error;
         await this.#pull(run.image);
       }
@@ -220,7 +220,7 @@ export class ContainerAttempt implements RunningAttempt {
   }
 
   async #findCreated(name: string, error: Error): Promise<string> {
-    const { Id, Config } = await this.#context.engine.inspect(name);
+    const { Id, Config } = await this.#context.docker.inspect(name);
     if (Config.Labels['quorate.task'] !== this.#assignment.taskId) throw error;
     return Id;
   }
@@ -228,17 +228,17 @@ export class ContainerAttempt implements RunningAttempt {
   async #pull(image: string): Promise<void> {
     this.#hooks.progress(null, `pulling the image ${image}`.slice(0, 1000));
     try {
-      await this.#context.engine.pull(image, credentialsFor(image), this.#pulling.signal);
+      await this.#context.docker.pull(image, findRegistryLogin(image), this.#pulling.signal);
     } catch (error) {
-      if (this.#stopped !== null) return;
-      if (!(error instanceof EngineError)) throw error;
-      throw new NotFetched(image, error);
+      if (this.#stopReason !== null) return;
+      if (!(error instanceof DockerApiError)) throw error;
+      throw new ImagePullError(image, error);
     }
     this.#pulled = true;
     this.#hooks.progress(null, null);
   }
 
-  #description(run: ContainerRun): object {
+  #buildCreateRequest(run: ContainerRun): object {
     const { taskId, epoch, attempt, resources } = this.#assignment;
     const own = {
       ...this.#context.variables,
@@ -249,7 +249,7 @@ export class ContainerAttempt implements RunningAttempt {
     };
     const { memoryMiB = 0, cpuMillis = 0 } = resources ?? {};
     const memory =
-      Math.max(memoryMiB || this.#context.limits.maxMemoryMiB, MEMORY_MIB_MIN) * 2 ** 20;
+      Math.max(memoryMiB || this.#context.limits.maxMemoryMiB, MIN_MEMORY_MIB) * 2 ** 20;
     return {
       Image: run.image,
       ...(run.command === undefined ? {} : { Cmd: run.command }),
@@ -273,7 +273,7 @@ export class ContainerAttempt implements RunningAttempt {
         NanoCpus:
           cpuMillis === 0
             ? 0
-            : Math.min(Math.max(cpuMillis, CPU_MILLIS_MIN), cpus().length * 1000) * 1_000_000,
+            : Math.min(Math.max(cpuMillis, MIN_CPU_MILLIS), cpus().length * 1000) * 1_000_000,
         Mounts: (run.mounts ?? []).map(({ source, target, readOnly }) => ({
           Type: 'bind',
           Source: source,
@@ -289,85 +289,85 @@ export class ContainerAttempt implements RunningAttempt {
 
   async #followLog(id: string): Promise<void> {
     try {
-      const log = await this.#context.engine.logs(id);
+      const log = await this.#context.docker.logs(id);
       for await (const bytes of log as AsyncIterable<Buffer>) this.#frames.read(bytes);
     } catch (error) {
       // Without the engine, continue() fails, too, and reads the log again later.
-      if (!(error instanceof EngineGone))
+      if (!(error instanceof DockerUnavailableError))
         this.#context.logger.log('info', 'the log of a container could not be read to its end', {
-          ...this.#names(),
+          ...this.#logFields(),
           error: String(error),
         });
     }
   }
 
-  #stoppedEnd(): AttemptEnding {
-    const reason = this.#stopped ?? 'superseded';
-    return ending(stoppedState(reason), {
+  #stoppedOutcome(): ExecutionOutcome {
+    const reason = this.#stopReason ?? 'superseded';
+    return createOutcome(stoppedState(reason), {
       ...this.#hooks.output.result(),
-      error: stoppedText(reason, this.#assignment.timeoutMs),
+      error: formatStopReason(reason, this.#assignment.timeoutMs),
     });
   }
 
-  async #outcome({ ExitCode: exitCode, OOMKilled }: ContainerState): Promise<AttemptEnding> {
-    const what = { ...this.#hooks.output.result(), exitCode };
-    if (this.#stopped !== null)
-      return ending(stoppedState(this.#stopped), {
-        ...what,
-        error: stoppedText(this.#stopped, this.#assignment.timeoutMs),
+  async #outcome({ ExitCode: exitCode, OOMKilled }: ContainerState): Promise<ExecutionOutcome> {
+    const fields = { ...this.#hooks.output.result(), exitCode };
+    if (this.#stopReason !== null)
+      return createOutcome(stoppedState(this.#stopReason), {
+        ...fields,
+        error: formatStopReason(this.#stopReason, this.#assignment.timeoutMs),
       });
     const { memoryMiB = 0 } = this.#assignment.resources ?? {};
     const events =
-      this.#endedUnseen || (exitCode === KILLED && !OOMKilled)
-        ? await this.#context.engine.events(this.#id as string, this.#context.clock.wallMs())
+      this.#exitedUnobserved || (exitCode === SIGKILL_EXIT_CODE && !OOMKilled)
+        ? await this.#context.docker.events(this.#id as string, this.#context.clock.wallMs())
         : [];
     // An engine that restarts stops its containers, and many programs then exit with 0. If the
     // engine has events from the start on and no kill, the program ended by itself.
-    if (this.#endedUnseen && (!events.includes('start') || events.includes('kill')))
-      return ending('returned', {
-        ...what,
+    if (this.#exitedUnobserved && (!events.includes('start') || events.includes('kill')))
+      return createOutcome('returned', {
+        ...fields,
         error: 'the container was stopped from outside: its engine was stopped or restarted',
       });
     // A pipeline exits with 0 if only its first part was killed.
-    if (exitCode === 0 && !OOMKilled) return ending('succeeded', what);
+    if (exitCode === 0 && !OOMKilled) return createOutcome('succeeded', fields);
     if (!OOMKilled && !events.includes('oom'))
-      return ending('failed', { ...what, error: `exited with code ${exitCode}` });
-    const why =
+      return createOutcome('failed', { ...fields, error: `exited with code ${exitCode}` });
+    const reason =
       memoryMiB > 0
         ? `it took more than the ${memoryMiB} MiB of memory that it asked for`
         : 'the machine had no memory left for it';
-    return refusal('outOfMemory', `${why} (exited with code ${exitCode})`, what);
+    return codedFailure('outOfMemory', `${reason} (exited with code ${exitCode})`, fields);
   }
 
   /** How the attempt ends after the engine or this worker refused to run it. */
-  async #refused(error: Error): Promise<AttemptEnding> {
+  async #errorToOutcome(error: Error): Promise<ExecutionOutcome> {
     const { image } = this.#run;
-    if (this.#stopped !== null) return this.#stoppedEnd();
-    if (error instanceof NotAllowed)
-      return refusal(error.code, error.message, { final: error.code !== 'mountMissing' });
-    if (error instanceof NotFetched)
-      return refusal(error.code, error.message, { final: error.code === 'imageNotFound' });
-    if (!(error instanceof EngineError))
+    if (this.#stopReason !== null) return this.#stoppedOutcome();
+    if (error instanceof PolicyError)
+      return codedFailure(error.code, error.message, { final: error.code !== 'mountMissing' });
+    if (error instanceof ImagePullError)
+      return codedFailure(error.code, error.message, { final: error.code === 'imageNotFound' });
+    if (!(error instanceof DockerApiError))
       return failure(`the container could not be run: ${error.message}`);
     const { status, message } = error;
     if (/no such image/i.test(message))
-      return refusal(
+      return codedFailure(
         'imageNotFound',
         `image ${image} is not on this node, and the task does not allow to pull it`,
         { final: true },
       );
     if (/no such container/i.test(message))
-      return refusal(
+      return codedFailure(
         'containerRemoved',
         'the container was removed from outside while its task ran',
       );
     if (/bind source path does not exist/i.test(message))
-      return refusal(
+      return codedFailure(
         'mountMissing',
         `a file or folder to mount does not exist on this node: ${message}`,
       );
     if (/network \S+ not found/i.test(message))
-      return refusal(
+      return codedFailure(
         'networkMissing',
         `the container engine of this node has no such network: ${message}`,
       );
@@ -375,7 +375,7 @@ export class ContainerAttempt implements RunningAttempt {
       status === 400 || /executable|exec format|permission denied/i.test(message)
         ? await this.#startExitCode()
         : null;
-    return refusal(
+    return codedFailure(
       'containerNotStarted',
       `the container of ${image} could not be started: ${message}`,
       { exitCode },
@@ -389,7 +389,7 @@ export class ContainerAttempt implements RunningAttempt {
   async #startExitCode(): Promise<number | null> {
     const id = this.#id;
     if (id === null) return null;
-    return this.#context.engine.inspect(id).then(
+    return this.#context.docker.inspect(id).then(
       ({ State }) => (State.ExitCode > 0 ? State.ExitCode : null),
       () => null,
     );
@@ -397,14 +397,14 @@ export class ContainerAttempt implements RunningAttempt {
 }
 
 /** 128 + SIGKILL */
-const KILLED = 137;
+const SIGKILL_EXIT_CODE = 137;
 
-class NotFetched extends Error {
-  readonly code: 'imageNotFound' | 'imageNotFetched';
-  constructor(image: string, { status, message }: EngineError) {
+class ImagePullError extends Error {
+  readonly code: 'imageNotFound' | 'imagePullFailed';
+  constructor(image: string, { status, message }: DockerApiError) {
     super(
       `image ${image} ${status === 404 ? 'does not exist, or its registry does not allow this node to pull it' : 'could not be pulled'}: ${message}`,
     );
-    this.code = status === 404 ? 'imageNotFound' : 'imageNotFetched';
+    this.code = status === 404 ? 'imageNotFound' : 'imagePullFailed';
   }
 }

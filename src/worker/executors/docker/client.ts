@@ -11,7 +11,7 @@ import type { RegistryLogin } from './registry-login.js';
 import type { WallTime } from '../../../model/time.js';
 
 /** The engine refused a call, with this HTTP status and message. */
-export class EngineError extends Error {
+export class DockerApiError extends Error {
   readonly status: number;
   constructor(status: number, message: string) {
     super(message);
@@ -20,7 +20,7 @@ export class EngineError extends Error {
 }
 
 /** The engine did not answer. It may have carried out the call all the same. */
-export class EngineGone extends Error {}
+export class DockerUnavailableError extends Error {}
 
 export interface ContainerState {
   readonly Status:
@@ -41,7 +41,7 @@ export interface ContainerState {
   /** RFC 3339. */
   readonly StartedAt: string;
 }
-export interface Listed {
+export interface ContainerSummary {
   readonly Id: string;
   readonly State: ContainerState['Status'];
   /** Unix time in seconds. */
@@ -49,10 +49,10 @@ export interface Listed {
   readonly Labels: { readonly [name: string]: string };
 }
 
-interface Inspected {
+interface ContainerDetails {
   readonly Id: string;
   readonly State: ContainerState;
-  readonly Config: { readonly Labels: Listed['Labels'] };
+  readonly Config: { readonly Labels: ContainerSummary['Labels'] };
 }
 
 /** The default timeout. To remove a large container takes seconds on a slow disk. */
@@ -61,9 +61,9 @@ const MAX_LINE_BYTES = 16 << 20;
 
 /**
  * The requests of a worker to Docker or Podman, through dockerode. Each method rejects with
- * EngineError or EngineGone.
+ * DockerApiError or DockerUnavailableError.
  */
-export class Engine {
+export class DockerClient {
   readonly socket: string;
   #docker: Docker | null = null;
 
@@ -72,12 +72,12 @@ export class Engine {
   }
 
   /** Lists the containers with this label, in any state. */
-  list(label: string, timeoutMs: number): Promise<Listed[]> {
+  list(label: string, timeoutMs: number): Promise<ContainerSummary[]> {
     return this.#request(
       (docker, abortSignal) =>
         docker.listContainers({ all: true, filters: { label: [label] }, abortSignal }),
       timeoutMs,
-    ) as Promise<Listed[]>;
+    ) as Promise<ContainerSummary[]>;
   }
 
   async create(name: string, body: object): Promise<string> {
@@ -97,10 +97,10 @@ export class Engine {
     ).catch(ignoreStatus(304));
   }
 
-  inspect(id: string): Promise<Inspected> {
+  inspect(id: string): Promise<ContainerDetails> {
     return this.#request((docker, abortSignal) =>
       docker.getContainer(id).inspect({ abortSignal }),
-    ) as Promise<Inspected>;
+    ) as Promise<ContainerDetails>;
   }
 
   async rename(id: string, name: string): Promise<void> {
@@ -113,7 +113,7 @@ export class Engine {
    * Resolves when the container has ended. Must be called after start(), because a container that
    * was not started counts as ended.
    */
-  async ended(id: string): Promise<void> {
+  async wait(id: string): Promise<void> {
     // Read as a stream, which reports a lost connection. Container.wait() does not.
     const options = {
       method: 'POST',
@@ -186,7 +186,7 @@ export class Engine {
       null,
     );
     if (error !== undefined)
-      throw new EngineError(
+      throw new DockerApiError(
         /not found|unknown|denied|does not exist/i.test(error) ? 404 : 500,
         error,
       );
@@ -214,9 +214,9 @@ export class Engine {
       // dockerode's prefix guesses the reason from the status, such as "no such container" for a
       // missing network.
       if (statusCode !== undefined)
-        throw new EngineError(statusCode, message.replace(/^\(HTTP code \d+\) .*? - /, '').trim());
+        throw new DockerApiError(statusCode, message.replace(/^\(HTTP code \d+\) .*? - /, '').trim());
       aborter.abort();
-      throw new EngineGone(`the container engine at ${this.socket} does not answer: ${message}`);
+      throw new DockerUnavailableError(`the container engine at ${this.socket} does not answer: ${message}`);
     } finally {
       timer?.cancel();
     }
@@ -239,7 +239,7 @@ async function connect(socketPath: string): Promise<Docker> {
 
 function ignoreStatus(...statuses: number[]): (error: unknown) => void {
   return (error) => {
-    if (!(error instanceof EngineError && statuses.includes(error.status))) throw error;
+    if (!(error instanceof DockerApiError && statuses.includes(error.status))) throw error;
   };
 }
 
@@ -260,10 +260,10 @@ async function readField(stream: NodeJS.ReadableStream, field: string): Promise<
  * Finds the socket of the engine: the one in DOCKER_HOST, else the first usual one that exists,
  * else Docker's. Returns null if DOCKER_HOST is not a unix socket.
  */
-export function engineSocket(environment: NodeJS.ProcessEnv = process.env): string | null {
-  const { DOCKER_HOST: given = '', XDG_RUNTIME_DIR: own = '' } = environment;
-  if (given !== '') return given.startsWith('unix://') ? given.slice('unix://'.length) : null;
-  const ofUser = own === '' ? [] : [join(own, 'docker.sock'), join(own, 'podman', 'podman.sock')];
-  const usual = ['/var/run/docker.sock', ...ofUser, '/run/podman/podman.sock'];
-  return usual.find((path) => existsSync(path)) ?? (usual[0] as string);
+export function findDockerSocket(environment: NodeJS.ProcessEnv = process.env): string | null {
+  const { DOCKER_HOST: dockerHost = '', XDG_RUNTIME_DIR: runtimeDir = '' } = environment;
+  if (dockerHost !== '') return dockerHost.startsWith('unix://') ? dockerHost.slice('unix://'.length) : null;
+  const userSockets = runtimeDir === '' ? [] : [join(runtimeDir, 'docker.sock'), join(runtimeDir, 'podman', 'podman.sock')];
+  const candidates = ['/var/run/docker.sock', ...userSockets, '/run/podman/podman.sock'];
+  return candidates.find((path) => existsSync(path)) ?? (candidates[0] as string);
 }

@@ -5,15 +5,15 @@ import type { Assignment } from '../../../protocol/worker-schemas.js';
 import { NO_GPUS } from '../exec/exec.js';
 import { type Executor, type ExecutorHooks, failure, type RunningAttempt } from '../executor.js';
 import { type AttemptContext, ContainerAttempt } from './attempt.js';
-import { Engine, type Listed } from './client.js';
-import { type Given, NOTHING_GIVEN, variablesOf } from '../../resources/attempt-resources.js';
-import { Guard } from './reaper.js';
-import type { ContainerRules } from './policy.js';
+import { DockerClient, type ContainerSummary } from './client.js';
+import { type AttemptResources, NO_ATTEMPT_RESOURCES, toEnvironment } from '../../resources/attempt-resources.js';
+import { ContainerReaper } from './reaper.js';
+import type { ContainerPolicy } from './policy.js';
 
 export interface ContainerOptions {
   /** The engine's unix socket. */
   readonly socket: string;
-  readonly rules: ContainerRules;
+  readonly policy: ContainerPolicy;
   readonly limits: AttemptContext['limits'];
   /**
    * Whether this node offers GPUs. If it does, a container sees only the GPUs that its task has.
@@ -33,7 +33,7 @@ export interface ContainerOptions {
    * Whether the container of this attempt is still needed: the attempt runs, or its end was not
    * acknowledged yet.
    */
-  readonly wanted: (epoch: number) => boolean;
+  readonly isNeeded: (epoch: number) => boolean;
   /** Called when `available` changes. */
   readonly onChange: () => void;
   readonly clock: Clock;
@@ -41,7 +41,7 @@ export interface ContainerOptions {
 }
 
 /** An attempt whose container an earlier process of this worker has started. */
-export interface Survivor {
+export interface RecoveredAttempt {
   readonly assignment: Assignment;
   readonly ranMs: number;
 }
@@ -64,16 +64,16 @@ const LAST_SWEEP_MS = 10_000;
  */
 export class ContainerExecutor implements Executor {
   readonly #options: ContainerOptions;
-  readonly #engine: Engine;
+  readonly #docker: DockerClient;
   readonly #context: Omit<AttemptContext, 'defaults' | 'variables'>;
   /** Containers of an earlier process of this worker, by epoch. */
-  readonly #found = new Map<number, string>();
+  readonly #recoveredIds = new Map<number, string>();
   /** null until the first container is started. */
-  #guard: Guard | null = null;
+  #reaper: ContainerReaper | null = null;
   /** null until it was asked for the first time. */
-  #engineAnswers: boolean | null = null;
+  #engineAvailable: boolean | null = null;
   #timer: Timer | null = null;
-  #nextSweepMs = Number.POSITIVE_INFINITY;
+  #nextSweepAt = Number.POSITIVE_INFINITY;
   #sweeping: Promise<void> = Promise.resolve();
   /** Attempts that wait until the engine answers. */
   #engineWaiters: (() => void)[] = [];
@@ -81,11 +81,11 @@ export class ContainerExecutor implements Executor {
 
   constructor(options: ContainerOptions) {
     this.#options = options;
-    const { rules, clock, logger, worker } = options;
-    this.#engine = new Engine(options.socket);
+    const { policy, clock, logger, worker } = options;
+    this.#docker = new DockerClient(options.socket);
     this.#context = {
-      engine: this.#engine,
-      rules,
+      docker: this.#docker,
+      policy,
       limits: options.limits,
       clock,
       logger,
@@ -104,29 +104,29 @@ export class ContainerExecutor implements Executor {
           },
         }),
       }),
-      nameOf: (epoch) => this.#nameOf(epoch),
-      engineBack: () => this.#engineBack(),
+      containerName: (epoch) => this.#containerName(epoch),
+      waitForEngine: () => this.#waitForEngine(),
     };
   }
 
   /** Whether the engine answers. */
   get available(): boolean {
-    return this.#engineAnswers === true;
+    return this.#engineAvailable === true;
   }
 
   /**
    * Finds containers that an earlier process has left. The caller must start their attempts like
    * new ones. start() then continues with the container.
    */
-  async open(): Promise<Survivor[]> {
-    const survivors: Survivor[] = [];
+  async open(): Promise<RecoveredAttempt[]> {
+    const recovered: RecoveredAttempt[] = [];
     await this.#sweep((listed) => {
-      const survivor = this.#survivorOf(listed);
-      if (survivor !== null) survivors.push(survivor);
-      return survivor !== null;
+      const attempt = this.#recover(listed);
+      if (attempt !== null) recovered.push(attempt);
+      return attempt !== null;
     });
-    if (survivors.length > 0)
-      this.#guard ??= new Guard(
+    if (recovered.length > 0)
+      this.#reaper ??= new ContainerReaper(
         this.#options.socket,
         this.#options.worker.start,
         this.#options.logger,
@@ -134,18 +134,18 @@ export class ContainerExecutor implements Executor {
     // With the new name they belong to this process, and the guard of the earlier one does not
     // remove them.
     await Promise.all(
-      [...this.#found].map(([epoch, id]) =>
-        this.#engine.rename(id, this.#nameOf(epoch)).catch(() => {}),
+      [...this.#recoveredIds].map(([epoch, id]) =>
+        this.#docker.rename(id, this.#containerName(epoch)).catch(() => {}),
       ),
     );
     // If a task has two attempts, the newer one must be started last.
-    return survivors.sort((a, b) => a.assignment.epoch - b.assignment.epoch);
+    return recovered.sort((a, b) => a.assignment.epoch - b.assignment.epoch);
   }
 
   start(
     assignment: Assignment,
     hooks: ExecutorHooks,
-    given: Given = NOTHING_GIVEN,
+    resources: AttemptResources = NO_ATTEMPT_RESOURCES,
   ): RunningAttempt {
     const { run, epoch } = assignment;
     if (run.type !== 'container')
@@ -153,17 +153,17 @@ export class ContainerExecutor implements Executor {
         stop() {},
         done: Promise.resolve(failure(`container executor: cannot run a task of type ${run.type}`)),
       };
-    this.#guard ??= new Guard(
+    this.#reaper ??= new ContainerReaper(
       this.#options.socket,
       this.#options.worker.start,
       this.#options.logger,
     );
-    const found = this.#found.get(epoch) ?? null;
-    this.#found.delete(epoch);
-    const attempt = new ContainerAttempt(assignment, run, found, hooks, {
+    const existingId = this.#recoveredIds.get(epoch) ?? null;
+    this.#recoveredIds.delete(epoch);
+    const attempt = new ContainerAttempt(assignment, run, existingId, hooks, {
       ...this.#context,
       defaults: this.#options.hasGpus() ? NO_GPUS : {},
-      variables: variablesOf(given),
+      variables: toEnvironment(resources),
     });
     void attempt.done.then(() => this.#sweepWithin(SWEEP_SOON_MS));
     return attempt;
@@ -174,19 +174,19 @@ export class ContainerExecutor implements Executor {
     this.#closed = true;
     this.#timer?.cancel();
     await this.#sweeping;
-    if (!this.#engineAnswers) return;
+    if (!this.#engineAvailable) return;
     const timeout = new Promise<void>((resolve) => {
       this.#timer = this.#options.clock.after(LAST_SWEEP_MS, resolve);
     });
-    await Promise.race([this.#sweep(() => false).then(() => this.#guard?.dismiss()), timeout]);
+    await Promise.race([this.#sweep(() => false).then(() => this.#reaper?.close()), timeout]);
     this.#timer?.cancel();
   }
 
-  #nameOf(epoch: number): string {
+  #containerName(epoch: number): string {
     return `quorate-${epoch}.${this.#options.worker.start}`;
   }
 
-  #engineBack(): Promise<void> {
+  #waitForEngine(): Promise<void> {
     return new Promise((resolve) => {
       this.#engineWaiters.push(resolve);
       this.#sweepWithin(0);
@@ -195,53 +195,53 @@ export class ContainerExecutor implements Executor {
 
   /** Sweeps after `ms`, or earlier if a sweep is planned. */
   #sweepWithin(ms: number): void {
-    const { clock, wanted } = this.#options;
-    const atMs = clock.nowMs() + ms;
-    if (this.#closed || atMs >= this.#nextSweepMs) return;
-    this.#nextSweepMs = atMs;
+    const { clock, isNeeded } = this.#options;
+    const sweepAt = clock.nowMs() + ms;
+    if (this.#closed || sweepAt >= this.#nextSweepAt) return;
+    this.#nextSweepAt = sweepAt;
     this.#timer?.cancel();
     this.#timer = clock.after(ms, () => {
-      this.#nextSweepMs = Number.POSITIVE_INFINITY;
+      this.#nextSweepAt = Number.POSITIVE_INFINITY;
       this.#sweeping = this.#sweeping.then(() =>
-        this.#sweep(({ Labels }) => wanted(Number(Labels[EPOCH]))),
+        this.#sweep(({ Labels }) => isNeeded(Number(Labels[EPOCH]))),
       );
     });
   }
 
-  /** Removes the containers of this worker for which `stays` is false. Never rejects. */
-  async #sweep(stays: (listed: Listed) => boolean): Promise<void> {
+  /** Removes the containers of this worker for which `shouldKeep` is false. Never rejects. */
+  async #sweep(shouldKeep: (listed: ContainerSummary) => boolean): Promise<void> {
     const { worker, logger, onChange } = this.#options;
-    let listed: Listed[] = [];
-    let answers = true;
+    let listed: ContainerSummary[] = [];
+    let isAvailable = true;
     try {
-      listed = await this.#engine.list(`${WORKER}=${worker.key}`, LIST_TIMEOUT_MS);
+      listed = await this.#docker.list(`${WORKER}=${worker.key}`, LIST_TIMEOUT_MS);
     } catch (error) {
-      answers = false;
+      isAvailable = false;
       // Most machines have no engine, so its absence at the start is no warning.
-      if (this.#engineAnswers !== false)
+      if (this.#engineAvailable !== false)
         logger.log(
-          this.#engineAnswers === null ? 'info' : 'warn',
-          `the container engine at ${this.#engine.socket} does not answer: no containers are started here until it does`,
+          this.#engineAvailable === null ? 'info' : 'warn',
+          `the container engine at ${this.#docker.socket} does not answer: no containers are started here until it does`,
           { error: (error as Error).message },
         );
     }
-    const kept = listed.filter(stays);
-    const unwanted = listed.filter((each) => !kept.includes(each));
-    const removed = await Promise.allSettled(unwanted.map(({ Id }) => this.#engine.remove(Id)));
-    for (const each of removed)
-      if (each.status === 'rejected')
+    const retained = listed.filter(shouldKeep);
+    const unwanted = listed.filter((item) => !retained.includes(item));
+    const removed = await Promise.allSettled(unwanted.map(({ Id }) => this.#docker.remove(Id)));
+    for (const item of removed)
+      if (item.status === 'rejected')
         logger.log('warn', 'a container could not be removed: the worker will try again', {
-          error: String(each.reason),
+          error: String(item.reason),
         });
-    if (answers) for (const resolve of this.#engineWaiters.splice(0)) resolve();
-    const answered = this.#engineAnswers === true;
-    this.#engineAnswers = answers;
-    if (answers !== answered) onChange();
-    const soon = kept.some(({ State }) => State === 'exited') || this.#engineWaiters.length > 0;
+    if (isAvailable) for (const resolve of this.#engineWaiters.splice(0)) resolve();
+    const wasAvailable = this.#engineAvailable === true;
+    this.#engineAvailable = isAvailable;
+    if (isAvailable !== wasAvailable) onChange();
+    const soon = retained.some(({ State }) => State === 'exited') || this.#engineWaiters.length > 0;
     this.#sweepWithin(soon ? SWEEP_SOON_MS : SWEEP_MS);
   }
 
-  #survivorOf({ Id, State, Created, Labels }: Listed): Survivor | null {
+  #recover({ Id, State, Created, Labels }: ContainerSummary): RecoveredAttempt | null {
     // A late call of the earlier process could still start this container, so it is removed.
     if (State === 'created') return null;
     try {
@@ -249,7 +249,7 @@ export class ContainerExecutor implements Executor {
       // This process does not know which devices the container uses. They are free when it is
       // removed.
       if (assignment.devices !== undefined) return null;
-      this.#found.set(assignment.epoch, Id);
+      this.#recoveredIds.set(assignment.epoch, Id);
       return { assignment, ranMs: Math.max(0, this.#options.clock.wallMs() - Created * 1000) };
     } catch {
       return null;

@@ -2,12 +2,12 @@ import type { OutputStream } from '../exec/launcher.js';
 
 const HEADER_BYTES = 8;
 /** Frames have at most 16 KiB. A much longer one means that this is no log. */
-const FRAME_BYTES_MAX = 1 << 20;
+const MAX_FRAME_BYTES = 1 << 20;
 
 /** How far one stream of a container has been read. */
 interface StreamPosition {
   /** The time of the last piece. All pieces of a long line have the same time. */
-  stamp: string;
+  timestamp: string;
   /** Whether the last piece did not end its line. */
   open: boolean;
 }
@@ -18,16 +18,16 @@ interface StreamPosition {
  * one. When the engine begins a new log file, it repeats lines. These are not newer than the last
  * one, and are skipped.
  */
-export class LogFrames {
-  readonly #write: (stream: OutputStream, piece: Uint8Array) => void;
+export class LogFrameDecoder {
+  readonly #write: (stream: OutputStream, chunk: Uint8Array) => void;
   readonly #positions: { readonly [stream in OutputStream]: StreamPosition } = {
-    stdout: { stamp: '', open: false },
-    stderr: { stamp: '', open: false },
+    stdout: { timestamp: '', open: false },
+    stderr: { timestamp: '', open: false },
   };
   /** The beginning of an incomplete frame. */
   #rest: Buffer = Buffer.alloc(0);
 
-  constructor(write: (stream: OutputStream, piece: Uint8Array) => void) {
+  constructor(write: (stream: OutputStream, chunk: Uint8Array) => void) {
     this.#write = write;
   }
 
@@ -36,28 +36,28 @@ export class LogFrames {
    */
   read(bytes: Buffer): void {
     const all = this.#rest.length === 0 ? bytes : Buffer.concat([this.#rest, bytes]);
-    let at = 0;
-    while (all.length - at >= HEADER_BYTES) {
-      const length = all.readUInt32BE(at + 4);
-      const kind = all[at];
-      if (kind === undefined || kind > 2 || length > FRAME_BYTES_MAX)
+    let offset = 0;
+    while (all.length - offset >= HEADER_BYTES) {
+      const length = all.readUInt32BE(offset + 4);
+      const kind = all[offset];
+      if (kind === undefined || kind > 2 || length > MAX_FRAME_BYTES)
         throw new Error('the container engine sent a log in an unknown format');
-      if (all.length - at - HEADER_BYTES < length) break;
-      at += HEADER_BYTES;
-      this.#piece(kind === 2 ? 'stderr' : 'stdout', all.subarray(at, at + length));
-      at += length;
+      if (all.length - offset - HEADER_BYTES < length) break;
+      offset += HEADER_BYTES;
+      this.#onFrame(kind === 2 ? 'stderr' : 'stdout', all.subarray(offset, offset + length));
+      offset += length;
     }
-    this.#rest = all.subarray(at);
+    this.#rest = all.subarray(offset);
   }
 
-  #piece(stream: OutputStream, piece: Buffer): void {
-    const space = piece.indexOf(0x20);
-    const stamp = piece.toString('latin1', 0, space);
+  #onFrame(stream: OutputStream, chunk: Buffer): void {
+    const space = chunk.indexOf(0x20);
+    const timestamp = chunk.toString('latin1', 0, space);
     const last = this.#positions[stream];
-    const repeated = isEarlier(stamp, last.stamp) || (stamp === last.stamp && !last.open);
+    const repeated = isEarlier(timestamp, last.timestamp) || (timestamp === last.timestamp && !last.open);
     if (space < 0 || repeated) return;
-    const text = piece.subarray(space + 1);
-    last.stamp = stamp;
+    const text = chunk.subarray(space + 1);
+    last.timestamp = timestamp;
     last.open = text[text.length - 1] !== 0x0a;
     this.#write(stream, text);
   }

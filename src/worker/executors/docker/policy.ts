@@ -3,7 +3,7 @@ import { resolve, sep } from 'node:path';
 import type { ContainerRun } from '../../../model/model.js';
 
 /** What the containers of tasks may use on this machine. They never get privileges. */
-export interface ContainerRules {
+export interface ContainerPolicy {
   /** The folders from which containers may mount files and folders, or null for any. */
   readonly mounts: readonly string[] | null;
   /**
@@ -16,69 +16,69 @@ export interface ContainerRules {
    */
   readonly networks: readonly string[] | null;
 }
-export const ANYTHING: ContainerRules = { mounts: null, users: null, networks: null };
+export const ALLOW_ALL: ContainerPolicy = { mounts: null, users: null, networks: null };
 
-export class NotAllowed extends Error {
+export class PolicyError extends Error {
   readonly code: 'mountNotAllowed' | 'mountMissing' | 'userNotAllowed' | 'networkNotAllowed';
-  constructor(code: NotAllowed['code'], message: string) {
+  constructor(code: PolicyError['code'], message: string) {
     super(message);
     this.code = code;
   }
 }
 
-/** Checks a run against the rules, and fills in the default user. Throws NotAllowed. */
-export function permitted(run: ContainerRun, rules: ContainerRules): ContainerRun {
+/** Checks a run against the rules, and fills in the default user. Throws PolicyError. */
+export function applyPolicy(run: ContainerRun, policy: ContainerPolicy): ContainerRun {
   const { mounts = [], user = null, network = null } = run;
   if (
     network !== null &&
     network !== 'none' &&
     network !== 'bridge' &&
-    rules.networks?.includes(network) === false
+    policy.networks?.includes(network) === false
   )
-    throw new NotAllowed(
+    throw new PolicyError(
       'networkNotAllowed',
       `network ${network} is not allowed on this node: its worker needs --allow-network ${network}`,
     );
-  if (user !== null && rules.users?.includes(user) === false)
-    throw new NotAllowed(
+  if (user !== null && policy.users?.includes(user) === false)
+    throw new PolicyError(
       'userNotAllowed',
-      `user ${user} is not allowed on this node: ${listed(rules.users, `its worker needs --allow-user ${user}`)}`,
+      `user ${user} is not allowed on this node: ${formatAllowed(policy.users, `its worker needs --allow-user ${user}`)}`,
     );
   return {
     ...run,
-    mounts: mounts.map((mount) => ({ ...mount, source: sourceOf(mount.source, rules.mounts) })),
-    user: user ?? rules.users?.[0] ?? null,
+    mounts: mounts.map((mount) => ({ ...mount, source: resolveMountSource(mount.source, policy.mounts) })),
+    user: user ?? policy.users?.[0] ?? null,
   };
 }
 
-const listed = (allowed: readonly string[], otherwise: string): string =>
+const formatAllowed = (allowed: readonly string[], otherwise: string): string =>
   allowed.length === 0 ? otherwise : `allowed are ${allowed.join(', ')}`;
 
 /** Resolves symbolic links, so that none leads out of the allowed folders. */
-function sourceOf(source: string, folders: readonly string[] | null): string {
-  const missing = (): NotAllowed =>
-    new NotAllowed('mountMissing', `${source} cannot be mounted: it does not exist on this node`);
-  if (folders === null) {
+function resolveMountSource(source: string, directories: readonly string[] | null): string {
+  const missing = (): PolicyError =>
+    new PolicyError('mountMissing', `${source} cannot be mounted: it does not exist on this node`);
+  if (directories === null) {
     // Podman would create an empty folder.
     if (!existsSync(source)) throw missing();
     return source;
   }
-  const refusal = `${source} may not be mounted on this node: ${listed(folders, 'its worker needs --allow-mount DIRECTORY')}`;
+  const message = `${source} may not be mounted on this node: ${formatAllowed(directories, 'its worker needs --allow-mount DIRECTORY')}`;
   // Checked before the disk is read, so that a task cannot find out which files exist outside of
   // the allowed folders.
-  if (!folders.some((folder) => isBelow(resolve(source), resolve(folder))))
-    throw new NotAllowed('mountNotAllowed', refusal);
-  const real = realOf(source);
+  if (!directories.some((directory) => isBelow(resolve(source), resolve(directory))))
+    throw new PolicyError('mountNotAllowed', message);
+  const real = tryRealpath(source);
   if (real === null) throw missing();
-  if (!folders.some((folder) => isBelow(real, realOf(folder) ?? resolve(folder))))
-    throw new NotAllowed('mountNotAllowed', refusal);
+  if (!directories.some((directory) => isBelow(real, tryRealpath(directory) ?? resolve(directory))))
+    throw new PolicyError('mountNotAllowed', message);
   return real;
 }
 
-const isBelow = (path: string, folder: string): boolean =>
-  path === folder || path.startsWith(folder.endsWith(sep) ? folder : `${folder}${sep}`);
+const isBelow = (path: string, directory: string): boolean =>
+  path === directory || path.startsWith(directory.endsWith(sep) ? directory : `${directory}${sep}`);
 
-function realOf(path: string): string | null {
+function tryRealpath(path: string): string | null {
   try {
     return realpathSync(path);
   } catch {

@@ -13,7 +13,7 @@ const GRACE_S = 5;
 const SCRIPT = fileURLToPath(new URL('./reaper.pl', import.meta.url));
 
 /** Removes the containers of a worker that was killed and does not restart. */
-export class Guard {
+export class ContainerReaper {
   readonly #child: ChildProcess;
 
   constructor(socket: string, start: string, logger: Logger) {
@@ -38,7 +38,7 @@ export class Guard {
   }
 
   /** Ends the guard. Call it when no container is left. */
-  dismiss(): void {
+  close(): void {
     this.#child.stdin?.end('bye\n');
   }
 }

@@ -15,7 +15,7 @@ export interface RegistryLogin {
  * is none. Does not read credential helpers.
  * https://docs.docker.com/reference/cli/docker/login/#default-behavior
  */
-export function credentialsFor(
+export function findRegistryLogin(
   image: string,
   environment: NodeJS.ProcessEnv = process.env,
 ): RegistryLogin | null {

@@ -89,7 +89,7 @@ function findUser(nameOrId: string): ExecUser | null {
     uid: Number(uid),
     gid: Number(gid),
     groups: groups.map(Number),
-    home: ownerOf(home) === Number(uid) ? home : null,
+    home: getOwnerUid(home) === Number(uid) ? home : null,
   };
 }
 
@@ -108,7 +108,7 @@ function passwdEntries(nameOrId: string): string {
   }
 }
 
-function ownerOf(path: string): number | null {
+function getOwnerUid(path: string): number | null {
   try {
     return statSync(path).uid;
   } catch {

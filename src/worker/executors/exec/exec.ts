@@ -4,32 +4,32 @@ import { PROGRAM_OPTIONS, type ProgramOptions } from '../../../model/model.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
 import {
-  type AttemptEnding,
-  ending,
+  type ExecutionOutcome,
+  createOutcome,
   type Executor,
   type ExecutorHooks,
   failure,
-  refusal,
+  codedFailure,
   type RunningAttempt,
   type StopReason,
   stoppedState,
-  stoppedText,
+  formatStopReason,
 } from '../executor.js';
-import { type Given, NOTHING_GIVEN, variablesOf } from '../../resources/attempt-resources.js';
+import { type AttemptResources, NO_ATTEMPT_RESOURCES, toEnvironment } from '../../resources/attempt-resources.js';
 import type {
-  Containment,
+  Isolation,
   Program,
   ProgramEvents,
   ProgramExit,
-  ProgramHost,
+  ProcessLauncher,
   StartStep,
 } from './launcher.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import type { ExecUser } from './exec-user.js';
-import { startingFilesMax } from './file-limit.js';
-import { Hosts } from './launchers.js';
-import type { Group, Limits } from './limits.js';
-import { notStarted } from './start-error.js';
+import { getInitialFileLimit } from './file-limit.js';
+import { LauncherPool } from './launchers.js';
+import type { AttemptCgroup, CgroupLimits } from './limits.js';
+import { explainStartError } from './start-error.js';
 import type { AttemptOutput } from '../output.js';
 import { ScratchDirectories } from './scratch.js';
 import { signalName, signalNumber } from '../signals.js';
@@ -38,7 +38,7 @@ import { signalName, signalNumber } from '../signals.js';
  * The only variables that a program inherits from the worker. Secrets in the worker's environment
  * stay there.
  */
-export const INHERITED = [
+export const INHERITED_VARIABLES = [
   'PATH',
   'HOME',
   'USER',
@@ -63,11 +63,11 @@ export interface ExecOptions {
   /** The source of the inherited variables. Default: the worker's environment. */
   readonly environment?: { readonly [name: string]: string | undefined };
   /** Default: the best way that works here. */
-  readonly containment?: Containment | null;
+  readonly isolation?: Isolation | null;
   /** Whether this node offers GPUs. If it does, a program sees only the GPUs that its task has. */
   readonly hasGpus?: () => boolean;
   /** Without it, programs can use more than they asked for. */
-  readonly limits?: Pick<Limits, 'make'> | null;
+  readonly limits?: Pick<CgroupLimits, 'create'> | null;
   /** Default: the worker's own user. */
   readonly user?: ExecUser | null;
 }
@@ -77,7 +77,7 @@ export interface ExecExecutor extends Executor {
    * How the worker finds all processes of a program. Rejects if the requested way does not work
    * here.
    */
-  readonly containment: Promise<Containment>;
+  readonly isolation: Promise<Isolation>;
   /** Kills all running programs. */
   close(): void;
 }
@@ -88,9 +88,9 @@ export interface ExecExecutor extends Executor {
  */
 export function createExecExecutor(options: ExecOptions): ExecExecutor {
   const running = new Set<ExecAttempt>();
-  const hosts = new Hosts({
-    containment: options.containment ?? null,
-    filesMax: startingFilesMax(),
+  const launchers = new LauncherPool({
+    isolation: options.isolation ?? null,
+    maxOpenFiles: getInitialFileLimit(),
     clock: options.clock,
     logger: options.logger,
   });
@@ -98,25 +98,25 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
   const scratches = new ScratchDirectories(options.nodeId, user, options.logger);
   const base = ownLoginVariables();
   const environment = options.environment ?? process.env;
-  for (const name of INHERITED) {
+  for (const name of INHERITED_VARIABLES) {
     const value = environment[name];
     if (value !== undefined) base[name] = value;
   }
   return {
-    containment: hosts.containment,
+    isolation: launchers.isolation,
     start(
       assignment: Assignment,
       { output }: ExecutorHooks,
-      given: Given = NOTHING_GIVEN,
+      allocated: AttemptResources = NO_ATTEMPT_RESOURCES,
     ): RunningAttempt {
       const { run } = assignment;
       if (run.type !== 'exec')
-        return over(failure(`exec executor: cannot run a task of type ${run.type}`));
+        return finishedAttempt(failure(`exec executor: cannot run a task of type ${run.type}`));
       const settings = { ...PROGRAM_OPTIONS, ...run };
       const variables = {
         ...(options.hasGpus?.() === true ? NO_GPUS : null),
         ...run.env,
-        ...(given === NOTHING_GIVEN ? null : variablesOf(given)),
+        ...(allocated === NO_ATTEMPT_RESOURCES ? null : toEnvironment(allocated)),
         QUORATE_TASK_ID: assignment.taskId,
         QUORATE_EPOCH: String(assignment.epoch),
         QUORATE_ATTEMPT: String(assignment.attempt),
@@ -127,18 +127,18 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
           text.includes('\0'),
         )
       )
-        return over(
+        return finishedAttempt(
           failure(
             `cannot start ${run.argv[0]}: its arguments, environment and directory must not contain NUL`,
           ),
         );
       const { resources = { cpuMillis: 0, memoryMiB: 0 } } = assignment;
-      let group: Group | null;
+      let group: AttemptCgroup | null;
       let scratch: string;
       try {
-        group = options.limits?.make(assignment.epoch, resources) ?? null;
+        group = options.limits?.create(assignment.epoch, resources) ?? null;
       } catch (error) {
-        return over(
+        return finishedAttempt(
           failure(
             `cannot start ${run.argv[0]}: its control group cannot be made (${(error as Error).message})`,
           ),
@@ -148,7 +148,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         scratch = scratches.create();
       } catch (error) {
         group?.remove();
-        return over(
+        return finishedAttempt(
           failure(
             `cannot start ${run.argv[0]}: its scratch directory cannot be created (${(error as Error).message}); check the worker's TMPDIR`,
           ),
@@ -173,7 +173,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         settings,
         { output, group },
         options,
-        hosts,
+        launchers,
         () => {
           running.delete(attempt);
           void scratches.remove(scratch);
@@ -184,7 +184,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
     },
     close() {
       for (const attempt of running) attempt.kill();
-      hosts.close();
+      launchers.close();
     },
   };
 }
@@ -208,92 +208,92 @@ function ownLoginVariables(): Record<string, string> {
   }
 }
 
-const over = (end: AttemptEnding): RunningAttempt => ({ stop() {}, done: Promise.resolve(end) });
+const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({ stop() {}, done: Promise.resolve(outcome) });
 
 class ExecAttempt implements RunningAttempt, ProgramEvents {
-  readonly done: Promise<AttemptEnding>;
+  readonly done: Promise<ExecutionOutcome>;
   readonly #assignment: Assignment;
   readonly #program: Program;
   readonly #settings: ProgramOptions;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #hosts: Hosts;
-  readonly #onOver: () => void;
-  readonly #group: Group | null;
-  readonly #written: AttemptOutput;
-  #resolve!: (end: AttemptEnding) => void;
+  readonly #launchers: LauncherPool;
+  readonly #onFinished: () => void;
+  readonly #group: AttemptCgroup | null;
+  readonly #output: AttemptOutput;
+  #resolve!: (outcome: ExecutionOutcome) => void;
   /** null before the start and after the end. */
-  #host: ProgramHost | null = null;
-  #refusal: { readonly exitCode: number; readonly error: string } | null = null;
+  #launcher: ProcessLauncher | null = null;
+  #startError: { readonly exitCode: number; readonly error: string } | null = null;
   #exit: ProgramExit | null = null;
-  #over = false;
-  #stopped: StopReason | null = null;
-  #asked = false;
+  #finished = false;
+  #stopReason: StopReason | null = null;
+  #signalled = false;
   #killed = false;
   /** A process of the attempt is left after SIGKILL. */
   #survived = false;
   #onGone: (() => void) | null = null;
-  #killAtMs = Number.POSITIVE_INFINITY;
+  #killAt = Number.POSITIVE_INFINITY;
   #timer: Timer | null = null;
 
   constructor(
     assignment: Assignment,
     program: Program,
     settings: ProgramOptions,
-    { output, group }: { readonly output: AttemptOutput; readonly group: Group | null },
+    { output, group }: { readonly output: AttemptOutput; readonly group: AttemptCgroup | null },
     options: ExecOptions,
-    hosts: Hosts,
-    onOver: () => void,
+    launchers: LauncherPool,
+    onFinished: () => void,
   ) {
     this.#assignment = assignment;
     this.#program = program;
     this.#settings = settings;
-    this.#written = output;
+    this.#output = output;
     this.#clock = options.clock;
     this.#logger = options.logger;
-    this.#hosts = hosts;
-    this.#onOver = onOver;
+    this.#launchers = launchers;
+    this.#onFinished = onFinished;
     this.#group = group;
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
-    hosts.take().then(
-      (host) => this.#begin(host),
+    launchers.acquire().then(
+      (launcher) => this.#begin(launcher),
       (error: Error) => this.#end(failure(`cannot start ${program.argv[0]}: ${error.message}`)),
     );
   }
 
   stop(reason: StopReason, graceMs: number): void {
-    if (this.#over) return;
+    if (this.#finished) return;
     // A program that has ended keeps its outcome. Only the processes that it left are stopped.
-    if (this.#exit === null) this.#stopped ??= reason;
-    if (this.#host === null) this.#finish();
-    else this.#endWithin(graceMs);
+    if (this.#exit === null) this.#stopReason ??= reason;
+    if (this.#launcher === null) this.#finish();
+    else this.#stopWithin(graceMs);
   }
 
   kill(): void {
-    if (this.#host === null) this.#finish();
-    else this.#host.kill();
+    if (this.#launcher === null) this.#finish();
+    else this.#launcher.kill();
   }
 
   output(stream: 'stdout' | 'stderr', chunk: Uint8Array): void {
-    this.#written.write(stream, chunk);
+    this.#output.write(stream, chunk);
   }
 
-  notStarted(step: StartStep, errno: number): void {
-    this.#refusal = notStarted(this.#program, step, errno);
+  onStartError(step: StartStep, errno: number): void {
+    this.#startError = explainStartError(this.#program, step, errno);
   }
 
-  exited(exit: ProgramExit): void {
+  onExit(exit: ProgramExit): void {
     this.#exit = exit;
-    if (this.#stopped !== null) return;
+    if (this.#stopReason !== null) return;
     this.#timer = this.#clock.after(this.#settings.finishMs, () => {
       this.#logger.log(
         'info',
         'a program has ended, but processes that it started still run: they are stopped now',
-        this.#names(),
+        this.#logFields(),
       );
-      this.#endWithin(this.#assignment.graceMs);
+      this.#stopWithin(this.#assignment.graceMs);
     });
   }
 
@@ -304,122 +304,122 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     });
   }
 
-  empty(): void {
+  onEmpty(): void {
     this.#onGone?.();
-    const host = this.#host;
-    if (host !== null) this.#hosts.putBack(host);
+    const launcher = this.#launcher;
+    if (launcher !== null) this.#launchers.release(launcher);
     this.#finish();
   }
 
-  lost(reason: string): void {
+  onLost(reason: string): void {
     this.#onGone?.();
     if (!this.#killed)
       this.#logger.log(
         'warn',
         'the supervisor of a program was killed from outside, and the program with it',
-        { ...this.#names(), reason },
+        { ...this.#logFields(), reason },
       );
     this.#finish();
   }
 
-  #begin(host: ProgramHost): void {
-    if (this.#over) {
-      this.#hosts.putBack(host);
+  #begin(launcher: ProcessLauncher): void {
+    if (this.#finished) {
+      this.#launchers.release(launcher);
       return;
     }
-    this.#host = host;
-    host.run(this.#program, this);
+    this.#launcher = launcher;
+    launcher.run(this.#program, this);
   }
 
   /**
    * Signals every process of the attempt once, and kills those that are left after `graceMs`. A
    * later call can only shorten the grace.
    */
-  #endWithin(graceMs: number): void {
-    if (!this.#asked) {
-      this.#asked = true;
-      this.#host?.stop(signalNumber(this.#settings.stopSignal) ?? 15);
+  #stopWithin(graceMs: number): void {
+    if (!this.#signalled) {
+      this.#signalled = true;
+      this.#launcher?.stop(signalNumber(this.#settings.stopSignal) ?? 15);
     }
-    const killAtMs = this.#clock.nowMs() + graceMs;
-    if (this.#killed || killAtMs >= this.#killAtMs) return;
-    this.#killAtMs = killAtMs;
+    const killAt = this.#clock.nowMs() + graceMs;
+    if (this.#killed || killAt >= this.#killAt) return;
+    this.#killAt = killAt;
     this.#timer?.cancel();
     this.#timer = this.#clock.after(graceMs / 2, () => {
-      this.#host?.hurry();
+      this.#launcher?.signalRemaining();
       this.#timer = this.#clock.after(graceMs / 2, () => this.#killAll());
     });
   }
 
   #killAll(): void {
     this.#killed = true;
-    this.#host?.kill();
+    this.#launcher?.kill();
     this.#timer = this.#clock.after(KILL_WAIT_MS, () => {
       this.#logger.log(
         'error',
         'a process survived SIGKILL: its attempt counts as ended',
-        this.#names(),
+        this.#logFields(),
       );
       this.#survived = true;
-      this.#host?.close();
+      this.#launcher?.close();
       this.#finish();
     });
   }
 
-  #names(): Record<string, unknown> {
+  #logFields(): Record<string, unknown> {
     return { taskId: this.#assignment.taskId, epoch: this.#assignment.epoch };
   }
 
   #finish(): void {
-    if (this.#over) return;
+    if (this.#finished) return;
     this.#end(this.#outcome());
   }
 
-  #outcome(): AttemptEnding {
+  #outcome(): ExecutionOutcome {
     // Without an exit status the program was killed, or was stopped before it began.
     const { code, signal } = this.#exit ?? {
       code: null,
-      signal: this.#host === null && this.#stopped !== null ? null : 9,
+      signal: this.#launcher === null && this.#stopReason !== null ? null : 9,
     };
     const name = signal === null ? null : signalName(signal);
-    const what = {
+    const fields = {
       // Real-time signals have no names, so they are reported as shells do.
       exitCode: signal !== null && name === null ? 128 + signal : code,
       signal: name,
-      ...this.#written.result(),
+      ...this.#output.result(),
     };
-    if (this.#stopped !== null)
-      return ending(stoppedState(this.#stopped), {
-        ...what,
-        error: stoppedText(this.#stopped, this.#assignment.timeoutMs),
+    if (this.#stopReason !== null)
+      return createOutcome(stoppedState(this.#stopReason), {
+        ...fields,
+        error: formatStopReason(this.#stopReason, this.#assignment.timeoutMs),
       });
-    if (this.#refusal !== null) return ending('failed', this.#refusal);
-    const how =
+    if (this.#startError !== null) return createOutcome('failed', this.#startError);
+    const cause =
       signal === null ? `exited with code ${code}` : `killed by ${name ?? `signal ${signal}`}`;
     // Checked before the exit code, because a pipeline exits with 0 if only its first part was
     // killed.
     const exhausted = this.#group?.outOfMemory(signal === 9 || code === 137) ?? null;
     if (exhausted === 'task')
-      return refusal(
+      return codedFailure(
         'outOfMemory',
-        `it took more than the ${this.#assignment.resources?.memoryMiB} MiB of memory that it asked for (${how})`,
-        what,
+        `it took more than the ${this.#assignment.resources?.memoryMiB} MiB of memory that it asked for (${cause})`,
+        fields,
       );
     if (exhausted === 'node')
-      return refusal(
+      return codedFailure(
         'outOfMemory',
-        `the node ran out of memory for tasks, and the kernel killed a process of this one (${how})`,
-        what,
+        `the node ran out of memory for tasks, and the kernel killed a process of this one (${cause})`,
+        fields,
       );
-    return code === 0 ? ending('succeeded', what) : ending('failed', { ...what, error: how });
+    return code === 0 ? createOutcome('succeeded', fields) : createOutcome('failed', { ...fields, error: cause });
   }
 
-  #end(end: AttemptEnding): void {
-    if (this.#over) return;
-    this.#over = true;
-    this.#host = null;
+  #end(outcome: ExecutionOutcome): void {
+    if (this.#finished) return;
+    this.#finished = true;
+    this.#launcher = null;
     this.#timer?.cancel();
     this.#group?.remove();
-    this.#onOver();
-    this.#resolve(end);
+    this.#onFinished();
+    this.#resolve(outcome);
   }
 }

@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs';
  * limit can only be read from the parent process, and only if the parent has the same hard limit
  * (`ulimit -n 4096; exec quorate worker` changes both).
  */
-export function startingFilesMax(parent: number = process.ppid): number | null {
+export function getInitialFileLimit(parent: number = process.ppid): number | null {
   const own = limits('self');
   const parents = limits(String(parent));
   return own !== null && parents !== null && parents.hard === own.hard && parents.soft < own.soft
@@ -20,12 +20,12 @@ function limits(pid: string): { readonly soft: number; readonly hard: number } |
     const found = /^Max open files\s+(\S+)\s+(\S+)/m.exec(
       readFileSync(`/proc/${pid}/limits`, 'utf8'),
     );
-    return found === null ? null : { soft: numberOf(found[1]), hard: numberOf(found[2]) };
+    return found === null ? null : { soft: parseLimit(found[1]), hard: parseLimit(found[2]) };
   } catch {
     // No /proc, or another user's process.
     return null;
   }
 }
 
-const numberOf = (text: string | undefined): number =>
+const parseLimit = (text: string | undefined): number =>
   text === 'unlimited' ? Number.POSITIVE_INFINITY : Number(text);

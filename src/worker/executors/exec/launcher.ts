@@ -36,21 +36,21 @@ export type StartStep = 'fork' | 'group' | 'user' | 'chdir' | 'exec';
 export interface ProgramEvents {
   output(stream: OutputStream, chunk: Uint8Array): void;
   /**
-   * The program was not started, because `step` failed with this errno (a positive number). `empty`
+   * The program was not started, because `step` failed with this errno (a positive number). `onEmpty`
    * follows.
    */
-  notStarted(step: StartStep, errno: number): void;
+  onStartError(step: StartStep, errno: number): void;
   /** The program itself has ended. Processes that it started may still run. */
-  exited(exit: ProgramExit): void;
+  onExit(exit: ProgramExit): void;
   /** No process of the attempt is left, and `output` got everything. The last call. */
-  empty(): void;
+  onEmpty(): void;
   /** The host itself has ended, and all processes of the attempt with it. The last call. */
-  lost(reason: string): void;
+  onLost(reason: string): void;
 }
 
 /** Runs one program at a time, with all processes that the program starts. */
-export interface ProgramHost {
-  /** Must not be called before the previous program is `empty`. */
+export interface ProcessLauncher {
+  /** Must not be called before the previous program is `onEmpty`. */
   run(program: Program, events: ProgramEvents): void;
   /**
    * Sends the signal to every process of the attempt, once. A process that reads from a pipe can
@@ -58,12 +58,12 @@ export interface ProgramHost {
    */
   stop(signal: number): void;
   /** Sends the signal to the processes that did not get it yet. */
-  hurry(): void;
+  signalRemaining(): void;
   /** SIGKILL to every process of the attempt, until none is left. */
   kill(): void;
   /** Ends the host. What still runs there is killed. */
   close(): void;
-  /** Whether it can run another program after `empty`. */
+  /** Whether it can run another program after `onEmpty`. */
   readonly reusable: boolean;
 }
 
@@ -75,5 +75,5 @@ export interface ProgramHost {
  * - `tree`: a supervisor adopts processes that lose their parent (Linux), so it finds daemons, too.
  * - `group`: each attempt has a process group. A process that leaves it (setsid) is not found.
  */
-export type Containment = 'namespace' | 'tree' | 'group';
-export const CONTAINMENTS: readonly Containment[] = ['namespace', 'tree', 'group'];
+export type Isolation = 'namespace' | 'tree' | 'group';
+export const ISOLATION_MODES: readonly Isolation[] = ['namespace', 'tree', 'group'];

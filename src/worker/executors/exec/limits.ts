@@ -11,25 +11,25 @@ import { dirname, join } from 'node:path';
 import type { Clock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import {
-  type Controller,
+  type CgroupController,
   countOomKills,
   DEFAULT_MAX_PROCESSES,
-  limitAt,
+  readEffectiveLimit,
   maxTaskMemoryMiB,
-  ownPlace,
-  type Place,
-  textOf,
+  findOwnCgroup,
+  type CgroupPath,
+  tryReadFile,
 } from '../../resources/cgroups.js';
-import { isAlive, OWN_MARK } from './processes.js';
+import { isAlive, OWN_PROCESS_KEY } from './processes.js';
 
 /** What a task asked for. 0 means no limit. */
-export interface Wanted {
+export interface ResourceRequest {
   readonly cpuMillis: number;
   readonly memoryMiB: number;
 }
 
 /** The control groups of one attempt. */
-export interface Group {
+export interface AttemptCgroup {
   /** The program joins each of these before it starts. */
   readonly directories: readonly string[];
   /**
@@ -43,7 +43,7 @@ export interface Group {
 
 const CPU_PERIOD_US = 100_000;
 /** The smallest quota that the kernel accepts. */
-const CPU_QUOTA_US_MIN = 1000;
+const MIN_CPU_QUOTA_US = 1000;
 const PREFIX = 'quorate-';
 /**
  * A group with processes cannot be removed. Programs of a killed worker have some seconds to end.
@@ -51,13 +51,13 @@ const PREFIX = 'quorate-';
 const REMOVE_MS = 200;
 const REMOVE_TRIES = 100;
 
-export interface LimitsOptions {
+export interface CgroupLimitsOptions {
   /** Lowers the memory limit of all programs together. */
   readonly maxMemoryMiB?: number | undefined;
   /** The most processes and threads of one attempt. */
   readonly maxProcesses?: number | undefined;
   /** Default: the control groups of this process. */
-  readonly cgroups?: Readonly<Record<Controller, Place | null>>;
+  readonly cgroups?: Readonly<Record<CgroupController, CgroupPath | null>>;
 }
 
 /** Makes group names unique, also among several workers in one process. */
@@ -68,7 +68,7 @@ let sequence = 0;
  * and process ids free for the rest of the machine. In it, each attempt has a group with the limits
  * of its task.
  */
-export class Limits {
+export class CgroupLimits {
   /** The memory limit of all programs together. */
   readonly maxMemoryMiB: number;
   readonly #maxPoolProcesses: number;
@@ -83,11 +83,11 @@ export class Limits {
   #closed = false;
 
   /** Throws an Error with the reason if limits do not work here. */
-  constructor(clock: Clock, options: LimitsOptions = {}) {
+  constructor(clock: Clock, options: CgroupLimitsOptions = {}) {
     const { memory, cpu, pids } = options.cgroups ?? {
-      memory: ownPlace('memory'),
-      cpu: ownPlace('cpu'),
-      pids: ownPlace('pids'),
+      memory: findOwnCgroup('memory'),
+      cpu: findOwnCgroup('cpu'),
+      pids: findOwnCgroup('pids'),
     };
     if (memory === null || cpu === null)
       throw new Error('this system has no control groups for memory and processor time');
@@ -97,8 +97,8 @@ export class Limits {
     const hasPids =
       pids?.version === memory.version &&
       (pids.version === 1 ||
-        /\bpids\b/.test(textOf(join(pids.directory, 'cgroup.controllers')) ?? ''));
-    const name = `${PREFIX}${OWN_MARK}-${++sequence}`;
+        /\bpids\b/.test(tryReadFile(join(pids.directory, 'cgroup.controllers')) ?? ''));
+    const name = `${PREFIX}${OWN_PROCESS_KEY}-${++sequence}`;
     this.#pool = {
       memory: join(memory.directory, name),
       cpu: join(cpu.directory, name),
@@ -108,10 +108,10 @@ export class Limits {
     this.#clock = clock;
     this.maxMemoryMiB = maxTaskMemoryMiB(options.maxMemoryMiB);
     const kernelLimits = ['pid_max', 'threads-max'].map((file) =>
-      Number(textOf(`/proc/sys/kernel/${file}`) ?? 32_768),
+      Number(tryReadFile(`/proc/sys/kernel/${file}`) ?? 32_768),
     );
     this.#maxPoolProcesses = Math.ceil(
-      Math.min(...kernelLimits, hasPids ? limitAt('pids', pids) : Number.POSITIVE_INFINITY) / 2,
+      Math.min(...kernelLimits, hasPids ? readEffectiveLimit('pids', pids) : Number.POSITIVE_INFINITY) / 2,
     );
     this.#maxProcesses = Math.min(
       options.maxProcesses ?? DEFAULT_MAX_PROCESSES,
@@ -121,20 +121,20 @@ export class Limits {
     this.#removeOrphans();
     // Every program needs a group, so find out now whether that works.
     try {
-      this.make(0, { cpuMillis: 0, memoryMiB: 0 }).remove();
+      this.create(0, { cpuMillis: 0, memoryMiB: 0 }).remove();
     } finally {
       this.#remove(this.#poolDirectories, 1);
     }
   }
 
   /** Throws the error of the system if a group cannot be made. */
-  make(epoch: number, { cpuMillis, memoryMiB }: Wanted): Group {
+  create(epoch: number, { cpuMillis, memoryMiB }: ResourceRequest): AttemptCgroup {
     const name = `attempt-${epoch}-${++sequence}`;
     const memory = join(this.#pool.memory, name);
     const cpu = cpuMillis > 0 ? join(this.#pool.cpu, name) : null;
     const pids = this.#pool.pids === null ? null : join(this.#pool.pids, name);
     const directories = distinct([memory, cpu, pids]);
-    const group: Group = {
+    const group: AttemptCgroup = {
       directories,
       outOfMemory: () => {
         if (countOomKills(this.#version, memory) === 0) return null;
@@ -150,7 +150,7 @@ export class Limits {
         writeFileSync(join(memory, 'memory.oom.group'), '1');
       if (memoryMiB > 0) this.#limitMemory(memory, memoryMiB * 2 ** 20);
       if (cpu !== null)
-        this.#limitCpu(cpu, Math.max(CPU_QUOTA_US_MIN, (cpuMillis * CPU_PERIOD_US) / 1000));
+        this.#limitCpu(cpu, Math.max(MIN_CPU_QUOTA_US, (cpuMillis * CPU_PERIOD_US) / 1000));
       if (pids !== null) writeFileSync(join(pids, 'pids.max'), String(this.#maxProcesses));
     } catch (error) {
       this.#remove([...directories, ...this.#poolDirectories], 1);
@@ -193,8 +193,8 @@ export class Limits {
 
   /** Version 1 does not record whose limit caused a kill, so the peak usage decides. */
   #reachedLimit(group: string, bytes: number): boolean {
-    if (this.#version === 2) return /^oom [1-9]/m.test(textOf(join(group, 'memory.events')) ?? '');
-    return Number(textOf(join(group, 'memory.max_usage_in_bytes'))) >= bytes * 0.99;
+    if (this.#version === 2) return /^oom [1-9]/m.test(tryReadFile(join(group, 'memory.events')) ?? '');
+    return Number(tryReadFile(join(group, 'memory.max_usage_in_bytes'))) >= bytes * 0.99;
   }
 
   /** Limits the swap space, too. A system without swap accounting has no such file. */
@@ -231,20 +231,20 @@ export class Limits {
   /** Removes the groups of workers that were killed. */
   #removeOrphans(): void {
     for (const parent of this.#poolDirectories.map((pool) => dirname(pool))) {
-      const left = readdirSync(parent).filter((name) => {
-        const [, mark] = /^quorate-(\d+\.\d+)-\d+$/.exec(name) ?? [];
-        return mark !== undefined && !isAlive(mark);
+      const remaining = readdirSync(parent).filter((name) => {
+        const [, processKey] = /^quorate-(\d+\.\d+)-\d+$/.exec(name) ?? [];
+        return processKey !== undefined && !isAlive(processKey);
       });
-      if (left.length > 0) this.#remove(left.flatMap((name) => withChildren(join(parent, name))));
+      if (remaining.length > 0) this.#remove(remaining.flatMap((name) => withChildren(join(parent, name))));
     }
   }
 
   /** The kernel refuses to remove a group that has processes, so this tries again. */
   #remove(directories: readonly string[], tries = REMOVE_TRIES): void {
-    const left = directories.filter((directory) => !removeGroup(directory));
+    const remaining = directories.filter((directory) => !removeGroup(directory));
     if (this.#closed) for (const pool of this.#poolDirectories) removeGroup(pool);
-    if (left.length > 0 && tries > 1)
-      this.#clock.after(REMOVE_MS, () => this.#remove(left, tries - 1));
+    if (remaining.length > 0 && tries > 1)
+      this.#clock.after(REMOVE_MS, () => this.#remove(remaining, tries - 1));
   }
 }
 
@@ -296,9 +296,9 @@ function withChildren(pool: string): string[] {
 }
 
 /** Returns null if limits do not work here, and logs the reason. */
-export function openLimits(clock: Clock, logger: Logger, options: LimitsOptions): Limits | null {
+export function openLimits(clock: Clock, logger: Logger, options: CgroupLimitsOptions): CgroupLimits | null {
   try {
-    return new Limits(clock, options);
+    return new CgroupLimits(clock, options);
   } catch (error) {
     const { message } = error as Error;
     logger.log(

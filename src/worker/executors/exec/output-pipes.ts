@@ -13,7 +13,7 @@ const scratch = Buffer.allocUnsafe(1 << 16);
  * Enough to empty any pipe. There is a limit because a process that escaped its attempt could write
  * for ever.
  */
-const DRAIN_READS_MAX = 64;
+const MAX_DRAIN_READS = 64;
 
 /** The file descriptors for stdout and stderr of a child process. */
 export interface WriteEnds {
@@ -36,8 +36,8 @@ export class OutputPipes {
   }[];
 
   /** The caller must close the write ends as soon as the child process has them. */
-  static async make(): Promise<{ readonly pipes: OutputPipes; readonly ends: WriteEnds }> {
-    const folder = mkdtempSync(join(tmpdir(), 'quorate-output-'));
+  static async create(): Promise<{ readonly pipes: OutputPipes; readonly ends: WriteEnds }> {
+    const directory = mkdtempSync(join(tmpdir(), 'quorate-output-'));
     const opened: number[] = [];
     const open = (path: string, flags: number): number => {
       const fd = openSync(path, flags);
@@ -45,7 +45,7 @@ export class OutputPipes {
       return fd;
     };
     try {
-      const [out, err] = [join(folder, 'stdout'), join(folder, 'stderr')];
+      const [out, err] = [join(directory, 'stdout'), join(directory, 'stderr')];
       // A program that runs as another user can open them by name, too.
       await run('mkfifo', ['-m', '666', out, err]);
       const reading = [out, err].map((path) =>
@@ -60,7 +60,7 @@ export class OutputPipes {
       for (const fd of opened) closeSync(fd);
       throw error;
     } finally {
-      rmSync(folder, { recursive: true, force: true });
+      rmSync(directory, { recursive: true, force: true });
     }
   }
 
@@ -81,7 +81,7 @@ export class OutputPipes {
   drain(): void {
     for (const { name, fd, socket } of this.#streams) {
       if (socket.destroyed) continue;
-      for (let reads = 0; reads < DRAIN_READS_MAX; reads++) {
+      for (let reads = 0; reads < MAX_DRAIN_READS; reads++) {
         let length = 0;
         try {
           length = readSync(fd, scratch);
@@ -95,9 +95,9 @@ export class OutputPipes {
   }
 
   /** Sets whether the pipes keep this process alive. */
-  hold(held: boolean): void {
+  setRef(referenced: boolean): void {
     for (const { socket } of this.#streams) {
-      if (held) socket.ref();
+      if (referenced) socket.ref();
       else socket.unref();
     }
   }

@@ -2,8 +2,8 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, writeFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import type { Clock, Timer } from '../../../clock.js';
-import type { Guard } from './reaper.js';
-import type { Program, ProgramEvents, ProgramHost } from './launcher.js';
+import type { ProcessReaper } from './reaper.js';
+import type { Program, ProgramEvents, ProcessLauncher } from './launcher.js';
 import { OutputPipes, type WriteEnds } from './output-pipes.js';
 
 /** How often to check whether the group has processes left after its program has ended. */
@@ -24,9 +24,9 @@ const AWAIT_GROUPS = 'read -r _ || exit 126; exec "$@" </dev/null';
  * Runs one program in its own process group, for machines where the supervisor does not work. Does
  * not find processes that leave the group. Serves one attempt.
  */
-export class ProcessGroup implements ProgramHost {
+export class ProcessGroup implements ProcessLauncher {
   readonly reusable = false;
-  readonly #guard: Guard;
+  readonly #reaper: ProcessReaper;
   readonly #clock: Clock;
   readonly #pipes: OutputPipes;
   #ends: WriteEnds | null;
@@ -34,13 +34,13 @@ export class ProcessGroup implements ProgramHost {
   #timer: Timer | null = null;
   #killed = false;
 
-  static async start(guard: Guard, clock: Clock): Promise<ProcessGroup> {
-    const { pipes, ends } = await OutputPipes.make();
-    return new ProcessGroup(guard, clock, pipes, ends);
+  static async start(reaper: ProcessReaper, clock: Clock): Promise<ProcessGroup> {
+    const { pipes, ends } = await OutputPipes.create();
+    return new ProcessGroup(reaper, clock, pipes, ends);
   }
 
-  private constructor(guard: Guard, clock: Clock, pipes: OutputPipes, ends: WriteEnds) {
-    this.#guard = guard;
+  private constructor(reaper: ProcessReaper, clock: Clock, pipes: OutputPipes, ends: WriteEnds) {
+    this.#reaper = reaper;
     this.#clock = clock;
     this.#pipes = pipes;
     this.#ends = ends;
@@ -57,8 +57,8 @@ export class ProcessGroup implements ProgramHost {
     const failed = (error: NodeJS.ErrnoException): void => {
       const errno = constants.errno[error.code as keyof typeof constants.errno] ?? 0;
       this.close();
-      events.notStarted('exec', errno);
-      events.empty();
+      events.onStartError('exec', errno);
+      events.onEmpty();
     };
     try {
       const child = spawn(argv[0] as string, argv.slice(1), {
@@ -79,10 +79,10 @@ export class ProcessGroup implements ProgramHost {
         if (child.pid === undefined) failed(error);
       });
       if (child.pid === undefined) return;
-      this.#guard.add(child.pid);
+      this.#reaper.add(child.pid);
       confine(child, program, events);
       child.on('exit', (code, signal) => {
-        events.exited({
+        events.onExit({
           code: signal === null ? code : null,
           signal: signal === null ? null : constants.signals[signal],
         });
@@ -107,7 +107,7 @@ export class ProcessGroup implements ProgramHost {
   }
 
   /** stop() has signalled the whole group already. */
-  hurry(): void {}
+  signalRemaining(): void {}
 
   kill(): void {
     this.#killed = true;
@@ -124,24 +124,24 @@ export class ProcessGroup implements ProgramHost {
   /** Repeats until no process is left in the group. */
   #checkGroup(events: ProgramEvents, sinceKillMs = 0): void {
     const pid = this.#child?.pid as number;
-    let left = sinceKillMs < KILL_WAIT_MS;
+    let remaining = sinceKillMs < KILL_WAIT_MS;
     try {
       process.kill(-pid, 0);
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'ESRCH') left = false;
+      if ((error as NodeJS.ErrnoException).code === 'ESRCH') remaining = false;
     }
-    if (left) {
+    if (remaining) {
       this.#timer = this.#clock.after(CHECK_MS, () =>
         this.#checkGroup(events, this.#killed ? sinceKillMs + CHECK_MS : 0),
       );
       return;
     }
-    this.#guard.remove(pid);
+    this.#reaper.remove(pid);
     // From now on the system can use the number for another group.
     this.#child = null;
     this.#pipes.drain();
     this.#pipes.close();
-    events.empty();
+    events.onEmpty();
   }
 
   #closeEnds(): void {
@@ -168,7 +168,7 @@ function confine(
     for (const group of groups) writeFileSync(`${group}/cgroup.procs`, String(pid));
     stdin?.end('\n');
   } catch (error) {
-    events.notStarted('group', -((error as NodeJS.ErrnoException).errno ?? 0));
+    events.onStartError('group', -((error as NodeJS.ErrnoException).errno ?? 0));
     stdin?.end();
   }
 }

@@ -4,9 +4,9 @@ import { readdirSync, readFileSync } from 'node:fs';
  * Marks supervisors and control groups as those of this worker: its process id and start time,
  * because the system uses process ids again. Empty without /proc.
  */
-export const OWN_MARK = markOf(process.pid);
+export const OWN_PROCESS_KEY = readProcessKey(process.pid);
 
-function markOf(pid: number | string): string {
+function readProcessKey(pid: number | string): string {
   try {
     // proc_pid_stat(5): the state is field 3, the start time field 22. Field 2 is in brackets and
     // can hold any character.
@@ -19,7 +19,7 @@ function markOf(pid: number | string): string {
   }
 }
 
-export const isAlive = (mark: string): boolean => markOf(mark.split('.')[0] as string) === mark;
+export const isAlive = (processKey: string): boolean => readProcessKey(processKey.split('.')[0] as string) === processKey;
 
 /**
  * The process name of a supervisor. Its worker's mark follows, then the devices of its program as
@@ -31,7 +31,7 @@ export const SUPERVISOR = 'quorate-supervisor';
  * Returns the devices, in the same form, of programs that still run although their worker was
  * killed. They have some seconds to end.
  */
-export function orphanedDevices(): string[] {
+export function findOrphanedDevices(): string[] {
   let pids: string[];
   try {
     pids = readdirSync('/proc').filter((name) => /^\d+$/.test(name));
@@ -40,11 +40,11 @@ export function orphanedDevices(): string[] {
   }
   return pids.flatMap((pid) => {
     try {
-      const [name, mark = '', ...devices] = readFileSync(`/proc/${pid}/cmdline`, 'latin1')
+      const [name, processKey = '', ...devices] = readFileSync(`/proc/${pid}/cmdline`, 'latin1')
         .replace(/\0.*$/s, '')
         .trim()
         .split(' ');
-      return name === SUPERVISOR && devices.length > 0 && !isAlive(mark) ? devices : [];
+      return name === SUPERVISOR && devices.length > 0 && !isAlive(processKey) ? devices : [];
     } catch {
       return [];
     }

@@ -35,7 +35,7 @@ for group in $groups; do kill -s KILL -- "-$group" 2>/dev/null; done
  * its own session that knows the process groups of the programs. Its input ends with the worker. It
  * is started with the first program.
  */
-export class Guard {
+export class ProcessReaper {
   readonly #logger: Logger;
   readonly #groups = new Set<number>();
   #shell: ChildProcess | null = null;

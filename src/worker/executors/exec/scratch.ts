@@ -7,7 +7,7 @@ import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import type { Logger } from '../../../logger.js';
 import type { ExecUser } from './exec-user.js';
-import { isAlive, OWN_MARK } from './processes.js';
+import { isAlive, OWN_PROCESS_KEY } from './processes.js';
 
 /**
  * A shell script that removes the directory $0, including read-only subdirectories, unless
@@ -39,7 +39,7 @@ export class ScratchDirectories {
 
   /** Returns the path of a new directory with mode 0700. Throws the system's error. */
   create(): string {
-    const path = mkdtempSync(join(this.#parent, `${this.#prefix}${OWN_MARK}-`));
+    const path = mkdtempSync(join(this.#parent, `${this.#prefix}${OWN_PROCESS_KEY}-`));
     try {
       if (this.#user !== null) lchownSync(path, this.#user.uid, this.#user.gid);
     } catch (error) {
@@ -77,10 +77,10 @@ export class ScratchDirectories {
 
   async #removeOrphans(): Promise<void> {
     for (const name of await readdir(this.#parent).catch(() => [])) {
-      const mark = name.startsWith(this.#prefix)
+      const processKey = name.startsWith(this.#prefix)
         ? /^(\d+\.\d+)-\w{6}$/.exec(name.slice(this.#prefix.length))?.[1]
         : undefined;
-      if (mark !== undefined && !isAlive(mark)) await this.remove(join(this.#parent, name));
+      if (processKey !== undefined && !isAlive(processKey)) await this.remove(join(this.#parent, name));
     }
   }
 }

@@ -1,5 +1,5 @@
-import { countOomKills, limitOf, ownPlace, type Place } from '../../resources/cgroups.js';
-import type { Group } from './limits.js';
+import { countOomKills, readLimit, findOwnCgroup, type CgroupPath } from '../../resources/cgroups.js';
+import type { AttemptCgroup } from './limits.js';
 
 /**
  * Detects out-of-memory kills for a worker that cannot create control groups, but has a memory
@@ -7,24 +7,24 @@ import type { Group } from './limits.js';
  * is attributed to an attempt that ended by SIGKILL, or that was running alone at the time.
  */
 export class SharedMemoryLimit {
-  readonly #cgroup: Place;
+  readonly #cgroup: CgroupPath;
   readonly #running = new Set<{ possible: boolean; certain: boolean }>();
   #kills = 0;
 
   /** Returns null if the worker's own control group has no memory limit. */
-  static open(cgroup = ownPlace('memory')): SharedMemoryLimit | null {
+  static open(cgroup = findOwnCgroup('memory')): SharedMemoryLimit | null {
     // Version 1 shows a huge number for no limit.
     return cgroup !== null &&
-      Number.isSafeInteger(limitOf('memory', cgroup.version, cgroup.directory))
+      Number.isSafeInteger(readLimit('memory', cgroup.version, cgroup.directory))
       ? new SharedMemoryLimit(cgroup)
       : null;
   }
 
-  private constructor(cgroup: Place) {
+  private constructor(cgroup: CgroupPath) {
     this.#cgroup = cgroup;
   }
 
-  make(): Group {
+  create(): AttemptCgroup {
     this.#attributeKills();
     const victim = { possible: false, certain: false };
     this.#running.add(victim);

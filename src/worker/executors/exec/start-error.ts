@@ -7,43 +7,43 @@ import type { Program, StartStep } from './launcher.js';
 const NOT_FOUND = 127;
 const NOT_RUNNABLE = 126;
 
-export interface NotStarted {
+export interface StartError {
   readonly exitCode: number;
   readonly error: string;
 }
 
 const { ENOENT, EACCES, ENOTDIR, E2BIG, ENOEXEC } = constants.errno;
 
-const nameOf = (errno: number): string =>
+const errnoName = (errno: number): string =>
   Object.entries(constants.errno).find(([, value]) => value === errno)?.[0] ?? `errno ${errno}`;
 
 /**
  * Finds out why a program could not be started. ENOENT alone can mean a missing program, directory,
  * interpreter or loader.
  */
-export function notStarted(program: Program, step: StartStep, errno: number): NotStarted {
+export function explainStartError(program: Program, step: StartStep, errno: number): StartError {
   const { argv, cwd } = program;
   const name = argv[0] as string;
-  const because = (exitCode: number, why: string): NotStarted => ({
+  const toError = (exitCode: number, reason: string): StartError => ({
     exitCode,
-    error: `cannot start ${name}: ${why}`,
+    error: `cannot start ${name}: ${reason}`,
   });
   if (step === 'fork')
-    return because(NOT_RUNNABLE, `this node could not create a process (${nameOf(errno)})`);
+    return toError(NOT_RUNNABLE, `this node could not create a process (${errnoName(errno)})`);
   if (step === 'group')
-    return because(
+    return toError(
       NOT_RUNNABLE,
-      `its memory and processor time could not be limited (${nameOf(errno)})`,
+      `its memory and processor time could not be limited (${errnoName(errno)})`,
     );
   if (step === 'user')
-    return because(
+    return toError(
       NOT_RUNNABLE,
-      `the worker could not switch to the user ${program.user?.name} (${nameOf(errno)})`,
+      `the worker could not switch to the user ${program.user?.name} (${errnoName(errno)})`,
     );
   if (cwd !== null) {
     const problem =
-      directoryProblem(cwd) ?? (step === 'chdir' ? `cannot be used (${nameOf(errno)})` : null);
-    if (problem !== null) return because(NOT_RUNNABLE, `the working directory ${cwd} ${problem}`);
+      directoryProblem(cwd) ?? (step === 'chdir' ? `cannot be used (${errnoName(errno)})` : null);
+    if (problem !== null) return toError(NOT_RUNNABLE, `the working directory ${cwd} ${problem}`);
   }
   const file = find(program);
   switch (errno) {
@@ -53,17 +53,17 @@ export function notStarted(program: Program, step: StartStep, errno: number): No
           argv.length === 1 && /\s/.test(name)
             ? `; if it is a line for the shell, run sh -c '${name}'`
             : '';
-        return because(NOT_FOUND, `not found on this node (ENOENT)${line}`);
+        return toError(NOT_FOUND, `not found on this node (ENOENT)${line}`);
       }
-      const interpreter = interpreterOf(file);
+      const interpreter = readInterpreter(file);
       if (interpreter === null)
-        return because(
+        return toError(
           NOT_RUNNABLE,
           `${file} is there, but the loader or library that it needs is not (ENOENT)`,
         );
       const written = JSON.stringify(interpreter);
       const hint = interpreter.endsWith('\r') ? '; the file has Windows line ends' : '';
-      return because(
+      return toError(
         NOT_RUNNABLE,
         `${file} is there, but its interpreter ${written} is not found (ENOENT)${hint}`,
       );
@@ -71,21 +71,21 @@ export function notStarted(program: Program, step: StartStep, errno: number): No
     case EACCES:
       // execvp(3) reports EACCES for a missing program if PATH has a directory that the user cannot
       // search.
-      if (file === null && !name.includes('/')) return notStarted(program, step, ENOENT);
+      if (file === null && !name.includes('/')) return explainStartError(program, step, ENOENT);
       if (file !== null && directoryProblem(file) === null)
-        return because(NOT_RUNNABLE, `${file} is a directory (EACCES)`);
-      return because(
+        return toError(NOT_RUNNABLE, `${file} is a directory (EACCES)`);
+      return toError(
         NOT_RUNNABLE,
         `not allowed${program.user === null ? '' : ` for the user ${program.user.name}`}, or not executable (EACCES)`,
       );
     case ENOTDIR:
-      return because(NOT_FOUND, 'a part of its path is not a directory (ENOTDIR)');
+      return toError(NOT_FOUND, 'a part of its path is not a directory (ENOTDIR)');
     case E2BIG:
-      return because(NOT_RUNNABLE, 'arguments and environment are too long (E2BIG)');
+      return toError(NOT_RUNNABLE, 'arguments and environment are too long (E2BIG)');
     case ENOEXEC:
-      return because(NOT_RUNNABLE, 'it is not a program for this machine (ENOEXEC)');
+      return toError(NOT_RUNNABLE, 'it is not a program for this machine (ENOEXEC)');
     default:
-      return because(NOT_RUNNABLE, nameOf(errno));
+      return toError(NOT_RUNNABLE, errnoName(errno));
   }
 }
 
@@ -101,16 +101,16 @@ function directoryProblem(cwd: string): string | null {
 function find({ argv, cwd, environment }: Program): string | null {
   const name = argv[0] as string;
   const from = cwd ?? process.cwd();
-  const folders = name.includes('/') ? [''] : (environment['PATH'] ?? '/bin:/usr/bin').split(':');
-  for (const folder of folders) {
-    const path = isAbsolute(name) ? name : resolve(from, join(folder, name));
+  const directories = name.includes('/') ? [''] : (environment['PATH'] ?? '/bin:/usr/bin').split(':');
+  for (const directory of directories) {
+    const path = isAbsolute(name) ? name : resolve(from, join(directory, name));
     if (existsSync(path)) return path;
   }
   return null;
 }
 
 /** The path after `#!` in the first line, or null if the file is no script or cannot be read. */
-function interpreterOf(file: string): string | null {
+function readInterpreter(file: string): string | null {
   const start = Buffer.alloc(256);
   try {
     const fd = openSync(file, 'r');

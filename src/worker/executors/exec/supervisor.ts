@@ -2,8 +2,8 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import type { Writable } from 'node:stream';
 import type { Clock } from '../../../clock.js';
-import type { OutputStream, Program, ProgramEvents, ProgramHost, StartStep } from './launcher.js';
-import { OWN_MARK, SUPERVISOR } from './processes.js';
+import type { OutputStream, Program, ProgramEvents, ProcessLauncher, StartStep } from './launcher.js';
+import { OWN_PROCESS_KEY, SUPERVISOR } from './processes.js';
 import { REMOVE_SCRATCH } from './scratch.js';
 
 /**
@@ -52,7 +52,7 @@ export interface SupervisorOptions {
    */
   readonly namespace: boolean;
   /** The soft limit on open files for programs, or null for that of this process. */
-  readonly filesMax: number | null;
+  readonly maxOpenFiles: number | null;
   readonly clock: Clock;
 }
 
@@ -66,15 +66,15 @@ const NEWLINE = 0x0a;
 let script: string | undefined;
 
 /** Starts a supervisor process and speaks its protocol, which supervisor.pl describes. */
-export class Supervisor implements ProgramHost {
+export class Supervisor implements ProcessLauncher {
   readonly #child: ChildProcess;
-  readonly #orders: Writable;
+  readonly #stdin: Writable;
   #events: ProgramEvents | null = null;
   /** The received part of an incomplete line. */
-  #line = '';
+  #partialLine = '';
   /** The output that the last line has announced, and that is still missing. */
   #expected: { readonly stream: OutputStream; bytes: number } | null = null;
-  #over = false;
+  #finished = false;
   #notStarted = false;
   #onReady: () => void = () => {};
 
@@ -90,7 +90,7 @@ export class Supervisor implements ProgramHost {
     resolve: (supervisor: Supervisor) => void,
     reject: (error: Error) => void,
   ) {
-    const [command, ...args] = commandOf(options) as [string, ...string[]];
+    const [command, ...args] = buildCommand(options) as [string, ...string[]];
     script ??= readFileSync(new URL('./supervisor.pl', import.meta.url), 'utf8');
     // In its own session: Ctrl-C in the worker's terminal must not reach programs.
     const child = spawn(command, args, {
@@ -105,111 +105,111 @@ export class Supervisor implements ProgramHost {
     });
     const fail = (reason: string): void => {
       timer.cancel();
-      this.#over = true;
+      this.#finished = true;
       child.kill('SIGKILL');
       reject(new Error(reason));
     };
     const timer = options.clock.after(READY_MS, () => fail(`no answer within ${READY_MS} ms`));
     child.on('error', (error) => fail(error.message));
     this.#child = child;
-    this.#orders = child.stdin;
+    this.#stdin = child.stdin;
     // Without a free file descriptor (EMFILE) there are no pipes, and 'error' follows.
-    if (this.#orders == null) return;
-    this.#orders.on('error', () => {});
-    let words = '';
+    if (this.#stdin == null) return;
+    this.#stdin.on('error', () => {});
+    let stderr = '';
     child.stderr.setEncoding('utf8').on('data', (text: string) => {
-      words = (words + text).slice(0, 1000);
+      stderr = (stderr + text).slice(0, 1000);
     });
-    child.stdout.on('data', (chunk: Buffer) => this.#onAnswers(chunk));
+    child.stdout.on('data', (chunk: Buffer) => this.#onData(chunk));
     // 'close' comes after all output was read.
     child.on('close', (code, signal) => {
-      const how = signal ?? `exit code ${code}`;
-      fail(words.trim().replaceAll('\n', '; ') || how);
-      this.#onClose(how);
+      const cause = signal ?? `exit code ${code}`;
+      fail(stderr.trim().replaceAll('\n', '; ') || cause);
+      this.#onClose(cause);
     });
     this.#onReady = () => {
       timer.cancel();
-      this.#hold(false);
+      this.#setRef(false);
       resolve(this);
     };
   }
 
   get reusable(): boolean {
-    return !this.#over;
+    return !this.#finished;
   }
 
   run(program: Program, events: ProgramEvents): void {
-    if (this.#over) {
-      events.lost('it had ended before');
+    if (this.#finished) {
+      events.onLost('it had ended before');
       return;
     }
     this.#events = events;
     this.#notStarted = false;
-    this.#hold(true);
+    this.#setRef(true);
     const { argv, environment, cwd, scratch, user, oomScoreAdj, mergeOutput, groups } = program;
     const ids = user === null ? '' : [user.uid, user.gid, ...user.groups].join(' ');
     const variables = Object.entries(environment).map(([name, value]) => `${name}=${value}`);
     const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, groups.length, ...groups, variables.length, ...variables, ...argv].join('\0')}\0`;
-    this.#orders.write(`run ${Buffer.byteLength(body)}\n${body}`);
+    this.#stdin.write(`run ${Buffer.byteLength(body)}\n${body}`);
   }
 
   stop(signal: number): void {
-    this.#orders.write(`stop ${signal}\n`);
+    this.#stdin.write(`stop ${signal}\n`);
   }
 
-  hurry(): void {
-    this.#orders.write('hurry\n');
+  signalRemaining(): void {
+    this.#stdin.write('hurry\n');
   }
 
   kill(): void {
-    this.#orders.write('kill\n');
+    this.#stdin.write('kill\n');
   }
 
   close(): void {
-    if (this.#over) return;
+    if (this.#finished) return;
     this.kill();
-    this.#orders.end();
+    this.#stdin.end();
   }
 
-  #onAnswers(chunk: Buffer): void {
-    for (let at = 0; at < chunk.length; ) {
+  #onData(chunk: Buffer): void {
+    for (let offset = 0; offset < chunk.length; ) {
       if (this.#expected !== null) {
-        const part = chunk.subarray(at, at + this.#expected.bytes);
+        const part = chunk.subarray(offset, offset + this.#expected.bytes);
         this.#events?.output(this.#expected.stream, part);
         this.#expected.bytes -= part.length;
-        at += part.length;
+        offset += part.length;
         if (this.#expected.bytes === 0) this.#expected = null;
         continue;
       }
-      const end = chunk.indexOf(NEWLINE, at);
-      this.#line += chunk.toString('latin1', at, end < 0 ? chunk.length : end);
+      const end = chunk.indexOf(NEWLINE, offset);
+      this.#partialLine += chunk.toString('latin1', offset, end < 0 ? chunk.length : end);
       if (end < 0) return;
-      at = end + 1;
-      const words = this.#line.split(' ');
-      this.#line = '';
-      this.#onAnswer(words);
+      offset = end + 1;
+      const fields = this.#partialLine.split(' ');
+      this.#partialLine = '';
+      this.#onResponse(fields);
     }
   }
 
-  #onAnswer([answer, first, second]: string[]): void {
-    switch (answer) {
+  #onResponse([response, first, second]: string[]): void {
+    switch (response) {
       case 'ready':
         this.#onReady();
         break;
       case 'stdout':
       case 'stderr':
-        this.#expected = { stream: answer, bytes: Number(first) };
+        this.#expected = { stream: response, bytes: Number(first) };
         break;
       case 'failed':
         this.#notStarted = true;
-        this.#events?.notStarted(first as StartStep, Number(second));
+        this.#events?.onStartError(first as StartStep, Number(second));
         break;
       case 'exit': {
         // The program was not started: this is the status of the forked supervisor.
         if (this.#notStarted) break;
         const status = Number(first);
         const signal = status & 0x7f;
-        this.#events?.exited(
+        this.#events?.onExit(
           signal === 0 ? { code: status >> 8, signal: null } : { code: null, signal },
         );
         break;
@@ -217,48 +217,48 @@ export class Supervisor implements ProgramHost {
       case 'empty': {
         const events = this.#events;
         this.#events = null;
-        this.#hold(false);
-        events?.empty();
+        this.#setRef(false);
+        events?.onEmpty();
         break;
       }
     }
   }
 
-  #onClose(how: string): void {
+  #onClose(cause: string): void {
     const events = this.#events;
     this.#events = null;
-    events?.lost(how);
+    events?.onLost(cause);
   }
 
   /** An idle supervisor does not keep the worker's process alive. */
-  #hold(held: boolean): void {
+  #setRef(referenced: boolean): void {
     const child = this.#child;
     for (const handle of [child, child.stdin, child.stdout, child.stderr] as unknown as {
       ref(): void;
       unref(): void;
     }[]) {
-      if (held) handle.ref();
+      if (referenced) handle.ref();
       else handle.unref();
     }
   }
 }
 
-function commandOf({ namespace, filesMax }: SupervisorOptions): string[] {
+function buildCommand({ namespace, maxOpenFiles }: SupervisorOptions): string[] {
   const linux = process.platform === 'linux';
   const prctl = namespace || !linux ? 0 : PRCTL[process.arch];
   if (prctl === undefined)
     throw new Error(`the number of prctl(2) is not known on ${process.arch}`);
-  const around = !namespace ? [] : process.getuid?.() === 0 ? NAMESPACE : USER_NAMESPACE;
+  const wrapper = !namespace ? [] : process.getuid?.() === 0 ? NAMESPACE : USER_NAMESPACE;
   const command = [
-    ...around,
+    ...wrapper,
     'perl',
     '-e',
     'eval $ENV{SUPERVISOR}; die $@',
     String(prctl),
     String(ORPHANS_GRACE_S),
-    `${SUPERVISOR} ${OWN_MARK}`,
+    `${SUPERVISOR} ${OWN_PROCESS_KEY}`,
   ];
-  return filesMax === null
+  return maxOpenFiles === null
     ? command
-    : ['/bin/sh', '-c', 'ulimit -S -n "$0" && exec "$@"', String(filesMax), ...command];
+    : ['/bin/sh', '-c', 'ulimit -S -n "$0" && exec "$@"', String(maxOpenFiles), ...command];
 }

@@ -8,22 +8,22 @@ export interface CodeOwner {
   readonly timeoutMs: number;
   /**
    * How much longer its code may run without an `await` after it has blocked the main loop for
-   * `heldMs`. 0 or less if the limit is reached.
+   * `blockedMs`. 0 or less if the limit is reached.
    */
-  mayHoldMs(heldMs: number): number;
+  remainingBlockMs(blockedMs: number): number;
   /**
    * Its code threw outside of the handler's promise: in a timer, in a listener, or as an unhandled
    * rejection.
    */
-  threwAside(error: unknown): void;
+  onUncaughtError(error: unknown): void;
 }
 
 const owner = new AsyncLocalStorage<CodeOwner>();
 
 /** Calls `code`. The attempt is responsible for everything that this starts, also later. */
-export const runFor = <T>(attempt: CodeOwner, code: () => T): T => owner.run(attempt, code);
+export const runAs = <T>(attempt: CodeOwner, code: () => T): T => owner.run(attempt, code);
 
 /**
  * Returns the attempt whose code runs now, or null if it belongs to none or Node.js has lost track.
  */
-export const responsible = (): CodeOwner | null => owner.getStore() ?? null;
+export const getCurrentOwner = (): CodeOwner | null => owner.getStore() ?? null;

@@ -1,29 +1,29 @@
 import { inspect } from 'node:util';
-import { type CodeOwner, responsible } from './code-owner.js';
-import { LOOP_HELD } from '../../connection/inspect-main.js';
-import { turnsNow } from '../../connection/thread.js';
+import { type CodeOwner, getCurrentOwner } from './code-owner.js';
+import { LOOP_BLOCKED } from '../../connection/inspect-main.js';
+import { getTickCount } from '../../connection/thread.js';
 
 /**
  * An error that a handler throws outside of its promise would end the whole process, with every
  * task in it. This file finds the attempt whose code threw, so that only that attempt fails. Errors
  * of other code have their usual effect.
  */
-interface GuardedWorker {
+interface ExitListener {
   /**
-   * The process ends now, and nothing asynchronous runs any more. `by` is the attempt that caused
+   * The process ends now, and nothing asynchronous runs any more. `owner` is the attempt that caused
    * it, or null, and `state` how that attempt ends.
    */
-  processEnds(by: CodeOwner | null, state: 'failed' | 'timedOut', how: Error): void;
+  onProcessExit(owner: CodeOwner | null, state: 'failed' | 'timedOut', cause: Error): void;
 }
-const workers = new Set<GuardedWorker>();
+const workers = new Set<ExitListener>();
 
 /** Returns a function that ends the guard. */
-export function guardProcess(worker: GuardedWorker): () => void {
+export function installFaultHandlers(worker: ExitListener): () => void {
   if (workers.size === 0) {
     // Before the program's own listeners, because those may throw.
     process.on('uncaughtException', onUncaught).prependListener('exit', onExit);
-    Object.defineProperty(globalThis, Symbol.for(LOOP_HELD), {
-      value: onLoopHeld,
+    Object.defineProperty(globalThis, Symbol.for(LOOP_BLOCKED), {
+      value: onLoopBlocked,
       configurable: true,
     });
   }
@@ -36,14 +36,14 @@ export function guardProcess(worker: GuardedWorker): () => void {
 
 /** Also gets unhandled rejections, unless the program has a listener for them. */
 function onUncaught(error: unknown): void {
-  const attempt = responsible();
+  const attempt = getCurrentOwner();
   // A listener of `exit` threw. Node.js would run on, but everything is reported already.
   if (exiting) {
     process.stderr.write(`${inspect(error)}\n`);
     process.exit(1);
   }
   if (attempt !== null) {
-    attempt.threwAside(error);
+    attempt.onUncaughtError(error);
     return;
   }
   // A program with its own listener decides what happens. Otherwise the process ends as it would
@@ -53,39 +53,39 @@ function onUncaught(error: unknown): void {
   process.exit(1);
 }
 
-let held: Error | null = null;
+let blockedError: Error | null = null;
 let exiting = false;
 
 /**
- * Called in the middle of the code that has blocked the main loop for `heldMs`, since its turn
- * number `turn`. Ends the process if that is too long. Otherwise returns after how many
+ * Called in the middle of the code that has blocked the main loop for `blockedMs`, since its turn
+ * number `tick`. Ends the process if that is too long. Otherwise returns after how many
  * milliseconds to call again, or 0 for never.
  */
-function onLoopHeld(heldMs: number, turn: number): number {
-  const by = responsible();
-  if (by === null || turn !== turnsNow()) return 0;
-  const leftMs = by.mayHoldMs(heldMs);
-  if (leftMs > 0) return leftMs;
-  held = new Error(
-    `the handler blocked the worker's main loop for ${(heldMs / 1000).toFixed(1)} s, longer than allowed: await now and then, or compute in a thread`,
+function onLoopBlocked(blockedMs: number, tick: number): number {
+  const owner = getCurrentOwner();
+  if (owner === null || tick !== getTickCount()) return 0;
+  const remainingMs = owner.remainingBlockMs(blockedMs);
+  if (remainingMs > 0) return remainingMs;
+  blockedError = new Error(
+    `the handler blocked the worker's main loop for ${(blockedMs / 1000).toFixed(1)} s, longer than allowed: await now and then, or compute in a thread`,
   );
   // The stack then begins with the interrupted code.
-  Error.captureStackTrace(held, onLoopHeld);
+  Error.captureStackTrace(blockedError, onLoopBlocked);
   process.exit(1);
 }
 
 function onExit(code: number): void {
   exiting = true;
-  const how =
-    held ??
+  const cause =
+    blockedError ??
     new Error(
       `the handler called process.exit(${code}), which ends the worker: return or throw instead`,
     );
   // The stack then begins where the handler made the call.
-  if (held === null) Error.captureStackTrace(how, process.exit);
-  const by = responsible();
-  const state = held !== null && by !== null && by.timeoutMs > 0 ? 'timedOut' : 'failed';
-  for (const worker of workers) worker.processEnds(by, state, how);
+  if (blockedError === null) Error.captureStackTrace(cause, process.exit);
+  const owner = getCurrentOwner();
+  const state = blockedError !== null && owner !== null && owner.timeoutMs > 0 ? 'timedOut' : 'failed';
+  for (const worker of workers) worker.onProcessExit(owner, state, cause);
   // systemd and its like must not take this for a planned end.
-  if (by !== null && code === 0) process.exitCode = 1;
+  if (owner !== null && code === 0) process.exitCode = 1;
 }

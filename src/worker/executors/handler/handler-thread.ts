@@ -10,25 +10,25 @@ import type { RunningAttempt } from '../executor.js';
 import { createHandlerExecutor, loadHandlers } from './handler.js';
 import type { OutputStream } from '../exec/launcher.js';
 import { AttemptOutput } from '../output.js';
-import { describeThrown } from '../errors.js';
-import { responsible } from './code-owner.js';
-import type { ThreadOrder, ThreadWord } from './threads.js';
+import { formatErrorChain } from '../errors.js';
+import { getCurrentOwner } from './code-owner.js';
+import type { ThreadCommand, ThreadEvent } from './threads.js';
 
 /**
  * The main thread enforces the limits by ending this thread. This is the longest timer of Node.js.
  */
 const NO_LIMIT_MS = 2 ** 31 - 1;
 
-const tell = (word: ThreadWord): void => parentPort?.postMessage(word);
+const emit = (event: ThreadEvent): void => parentPort?.postMessage(event);
 const logger: Logger = {
-  log: (level, message, fields) => tell({ type: 'log', level, message, fields }),
+  log: (level, message, fields) => emit({ type: 'log', level, message, fields }),
   child: () => logger,
 };
 /** Sends output to the main thread, which keeps it. */
 class ForwardedOutput extends AttemptOutput {
   override write(stream: OutputStream, chunk: Uint8Array): void {
     // Copied, because a small Buffer is a view of a larger one, and all of that would be sent.
-    tell({ type: 'output', stream, chunk: new Uint8Array(chunk) });
+    emit({ type: 'output', stream, chunk: new Uint8Array(chunk) });
   }
 }
 /**
@@ -46,44 +46,44 @@ try {
     logger,
     maxBlockMs: NO_LIMIT_MS,
   });
-  parentPort?.on('message', (order: ThreadOrder) => {
-    if (order.type === 'stop') {
-      running?.stop(order.reason, NO_LIMIT_MS);
+  parentPort?.on('message', (command: ThreadCommand) => {
+    if (command.type === 'stop') {
+      running?.stop(command.reason, NO_LIMIT_MS);
       return;
     }
-    assignment = order.assignment;
+    assignment = command.assignment;
     const hooks = {
       progress: (fraction: number | null, message: string | null) =>
-        tell({ type: 'progress', fraction, message }),
+        emit({ type: 'progress', fraction, message }),
       output: new ForwardedOutput(),
     };
-    running = executor.start(assignment, hooks, order.given);
-    void running.done.then((end) => {
+    running = executor.start(assignment, hooks, command.resources);
+    void running.done.then((outcome) => {
       assignment = running = null;
-      tell({ type: 'end', end });
+      emit({ type: 'end', end: outcome });
     });
   });
-  tell({ type: 'ready', handlers: Object.keys(handlers) });
+  emit({ type: 'ready', handlers: Object.keys(handlers) });
 } catch (error) {
-  tell({ type: 'broken', error: (error as Error).message, epoch: null });
+  emit({ type: 'broken', error: (error as Error).message, epoch: null });
 }
 
 process.on('uncaughtException', (error) => {
-  const attempt = responsible();
-  if (attempt !== null) attempt.threwAside(error);
+  const attempt = getCurrentOwner();
+  if (attempt !== null) attempt.onUncaughtError(error);
   // Node.js lost track of the async context, but only one attempt runs here.
-  else tell({ type: 'broken', error: describeThrown(error), epoch: assignment?.epoch ?? null });
+  else emit({ type: 'broken', error: formatErrorChain(error), epoch: assignment?.epoch ?? null });
 });
 
 process.prependListener('exit', (code) => {
-  const how = new Error(
+  const cause = new Error(
     `the handler called process.exit(${code}), which ends its thread: return or throw instead`,
   );
   // The stack then begins where the handler made the call.
-  Error.captureStackTrace(how, process.exit);
-  tell({
+  Error.captureStackTrace(cause, process.exit);
+  emit({
     type: 'broken',
-    error: describeThrown(how),
-    epoch: (responsible() ?? assignment)?.epoch ?? null,
+    error: formatErrorChain(cause),
+    epoch: (getCurrentOwner() ?? assignment)?.epoch ?? null,
   });
 });

@@ -13,22 +13,22 @@ import {
 } from '../../../protocol/handlers.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
 import {
-  type AttemptEnding,
-  ending,
+  type ExecutionOutcome,
+  createOutcome,
   type Executor,
   type ExecutorHooks,
   failure,
   type RunningAttempt,
   type StopReason,
   stoppedState,
-  stoppedText,
-  thrownText,
+  formatStopReason,
+  safeString,
   withOutput,
 } from '../executor.js';
-import { type Given, NOTHING_GIVEN } from '../../resources/attempt-resources.js';
-import { Mask } from '../../task/mask.js';
-import { type CodeOwner, runFor } from './code-owner.js';
-import { describeThrown, threw } from '../errors.js';
+import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
+import { SecretMask } from '../../task/mask.js';
+import { type CodeOwner, runAs } from './code-owner.js';
+import { formatErrorChain, errorToOutcome } from '../errors.js';
 
 /**
  * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema
@@ -36,12 +36,12 @@ import { describeThrown, threw } from '../errors.js';
  * null.
  */
 export function defineHandlers<Schemas, H>(
-  handlers: H & { readonly [Name in keyof Schemas]: Handler | Checked<Schemas[Name]> },
+  handlers: H & { readonly [Name in keyof Schemas]: Handler | HandlerWithSchema<Schemas[Name]> },
 ): H {
   return handlers;
 }
 /** The compiler infers the schema from `input`, and from that the type of the input of `run`. */
-interface Checked<Schema> {
+interface HandlerWithSchema<Schema> {
   readonly input: Schema & AnySchema;
   readonly run: (input: OutputOf<Schema>, context: HandlerContext) => unknown;
 }
@@ -53,10 +53,10 @@ const isHandler = (value: unknown): boolean =>
     typeof (value as Partial<CheckedHandler>).run === 'function');
 
 /** Returns the handler as a function that checks its input. */
-function functionOf(name: string, handler: Handlers[string]): Handler {
+function toFunction(name: string, handler: Handlers[string]): Handler {
   if (typeof handler === 'function') return handler;
   const { input: schema, run } = handler;
-  return (given, context) => withInput(name, schema, given, (input) => run(input, context));
+  return (rawInput, context) => withInput(name, schema, rawInput, (input) => run(input, context));
 }
 
 /**
@@ -69,7 +69,7 @@ export async function loadHandlers(module: URL): Promise<Handlers> {
     loaded = (await import(module.href)) as typeof loaded;
   } catch (error) {
     throw new Error(
-      `could not be loaded: ${thrownText(error instanceof Error ? error.message : error)}${remedy(error, module)}`,
+      `could not be loaded: ${safeString(error instanceof Error ? error.message : error)}${formatHint(error, module)}`,
       { cause: error },
     );
   }
@@ -84,7 +84,7 @@ export async function loadHandlers(module: URL): Promise<Handlers> {
 }
 
 /** Adds what to do to an error of Node.js that does not say it. */
-function remedy(error: unknown, module: URL): string {
+function formatHint(error: unknown, module: URL): string {
   const { code, message } = error as { readonly code?: string; readonly message?: string };
   if (code === 'ERR_UNKNOWN_FILE_EXTENSION' && /\.[mc]?tsx?$/.test(module.pathname))
     return `. Node.js ${process.versions.node} runs no TypeScript: compile the file and name the .js, or use Node.js 22.18 or newer`;
@@ -104,8 +104,8 @@ export class StoppedError extends Error {
 }
 
 /** The longest result of a handler, as JSON. */
-const VALUE_BYTES_MAX = 1 << 20;
-const MESSAGE_CHARS_MAX = 1024;
+const MAX_VALUE_BYTES = 1 << 20;
+const MAX_MESSAGE_CHARS = 1024;
 
 export function createHandlerExecutor(options: {
   readonly handlers: Handlers;
@@ -115,51 +115,51 @@ export function createHandlerExecutor(options: {
   readonly maxBlockMs: number;
 }): Executor {
   const handlers = new Map(
-    Object.entries(options.handlers).map(([name, handler]) => [name, functionOf(name, handler)]),
+    Object.entries(options.handlers).map(([name, handler]) => [name, toFunction(name, handler)]),
   );
   return {
     start(
       assignment: Assignment,
       hooks: ExecutorHooks,
-      given: Given = NOTHING_GIVEN,
+      resources: AttemptResources = NO_ATTEMPT_RESOURCES,
     ): RunningAttempt {
       if (assignment.run.type !== 'handler')
-        return ended(failure(`handler executor: cannot run a task of type ${assignment.run.type}`));
+        return finishedAttempt(failure(`handler executor: cannot run a task of type ${assignment.run.type}`));
       const handler = handlers.get(assignment.run.name);
       if (handler === undefined) {
         const known = [...handlers.keys()].sort().join(', ');
-        return ended(
+        return finishedAttempt(
           failure(
             `handlerNotFound: this worker has no handler '${assignment.run.name}'; it has ${known === '' ? 'none' : known}`,
           ),
         );
       }
-      return new HandlerAttempt(assignment, handler, assignment.run.input, hooks, given, options);
+      return new HandlerAttempt(assignment, handler, assignment.run.input, hooks, resources, options);
     },
   };
 }
 
-const ended = (end: AttemptEnding): RunningAttempt => ({ stop() {}, done: Promise.resolve(end) });
+const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({ stop() {}, done: Promise.resolve(outcome) });
 
 /**
  * PERF: there are tens of thousands of these per second, so a timer and an AbortController are
  * created only when they are needed.
  */
 class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
-  readonly done: Promise<AttemptEnding>;
+  readonly done: Promise<ExecutionOutcome>;
   readonly #assignment: Assignment;
   readonly #hooks: ExecutorHooks;
-  readonly #given: Given;
+  readonly #resources: AttemptResources;
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #maxBlockMs: number;
-  readonly #startedMs: number;
-  #resolve!: (end: AttemptEnding) => void;
-  #over = false;
+  readonly #startedAt: number;
+  #resolve!: (outcome: ExecutionOutcome) => void;
+  #finished = false;
   /** The function itself has returned or thrown. */
   #settled = false;
   #onSettled: (() => void) | null = null;
-  #stopped: StopReason | null = null;
+  #stopReason: StopReason | null = null;
   #controller: AbortController | null = null;
   #timer: Timer | null = null;
 
@@ -168,31 +168,31 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
     handler: Handler,
     input: unknown,
     hooks: ExecutorHooks,
-    given: Given,
+    resources: AttemptResources,
     options: Parameters<typeof createHandlerExecutor>[0],
   ) {
     this.#assignment = assignment;
     this.#hooks = hooks;
-    this.#given = given;
+    this.#resources = resources;
     this.#clock = options.clock;
     this.#logger = options.logger;
     this.#maxBlockMs = options.maxBlockMs;
-    this.#startedMs = options.clock.nowMs();
+    this.#startedAt = options.clock.nowMs();
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
     // Even the check whether the result is a promise can run code of the handler, and throw: a
     // getter, a proxy or its own `then`.
     try {
-      const returned = runFor(this, () => handler(input, this));
+      const returned = runAs(this, () => handler(input, this));
       if (isThenable(returned))
         returned.then(
-          (value) => this.#returned(value),
-          (error) => this.#threw(error),
+          (value) => this.#onReturn(value),
+          (error) => this.#onThrow(error),
         );
-      else this.#returned(returned);
+      else this.#onReturn(returned);
     } catch (error) {
-      this.#threw(error);
+      this.#onThrow(error);
     }
   }
 
@@ -212,45 +212,45 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
     return this.#assignment.timeoutMs;
   }
 
-  get devices(): Given['devices'] {
-    return this.#given.devices;
+  get devices(): AttemptResources['devices'] {
+    return this.#resources.devices;
   }
 
-  get secrets(): Given['secrets'] {
-    return this.#given.secrets;
+  get secrets(): AttemptResources['secrets'] {
+    return this.#resources.secrets;
   }
 
   get signal(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController();
-      if (this.#stopped !== null) this.#controller.abort(this.#stoppedError(this.#stopped));
+      if (this.#stopReason !== null) this.#controller.abort(this.#stoppedError(this.#stopReason));
     }
     return this.#controller.signal;
   }
 
   get progress(): HandlerContext['progress'] {
     return (fraction, message) => {
-      if (this.#over || this.#stopped !== null) return;
+      if (this.#finished || this.#stopReason !== null) return;
       const valid = typeof fraction === 'number' && Number.isFinite(fraction);
       this.#hooks.progress(
         valid ? Math.min(1, Math.max(0, fraction)) : null,
         message === undefined || message === null
           ? null
-          : String(message).slice(0, MESSAGE_CHARS_MAX),
+          : String(message).slice(0, MAX_MESSAGE_CHARS),
       );
     };
   }
 
   get log(): HandlerContext['log'] {
     return (text) => {
-      if (!this.#over) this.#hooks.output.write('stdout', Buffer.from(`${thrownText(text)}\n`));
+      if (!this.#finished) this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
     };
   }
 
   stop(reason: StopReason, graceMs: number): void {
-    if (this.#over) return;
-    if (this.#stopped === null) {
-      this.#stopped = reason;
+    if (this.#finished) return;
+    if (this.#stopReason === null) {
+      this.#stopReason = reason;
       this.#abort(this.#stoppedError(reason));
     } else if (this.#timer === null) return;
     this.#timer?.cancel();
@@ -261,26 +261,26 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
         {
           taskId: this.taskId,
           epoch: this.epoch,
-          reason: this.#stopped,
+          reason: this.#stopReason,
           graceMs,
         },
       );
-      this.#end(this.#stoppedEnding());
+      this.#end(this.#stoppedOutcome());
     });
   }
 
-  mayHoldMs(heldMs: number): number {
+  remainingBlockMs(blockedMs: number): number {
     const { timeoutMs, graceMs } = this.#assignment;
     return timeoutMs === 0
-      ? this.#maxBlockMs - heldMs
-      : this.#startedMs + timeoutMs + graceMs - this.#clock.nowMs();
+      ? this.#maxBlockMs - blockedMs
+      : this.#startedAt + timeoutMs + graceMs - this.#clock.nowMs();
   }
 
   /** Fails the attempt, and aborts its signal to stop the rest of the handler. */
-  threwAside(error: unknown): void {
-    if (this.#over) {
+  onUncaughtError(error: unknown): void {
+    if (this.#finished) {
       const { taskId, epoch } = this;
-      const text = new Mask(this.#given.secrets).text(describeThrown(error));
+      const text = new SecretMask(this.#resources.secrets).text(formatErrorChain(error));
       this.#logger.log(
         'error',
         'a handler threw after its attempt had ended: the result of the attempt does not change',
@@ -288,7 +288,7 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
       );
       return;
     }
-    this.#threw(error);
+    this.#onThrow(error);
     this.#abort(new StoppedError('superseded', 'the attempt has failed'));
   }
 
@@ -296,9 +296,9 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
    * Listeners of the signal are code of the handler, so the handler is responsible for what they
    * throw.
    */
-  #abort(why: StoppedError): void {
+  #abort(reason: StoppedError): void {
     const controller = this.#controller;
-    if (controller !== null) runFor(this, () => controller.abort(why));
+    if (controller !== null) runAs(this, () => controller.abort(reason));
   }
 
   leftover(): Promise<void> | null {
@@ -308,74 +308,74 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
     });
   }
 
-  #returned(value: unknown): void {
+  #onReturn(value: unknown): void {
     this.#settled = true;
     this.#onSettled?.();
-    if (this.#over) return;
+    if (this.#finished) return;
     this.#checkTimeout();
-    if (this.#stopped !== null) this.#end(this.#stoppedEnding());
-    else this.#end(succeeded(value));
+    if (this.#stopReason !== null) this.#end(this.#stoppedOutcome());
+    else this.#end(valueToOutcome(value));
   }
 
-  #threw(error: unknown): void {
+  #onThrow(error: unknown): void {
     this.#settled = true;
     this.#onSettled?.();
-    if (this.#over) return;
+    if (this.#finished) return;
     this.#checkTimeout();
-    if (this.#stopped !== null) this.#end(this.#stoppedEnding());
-    else this.#end(threw(error));
+    if (this.#stopReason !== null) this.#end(this.#stoppedOutcome());
+    else this.#end(errorToOutcome(error));
   }
 
   /** The timer of the timeout cannot run while a handler blocks the main loop. */
   #checkTimeout(): void {
     const { timeoutMs } = this.#assignment;
     // PERF: most tasks have no timeout.
-    if (timeoutMs > 0 && this.#clock.nowMs() - this.#startedMs >= timeoutMs)
-      this.#stopped ??= 'timeout';
+    if (timeoutMs > 0 && this.#clock.nowMs() - this.#startedAt >= timeoutMs)
+      this.#stopReason ??= 'timeout';
   }
 
-  #end(end: AttemptEnding): void {
-    this.#over = true;
+  #end(outcome: ExecutionOutcome): void {
+    this.#finished = true;
     this.#timer?.cancel();
     this.#timer = null;
-    this.#resolve(withOutput(end, this.#hooks.output));
+    this.#resolve(withOutput(outcome, this.#hooks.output));
   }
 
-  #stoppedEnding(): AttemptEnding {
-    const reason = this.#stopped as StopReason;
-    return ending(stoppedState(reason), { error: stoppedText(reason, this.#assignment.timeoutMs) });
+  #stoppedOutcome(): ExecutionOutcome {
+    const reason = this.#stopReason as StopReason;
+    return createOutcome(stoppedState(reason), { error: formatStopReason(reason, this.#assignment.timeoutMs) });
   }
 
   #stoppedError(reason: StopReason): StoppedError {
-    return new StoppedError(reason, stoppedText(reason, this.#assignment.timeoutMs));
+    return new StoppedError(reason, formatStopReason(reason, this.#assignment.timeoutMs));
   }
 }
 
-function succeeded(value: unknown): AttemptEnding {
+function valueToOutcome(value: unknown): ExecutionOutcome {
   // PERF: these are JSON values already.
-  if (value === undefined || value === null) return ending('succeeded', {});
-  if (typeof value === 'boolean') return ending('succeeded', { value });
-  if (typeof value === 'number' && Number.isFinite(value)) return ending('succeeded', { value });
+  if (value === undefined || value === null) return createOutcome('succeeded', {});
+  if (typeof value === 'boolean') return createOutcome('succeeded', { value });
+  if (typeof value === 'number' && Number.isFinite(value)) return createOutcome('succeeded', { value });
   let text: string | undefined;
   try {
     text = JSON.stringify(value);
   } catch (error) {
-    return failure(`the handler's result cannot be written as JSON: ${thrownText(error)}`);
+    return failure(`the handler's result cannot be written as JSON: ${safeString(error)}`);
   }
   if (text === undefined)
     return failure(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
-  const bytes = text.length > VALUE_BYTES_MAX ? text.length : Buffer.byteLength(text);
-  if (bytes > VALUE_BYTES_MAX)
+  const bytes = text.length > MAX_VALUE_BYTES ? text.length : Buffer.byteLength(text);
+  if (bytes > MAX_VALUE_BYTES)
     return failure(
-      `the handler's result is ${bytes} bytes of JSON; at most ${VALUE_BYTES_MAX} are allowed: store it elsewhere and return where`,
+      `the handler's result is ${bytes} bytes of JSON; at most ${MAX_VALUE_BYTES} are allowed: store it elsewhere and return where`,
     );
   // A copy, because the handler can still change its object.
-  const read = JSON.parse(text) as Json;
-  if (nestsDeeper(read, JSON_DEPTH_MAX))
+  const copy = JSON.parse(text) as Json;
+  if (nestsDeeper(copy, JSON_DEPTH_MAX))
     return failure(
       `the handler's result nests deeper than ${JSON_DEPTH_MAX} levels: flatten it, or return it as a string`,
     );
-  return ending('succeeded', { value: read }, bytes);
+  return createOutcome('succeeded', { value: copy }, bytes);
 }
 
 /** `value` must be parsed JSON. */

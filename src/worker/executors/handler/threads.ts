@@ -2,26 +2,26 @@ import { Worker as Thread } from 'node:worker_threads';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger, LogLevel } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
-import { type Given, NOTHING_GIVEN } from '../../resources/attempt-resources.js';
+import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import {
-  type AttemptEnding,
-  ending,
+  type ExecutionOutcome,
+  createOutcome,
   type Executor,
   type ExecutorHooks,
   failure,
   type RunningAttempt,
   type StopReason,
   stoppedState,
-  stoppedText,
+  formatStopReason,
   withOutput,
 } from '../executor.js';
 import type { OutputStream } from '../exec/launcher.js';
 
 /** The messages to a handler thread and from it (handler-thread.ts). */
-export type ThreadOrder =
-  | { readonly type: 'start'; readonly assignment: Assignment; readonly given: Given }
+export type ThreadCommand =
+  | { readonly type: 'start'; readonly assignment: Assignment; readonly resources: AttemptResources }
   | { readonly type: 'stop'; readonly reason: StopReason };
-export type ThreadWord =
+export type ThreadEvent =
   | { readonly type: 'ready'; readonly handlers: readonly string[] }
   | { readonly type: 'progress'; readonly fraction: number | null; readonly message: string | null }
   | { readonly type: 'output'; readonly stream: OutputStream; readonly chunk: Uint8Array }
@@ -31,7 +31,7 @@ export type ThreadWord =
       readonly message: string;
       readonly fields: Record<string, unknown> | undefined;
     }
-  | { readonly type: 'end'; readonly end: AttemptEnding }
+  | { readonly type: 'end'; readonly end: ExecutionOutcome }
   /**
    * The thread cannot continue. `epoch` is that of the attempt whose code caused it, which may have
    * ended already, or null if unknown.
@@ -74,7 +74,7 @@ export function createHandlerThreads(options: {
   const startWaiting = (): void => {
     while (!closed && waiting.length > 0) {
       const thread =
-        [...all].find((each) => each.isFree) ?? (all.size < options.threads ? open() : null);
+        [...all].find((item) => item.isFree) ?? (all.size < options.threads ? open() : null);
       if (thread === null) return;
       thread.run(waiting.shift() as ThreadAttempt);
     }
@@ -83,10 +83,10 @@ export function createHandlerThreads(options: {
   const first = open();
   return {
     handlers: first.handlers,
-    start(assignment, hooks, given = NOTHING_GIVEN) {
-      const attempt = new ThreadAttempt(assignment, hooks, given, clock, logger, () => {
-        const at = waiting.indexOf(attempt);
-        if (at >= 0) waiting.splice(at, 1);
+    start(assignment, hooks, resources = NO_ATTEMPT_RESOURCES) {
+      const attempt = new ThreadAttempt(assignment, hooks, resources, clock, logger, () => {
+        const index = waiting.indexOf(attempt);
+        if (index >= 0) waiting.splice(index, 1);
       });
       waiting.push(attempt);
       startWaiting();
@@ -104,8 +104,8 @@ class HandlerThread {
   readonly #thread: Thread;
   readonly #pool: { readonly free: () => void; readonly gone: () => void };
   #attempt: ThreadAttempt | null = null;
-  #broken: Extract<ThreadWord, { readonly type: 'broken' }> | null = null;
-  #ending = false;
+  #broken: Extract<ThreadEvent, { readonly type: 'broken' }> | null = null;
+  #terminating = false;
 
   constructor(module: URL, logger: Logger, pool: { free(): void; gone(): void }) {
     this.#pool = pool;
@@ -114,25 +114,25 @@ class HandlerThread {
       name: 'quorate-handlers',
     });
     this.handlers = new Promise((resolve, reject) => {
-      this.#thread.on('message', (word: ThreadWord) => {
-        switch (word.type) {
+      this.#thread.on('message', (event: ThreadEvent) => {
+        switch (event.type) {
           case 'ready':
-            resolve(word.handlers);
+            resolve(event.handlers);
             return;
           case 'progress':
-            this.#attempt?.hooks.progress(word.fraction, word.message);
+            this.#attempt?.hooks.progress(event.fraction, event.message);
             return;
           case 'output':
-            this.#attempt?.hooks.output.write(word.stream, word.chunk);
+            this.#attempt?.hooks.output.write(event.stream, event.chunk);
             return;
           case 'log':
-            logger.log(word.level, word.message, word.fields);
+            logger.log(event.level, event.message, event.fields);
             return;
           case 'end':
-            this.#ended(word.end);
+            this.#onFinished(event.end);
             return;
           case 'broken':
-            this.#broken ??= word;
+            this.#broken ??= event;
             this.end();
         }
       });
@@ -142,11 +142,11 @@ class HandlerThread {
         fatal = `the handler's thread ended: ${error.message}`;
       });
       this.#thread.on('exit', (code) => {
-        const why =
+        const reason =
           this.#broken?.error ?? fatal ?? `the handler's thread ended with exit code ${code}`;
-        reject(new Error(why));
-        this.#attempt?.died(
-          why,
+        reject(new Error(reason));
+        this.#attempt?.onThreadExit(
+          reason,
           this.#broken === null || this.#broken.epoch === this.#attempt.assignment.epoch,
         );
         this.#attempt = null;
@@ -158,29 +158,29 @@ class HandlerThread {
   }
 
   get isFree(): boolean {
-    return this.#attempt === null && !this.#ending;
+    return this.#attempt === null && !this.#terminating;
   }
 
   run(attempt: ThreadAttempt): void {
     this.#attempt = attempt;
     attempt.thread = this;
-    this.order({ type: 'start', assignment: attempt.assignment, given: attempt.given });
+    this.send({ type: 'start', assignment: attempt.assignment, resources: attempt.resources });
   }
 
-  order(order: ThreadOrder): void {
-    this.#thread.postMessage(order);
+  send(command: ThreadCommand): void {
+    this.#thread.postMessage(command);
   }
 
   end(): void {
-    this.#ending = true;
+    this.#terminating = true;
     void this.#thread.terminate();
   }
 
-  #ended(end: AttemptEnding): void {
+  #onFinished(outcome: ExecutionOutcome): void {
     const attempt = this.#attempt;
     if (attempt === null || this.#broken !== null) return;
     this.#attempt = null;
-    attempt.end(end);
+    attempt.end(outcome);
     this.#pool.free();
   }
 }
@@ -188,55 +188,55 @@ class HandlerThread {
 class ThreadAttempt implements RunningAttempt {
   readonly assignment: Assignment;
   readonly hooks: ExecutorHooks;
-  readonly given: Given;
-  readonly done: Promise<AttemptEnding>;
+  readonly resources: AttemptResources;
+  readonly done: Promise<ExecutionOutcome>;
   thread: HandlerThread | null = null;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #leave: () => void;
-  #resolve!: (end: AttemptEnding) => void;
-  #over = false;
-  #stopped: StopReason | null = null;
+  readonly #dequeue: () => void;
+  #resolve!: (outcome: ExecutionOutcome) => void;
+  #finished = false;
+  #stopReason: StopReason | null = null;
   #timer: Timer | null = null;
 
-  /** `leave` removes the attempt from the queue for a thread. */
+  /** `dequeue` removes the attempt from the queue for a thread. */
   constructor(
     assignment: Assignment,
     hooks: ExecutorHooks,
-    given: Given,
+    resources: AttemptResources,
     clock: Clock,
     logger: Logger,
-    leave: () => void,
+    dequeue: () => void,
   ) {
     this.assignment = assignment;
     this.hooks = hooks;
-    this.given = given;
+    this.resources = resources;
     this.#clock = clock;
     this.#logger = logger;
-    this.#leave = leave;
+    this.#dequeue = dequeue;
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
   }
 
   stop(reason: StopReason, graceMs: number): void {
-    if (this.#over) return;
+    if (this.#finished) return;
     const { thread } = this;
     if (thread === null) {
-      this.#leave();
+      this.#dequeue();
       // The attempt has not run, so the task must not lose a try.
       if (reason === 'timeout')
         this.end(
-          ending('returned', {
+          createOutcome('returned', {
             error: `no thread was free within its timeout of ${this.assignment.timeoutMs} ms`,
           }),
         );
-      else this.end(stoppedEnding(reason, this.assignment, ' before a thread was free'));
+      else this.end(stoppedOutcome(reason, this.assignment, ' before a thread was free'));
       return;
     }
-    if (this.#stopped === null) {
-      this.#stopped = reason;
-      thread.order({ type: 'stop', reason });
+    if (this.#stopReason === null) {
+      this.#stopReason = reason;
+      thread.send({ type: 'stop', reason });
     }
     this.#timer?.cancel();
     this.#timer = this.#clock.after(graceMs, () => {
@@ -244,7 +244,7 @@ class ThreadAttempt implements RunningAttempt {
       this.#logger.log('warn', 'a handler did not stop within its grace: its thread is ended', {
         taskId,
         epoch,
-        reason: this.#stopped,
+        reason: this.#stopReason,
         graceMs,
       });
       thread.end();
@@ -252,29 +252,29 @@ class ThreadAttempt implements RunningAttempt {
   }
 
   /**
-   * The thread ended while the attempt ran. If the attempt is not `guilty`, code that an earlier
+   * The thread ended while the attempt ran. If the attempt is not `causedExit`, code that an earlier
    * attempt left in the thread ended it, and the task is tried again.
    */
-  died(why: string, guilty: boolean): void {
-    if (this.#stopped !== null)
-      this.end(stoppedEnding(this.#stopped, this.assignment, ', and its thread was ended'));
+  onThreadExit(reason: string, causedExit: boolean): void {
+    if (this.#stopReason !== null)
+      this.end(stoppedOutcome(this.#stopReason, this.assignment, ', and its thread was ended'));
     else
       this.end(
-        guilty
-          ? failure(why)
-          : ending('returned', { error: `an earlier task ended the thread: ${why}` }),
+        causedExit
+          ? failure(reason)
+          : createOutcome('returned', { error: `an earlier task ended the thread: ${reason}` }),
       );
   }
 
-  end(end: AttemptEnding): void {
-    this.#over = true;
+  end(outcome: ExecutionOutcome): void {
+    this.#finished = true;
     this.#timer?.cancel();
-    this.#resolve(withOutput(end, this.hooks.output));
+    this.#resolve(withOutput(outcome, this.hooks.output));
   }
 }
 
-const stoppedEnding = (
+const stoppedOutcome = (
   reason: StopReason,
   { timeoutMs }: Assignment,
-  more: string,
-): AttemptEnding => ending(stoppedState(reason), { error: stoppedText(reason, timeoutMs) + more });
+  suffix: string,
+): ExecutionOutcome => createOutcome(stoppedState(reason), { error: formatStopReason(reason, timeoutMs) + suffix });

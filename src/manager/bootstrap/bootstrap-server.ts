@@ -7,7 +7,7 @@ import type { Bootstrapper } from './bootstrapper.js';
 
 /**
  * Serves the API port while this manager belongs to no cluster. It reports the manager's identity
- * and what it is waiting for, and refuses everything else. Rejects with the socket's error. The
+ * and what it is waiting for, and rejects everything else. Rejects with the socket's error. The
  * returned function closes the port.
  */
 export async function serveBootstrap(

@@ -15,30 +15,24 @@ import type { ManagerSettings } from '../shared/config.js';
 import { LimitedLog } from '../shared/log-limit.js';
 import { type PeerState, decideBootstrap } from './decide.js';
 
-/**
- * Which cluster a data directory is meant for, until it has its place there. Stored in the file
- * `joining`.
- */
+/** The cluster that a new data directory will bootstrap or join. Stored in `joining`. */
 export interface BootstrapIntent {
   /**
    * A secret. Its hash identifies this disk in requests to join, so that a repeated request gets
    * the same server id. The secret obtains that server's certificate.
    */
   readonly key: string;
-  /** The id of the cluster that this manager founds alone (`quorate init`). */
+  /** The id of the cluster that this manager bootstraps alone (`quorate init`). */
   readonly newClusterId: string | null;
   /** The cluster to join, and the API addresses of its managers (`quorate join`). */
   readonly joinTarget: { readonly clusterId: string; readonly addresses: readonly string[] } | null;
-  /**
-   * The name of the manager that founds the cluster. Once this is set, this manager never founds
-   * one itself.
-   */
+  /** The accepted seed manager. Once set, this manager never bootstraps a cluster itself. */
   readonly follows: string | null;
   /** A witness votes and acknowledges, but holds no tasks. */
   readonly witness: boolean;
 }
 
-/** A disk's place in a cluster. */
+/** A disk's cluster identity. */
 export interface ClusterIdentity {
   readonly clusterId: string;
   readonly serverId: ServerId;
@@ -49,10 +43,7 @@ export interface ClusterIdentity {
 
 export interface BootstrapperOptions {
   readonly settings: ManagerSettings;
-  /**
-   * The managers in --expect, which found the cluster together. This one is among them. May be
-   * empty.
-   */
+  /** The managers in --initial-cluster, including this one. May be empty. */
   readonly expected: readonly { readonly name: string; readonly api: string }[];
   /** Null for an empty directory. */
   readonly intent: BootstrapIntent | null;
@@ -69,10 +60,7 @@ const RETRY_MS = 300;
 const REQUEST_TIMEOUT_MS = 1000;
 const JOIN_TIMEOUT_MS = 12_000;
 
-/**
- * Finds, founds or joins the cluster of a blank disk. This can take as long as the other managers
- * need to start.
- */
+/** Bootstraps or joins a cluster for an empty disk. Waits for the other managers to start. */
 export class Bootstrapper {
   readonly #options: BootstrapperOptions;
   readonly #log: LimitedLog;
@@ -95,7 +83,7 @@ export class Bootstrapper {
     if (intent === null) save(this.#intent);
   }
 
-  /** The answer to getManager meanwhile. */
+  /** The response to getManager meanwhile. */
   get identity(): ManagerIdentity {
     const { settings, expected, version } = this.#options;
     return {
@@ -111,7 +99,7 @@ export class Bootstrapper {
     };
   }
 
-  /** The answer to every other request meanwhile. */
+  /** The response to every other request meanwhile. */
   get rejection(): Problem {
     return problem(
       'notFounded',
@@ -120,10 +108,7 @@ export class Bootstrapper {
     );
   }
 
-  /**
-   * Notes that a worker or client asked this manager for its cluster: the cluster exists, so none
-   * may be founded here.
-   */
+  /** A worker or client named this cluster, so it exists and none may be bootstrapped here. */
   clusterRequested(clusterId: string): void {
     this.#requestedCluster = clusterId;
   }
@@ -132,7 +117,7 @@ export class Bootstrapper {
     this.#closed = true;
   }
 
-  /** Resolves with null if it was closed before the disk had a place. */
+  /** Resolves with null if it was closed before the disk had an identity. */
   async acquireIdentity(): Promise<ClusterIdentity | null> {
     const { clock, random } = this.#options;
     while (!this.#closed) {
@@ -148,7 +133,7 @@ export class Bootstrapper {
     const { settings, expected, random } = this.#options;
     if (joinTarget !== null) return this.#joinCluster(joinTarget.addresses, joinTarget.clusterId);
     // With TLS, managers have no certificates before the cluster exists, so they cannot ask each
-    // other: `quorate init` founds it alone.
+    // other: `quorate init` bootstraps it alone.
     if (newClusterId !== null && (expected.length === 0 || settings.tls === true))
       return this.#createCluster(newClusterId, []);
     const others = expected.filter(({ name }) => name !== settings.name);
@@ -178,7 +163,7 @@ export class Bootstrapper {
         this.#save({ ...this.#intent, follows: decision.seed });
         return null;
       case 'bootstrap':
-        // After a crash during founding, continue with the same cluster id.
+        // After a crash during bootstrapping, continue with the same cluster id.
         return this.#createCluster(newClusterId ?? wordOf(random, 20), identities as ManagerIdentity[]);
       case 'wait':
         this.#reportWait(decision.text);
@@ -196,7 +181,7 @@ export class Bootstrapper {
             a.name < b.name ? -1 : 1,
           );
     const book = createAddressBook({ number: 1, word: wordOf(random, 8) }, this.#request(), initialManagers);
-    logger.log('info', 'this manager founds a cluster', {
+    logger.log('info', 'this manager bootstraps a cluster', {
       cluster: clusterId,
       expected: initialManagers.map(({ name }) => name),
     });
@@ -212,7 +197,7 @@ export class Bootstrapper {
 
   async #joinCluster(addresses: readonly string[], clusterId: string): Promise<ClusterIdentity | null> {
     const { transport } = this.#options;
-    // An answer from a member of the cluster matters more than managers that wait too, or are
+    // A response from a member of the cluster matters more than managers that wait too, or are
     // unreachable.
     let rejection: Problem | null = null;
     const others: string[] = [];
@@ -234,7 +219,7 @@ export class Bootstrapper {
         };
       }
       if (result.kind === 'unreachable')
-        others.push(`${address} does not answer (${result.reason})`);
+        others.push(`${address} does not respond (${result.reason})`);
       else if (result.problem.code === 'notFounded')
         others.push(`${address} has not joined it yet either`);
       else rejection = result.problem;
@@ -289,9 +274,9 @@ export class Bootstrapper {
 }
 
 function toPeerState(name: string, identity: ManagerIdentity | null): PeerState {
-  if (identity === null) return { state: 'unreachable', reason: 'no answer' };
+  if (identity === null) return { state: 'unreachable', reason: 'no response' };
   if (identity.name !== name)
-    return { state: 'unreachable', reason: `${identity.name} answers at its address` };
+    return { state: 'unreachable', reason: `${identity.name} responds at its address` };
   if (identity.clusterId !== null) return { state: 'member', clusterId: identity.clusterId };
   return { state: 'empty', follows: identity.follows, expects: identity.expects };
 }

@@ -1,14 +1,12 @@
 /**
- * How managers that start together agree which of them founds the cluster
+ * How managers that start together agree which of them bootstraps the cluster
  * (docs/decisions/0011-manager-identity.md). Pure.
  */
 
 /** What another manager said when it was asked for its identity. */
 export type PeerState =
   | { readonly state: 'member'; readonly clusterId: string }
-  /**
-   * It belongs to no cluster yet. `follows`: the manager that it has accepted as founder, for good.
-   */
+  /** In no cluster yet. `follows` is the seed manager that it has permanently accepted. */
   | {
       readonly state: 'empty';
       readonly follows: string | null;
@@ -28,7 +26,7 @@ export interface LocalState {
 export type BootstrapDecision =
   /** Join the existing cluster through this manager. */
   | { readonly action: 'join'; readonly via: string }
-  /** Record durably that `seed` founds the cluster, then decide again. */
+  /** Record durably that `seed` bootstraps the cluster, then decide again. */
   | { readonly action: 'follow'; readonly seed: string }
   | { readonly action: 'bootstrap' }
   /** `text` tells people what this manager waits for. */
@@ -54,11 +52,11 @@ export function decideBootstrap(local: LocalState, responses: ReadonlyMap<string
     .map(([name]) => name);
   if (silent.length > 0)
     return wait(
-      `${silent.join(' and ')} must answer first, because the cluster may already exist there`,
+      `${silent.join(' and ')} must respond first, because the cluster may already exist there`,
     );
   if (local.requestedCluster !== null)
     return wait(
-      `a worker or client asked this manager for cluster ${local.requestedCluster}, so that cluster exists. Join it (quorate join ADDRESS), or found a new one (quorate init)`,
+      `a worker or client asked this manager for cluster ${local.requestedCluster}, so that cluster exists. Join it (quorate join ADDRESS), or bootstrap a new one (quorate init)`,
     );
   for (const [name, response] of responses)
     if (response.state === 'empty' && !sameNames(response.expects, local.expects))
@@ -69,14 +67,14 @@ export function decideBootstrap(local: LocalState, responses: ReadonlyMap<string
   const seed = [...local.expects].sort()[0] as string;
   if (local.name !== seed)
     return local.follows === seed
-      ? wait(`${seed} will found the cluster`)
+      ? wait(`${seed} will bootstrap the cluster`)
       : { action: 'follow', seed };
   const undecided = [...responses]
     .filter(([, response]) => response.state === 'empty' && response.follows !== seed)
     .map(([name]) => name);
   return undecided.length === 0
     ? { action: 'bootstrap' }
-    : wait(`${undecided.join(' and ')} must first record that this manager founds the cluster`);
+    : wait(`${undecided.join(' and ')} must first record that this manager bootstraps the cluster`);
 }
 
 const wait = (text: string): BootstrapDecision => ({ action: 'wait', text });

@@ -7,10 +7,7 @@ const SEARCH_MS = 1000;
 const REQUEST_TIMEOUT_MS = 1000;
 
 export interface DiscoveryOptions {
-  /**
-   * API addresses from --expect, where managers may be found that are not at their address in the
-   * address book.
-   */
+  /** API addresses from --initial-cluster, probed for managers that have moved. */
   readonly addresses: readonly string[];
   readonly clusterId: string;
   readonly members: Members;

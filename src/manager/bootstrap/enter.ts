@@ -22,7 +22,7 @@ import { serveBootstrap } from './bootstrap-server.js';
 
 export interface EnterResult {
   readonly config: ManagerConfig;
-  /** Null unless the disk has just got its place. */
+  /** Null unless the disk has just got its identity. */
   readonly newIdentity: ClusterIdentity | null;
 }
 
@@ -31,7 +31,7 @@ type DiskOptions = Pick<BootstrapperOptions, 'expected'> & {
 };
 
 /**
- * Reads from the data directory whether it has its place in a cluster: then `config` is complete,
+ * Reads from the data directory whether it has its cluster identity: then `config` is complete,
  * else `intent` says which cluster it is meant for. Changes nothing and uses no network. Rejects
  * with ConfigError or StorageError if the manager could not start.
  */
@@ -63,7 +63,7 @@ const hasNoCluster = (intent: BootstrapIntent | null): boolean =>
   intent === null || (intent.newClusterId === null && intent.joinTarget === null);
 
 /**
- * Returns the manager's configuration with its place in a cluster. A blank disk first gets a place,
+ * Returns the manager's configuration with its cluster identity. A blank disk first gets an identity,
  * which can take as long as the other managers need to start. Resolves with null if `stop` settles
  * before. Rejects with ConfigError, StorageError, or the error of the listening socket.
  */
@@ -95,7 +95,7 @@ export async function enterCluster(
   });
   options.onWait?.();
   const transport = createHttpCall({ clock: systemClock, ...(token === undefined ? {} : { token }) });
-  // With TLS, blank managers cannot authenticate each other, so they do not found a cluster
+  // With TLS, blank managers cannot authenticate each other, so they do not bootstrap a cluster
   // together: they join one.
   if (hasNoCluster(intent) && settings.tls === true) {
     intent = await findCluster(transport, settings, options);
@@ -157,10 +157,7 @@ function withIdentity(
   };
 }
 
-/**
- * Asks the managers in --expect until one answers with its cluster. Resolves with null if it is
- * stopped before.
- */
+/** Polls the initial managers until one reports its cluster. Resolves with null if stopped. */
 async function findCluster(
   transport: CallPort,
   { name, directory, witness }: ManagerSettings,
@@ -199,14 +196,14 @@ async function findCluster(
 
 const RETRY_MS = 1000;
 const formatTokenRequired = (directory: string): string =>
-  `${directory} is empty, and this manager listens beyond this machine, which requires TLS. Found a cluster with \`quorate init --data ${directory}\`, or join one with a ` +
+  `${directory} is empty, and this manager listens beyond this machine, which requires TLS. Bootstrap a cluster with \`quorate init --data ${directory}\`, or join one with a ` +
   'token of the role manager (--token-file). In a network that you trust, give --insecure on all managers instead';
 
 const formatUnprepared = (directory: string): string =>
-  `${directory} belongs to no cluster yet. Found one with \`quorate init --data ${directory}\`, join one with \`quorate join ADDRESS --data ${directory}\`, ` +
+  `${directory} belongs to no cluster yet. Bootstrap one with \`quorate init --data ${directory}\`, join one with \`quorate join ADDRESS --data ${directory}\`, ` +
   'or start all managers with the same --expect. If its disk is not mounted, mount it';
 
-/** Removes the intent and the join token once the disk has its place. */
+/** Removes the intent and the join token once the disk has its identity. */
 export function removeIntent(directory: string): void {
   rmSync(join(directory, JOINING), { force: true });
   removeSecret(directory, JOIN_TOKEN);

@@ -13,10 +13,7 @@ const RETRY_MS = 100;
 /** An upper bound on the size of the commands. */
 const COMMAND_BYTES = 512;
 
-/**
- * Makes the first admin token of a cluster that is not founded yet. Returns its text; the directory
- * keeps only its hash.
- */
+/** Creates and returns a new cluster's admin token. The directory stores only its hash. */
 export function createInitialToken(
   random: Random,
   directory: string,
@@ -33,10 +30,7 @@ export function createInitialToken(
   return text;
 }
 
-/**
- * Keeps the public recovery key for the cluster that this directory founds: backups seal the
- * certificate authority for it.
- */
+/** Stores a new cluster's public recovery key, with which backups encrypt the CA. */
 export const saveInitialRecoveryKey = (directory: string, publicKey: string): void =>
   writeSecret(directory, FIRST_RECOVERY_KEY, publicKey);
 
@@ -47,10 +41,7 @@ export interface InitialAccess {
   close(): void;
 }
 
-/**
- * Commits the first token and the recovery key that `quorate init` left in the directory, as soon
- * as this manager leads.
- */
+/** Commits the token and recovery key from `quorate init` as soon as this manager leads. */
 export function commitInitialAccess(
   replica: Replica,
   directory: string,

@@ -5,10 +5,7 @@ import type { BootstrapIntent } from './bootstrapper.js';
 
 const REQUEST_TIMEOUT_MS = 5000;
 
-/**
- * The intent of a disk to join the cluster of the manager at `address`. Rejects with a
- * QuorateError.
- */
+/** Creates the intent to join the cluster at `address`. Rejects with a QuorateError. */
 export async function createJoinIntent(
   transport: CallPort,
   address: string,
@@ -21,7 +18,7 @@ export async function createJoinIntent(
   if (result.kind === 'unreachable')
     throw new QuorateError(
       result.lasting?.code ?? 'noLeader',
-      result.lasting?.detail ?? `no manager answers at ${address} (${result.reason})`,
+      result.lasting?.detail ?? `no manager responds at ${address} (${result.reason})`,
     );
   const { clusterId, name } = result.answer;
   if (clusterId === null)
@@ -42,10 +39,7 @@ export async function createJoinIntent(
   };
 }
 
-/**
- * Rejects now if the token does not allow joining, rather than in the log of the new manager.
- * Without a leader this cannot be checked.
- */
+/** Fails early if the token does not allow joining. Cannot check without a leader. */
 async function checkToken(transport: CallPort, address: string): Promise<void> {
   const result = await transport.call(
     address,

@@ -18,10 +18,7 @@ const REQUEST_TIMEOUT_MS = 5000;
 const RETRY_MS = 1000;
 const SYNC_MS = 500;
 
-/**
- * Makes the certificate authority of a cluster that is not founded yet. Returns its fingerprint,
- * which the cluster's tokens contain.
- */
+/** Creates a new cluster's CA. Returns its fingerprint, which the cluster's tokens contain. */
 export function createInitialCa(
   random: Random,
   directory: string,
@@ -34,10 +31,7 @@ export function createInitialCa(
 }
 
 export interface KeyringSource {
-  /**
-   * The token with which a manager gets its first certificate. Not called once it has one, because
-   * the token's file may be gone.
-   */
+  /** The token for the first certificate. Not called later, because its file may be gone. */
   readonly token: () => string | undefined;
   /** Proves that this disk has joined as its server. Undefined after the first start. */
   readonly joinSecret: () => string | undefined;
@@ -77,7 +71,7 @@ export async function openKeyring(
 ): Promise<Keyring | null> {
   if (config.tls !== true) return null;
   const { directory, clusterId, serverId, listen, at } = config;
-  // The log, the state and the snapshots contain the authority's private key.
+  // The log, the state and the snapshots contain the CA's private key.
   chmodSync(directory, 0o700);
   const stored = requireKeyring(directory, token);
   const aliases = (config.allowHosts ?? [])
@@ -159,7 +153,7 @@ export async function openKeyring(
 }
 
 const formatKeysMissing = (directory: string): string =>
-  `this manager listens beyond this machine, which requires TLS, but ${directory} holds no keys for it. Found a cluster with \`quorate init\`, or join one with a ` +
+  `this manager listens beyond this machine, which requires TLS, but ${directory} holds no keys for it. Bootstrap a cluster with \`quorate init\`, or join one with a ` +
   'token of the role manager (--token-file). In a network that you trust, give --insecure instead';
 
 export interface KeyringSyncOptions {
@@ -204,7 +198,7 @@ export function syncCas(
         .catch((error: Error) =>
           logger.log(
             'warn',
-            `the cluster's certificate authorities could not be taken over, and will be tried again: ${error.message}`,
+            `the cluster's CAs could not be synced, and will be retried: ${error.message}`,
           ),
         )
         .finally(next);

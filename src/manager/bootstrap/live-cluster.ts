@@ -28,10 +28,7 @@ export class ClusterRunningError extends Error {
   readonly code = 'clusterRunning';
 }
 
-/**
- * Returns null if no manager responds there. It is not authenticated, so its response may only be a
- * reason to do nothing.
- */
+/** Null if no manager responds. Unauthenticated, so use the result only as a reason to abort. */
 async function probe(
   address: string,
   timeoutMs: number,
@@ -41,10 +38,7 @@ async function probe(
   return { clusterId: result.answer.cluster.id, hasLeader: result.answer.leader != null };
 }
 
-/**
- * Rejects with ClusterRunningError if one of these managers knows a leader, or if enough of them
- * respond to elect one.
- */
+/** Rejects with ClusterRunningError if a manager knows a leader, or a quorum responds. */
 export async function requireNoQuorum(
   clusterId: string,
   configuration: Configuration,
@@ -129,10 +123,7 @@ export async function isolateFromOrigin(
   return { settings: isolated, hints: hints.filter((address) => !isLive(address)) };
 }
 
-/**
- * Must be called before this manager listens. Rejects with ListenError if it would send its callers
- * to another manager.
- */
+/** Call before listening. Rejects with ListenError if another manager has the address. */
 export async function requireOwnAddress({ at, listen }: ManagerSettings): Promise<void> {
   if (await listensOn(at.api, listen.api)) return;
   const other = await probe(at.api, ADVERTISE_TIMEOUT_MS);

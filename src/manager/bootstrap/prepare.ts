@@ -24,7 +24,7 @@ import type { BootstrapIntent } from './bootstrapper.js';
  * before its manager starts.
  */
 
-/** The intent of a disk to found a new cluster alone. */
+/** The intent of a disk to bootstrap a new cluster alone. */
 export const createInitIntent = (random: Random): BootstrapIntent => ({
   key: wordOf(random, 24),
   newClusterId: wordOf(random, 20),
@@ -64,10 +64,7 @@ export async function ensureEmptyDirectory(path: string): Promise<string> {
   return directory;
 }
 
-/**
- * Moves the data and keys of a removed server into a subfolder, and returns the subfolder's path,
- * or null if there was no data.
- */
+/** Moves a removed server's data and keys to a subfolder. Returns it, or null without data. */
 export async function retireDirectory(path: string): Promise<string | null> {
   const directory = resolve(path);
   const identity = await readIdentity(directory);

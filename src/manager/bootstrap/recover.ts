@@ -14,10 +14,7 @@ import { ConfigError } from '../shared/config.js';
 import { beginEra, inspectRecoverable } from './timeline.js';
 import { requireNoQuorum } from './live-cluster.js';
 
-/**
- * What a surviving manager's disk holds, for the person who decides whether to recover the cluster
- * from it.
- */
+/** A summary of a surviving manager's disk, for the operator who decides on recovery. */
 export interface Survivor {
   readonly clusterId: string;
   readonly name: string;
@@ -30,10 +27,7 @@ export interface Survivor {
   readonly tasks: number;
   readonly finished: number;
   readonly nodes: number;
-  /**
-   * The other managers, which must not be started on their old disks: together they could still be
-   * a quorum of the old era.
-   */
+  /** Must not restart on their old disks: they could form a quorum of the old timeline. */
   readonly others: readonly ManagerEntry[];
 }
 

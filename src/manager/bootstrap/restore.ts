@@ -26,17 +26,11 @@ import { createInitialCa } from './keyring.js';
 import { requireNoQuorum, writeOrigin } from './live-cluster.js';
 import { ensureEmptyDirectory } from './prepare.js';
 
-/**
- * Server ids to skip: the cluster may have assigned some after the backup, and an id must never be
- * used again.
- */
+/** Server ids to skip: some may have been assigned since the backup, and ids are never reused. */
 const ID_STEP = 1000;
 const LOST_REASON = 'the cluster was restored from a backup';
 
-/**
- * Unseals the certificate authorities in a backup. Returns null if it has none. Throws a
- * BackupError if the recovery key is wrong.
- */
+/** Decrypts a backup's CAs, or returns null if it has none. Throws BackupError on a wrong key. */
 export function decryptCas(
   { authorities: cas }: BackupHead,
   recoveryKey: string,
@@ -161,10 +155,7 @@ export async function restore(
   return { directory, clusterId, era: eraText(era) };
 }
 
-/**
- * The addresses are placeholders at which no live manager listens: the manager reports its own at
- * its first start.
- */
+/** Uses addresses at which nothing listens. The manager reports its own when it first starts. */
 function createPlaceholderEntry(id: ServerId, name: string, tls: boolean, random: Random): ManagerEntry {
   const api = `${tls ? 'https' : 'http'}://127.0.0.1:1`;
   return {

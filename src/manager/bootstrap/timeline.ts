@@ -23,10 +23,7 @@ import {
 } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';
 
-/**
- * A disk from which a cluster can be recovered: its manager, and the address book in its log. Else
- * `error` says why not; it completes a sentence about the disk.
- */
+/** The membership on a recoverable disk, or an `error` that completes "the disk ...". */
 export type RecoveryCheck =
   | {
       readonly configuration: Configuration;
@@ -123,9 +120,7 @@ export function createTimelineEntries(
   ];
 }
 
-/**
- * The author in the audit log: somebody with access to a manager's files, as in keys/console.ts.
- */
+/** The audit log's actor for someone with access to a manager's files (keys/console.ts). */
 const CONSOLE = 'console';
 
 const createEntry = (index: LogIndex, entryTerm: Term, kind: Entry['kind'], data: Uint8Array): Entry => ({

@@ -9,18 +9,15 @@ import type { Era } from '../../protocol/timeline.js';
  */
 export interface AddressBook {
   readonly era: Era;
-  /**
-   * The next server id to assign. Ids are never reused: a server with a smaller id that is not in
-   * `managers` was removed for good.
-   */
+  /** Ids are never reused: a smaller id that is not in `managers` was removed permanently. */
   readonly nextId: ServerId;
-  /** Writes are refused until this many managers vote. 0 once the cluster is founded. */
+  /** Writes are rejected until this many managers vote. 0 once the cluster is bootstrapped. */
   readonly minVoters: number;
   /** In order of their ids. */
   readonly managers: readonly ManagerEntry[];
 }
 
-/** One life of one manager's disk. */
+/** One manager with one disk. A replaced disk gets a new entry. */
 export interface ManagerEntry {
   readonly id: ServerId;
   readonly name: string;
@@ -33,10 +30,7 @@ export interface ManagerEntry {
   readonly witness: boolean;
   /** False if an operator wants it to stay a learner. */
   readonly votes: boolean;
-  /**
-   * A random key of its disk, which identifies repeated requests to join. Empty if the manager is
-   * expected, but has not joined yet.
-   */
+  /** Identifies its disk in repeated join requests. Empty until the manager has joined. */
   readonly key: string;
   /** The server whose name and vote it takes over, until that server is removed; else 0. */
   readonly replaces: ServerId | 0;

@@ -39,10 +39,7 @@ export class Members {
   readonly #listeners: (() => void)[] = [];
   readonly versions: KnownVersions;
 
-  /**
-   * `save` must make a newer book durable. `overrides` maps names to peer addresses that override all
-   * others.
-   */
+  /** `save` must persist a newer book. `overrides` maps manager names to peer addresses. */
   constructor(
     known: KnownBook | null,
     save: (known: KnownBook) => void,
@@ -72,10 +69,7 @@ export class Members {
     return findManager(this.#book, id);
   }
 
-  /**
-   * The name for messages. Server ids follow the order of joining, so people would mistake server 3
-   * for m3.
-   */
+  /** Messages use names, because server id 3 is easily mistaken for manager m3. */
   getName(id: ServerId): string {
     return this.entry(id)?.name ?? `(unknown, server id ${id})`;
   }
@@ -121,10 +115,7 @@ export class Members {
     else this.#moved.set(id, addresses);
   }
 
-  /**
-   * After a failed connection attempt: the reported address and the one in the book are tried in
-   * turn.
-   */
+  /** After each failed dial, alternates between the reported address and the one in the book. */
   noteUnreachable(id: ServerId): void {
     if (!this.#useBook.delete(id)) this.#useBook.add(id);
   }

@@ -28,10 +28,7 @@ export function reconcile(configuration: Configuration, reachability: Reachabili
   return isCurrent(configuration, target) ? null : target;
 }
 
-/**
- * The current voters, each replaced by the server that takes over its name, if that one is
- * reachable.
- */
+/** The current voters, each swapped for its replacement if that is reachable. */
 function withReplacements(
   { voters }: Configuration,
   { managers }: AddressBook,
@@ -83,10 +80,7 @@ export function hasTooManyWitnesses({ managers }: AddressBook, voters: readonly 
   );
 }
 
-/**
- * Removes servers whose vote was taken over, and opens the cluster for good once it has the voters
- * that it waited for.
- */
+/** Removes replaced servers, and clears `minVoters` once the cluster has that many. */
 function withoutReplaced({ voters, next }: Configuration, book: AddressBook): AddressBook {
   const { managers, minVoters } = book;
   const isReplaced = (id: ServerId): boolean =>
@@ -101,10 +95,7 @@ function withoutReplaced({ voters, next }: Configuration, book: AddressBook): Ad
   };
 }
 
-/**
- * The membership with these voters. All other managers that have joined are learners, except
- * witnesses.
- */
+/** The membership with these voters. Other joined managers, except witnesses, are learners. */
 export function toTarget(book: AddressBook, voters: readonly ServerId[]): TargetMembership {
   const learners = book.managers
     .filter((entry) => hasJoined(entry) && !entry.witness && !voters.includes(entry.id))

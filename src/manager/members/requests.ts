@@ -13,7 +13,7 @@ import { type Reachability, toTarget, hasTooManyWitnesses, MAX_VOTERS } from './
 
 /**
  * A change of the membership that an operator or a new manager asks for. Takes the newest
- * configuration, and returns the target for the Raft core or a refusal that says what to do first.
+ * configuration, and returns the target for the Raft core or a rejection that says what to do first.
  * Pure.
  */
 export type MembershipRequest<Health = PeerHealth> = (
@@ -63,7 +63,7 @@ const notFound = (name: string, { managers }: AddressBook): MembershipRejection 
 /** A learner costs the leader as much as a voter. */
 const MAX_MANAGERS = 15;
 
-/** What a disk sends when it asks for a place in the cluster. */
+/** What a disk sends when it asks for a cluster identity. */
 export interface JoinRequest {
   readonly name: string;
   readonly key: string;
@@ -73,10 +73,7 @@ export interface JoinRequest {
   readonly witness: boolean;
 }
 
-/**
- * Assigns a server id to a new disk. It may take over the name of a manager that has been silent
- * for at least `replaceAfterMs`.
- */
+/** Assigns an id to a new disk. It may replace a namesake that is silent for `replaceAfterMs`. */
 export const join =
   (request: JoinRequest, replaceAfterMs: number): MembershipRequest =>
   (configuration, health) => {
@@ -133,7 +130,7 @@ function checkReplace(
   if (silentMs === 0)
     return rejected(
       'nameTaken',
-      `${name} is alive at ${api}, connected for ${formatSeconds(health.connectedMs(id))}. Give this manager another --name, or stop the other one for good first`,
+      `${name} is alive at ${api}, connected for ${formatSeconds(health.connectedMs(id))}. Give this manager another --name, or stop the other one permanently first`,
     );
   const other = book.managers.find((entry) => entry.replaces !== 0);
   if (other !== undefined && other.name !== name)
@@ -161,7 +158,7 @@ function checkReplace(
   return null;
 }
 
-/** Removes a manager for good. */
+/** Removes a manager permanently. */
 export const remove =
   (name: string): MembershipRequest<ProbedHealth> =>
   (configuration, health) => {
@@ -212,10 +209,7 @@ export const setVotes =
     };
   };
 
-/**
- * Changes the addresses of a manager for an operator. Refused for a connected manager, which
- * reports its own.
- */
+/** Sets a manager's addresses. Rejected for a connected manager, which reports its own. */
 export const moveDisconnected =
   (name: string, to: { readonly peer: string; readonly api: string }): MembershipRequest =>
   (configuration, health) => {
@@ -270,7 +264,7 @@ function formatLagging(
 }
 
 /**
- * Returns a refusal if these voters could not continue alone: too few have caught up, or too many
+ * Returns a rejection if these voters could not continue alone: too few have caught up, or too many
  * are witnesses. `prefix` begins its text.
  */
 function checkQuorum(
@@ -296,10 +290,7 @@ function checkQuorum(
   return null;
 }
 
-/**
- * Returns the reason why the cluster cannot continue while this manager is stopped, or null if it
- * can.
- */
+/** Returns why stopping this manager would halt the cluster, or null if it is safe. */
 export function checkOkToStop(
   configuration: Configuration,
   name: string,
@@ -341,9 +332,7 @@ export function checkOkToStop(
       );
 }
 
-/**
- * The address book of a new cluster. The expected managers have their ids in it before they join.
- */
+/** The address book of a new cluster, with ids reserved for the expected managers. */
 export function createAddressBook(
   era: AddressBook['era'],
   seed: JoinRequest,

@@ -44,10 +44,7 @@ export class KnownVersions {
       );
   }
 
-  /**
-   * Says why a manager whose newest version is `newest` is too old for this cluster. Returns null
-   * if it is not.
-   */
+  /** Returns why a build that supports versions up to `newest` is too old, or null. */
   checkSupported(newest: number): string | null {
     const { number, release } = this.current();
     return newest >= number ? null : formatTooOld(newest, { number, release });

@@ -12,9 +12,9 @@ export type CheckContext = Pick<
 >;
 
 /**
- * Decides whether a peer may connect. Returns null, or a code and a text for the refused peer.
+ * Decides whether a peer may connect. Returns null, or a code and a message for the rejected peer.
  * Takes over a newer address book from the peer, and calls `onRetired` if the peer proves that this
- * manager has no place in the cluster any more.
+ * manager is no longer a member of the cluster.
  */
 export function checkPeer(
   context: CheckContext,
@@ -86,10 +86,7 @@ export function checkPeer(
   return null;
 }
 
-/**
- * Records starts. If they cannot be saved, they still count until this process ends, so no peer is
- * refused for that.
- */
+/** Logs a failure to save boots. They remain valid in memory, so no peer is rejected for it. */
 export function recordBoots({ log }: Pick<CheckContext, 'log'>, record: () => void): void {
   try {
     record();
@@ -102,10 +99,7 @@ export function recordBoots({ log }: Pick<CheckContext, 'log'>, record: () => vo
   }
 }
 
-/**
- * Says why a server has no place in the cluster any more. Returns null if it has one, or is not
- * known yet.
- */
+/** Returns why a server is no longer a member, or null if it is one or is still unknown. */
 export function explainRemoval(
   { book, managers }: Members,
   server: ServerId,
@@ -117,7 +111,7 @@ export function explainRemoval(
     holder === undefined
       ? 'it was removed'
       : `its name belongs to another disk at ${holder.api} now`;
-  return `this disk of manager ${name} has no place in the cluster any more: ${now}. ${HOW_TO_REJOIN}`;
+  return `this disk of manager ${name} is no longer a member of the cluster: ${now}. ${HOW_TO_REJOIN}`;
 }
 
 const HOW_TO_REJOIN = 'Its data is kept; `quorate join --again` lets it join as a new server';

@@ -14,22 +14,19 @@ export interface PeerConnectionEvents {
   /** The received bytes are not valid frames. The listener must close the connection. */
   fault(fault: FrameFault): void;
   /**
-   * Called exactly once, also after `close`. `reason` is a word for counters: a FrameFault,
+   * Called exactly once, also after `close`. `reason` is a label for counters: a FrameFault,
    * 'closed', 'silent', a socket's code, or the argument of `close`.
    */
   closed(reason: string): void;
 }
 
-/**
- * After this many ticks without a received byte the peer counts as gone. The kernel would notice a
- * half-open connection much later.
- */
+/** Idle ticks until a peer counts as gone. The kernel detects half-open sockets much later. */
 const MAX_IDLE_TICKS = 4;
 /** Smaller chunks are copied together; larger ones are written as they are. */
 const MAX_COPY_BYTES = 4096;
 const NO_CHUNKS: readonly Uint8Array[] = [];
 
-/** Frames over one socket. PERF: all frames of one turn of the event loop leave in one writev. */
+/** Frames over one socket. PERF: all frames of one iteration of the event loop leave in one writev. */
 export class PeerConnection {
   readonly #socket: Socket;
   readonly #events: PeerConnectionEvents;

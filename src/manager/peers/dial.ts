@@ -22,17 +22,11 @@ export interface DialEvents {
   /** The handshake succeeded: the connection may be used. */
   connected(connection: PeerConnection): void;
   frame(type: FrameType, payload: Uint8Array): void;
-  /**
-   * Called exactly once, even if the handshake failed. `rejected` is true if one side refused the
-   * other.
-   */
+  /** Called exactly once, even if the handshake failed. `rejected` covers both sides. */
   ended(reason: string, rejected: boolean): void;
 }
 
-/**
- * Connects to `to`, and starts the handshake. Returns the connection, or null if no address is
- * known.
- */
+/** Connects to `to` and starts the handshake. Returns null if no address is known. */
 export function dial(
   context: PeerContext,
   to: ServerId,
@@ -63,11 +57,11 @@ export function dial(
     connection.close(reason);
   };
 
-  /** Returns null if the peer is accepted, else a code and a text. */
+  /** Returns null if the peer is accepted, else a code and a message. */
   const checkWelcome = (handshake: Handshake | null): readonly [string, string] | null => {
-    if (handshake === null) return ['badWelcome', 'its answer to the handshake is invalid'];
+    if (handshake === null) return ['badWelcome', 'its response to the handshake is invalid'];
     if (handshake.serverId !== to)
-      return ['wrongServer', `another disk answers there, of manager ${handshake.name}`];
+      return ['wrongServer', `another disk responds there, of manager ${handshake.name}`];
     const rejection = checkPeer(context, handshake);
     if (rejection === null) release = context.boots.trackConnection(to);
     return rejection;
@@ -109,7 +103,7 @@ export function dial(
       if (!connected)
         reject(
           fault,
-          'another program, or another version of Quorate, answers there: check the address and the versions',
+          'another program, or another version of Quorate, responds there: check the address and the versions',
         );
       else connection.close(fault);
     },

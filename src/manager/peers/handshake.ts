@@ -17,10 +17,7 @@ export interface Handshake {
   readonly maxVersion: number;
   /** Its current addresses, which may be newer than the address book. */
   readonly at: Addresses;
-  /**
-   * The newest committed address book that it knows, so that a manager that was away finds the
-   * others.
-   */
+  /** Its newest committed address book, with which a returning manager finds the others. */
   readonly book: KnownBook;
 }
 
@@ -51,7 +48,7 @@ export type RejectionCode =
   | 'shuttingDown';
 
 /**
- * A manager that is refused with one of these codes stops for good. One such answer is enough:
+ * A manager that is rejected with one of these codes stops permanently. One such response is enough:
  * other managers may not know that its disk is an old copy, and would count its votes.
  */
 const FATAL_CODES = [
@@ -65,7 +62,7 @@ export type FatalCode = (typeof FATAL_CODES)[number];
 export const isFatal = (code: string): code is FatalCode =>
   (FATAL_CODES as readonly string[]).includes(code);
 
-/** The answer to a refused connection. `text` says what to do about it. */
+/** The response to a rejected connection. `text` says what to do about it. */
 export interface HandshakeRejection {
   readonly code: string;
   readonly text: string;
@@ -170,7 +167,7 @@ export function decodeHello(payload: Uint8Array): Hello | null {
   return { ...handshake, purpose: raw.purpose, to };
 }
 
-/** Managers share the newest start that they have seen of each server. */
+/** Managers share the newest boot that they have seen of each server. */
 export const encodeBoots = (seen: SeenBoots): Uint8Array => encodeJson(Object.fromEntries(seen));
 
 /** Returns null if the bytes are invalid. */

@@ -19,7 +19,7 @@ export interface PeerStats {
   snapshotsSent: number;
   snapshotsReceived: number;
   snapshotsFailed: number;
-  /** Incoming connections that were refused or closed for an error, by reason. */
+  /** Incoming connections that were rejected or closed for an error, by reason. */
   readonly rejected: { [reason: string]: number };
 }
 
@@ -40,12 +40,12 @@ export interface PeerLimits {
   readonly handshakeMs: number;
   readonly minBackoffMs: number;
   readonly maxBackoffMs: number;
-  /** The minimum pause after a refusal. */
+  /** The minimum pause after a rejection. */
   readonly rejectedBackoffMs: number;
   readonly keepaliveMs: number;
   /** If more bytes wait for one peer, messages to it are dropped. */
   readonly maxQueueBytes: number;
-  /** Incoming connections whose handshake may be under way at once. */
+  /** Incoming connections whose handshake may be in progress at once. */
   readonly maxHandshakes: number;
   /** How long a snapshot stream may make no progress. */
   readonly snapshotProgressMs: number;
@@ -83,7 +83,7 @@ export interface PeerContext {
   readonly boots: BootCounters;
   /** Null for plain TCP. */
   readonly keys: PeerKeys | null;
-  /** Called if another manager says that this disk has no place in the cluster any more. */
+  /** Called if another manager says that this disk is no longer a member of the cluster. */
   onRetired(code: FatalCode, text: string): void;
   readonly events: TransportEvents;
   /** All open connections, in both directions. */

@@ -11,10 +11,7 @@ import type { PeerContext } from './peer-context.js';
 import type { FrameType } from './frames.js';
 import type { HandoffState, MachineStatus } from './transport.js';
 
-/**
- * The outgoing connection to one peer, made again whenever it breaks. Drops messages while there is
- * none or its queue is full, and reports that.
- */
+/** A reconnecting link to one peer. Drops and reports messages while it is down or full. */
 export class PeerLink {
   readonly #context: PeerContext;
   readonly server: ServerId;
@@ -85,10 +82,7 @@ export class PeerLink {
     this.#sendUnlessBusy('machineStatus', encodeMachineStatus(status));
   }
 
-  /**
-   * Drops the frame if there is no connection or its queue is full, because the next frame of this
-   * type replaces it.
-   */
+  /** Drops the frame if the link is down or full: the next one of its type supersedes it. */
   #sendUnlessBusy(type: FrameType, payload: Uint8Array): void {
     const connection = this.#connection;
     if (
@@ -99,7 +93,7 @@ export class PeerLink {
       connection.write(type, [payload]);
   }
 
-  /** Sends the newest known start of each server. */
+  /** Sends the newest known boot of each server. */
   sendBoots(): void {
     if (this.#isConnected) this.#connection?.write('boots', [encodeBoots(this.#context.boots.seen)]);
   }
@@ -162,7 +156,7 @@ export class PeerLink {
     this.#redial = clock.after(waitMs, () => this.dial());
   }
 
-  /** Reports once for all messages dropped in this turn, and never from within `send`. */
+  /** Reports once for all messages dropped in this iteration, and never from within `send`. */
   #reportUnreachable(): void {
     if (this.#unreachableDue) return;
     this.#unreachableDue = true;

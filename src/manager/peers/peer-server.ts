@@ -19,19 +19,13 @@ import type { Endpoint } from '../shared/config.js';
 import type { PeerContext } from './peer-context.js';
 import { SnapshotReceiver } from './snapshot-stream.js';
 
-/**
- * Accepts connections from other managers. Nothing else is read before a short handshake, which
- * must arrive in time.
- */
+/** Accepts connections from other managers. Each must begin with a small, timely handshake. */
 export class PeerServer {
   readonly #context: PeerContext;
   readonly #onPeer: (from: ServerId) => void;
   readonly #server: Server;
   readonly #handshaking = new Set<PeerConnection>();
-  /**
-   * The newest connection of each kind by peer. When a peer connects again, the older connection is
-   * closed.
-   */
+  /** The newest connection of each kind by peer. A reconnect closes the older one. */
   readonly #messages = new Map<ServerId, PeerConnection>();
   readonly #snapshots = new Map<ServerId, PeerConnection>();
   #closing = false;
@@ -56,7 +50,7 @@ export class PeerServer {
     } as const;
     const server = createTlsServer({ ...options, ...keys.tls }, (socket) => this.#accept(socket));
     keys.onChange(() => server.setSecureContext({ ...keys.tls, minVersion: MIN_TLS_VERSION }));
-    // TLS handshakes under way. Each costs a millisecond or two of CPU.
+    // TLS handshakes in progress. Each costs a millisecond or two of CPU.
     let handshakes = 0;
     server.on('connection', (socket: Socket) => {
       handshakes += 1;
@@ -110,10 +104,7 @@ export class PeerServer {
     });
   }
 
-  /**
-   * Closes the connections of a peer that is no longer accepted. When it connects again, it is
-   * refused with the reason.
-   */
+  /** Disconnects a peer. It receives the reason when it reconnects. */
   drop(from: ServerId, reason: RejectionCode): void {
     this.#messages.get(from)?.close(reason);
     this.#snapshots.get(from)?.close(reason);
@@ -130,7 +121,7 @@ export class PeerServer {
       this.#count(
         'tooManyHandshakes',
         `${socket.remoteAddress ?? '?'}`,
-        'too many handshakes are under way',
+        'too many handshakes are in progress',
       );
       socket.destroy();
       return;
@@ -190,7 +181,7 @@ export class PeerServer {
     context.connections.add(connection);
   }
 
-  /** Checks the first frame. Returns null if the peer was refused. */
+  /** Checks the first frame. Returns null if the peer was rejected. */
   #onHello(
     connection: PeerConnection,
     socket: Socket,
@@ -299,7 +290,7 @@ export class PeerServer {
     this.#context.log.log(
       `rejected:${reason}`,
       'warn',
-      `a connection on the peer port was refused (${reason}): ${text}`,
+      `a connection on the peer port was rejected (${reason}): ${text}`,
       { remote, code: reason },
     );
   }

@@ -35,9 +35,9 @@ export interface TcpTransportOptions {
   readonly listen: Endpoint;
   /** Null or absent for plain TCP. */
   readonly keys?: PeerKeys | null;
-  /** Keeps the newest start of each server across restarts. */
+  /** Keeps the newest boot of each server across restarts. */
   readonly bootStore?: BootStore;
-  /** Called if another manager says that this disk has no place in the cluster any more. */
+  /** Called if another manager says that this disk is no longer a member of the cluster. */
   readonly onRetired?: (code: FatalCode, text: string) => void;
   readonly logger: Logger;
   readonly clock?: Clock;
@@ -53,10 +53,7 @@ export interface TcpTransport extends PeerTransport {
   readonly peersConnected: number;
 }
 
-/**
- * The transport over TCP, or TLS over TCP. frames.ts has the protocol. `start` rejects with the
- * error of the listening socket.
- */
+/** The transport over TCP or TLS (see frames.ts). `start` rejects with the socket's error. */
 export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
   const clock = options.clock ?? systemClock;
   const limits = { ...DEFAULT_PEER_LIMITS, ...options.limits };
@@ -93,7 +90,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
     context.boots.purge((id) => wasRemoved(options.members.book, id));
   };
 
-  /** Closes connections of outdated disks, and sends the newest starts to all peers. */
+  /** Closes connections of outdated disks, and sends the newest boots to all peers. */
   const shareBoots = (outdated: readonly ServerId[]): void => {
     for (const id of outdated) {
       links.get(id)?.drop('diskRolledBack');

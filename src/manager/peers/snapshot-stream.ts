@@ -87,10 +87,7 @@ export async function sendSnapshotTo(
           snapshot: reader.meta,
         }),
       );
-      /**
-       * Returns false if the stream is over. Waits until fewer than `limit` chunks are
-       * unacknowledged.
-       */
+      /** Waits until under `limit` chunks are unacknowledged. False if the stream has ended. */
       const send = async (chunk: Uint8Array, limit: number): Promise<boolean> => {
         connection.write('snapshotChunk', [chunk]);
         sent += 1;

@@ -2,23 +2,23 @@ import type { ServerId } from '../../../raft/ids.js';
 import type { BootRecord } from '../../../storage/peer-book.js';
 
 /**
- * Detects copies of a disk. Each start is durable before the manager connects to others, and a peer
- * accepts it only if its history contains the last start that the peer has seen
+ * Detects copies of a disk. Each boot is durable before the manager connects to others, and a peer
+ * accepts it only if its history contains the last boot that the peer has seen
  * (docs/decisions/0027-disk-history.md).
  */
 export type { BootRecord };
 
-/** How many starts a history keeps up to the newest one that a peer has confirmed. */
+/** How many boots a history keeps up to the newest one that a peer has confirmed. */
 export const MAX_CONFIRMED_BOOTS = 128;
 /**
- * How many of the first, and of the last, starts it keeps after that one. So a crash loop does not
- * displace the starts that peers know.
+ * How many of the first, and of the last, boots it keeps after that one. So a crash loop does not
+ * displace the boots that peers know.
  */
 const MAX_UNCONFIRMED_BOOTS = 16;
 export const MAX_EARLIER_BOOTS = MAX_CONFIRMED_BOOTS + 2 * MAX_UNCONFIRMED_BOOTS;
 
 /**
- * Returns the start that follows `previous`. `confirmed` is the newest start of this disk that a
+ * Returns the boot that follows `previous`. `confirmed` is the newest boot of this disk that a
  * peer has reported back.
  */
 export function nextBoot(
@@ -51,12 +51,12 @@ const getNonce = (boot: BootRecord, number: number): string | undefined =>
 /** Whether two histories cannot belong to the same disk. */
 function haveDiverged(a: BootRecord, b: BootRecord): boolean {
   if (a.nonce === DIVERGED || b.nonce === DIVERGED) return true;
-  // A shared start implies a shared history before it.
+  // A shared boot implies a shared history before it.
   if (getNonce(b, a.number) === a.nonce) return false;
   return listHistory(a).some(([number, nonce]) => (getNonce(b, number) ?? nonce) !== nonce);
 }
 
-/** The newest start that was seen of each server. */
+/** The newest boot that was seen of each server. */
 export type SeenBoots = ReadonlyMap<ServerId, BootRecord>;
 
 export interface BootStore {
@@ -66,18 +66,18 @@ export interface BootStore {
 }
 
 /**
- * Replaces the word once two copies of a disk were admitted. Each may lack what the other
+ * Replaces the nonce once two copies of a disk were admitted. Each may lack what the other
  * acknowledged, so neither is accepted again.
  */
 const DIVERGED = '';
 
 /**
  *   ok         the peer may connect
- *   older      its disk is an old copy: a newer start of this server was seen
+ *   older      its disk is an old copy: a newer boot of this server was seen
  *   copied     its history differs from the one that was seen
- *   unproven its history no longer reaches the start that was seen: it may connect when another
+ *   unproven its history no longer reaches the boot that was seen: it may connect when another
  *     manager has reported a newer one
- *   connected  an earlier start still has a connection here: it may connect when that is closed
+ *   connected  an earlier boot still has a connection here: it may connect when that is closed
  */
 export type BootVerdict = 'ok' | 'older' | 'copied' | 'unproven' | 'connected';
 
@@ -114,17 +114,14 @@ export class BootCounters {
     return (this.#connections.get(server) ?? 0) > 0 ? 'connected' : 'ok';
   }
 
-  /**
-   * Records a start that `check` has accepted. Throws if the book cannot save it; it still counts
-   * until the process ends.
-   */
+  /** Records a boot that `check` accepted. Throws if saving fails, but keeps it in memory. */
   record(server: ServerId, boot: BootRecord): void {
     if (this.#seen.get(server)?.number === boot.number) return;
     this.#seen.set(server, boot);
     this.#changed([]);
   }
 
-  /** Merges the starts that another manager has seen. Throws as `record` does. */
+  /** Merges the boots that another manager has seen. Throws as `record` does. */
   learn(reported: SeenBoots): void {
     const updated: ServerId[] = [];
     for (const [server, boot] of reported) {
@@ -140,7 +137,7 @@ export class BootCounters {
       this.#changed(updated.filter((server) => (this.#connections.get(server) ?? 0) > 0));
   }
 
-  /** Forgets removed servers, which are refused anyway. */
+  /** Forgets removed servers, which are rejected anyway. */
   purge(isRemoved: (server: ServerId) => boolean): void {
     for (const server of this.#seen.keys()) if (isRemoved(server)) this.#seen.delete(server);
   }
@@ -150,10 +147,7 @@ export class BootCounters {
     this.#store?.save(this.#seen);
   }
 
-  /**
-   * Counts an open connection of a server's newest start. The returned function must be called when
-   * it closes.
-   */
+  /** Counts a connection of a server's newest boot. Call the result when it closes. */
   trackConnection(server: ServerId): () => void {
     const count = (delta: number): void => {
       this.#connections.set(server, (this.#connections.get(server) ?? 0) + delta);

@@ -13,10 +13,7 @@ export interface PeerKeys {
 
 export const MIN_TLS_VERSION = 'TLSv1.3';
 
-/**
- * Returns null if the peer's certificate proves that it is manager `serverId` of this cluster, else
- * a code and a text.
- */
+/** Returns a code and message unless the certificate is that of this cluster's `serverId`. */
 export function checkCertificate(
   socket: TLSSocket,
   clusterId: string,
@@ -33,7 +30,7 @@ export function checkCertificate(
       return ['certificateTime', timeErrorText('its certificate', certificate, clock)];
     return [
       'certificateForeign',
-      `its certificate was not signed by the authority of cluster ${clusterId} (${code})`,
+      `its certificate was not signed by the CA of cluster ${clusterId} (${code})`,
     ];
   }
   const holder = certifiedAs(certificate.subjectAltName);

@@ -17,7 +17,7 @@ export interface IncomingChunks extends AsyncIterable<Uint8Array> {
 
 /**
  * State that a leader sends to the other managers outside of the log, so that the next leader
- * starts with it (docs/decisions/0013). Each briefing is complete, so losing one is harmless.
+ * starts with it (docs/decisions/0013). Each handoff state is complete, so losing one is harmless.
  */
 export interface HandoffState {
   /** The leader's term. */
@@ -34,9 +34,7 @@ export interface MachineStatus {
   readonly wallMs: WallTime;
   /** The disk of its data directory; null if its free space is unknown. */
   readonly disk: DiskRoom | null;
-  /**
-   * The last log entry that it has synced and applied, or 0 while it is under repair or stopping.
-   */
+  /** The last index that it has synced and applied, or 0 while it is repairing or stopping. */
   readonly readyIndex: number;
   /** The size of state that its heap holds. Absent if it sets no limit, like a witness. */
   readonly heapCapacityBytes?: number;
@@ -45,17 +43,14 @@ export interface MachineStatus {
 /** Events from other managers. Never called from within `send`. */
 export interface TransportEvents {
   message(message: Message): void;
-  /**
-   * The connection to `server` broke, or a message to it was dropped. The Raft core must probe it
-   * again.
-   */
+  /** The connection broke or a message was dropped. The Raft core must probe `server` again. */
   unreachable(server: ServerId): void;
   /** The sender was the leader, but may not be any more. */
   handoff(handoff: HandoffState): void;
   machineStatus(from: ServerId, status: MachineStatus): void;
   /**
    * Receives a snapshot from a leader. Must resolve with true when it is durable and passed to the
-   * Raft core, and with false, or reject, to refuse it.
+   * Raft core, and with false, or reject, to decline it.
    */
   snapshot(
     from: ServerId,
@@ -65,10 +60,7 @@ export interface TransportEvents {
   ): Promise<boolean>;
 }
 
-/**
- * The port for communication between managers. peers.ts implements it over TCP; tests use a
- * simulated network.
- */
+/** Communication between managers: over TCP in peers.ts, simulated in tests. */
 export interface PeerTransport {
   start(events: TransportEvents): Promise<void>;
   /**
@@ -76,11 +68,11 @@ export interface PeerTransport {
    * dropped, which `unreachable` reports.
    */
   send(message: Message): void;
-  /** Like `send`, but a dropped briefing is not reported. */
+  /** Like `send`, but a dropped handoff state is not reported. */
   sendHandoff(to: ServerId, handoff: HandoffState): void;
   /** Like `sendHandoff`. */
   sendMachineStatus(to: ServerId, status: MachineStatus): void;
-  /** Writes queued messages now, instead of at the end of this turn of the event loop. */
+  /** Writes queued messages now, instead of at the end of this iteration of the event loop. */
   flush(): void;
   /** Milliseconds since this manager was last connected; 0 while it is. */
   silentMs(server: ServerId): number;

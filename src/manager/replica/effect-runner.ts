@@ -36,10 +36,7 @@ export interface EffectRunnerOptions {
   readonly fail: (error: unknown) => void;
 }
 
-/**
- * Carries out what the Raft core asks for: writes, messages, snapshots, reads, and applying
- * committed entries.
- */
+/** Executes the Raft core's effects: writes, messages, snapshots, reads and committed entries. */
 export class EffectRunner {
   readonly #options: EffectRunnerOptions;
 

@@ -15,11 +15,11 @@ export function noLeaderError(leader: ManagerEntry | null): QuorateError {
   );
 }
 
-/** While the cluster is being founded, tasks would be on one or two disks only. */
+/** While the cluster is being bootstrapped, tasks would be on one or two disks only. */
 export const bootstrappingError = (minVoters: number): QuorateError =>
   new QuorateError(
     'notFounded',
-    `the cluster is being founded, and accepts no work until ${minVoters} managers vote. The request had no effect: send it again`,
+    `the cluster is being bootstrapped, and accepts no work until ${minVoters} managers vote. The request had no effect: send it again`,
     500,
   );
 

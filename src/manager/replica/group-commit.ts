@@ -13,9 +13,7 @@ export interface StateWrite {
 }
 
 export interface GroupCommitHost {
-  /**
-   * Returns null if no write of the state is due. Not called for a batch that installs a snapshot.
-   */
+  /** Null if no state write is due. Not called for a batch that installs a snapshot. */
   takeState(): StateWrite | null;
   takeCompaction(): SnapshotMeta | null;
   /**
@@ -85,7 +83,7 @@ export class GroupCommit {
     });
   }
 
-  /** Starts the next write if none is under way and there is something to write. */
+  /** Starts the next write if none is in progress and there is something to write. */
   startWrite(): void {
     if (this.#closed || this.#writing !== null) return;
     const orders = this.#queue;

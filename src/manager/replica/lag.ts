@@ -5,9 +5,7 @@ import type { RaftStatus } from '../../../raft/index.js';
 interface Peer {
   /** The peer has all entries that the log held at this time. */
   caughtUpAt: MonotonicTime;
-  /**
-   * The last index of the log at `targetAt`. Once the peer has it, it has caught up to that time.
-   */
+  /** The last log index at `targetAt`. A peer that has it has caught up to that time. */
   target: number;
   targetAt: number;
   behind: boolean;

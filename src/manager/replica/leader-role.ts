@@ -28,16 +28,14 @@ export interface LeaderRoleOptions {
   readonly counters: ReplicaCounters;
   readonly state: () => ClusterState;
   readonly voters: () => readonly ServerId[];
-  /** Proposes commands of the leader itself, which no limit refuses. */
+  /** Proposes commands of the leader itself, which no limit rejects. */
   readonly propose: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
   readonly handOver: () => void;
 }
 
 /** Begins and ends the leaderships of this manager, and keeps what outlives them. */
 export class LeaderRole {
-  /**
-   * Null unless this manager leads, and has applied everything that was committed before it led.
-   */
+  /** Null unless this manager leads and has applied all entries of earlier terms. */
   leadership: Leadership | null = null;
   readonly counts = new LeaderCounts();
   readonly #handoffCache = new Inheritance();
@@ -105,7 +103,7 @@ export class LeaderRole {
     leadership.end({ type: 'end', reason: 'leadershipMoved', leader: leaderApi() });
   }
 
-  /** Takes a briefing of the current leader, from which the next leadership here begins. */
+  /** Takes a handoff state of the current leader, from which the next leadership here begins. */
   receive(handoff: HandoffState): void {
     this.#handoffCache.receive(handoff, this.#options.clock.nowMs());
   }

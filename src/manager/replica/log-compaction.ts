@@ -13,10 +13,7 @@ interface Mark {
 /** The approximate size of an entry on disk without its data. */
 const ENTRY_OVERHEAD = 64;
 const MARKS = 8;
-/**
- * While a snapshot is sent to a peer, the log may grow to this multiple of its usual size, so that
- * the peer can continue from the log.
- */
+/** The log may grow by this factor during a snapshot transfer, so that the peer can catch up. */
 const STREAMING_FACTOR = 4;
 
 /**
@@ -33,10 +30,7 @@ export class LogCompaction {
     this.#retainedBytes = retainedBytes;
   }
 
-  /**
-   * Starts with a state at `applied`. Log entries before it, of unknown size, are removed with the
-   * first compaction.
-   */
+  /** Starts at `applied`. The first compaction removes earlier entries, of unknown size. */
   begin(applied: SnapshotMeta): void {
     this.#marks = new Denque();
     this.#bytes = 0;
@@ -51,10 +45,7 @@ export class LogCompaction {
     this.#marks.push({ index: entry.index, term: entry.term, bytes: this.#bytes, configuration });
   }
 
-  /**
-   * Returns the position up to which the log may be compacted now, or null. Never beyond `durable`,
-   * the position of the persisted state.
-   */
+  /** The position to compact up to, or null. Never beyond `durable`, the persisted state. */
   due(durable: SnapshotMeta, streaming: boolean): SnapshotMeta | null {
     const kept = streaming ? this.#retainedBytes * STREAMING_FACTOR : this.#retainedBytes;
     let found: Mark | null = null;

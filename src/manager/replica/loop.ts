@@ -42,22 +42,17 @@ export interface ReplicaOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  /**
-   * Called once if the replica stops itself, because a write failed or an invariant was broken. The
-   * process should end.
-   */
+  /** Called once after a failed write or a broken invariant. The process should exit. */
   readonly onFatal: (error: Error) => void;
   /** Overrides options of the Raft core that config does not set. */
   readonly raft?: Partial<RaftOptions>;
-  /**
-   * The free space of the data directory's disk. Returns null, or is absent, if it is not known.
-   */
+  /** The free space of the data directory's disk. Null or absent if unknown. */
   readonly disk?: () => DiskRoom | null;
   /** Passed to TaskStore. Set by tests. */
   readonly hotTasks?: number;
 }
 
-/** The maximum length of a turn, so that timers and sockets are served too. */
+/** The maximum length of an iteration, so that timers and sockets are served too. */
 const MAX_ITERATION_MS = 20;
 /** A witness keeps little of its log, because it never leads and so never sends it to others. */
 const WITNESS_LOG_BYTES = 1 << 20;
@@ -69,8 +64,8 @@ const TICK: RaftEvent = { type: 'tick' };
 const STALLED_TICK: RaftEvent = { type: 'tick', stalled: true };
 
 /**
- * Drives the Raft core. Events are stepped into the core as they arrive. A *turn*, scheduled once
- * after them, then proposes queued commands, carries out the core's effects, and starts the next
+ * Drives the Raft core. Events are stepped into the core as they arrive. An *iteration*, scheduled once
+ * after them, then proposes queued commands, executes the core's effects, and starts the next
  * write. The simulation runs the same code: time, random numbers, disk and network come in through
  * ports.
  */
@@ -334,10 +329,7 @@ export class Loop {
     return outcome;
   }
 
-  /**
-   * Hands leadership to `to`, or to the best successor. Resolves with whether this manager no
-   * longer leads.
-   */
+  /** Transfers leadership to `to` or the best successor. Resolves with whether it moved. */
   async handOver(to: ServerId = NO_SERVER): Promise<boolean> {
     const done = await this.#transfer.run(
       { raft: this.core, step: (event) => this.step(event), alive: () => this.alive },
@@ -347,10 +339,7 @@ export class Loop {
     return done;
   }
 
-  /**
-   * Begins to stop: refuses reads, and commands that are not in the log yet. Those in the log may
-   * still commit, and are answered.
-   */
+  /** Rejects reads and queued commands. Commands already in the log may still commit. */
   stopAccepting(): void {
     this.phase = 'stopping';
     this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
@@ -359,7 +348,7 @@ export class Loop {
     this.proposals.rejectQueued(stoppingError());
   }
 
-  /** Resolves when no write is under way and the connections are closed. */
+  /** Resolves when no write is in progress and the connections are closed. */
   async close(): Promise<void> {
     this.role.leadership = null;
     if (this.phase !== 'failed') this.phase = 'stopped';
@@ -370,7 +359,7 @@ export class Loop {
     await this.snapshots.close();
   }
 
-  /** Steps an event into the Raft core. The next turn carries out its effects. */
+  /** Steps an event into the Raft core. The next iteration executes its effects. */
   step(event: RaftEvent): RaftOutcome {
     if (!this.alive || this.#raft === null) return { code: 'halted' };
     try {
@@ -383,7 +372,7 @@ export class Loop {
     }
   }
 
-  /** Schedules a turn after the current work. */
+  /** Schedules an iteration after the current work. */
   wake(): void {
     if (this.#iterationScheduled || this.#iterating || !this.alive) return;
     this.#iterationScheduled = true;
@@ -406,7 +395,7 @@ export class Loop {
     this.#compactTasksSoon();
   }
 
-  /** PERF: compacts tasks only after the answers of this turn are sent. */
+  /** PERF: compacts tasks only after the responses of this iteration are sent. */
   #compactTasksSoon(): void {
     if (this.#compactionScheduled || !this.machine.state.tasks.needsCompaction) return;
     this.#compactionScheduled = true;
@@ -420,10 +409,7 @@ export class Loop {
     });
   }
 
-  /**
-   * PERF: one call serves everything that arrived in a pass of the event loop. Returns whether more
-   * work is left.
-   */
+  /** PERF: handles all input of one event loop iteration. Returns whether work remains. */
   #runIteration(raft: Raft): boolean {
     const startedAt = this.#clock.nowMs();
     const { role } = this;
@@ -452,7 +438,7 @@ export class Loop {
         const outcome = raft.step({ type: 'propose', commands: [data] });
         if (outcome.code === 'proposed') return { index: outcome.first, term: outcome.term };
         // During a leadership transfer the commands wait. They are proposed if it fails, else
-        // refused when the new leader is known.
+        // rejected when the new leader is known.
         return outcome.code === 'busy' ||
           outcome.code === 'transferring' ||
           this.#transfer.successor !== NO_SERVER
@@ -512,10 +498,7 @@ export class Loop {
     this.#fail(error);
   }
 
-  /**
-   * Offers a completely staged snapshot to the core. Returns whether the core ordered its
-   * installation.
-   */
+  /** Offers a fully staged snapshot to the core. Returns whether it will be installed. */
   #install(message: InstallSnapshot): boolean {
     this.step({ type: 'message', message });
     if (!this.alive || this.#raft === null) return false;

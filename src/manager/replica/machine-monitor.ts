@@ -27,10 +27,7 @@ export interface MachineMonitorOptions {
   broadcast(status: MachineStatus): void;
 }
 
-/**
- * Shares the clock and free disk space of this machine with the other managers, and compares them
- * with theirs.
- */
+/** Exchanges clock readings and free disk space with the other managers, and compares them. */
 export class MachineMonitor {
   readonly machines = new Machines();
   readonly disk: () => DiskRoom | null;
@@ -66,10 +63,7 @@ export class MachineMonitor {
     this.writeRate = this.machines.writeRate(voters, nowMs);
   }
 
-  /**
-   * Milliseconds since 1970 by the clocks of most managers, because this machine's clock may be
-   * wrong.
-   */
+  /** Unix time in milliseconds by the majority's clocks, as the local one may be wrong. */
   dateMs(): WallTime {
     return this.#options.clock.wallMs() - (this.#clockIsWrong ? (this.clockOffsetMs as number) : 0);
   }

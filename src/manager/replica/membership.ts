@@ -38,17 +38,11 @@ interface PendingRequest {
   proposed: { readonly index: LogIndex; readonly manager: ManagerEntry } | null;
 }
 
-/**
- * How often the membership is reconciled, and requests that wait for another change are tried
- * again.
- */
+/** The interval at which the membership is reconciled and blocked requests are retried. */
 const CHECK_MS = 200;
 const REQUEST_MS = 10_000;
 
-/**
- * Changes the membership while this manager leads: requests first, one at a time, then what
- * `reconcile` finds.
- */
+/** Changes the membership on the leader: requests first, one at a time, then `reconcile`. */
 export class Membership {
   readonly lag = new ReplicationLag();
   readonly #host: MembershipHost;
@@ -63,7 +57,7 @@ export class Membership {
 
   /**
    * Resolves with the changed entry when the first step of the change is committed; further steps
-   * follow by themselves. Rejects with a QuorateError: the reason of the refusal, or noLeader and
+   * follow by themselves. Rejects with a QuorateError: the reason of the rejection, or noLeader and
    * outcomeUnknown as for every write.
    */
   request(request: MembershipRequest): Promise<ManagerEntry> {
@@ -130,7 +124,7 @@ export class Membership {
         text: outcome.text,
         isTemporary: false,
       });
-    // All other refusals are temporary: another change or a transfer is under way, or this leader
+    // All other rejections are temporary: another change or a transfer is in progress, or this leader
     // is new.
   }
 
@@ -172,7 +166,7 @@ export class Membership {
         this.#settle(pending, { code: 'done', manager: pending.proposed.manager });
       else if (nowMs > pending.deadline) {
         const text =
-          'the membership could not be changed in time, because another change is under way or too few managers can be reached: try again';
+          'the membership could not be changed in time, because another change is in progress or too few managers can be reached: try again';
         this.#settle(pending, {
           code: 'rejected',
           reason: pending.proposed === null ? 'changeUnderWay' : 'outcomeUnknown',

@@ -4,7 +4,7 @@ import type { Block, Command, Outcome } from '../../model/command.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 
-/** One call of propose(). Its commands are always in the same block. */
+/** One call of propose(). Its commands are always in the same batch. */
 interface Proposal {
   readonly commands: readonly Command[];
   readonly bytes: number;
@@ -14,7 +14,7 @@ interface Proposal {
   settled: boolean;
 }
 
-/** A block in this leader's log that is not applied yet. */
+/** A batch in this leader's log that is not applied yet. */
 export interface InFlightBatch {
   readonly index: LogIndex;
   readonly term: Term;
@@ -46,24 +46,18 @@ export interface ProposalStats {
   timedOut: number;
 }
 
-/** The limits of a block, which is one value on disk and one part of a message. */
+/** The limits of a batch, which is one value on disk and one part of a message. */
 const MAX_BATCH_BYTES = 1 << 20;
 const MAX_BATCH_COMMANDS = 4096;
 
-/**
- * The result of proposing a block: its position in the log, `busy` to try again later, or
- * `rejected`.
- */
+/** A proposed batch's position in the log, `busy` to retry later, or `rejected`. */
 export type AppendResult = { readonly index: LogIndex; readonly term: Term } | 'busy' | 'rejected';
 
-/**
- * Returns a command that the leader adds to a block with these commands, of at most `maxBytes`, or
- * null.
- */
+/** Returns a command of at most `maxBytes` for the leader to append to a batch, or null. */
 export type BatchCompleter = (commands: readonly Command[], maxBytes: number) => Command | null;
 
 /**
- * Commands from their proposal until they are applied: first in a queue, then in blocks in the log.
+ * Commands from their proposal until they are applied: first in a queue, then in batches in the log.
  * Limits count both. Commands enter the log in order.
  */
 export class Proposals {
@@ -81,7 +75,7 @@ export class Proposals {
   readonly #limits: ProposalLimits;
   readonly #queue = new Denque<Proposal>();
   readonly #inFlight = new Denque<InFlightBatch>();
-  /** A block that the log was too busy for. It must be proposed before all others. */
+  /** A batch that the log was too busy for. It must be proposed before all others. */
   #deferred: { batch: Block; data: Uint8Array; proposals: Proposal[] } | null = null;
 
   constructor(limits: ProposalLimits) {
@@ -145,7 +139,7 @@ export class Proposals {
   }
 
   /**
-   * Packs queued commands into as few blocks as possible, and proposes them until the log is busy.
+   * Packs queued commands into as few batches as possible, and proposes them until the log is busy.
    * Returns whether any was proposed.
    */
   pack(
@@ -218,7 +212,7 @@ export class Proposals {
     return { batch, data: encode(batch), proposals };
   }
 
-  /** A command that the leader adds to a block. Nobody waits for its outcome. */
+  /** A command that the leader adds to a batch. Nobody waits for its outcome. */
   #leaderProposal(command: Command): Proposal {
     this.stats.proposals += 1;
     this.stats.commands += 1;
@@ -234,8 +228,8 @@ export class Proposals {
   }
 
   /**
-   * Removes and returns the block of an entry that is being applied, or null if this manager did
-   * not propose it. Abandons older blocks.
+   * Removes and returns the batch of an entry that is being applied, or null if this manager did
+   * not propose it. Abandons older batches.
    */
   take(index: LogIndex, term: Term): InFlightBatch | null {
     for (
@@ -250,7 +244,7 @@ export class Proposals {
     return null;
   }
 
-  /** Answers the callers of an applied block. `outcomes` has one outcome for each command. */
+  /** Settles the callers of an applied batch. `outcomes` has one outcome for each command. */
   resolve(inFlight: InFlightBatch, outcomes: Outcome[]): void {
     let i = 0;
     const whole = inFlight.proposals.length === 1;
@@ -275,9 +269,7 @@ export class Proposals {
     while (this.#inFlight.peekFront()?.abandoned === true) this.#inFlight.shift();
   }
 
-  /**
-   * A snapshot replaced the state up to `index`. The outcomes of blocks up to there are unknown.
-   */
+  /** A snapshot replaced the state up to `index`, so outcomes up to there are unknown. */
   skippedTo(index: LogIndex): void {
     for (
       let head = this.#inFlight.peekFront();
@@ -289,7 +281,7 @@ export class Proposals {
     }
   }
 
-  /** Refuses commands that are not in the log yet, which certainly had no effect. */
+  /** Rejects commands that are not in the log yet, which certainly had no effect. */
   rejectQueued(error: QuorateError): void {
     if (this.#deferred !== null)
       for (const proposal of this.#deferred.proposals) this.#reject(proposal, error);
@@ -298,17 +290,14 @@ export class Proposals {
       this.#reject(head, error);
   }
 
-  /** Answers all callers, because nothing more will be applied here. */
+  /** Settles all callers, because nothing more will be applied here. */
   rejectAll(error: QuorateError): void {
     this.rejectQueued(error);
     for (let head = this.#inFlight.shift(); head !== undefined; head = this.#inFlight.shift())
       this.#abandon(head);
   }
 
-  /**
-   * Answers callers whose deadline has passed. Deadlines are in the order of proposals, so each
-   * loop ends at the first that has not passed.
-   */
+  /** Rejects expired proposals. Deadlines are ordered, so each loop stops at a future one. */
   expire(nowMs: MonotonicTime): void {
     for (
       let head = this.#queue.peekFront();
@@ -319,7 +308,7 @@ export class Proposals {
       if (!head.settled) this.stats.timedOut += 1;
       this.#reject(head, notProposed());
     }
-    // The deferred block will still be proposed with all its commands, so their outcome is unknown.
+    // The deferred batch will still be proposed with all its commands, so their outcome is unknown.
     if (this.#deferred !== null) this.#expireIn(this.#deferred.proposals, nowMs);
     for (let i = 0; i < this.#inFlight.length; i += 1)
       if (!this.#expireIn((this.#inFlight.peekAt(i) as InFlightBatch).proposals, nowMs)) break;
@@ -336,9 +325,7 @@ export class Proposals {
     return true;
   }
 
-  /**
-   * A new block was written at `index`, so older blocks from there on were truncated from the log.
-   */
+  /** A new batch was written at `index`, so older batches from there on were truncated. */
   #abandonFrom(index: LogIndex): void {
     for (
       let last = this.#inFlight.peekBack();

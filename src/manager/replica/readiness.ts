@@ -42,10 +42,10 @@ export class Readiness {
     if (repair !== null)
       return `its data directory was damaged (${repair.damage.slice(0, 200)}): it will vote and be ready when the other managers have restored its log up to ${repair.until}`;
     if (leaderId === 0)
-      return 'no leader is known: an election is under way, or fewer than a majority of the managers can reach each other';
+      return 'no leader is known: an election is in progress, or fewer than a majority of the managers can reach each other';
     const { minVoters } = members.book;
     return minVoters > 0
-      ? `the cluster is being founded: it accepts no work until ${minVoters} managers vote`
+      ? `the cluster is being bootstrapped: it accepts no work until ${minVoters} managers vote`
       : null;
   }
 

@@ -14,15 +14,12 @@ interface Round {
   index: LogIndex | null;
 }
 
-/**
- * Rounds that may be under way at once, so that new readers do not wait for a whole round before
- * theirs.
- */
+/** Concurrent rounds, so that new readers need not wait for the previous round. */
 const MAX_ROUNDS = 4;
 
 /**
  * Linearizable reads (ReadIndex; thesis, section 6.4). All readers that wait when a round begins
- * share it, and are served when its read index is applied here. If the answer to a round is lost,
+ * share it, and are served when its read index is applied here. If the response to a round is lost,
  * its readers join another round.
  */
 export class Reads {
@@ -91,10 +88,7 @@ export class Reads {
     }
   }
 
-  /**
-   * Refuses readers whose deadline has passed, and puts the readers of lost rounds back into the
-   * queue.
-   */
+  /** Rejects expired readers, and requeues the readers of lost rounds. */
   expire(nowMs: MonotonicTime): void {
     for (let i = 0; i < this.#open.length; ) {
       const round = this.#open[i] as Round;

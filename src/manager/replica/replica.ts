@@ -23,19 +23,13 @@ import type { Waiters } from './waiters.js';
 import { WritePacer } from './write-pacer.js';
 
 const STOP_WAIT_MS = 1000;
-/** Commands that need more disk space, and are refused while most disks are nearly full. */
+/** Commands that need more disk space, and are rejected while most disks are nearly full. */
 const GROWING_COMMANDS: ReadonlySet<Command['type']> = new Set(['submit', 'retry', 'putToken']);
 
-/**
- * One manager's copy of the cluster's state. The interface for the rest of the manager; the loop
- * does the work.
- */
+/** One manager's copy of the cluster state: the facade of `Loop` for the rest of the manager. */
 export class Replica {
   readonly config: ManagerConfig;
-  /**
-   * A witness votes and acknowledges, but never leads. Its `state` is always empty, so no request
-   * may be answered from it.
-   */
+  /** A witness votes but never leads. Its `state` is empty and must not serve requests. */
   readonly isWitness: boolean;
   readonly #storage: Storage;
   readonly #transport: PeerTransport;
@@ -54,10 +48,7 @@ export class Replica {
     this.#loop = new Loop(options);
   }
 
-  /**
-   * Loads the state from disk and connects to the other managers. Rejects if the disk's contents
-   * cannot be used.
-   */
+  /** Loads the state and connects to the other managers. Rejects if the data is unusable. */
   async start(): Promise<void> {
     const loop = this.#loop;
     if (loop.phase !== 'new') throw new Error('this replica was started before; make a new one');
@@ -89,17 +80,12 @@ export class Replica {
     return this.#loop.machine.finished;
   }
 
-  /**
-   * Null unless this manager leads, and has applied everything that was committed before it led.
-   */
+  /** Null unless this manager leads and has applied all entries of earlier terms. */
   get leadership(): Leadership | null {
     return this.#loop.role.leadership;
   }
 
-  /**
-   * While lost log entries are being restored: up to which index, and what was damaged. Null if the
-   * log is complete.
-   */
+  /** The damage and the last index to restore during a repair. Null if the log is complete. */
   get repair(): { readonly until: LogIndex; readonly damage: string } | null {
     if (!this.#loop.isRepairing) return null;
     return {
@@ -116,18 +102,12 @@ export class Replica {
     return this.#loop.machine.replacing !== null;
   }
 
-  /**
-   * Milliseconds since 1970 by the clocks of most managers, because this machine's clock may be
-   * wrong.
-   */
+  /** Unix time in milliseconds by the majority's clocks, as the local one may be wrong. */
   dateMs(): WallTime {
     return this.#loop.monitor.dateMs();
   }
 
-  /**
-   * The current cluster time, for the age of anything in the state. `state.nowMs` stands still
-   * between log entries.
-   */
+  /** The current cluster time. Use it for ages: `state.nowMs` only advances with the log. */
   clusterMs(): ClusterTime {
     return this.#loop.role.clusterMs();
   }
@@ -240,10 +220,7 @@ export class Replica {
     return isAtLeast(this.#loop.monitor.diskLevel, 'short');
   }
 
-  /**
-   * Resolves when the state here contains everything that was committed before the call (a
-   * linearizable read).
-   */
+  /** A linearizable read barrier: resolves when all earlier commits are applied here. */
   read(): Promise<void> {
     if (this.#loop.phase !== 'running') return Promise.reject(stoppingError());
     const granted = this.#loop.reads.add(this.#clock.nowMs());
@@ -285,7 +262,7 @@ export class Replica {
   /**
    * Hands leadership over, if this manager leads. Resolves with whether it no longer leads: after a
    * round trip or two, at most after two election timeouts. Keeps serving meanwhile: writes wait,
-   * and are then refused with noLeader.
+   * and are then rejected with noLeader.
    */
   async handOver(): Promise<boolean> {
     if (this.#loop.phase !== 'running' || !this.#loop.isLeader) return true;
@@ -299,7 +276,7 @@ export class Replica {
   }
 
   /**
-   * Hands leadership over, refuses new requests, answers what commits within a second, writes the
+   * Hands leadership over, rejects new requests, answers what commits within a second, writes the
    * state to disk, and closes storage and transport.
    */
   stop(): Promise<void> {
@@ -322,10 +299,7 @@ export class Replica {
     await this.#storage.close();
   }
 
-  /**
-   * Waits a moment for proposed blocks to commit, then writes the state to disk, so that the next
-   * start need not apply the log again.
-   */
+  /** Waits briefly for commits, then persists the state so that a restart replays no log. */
   async #drain(): Promise<void> {
     const clock = this.#clock;
     const loop = this.#loop;
@@ -344,7 +318,7 @@ export class Replica {
       clock.nowMs() < deadline
     ) {
       loop.wake();
-      // A real pause, because the turn that starts the write needs the event loop.
+      // A real pause, because the iteration that starts the write needs the event loop.
       await sleep(clock, 1);
     }
   }

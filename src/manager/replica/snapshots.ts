@@ -40,14 +40,11 @@ export interface SnapshotHost {
   /** Called when a stream to `to` has ended. */
   sent(to: ServerId, ok: boolean): void;
   /**
-   * Steps the message into the core, and carries out its effects at once. Returns whether the core
+   * Steps the message into the core, and executes its effects at once. Returns whether the core
    * ordered to install the staged snapshot.
    */
   install(message: InstallSnapshot): boolean;
-  /**
-   * A write of the stage failed, or the own state cannot be read: as final as any other
-   * (raft/README.md, R4), though nothing waits for it on the groupCommit.
-   */
+  /** Staging or reading the state failed. Fatal like any disk error (raft/README.md, R4). */
   diskFailed(error: StorageError): void;
 }
 
@@ -61,10 +58,7 @@ export interface SnapshotStats {
   installed: number;
 }
 
-/**
- * How long the sender keeps the snapshot of a broken stream, to continue it. It keeps deleted
- * records on the disk.
- */
+/** How long the sender keeps a snapshot for resuming. It pins deleted records on disk. */
 const READER_TTL_MS = 30_000;
 /** How long the receiver keeps what it has staged of a broken stream. */
 const STAGE_TTL_MS = 60_000;
@@ -78,7 +72,7 @@ interface Outgoing {
   readonly bare: boolean;
   reader: SnapshotReader | null;
   failures: number;
-  /** Whether a stream is under way, or the pause before it. */
+  /** Whether a stream is in progress, or the pause before it. */
   busy: boolean;
   /** Ends the pause, or closes a reader that is no longer needed. */
   timer: Timer | null;
@@ -114,9 +108,7 @@ export class Snapshots {
     this.#host = host;
   }
 
-  /**
-   * Whether a snapshot is being sent, or may be continued soon. The log after it is needed then.
-   */
+  /** Whether a snapshot is being sent or may be resumed, so that the log after it is needed. */
   get sending(): boolean {
     for (const { busy, reader } of this.#outgoing.values())
       if (busy || reader !== null) return true;
@@ -243,7 +235,7 @@ export class Snapshots {
       snapshot: meta,
     };
     if (meta.index <= current.commit) {
-      // The snapshot has nothing new. The core answers with its own position.
+      // The snapshot has nothing new. The core responds with its own position.
       host.install(message);
       for await (const _ of chunks) break;
       return true;
@@ -297,10 +289,7 @@ export class Snapshots {
     }
   }
 
-  /**
-   * Continues the kept stage if its first chunk is the same, so that it is the same snapshot; else
-   * begins a new one.
-   */
+  /** Resumes the kept stage if its first chunk matches, and otherwise starts a new one. */
   async #openStage(
     meta: SnapshotMeta,
     first: Uint8Array,
@@ -383,7 +372,7 @@ export async function restoreState(
   return restore.finish();
 }
 
-/** Throws TooOldError if this build does not know what counts in the cluster. */
+/** Throws TooOldError if this build does not support the cluster's version. */
 export function requireSupportedVersion({ version }: ClusterState, versions: Versions): void {
   if (version.number > newestOf(versions))
     throw new TooOldError(formatTooOld(newestOf(versions), version));

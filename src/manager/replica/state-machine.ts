@@ -29,10 +29,7 @@ export class StateMachine {
   term: Term;
   entriesApplied = 0;
   commandsApplied = 0;
-  /**
-   * The snapshot that is replacing the state, from the order to install it until it is in memory.
-   * Committed entries wait meanwhile.
-   */
+  /** The snapshot being installed, until it is in memory. Committed entries wait meanwhile. */
   replacing: SnapshotMeta | null = null;
   readonly writer: StateWriter;
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
@@ -95,10 +92,7 @@ export class StateMachine {
     return applied;
   }
 
-  /**
-   * Returns null while a snapshot replaces the state, because the old state must not be written
-   * over it.
-   */
+  /** Returns null while a snapshot is installed, which the old state must not overwrite. */
   takeWrite(): StateWrite | null {
     return this.replacing === null ? this.writer.take(this.state, this.index, this.term) : null;
   }
@@ -111,9 +105,7 @@ export class StateMachine {
     for (const entry of entries) this.#backlog.push(entry);
   }
 
-  /**
-   * Loads the installed snapshot `meta` into memory. Resolves with the entries that were held back.
-   */
+  /** Loads the installed snapshot into memory. Resolves with the entries held back. */
   async replace(meta: SnapshotMeta): Promise<Entry[]> {
     this.state = await restoreState(this.#storage, this.#empty(), this.#versions);
     this.index = meta.index;

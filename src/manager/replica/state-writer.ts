@@ -39,10 +39,7 @@ export class StateWriter {
   durable: SnapshotMeta;
   /** The configuration at the position of the state in memory. */
   #configuration: Configuration;
-  /**
-   * The last applied entry that changed something to write. A noop changes nothing, so the state in
-   * memory may be at a later index.
-   */
+  /** The last applied entry that needs a write. Noops may have been applied after it. */
   #changedIndex: LogIndex;
   readonly #clock: Clock;
   readonly #random: Random;

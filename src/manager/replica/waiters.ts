@@ -2,10 +2,7 @@ import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Clock, Timer } from '../../clock.js';
 
-/**
- * Callers that wait until something happens to a task. Works on every manager, because followers
- * apply too.
- */
+/** Callers that wait for an event of a task. Works on followers too. */
 export class TaskWaiters {
   readonly #clock: Clock;
   readonly #max: number;
@@ -25,10 +22,7 @@ export class TaskWaiters {
     return this.#count >= this.#max;
   }
 
-  /**
-   * Resolves on the next `wake` for this task, after `ms`, or on abort. The caller must look at the
-   * state again.
-   */
+  /** Resolves on `wake` for this task, after `ms`, or on abort. Recheck the state afterwards. */
   wait(taskId: TaskId, ms: number, signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
       let timer: Timer | null = null;
@@ -68,7 +62,7 @@ export class TaskWaiters {
   }
 }
 
-/** Callers that wait for further entries in the record of changes. */
+/** Callers that wait for further entries in the event log. */
 export class EventWaiters {
   readonly #clock: Clock;
   readonly #waiting = new Set<() => void>();

@@ -1,5 +1,5 @@
 /**
- * Every change that a person can make through the API is in the record of changes, with its author.
+ * Every change that a person can make through the API is in the event log, with its author.
  * Uses virtual time.
  */
 import t from 'tap';
@@ -131,7 +131,7 @@ t.test('each route that changes something is recorded with its caller', async (t
   t.equal(
     changes.length,
     Object.keys(steps).length - 1,
-    'everything except submits is in the record of changes by people',
+    'everything except submits is in the event log by people',
   );
   const { changes: seen } = await sim.wait(
     sim.call(

@@ -1,4 +1,4 @@
-/** A backup contains everything acknowledged before it was made. An incomplete file is refused. */
+/** A backup contains everything acknowledged before it was made. An incomplete file is rejected. */
 import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { mkdtemp, readdir, rm } from 'node:fs/promises';
@@ -69,7 +69,7 @@ t.test('a backup file round-trips, and is valid gzip', async (t) => {
   t.match(text, /sha256 [0-9a-f]{64}\n$/);
 });
 
-t.test('a backup file that is truncated or has a flipped bit is refused', async (t) => {
+t.test('a backup file that is truncated or has a flipped bit is rejected', async (t) => {
   const directory = await folder(t);
   const file = join(directory, 'b');
   await saveBackup(file, packBackup(HEAD, from([Buffer.from('a chunk')])));

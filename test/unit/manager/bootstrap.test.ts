@@ -1,5 +1,5 @@
 /**
- * Founding a cluster, while three managers start, are cut off and return with empty disks in any
+ * Bootstrapping a cluster, while three managers start, are cut off and return with empty disks in any
  * order.
  */
 import fc from 'fast-check';
@@ -32,7 +32,7 @@ const own = (name: string, more: Partial<LocalState> = {}): LocalState => ({
 const sendRequest = (who: LocalState, ...responses: [string, PeerState][]): BootstrapDecision => decideBootstrap(who, new Map(responses));
 
 t.test(
-  'the manager with the smallest name founds the cluster, once all others have durably agreed',
+  'the manager with the smallest name bootstraps the cluster, once all others have durably agreed',
   async (t) => {
     t.match(sendRequest(own('m1'), ['m2', blank()], ['m3', blank('m1')]), {
       action: 'wait',
@@ -41,7 +41,7 @@ t.test(
     t.same(sendRequest(own('m2'), ['m1', blank()], ['m3', blank()]), { action: 'follow', seed: 'm1' });
     t.match(sendRequest(own('m2', { follows: 'm1' }), ['m1', blank()], ['m3', blank()]), {
       action: 'wait',
-      text: /m1 will found/,
+      text: /m1 will bootstrap/,
     });
     t.same(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', blank('m1')]), { action: 'bootstrap' });
     t.same(sendRequest(own('m1', { expects: ['m1'] })), { action: 'bootstrap' }, 'alone');
@@ -49,7 +49,7 @@ t.test(
 );
 
 t.test(
-  'no cluster is founded while some manager may remember an existing one (trap A59)',
+  'no cluster is bootstrapped while some manager may remember an existing one (trap A59)',
   async (t) => {
     t.match(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', silent]), {
       action: 'wait',
@@ -86,7 +86,7 @@ t.test(
           : { kind: 'ok', answer: responses[route] },
     } as unknown as CallPort;
     t.match(await createJoinIntent(call, 'http://m1', false, systemRandom), {
-      joins: { clusterId: 'c', addresses: ['http://m1', 'http://m2'] },
+      joinTarget: { clusterId: 'c', addresses: ['http://m1', 'http://m2'] },
       witness: false,
     });
     delete responses['listManagers'];
@@ -101,7 +101,7 @@ t.test(
 );
 
 t.test(
-  'no order of probes, crashes and wiped disks founds a second cluster after one has accepted work',
+  'no order of probes, crashes and wiped disks bootstraps a second cluster after one has accepted work',
   async (t) => {
     const step = fc.record({
       who: fc.nat(2),
@@ -142,7 +142,7 @@ t.test(
             else if (decision.action === 'join')
               disk.cluster = disks.find(({ name }) => name === decision.via)?.cluster ?? null;
             else if (decision.action === 'bootstrap') {
-              if (open.size > 0) throw new Error(`${disk.name} founds beside ${[...open]}`);
+              if (open.size > 0) throw new Error(`${disk.name} bootstraps beside ${[...open]}`);
               bootstrapped += 1;
               disk.cluster = `c${bootstrapped}`;
             }

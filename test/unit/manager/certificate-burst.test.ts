@@ -10,7 +10,7 @@ import { systemRandom as random } from '../../../src/random.js';
 import { ManualClock } from '../../manual-clock.js';
 
 t.test(
-  'a burst of requests for certificates is signed one per pass of the event loop, and its excess is refused',
+  'a burst of requests for certificates is signed one per pass of the event loop, and its excess is rejected',
   async (t) => {
     const clock = new ManualClock();
     const state = newState();

@@ -62,7 +62,7 @@ async function judged(
 }
 
 t.test(
-  'two certificate authorities with the same name are both trusted, in either order',
+  'two CAs with the same name are both trusted, in either order',
   async (t) => {
     t.equal(
       new X509Certificate(first.certificate).subject,
@@ -75,13 +75,13 @@ t.test(
     t.equal(
       await judged([by(second)], [first]),
       'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
-      'an unknown certificate authority is not trusted',
+      'an unknown CA is not trusted',
     );
   },
 );
 
 t.test(
-  'a client that knows only the first certificate authority trusts the third, because each is signed by its predecessor',
+  'a client that knows only the first CA trusts the third, because each is signed by its predecessor',
   async (t) => {
     t.equal(await judged([by(third), ...chainOf([first, second, third])], [first]), null);
     t.equal(await judged([by(third), ...chainOf([first, second, third])], [second]), null);

@@ -109,7 +109,7 @@ t.test('a new leader invites its workers a few at a time, over their open lines'
 });
 
 t.test(
-  'a worker that asks before its turn gets an answer, and keeps its line and its place in the queue',
+  'a worker that asks before its turn gets a response, and keeps its connection and its place in the queue',
   async (t) => {
     const { clock, leading, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
     leading.word = { term: 4, address: 'http://a:1', ready: true };
@@ -341,7 +341,7 @@ t.test(
 );
 
 t.test(
-  'an assignment is sent at once, or with the answer to the report that caused it',
+  'an assignment is sent at once, or with the response to the report that caused it',
   async (t) => {
     let give: (line: AssignmentLine) => void = () => {};
     let response: (verdicts: object) => void = () => {};
@@ -370,7 +370,7 @@ t.test(
     await settle();
     give(HEARTBEAT);
     await settle();
-    t.match([received.length, state.flushes], [3, 1], 'the answer is due');
+    t.match([received.length, state.flushes], [3, 1], 'the response is due');
     response({});
     await settle();
     give(HEARTBEAT);

@@ -100,7 +100,7 @@ t.test(
   },
 );
 
-t.test('a request refused before its handler gets a problem with a precise detail', async (t) => {
+t.test('a request rejected before its handler gets a problem with a precise detail', async (t) => {
   const { server, base, calls } = await serve(
     {},
     { limits: { ...DEFAULT_LIMITS, bodyBytesMax: 600 << 10 } },
@@ -491,7 +491,7 @@ t.test('a request refused before its handler gets a problem with a precise detai
 });
 
 t.test(
-  'handler refusals keep their status and code, retryAfterMs becomes Retry-After, and unexpected errors are not exposed',
+  'handler rejections keep their status and code, retryAfterMs becomes Retry-After, and unexpected errors are not exposed',
   async (t) => {
     let failure: unknown = null;
     const { server, base, logger } = await serve({
@@ -520,7 +520,7 @@ t.test(
       t.equal(response.headers['retry-after'], seconds);
       t.equal((JSON.parse(response.text) as Problem).retryAfterMs, ms);
     }
-    t.equal(logger.lines.length, 0, 'refusals are not logged');
+    t.equal(logger.lines.length, 0, 'rejections are not logged');
     failure = new TypeError('secret of the inside');
     const response = await sendRequest(base, 'GET', '/v1/nodes/n');
     isProblem(t, response, 'internal', /getNode failed/);
@@ -733,7 +733,7 @@ t.test('invalid HTTP gets an HTTP error, and the number of connections is limite
   );
   const both = await raw('GET /v1/leader HTTP/1.1\r\nhost: localhost\r\n\r\nnonsense\r\n\r\n');
   t.match(both, /^HTTP\/1\.1 200 .*answerOf/s, 'the valid request is answered');
-  t.notMatch(both, /400/, 'the error for the garbage after it is not mistaken for its answer');
+  t.notMatch(both, /400/, 'the error for the garbage after it is not mistaken for its response');
   const stubborn = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => {});
   let cutOff = false;
   stubborn.on('close', () => {

@@ -1,5 +1,5 @@
 /**
- * Runs every API read on an idle cluster: no answer may wait for the next write. Uses virtual time.
+ * Runs every API read on an idle cluster: no response may wait for the next write. Uses virtual time.
  */
 import t, { type Test } from 'tap';
 import type { routes } from '../../../src/protocol/routes.js';

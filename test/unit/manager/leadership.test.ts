@@ -62,12 +62,12 @@ t.test(
       unknown.includes('outcomeUnknown'),
       `the outcome of the write in flight is unknown: ${[...new Set(unknown)]}`,
     );
-    t.ok(unknown.includes('noLeader'), 'later writes were refused');
+    t.ok(unknown.includes('noLeader'), 'later writes were rejected');
     t.equal(first.replica.leadership, null, 'the old leader has stepped down');
     t.equal(
       await sim.codeOf(sim.call(first, 'getTask', { params: { id: 't0' } })),
       'noLeader',
-      'it refuses linearizable reads',
+      'it rejects linearizable reads',
     );
     t.equal(
       (
@@ -153,7 +153,7 @@ t.test(
         code: 'noLeader',
         message: `the leader is m${first.replica.leaderId} at http://m${first.replica.leaderId}`,
       },
-      'writes during the transfer are refused once there is a new leader',
+      'writes during the transfer are rejected once there is a new leader',
     );
     stopped = true;
     await sim.wait(Promise.all(writers));
@@ -211,7 +211,7 @@ t.test(
     const startedAt = sim.scheduler.nowMs;
     t.equal(await sim.codeOf(first.replica.stop()), 'ok');
     t.ok(sim.scheduler.nowMs - startedAt < 2 * electionTicks * tickMs + 1500);
-    t.equal(await sim.codeOf(waiting), 'shuttingDown', 'the waiting write was refused');
+    t.equal(await sim.codeOf(waiting), 'shuttingDown', 'the waiting write was rejected');
     t.equal(first.replica.stats.transfers, 1);
     sim.network.heal();
     first.up = false;
@@ -266,7 +266,7 @@ t.test(
     const { term } = first.replica.status();
     writeMs = 300;
     const stop = one.replica.stop();
-    t.equal(one.replica.isStopping, false, 'it starts stopping on the next turn');
+    t.equal(one.replica.isStopping, false, 'it starts stopping on the next iteration');
     await sim.elapse(1);
     t.equal(one.replica.isStopping, true);
     let gone = false;
@@ -373,7 +373,7 @@ async function traced() {
 }
 
 t.test(
-  "appends are flushed before the leader's own write starts, or at the end of the turn if a write is in flight",
+  "appends are flushed before the leader's own write starts, or at the end of the iteration if a write is in flight",
   async (t) => {
     const { sim, steps, stepsOf } = await traced();
     const { leader } = sim;
@@ -405,7 +405,7 @@ t.test('a follower acknowledges a completed write before it starts the next one'
 });
 
 t.test(
-  'proposals that are not yet in the log are refused as soon as leadership is lost',
+  'proposals that are not yet in the log are rejected as soon as leadership is lost',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3, raft: { maxUncommittedCount: 2 } });
     const { leader } = sim;

@@ -199,7 +199,7 @@ t.test(
   },
 );
 
-t.test('a task retried after the alive tasks were read is listed exactly once', async (t) => {
+t.test('a task retried after the unfinished tasks were read is listed exactly once', async (t) => {
   for (const order of ['newest', 'oldest']) {
     const { sim, leader } = await filled();
     const { storagePort: storage } = leader.replica;

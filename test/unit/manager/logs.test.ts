@@ -25,7 +25,7 @@ class FakeWorker {
         const { requestId, log } = JSON.parse(text) as { requestId: number; log: LogQuestion };
         this.asked.push(log);
         const response = this.#answer(log);
-        // Without new output, it answers at the timeout.
+        // Without new output, it responds at the timeout.
         const waitMs =
           response !== null && response.to === response.from && !response.over ? log.waitMs : 0;
         manager.process.at(waitMs + 0.5, 'told', () =>

@@ -87,7 +87,7 @@ t.test(
 );
 
 t.test(
-  'an empty manager founds no new cluster once a worker or client has asked it for an existing one',
+  'an empty manager bootstraps no new cluster once a worker or client has asked it for an existing one',
   async (t) => {
     const ports = await Promise.all([freePort(), freePort(), freePort()]);
     const directory = await mkdtemp(join(tmpdir(), 'quorate-asked-'));

@@ -1,6 +1,6 @@
 /**
  * The members of the cluster: how the leader reconciles the membership, and which requests it
- * refuses.
+ * rejects.
  */
 import t from 'tap';
 import type { Configuration, TargetMembership } from '../../../raft/entry.js';
@@ -261,7 +261,7 @@ t.test('expected managers get their ids before they join', async (t) => {
 });
 
 t.test(
-  'requests that would lose the quorum are refused, with advice on what to do first',
+  'requests that would lose the quorum are rejected, with advice on what to do first',
   async (t) => {
     const now = configuration([1, 2, 3], book([entry(1), entry(2), entry(3)]));
     t.match(remove('m3')(now, facts([3])), {

@@ -78,7 +78,7 @@ t.test(
   },
 );
 
-t.test('our metric rules refuse what promtool refuses', async (t) => {
+t.test('our metric rules reject what promtool rejects', async (t) => {
   t.same(
     faultsOf(
       '# HELP quorate_a Late\n# TYPE quorate_a gauge\nquorate_a{quantile="1"} 1\n# TYPE quorate_b counter\nquorate_b 1\n',

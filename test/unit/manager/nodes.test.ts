@@ -365,7 +365,7 @@ t.test(
     t.equal(
       await sim.codeOf(register({ id: 'virtual', era: '2.apart' })),
       'wrongCluster',
-      'an era from a separate recovery is refused',
+      'an era from a separate recovery is rejected',
     );
     t.same(overrides, []);
     t.equal(await sim.codeOf(register({ id: 'virtual', era: '3.new' })), 'eraOver');

@@ -95,7 +95,7 @@ const turnEnds = (): Promise<void> =>
     setImmediate(done);
   });
 
-t.test('written data is sent once: at the end of the turn, or immediately on flush', async (t) => {
+t.test('written data is sent once: at the end of the iteration, or immediately on flush', async (t) => {
   const listener = createServer((socket) => socket.on('data', () => {}).on('error', () => {}));
   await new Promise<void>((done) => {
     listener.listen(0, '127.0.0.1', done);
@@ -109,19 +109,19 @@ t.test('written data is sent once: at the end of the turn, or immediately on flu
   t.equal(socket.bytesWritten, 0, 'not yet: more may come');
   connection.flush();
   const flushed = socket.bytesWritten;
-  t.ok(flushed > 0, 'before the turn ends');
+  t.ok(flushed > 0, 'before the iteration ends');
   await turnEnds();
   t.equal(socket.bytesWritten, flushed, 'it is not sent again');
   connection.write('keepalive');
   await turnEnds();
-  t.ok(socket.bytesWritten > flushed, 'at the end of the turn');
+  t.ok(socket.bytesWritten > flushed, 'at the end of the iteration');
   connection.close('done');
   await new Promise((done) => {
     listener.close(done);
   });
 });
 
-t.test('endpoints are parsed, and invalid ones are refused', async (t) => {
+t.test('endpoints are parsed, and invalid ones are rejected', async (t) => {
   t.same(parseEndpoint('127.0.0.1:7201'), { host: '127.0.0.1', port: 7201 });
   t.same(parseEndpoint('[::1]:7201'), { host: '::1', port: 7201 });
   t.same(parseEndpoint('manager-1.example:0'), { host: 'manager-1.example', port: 0 });

@@ -107,7 +107,7 @@ async function server(
 }
 
 /**
- * Writes `bytes` to a raw socket. Returns the frames of the answer, and whether the peer closed the
+ * Writes `bytes` to a raw socket. Returns the frames of the response, and whether the peer closed the
  * connection.
  */
 class Raw {
@@ -141,7 +141,7 @@ class Raw {
 }
 
 t.test(
-  'each handshake refusal has a code, says what to do, is counted, and is logged once',
+  'each handshake rejection has a code, says what to do, is counted, and is logged once',
   async (t) => {
     const { transport, logger, messages } = await server();
     const cases: [string, Uint8Array][] = [
@@ -208,7 +208,7 @@ t.test(
     ] as [string, Uint8Array][]) {
       const raw = new Raw(transport.address, bytes);
       await until(() => raw.ended, `${code}: the connection ends`);
-      t.equal(raw.frames.length, 0, 'no answer to garbage');
+      t.equal(raw.frames.length, 0, 'no response to garbage');
       expected.set(code, 1);
     }
     t.same(new Map(Object.entries(transport.stats.rejected)), expected, 'counted by reason');
@@ -376,7 +376,7 @@ t.test('a silent link is closed, even if TCP reports no error', async (t) => {
 });
 
 /**
- * The answer that server 2 gets for this start. Retries until the connection of its previous start
+ * The response that server 2 gets for this start. Retries until the connection of its previous start
  * has closed.
  */
 async function responseTo(transport: TcpTransport, number: number, nonce: string): Promise<string> {
@@ -396,7 +396,7 @@ async function responseTo(transport: TcpTransport, number: number, nonce: string
 }
 
 t.test(
-  'a second process of the same server is refused while the first is connected (trap A7)',
+  'a second process of the same server is rejected while the first is connected (trap A7)',
   async (t) => {
     const { transport } = await server();
     const first = new Raw(
@@ -422,7 +422,7 @@ t.test(
 );
 
 t.test(
-  'a disk that was copied or rolled back is refused, even after the refusing manager restarts',
+  'a disk that was copied or rolled back is rejected, even after the rejecting manager restarts',
   async (t) => {
     const directory = await mkdtemp(join(tmpdir(), 'quorate-peers-'));
     t.teardown(() => rm(directory, { recursive: true, force: true }));

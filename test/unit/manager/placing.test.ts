@@ -1,5 +1,5 @@
 /**
- * A leader reassigns a slot in the block that frees it, and assigns a new task in the block that
+ * A leader reassigns a slot in the batch that frees it, and assigns a new task in the batch that
  * submits it.
  */
 import t from 'tap';
@@ -12,7 +12,7 @@ const ended = (manager: VirtualManager, ...ids: string[]) =>
   ids.map((taskId) => ({ taskId, epoch: getTask(manager, taskId)?.epoch, state: 'succeeded' }));
 
 t.test(
-  'a task that fits is assigned in the block that submits it, and reaches its worker after one commit',
+  'a task that fits is assigned in the batch that submits it, and reaches its worker after one commit',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
     const { leader } = sim;
@@ -22,7 +22,7 @@ t.test(
     await sim.until(() => reader.lines.at(-1)?.type === 'set', 'the worker hears what it has');
     const batches = leader.replica.stats.proposals.batches;
     const { revision, state } = await sim.wait(sim.submit(leader, { id: 'a' }));
-    t.equal(state, 'pending', 'the answer shows the state at submission');
+    t.equal(state, 'pending', 'the response shows the state at submission');
     t.match(getTask(leader, 'a'), { state: 'assigned', revision });
     t.equal(leader.replica.stats.proposals.batches, batches + 1);
     await sim.until(() => reader.ofType('change').length > 0, 'the worker hears it');
@@ -118,7 +118,7 @@ t.test(
     t.equal(
       new Set(ids.slice(4, 8).map((id) => getTask(leader, id)?.revision)).size > 1,
       true,
-      'by more than one block',
+      'by more than one batch',
     );
     sim.checkAll();
   },

@@ -28,7 +28,7 @@ function log(responses: AppendResult[] = []): { blocks: Block[]; pack: (proposal
 }
 
 t.test(
-  'proposals: are packed in order, answered separately, and refused beyond the limits',
+  'proposals: are packed in order, answered separately, and rejected beyond the limits',
   async (t) => {
     const proposals = new Proposals({ maxCommands: 5, maxBytes: 1000, timeoutMs: 100 });
     const { blocks: batches, pack } = log();
@@ -44,7 +44,7 @@ t.test(
         batch.commands.map((command) => (command as { taskId: string }).taskId).join(''),
       ),
       ['abcwi'],
-      'one block',
+      'one batch',
     );
     t.same([proposals.pendingCommands, proposals.pendingBytes], [5, 5030]);
     const inFlight = proposals.take(logIndex(1), term(1));
@@ -73,7 +73,7 @@ t.test(
 );
 
 t.test(
-  'proposals: large ones get their own blocks, a block waits while the log is busy, and a refused block is not applied',
+  'proposals: large ones get their own batches, a batch waits while the log is busy, and a rejected batch is not applied',
   async (t) => {
     const proposals = new Proposals({ maxCommands: 100, maxBytes: 1 << 30, timeoutMs: 100 });
     const { blocks: batches, pack } = log([{ index: logIndex(1), term: term(1) }, 'busy']);
@@ -82,7 +82,7 @@ t.test(
     t.equal(batches.length, 2, 'the second was packed, and found the log busy');
     t.equal(proposals.ready, false, 'it is not retried immediately');
     t.equal(pack(proposals), true);
-    t.equal(batches.length, 3, 'the waiting block is offered again unchanged');
+    t.equal(batches.length, 3, 'the waiting batch is offered again unchanged');
     t.equal(proposals.batchesInFlight, 3);
 
     const rejected = new Proposals({ maxCommands: 100, maxBytes: 1 << 30, timeoutMs: 100 });
@@ -95,14 +95,14 @@ t.test(
 );
 
 t.test(
-  'proposals: when some writers of a block time out, each of the others gets the outcomes of its own commands',
+  'proposals: when some writers of a batch time out, each of the others gets the outcomes of its own commands',
   async (t) => {
     const counts = [2, 1, 3, 1];
     for (const busy of [false, true]) {
       for (let gaveUp = 0; gaveUp <= counts.length; gaveUp += 1) {
         const proposals = new Proposals({ maxCommands: 100, maxBytes: 1 << 30, timeoutMs: 100 });
         let number = 0;
-        // The id of each command gives its position in the block.
+        // The id of each command gives its position in the batch.
         const writers = counts.map((count, at) => {
           const ids = Array.from({ length: count }, () => `${++number}`);
           return { ids, seen: track(proposals.add(ids.map(submit), 1, 'client', at * 10)) };
@@ -171,13 +171,13 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
   );
   proposals.rejected(logIndex(7), term(2));
   await tick();
-  t.equal(queued.text, 'noLeader', 'it never reached the log, so it is refused');
+  t.equal(queued.text, 'noLeader', 'it never reached the log, so it is rejected');
   t.equal(third.text, 'waiting', 'an entry of another term is a different entry');
   proposals.rejected(logIndex(7), term(1));
   t.equal(
     proposals.take(logIndex(5), term(1)) === null,
     false,
-    'a block committed in its own term is answered',
+    'a batch committed in its own term is answered',
   );
   t.equal(proposals.take(logIndex(6), term(3)), null, 'another entry has replaced it');
   await tick();
@@ -190,7 +190,7 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
   t.same(
     [again.text, truncated.text, replaced.text],
     ['outcomeUnknown', 'outcomeUnknown', 'waiting'],
-    'a new block at the same index means that the old one is lost',
+    'a new batch at the same index means that the old one is lost',
   );
   t.not(proposals.take(logIndex(9), term(7)), null);
 
@@ -255,7 +255,7 @@ t.test(
     reads.granted(2, true, logIndex(1));
     reads.applied(logIndex(100));
     await tick();
-    t.equal(c.text, 'waiting', 'an answer to the previous round is ignored (trap A45)');
+    t.equal(c.text, 'waiting', 'a response to the previous round is ignored (trap A45)');
     reads.granted(3, false, logIndex(0));
     await tick();
     t.equal(c.text, 'noLeader');

@@ -163,7 +163,7 @@ t.test(
     t.notMatch(
       content,
       /PRIVATE KEY/,
-      'the key of the certificate authority is not stored in the clear',
+      'the key of the CA is not stored in the clear',
     );
     const { epoch, session } = old.replica.state;
     await client.submit({ id: 'later', run });
@@ -220,7 +220,7 @@ t.test(
 );
 
 t.test(
-  'without the recovery key a new certificate authority is used, and a truncated state leaves an empty directory',
+  'without the recovery key a new CA is used, and a truncated state leaves an empty directory',
   async (t) => {
     const fixture = await open(t);
     const { folder } = fixture;
@@ -245,7 +245,7 @@ t.test(
     await t.rejects(
       restore({ ...backup, head: { ...backup.head, clusterVersion: 99 } }, how),
       { code: 'backupFormat' },
-      'a backup of a newer cluster version is refused',
+      'a backup of a newer cluster version is rejected',
     );
     t.notOk(existsSync(data), 'nothing was touched');
     await t.rejects(restore(broken, how), { message: 'the disk broke' });

@@ -23,7 +23,7 @@ const results: SubmitResult[] = [
   done('d', { state: null }),
 ];
 
-t.test('submit answers match JSON.stringify for one, many, no and refused tasks', async (t) => {
+t.test('submit answers match JSON.stringify for one, many, no and rejected tasks', async (t) => {
   for (const one of results) t.equal(textOf('submitTasks', one), JSON.stringify(one), one.id);
   t.equal(textOf('submitTasks', { results }), JSON.stringify({ results }));
   t.equal(

@@ -91,7 +91,7 @@ t.test(
   },
 );
 
-t.test('an invalid schedule is refused, with the field and the reason', async (t) => {
+t.test('an invalid schedule is rejected, with the field and the reason', async (t) => {
   const sim = await VirtualCluster.open({ wallStartMs: Date.parse('2027-01-01T00:00Z') });
   const rejected = async (body: Partial<ScheduleBody>, message: RegExp): Promise<void> => {
     await t.rejects(put(sim, body), { code: 'invalidRequest', message });

@@ -1,4 +1,4 @@
-/** The peer port over TLS: the transport contract, and which certificates are refused. */
+/** The peer port over TLS: the transport contract, and which certificates are rejected. */
 import { generateKeyPairSync } from 'node:crypto';
 import t, { type Test } from 'tap';
 import { logIndex, serverId, term } from '../../../raft/ids.js';
@@ -121,7 +121,7 @@ for (const [what, keys, code] of [
   [
     'a certificate of another authority',
     getKeys(2, { by: makeAuthority(systemRandom, 'c', Date.now(), null) }),
-    /certificateForeign.*not signed by the authority/,
+    /certificateForeign.*not signed by the CA/,
   ],
   [
     'one that is over its time',

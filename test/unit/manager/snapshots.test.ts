@@ -180,18 +180,18 @@ t.test(
 );
 
 t.test(
-  "a witness is sent only the metadata, and witnesses and full managers refuse each other's snapshots",
+  "a witness is sent only the metadata, and witnesses and full managers reject each other's snapshots",
   async (t) => {
     const { from, to, link } = await pair(t);
     const { storage } = to;
     from.snapshots.send(serverId(2), from.term, true);
     await ended(from, 1);
-    t.same([from.sent, to.installed], [[false], []], 'a full manager refuses an empty state');
+    t.same([from.sent, to.installed], [[false], []], 'a full manager rejects an empty state');
     link.to = new Side(2, storage, new Link(), true);
     from.snapshots.send(serverId(2), from.term, false);
     from.clock.jump(10_000);
     await ended(from, 2);
-    t.same([from.sent, link.to.installed], [[false, false], []], 'a witness refuses the data');
+    t.same([from.sent, link.to.installed], [[false, false], []], 'a witness rejects the data');
     t.same(await state(storage), {});
     from.snapshots.send(serverId(2), from.term, true);
     from.clock.jump(10_000);
@@ -255,7 +255,7 @@ t.test(
   },
 );
 
-t.test('a refused snapshot is retried with a growing backoff, up to five seconds', async (t) => {
+t.test('a rejected snapshot is retried with a growing backoff, up to five seconds', async (t) => {
   const { from, link } = await pair(t);
   link.breakAfter = 0;
   const pauses: number[] = [];

@@ -35,7 +35,7 @@ function manager(): { starts: BootCounters; outdated: ServerId[][]; saved: () =>
 }
 
 t.test(
-  'a manager that missed a later start refuses an old copy of the disk once a peer has told it',
+  'a manager that missed a later start rejects an old copy of the disk once a peer has told it',
   async (t) => {
     const { starts, outdated, saved } = manager();
     starts.record(C, start(3));
@@ -51,7 +51,7 @@ t.test(
       'the newest start need not wait for the previous connection to close',
     );
     release();
-    t.equal(starts.check(C, start(4)), 'older', 'the next start of the old copy is refused too');
+    t.equal(starts.check(C, start(4)), 'older', 'the next start of the old copy is rejected too');
     starts.learn(told(start(6)));
     t.same(outdated.at(-1), [], 'nobody is connected');
     t.equal(saved(), 3);

@@ -93,7 +93,7 @@ t.test(
 );
 
 t.test(
-  'managers that apply the same blocks persist at different times, between two thirds of the interval and all of it',
+  'managers that apply the same batches persist at different times, between two thirds of the interval and all of it',
   async (t) => {
     const begin = {
       index: logIndex(0),

@@ -3,7 +3,7 @@ import t from 'tap';
 import type { QuorateError } from '../../../src/protocol/errors.js';
 import { VirtualCluster, succeeded } from './helpers.js';
 
-t.test('a full queue refuses submits at once, but reports still pass', async (t) => {
+t.test('a full queue rejects submits at once, but reports still pass', async (t) => {
   const sim = await VirtualCluster.open({ limits: { pendingCommandsMax: 100 } });
   const { leader } = sim;
   const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 200 }));

@@ -111,7 +111,7 @@ t.test(
       `batches of ${sizes.join(', ')}`,
     );
 
-    // Send one line at a time and wait for its answer: no line may be held back to fill a batch.
+    // Send one line at a time and wait for its response: no line may be held back to fill a batch.
     const request = httpRequest(base, { method: 'POST', path: '/v1/tasks', headers: ndjson });
     request.write(`${line('one')}\n`);
     const [response] = (await once(request, 'response')) as [import('node:http').IncomingMessage];
@@ -139,7 +139,7 @@ t.test(
   },
 );
 
-t.test('NDJSON submit: a body that breaks off ends the answer without adding to it', async (t) => {
+t.test('NDJSON submit: a body that breaks off ends the response without adding to it', async (t) => {
   const { server, port } = await serve();
   const socket = connect(port, '127.0.0.1').setEncoding('utf8');
   let text = '';
@@ -185,7 +185,7 @@ t.test(
     t.same(
       results.map((result) => result.id),
       Array.from({ length: 4000 }, (_, at) => `t${at}`),
-      'every line has its answer',
+      'every line has its response',
     );
     const taken4000 = results.filter((result) => result.error === null).length;
     t.ok(taken4000 > 0 && taken4000 < 4000, `${taken4000} taken`);

@@ -195,7 +195,7 @@ t.test(
 );
 
 t.test(
-  'concurrent proposals share entries and writes and keep their order, and an array gets one answer',
+  'concurrent proposals share entries and writes and keep their order, and an array gets one response',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
     const { leader } = sim;
@@ -343,7 +343,7 @@ t.test(
 );
 
 t.test(
-  'lists: alive tasks come in submission order, then finished ones newest first; filters apply, and results are current',
+  'lists: unfinished tasks come in submission order, then finished ones newest first; filters apply, and results are current',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
     const { leader } = sim;
@@ -435,7 +435,7 @@ t.test(
   },
 );
 
-t.test('a cluster that is being founded accepts no work until it has three voters', async (t) => {
+t.test('a cluster that is being bootstrapped accepts no work until it has three voters', async (t) => {
   const sim = await VirtualCluster.open();
   const { members } = sim.leader.replica;
   const reported = (index: number, minVoters: number): void => {
@@ -471,7 +471,7 @@ t.test('a cursor is valid for one era only', async (t) => {
 });
 
 t.test(
-  'a task that could never run is refused on submit, and the error names the field',
+  'a task that could never run is rejected on submit, and the error names the field',
   async (t) => {
     const sim = await VirtualCluster.open();
     const exec = (more: object) => ({ run: { type: 'exec', argv: ['true'], ...more } });
@@ -550,7 +550,7 @@ t.test(
 );
 
 t.test(
-  'cancel ends a pending task at once and a running one through its worker, is idempotent, and is refused for a finished task',
+  'cancel ends a pending task at once and a running one through its worker, is idempotent, and is rejected for a finished task',
   async (t) => {
     const sim = await VirtualCluster.open();
     const { leader } = sim;
@@ -726,7 +726,7 @@ t.test(
     });
     storage.scanState = async function* (range) {
       yield* scan(range);
-      // The alive tasks have been read, and all but their last group listed.
+      // The unfinished tasks have been read, and all but their last group listed.
       if (++scans === 1) await held;
     };
     const list = sim.call(leader, 'listTasks', { query: { consistency: 'stale' } });

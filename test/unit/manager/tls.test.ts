@@ -50,10 +50,10 @@ interface Fixture {
   readonly manager: RunningManager;
   readonly authority: Authority;
   readonly clusterId: string;
-  /** Returns `code: detail` for a refusal, or 'in' if the caller is admitted. */
+  /** Returns `code: detail` for a rejection, or 'in' if the caller is admitted. */
   ask<Name extends RouteName>(how: Calls, name: Name, input: CallInput<Name>): Promise<string>;
   withToken(token: string): Calls;
-  /** Presents a certificate from this cluster's certificate authority, unless another is given. */
+  /** Presents a certificate from this cluster's CA, unless another is given. */
   certified(
     holder: Partial<CertifiedAs>,
     more?: { readonly by?: Authority; readonly atMs?: number },
@@ -208,7 +208,7 @@ t.test('a manager that has its certificate restarts without its join token', asy
 });
 
 t.test(
-  'a disk prepared by `quorate init` founds its cluster, although --expect names managers that cannot answer yet',
+  'a disk prepared by `quorate init` bootstraps its cluster, although --expect names managers that cannot answer yet',
   async (t) => {
     const { manager } = await open(t, {
       expect: ['m1=127.0.0.1:1', 'm2=127.0.0.1:2', 'm3=127.0.0.1:3'],
@@ -237,7 +237,7 @@ t.test("a worker's certificate is valid for its own node only", async (t) => {
   t.match(await sendRequest(certified({}), 'listTasks', EMPTY_INPUT), /^roleMissing/);
 });
 
-t.test('certificates of another certificate authority or cluster are refused', async (t) => {
+t.test('certificates of another CA or cluster are rejected', async (t) => {
   const { ask: sendRequest, certified, clusterId } = await open(t);
   const stranger = makeAuthority(systemRandom, clusterId, Date.now(), null);
   t.match(
@@ -259,7 +259,7 @@ t.test('certificates of another certificate authority or cluster are refused', a
 });
 
 t.test(
-  'an expired certificate can be renewed unless its token was revoked, and the refusal gives both times',
+  'an expired certificate can be renewed unless its token was revoked, and the rejection gives both times',
   async (t) => {
     const { ask: sendRequest, certified, make, withToken, manager } = await open(t);
     const { id, token } = await make('worker');
@@ -293,7 +293,7 @@ t.test(
 );
 
 t.test(
-  "a worker's token is refused where a manager's is required, and so is a token of another cluster",
+  "a worker's token is rejected where a manager's is required, and so is a token of another cluster",
   async (t) => {
     const { ask: sendRequest, make, withToken } = await open(t);
     const { token } = await make('worker');
@@ -345,7 +345,7 @@ t.test("a forwarded caller identity is trusted only with a manager's certificate
 });
 
 t.test(
-  'the certificate authority is rotated without interruption, and the old one is dropped',
+  'the CA is rotated without interruption, and the old one is dropped',
   async (t) => {
     const { ask: sendRequest, certified, make, withToken, manager, authority: ca } = await open(t);
     const leader = withToken((await make('admin')).token);
@@ -378,7 +378,7 @@ t.test(
 );
 
 t.test(
-  "browsers trust a custom API certificate, and clients that use the cluster's certificate authority are unaffected",
+  "browsers trust a custom API certificate, and clients that use the cluster's CA are unaffected",
   async (t) => {
     const folder = mkdtempSync(join(tmpdir(), 'quorate-pem-'));
     t.teardown(() => rmSync(folder, { recursive: true, force: true }));
@@ -467,7 +467,7 @@ t.test('omitting a flag does not turn off TLS in a cluster that uses it', async 
 });
 
 t.test(
-  'empty managers that met on loopback do not found a cluster over TLS, and the next start says what to do',
+  'empty managers that met on loopback do not bootstrap a cluster over TLS, and the next start says what to do',
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'quorate-tls-'));
     t.teardown(() => rmSync(directory, { recursive: true, force: true }));

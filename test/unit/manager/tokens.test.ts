@@ -29,7 +29,7 @@ import { CALL_MS, EMPTY_INPUT, Trio } from './trio.js';
 t.setTimeout(300_000);
 
 /**
- * Returns the code of the authorization refusal, or 'in'. Other errors in the request are ignored.
+ * Returns the code of the authorization rejection, or 'in'. Other errors in the request are ignored.
  */
 async function tryConnect(
   base: string,
@@ -141,7 +141,7 @@ t.test(
 );
 
 t.test(
-  'while the cluster is being founded, the holder of the first token is told to wait, not refused',
+  'while the cluster is being bootstrapped, the holder of the first token is told to wait, not rejected',
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'quorate-first-'));
     t.teardown(() => rmSync(directory, { recursive: true, force: true }));
@@ -191,7 +191,7 @@ t.test('a route without a declared role is for admins only', async (t) => {
   t.same(needs, ['admin', 'anybody']);
 });
 
-t.test('malformed, foreign and expired tokens are refused', async (t) => {
+t.test('malformed, foreign and expired tokens are rejected', async (t) => {
   const { leader, admin } = await open(t);
   t.equal(await tryConnect(leader, routes.listTasks, 'letmein'), 'tokenUnknown');
   const changed = `${admin.slice(0, -1)}${admin.endsWith('a') ? 'b' : 'a'}`;
@@ -223,7 +223,7 @@ t.test('malformed, foreign and expired tokens are refused', async (t) => {
 });
 
 t.test(
-  'the submit role allows handlers and the execute role also programs; a refused task does not affect the rest of its request',
+  'the submit role allows handlers and the execute role also programs; a rejected task does not affect the rest of its request',
   async (t) => {
     const { leader, make } = await open(t);
     const tasks =
@@ -242,7 +242,7 @@ t.test(
 );
 
 t.test(
-  "a follower accepts a token at once, forwards its holder's identity, and refuses it once it is revoked",
+  "a follower accepts a token at once, forwards its holder's identity, and rejects it once it is revoked",
   async (t) => {
     const { trio, leader, admin, make } = await open(t, 3);
     const follower = trio.at(trio.follower).apiAddress;

@@ -62,7 +62,7 @@ class Inbox implements TransportEvents {
     error: Error | null;
   }[] = [];
   takeSnapshot = true;
-  /** Refuse a snapshot after this many chunks. */
+  /** Reject a snapshot after this many chunks. */
   chunksMax = Infinity;
   /** True while `send` runs, which must not emit events. */
   sending = false;

@@ -127,7 +127,7 @@ export class Trio {
     );
   }
 
-  /** Asks this manager until it gives an answer that `counts` accepts. */
+  /** Asks this manager until it gives a response that `counts` accepts. */
   async ask<Name extends RouteName>(
     at: number,
     name: Name,

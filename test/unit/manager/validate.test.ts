@@ -206,7 +206,7 @@ t.test('a validation error names the field, the expected value and the actual on
     if (text instanceof RegExp) t.match(actual, text);
     else t.equal(actual, text);
   }
-  // Every refusal has an explanation, and no valid input has one.
+  // Every rejection has an explanation, and no valid input has one.
   fc.assert(
     fc.property(
       fc.object({

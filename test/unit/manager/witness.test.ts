@@ -68,7 +68,7 @@ t.test(
           sim.call(witness, 'getTask', { params: { id: 'none' }, query: { consistency } }),
         ),
         'taskNotFound',
-        'the refusal comes from the leader',
+        'the rejection comes from the leader',
       );
     }
     t.match(await sendRequest('explainTask', { params: { id: 'b' } }), { id: 'b' });

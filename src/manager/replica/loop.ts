@@ -23,7 +23,6 @@ import type { DiskRoom } from '../shared/disk-space.js';
 import type { Leadership } from '../leadership/leadership.js';
 import { type AppendResult, Proposals, type ProposalClass } from './proposals.js';
 import { Membership } from './membership.js';
-import { createRaftInit } from './raft-init.js';
 import { Reads } from './reads.js';
 import { noLeaderError, stoppingError } from './errors.js';
 import { createCounters } from './replica-stats.js';
@@ -239,7 +238,18 @@ export class Loop {
   start(): void {
     const { recovered } = this.#storage;
     this.#raft = new Raft(
-      createRaftInit(recovered, this.#config.witness, this.#random),
+      {
+        id: recovered.identity.serverId,
+        hardState: recovered.hardState,
+        snapshot: recovered.base,
+        lastIndex: recovered.lastIndex,
+        lastTerm: recovered.lastTerm,
+        tail: recovered.tail,
+        configurations: recovered.configurations,
+        applied: recovered.applied.index,
+        seed: this.#random.uint32() * 0x20_0000 + (this.#random.uint32() >>> 11), // 53 bits
+        ...(this.#config.witness ? { witness: true } : {}),
+      },
       this.#raftOptions,
     );
     this.members.learnCommitted(recovered.applied.index, recovered.applied.configuration);

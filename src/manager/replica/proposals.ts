@@ -49,6 +49,7 @@ export interface ProposalStats {
 /** The limits of a batch, which is one value on disk and one part of a message. */
 const MAX_BATCH_BYTES = 1 << 20;
 const MAX_BATCH_COMMANDS = 4096;
+const RETRY_AFTER_MS = 250;
 
 /** A proposed batch's position in the log, `busy` to retry later, or `rejected`. */
 export type AppendResult = { readonly index: LogIndex; readonly term: Term } | 'busy' | 'rejected';
@@ -117,7 +118,7 @@ export class Proposals {
             'overloaded',
             `${this.pendingCommands} commands (${this.pendingBytes} bytes) are waiting for their commit, which is the limit of this manager. ` +
               'The request had no effect: send it again later',
-            this.#retryAfterMs(),
+            RETRY_AFTER_MS,
           ),
         );
       }
@@ -369,10 +370,6 @@ export class Proposals {
   #release(proposal: Proposal): void {
     this.pendingCommands -= proposal.commands.length;
     this.pendingBytes -= proposal.bytes;
-  }
-
-  #retryAfterMs(): number {
-    return 250;
   }
 }
 

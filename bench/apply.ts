@@ -5,9 +5,9 @@
 import { applyBlock } from '../src/cluster/commands/apply.js';
 import { changesDurable, takeChanges } from '../src/cluster/state/dirty-set.js';
 import { decodeBlock, encodeBlock } from '../src/cluster/codec/command-batch.js';
-import type { Block, Command } from '../src/model/command.js';
+import type { CommandBatch, Command } from '../src/model/command.js';
 import { nodeId, revision, type TaskId, taskId } from '../src/model/ids.js';
-import { type AttemptResult, type Json, NODE_OFFER } from '../src/model/model.js';
+import { type AttemptResult, type Json, NODE_SPEC } from '../src/model/model.js';
 import { Restore } from '../src/cluster/state/restore.js';
 import {
   type ClusterState,
@@ -28,13 +28,13 @@ const DONE: AttemptResult = {
   signal: null,
   output: '',
   outputTruncated: false,
-  outputFrom: 0,
-  outputTurns: [],
+  outputOffset: 0,
+  outputSegments: [],
   outputBase64: null,
   value: { sha256: 'c0ffee' },
   error: null,
-  thrown: [],
-  final: false,
+  errors: [],
+  nonRetryable: false,
 };
 
 const say = (what: string, figure: string): void => {
@@ -62,7 +62,7 @@ class Cluster {
     this.#index = Math.max(this.#index, this.state.revision) + 1;
     return applyBlock(
       this.state,
-      { atMs: 1_700_000_000_000 + this.#index, commands },
+      { at: 1_700_000_000_000 + this.#index, commands },
       revision(this.#index),
       this.finished,
     );
@@ -96,11 +96,11 @@ const submit = (n: number): Command => ({
     id(n),
   ),
 });
-const blocks = (from: number, to: number): Block[] => {
-  const all: Block[] = [];
+const blocks = (from: number, to: number): CommandBatch[] => {
+  const all: CommandBatch[] = [];
   for (let n = from; n < to; n += PER_BLOCK) {
     all.push({
-      atMs: 1_700_000_000_000,
+      at: 1_700_000_000_000,
       commands: Array.from({ length: Math.min(PER_BLOCK, to - n) }, (_, i) => submit(n + i)),
     });
   }
@@ -109,7 +109,7 @@ const blocks = (from: number, to: number): Block[] => {
 const register = (count: number): Command[] =>
   Array.from({ length: count }, (_, i) => ({
     type: 'registerNode',
-    ...NODE_OFFER,
+    ...NODE_SPEC,
     nodeId: nodeId(`worker-${i}`),
     labels: { zone: `z${i % 3}` },
     capacity: { cpuMillis: 8000, memoryMiB: 16_384, slots: SLOTS },
@@ -211,7 +211,7 @@ function backlog(): void {
   const encoded = function* () {
     for (let n = 0; n < tasks; n += PER_BLOCK)
       yield encodeBlock({
-        atMs: 0,
+        at: 0,
         commands: Array.from({ length: PER_BLOCK }, (_, i) => submit(n + i)),
       });
   };

@@ -46,7 +46,7 @@ const workers = Array.from(
 
 async function submit(
   count: number,
-  when: { readonly delay: string } | { readonly notBefore: number },
+  when: { readonly delay: string } | { readonly runAt: number },
 ): Promise<void> {
   let left = count;
   const one = async (): Promise<void> => {
@@ -84,7 +84,7 @@ try {
   const idleShare = (cpuMs(pid) - from) / IDLE_MS;
 
   const dueMs = Date.now() + DUE_IN_MS;
-  await submit(due, { notBefore: dueMs });
+  await submit(due, { runAt: dueMs });
   if (Date.now() >= dueMs)
     throw new Error(
       `${due} tasks could not be submitted within ${DUE_IN_MS} ms: this machine is too busy for a valid measurement`,

@@ -91,16 +91,16 @@ try {
   }));
   const withThem = await atRest();
   // Allow enough time to create these schedules at the same rate as the others.
-  const dueAtMs = Math.ceil(systemClock.wallMs() / 1000) * 1000 + 5000 + due * 3;
-  await put(due, (at) => ({ id: `due-${at}`, at: dueAtMs, task }));
-  const leftMs = dueAtMs - systemClock.wallMs();
+  const dueAt = Math.ceil(systemClock.wallMs() / 1000) * 1000 + 5000 + due * 3;
+  await put(due, (at) => ({ id: `due-${at}`, at: dueAt, task }));
+  const leftMs = dueAt - systemClock.wallMs();
   if (leftMs < 1000)
     throw new Error(`the schedules were made ${-leftMs} ms too late: this machine is too busy`);
   progress('schedules: waiting for the due time');
   await sleep(systemClock, leftMs);
   const leader = quorate.pid((await quorate.leader()).id);
   const before = [cpuMs(leader), cpuMs(process.pid)] as const;
-  const delays = await startsSince(dueAtMs);
+  const delays = await startsSince(dueAt);
   // On a busy machine, CPU time is more meaningful than elapsed time.
   const leaderCpuMs = cpuMs(leader) - before[0];
   const workerCpuMs = cpuMs(process.pid) - before[1];
@@ -111,9 +111,9 @@ try {
       limit: 1000,
       ...(cursor === undefined ? {} : { cursor }),
     });
-    for (const { submittedAtMs, attempts } of page.tasks) {
-      steps.submittedMs = Math.max(steps.submittedMs, submittedAtMs - dueAtMs);
-      steps.assignedMs = Math.max(steps.assignedMs, (attempts[0]?.assignedAtMs ?? 0) - dueAtMs);
+    for (const { submittedAt, attempts } of page.tasks) {
+      steps.submittedMs = Math.max(steps.submittedMs, submittedAt - dueAt);
+      steps.assignedMs = Math.max(steps.assignedMs, (attempts[0]?.assignedAt ?? 0) - dueAt);
     }
     if (page.cursor === null) break;
     cursor = page.cursor;

@@ -1,5 +1,5 @@
 import { placeableTasks } from '../src/cluster/state/walk.js';
-import { ALIVE_PACK_TASKS, FINISHED, PLACEMENT_OPTIONS, type Task } from '../src/model/model.js';
+import { TASKS_PER_UNFINISHED_PACK, FINISHED, PLACEMENT_OPTIONS, type Task } from '../src/model/model.js';
 import { addDevices } from '../src/cluster/state/fit.js';
 import type { Level, Queued, Requirement } from '../src/cluster/state/entries.js';
 import { headBytes, type PackHead } from '../src/cluster/state/pack-header.js';
@@ -7,7 +7,7 @@ import { nextDeadline } from '../src/cluster/state/deadlines.js';
 import { idHash } from '../src/cluster/state/id-hash.js';
 import { invariant } from '../src/model/invariant.js';
 import { indexedPairs } from '../src/cluster/state/labels.js';
-import { dueAtMs, sameKind } from '../src/cluster/state/queue.js';
+import { dueAt, sameKind } from '../src/cluster/state/queue.js';
 import { encodeAlivePack, tasksInPack } from '../src/cluster/codec/records.js';
 import { sameFields } from '../src/cluster/codec/fields.js';
 import {
@@ -60,34 +60,34 @@ function checkSchedules({ schedules, nowMs }: ClusterState): void {
   const waking = new Set(
     [...schedules.due(Number.MAX_VALUE, Number.MAX_VALUE)].map(({ id }) => id),
   );
-  for (const { id, paused, dueAtMs, overAtMs, lastDueMs, task } of schedules.values()) {
+  for (const { id, paused, dueAt, exhaustedAt, lastDueAt, task } of schedules.values()) {
     invariant(
       schedules.get(id)?.id === id && task.id === '',
       'a schedule is found under its id, and its task has none yet',
       id,
     );
     invariant(
-      (dueAtMs === null) === (overAtMs !== null),
+      (dueAt === null) === (exhaustedAt !== null),
       'a schedule has a next due time, or is over',
       id,
-      dueAtMs,
-      overAtMs,
+      dueAt,
+      exhaustedAt,
     );
     invariant(
-      overAtMs === null || overAtMs <= nowMs,
+      exhaustedAt === null || exhaustedAt <= nowMs,
       'no schedule is over before its time',
       id,
-      overAtMs,
+      exhaustedAt,
     );
     invariant(
-      dueAtMs === null || lastDueMs === null || dueAtMs > lastDueMs || paused,
+      dueAt === null || lastDueAt === null || dueAt > lastDueAt || paused,
       'no due time comes twice',
       id,
-      dueAtMs,
-      lastDueMs,
+      dueAt,
+      lastDueAt,
     );
     invariant(
-      waking.delete(id) === (!paused || overAtMs !== null),
+      waking.delete(id) === (!paused || exhaustedAt !== null),
       'the leader finds each schedule that is not paused',
       id,
     );
@@ -135,7 +135,7 @@ function checkUniques(state: ClusterState): void {
 function checkDeadlines(state: ClusterState): void {
   let known = 0;
   for (const task of state.tasks.values()) {
-    const atMs = nextDeadline(task)?.atMs ?? null;
+    const atMs = nextDeadline(task)?.at ?? null;
     invariant(
       state.deadlines.atMsOf(task.spec.id) === atMs,
       'the next deadline of every alive task is known',
@@ -166,7 +166,7 @@ function checkTasks(state: ClusterState): void {
     invariant(
       !FINISHED.has(task.state) &&
         task.finishedSeq === 0 &&
-        task.finishedAtMs === null &&
+        task.finishedAt === null &&
         task.result === null,
       'only alive tasks are in memory',
       id,
@@ -194,7 +194,7 @@ function checkTasks(state: ClusterState): void {
         'a pending task is in the right queue, or waits for another to end',
         id,
         task.queued,
-        dueAtMs(task),
+        dueAt(task),
         state.nowMs,
       );
     } else {
@@ -231,8 +231,8 @@ function checkTasks(state: ClusterState): void {
 }
 
 function isInItsQueue({ queues, nowMs }: ClusterState, task: TaskEntry): boolean {
-  if (task.queued === 'delayed') return dueAtMs(task) > nowMs || queues.behind;
-  return task.queued !== 'no' && task.queued !== 'blocked' && dueAtMs(task) <= nowMs;
+  if (task.queued === 'delayed') return dueAt(task) > nowMs || queues.behind;
+  return task.queued !== 'no' && task.queued !== 'blocked' && dueAt(task) <= nowMs;
 }
 
 function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
@@ -294,14 +294,14 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
 function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>): void {
   const { id } = task.spec;
   const { attempts } = task;
-  const spent = attempts.reduce((sum, { end }) => sum + (end === 'returned' ? 0 : 1), 0);
+  const spent = attempts.reduce((sum, { outcome }) => sum + (outcome === 'released' ? 0 : 1), 0);
   // A full state drops earlier attempts.
   const dropped = (attempts[0]?.attempt ?? 1) - 1;
   const known = attempts.length <= ATTEMPTS_KEPT && task.attempt === dropped + spent;
   const again =
-    task.retriedAtMs > 0 &&
+    task.retriedAt > 0 &&
     attempts.length <= ATTEMPTS_KEPT &&
-    task.attempt <= task.spec.attemptsMax;
+    task.attempt <= task.spec.maxAttempts;
   invariant(
     known || again,
     'the last attempts are kept, and each counts unless it was returned',
@@ -311,7 +311,7 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
     task.attempt,
   );
   invariant(
-    task.attempt <= Math.max(1, task.spec.attemptsMax),
+    task.attempt <= Math.max(1, task.spec.maxAttempts),
     'no more attempts than allowed',
     id,
     task.attempt,
@@ -330,17 +330,17 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
     epochs.add(attempt.epoch);
     const open = task.state !== 'pending' && i === attempts.length - 1;
     invariant(
-      (attempt.end === null) === open && (attempt.endedAtMs === null) === open,
+      (attempt.outcome === null) === open && (attempt.finishedAt === null) === open,
       'only the current attempt is open',
       id,
       attempt.epoch,
-      attempt.end,
+      attempt.outcome,
     );
     invariant(
       !open ||
         (attempt.epoch === task.epoch &&
           attempt.nodeId === task.nodeId &&
-          (attempt.startedAtMs !== null) === (task.state === 'running')),
+          (attempt.startedAt !== null) === (task.state === 'running')),
       'the open attempt is the current one',
       id,
       attempt.epoch,
@@ -417,7 +417,7 @@ function checkUsed(state: ClusterState, node: NodeEntry): void {
     );
     before = task.epoch;
     invariant(
-      task.aloneUntilMs <= state.nowMs || node.assigned.size === 1,
+      task.quarantinedUntil <= state.nowMs || node.assigned.size === 1,
       'nothing runs beside a suspect',
       node.id,
       id,
@@ -458,7 +458,7 @@ function checkQueues(state: ClusterState): void {
   for (const task of entries(state)) if (task.queued === 'blocked') queued++;
   alone.items.forEach((task, i) => {
     const known =
-      task.queued === 'alone' && task.heapIndex === i && task.aloneUntilMs > state.nowMs;
+      task.queued === 'alone' && task.heapIndex === i && task.quarantinedUntil > state.nowMs;
     invariant(
       known,
       'those that wait for a node without tasks are suspects, and know their place',
@@ -647,7 +647,7 @@ function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
   const { record, ranges } = dehydratedOf(pack);
   const tasks = tasksInPack(record);
   invariant(
-    pack.tasks.length === 0 && (pack.large || state.queuedSeq >= pack.first + ALIVE_PACK_TASKS - 1),
+    pack.tasks.length === 0 && (pack.large || state.queuedSeq >= pack.first + TASKS_PER_UNFINISHED_PACK - 1),
     'a dehydrated pack is closed, and its tasks are nowhere else',
     pack.first,
   );

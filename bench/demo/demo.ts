@@ -244,7 +244,7 @@ class Demo {
           id: `probe-${number}`,
           run: { type: 'handler', name: 'probe' },
           resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 },
-          attemptsMax: 20,
+          maxAttempts: 20,
           backoffMs: 50,
         });
         this.#probes.push({ sentMs, answeredMs: systemClock.nowMs() });

@@ -14,9 +14,9 @@ export const getRecord = (task: TaskView): TaskRecord => ({
   id: task.id,
   state: task.state,
   epoch: task.epoch,
-  finishedAtMs: task.finishedAtMs,
+  finishedAt: task.finishedAt,
   sha256: getDigest(task.result),
-  attempts: task.attempts.map(({ epoch, nodeId, end }) => ({ epoch, nodeId, end })),
+  attempts: task.attempts.map(({ epoch, nodeId, outcome }) => ({ epoch, nodeId, outcome })),
 });
 
 /** Whether every manager responds and all are at the same revision. */

@@ -6,7 +6,7 @@
 export interface AttemptRecord {
   readonly epoch: number;
   readonly nodeId: string;
-  readonly end: string | null;
+  readonly outcome: string | null;
 }
 
 /** A task as a manager reports it. `sha256` is its result, or null if it returned no digest. */
@@ -14,7 +14,7 @@ export interface TaskRecord {
   readonly id: string;
   readonly state: string;
   readonly epoch: number;
-  readonly finishedAtMs: number | null;
+  readonly finishedAt: number | null;
   readonly sha256: string | null;
   readonly attempts: readonly AttemptRecord[];
 }
@@ -76,7 +76,7 @@ export function judge(evidence: Evidence): Verdict {
   if (tasks.size !== first.tasks.length)
     for (const task of first.tasks) if (tasks.get(task.id) !== task) completedTwice.add(task.id);
   for (const task of first.tasks)
-    if (task.attempts.filter((one) => one.end === 'succeeded').length > 1)
+    if (task.attempts.filter((one) => one.outcome === 'succeeded').length > 1)
       completedTwice.add(task.id);
   for (const manager of evidence.managers) {
     const distinct = new Set(
@@ -89,7 +89,7 @@ export function judge(evidence: Evidence): Verdict {
   }
   // A reported completion never changes, across the failover or between managers.
   for (const early of evidence.before)
-    if (early.finishedAtMs !== null && !sameEnd(early, tasks.get(early.id)))
+    if (early.finishedAt !== null && !sameEnd(early, tasks.get(early.id)))
       completedTwice.add(early.id);
 
   const disagreements = others.flatMap((manager) => disagreement(first, manager));
@@ -138,7 +138,7 @@ const sameEnd = (a: TaskRecord, b: TaskRecord | undefined): boolean =>
   b !== undefined &&
   a.state === b.state &&
   a.epoch === b.epoch &&
-  a.finishedAtMs === b.finishedAtMs &&
+  a.finishedAt === b.finishedAt &&
   a.sha256 === b.sha256;
 
 function disagreement(
@@ -176,7 +176,7 @@ function epochFaults(tasks: readonly TaskRecord[]): string[] {
     const accepted = task.attempts.at(-1);
     if (
       task.state === 'succeeded' &&
-      (accepted?.epoch !== task.epoch || accepted.end !== 'succeeded')
+      (accepted?.epoch !== task.epoch || accepted.outcome !== 'succeeded')
     )
       faults.push(
         `${task.id}: succeeded under epoch ${task.epoch}, but its last attempt is ${accepted?.epoch ?? 'none'}`,

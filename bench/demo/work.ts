@@ -62,7 +62,7 @@ export const getTask = ({ id, path, kind }: Piece): TaskRequest => ({
       ? { type: 'handler', name: 'sha256', input: { path } }
       : { type: 'exec', argv: ['sha256sum', path] },
   resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 },
-  attemptsMax: 20,
+  maxAttempts: 20,
   backoffMs: 50,
 });
 

@@ -162,7 +162,7 @@ export class Fleet {
   async passes(sinceMs: number): Promise<LongPass[]> {
     const id = await this.leaderId();
     return longPasses(process.env['LONG_PASSES'] as string, this.cluster.pid(id)).filter(
-      ({ atMs, ms }) => atMs - ms >= sinceMs,
+      ({ at, ms }) => at - ms >= sinceMs,
     );
   }
 

@@ -8,7 +8,7 @@ import { isMainThread } from 'node:worker_threads';
 
 export interface LongPass {
   /** When it was over, in milliseconds since 1970. */
-  readonly atMs: number;
+  readonly at: number;
   readonly ms: number;
   /** The CPU time of the main thread during the pass. */
   readonly cpuMs: number;
@@ -32,7 +32,7 @@ if (file !== undefined && isMainThread) {
     if (ms > LONG_MS)
       appendFileSync(
         `${file}.${process.pid}`,
-        `${JSON.stringify({ atMs: Date.now(), ms, cpuMs: used - usedMs } satisfies LongPass)}\n`,
+        `${JSON.stringify({ at: Date.now(), ms, cpuMs: used - usedMs } satisfies LongPass)}\n`,
       );
     lookedMs = nowMs;
     usedMs = used;

@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path';
 import { request } from 'undici';
-import type { LeaderAnswer } from '../../src/protocol/schemas.js';
+import type { LeaderResponse } from '../../src/protocol/schemas.js';
 import { packageRoot } from '../../test/package-root.js';
 import { end, freePorts, remove, type Started, start, temporary, waitFor } from './processes.js';
 
@@ -117,7 +117,7 @@ export class QuorateProcesses {
         for (const address of this.addresses) {
           const response = (await getJson(`${address}/v1/leader`).catch(
             () => null,
-          )) as LeaderAnswer | null;
+          )) as LeaderResponse | null;
           const id = response?.leader?.serverId;
           if (id !== undefined) votes.set(id, (votes.get(id) ?? 0) + 1);
         }

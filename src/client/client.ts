@@ -1,20 +1,20 @@
 import { type Clock, systemClock } from '../clock.js';
 import type { Calls } from '../protocol/transport.js';
-import type { ChangeView } from '../protocol/event-schemas.js';
+import type { AuditEvent } from '../protocol/event-schemas.js';
 import type { EventView } from '../protocol/events.js';
-import type { MadeToken, MakeTokenBody } from '../protocol/access-schemas.js';
+import type { CreatedToken, CreateTokenBody } from '../protocol/access-schemas.js';
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { AnswerOf, CallInput, QueryOf } from '../protocol/http.js';
-import type { ManagersAnswer, ManagerView } from '../protocol/manager-schemas.js';
+import type { ManagersResponse, ManagerView } from '../protocol/manager-schemas.js';
 import type { Overview } from '../protocol/overview-schemas.js';
 import type { RouteName } from '../protocol/routes.js';
 import type { ScheduleView } from '../protocol/schedule-schemas.js';
 import type {
   ClusterView,
   Explanation,
-  LeaderAnswer,
+  LeaderResponse,
   NodeView,
-  PausesAnswer,
+  PausesResponse,
   SubmitResult,
   TaskView,
 } from '../protocol/schemas.js';
@@ -178,7 +178,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   ): AsyncIterable<TaskView> {
     let page = await this.listTasks(filter);
     for (;;) {
-      if (page.reachedMs !== null) reached(page.reachedMs);
+      if (page.lastScannedAt !== null) reached(page.lastScannedAt);
       yield* page.tasks;
       if (page.cursor === null) return;
       page = await this.listTasks({ ...filter, cursor: page.cursor });
@@ -218,7 +218,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /** The record of changes and their callers, newest first, page by page. */
   async *changes(
     filter: Omit<ByHandler<QueryOf<'listChanges'>, Name>, 'cursor'> = {},
-  ): AsyncIterable<ChangeView> {
+  ): AsyncIterable<AuditEvent> {
     let cursor: string | null = null;
     do {
       const page: AnswerOf<'listChanges'> = await this.#operate('listChanges', {
@@ -226,7 +226,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
         query: cursor === null ? filter : { ...filter, cursor },
         body: null,
       });
-      yield* page.changes;
+      yield* page.events;
       cursor = page.cursor;
     } while (cursor !== null);
   }
@@ -268,11 +268,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Deletes tasks that finished more than `olderMs` ago, with their results. If the answer has
+   * Deletes tasks that finished more than `olderThan` ago, with their results. If the answer has
    * `more`, call it again.
    */
-  forgetTasks(olderMs: number): Promise<AnswerOf<'forgetTasks'>> {
-    return this.#operate('forgetTasks', { params: {}, query: {}, body: { olderMs } });
+  forgetTasks(olderThan: number): Promise<AnswerOf<'forgetTasks'>> {
+    return this.#operate('forgetTasks', { params: {}, query: {}, body: { olderThan } });
   }
 
   /**
@@ -305,7 +305,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * Stops new starts of this handler's tasks, or of all tasks. Running tasks continue. Resolves
    * with everything that is paused.
    */
-  pause(handler?: Name): Promise<PausesAnswer> {
+  pause(handler?: Name): Promise<PausesResponse> {
     return this.#operate('pause', {
       params: {},
       query: {},
@@ -314,7 +314,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /** Starts tasks again. A handler that was paused by name must be resumed by name. */
-  resume(handler?: Name): Promise<PausesAnswer> {
+  resume(handler?: Name): Promise<PausesResponse> {
     return this.#operate('resume', {
       params: {},
       query: {},
@@ -419,7 +419,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /** The managers of the cluster, as its leader knows them. */
-  listManagers(): Promise<ManagersAnswer> {
+  listManagers(): Promise<ManagersResponse> {
     return this.#operate('listManagers', { params: {}, query: {}, body: null });
   }
 
@@ -470,7 +470,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * Creates a token. Only the response has its text. Retries return the same token; to repeat the
    * call after `outcomeUnknown`, pass a random `secret` of your own.
    */
-  makeToken(wanted: MakeTokenBody): Promise<MadeToken> {
+  makeToken(wanted: CreateTokenBody): Promise<CreatedToken> {
     // Not the client's own source of randomness, which may be seeded.
     return this.#operate('makeToken', {
       params: {},
@@ -513,8 +513,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /** Removes all authorities but the newest. */
-  dropAuthorities(): Promise<AnswerOf<'dropAuthorities'>> {
-    return this.#operate('dropAuthorities', { params: {}, query: {}, body: null });
+  pruneCas(): Promise<AnswerOf<'pruneCas'>> {
+    return this.#operate('pruneCas', { params: {}, query: {}, body: null });
   }
 
   /**
@@ -569,7 +569,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /** The leader, from the answer with the highest term. */
-  async leader(): Promise<LeaderAnswer> {
+  async leader(): Promise<LeaderResponse> {
     this.#checkOpen();
     const asked = this.#managers.addresses.map((address) =>
       this.#call.call(
@@ -579,7 +579,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
         { timeoutMs: Math.min(this.#attemptMs, 1000) },
       ),
     );
-    let best: LeaderAnswer | null = null;
+    let best: LeaderResponse | null = null;
     for (const result of await Promise.all(asked)) {
       if (result.kind !== 'ok') continue;
       const { leader, term } = result.answer;

@@ -1,4 +1,4 @@
-import type { Thrown } from '../model/model.js';
+import type { SerializedError } from '../model/model.js';
 import { ERROR_STATUS, type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../protocol/schemas.js';
 
@@ -40,13 +40,13 @@ export class TaskFailedError extends Error {
   readonly #task: TaskView;
 
   constructor(task: TaskView) {
-    const [first, ...causes] = task.result?.thrown ?? [];
+    const [first, ...causes] = task.result?.errors ?? [];
     const text = task.result?.error ?? `task ${task.id} ${task.state}`;
     super(first?.message ?? text, causes.length === 0 ? undefined : { cause: causeOf(causes) });
     this.name = 'TaskFailedError';
     this.code =
       first?.code ??
-      (task.state === 'cancelled' ? 'cancelled' : (task.attempts.at(-1)?.end ?? 'failed'));
+      (task.state === 'cancelled' ? 'cancelled' : (task.attempts.at(-1)?.outcome ?? 'failed'));
     this.taskId = task.id;
     this.#task = task;
     const own = this.stack ?? '';
@@ -61,8 +61,8 @@ export class TaskFailedError extends Error {
 }
 
 /** The causes get short stacks, because the stack of the TaskFailedError has all of them. */
-function causeOf([first, ...causes]: readonly Thrown[]): Error {
-  const { name, message, code } = first as Thrown;
+function causeOf([first, ...causes]: readonly SerializedError[]): Error {
+  const { name, message, code } = first as SerializedError;
   const error = new Error(message, causes.length === 0 ? undefined : { cause: causeOf(causes) });
   error.name = name;
   error.stack = `${name}: ${message}`;

@@ -1,4 +1,4 @@
-import type { ChangeKind, ChangeType } from '../model/event-types.js';
+import type { EventKind, EventType } from '../model/event-types.js';
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
 import { CompactedError, type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { QueryOf } from '../protocol/http.js';
@@ -9,7 +9,7 @@ import type { Caller } from './retry.js';
 /** An event must match all given options. */
 export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'follow'> {
   /** Types such as `task.succeeded`, or kinds such as `task`. An event must match one of them. */
-  readonly types?: readonly (ChangeType | ChangeKind)[];
+  readonly types?: readonly (EventType | EventKind)[];
   /** With false, the iteration ends after the newest event. Default: true. */
   readonly follow?: boolean;
   readonly signal?: AbortSignal;
@@ -46,13 +46,13 @@ export async function* follow(
       'invalidRequest',
       'the transport of this client cannot read events: it has no method `follow`',
     );
-  const { after: _, sinceMs: _since, ...filter } = query;
+  const { after: _, since: _since, ...filter } = query;
   const wanted = {
     ...filter,
     ...(types === undefined ? {} : { type: types.join(',') }),
     ...(follows ? {} : { follow: 'no' as const }),
   };
-  const begin = query.sinceMs === undefined ? {} : { sinceMs: query.sinceMs };
+  const begin = query.since === undefined ? {} : { since: query.since };
   let { after } = options;
   let servedMs = clock.nowMs();
   let status = 'no manager was asked';

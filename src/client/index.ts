@@ -1,13 +1,13 @@
 export type { Clock, Timer } from '../clock.js';
 export type { CallPort, CallResult } from '../protocol/transport.js';
-export type { ChangeKind, ChangeType, ChangeVerb } from '../model/event-types.js';
-export type { ChangeView } from '../protocol/event-schemas.js';
+export type { EventKind, EventType, EventAction } from '../model/event-types.js';
+export type { AuditEvent } from '../protocol/event-schemas.js';
 export type { EventView } from '../protocol/events.js';
 export { CompactedError, QuorateError, type ErrorCode } from '../protocol/errors.js';
 export type {
   ClusterView,
   Explanation,
-  LeaderAnswer,
+  LeaderResponse,
   NodeView,
   SubmitResult,
   TaskRequest,
@@ -32,6 +32,6 @@ export {
 export { TaskFailedError, TasksRefusedError } from './errors.js';
 export type { JobRequest } from './handler-types.js';
 export type { EventOptions } from './events.js';
-export type { LogOptions, LogPiece, LogPlace } from './logs.js';
+export type { LogOptions, LogPiece, LogOffset } from './logs.js';
 export { createHttpCall, type HttpCallOptions } from './http-call.js';
 export { AddressError } from './managers.js';

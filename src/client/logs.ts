@@ -1,9 +1,9 @@
 import { type Clock, sleep } from '../clock.js';
-import type { LogPage, LogPlace } from '../protocol/log-schemas.js';
+import type { LogPage, LogOffset } from '../protocol/log-schemas.js';
 import type { QueryOf } from '../protocol/http.js';
 import { piecesOf } from './output.js';
 
-export type { LogPlace };
+export type { LogOffset };
 
 export interface LogOptions {
   /**
@@ -15,7 +15,7 @@ export interface LogOptions {
    * Where to begin: the `next` of a piece, or `{ epoch: 0, from: 0 }` for the first attempt.
    * Default: the beginning of the latest attempt.
    */
-  readonly after?: LogPlace;
+  readonly after?: LogOffset;
   /** Without `after`: begin this many bytes before the end of the current output, 65536 at most. */
   readonly last?: number;
   readonly signal?: AbortSignal;
@@ -34,7 +34,7 @@ export interface LogPiece {
   /** Why a part of the output may be missing, or null. */
   readonly missing: string | null;
   /** The position after this piece, for `after`. Also works in another client. */
-  readonly next: LogPlace;
+  readonly next: LogOffset;
 }
 
 const WAIT_MS = 10_000;

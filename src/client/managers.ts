@@ -285,8 +285,8 @@ export class Managers {
     } else if (result.kind === 'refused')
       manager.status = `${result.problem.code} (${result.problem.detail})`;
     else if (!this.#isOurs(result.answer.cluster)) {
-      const { id, era } = result.answer.cluster;
-      manager.status = `belongs to cluster ${id} in era ${era}, not to ${this.cluster?.id} in era ${this.cluster?.era}`;
+      const { id, timeline } = result.answer.cluster;
+      manager.status = `belongs to cluster ${id} in era ${timeline}, not to ${this.cluster?.id} in era ${this.cluster?.timeline}`;
     } else if (result.answer.leader === null)
       manager.status = `knows no leader in term ${result.answer.term}`;
     else {

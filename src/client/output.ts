@@ -5,12 +5,12 @@ import type { AttemptResult } from '../model/model.js';
  * The bytes of stdout and stderr as they are in results and logs: see NO_RESULT in
  * model/model.ts.
  */
-export type Written = Pick<AttemptResult, 'output' | 'outputTurns' | 'outputBase64'>;
+export type Written = Pick<AttemptResult, 'output' | 'outputSegments' | 'outputBase64'>;
 
 /** `turns` has the lengths in bytes of alternating parts: stdout, stderr, stdout... */
 export const writtenOf = (bytes: Buffer, turns: readonly number[]): Written => ({
   output: bytes.toString(),
-  outputTurns: turns.length > 1 ? turns : [],
+  outputSegments: turns.length > 1 ? turns : [],
   outputBase64: isUtf8(bytes) ? null : bytes.toString('base64'),
 });
 
@@ -21,7 +21,7 @@ export const bytesOf = ({ output, outputBase64 }: Written): Buffer =>
 export function writtenBehind(written: Written, skipped: number): Written {
   if (skipped === 0) return written;
   const bytes = bytesOf(written);
-  const turns = written.outputTurns.length === 0 ? [bytes.length] : written.outputTurns;
+  const turns = written.outputSegments.length === 0 ? [bytes.length] : written.outputSegments;
   return writtenOf(bytes.subarray(skipped), turnsBetween(turns, skipped, bytes.length));
 }
 
@@ -44,7 +44,7 @@ export function piecesOf(
 ): { readonly stream: 'stdout' | 'stderr'; readonly bytes: Buffer }[] {
   const bytes = bytesOf(written);
   let from = 0;
-  const turns = written.outputTurns.length === 0 ? [bytes.length] : written.outputTurns;
+  const turns = written.outputSegments.length === 0 ? [bytes.length] : written.outputSegments;
   return turns.flatMap((length, turn) => {
     const piece = bytes.subarray(from, from + length);
     from += length;

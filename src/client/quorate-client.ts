@@ -36,7 +36,7 @@ export interface QuorateClientOptions<Jobs extends Handlers = Handlers>
 /** The options of a task, without what it runs. */
 export type JobOptions = Omit<TaskRequest, 'run'>;
 
-/** The timetable of a schedule (one of `cron`, `every` and `at`), and the options of its tasks. */
+/** The trigger of a schedule (one of `cron`, `every` and `at`), and the options of its tasks. */
 export type ScheduleOptions = Omit<ScheduleBody, 'id' | 'task'> & Omit<ScheduledTask, 'run'>;
 
 /** An input that can be undefined can be left out. */
@@ -147,11 +147,11 @@ export class QuorateClient<
     input: InputOf<Jobs, Name>,
     options: ScheduleOptions,
   ): Promise<ScheduleView> {
-    const { cron, timeZone, every, at, overlap, missed, ...task } = options;
+    const { cron, timeZone, every, at, overlap, catchUp, ...task } = options;
     await this.#check(name, input);
-    const timetable = { cron, timeZone, every, at, overlap, missed };
+    const trigger = { cron, timeZone, every, at, overlap, catchUp };
     const given = Object.fromEntries(
-      Object.entries(timetable).filter(([, value]) => value !== undefined),
+      Object.entries(trigger).filter(([, value]) => value !== undefined),
     ) as Omit<ScheduleBody, 'id' | 'task'>;
     return this.putSchedule({ id, ...given, task: { ...task, run: runOf(name, input) as Run } });
   }

@@ -13,7 +13,7 @@ import type { CallInput } from '../protocol/http.js';
 import { LineSplitter } from '../protocol/ndjson.js';
 import { FORWARDED_HEADER, type RouteName } from '../protocol/routes.js';
 import { bearer } from '../protocol/token.js';
-import type { AssignmentLine } from '../protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../protocol/worker-schemas.js';
 import { broken, readAnswer, unreachable } from './response.js';
 import { LineQueue } from './lines.js';
 import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
@@ -83,7 +83,7 @@ export class HttpTransport implements CallPort {
     address: string,
     input: CallInput<'watchAssignments'>,
     options: WatchOptions,
-  ): Promise<Watched<AssignmentLine>> {
+  ): Promise<Watched<AssignmentUpdate>> {
     return this.#stream(address, 'watchAssignments', input, options);
   }
 

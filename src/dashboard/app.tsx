@@ -21,7 +21,7 @@ const EVENTS_KEPT = 30;
  * second.
  */
 const NEWS =
-  'task.failed,node.ready,node.draining,node.lost,node.removed,handler,cluster.paused,cluster.active,schedule.active,schedule.paused,schedule.removed,manager,era';
+  'task.failed,node.ready,node.draining,node.lost,node.removed,handler,cluster.paused,cluster.active,schedule.active,schedule.paused,schedule.removed,manager,timeline';
 /** Errors that another token can fix. */
 const OUTSIDE: ReadonlySet<string> = new Set([
   'tokenMissing',
@@ -190,7 +190,7 @@ function useOverview() {
   const again = useCallback(async (): Promise<void> => {
     try {
       const overview = await ask('getOverview');
-      heardDate(overview.atMs);
+      heardDate(overview.at);
       since.current = Date.now();
       setState({ overview, error: null });
     } catch (failed) {
@@ -222,15 +222,15 @@ function useNews(entered: boolean): {
       setEvents((before) => {
         const last = before[0];
         const later = some.filter(
-          ({ revision, place }) =>
+          ({ revision, index }) =>
             last === undefined ||
             revision > last.revision ||
-            (revision === last.revision && place > last.place),
+            (revision === last.revision && index > last.index),
         );
         return [...later.slice(-EVENTS_KEPT).reverse(), ...before].slice(0, EVENTS_KEPT);
       });
     ask('listChanges', { query: { type: NEWS, limit: EVENTS_KEPT } })
-      .then(({ changes }) => add(changes.map((change) => ({ ...change, cursor: '' })).reverse()))
+      .then(({ events }) => add(events.map((change) => ({ ...change, cursor: '' })).reverse()))
       .catch(() => {})
       .finally(() => void follow({ type: NEWS }, { told: add, live: setLive }, over.signal));
     return () => over.abort();

@@ -87,7 +87,7 @@ const DID: { readonly [type: string]: string } = {
 };
 
 /** Describes what happened. */
-export const didText = ({ type, verb }: EventView): string =>
+export const didText = ({ type, action }: EventView): string =>
   type === 'manager.changed'
-    ? verb.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
+    ? action.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
     : (DID[type] ?? type);

@@ -341,7 +341,7 @@ export async function startManager(
         console.write(
           config.directory,
           apiAddress,
-          ring === null ? null : authorityWord(ring.authorities),
+          ring === null ? null : authorityWord(ring.cas),
         );
       write();
       ring?.onChange(write);

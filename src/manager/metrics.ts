@@ -11,7 +11,7 @@ import type { DiskWatch } from './disk-watch.js';
 import type { TcpTransport } from './peers/peers.js';
 import type { Replica } from './replica/replica.js';
 import { nodeLimitOf, stateBytes } from '../cluster/state/usage.js';
-import { stateLimitOf } from '../model/settings.js';
+import { getStateLimit } from '../model/settings.js';
 
 /** The storage with its synced writes timed. */
 export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram): Storage {
@@ -107,7 +107,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
       replica.isWitness
         ? []
         : each('kind', {
-            tasks: stateLimitOf(replica.state.settings),
+            tasks: getStateLimit(replica.state.settings),
             nodes: nodeLimitOf(replica.state),
           }),
   );

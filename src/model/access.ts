@@ -25,9 +25,9 @@ export interface Token {
   readonly name: string;
   /** SHA-256 of the secret, as base64url. */
   readonly hash: string;
-  readonly madeAtMs: WallTime;
+  readonly createdAt: WallTime;
   /** null if it never expires. */
-  readonly endsAtMs: WallTime | null;
+  readonly expiresAt: WallTime | null;
   /** The browsers that are logged in with this token, oldest first. */
   readonly logins?: readonly Login[];
   /** If present, nodes that join with this token have exactly these labels. */
@@ -46,16 +46,16 @@ export interface Login {
 export const MAX_LOGINS_PER_TOKEN = 20;
 
 /** Limited, because one record holds all tokens. */
-export const TOKENS_MAX = 1000;
+export const MAX_TOKENS = 1000;
 
 /** The authority that signs the certificates of a cluster. Texts are PEM. */
-export interface Authority {
+export interface CertificateAuthority {
   readonly certificate: string;
   /**
    * The same certificate signed by the authority before it, for machines that trust only that one;
    * null if there is none.
    */
-  readonly crossed: string | null;
+  readonly crossSigned: string | null;
   /** The private key. With it one can impersonate every machine of the cluster. */
   readonly key: string;
 }
@@ -79,7 +79,7 @@ export interface NodeOwner {
   readonly key: WorkerCredential['key'];
   readonly token: JoinToken;
   /** The cluster's time. */
-  readonly claimedAtMs: number;
+  readonly claimedAt: number;
   readonly hasRegistered: boolean;
 }
 

@@ -1,7 +1,7 @@
-import type { Authority, Login, Token, WorkerCredential } from './access.js';
+import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type { ClusterTime } from './time.js';
-import type { AttemptResult, NodeOffer, Progress, TaskSpec, TaskState } from './model.js';
+import type { AttemptResult, NodeSpec, Progress, TaskSpec, TaskState } from './model.js';
 import type { ScheduledRun, ScheduleSpec } from './schedule.js';
 import type { ClusterVersion } from './versions.js';
 import type { ClusterSettings } from './settings.js';
@@ -11,21 +11,21 @@ import type { ClusterSettings } from './settings.js';
  * command against the current state: one that does not fit any more gets an outcome, never an
  * error.
  *
- * `by` is the caller, for the record of changes (event.ts), or absent if the managers decided
+ * `actor` is the caller, for the record of changes (event.ts), or absent if the managers decided
  * it. A submit has the caller in its task, and a report comes from the worker of its node.
  *
  * `handlersOnly` marks a caller that may not change programs, containers or their schedules.
  */
-export type Command = Order & { readonly by?: string; readonly handlersOnly?: true };
+export type Command = CommandBody & { readonly actor?: string; readonly handlersOnly?: true };
 
-type Order =
+type CommandBody =
   | { readonly type: 'submit'; readonly task: TaskSpec }
   | { readonly type: 'cancel'; readonly taskId: TaskId; readonly reason: string }
   /** Retries a task that failed or was cancelled, or ends the backoff of a pending one. */
   | { readonly type: 'retry'; readonly taskId: TaskId }
   /** Stops or allows new starts of this handler; null means all tasks. Running tasks continue. */
   | { readonly type: 'pause' | 'resume'; readonly handler: string | null }
-  | (Readonly<NodeOffer> & {
+  | (Readonly<NodeSpec> & {
       readonly type: 'registerNode';
       readonly nodeId: NodeId;
       readonly incarnation: string;
@@ -63,12 +63,12 @@ type Order =
   | { readonly type: 'removeNode'; readonly nodeId: NodeId; readonly session?: Session }
   | { readonly type: 'timeoutAttempt'; readonly taskId: TaskId; readonly epoch: Epoch }
   /** Forgets tasks that finished up to this finishedSeq. */
-  | { readonly type: 'forget'; readonly upTo: number }
-  /** `dueAtMs` is the first due time, or null if the schedule already has this timetable. */
+  | { readonly type: 'purge'; readonly upTo: number }
+  /** `dueAt` is the first due time, or null if the schedule already has this trigger. */
   | {
       readonly type: 'putSchedule';
       readonly schedule: ScheduleSpec;
-      readonly dueAtMs: number | null;
+      readonly dueAt: number | null;
     }
   /** With a revision, only if the schedule has not changed since. */
   | { readonly type: 'removeSchedule'; readonly id: ScheduleId; readonly revision?: Revision }
@@ -78,7 +78,7 @@ type Order =
       readonly type: 'resumeSchedule';
       readonly id: ScheduleId;
       readonly revision: Revision;
-      readonly dueAtMs: number | null;
+      readonly dueAt: number | null;
     }
   /**
    * Submits the tasks of a due schedule. The leader computes `nextMs`, the next due time, because
@@ -89,8 +89,8 @@ type Order =
       readonly id: ScheduleId;
       readonly revision: Revision;
       readonly runs: readonly ScheduledRun[];
-      readonly leftOut: number;
-      readonly nextMs: number | null;
+      readonly missedRuns: number;
+      readonly nextDueAt: number | null;
     }
   | { readonly type: 'putToken'; readonly token: Token }
   | { readonly type: 'removeToken'; readonly id: string }
@@ -112,20 +112,20 @@ type Order =
    * Adds an authority, which signs from now on. `after` is the certificate of the current one, or
    * null for the first.
    */
-  | { readonly type: 'putAuthority'; readonly authority: Authority; readonly after: string | null }
+  | { readonly type: 'addCa'; readonly ca: CertificateAuthority; readonly after: string | null }
   /** Removes all authorities but the newest. */
-  | { readonly type: 'dropAuthorities' }
+  | { readonly type: 'pruneCas' }
   /** Sets the public key with which backups encrypt the authorities. */
   | { readonly type: 'setRecoveryKey'; readonly publicKey: string }
   /** Records a change of something that is not in this state, such as a manager. */
-  | { readonly type: 'note'; readonly verb: string; readonly kind: string; readonly id: string }
+  | { readonly type: 'note'; readonly action: string; readonly kind: string; readonly id: string }
   /**
    * The cluster continues from an older state: epochs and sessions used since then must not be used
    * again.
    */
-  | { readonly type: 'beginEra' }
+  | { readonly type: 'beginTimeline' }
   /** Corrects the date (dates.ts). */
-  | { readonly type: 'setClock'; readonly offMs: number; readonly aheadMs: number }
+  | { readonly type: 'setClock'; readonly downtimeMs: number; readonly aheadMs: number }
   /**
    * Plans a newer version of the cluster, which all managers support, or with null cancels the
    * plan.
@@ -138,7 +138,7 @@ type Order =
   | { readonly type: 'tick' };
 
 /** The option that sets the deadline. */
-export type Deadline = 'startBefore' | 'endBefore';
+export type Deadline = 'startDeadline' | 'deadline';
 
 /** An attempt that a worker holds. */
 export interface HeldAttempt {
@@ -157,7 +157,7 @@ export type ReportItem =
   | {
       readonly taskId: TaskId;
       readonly epoch: Epoch;
-      readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'returned';
+      readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
       readonly result: AttemptResult;
     };
 
@@ -237,15 +237,15 @@ export type Outcome =
   | { readonly code: 'tokenNotFound'; readonly id: string }
   /** No other admin token would be left that is valid for a day. */
   | { readonly code: 'lastAdmin'; readonly name: string }
-  | { readonly code: 'tokenNameTaken'; readonly name: string }
+  | { readonly code: 'tokenNameConflict'; readonly name: string }
   | { readonly code: 'tooManyTokens' }
   | { readonly code: 'stale'; readonly reason: string };
 
 /**
- * The data of one log entry. `atMs` comes from the proposer's clock and never decreases in the log.
+ * The data of one log entry. `at` comes from the proposer's clock and never decreases in the log.
  * `apply` knows no other time.
  */
-export interface Block {
-  readonly atMs: ClusterTime;
+export interface CommandBatch {
+  readonly at: ClusterTime;
   readonly commands: readonly Command[];
 }

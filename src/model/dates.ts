@@ -7,39 +7,39 @@ import type { ClusterTime, WallTime } from './time.js';
  */
 
 /** The cluster's time from one start of the whole cluster to the next. */
-export interface Stretch {
-  readonly fromMs: ClusterTime;
+export interface ClockSegment {
+  readonly startAt: ClusterTime;
   /** How long all managers were off before it. The cluster's time includes that. */
-  readonly offMs: number;
+  readonly downtimeMs: number;
   readonly aheadMs: number;
 }
 
-const FIRST: Stretch = { fromMs: 0, offMs: 0, aheadMs: 0 };
+const FIRST: ClockSegment = { startAt: 0, downtimeMs: 0, aheadMs: 0 };
 
 /** The current stretch. The list is empty if the date was never corrected. */
-export const lastStretch = (stretches: readonly Stretch[]): Stretch =>
-  stretches[stretches.length - 1] ?? FIRST;
+export const lastClockSegment = (segments: readonly ClockSegment[]): ClockSegment =>
+  segments[segments.length - 1] ?? FIRST;
 
 /** Converts a time of the cluster to a date, in milliseconds since 1970. */
-export function dateOf(stretches: readonly Stretch[], timeMs: ClusterTime): WallTime {
+export function toWallTime(segments: readonly ClockSegment[], timeMs: ClusterTime): WallTime {
   return (
     (timeMs as number) +
-    (stretches.findLast(({ fromMs }) => fromMs <= timeMs) ?? stretches[0] ?? FIRST).aheadMs
+    (segments.findLast(({ startAt }) => startAt <= timeMs) ?? segments[0] ?? FIRST).aheadMs
   );
 }
 
 /** Converts a date to a time of the cluster. */
-export function timeOf(stretches: readonly Stretch[], dateMs: WallTime): ClusterTime {
+export function toClusterTime(segments: readonly ClockSegment[], dateMs: WallTime): ClusterTime {
   const at =
-    stretches.findLast(({ fromMs, aheadMs }) => (dateMs as number) - aheadMs >= fromMs) ??
-    stretches[0] ??
+    segments.findLast(({ startAt, aheadMs }) => (dateMs as number) - aheadMs >= startAt) ??
+    segments[0] ??
     FIRST;
   return (dateMs as number) - at.aheadMs;
 }
 
 /** How long all managers were off after this time, in milliseconds. */
-export function offSince(stretches: readonly Stretch[], timeMs: ClusterTime): number {
+export function downtimeSince(segments: readonly ClockSegment[], timeMs: ClusterTime): number {
   let sumMs = 0;
-  for (const { fromMs, offMs } of stretches) if (fromMs > timeMs) sumMs += offMs;
+  for (const { startAt, downtimeMs } of segments) if (startAt > timeMs) sumMs += downtimeMs;
   return sumMs;
 }

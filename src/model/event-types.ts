@@ -16,39 +16,39 @@ const STATES = {
   token: [...ROLES, 'changed', 'removed'],
   manager: ['changed'],
   certificate: ['issued'],
-  authority: ['changed'],
-  authorities: ['changed'],
+  ca: ['changed'],
+  cas: ['changed'],
   recoveryKey: ['changed'],
-  era: ['changed'],
+  timeline: ['changed'],
   version: ['changed'],
   settings: ['changed'],
 } as const;
 
-export type ChangeKind = keyof typeof STATES;
-export type ChangeType = {
-  [Kind in ChangeKind]: `${Kind}.${(typeof STATES)[Kind][number]}`;
-}[ChangeKind];
+export type EventKind = keyof typeof STATES;
+export type EventType = {
+  [Kind in EventKind]: `${Kind}.${(typeof STATES)[Kind][number]}`;
+}[EventKind];
 
 /** All kinds (`task`) and types (`task.succeeded`). */
-export const CHANGE_TYPES: readonly string[] = Object.entries(STATES).flatMap(([kind, states]) => [
+export const EVENT_TYPES: readonly string[] = Object.entries(STATES).flatMap(([kind, states]) => [
   kind,
   ...states.map((state) => `${kind}.${state}`),
 ]);
 
 /** Changes of managers, which are recorded by a `note`. */
-export type ManagerVerb =
+export type ManagerAction =
   | 'removeManager'
   | 'promoteManager'
   | 'demoteManager'
   | 'moveManager'
   | 'transferLeadership';
-/** The type of a command that can change something, a ManagerVerb, or `deadline`. */
-export type ChangeVerb =
+/** The type of a command that can change something, a ManagerAction, or `deadline`. */
+export type EventAction =
   | Exclude<Command['type'], 'note' | 'setClock' | 'planVersion' | 'tick'>
-  | ManagerVerb
+  | ManagerAction
   | 'deadline';
 
-const VERBS: Readonly<Record<ChangeVerb, true>> = {
+const ACTIONS: Readonly<Record<EventAction, true>> = {
   submit: true,
   cancel: true,
   retry: true,
@@ -61,7 +61,7 @@ const VERBS: Readonly<Record<ChangeVerb, true>> = {
   loseNode: true,
   removeNode: true,
   timeoutAttempt: true,
-  forget: true,
+  purge: true,
   putSchedule: true,
   removeSchedule: true,
   pauseSchedule: true,
@@ -72,10 +72,10 @@ const VERBS: Readonly<Record<ChangeVerb, true>> = {
   login: true,
   logout: true,
   issueCertificate: true,
-  putAuthority: true,
-  dropAuthorities: true,
+  addCa: true,
+  pruneCas: true,
   setRecoveryKey: true,
-  beginEra: true,
+  beginTimeline: true,
   setVersion: true,
   updateSettings: true,
   removeManager: true,
@@ -85,4 +85,4 @@ const VERBS: Readonly<Record<ChangeVerb, true>> = {
   transferLeadership: true,
   deadline: true,
 };
-export const CHANGE_VERBS: readonly string[] = Object.keys(VERBS);
+export const EVENT_ACTIONS: readonly string[] = Object.keys(ACTIONS);

@@ -6,19 +6,19 @@ import type { TaskState } from './model.js';
  * An entry of the record of changes: who did what to which thing. It never holds inputs, outputs or
  * values of `env`.
  */
-export interface Change {
+export interface Event {
   readonly revision: Revision;
   /** Its number among the changes of its revision, from 0. */
-  readonly place: number;
+  readonly index: number;
   /** The cluster's time. */
-  readonly atMs: ClusterTime;
+  readonly at: ClusterTime;
   /**
    * The name of a token, `worker NODE`, `manager NAME`, or `anybody` in a cluster without tokens;
    * null if the managers decided it.
    */
-  readonly by: string | null;
+  readonly actor: string | null;
   /** The type of the command that caused it, or `deadline`. */
-  readonly verb: string;
+  readonly action: string;
   /** task, node, token, manager, ... */
   readonly kind: string;
   readonly id: string;
@@ -35,20 +35,20 @@ export interface Change {
 }
 
 /** A position in the record of changes: that of a change, or between two. */
-export interface ChangePosition {
+export interface EventPosition {
   readonly revision: number;
-  readonly place: number;
+  readonly index: number;
 }
 
-export const isBefore = (a: ChangePosition, b: ChangePosition): boolean =>
-  a.revision < b.revision || (a.revision === b.revision && a.place < b.place);
+export const isBefore = (a: EventPosition, b: EventPosition): boolean =>
+  a.revision < b.revision || (a.revision === b.revision && a.index < b.index);
 
 /** The name of all callers in a cluster without tokens. */
-export const ANYBODY_NAME = 'anybody';
-export const workerName = (node: string): string => `worker ${node}`;
+export const ANONYMOUS_ACTOR = 'anybody';
+export const formatWorkerActor = (node: string): string => `worker ${node}`;
 
 /** Names of tokens have no spaces; names of workers and managers do. */
-export const isPerson = (by: string): boolean => !by.includes(' ');
+export const isUserActor = (actor: string): boolean => !actor.includes(' ');
 
 /** Codes of task states in a packed change. 0 means none. */
 export const TASK_STATE_CODES: Readonly<Record<TaskState, number>> = {
@@ -64,6 +64,6 @@ export const TASK_STATE_CODES: Readonly<Record<TaskState, number>> = {
  * The type of a change: `task.succeeded`, `node.lost`, `token.removed`; `task.changed` if the state
  * stayed the same, as when a running task is cancelled.
  */
-export function typeOf({ kind, before, after }: Pick<Change, 'kind' | 'before' | 'after'>): string {
+export function getEventType({ kind, before, after }: Pick<Event, 'kind' | 'before' | 'after'>): string {
   return `${kind}.${before === after ? 'changed' : (after ?? 'removed')}`;
 }

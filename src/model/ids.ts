@@ -1,6 +1,6 @@
 declare const brand: unique symbol;
-type Name<Of extends string> = string & { readonly [brand]: Of };
-type Count<Of extends string> = number & { readonly [brand]: Of };
+type Name<Brand extends string> = string & { readonly [brand]: Brand };
+type Count<Brand extends string> = number & { readonly [brand]: Brand };
 
 export type TaskId = Name<'TaskId'>;
 export type NodeId = Name<'NodeId'>;
@@ -34,7 +34,7 @@ export const revision = (value: number): Revision => value as Revision;
  * The worker in an incarnation of the form `WORKER.START`, or null. It stays the same over
  * restarts, and differs for a copy of the worker's folder.
  */
-export function workerOf(incarnation: string): string | null {
+export function parseWorkerId(incarnation: string): string | null {
   const dot = incarnation.indexOf('.');
   return dot > 0 ? incarnation.slice(0, dot) : null;
 }

@@ -1,8 +1,8 @@
 /** The state is corrupt, so the process must end. Nobody may catch this error. */
 export class InvariantError extends Error {
   readonly code = 'invariant';
-  constructor(rule: string, facts: readonly unknown[]) {
-    super(facts.length === 0 ? rule : `${rule} (${facts.map(String).join(', ')})`);
+  constructor(rule: string, values: readonly unknown[]) {
+    super(values.length === 0 ? rule : `${rule} (${values.map(String).join(', ')})`);
     this.name = 'InvariantError';
   }
 }
@@ -14,9 +14,9 @@ export class InvariantError extends Error {
 export function invariant(
   condition: boolean,
   rule: string,
-  ...facts: readonly unknown[]
+  ...values: readonly unknown[]
 ): asserts condition {
-  if (!condition) throw new InvariantError(rule, facts);
+  if (!condition) throw new InvariantError(rule, values);
 }
 
 /** Ends an exhaustive switch. */

@@ -10,7 +10,7 @@ export type Json =
   | { readonly [key: string]: Json };
 
 /** The deepest nesting of a task's input or result. */
-export const JSON_DEPTH_MAX = 64;
+export const MAX_JSON_DEPTH = 64;
 
 /** cpu in millicores (1000 = one core), memory in MiB, slots in whole tasks. */
 export interface Resources {
@@ -45,7 +45,7 @@ export const PROGRAM_OPTIONS = {
   /** Sends stderr to stdout's pipe, which keeps the exact order. */
   mergeOutput: false,
   /** How many milliseconds processes that the program started may run after its own end. */
-  finishMs: 5000,
+  childTimeout: 5000,
 };
 export type ProgramOptions = Readonly<typeof PROGRAM_OPTIONS>;
 export type ExecRun = Partial<ProgramOptions> & {
@@ -109,7 +109,7 @@ export interface Unique {
    * The key stays taken until the task ends, and for at least this many milliseconds after the
    * submit.
    */
-  readonly for: number;
+  readonly ttl: number;
   /**
    * What happens to a submit while the key is taken. reject: it is refused. ignore:
    * the answer names the task that has the key. replace: that task is cancelled.
@@ -127,16 +127,16 @@ export const NO_SECRETS: readonly string[] = Object.freeze([]);
 /** Options that the worker needs too, so they are part of each assignment. */
 export const RUN_OPTIONS = {
   /** The most milliseconds that one attempt may run; 0 for no limit. */
-  timeoutMs: 0,
+  timeout: 0,
   /** Milliseconds between SIGTERM (or abort) and SIGKILL. */
-  graceMs: 5000,
+  stopTimeout: 5000,
   /** 1 .. 1000 attempts in all. */
-  attemptsMax: 3,
+  maxAttempts: 3,
   /**
    * How many milliseconds the node keeps the whole output after an attempt has ended. With 0 only
    * the last 64 KiB stay, in the result.
    */
-  keepLog: 0,
+  logRetention: 0,
 };
 
 /** Options that decide which nodes can run a task. Tasks that agree in them share a queue. */
@@ -159,11 +159,11 @@ export type PlacementOptions = Readonly<typeof PLACEMENT_OPTIONS>;
 /** Options that are points in time; 0 means none. The API takes and shows them as dates. */
 export const TIME_OPTIONS = {
   /** The task does not start before this time. */
-  notBefore: 0 as ClusterTime,
+  runAt: 0 as ClusterTime,
   /** The task fails if it has not begun by this time. Later attempts may begin after it. */
-  startBefore: 0 as ClusterTime,
+  startDeadline: 0 as ClusterTime,
   /** The task fails, and is stopped, if it has not ended by this time. */
-  endBefore: 0 as ClusterTime,
+  deadline: 0 as ClusterTime,
 };
 export type TimeOption = keyof typeof TIME_OPTIONS;
 export const TIME_OPTION_NAMES = Object.keys(TIME_OPTIONS) as readonly TimeOption[];
@@ -185,7 +185,7 @@ export const TASK_OPTIONS = {
   backoffMs: 1000,
   backoffMaxMs: 60_000,
   /** A program that ends with one of these codes is not retried. */
-  finalExitCodes: [] as readonly number[],
+  nonRetryableExitCodes: [] as readonly number[],
   /** 0 .. 1, the random part of each delay. 0.5 gives between half of the delay and all of it. */
   backoffJitter: 0,
   ...TIME_OPTIONS,
@@ -216,13 +216,13 @@ export type TaskState = 'pending' | 'assigned' | 'running' | 'succeeded' | 'fail
 export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 'cancelled']);
 
 /**
- * How an attempt ended. lost: its node was lost or removed, or came back without it. returned: its
+ * How an attempt ended. lost: its node was lost or removed, or came back without it. released: its
  * worker was shut down and returned it.
  */
-export type AttemptEnd = 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'returned' | 'lost';
+export type AttemptOutcome = 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released' | 'lost';
 
 /** An error as programs see it. */
-export interface Thrown {
+export interface SerializedError {
   readonly name: string;
   readonly message: string;
   readonly code: string | number | null;
@@ -236,12 +236,12 @@ export const NO_RESULT = {
   output: '',
   outputTruncated: false,
   /** How many bytes were written before those of `output`, and were dropped. */
-  outputFrom: 0,
+  outputOffset: 0,
   /**
    * Lengths of the alternating parts of the output, in bytes: stdout, stderr, stdout ... Empty if
    * all of it is stdout.
    */
-  outputTurns: [] as readonly number[],
+  outputSegments: [] as readonly number[],
   /** The exact bytes of the output in base64, if they are not UTF-8. */
   outputBase64: null as string | null,
   /** What a handler returned. */
@@ -252,21 +252,21 @@ export const NO_RESULT = {
    */
   error: null as string | null,
   /** The error that a handler threw, followed by its chain of causes. */
-  thrown: [] as readonly Thrown[],
+  errors: [] as readonly SerializedError[],
   /** The task must not be retried, because it would fail again. */
-  final: false,
+  nonRetryable: false,
 };
 export type AttemptResult = Readonly<typeof NO_RESULT>;
 
 /** The fields of an attempt that are points in time. */
 export const ATTEMPT_TIMES = {
-  assignedAtMs: 0 as ClusterTime,
-  startedAtMs: null as ClusterTime | null,
-  endedAtMs: null as ClusterTime | null,
+  assignedAt: 0 as ClusterTime,
+  startedAt: null as ClusterTime | null,
+  finishedAt: null as ClusterTime | null,
 };
 
 /**
- * One attempt of a task. `attempt` is its number; an attempt after a `returned` one has the same
+ * One attempt of a task. `attempt` is its number; an attempt after a `released` one has the same
  * number. Times are the cluster's.
  */
 export const NEW_ATTEMPT = {
@@ -274,7 +274,7 @@ export const NEW_ATTEMPT = {
   epoch: 0 as Epoch,
   nodeId: '' as NodeId,
   ...ATTEMPT_TIMES,
-  end: null as AttemptEnd | null,
+  outcome: null as AttemptOutcome | null,
   reason: null as string | null,
 };
 
@@ -291,18 +291,18 @@ export const NO_ATTEMPTS: Attempt[] = [];
 /** The changing fields of a task that are points in time. */
 export const TASK_TIMES = {
   /** When the backoff of a pending task ends; 0 if it is in none. */
-  backoffUntilMs: 0 as ClusterTime,
+  backoffUntil: 0 as ClusterTime,
   /**
    * Until this time it runs only on a node without other tasks, because it may have killed its
    * worker (commands/quarantine.ts). 0 if it is no suspect.
    */
-  aloneUntilMs: 0 as ClusterTime,
+  quarantinedUntil: 0 as ClusterTime,
   /**
    * When it was last retried on request after it had failed or was cancelled; 0 if never. Attempts
    * are counted from then on.
    */
-  retriedAtMs: 0 as ClusterTime,
-  finishedAtMs: null as ClusterTime | null,
+  retriedAt: 0 as ClusterTime,
+  finishedAt: null as ClusterTime | null,
 };
 
 /** The fields of a task that change, as they are after the submit. Only apply changes them. */
@@ -323,12 +323,12 @@ export const NEW_TASK = {
   /** The result of the attempt that finished the task. */
   result: null as AttemptResult | null,
 };
-export type TaskLife = typeof NEW_TASK;
+export type TaskStatus = typeof NEW_TASK;
 
 /** A task in the state. */
-export interface Task extends TaskLife {
+export interface Task extends TaskStatus {
   readonly spec: TaskSpec;
-  readonly submittedAtMs: ClusterTime;
+  readonly submittedAt: ClusterTime;
   readonly submittedRevision: Revision;
   revision: Revision;
   /**
@@ -340,16 +340,16 @@ export interface Task extends TaskLife {
 export const BLANK_TASK: Task = {
   ...NEW_TASK,
   spec: BLANK_SPEC,
-  submittedAtMs: 0,
+  submittedAt: 0,
   submittedRevision: 0 as Revision,
   revision: 0 as Revision,
   queuedSeq: 0,
 };
 
 /** A unique key that stays taken after its task has ended. */
-export interface KeptKey {
+export interface RetainedKey {
   readonly key: string;
-  readonly untilMs: ClusterTime;
+  readonly expiresAt: ClusterTime;
   readonly taskId: TaskId;
   readonly queuedSeq: number;
   readonly state: TaskState;
@@ -363,10 +363,10 @@ export type NodeState = 'ready' | 'draining' | 'lost';
  * How many alive tasks share a record. PERF: 16 take about 5 KiB, which a single change has to
  * write.
  */
-export const ALIVE_PACK_TASKS = 16;
+export const TASKS_PER_UNFINISHED_PACK = 16;
 
 /** What a worker can run. */
-export interface Abilities {
+export interface Capabilities {
   /** Programs of the machine. */
   readonly programs: boolean;
   /** Containers, if its engine answers. Absent means false. */
@@ -376,9 +376,9 @@ export interface Abilities {
 }
 
 /** What a worker declares about its node when it registers. */
-export const NODE_OFFER = {
+export const NODE_SPEC = {
   /** null if the worker did not declare it; then it gets tasks of all kinds. */
-  runs: null as Abilities | null,
+  capabilities: null as Capabilities | null,
   labels: {} as { readonly [label: string]: string },
   capacity: { cpuMillis: 0, memoryMiB: 0, slots: 0 } as Resources,
   /** The ids of its devices, by kind: `{ gpu: ['0', '1'] }`. */
@@ -390,16 +390,16 @@ export const NODE_OFFER = {
   /** HOST:PORT of its metrics, or null. */
   metrics: null as string | null,
 };
-export type NodeOffer = typeof NODE_OFFER;
+export type NodeSpec = typeof NODE_SPEC;
 
-export interface Node extends NodeOffer {
+export interface Node extends NodeSpec {
   readonly id: NodeId;
   state: NodeState;
   /** Set by an operator. Stays set if the node is lost and returns. */
   draining: boolean;
   incarnation: string;
   session: Session;
-  readonly registeredAtMs: ClusterTime;
-  changedAtMs: ClusterTime;
+  readonly registeredAt: ClusterTime;
+  updatedAt: ClusterTime;
   revision: Revision;
 }

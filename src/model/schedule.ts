@@ -1,15 +1,15 @@
 import type { Revision, ScheduleId, TaskId } from './ids.js';
 import type { ClusterTime, WallTime } from './time.js';
 import { BLANK_SPEC, type TaskSpec } from './model.js';
-import { dateOf, type Stretch } from './dates.js';
+import { toWallTime, type ClockSegment } from './dates.js';
 
 /** When tasks come due. Times are milliseconds since 1970. */
-export type Timetable =
+export type Trigger =
   /** Five fields, in local time of the time zone. */
   | { readonly type: 'cron'; readonly pattern: string; readonly timeZone: string }
   /** `everyMs` after the last due time. */
   | { readonly type: 'every'; readonly everyMs: number }
-  | { readonly type: 'once'; readonly atMs: WallTime };
+  | { readonly type: 'once'; readonly at: WallTime };
 
 /**
  * What happens at a due time while the last task is still alive. skip: nothing. replace: that task
@@ -20,13 +20,13 @@ export type Overlap = 'allow' | 'skip' | 'replace';
 /** A schedule as it was requested. */
 export interface ScheduleSpec {
   readonly id: ScheduleId;
-  readonly timetable: Timetable;
+  readonly trigger: Trigger;
   readonly overlap: Overlap;
   /**
-   * Which due times are made up for if no manager led at the time. one: the newest of the last
+   * Which due times are made up for if no manager led at the time. latest: the newest of the last
    * hour. all: the oldest 100.
    */
-  readonly missed: 'one' | 'all';
+  readonly catchUp: 'latest' | 'all';
   /** The template of its tasks. Its id is empty. */
   readonly task: TaskSpec;
 }
@@ -35,41 +35,41 @@ export interface ScheduleSpec {
 export const NEW_SCHEDULE = {
   paused: false,
   /** The next due time, or null if there is none. Does not advance while the schedule is paused. */
-  dueAtMs: null as number | null,
+  dueAt: null as number | null,
   /** Since when it has no next due time. */
-  overAtMs: null as ClusterTime | null,
+  exhaustedAt: null as ClusterTime | null,
   /** The last due time at which it ran. */
-  lastDueMs: null as number | null,
+  lastDueAt: null as number | null,
   lastTaskId: null as TaskId | null,
   /** How many tasks it has submitted. */
   submitted: 0,
   /** How many due times were skipped because the last task was alive. */
   skipped: 0,
   /** How many missed due times were dropped because there were too many. */
-  leftOut: 0,
+  missedRuns: 0,
 };
 
 export interface Schedule extends ScheduleSpec, Readonly<typeof NEW_SCHEDULE> {
-  readonly madeAtMs: ClusterTime;
+  readonly createdAt: ClusterTime;
   /** The revision of its last change, runs included. */
   readonly revision: Revision;
 }
 
 /** Adds options that an older build did not write. */
-export const completeSchedule = <Given extends ScheduleSpec>(given: Given): Given => ({
-  ...given,
-  task: { ...BLANK_SPEC, ...given.task },
+export const completeSchedule = <Spec extends ScheduleSpec>(spec: Spec): Spec => ({
+  ...spec,
+  task: { ...BLANK_SPEC, ...spec.task },
 });
 
 /** A due time, and the id of its task. */
 export interface ScheduledRun {
-  readonly dueAtMs: number;
+  readonly dueAt: number;
   readonly taskId: TaskId;
 }
 
 /** The clock by which a schedule is due: intervals use the cluster's time, all others the date. */
-export const dueTime = (
-  { type }: Timetable,
-  stretches: readonly Stretch[],
+export const toTriggerTime = (
+  { type }: Trigger,
+  segments: readonly ClockSegment[],
   timeMs: ClusterTime,
-): number => (type === 'every' ? (timeMs as number) : dateOf(stretches, timeMs));
+): number => (type === 'every' ? (timeMs as number) : toWallTime(segments, timeMs));

@@ -15,5 +15,5 @@ export const DEFAULT_SETTINGS: ClusterSettings = {
 };
 
 /** The limit in effect. */
-export const stateLimitOf = ({ maxStateBytes, heapCapacityBytes }: ClusterSettings): number =>
+export const getStateLimit = ({ maxStateBytes, heapCapacityBytes }: ClusterSettings): number =>
   Math.min(maxStateBytes, heapCapacityBytes ?? maxStateBytes);

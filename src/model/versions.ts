@@ -1,4 +1,4 @@
-import type { AttemptResult, NodeOffer, TaskOptions } from './model.js';
+import type { AttemptResult, NodeSpec, TaskOptions } from './model.js';
 import type { ClusterTime } from './time.js';
 
 /**
@@ -14,13 +14,13 @@ export interface Versions {
   readonly releases: readonly string[];
   /** Fields of the tables in model.ts that came later than version 1, and with which version. */
   readonly options: { readonly [Name in keyof TaskOptions]?: number };
-  readonly offers: { readonly [Name in keyof NodeOffer]?: number };
+  readonly nodeSpecs: { readonly [Name in keyof NodeSpec]?: number };
   readonly results: { readonly [Name in keyof AttemptResult]?: number };
 }
 
-export const VERSIONS: Versions = { releases: ['0.1.0'], options: {}, offers: {}, results: {} };
+export const VERSIONS: Versions = { releases: ['0.1.0'], options: {}, nodeSpecs: {}, results: {} };
 
-export const newestOf = ({ releases }: Versions): number => releases.length;
+export const getNewestVersion = ({ releases }: Versions): number => releases.length;
 
 /** The version in effect. */
 export interface ClusterVersion {
@@ -28,9 +28,9 @@ export interface ClusterVersion {
   /** The oldest release that can read the log. */
   readonly release: string;
   /**
-   * The version that takes effect at `atMs` (cluster time) because all managers know it, or null.
+   * The version that takes effect at `at` (cluster time) because all managers know it, or null.
    */
-  readonly next: { readonly number: number; readonly atMs: ClusterTime } | null;
+  readonly next: { readonly number: number; readonly at: ClusterTime } | null;
 }
 
 export const FIRST_VERSION: ClusterVersion = {

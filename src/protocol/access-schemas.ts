@@ -9,13 +9,13 @@ const TimeOrNull = Type.Union([
   Type.Null(),
 ]);
 
-/** Times are milliseconds since 1970. A token with `endsAtMs` null does not expire. */
+/** Times are milliseconds since 1970. A token with `expiresAt` null does not expire. */
 export const TokenViewSchema = Type.Object({
   id: Type.String(),
   name: Type.String(),
   role: RoleSchema,
-  madeAtMs: Type.Number(),
-  endsAtMs: TimeOrNull,
+  createdAt: Type.Number(),
+  expiresAt: TimeOrNull,
   labels: Type.Optional(Labels),
 });
 export type TokenView = Static<typeof TokenViewSchema>;
@@ -27,21 +27,21 @@ const TokenSecret = Type.String({
     'The secret part of the token, which must be random. A repeated request with the same secret returns the same token. Default: chosen by the manager',
 });
 
-export const MakeTokenBodySchema = Type.Object(
+export const CreateTokenBodySchema = Type.Object(
   {
     name: Id,
     role: RoleSchema,
-    endsAtMs: Type.Optional(TimeOrNull),
+    expiresAt: Type.Optional(TimeOrNull),
     secret: Type.Optional(TokenSecret),
     labels: Type.Optional(Labels),
   },
   closed,
 );
-export type MakeTokenBody = Static<typeof MakeTokenBodySchema>;
+export type CreateTokenBody = Static<typeof CreateTokenBodySchema>;
 
 /** `token` is the secret text of the token. */
-export const MadeTokenSchema = Type.Object({ ...TokenViewSchema.properties, token: Type.String() });
-export type MadeToken = Static<typeof MadeTokenSchema>;
+export const CreatedTokenSchema = Type.Object({ ...TokenViewSchema.properties, token: Type.String() });
+export type CreatedToken = Static<typeof CreatedTokenSchema>;
 
 /** `role` is null if the manager requires no tokens. Then every caller may do everything. */
 export const CallerSchema = Type.Object({
@@ -55,7 +55,7 @@ const Pem = Type.String({ maxLength: 4096, pattern: '^-----BEGIN ' });
  * The `name` is the server id of a manager, or the node id of a worker. `hosts` are the names and
  * addresses of a manager.
  */
-export const CertifyBodySchema = Type.Object(
+export const CertificateBodySchema = Type.Object(
   {
     kind: Type.Enum(['manager', 'worker']),
     name: Id,
@@ -75,7 +75,7 @@ export const CertifyBodySchema = Type.Object(
   closed,
 );
 
-export type CertifyBody = Static<typeof CertifyBodySchema>;
+export type CertificateBody = Static<typeof CertificateBodySchema>;
 
 export const RecordCertificateBodySchema = Type.Object(
   { serial: Type.String({ pattern: '^[0-9A-F]{32}$' }) },
@@ -86,13 +86,13 @@ export const RecordCertificateBodySchema = Type.Object(
  * `chain` has cross-signed certificates of newer authorities, which must be sent after the
  * certificate.
  */
-export const CertifyAnswerSchema = Type.Object({
+export const CertificateResponseSchema = Type.Object({
   certificate: Type.String(),
   chain: Type.Array(Type.String()),
-  authorities: Type.Array(Type.String()),
+  cas: Type.Array(Type.String()),
 });
-export type CertifyAnswer = Static<typeof CertifyAnswerSchema>;
-export const AuthorityAnswerSchema = Type.Object({ certificates: Type.Array(Type.String()) });
+export type CertificateResponse = Static<typeof CertificateResponseSchema>;
+export const CaResponseSchema = Type.Object({ certificates: Type.Array(Type.String()) });
 
 /** The public half of a recovery key, as SPKI in base64. */
 export const RecoveryKeyBodySchema = Type.Object(

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import type { ChangeType, ChangeVerb } from '../model/event-types.js';
+import type { EventType, EventAction } from '../model/event-types.js';
 import { Id } from './schemas.js';
 
 const TextOrNull = Type.Union([Type.String(), Type.Null()]);
@@ -8,13 +8,13 @@ const TextOrNull = Type.Union([Type.String(), Type.Null()]);
  * One change: who did what to which thing. `type` names the event: task.succeeded, node.lost,
  * token.removed.
  */
-export const ChangeViewSchema = Type.Object({
+export const AuditEventSchema = Type.Object({
   revision: Type.Integer(),
-  place: Type.Integer(),
-  atMs: Type.Number(),
-  type: Type.Unsafe<ChangeType>(Type.String()),
-  by: TextOrNull,
-  verb: Type.String(),
+  index: Type.Integer(),
+  at: Type.Number(),
+  type: Type.Unsafe<EventType>(Type.String()),
+  actor: TextOrNull,
+  action: Type.String(),
   kind: Type.String(),
   id: Type.String(),
   node: TextOrNull,
@@ -22,23 +22,23 @@ export const ChangeViewSchema = Type.Object({
   before: TextOrNull,
   after: TextOrNull,
 });
-export type ChangeView = Static<typeof ChangeViewSchema>;
+export type AuditEvent = Static<typeof AuditEventSchema>;
 
-const Word = Type.Optional(Type.String({ minLength: 1, maxLength: 256 }));
+const FilterText = Type.Optional(Type.String({ minLength: 1, maxLength: 256 }));
 
 /** The filters of a list or stream of changes. All given ones must match. */
-export const ChangeFilterFields = {
-  by: Word,
-  verb: Type.Optional(Type.Unsafe<ChangeVerb>(Type.String({ minLength: 1, maxLength: 256 }))),
+export const EventFilterFields = {
+  actor: FilterText,
+  action: Type.Optional(Type.Unsafe<EventAction>(Type.String({ minLength: 1, maxLength: 256 }))),
   task: Type.Optional(Id),
   node: Type.Optional(Id),
-  handler: Word,
+  handler: FilterText,
   /** Types or kinds, separated by commas. */
-  type: Word,
+  type: FilterText,
 };
 
-export const ChangesAnswerSchema = Type.Object({
-  changes: Type.Array(ChangeViewSchema),
+export const AuditResponseSchema = Type.Object({
+  events: Type.Array(AuditEventSchema),
   cursor: TextOrNull,
   revision: Type.Integer(),
 });

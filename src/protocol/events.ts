@@ -1,9 +1,9 @@
-import type { ChangeView } from './event-schemas.js';
+import type { AuditEvent } from './event-schemas.js';
 
 /** The lines of GET /v1/events. Without schemas, because clients load this file. */
 
 /** An event. A stream with `after: cursor` continues after it, on any manager. */
-export type EventView = ChangeView & { readonly cursor: string };
+export type EventView = AuditEvent & { readonly cursor: string };
 
 /**
  * Why a manager ends a stream. Another stream can continue from the cursor of the last line. After

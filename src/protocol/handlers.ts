@@ -114,7 +114,7 @@ export type AsJson<Value> = 0 extends 1 & Value
  */
 export class InvalidInputError extends Error {
   readonly code = 'invalidInput';
-  readonly final = true;
+  readonly nonRetryable = true;
   constructor(message: string) {
     super(message);
     this.name = 'InvalidInputError';

@@ -4,54 +4,54 @@ import {
   ClusterViewSchema,
   ExplanationSchema,
   Id,
-  LeaderAnswerSchema,
+  LeaderResponseSchema,
   SettingsBodySchema,
   SettingsViewSchema,
   NodeViewSchema,
-  ForgetAnswerSchema,
-  ForgetBodySchema,
+  PurgeResponseSchema,
+  PurgeBodySchema,
   PauseBodySchema,
-  PausesAnswerSchema,
-  SubmitAnswerSchema,
+  PausesResponseSchema,
+  SubmitResponseSchema,
   SubmitBodySchema,
-  TargetsAnswerSchema,
+  TargetsResponseSchema,
   TaskStateSchema,
   TaskViewSchema,
 } from './schemas.js';
 import {
-  BeatsBodySchema,
-  RegisterAnswerSchema,
+  HeartbeatsBodySchema,
+  RegisterResponseSchema,
   RegisterBodySchema,
-  ReportsAnswerSchema,
+  ReportsResponseSchema,
   ReportsBodySchema,
 } from './worker-schemas.js';
 import {
-  JoinAnswerSchema,
+  JoinResponseSchema,
   JoinBodySchema,
   ManagerIdentitySchema,
-  ManagersAnswerSchema,
+  ManagersResponseSchema,
   ManagerViewSchema,
-  MayStopAnswerSchema,
+  OkToStopResponseSchema,
   MoveManagerBodySchema,
 } from './manager-schemas.js';
 import {
-  AuthorityAnswerSchema,
+  CaResponseSchema,
   RecordCertificateBodySchema,
   CallerSchema,
-  CertifyAnswerSchema,
-  CertifyBodySchema,
-  MadeTokenSchema,
-  MakeTokenBodySchema,
+  CertificateResponseSchema,
+  CertificateBodySchema,
+  CreatedTokenSchema,
+  CreateTokenBodySchema,
   RecoveryKeyBodySchema,
   TokenViewSchema,
 } from './access-schemas.js';
-import { ChangeFilterFields, ChangesAnswerSchema } from './event-schemas.js';
+import { EventFilterFields, AuditResponseSchema } from './event-schemas.js';
 import { LogPageSchema, LogQuerySchema } from './log-schemas.js';
-import { FailuresAnswerSchema, OverviewSchema } from './overview-schemas.js';
+import { FailuresResponseSchema, OverviewSchema } from './overview-schemas.js';
 import {
   CalendarSchema,
   ScheduleBodySchema,
-  SchedulesAnswerSchema,
+  SchedulesResponseSchema,
   ScheduleViewSchema,
 } from './schedule-schemas.js';
 import type { RouteName } from './routes.js';
@@ -107,7 +107,7 @@ const TaskQuerySchema = Type.Object(
  * OpenAPI document are derived from it.
  */
 export const contracts = {
-  submitTasks: { params: none, query: none, body: SubmitBodySchema, answer: SubmitAnswerSchema },
+  submitTasks: { params: none, query: none, body: SubmitBodySchema, answer: SubmitResponseSchema },
   listTasks: {
     params: none,
     query: TaskQuerySchema,
@@ -115,7 +115,7 @@ export const contracts = {
     answer: Type.Object({
       tasks: Type.Array(TaskViewSchema),
       cursor: Type.Union([Type.String(), Type.Null()]),
-      reachedMs: Type.Union([Type.Number(), Type.Null()], {
+      lastScannedAt: Type.Union([Type.Number(), Type.Null()], {
         description:
           'The time of the last task that was checked for this page: the progress of the search',
       }),
@@ -143,14 +143,14 @@ export const contracts = {
   retryTask: { params: byId, query: none, body: null, answer: TaskViewSchema },
   getLog: { params: byId, query: LogQuerySchema, body: null, answer: LogPageSchema },
   explainTask: { params: byId, query: none, body: null, answer: ExplanationSchema },
-  forgetTasks: { params: none, query: none, body: ForgetBodySchema, answer: ForgetAnswerSchema },
-  pause: { params: none, query: none, body: PauseBodySchema, answer: PausesAnswerSchema },
-  resume: { params: none, query: none, body: PauseBodySchema, answer: PausesAnswerSchema },
+  forgetTasks: { params: none, query: none, body: PurgeBodySchema, answer: PurgeResponseSchema },
+  pause: { params: none, query: none, body: PauseBodySchema, answer: PausesResponseSchema },
+  resume: { params: none, query: none, body: PauseBodySchema, answer: PausesResponseSchema },
   listSchedules: {
     params: none,
     query: Type.Object({ limit: Limit, cursor: Cursor, consistency: Consistency }, closed),
     body: null,
-    answer: SchedulesAnswerSchema,
+    answer: SchedulesResponseSchema,
   },
   getSchedule: { params: byId, query: read, body: null, answer: ScheduleViewSchema },
   putSchedule: { params: none, query: none, body: ScheduleBodySchema, answer: ScheduleViewSchema },
@@ -178,7 +178,7 @@ export const contracts = {
     params: none,
     query: none,
     body: RegisterBodySchema,
-    answer: RegisterAnswerSchema,
+    answer: RegisterResponseSchema,
   },
   drainNode: { params: byId, query: none, body: null, answer: NodeViewSchema },
   undrainNode: { params: byId, query: none, body: null, answer: NodeViewSchema },
@@ -188,7 +188,7 @@ export const contracts = {
     body: null,
     answer: Type.Object({ revision: Type.Integer() }),
   },
-  reportNode: { params: byId, query: none, body: ReportsBodySchema, answer: ReportsAnswerSchema },
+  reportNode: { params: byId, query: none, body: ReportsBodySchema, answer: ReportsResponseSchema },
   leaveNode: {
     params: byId,
     query: none,
@@ -201,7 +201,7 @@ export const contracts = {
   beatNodes: {
     params: none,
     query: none,
-    body: BeatsBodySchema,
+    body: HeartbeatsBodySchema,
     answer: Type.Object({ revision: Type.Integer() }),
   },
   watchAssignments: {
@@ -217,11 +217,11 @@ export const contracts = {
     params: none,
     query: Type.Object({ cluster: Type.Optional(Type.String({ maxLength: 128 })) }, closed),
     body: null,
-    answer: LeaderAnswerSchema,
+    answer: LeaderResponseSchema,
   },
   getManager: { params: none, query: none, body: null, answer: ManagerIdentitySchema },
-  listManagers: { params: none, query: none, body: null, answer: ManagersAnswerSchema },
-  joinCluster: { params: none, query: none, body: JoinBodySchema, answer: JoinAnswerSchema },
+  listManagers: { params: none, query: none, body: null, answer: ManagersResponseSchema },
+  joinCluster: { params: none, query: none, body: JoinBodySchema, answer: JoinResponseSchema },
   removeManager: { params: byId, query: none, body: null, answer: ManagerViewSchema },
   promoteManager: { params: byId, query: none, body: null, answer: ManagerViewSchema },
   demoteManager: { params: byId, query: none, body: null, answer: ManagerViewSchema },
@@ -232,7 +232,7 @@ export const contracts = {
     answer: ManagerViewSchema,
   },
   transferLeadership: { params: byId, query: none, body: null, answer: ManagerViewSchema },
-  mayStopManager: { params: byId, query: none, body: null, answer: MayStopAnswerSchema },
+  mayStopManager: { params: byId, query: none, body: null, answer: OkToStopResponseSchema },
   getSettings: { params: none, query: none, body: null, answer: SettingsViewSchema },
   updateSettings: {
     params: none,
@@ -256,9 +256,9 @@ export const contracts = {
       closed,
     ),
     body: null,
-    answer: FailuresAnswerSchema,
+    answer: FailuresResponseSchema,
   },
-  listTargets: { params: none, query: none, body: null, answer: TargetsAnswerSchema },
+  listTargets: { params: none, query: none, body: null, answer: TargetsResponseSchema },
   getBackup: { params: none, query: none, body: null, answer: null },
   setRecoveryKey: {
     params: none,
@@ -270,10 +270,10 @@ export const contracts = {
     params: none,
     query: Type.Object(
       {
-        ...ChangeFilterFields,
+        ...EventFilterFields,
         /** people: changes by people, except submits. They are kept for longer. */
         of: Type.Optional(Type.Enum(['everything', 'people'])),
-        sinceMs: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
+        since: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
         limit: Limit,
         cursor: Cursor,
         consistency: Consistency,
@@ -281,16 +281,16 @@ export const contracts = {
       closed,
     ),
     body: null,
-    answer: ChangesAnswerSchema,
+    answer: AuditResponseSchema,
   },
   watchEvents: {
     params: none,
     query: Type.Object(
       {
-        ...ChangeFilterFields,
+        ...EventFilterFields,
         /** The cursor of the last known event. Without it and `sinceMs`, the stream begins now. */
         after: Cursor,
-        sinceMs: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
+        since: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
         /** With `no` the stream ends after the newest event. */
         follow: Type.Optional(Type.Enum(['yes', 'no'])),
       },
@@ -307,23 +307,23 @@ export const contracts = {
   },
   deleteLogin: { params: none, query: none, body: null, answer: Type.Object({}) },
   getCaller: { params: none, query: none, body: null, answer: CallerSchema },
-  getAuthority: { params: none, query: none, body: null, answer: AuthorityAnswerSchema },
-  certify: { params: none, query: none, body: CertifyBodySchema, answer: CertifyAnswerSchema },
+  getAuthority: { params: none, query: none, body: null, answer: CaResponseSchema },
+  certify: { params: none, query: none, body: CertificateBodySchema, answer: CertificateResponseSchema },
   recordCertificate: {
     params: none,
     query: none,
     body: RecordCertificateBodySchema,
     answer: Type.Object({ revision: Type.Integer() }),
   },
-  changeAuthority: { params: none, query: none, body: null, answer: AuthorityAnswerSchema },
-  dropAuthorities: { params: none, query: none, body: null, answer: AuthorityAnswerSchema },
+  changeAuthority: { params: none, query: none, body: null, answer: CaResponseSchema },
+  pruneCas: { params: none, query: none, body: null, answer: CaResponseSchema },
   listTokens: {
     params: none,
     query: none,
     body: null,
     answer: Type.Object({ tokens: Type.Array(TokenViewSchema) }),
   },
-  makeToken: { params: none, query: none, body: MakeTokenBodySchema, answer: MadeTokenSchema },
+  makeToken: { params: none, query: none, body: CreateTokenBodySchema, answer: CreatedTokenSchema },
   revokeToken: {
     params: byId,
     query: none,

@@ -2,20 +2,20 @@ import { type Static, Type } from 'typebox';
 import { AttemptResultSchema, TaskStateSchema } from './schemas.js';
 
 const closed = { additionalProperties: false } as const;
-const Place = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
-const { output, outputTurns, outputBase64 } = AttemptResultSchema.properties;
+const Offset = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
+const { output, outputSegments, outputBase64 } = AttemptResultSchema.properties;
 /** The output in the format of a result: see NO_RESULT in model/model.ts. */
-const written = { output, outputTurns, outputBase64 };
+const outputFields = { output, outputSegments, outputBase64 };
 
 /** How much of the output stays with a result. */
-export const LAST_BYTES_MAX = 65_536;
+export const MAX_OUTPUT_TAIL_BYTES = 65_536;
 
 /**
  * A position in the log of a task: `from` bytes after the beginning of the attempt with this epoch,
  * or of the first one after it.
  */
-const LogPlaceSchema = Type.Object({ epoch: Place, from: Place }, closed);
-export type LogPlace = Static<typeof LogPlaceSchema>;
+const LogOffsetSchema = Type.Object({ epoch: Offset, from: Offset }, closed);
+export type LogOffset = Static<typeof LogOffsetSchema>;
 
 /**
  * A piece of the log of a task. The log is the output of all attempts in order. A piece belongs to
@@ -32,18 +32,18 @@ export const LogPageSchema = Type.Object({
     description:
       'The position of the first byte. If it is larger than requested, the bytes in between are lost',
   }),
-  ...written,
+  ...outputFields,
   missing: Type.Union([Type.String(), Type.Null()], {
     description: 'Why a part of the output may be missing now, for people',
   }),
-  next: Type.Union([LogPlaceSchema, Type.Null()], {
+  next: Type.Union([LogOffsetSchema, Type.Null()], {
     description: 'Where to continue, or null if this was all and the task is finished',
   }),
 });
 export type LogPage = Static<typeof LogPageSchema>;
 
 /** The question of a manager to a worker. `from` can be negative, as in a query. */
-export interface LogQuestion extends LogPlace {
+export interface LogRequest extends LogOffset {
   readonly taskId: string;
   /** How long the answer can wait for new output. */
   readonly waitMs: number;
@@ -53,11 +53,11 @@ export interface LogQuestion extends LogPlace {
  * `over` means that the attempt has ended, and this is the end of its output. null means that the
  * worker has no output of this attempt.
  */
-export const LogAnswerSchema = Type.Union([
-  Type.Object({ from: Place, to: Place, ...written, over: Type.Boolean() }, closed),
+export const LogResponseSchema = Type.Union([
+  Type.Object({ from: Offset, to: Offset, ...outputFields, finished: Type.Boolean() }, closed),
   Type.Null(),
 ]);
-export type LogAnswer = Static<typeof LogAnswerSchema>;
+export type LogResponse = Static<typeof LogResponseSchema>;
 
 export const LogQuerySchema = Type.Object(
   {
@@ -71,7 +71,7 @@ export const LogQuerySchema = Type.Object(
     ),
     from: Type.Optional(
       Type.Integer({
-        minimum: -LAST_BYTES_MAX,
+        minimum: -MAX_OUTPUT_TAIL_BYTES,
         maximum: Number.MAX_SAFE_INTEGER,
         description:
           'How many bytes of its output to skip. A negative number counts from the current end. Default: 0',

@@ -16,22 +16,22 @@ const Labels = Type.Record(
 );
 
 /** The committed address book as text, with its log index. */
-const BookSchema = Type.Object({ index: Type.Integer({ minimum: 0 }), text: Type.String() });
+const AddressBookSchema = Type.Object({ index: Type.Integer({ minimum: 0 }), text: Type.String() });
 
 export const ManagerIdentitySchema = Type.Object({
   name: Type.String(),
   /** null while the manager does not belong to a cluster. */
   clusterId: Nullable(Type.String()),
   serverId: Nullable(Type.Integer()),
-  era: Nullable(Type.String()),
+  timeline: Nullable(Type.String()),
   peer: Type.String(),
   api: Type.String(),
   /**
    * For a manager without a cluster: the manager that will found it, those of --expect, and what
    * this one waits for.
    */
-  follows: Nullable(Type.String()),
-  expects: Type.Array(Type.String()),
+  bootstrapper: Nullable(Type.String()),
+  initialCluster: Type.Array(Type.String()),
   waitsFor: Nullable(Type.String()),
   version: Type.String(),
 });
@@ -53,7 +53,7 @@ export const JoinBodySchema = Type.Object(
   },
   closed,
 );
-export const JoinAnswerSchema = Type.Object({ serverId: Type.Integer(), book: BookSchema });
+export const JoinResponseSchema = Type.Object({ serverId: Type.Integer(), book: AddressBookSchema });
 
 export const ManagerViewSchema = Type.Object({
   name: Type.String(),
@@ -64,27 +64,27 @@ export const ManagerViewSchema = Type.Object({
   /** expected: the manager has not joined yet. replaced: another disk is taking over its name. */
   role: Type.Enum(['leader', 'voter', 'witness', 'learner', 'expected', 'replaced']),
   /** How many log entries it does not have yet, or null if the leader does not know. */
-  behind: Nullable(Type.Integer()),
+  lag: Nullable(Type.Integer()),
   /** How long the leader has had no connection to it, or 0. */
   silentMs: Type.Integer(),
 });
 export type ManagerView = Static<typeof ManagerViewSchema>;
 
-export const ManagersAnswerSchema = Type.Object({
+export const ManagersResponseSchema = Type.Object({
   clusterId: Type.String(),
-  era: Type.String(),
+  timeline: Type.String(),
   /** False while the cluster has too few voters, and accepts no tasks. */
   open: Type.Boolean(),
   managers: Type.Array(ManagerViewSchema),
 });
-export type ManagersAnswer = Static<typeof ManagersAnswerSchema>;
+export type ManagersResponse = Static<typeof ManagersResponseSchema>;
 
 export const MoveManagerBodySchema = Type.Object({ peer: PeerAddress, api: ApiAddress }, closed);
 /**
  * `ok` means that the cluster keeps working without the manager. Otherwise `code` and `reason` say
  * why not.
  */
-export const MayStopAnswerSchema = Type.Object({
+export const OkToStopResponseSchema = Type.Object({
   ok: Type.Boolean(),
   code: Nullable(Type.String()),
   reason: Nullable(Type.String()),

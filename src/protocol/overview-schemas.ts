@@ -9,8 +9,8 @@ const Counts = Type.Array(Type.Integer());
  * Times are milliseconds since 1970.
  */
 export const OverviewSchema = Type.Object({
-  atMs: Type.Number(),
-  wants: Type.Array(
+  at: Type.Number(),
+  alerts: Type.Array(
     Type.Object({
       level: Type.Enum(['bad', 'warn']),
       text: Type.String(),
@@ -31,17 +31,17 @@ export const OverviewSchema = Type.Object({
         description: 'One letter for each node: r for ready, d for draining, l for lost',
       }),
       tasks: Counts,
-      filled: Type.Array(Type.Integer(), {
+      utilization: Type.Array(Type.Integer(), {
         description: 'The highest usage of its cores, memory and slots, in per cent',
       }),
     },
     { description: 'Columns, in the order of the ids' },
   ),
-  ended: Type.Object(
+  finished: Type.Object(
     {
       stepMs: Type.Integer(),
-      fromMs: Type.Number({ description: 'The beginning of the first step' }),
-      knownFromMs: Type.Number({
+      startAt: Type.Number({ description: 'The beginning of the first step' }),
+      completeSince: Type.Number({
         description: 'Tasks that ended earlier are not counted yet, or were deleted',
       }),
       succeeded: Counts,
@@ -54,23 +54,23 @@ export const OverviewSchema = Type.Object({
 export type Overview = Static<typeof OverviewSchema>;
 
 /** Failed tasks with similar errors, from one page. */
-export const FailureFamilySchema = Type.Object({
+export const ErrorGroupViewSchema = Type.Object({
   what: Type.String({ description: 'The handler, or the name of the program' }),
   error: Type.String({
     description: 'The common text of the errors, with … for numbers, ids and quoted names',
   }),
   sample: Type.String({ description: 'The newest of these errors' }),
   count: Type.Integer(),
-  firstMs: Type.Number(),
-  lastMs: Type.Number(),
+  firstSeenAt: Type.Number(),
+  lastSeenAt: Type.Number(),
   ids: Type.Array(Type.String(), { description: 'All of them, newest first' }),
 });
-export type FailureFamily = Static<typeof FailureFamilySchema>;
+export type ErrorGroupView = Static<typeof ErrorGroupViewSchema>;
 
-export const FailuresAnswerSchema = Type.Object({
-  families: Type.Array(FailureFamilySchema),
+export const FailuresResponseSchema = Type.Object({
+  groups: Type.Array(ErrorGroupViewSchema),
   cursor: Type.Union([Type.String(), Type.Null()]),
-  reachedMs: Type.Union([Type.Number(), Type.Null()], {
+  lastScannedAt: Type.Union([Type.Number(), Type.Null()], {
     description: 'The end of the last task that was checked for this page',
   }),
 });

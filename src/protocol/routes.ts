@@ -85,7 +85,7 @@ export const routes = {
     where: 'leader',
     role: 'operate',
     summary:
-      'Delete tasks that finished more than `olderMs` ago, with their results. If the answer has `more`, call it again',
+      'Delete tasks that finished more than `olderThan` ago, with their results. If the answer has `more`, call it again',
   },
   pause: {
     method: 'POST',
@@ -430,7 +430,7 @@ export const routes = {
     summary:
       'Create a new authority, which signs from now on. Earlier ones stay trusted until they are removed',
   },
-  dropAuthorities: {
+  pruneCas: {
     method: 'DELETE',
     path: '/v1/authority/before',
     where: 'leader',

@@ -8,9 +8,9 @@ const OverlapSchema = Type.Enum(['allow', 'skip', 'replace'], {
   description:
     'What happens at a due time while the previous task is not finished. allow: both run. skip: the new one is skipped. replace: the previous one is cancelled, and the new one runs when it has ended',
 });
-const MissedSchema = Type.Enum(['one', 'all'], {
+const CatchUpSchema = Type.Enum(['latest', 'all'], {
   description:
-    'Which missed due times are made up for. one: the newest of the last hour. all: the oldest 100',
+    'Which missed due times are made up for. latest: the newest of the last hour. all: the oldest 100',
 });
 
 /** The options of a task, without those that make sense for a single task only. */
@@ -40,7 +40,7 @@ export const ScheduleBodySchema = Type.Object(
     every: Type.Optional(Duration('The interval between due times, at least 1s')),
     at: Type.Optional(Time('The only due time')),
     overlap: Type.Optional(OverlapSchema),
-    missed: Type.Optional(MissedSchema),
+    catchUp: Type.Optional(CatchUpSchema),
     task: ScheduledTaskSchema,
   },
   closed,
@@ -57,13 +57,13 @@ export const ScheduleViewSchema = Type.Object({
   every: Type.Union([Type.Integer({ description: 'Milliseconds' }), Type.Null()]),
   at: TimeOrNull,
   overlap: OverlapSchema,
-  missed: MissedSchema,
+  catchUp: CatchUpSchema,
   paused: Type.Boolean(),
   next: Type.Array(Type.Number(), {
     description:
       'The next due times: five for a single schedule, one in a list. None if the schedule is paused or over',
   }),
-  lastDueMs: Type.Union([Type.Number(), Type.Null()], {
+  lastDueAt: Type.Union([Type.Number(), Type.Null()], {
     description: 'The last due time that submitted a task',
   }),
   lastTaskId: Type.Union([Type.String(), Type.Null()]),
@@ -71,11 +71,11 @@ export const ScheduleViewSchema = Type.Object({
   skipped: Type.Integer({
     description: 'Due times that were skipped because the previous task was not finished',
   }),
-  leftOut: Type.Integer({
+  missedRuns: Type.Integer({
     description:
       'Missed due times that were not made up for. At most 1,000 are counted for each outage',
   }),
-  madeAtMs: Type.Number(),
+  createdAt: Type.Number(),
   revision: Type.Integer(),
   task: Type.Object(
     (({ id: _id, run, submittedBy, ...rest }) => ({
@@ -93,9 +93,9 @@ export const ScheduleViewSchema = Type.Object({
 export type ScheduleView = Static<typeof ScheduleViewSchema>;
 
 export const CalendarSchema = Type.Object({
-  fromMs: Type.Number(),
+  startAt: Type.Number(),
   stepMs: Type.Integer(),
-  dues: Type.Array(Type.Integer(), { description: 'The number of due times in each step' }),
+  occurrences: Type.Array(Type.Integer(), { description: 'The number of due times in each step' }),
   counted: Type.Integer({
     description: 'How many schedules are counted. With very many schedules not all are',
   }),
@@ -103,7 +103,7 @@ export const CalendarSchema = Type.Object({
 });
 export type Calendar = Static<typeof CalendarSchema>;
 
-export const SchedulesAnswerSchema = Type.Object({
+export const SchedulesResponseSchema = Type.Object({
   schedules: Type.Array(ScheduleViewSchema),
   cursor: Type.Union([Type.String(), Type.Null()]),
   revision: Type.Integer(),

@@ -5,7 +5,7 @@ import {
   ID_PATTERN,
   SECRET_NAME_PATTERN,
 } from '../model/ids.js';
-import type { Constraint, ContainerOptions, TaskOptions, Thrown } from '../model/model.js';
+import type { Constraint, ContainerOptions, TaskOptions, SerializedError } from '../model/model.js';
 import { IMAGE_CHARS_MAX } from './image-name.js';
 
 const closed = { additionalProperties: false } as const;
@@ -23,8 +23,8 @@ const DAY_MS = 86_400_000;
 /** 9999-12-31T23:59:59.999Z */
 const YEAR_9999_MS = 253_402_300_799_999;
 /** 100 years. */
-export const DURATION_MS_MAX = 36_500 * DAY_MS;
-export { JSON_DEPTH_MAX } from '../model/model.js';
+export const MAX_DURATION_MS = 36_500 * DAY_MS;
+export { MAX_JSON_DEPTH } from '../model/model.js';
 
 export const ResourcesSchema = Type.Object(
   {
@@ -109,7 +109,7 @@ export const RunSchema = Type.Union([
       cwd: Type.Optional(Type.String({ minLength: 1, maxLength: 4096 })),
       stopSignal: Type.Optional(Type.String({ pattern: STOP_SIGNAL_PATTERN })),
       mergeOutput: Type.Optional(Type.Boolean()),
-      finishMs: Type.Optional(
+      childTimeout: Type.Optional(
         Milliseconds(
           3_600_000,
           'How long processes that the program has started may run after its end',
@@ -151,7 +151,7 @@ export const Time = (description: string) =>
 
 export const Duration = (description: string) =>
   Type.Union(
-    [Type.Integer({ minimum: 0, maximum: DURATION_MS_MAX }), Type.String({ maxLength: 64 })],
+    [Type.Integer({ minimum: 0, maximum: MAX_DURATION_MS }), Type.String({ maxLength: 64 })],
     {
       description: `${description}: milliseconds, or a text like 90s, 10m or 1h30m`,
     },
@@ -170,7 +170,7 @@ const OptionSchemas = {
     maxItems: 32,
     description: 'On which nodes the task may run. All must match',
   }),
-  attemptsMax: Type.Integer({
+  maxAttempts: Type.Integer({
     minimum: 1,
     maximum: 1000,
     description: 'How many attempts there are in all',
@@ -180,7 +180,7 @@ const OptionSchemas = {
     DAY_MS,
     'The longest pause. If it is not longer than backoffMs, all are the same',
   ),
-  finalExitCodes: Type.Unsafe<readonly number[]>(
+  nonRetryableExitCodes: Type.Unsafe<readonly number[]>(
     Type.Array(Type.Integer({ minimum: 1, maximum: 255 }), {
       maxItems: 255,
       description: 'A program that ends with one of these is not tried again',
@@ -191,17 +191,17 @@ const OptionSchemas = {
     maximum: 1,
     description: 'The random share of each pause',
   }),
-  notBefore: Time('The earliest start'),
+  runAt: Time('The earliest start'),
   delay: Duration('The time between the submit and the earliest start'),
-  startBefore: Time('The task fails if it has not started by then'),
-  endBefore: Time('The task is stopped and fails if it has not ended by then'),
+  startDeadline: Time('The task fails if it has not started by then'),
+  deadline: Time('The task is stopped and fails if it has not ended by then'),
   unique: Type.Union(
     [
       UniqueKey,
       Type.Object(
         {
           key: UniqueKey,
-          for: Type.Optional(
+          ttl: Type.Optional(
             Duration('How long the key stays taken after the submit, even if the task has ended'),
           ),
           onConflict: Type.Optional(OnConflict),
@@ -223,9 +223,9 @@ const OptionSchemas = {
         'Names of secrets of the worker. A program gets them as variables, a handler as context.secrets',
     }),
   ),
-  timeoutMs: Milliseconds(365 * DAY_MS, 'The longest run of one attempt, or 0 for no limit'),
-  graceMs: Milliseconds(3_600_000, 'The time between the request to stop and SIGKILL'),
-  keepLog: Duration(
+  timeout: Milliseconds(365 * DAY_MS, 'The longest run of one attempt, or 0 for no limit'),
+  stopTimeout: Milliseconds(3_600_000, 'The time between the request to stop and SIGKILL'),
+  logRetention: Duration(
     'How long the whole log of each attempt stays on its node after its end, if there is enough space',
   ),
 } satisfies SchemasOf<Omit<TaskOptions, 'submittedBy'>>;
@@ -235,15 +235,15 @@ const OptionViewSchemas = {
   ...OptionSchemas,
   resources: ResourcesSchema,
   constraints: Type.Unsafe<readonly Constraint[]>(Type.Array(ConstraintSchema)),
-  notBefore: Type.Integer(),
+  runAt: Type.Integer(),
   delay: Type.Integer(),
-  keepLog: Type.Integer(),
+  logRetention: Type.Integer(),
   unique: Type.Union([
-    Type.Object({ key: Type.String(), for: Type.Integer(), onConflict: OnConflict }),
+    Type.Object({ key: Type.String(), ttl: Type.Integer(), onConflict: OnConflict }),
     Type.Null(),
   ]),
-  startBefore: Type.Integer(),
-  endBefore: Type.Integer(),
+  startDeadline: Type.Integer(),
+  deadline: Type.Integer(),
   submittedBy: Type.String({
     description: "The name of the submitter's token, or empty if the managers require none",
   }),
@@ -285,7 +285,7 @@ export const SubmitResultSchema = Type.Object({
   error: Type.Union([Type.Object({ code: Type.String(), detail: Type.String() }), Type.Null()]),
 });
 export type SubmitResult = Static<typeof SubmitResultSchema>;
-export const SubmitAnswerSchema = Type.Union([
+export const SubmitResponseSchema = Type.Union([
   SubmitResultSchema,
   Type.Object({ results: Type.Array(SubmitResultSchema) }),
 ]);
@@ -296,14 +296,14 @@ export const AttemptSchema = Type.Object({
   attempt: Type.Integer(),
   epoch: Type.Integer(),
   nodeId: Type.String(),
-  assignedAtMs: Type.Number(),
-  startedAtMs: Nullable(Type.Number()),
-  endedAtMs: Nullable(Type.Number()),
-  end: Nullable(Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'returned', 'lost'])),
+  assignedAt: Type.Number(),
+  startedAt: Nullable(Type.Number()),
+  finishedAt: Nullable(Type.Number()),
+  outcome: Nullable(Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released', 'lost'])),
   reason: Nullable(Type.String()),
 });
 
-const ThrownSchema = Type.Object({
+const SerializedErrorSchema = Type.Object({
   name: Type.String({ maxLength: 1024 }),
   message: Type.String({ maxLength: 8192 }),
   code: Type.Union([Type.String({ maxLength: 1024 }), Type.Number(), Type.Null()]),
@@ -314,15 +314,15 @@ export const AttemptResultSchema = Type.Object({
   signal: Nullable(Type.String({ maxLength: 32 })),
   output: Type.String({ maxLength: 262_144 }),
   outputTruncated: Type.Boolean(),
-  outputFrom: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
-  outputTurns: Type.Unsafe<readonly number[]>(
+  outputOffset: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+  outputSegments: Type.Unsafe<readonly number[]>(
     Type.Array(Type.Integer({ minimum: 0, maximum: 262_144 }), { maxItems: 10_000 }),
   ),
   outputBase64: Nullable(Type.String({ maxLength: 349_528 })),
   value: Type.Unknown(),
   error: Nullable(Type.String({ maxLength: 65_536 })),
-  thrown: Type.Unsafe<readonly Thrown[]>(Type.Array(ThrownSchema, { maxItems: 10 })),
-  final: Type.Boolean(),
+  errors: Type.Unsafe<readonly SerializedError[]>(Type.Array(SerializedErrorSchema, { maxItems: 10 })),
+  nonRetryable: Type.Boolean(),
 });
 
 export const ProgressSchema = Type.Object({
@@ -339,14 +339,14 @@ export const TaskViewSchema = Type.Object({
   epoch: Type.Integer(),
   nodeId: Nullable(Type.String()),
   cancelRequested: Type.Boolean(),
-  backoffUntilMs: Type.Number(),
-  aloneUntilMs: Type.Number(),
-  submittedAtMs: Type.Number(),
-  retriedAtMs: Type.Number({
+  backoffUntil: Type.Number(),
+  quarantinedUntil: Type.Number(),
+  submittedAt: Type.Number(),
+  retriedAt: Type.Number({
     description:
       'When the finished task was retried. Its attempts are counted from then on. 0 if never',
   }),
-  finishedAtMs: Nullable(Type.Number()),
+  finishedAt: Nullable(Type.Number()),
   revision: Type.Integer(),
   submittedRevision: Type.Integer(),
   progress: Nullable(ProgressSchema),
@@ -356,7 +356,7 @@ export const TaskViewSchema = Type.Object({
 export type TaskView = Static<typeof TaskViewSchema>;
 
 /** The types of tasks that a worker can run. */
-export const AbilitiesSchema = Type.Object({
+export const CapabilitiesSchema = Type.Object({
   programs: Type.Boolean(),
   containers: Type.Optional(Type.Boolean()),
   handlers: Type.Array(Id, { maxItems: 10_000 }),
@@ -367,7 +367,7 @@ export const NodeViewSchema = Type.Object({
   state: Type.Enum(['ready', 'draining', 'lost']),
   labels: Type.Record(Type.String(), Type.String()),
   /** null if the worker did not report it. */
-  runs: Nullable(AbilitiesSchema),
+  capabilities: Nullable(CapabilitiesSchema),
   capacity: ResourcesSchema,
   used: ResourcesSchema,
   /** The ids of its devices, by kind, and how many of each are in use. */
@@ -394,49 +394,49 @@ export const NodeViewSchema = Type.Object({
   joinToken: Nullable(Type.Object({ id: Type.String(), name: Type.String() })),
   incarnation: Type.String(),
   session: Type.Integer(),
-  registeredAtMs: Type.Number(),
-  changedAtMs: Type.Number(),
+  registeredAt: Type.Number(),
+  updatedAt: Type.Number(),
   revision: Type.Integer(),
 });
 export type NodeView = Static<typeof NodeViewSchema>;
 
 /** The id of a cluster and its era (timeline.ts). */
-export const ClusterMarkSchema = Type.Object({
+export const ClusterRefSchema = Type.Object({
   id: Type.String({ maxLength: 128 }),
-  era: Type.String({ maxLength: 64 }),
+  timeline: Type.String({ maxLength: 64 }),
 });
 
-export const LeaderAnswerSchema = Type.Object({
+export const LeaderResponseSchema = Type.Object({
   leader: Nullable(Type.Object({ serverId: Type.Integer(), address: Type.String() })),
   term: Type.Integer(),
-  cluster: ClusterMarkSchema,
+  cluster: ClusterRefSchema,
 });
-export type LeaderAnswer = Static<typeof LeaderAnswerSchema>;
+export type LeaderResponse = Static<typeof LeaderResponseSchema>;
 
 /** Without `handler` it applies to all tasks. */
 export const PauseBodySchema = Type.Object({ handler: Type.Optional(Id) }, closed);
 /** An entry with `handler` null means that all tasks are paused. */
 const PausesSchema = Type.Array(
-  Type.Object({ handler: Nullable(Type.String()), sinceMs: Type.Number() }),
+  Type.Object({ handler: Nullable(Type.String()), pausedAt: Type.Number() }),
 );
-/** `olderMs` is the least time since the tasks finished. */
-export const ForgetBodySchema = Type.Object(
-  { olderMs: Type.Integer({ minimum: 0, maximum: DURATION_MS_MAX }) },
+/** `olderThan` is the least time since the tasks finished. */
+export const PurgeBodySchema = Type.Object(
+  { olderThan: Type.Integer({ minimum: 0, maximum: MAX_DURATION_MS }) },
   closed,
 );
-export const ForgetAnswerSchema = Type.Object({ forgotten: Type.Integer(), more: Type.Boolean() });
+export const PurgeResponseSchema = Type.Object({ purged: Type.Integer(), more: Type.Boolean() });
 
-export const PausesAnswerSchema = Type.Object({ paused: PausesSchema });
-export type PausesAnswer = Static<typeof PausesAnswerSchema>;
+export const PausesResponseSchema = Type.Object({ paused: PausesSchema });
+export type PausesResponse = Static<typeof PausesResponseSchema>;
 
 /**
  * The cluster version in effect. `release` is the oldest release that can read the log. `next`
- * takes effect at `atMs`.
+ * takes effect at `at`.
  */
 export const ClusterVersionSchema = Type.Object({
   number: Type.Integer(),
   release: Type.String(),
-  next: Nullable(Type.Object({ number: Type.Integer(), atMs: Type.Number() })),
+  next: Nullable(Type.Object({ number: Type.Integer(), at: Type.Number() })),
 });
 export type ClusterVersionView = Static<typeof ClusterVersionSchema>;
 
@@ -484,7 +484,7 @@ export const ClusterViewSchema = Type.Object({
     }),
   ),
   /** Problems for a person, such as tasks that fit on no node. */
-  notices: Type.Array(Type.String()),
+  warnings: Type.Array(Type.String()),
   version: Type.String(),
   /** Omitted by builds without cluster versions. */
   clusterVersion: Type.Optional(ClusterVersionSchema),
@@ -556,7 +556,7 @@ export const ProblemSchema = Type.Object({
 /**
  * For http_sd_configs of Prometheus, which refuses the whole answer if one value is not a string.
  */
-export const TargetsAnswerSchema = Type.Array(
+export const TargetsResponseSchema = Type.Array(
   Type.Object({
     targets: Type.Array(Type.String()),
     labels: Type.Record(Type.String(), Type.String()),

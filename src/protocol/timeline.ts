@@ -28,7 +28,7 @@ export function compareEras(ours: Era, theirs: Era): 'same' | 'older' | 'newer' 
 export interface ClusterMark {
   readonly id: string;
   /** In the format of `eraText`. */
-  readonly era: string;
+  readonly timeline: string;
 }
 
 /**
@@ -39,7 +39,7 @@ export function compareClusters(
   known: ClusterMark,
   other: ClusterMark,
 ): 'same' | 'newer' | 'older' | 'other' {
-  const [ours, theirs] = [parseEra(known.era), parseEra(other.era)];
+  const [ours, theirs] = [parseEra(known.timeline), parseEra(other.timeline)];
   if (known.id !== other.id || ours === null || theirs === null) return 'other';
   const order = compareEras(ours, theirs);
   return order === 'stranger' ? 'other' : order;

@@ -2,7 +2,7 @@ import type { EventLine } from './events.js';
 import type { AnswerOf, CallInput } from './http.js';
 import type { RouteName } from './routes.js';
 import type { Problem } from './errors.js';
-import type { AssignmentLine } from './worker-schemas.js';
+import type { AssignmentUpdate } from './worker-schemas.js';
 
 /** The manager did not answer. */
 export interface Unreachable {
@@ -65,7 +65,7 @@ export interface CallPort {
     address: string,
     input: CallInput<'watchAssignments'>,
     options: WatchOptions,
-  ): Promise<Watched<AssignmentLine>>;
+  ): Promise<Watched<AssignmentUpdate>>;
   /** Opens the stream of watchEvents. Optional, because only readers of events need it. */
   follow?(
     address: string,

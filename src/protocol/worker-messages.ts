@@ -1,8 +1,8 @@
 import type { ClusterMark } from './timeline.js';
 import type { Problem } from './errors.js';
 import type { CallInput } from './http.js';
-import type { LogAnswer, LogQuestion } from './log-schemas.js';
-import type { AssignmentLine } from './worker-schemas.js';
+import type { LogResponse, LogRequest } from './log-schemas.js';
+import type { AssignmentUpdate } from './worker-schemas.js';
 
 /**
  * The protocol between a worker and a manager, over a WebSocket that stays open
@@ -40,14 +40,14 @@ export type FromWorker =
 /** The answer to `requestId`. */
 export interface WorkerResponse {
   readonly responseTo: number;
-  readonly log: LogAnswer;
+  readonly log: LogResponse;
 }
 /**
  * A question to the worker. The manager chooses the number `requestId`, and the answer has the same one.
  */
 export interface ManagerRequest {
   readonly requestId: number;
-  readonly log: LogQuestion;
+  readonly log: LogRequest;
 }
 
 /** A heartbeat. `blockedMs` is how long a handler has blocked the worker's main loop, or 0. */
@@ -62,7 +62,7 @@ export type FromManager =
   | { readonly id: number; readonly response: unknown }
   | { readonly id: number; readonly problem: Problem }
   /** A line of watchAssignments. The answer to that call is null, and comes first. */
-  | { readonly id: number; readonly update: AssignmentLine }
+  | { readonly id: number; readonly update: AssignmentUpdate }
   | { readonly id: number; readonly end: true }
   | { readonly leader: LeaderInfo }
   | ManagerRequest;

@@ -1,9 +1,9 @@
 import { type Static, Type } from 'typebox';
 import type { ContainerRun, DeviceCounts, ExecRun, Resources, RunOptions } from '../model/model.js';
 import {
-  AbilitiesSchema,
+  CapabilitiesSchema,
   AttemptResultSchema,
-  ClusterMarkSchema,
+  ClusterRefSchema,
   DeviceIds,
   Id,
   Labels,
@@ -18,7 +18,7 @@ import {
  * Unknown fields are ignored, because the other side can be newer.
  */
 
-export const HeldSchema = Type.Object({
+export const HeldAttemptSchema = Type.Object({
   taskId: Id,
   epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
 });
@@ -28,10 +28,10 @@ export const RegisterBodySchema = Type.Object({
    * The cluster of the worker's last registration. Managers of another cluster or an old era refuse
    * the worker.
    */
-  cluster: Type.Optional(ClusterMarkSchema),
+  cluster: Type.Optional(ClusterRefSchema),
   id: Id,
   /** What the worker can run. If it is missing, the worker gets all types of tasks. */
-  runs: Type.Optional(AbilitiesSchema),
+  capabilities: Type.Optional(CapabilitiesSchema),
   labels: Type.Optional(Labels),
   capacity: ResourcesSchema,
   /** The ids of its devices, by kind. Each serves one attempt at a time. */
@@ -53,7 +53,7 @@ export const RegisterBodySchema = Type.Object({
    * node. An incarnation without a dot always takes the node over.
    */
   incarnation: Id,
-  held: Type.Array(HeldSchema, { maxItems: 100_000 }),
+  held: Type.Array(HeldAttemptSchema, { maxItems: 100_000 }),
   /**
    * The session of this worker's last registration. Missing at its start. Refused
    * (sessionSuperseded) if another worker has registered the node since.
@@ -62,8 +62,8 @@ export const RegisterBodySchema = Type.Object({
 });
 export type RegisterBody = Static<typeof RegisterBodySchema>;
 
-export const RegisterAnswerSchema = Type.Object({
-  cluster: ClusterMarkSchema,
+export const RegisterResponseSchema = Type.Object({
+  cluster: ClusterRefSchema,
   id: Type.String(),
   session: Type.Integer(),
   heartbeatMs: Type.Integer(),
@@ -71,9 +71,9 @@ export const RegisterAnswerSchema = Type.Object({
   /** The base URLs of all managers, such as http://127.0.0.1:7101. */
   managers: Type.Array(Type.String()),
   /** The attempts in `held` that still count. The worker must stop the others. */
-  keep: Type.Array(HeldSchema),
+  keep: Type.Array(HeldAttemptSchema),
 });
-export type RegisterAnswer = Static<typeof RegisterAnswerSchema>;
+export type RegisterResponse = Static<typeof RegisterResponseSchema>;
 
 /** The result of an attempt in a report. A missing field is null, empty or false. */
 export const ReportedResultSchema = Type.Partial(AttemptResultSchema);
@@ -89,10 +89,10 @@ export const ReportItemSchema = Type.Union([
     taskId: Id,
     epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
     /**
-     * returned: the worker could not finish the attempt, for example because it stops. The task
+     * released: the worker could not finish the attempt, for example because it stops. The task
      * does not lose a try.
      */
-    state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'returned']),
+    state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released']),
     result: Type.Optional(ReportedResultSchema),
   }),
 ]);
@@ -102,15 +102,15 @@ export const ReportsBodySchema = Type.Object({
 });
 export type ReportsBody = Static<typeof ReportsBodySchema>;
 /** `verdicts[i]` belongs to `items[i]`. A report without items is a heartbeat. */
-export const ReportsAnswerSchema = Type.Object({
+export const ReportsResponseSchema = Type.Object({
   verdicts: Type.Array(Type.Enum(['accepted', 'superseded', 'unknown'])),
   revision: Type.Integer(),
 });
-export type ReportsAnswer = Static<typeof ReportsAnswerSchema>;
+export type ReportsResponse = Static<typeof ReportsResponseSchema>;
 
 /** `blockedMs` is how long a handler has blocked the worker's main loop, or 0. */
-export const BeatsBodySchema = Type.Object({
-  beats: Type.Array(
+export const HeartbeatsBodySchema = Type.Object({
+  heartbeats: Type.Array(
     Type.Object({
       nodeId: Id,
       session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
@@ -142,7 +142,7 @@ export interface Assignment extends RunOptions {
  * A line of GET /v1/nodes/{id}/assignments (NDJSON). A worker ignores a line whose (term, revision)
  * is older than one it has seen.
  */
-export type AssignmentLine =
+export type AssignmentUpdate =
   /**
    * All assignments of the node. This is the first line. The worker must stop any other attempt. An
    * attempt in `stop` is also in `assignments` until its end was reported. `later` has the epochs
@@ -154,7 +154,7 @@ export type AssignmentLine =
       readonly term: number;
       readonly revision: number;
       readonly assignments: readonly Assignment[];
-      readonly stop: readonly StopOrder[];
+      readonly stop: readonly StopRequest[];
       readonly later?: readonly number[];
     }
   | {
@@ -162,7 +162,7 @@ export type AssignmentLine =
       readonly term: number;
       readonly revision: number;
       readonly start: readonly Assignment[];
-      readonly stop: readonly StopOrder[];
+      readonly stop: readonly StopRequest[];
     }
   | { readonly type: 'beat'; readonly term: number; readonly revision: number }
   /** The last line. `leader` is the address of the next leader, or null. */
@@ -175,7 +175,7 @@ export type AssignmentLine =
  * cancelled: the worker stops the attempt, and reports `cancelled`. superseded: it stops the
  * attempt without a report.
  */
-export interface StopOrder {
+export interface StopRequest {
   readonly taskId: string;
   readonly epoch: number;
   readonly reason: 'cancelled' | 'superseded';

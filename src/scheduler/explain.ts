@@ -3,7 +3,7 @@ import { planAlone } from './quarantine.js';
 import type { QueuePosition } from '../cluster/state/task-store.js';
 import { nextDeadline } from '../cluster/state/deadlines.js';
 import { EVERYTHING, isPaused } from '../cluster/state/paused.js';
-import { dueAtMs } from '../cluster/state/queue.js';
+import { dueAt } from '../cluster/state/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import { NO_DEVICES, type Task } from '../model/model.js';
 import type { Needs } from '../cluster/state/entries.js';
@@ -127,7 +127,7 @@ const unknownSize = ({ node }: Verdict): boolean => node.state === 'lost' && has
 
 function stateSummary(task: Task): string {
   const last = task.attempts.at(-1);
-  const tries = `attempt ${task.attempt} of ${task.spec.attemptsMax}`;
+  const tries = `attempt ${task.attempt} of ${task.spec.maxAttempts}`;
   const asked = task.cancelRequested ? '; a cancel was requested, its worker is stopping it' : '';
   switch (task.state) {
     case 'pending':
@@ -141,7 +141,7 @@ function stateSummary(task: Task): string {
     case 'failed':
       return last === undefined
         ? `Failed before it ran${because(task.result?.error)}.`
-        : `Failed after ${tries}: the last one ended ${last.end}${because(last.reason)}.`;
+        : `Failed after ${tries}: the last one ended ${last.outcome}${because(last.reason)}.`;
     case 'cancelled':
       return last === undefined || task.nodeId === null
         ? `Cancelled before it ran${because(task.result?.error)}.`
@@ -152,11 +152,11 @@ function stateSummary(task: Task): string {
 const because = (reason: string | null | undefined): string =>
   reason === null || reason === undefined || reason === '' ? '' : ` (${reason})`;
 
-/** What delays a pending task until `dueAtMs`. */
+/** What delays a pending task until `dueAt`. */
 function waitsFor(task: Task): string {
-  const dueMs = dueAtMs(task);
-  if (task.backoffUntilMs === dueMs) return 'the backoff after its last attempt';
-  return task.spec.notBefore === dueMs ? 'its notBefore' : 'its delay';
+  const dueMs = dueAt(task);
+  if (task.backoffUntil === dueMs) return 'the backoff after its last attempt';
+  return task.spec.runAt === dueMs ? 'its runAt' : 'its delay';
 }
 
 function pendingSummary(
@@ -168,7 +168,7 @@ function pendingSummary(
 ): string {
   const said = [`Pending${triesText(task)}.`];
   if (place.queued === 'delayed')
-    said.push(`It waits until ${time(dueAtMs(task))} (${waitsFor(task)}).`);
+    said.push(`It waits until ${time(dueAt(task))} (${waitsFor(task)}).`);
   if (place.queued === 'blocked')
     said.push(
       `It waits until task ${state.uniques.blockerOf(task)} has ended, which has its unique key.`,
@@ -183,7 +183,7 @@ function pendingSummary(
   const next = nextDeadline(task);
   if (next !== null)
     said.push(
-      `It fails if it has not ${next.deadline === 'startBefore' ? 'begun' : 'ended'} by ${time(next.atMs)} (${next.deadline}).`,
+      `It fails if it has not ${next.deadline === 'startDeadline' ? 'begun' : 'ended'} by ${time(next.at)} (${next.deadline}).`,
     );
   if (place.queued === 'alone')
     said.push('Its worker process ended while it ran, so it must now run alone.');
@@ -242,7 +242,7 @@ function triesText({ attempt, attempts, spec }: Task): string {
   const last = attempts.at(-1);
   return last === undefined
     ? ''
-    : ` after ${count(attempt, 'attempt')} of ${spec.attemptsMax}: the last one ended ${last.end}${because(last.reason)}`;
+    : ` after ${count(attempt, 'attempt')} of ${spec.maxAttempts}: the last one ended ${last.outcome}${because(last.reason)}`;
 }
 
 /** Counts only tasks with the same needs and priority, up to AHEAD_COUNTED. */
@@ -266,7 +266,7 @@ function advice(
 ): string[] {
   const help: string[] = [];
   const { constraints, devices } = place.requirement;
-  if (place.queued === 'delayed') help.push(`Wait until ${time(dueAtMs(task))}.`);
+  if (place.queued === 'delayed') help.push(`Wait until ${time(dueAt(task))}.`);
   const { run } = task.spec;
   if (paused.has(EVERYTHING)) help.push('Let tasks start again: quorate resume.');
   if (run.type === 'handler' && paused.has(run.name))

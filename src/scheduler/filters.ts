@@ -177,7 +177,7 @@ export function whyNotBeside(
   reserved: AlonePlan['reserved'],
 ): Reason | null {
   const tasks = node.assigned.size;
-  if (task.aloneUntilMs > nowMs)
+  if (task.quarantinedUntil > nowMs)
     return tasks === 0
       ? null
       : {

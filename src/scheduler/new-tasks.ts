@@ -18,7 +18,7 @@ export interface Group {
 export function newTasksOf(commands: readonly Command[], nowMs: ClusterTime): TaskSpec[] {
   const newTasks: TaskSpec[] = [];
   for (const command of commands)
-    if (command.type === 'submit' && command.task.delay === 0 && command.task.notBefore <= nowMs)
+    if (command.type === 'submit' && command.task.delay === 0 && command.task.runAt <= nowMs)
       newTasks.push(command.task);
   return newTasks;
 }

@@ -1,4 +1,4 @@
-import { dueAtMs } from '../cluster/state/queue.js';
+import { dueAt } from '../cluster/state/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
@@ -9,9 +9,9 @@ import type { ClusterState } from '../cluster/state/state.js';
 export function nextDueMs({ queues, deadlines }: ClusterState): ClusterTime | null {
   const delayed = queues.delayed.first;
   const atMs = Math.min(
-    delayed === undefined ? Number.POSITIVE_INFINITY : dueAtMs(delayed),
-    queues.alone.first?.aloneUntilMs ?? Number.POSITIVE_INFINITY,
-    deadlines.first?.atMs ?? Number.POSITIVE_INFINITY,
+    delayed === undefined ? Number.POSITIVE_INFINITY : dueAt(delayed),
+    queues.alone.first?.quarantinedUntil ?? Number.POSITIVE_INFINITY,
+    deadlines.first?.at ?? Number.POSITIVE_INFINITY,
   );
   return atMs === Number.POSITIVE_INFINITY ? null : atMs;
 }

@@ -8,7 +8,7 @@ interface AttemptEvent {
   readonly epoch: number;
   /** 1 for the first try. */
   readonly attempt: number;
-  readonly attemptsMax: number;
+  readonly maxAttempts: number;
   /** The name of the handler, or null for a program or container. */
   readonly handler: string | null;
 }
@@ -61,21 +61,21 @@ export class WorkerEmitter {
 
   /** PERF: creates no event objects without listeners. */
   emitOutcome(
-    { taskId, epoch, attempt, attemptsMax, run }: Assignment,
+    { taskId, epoch, attempt, maxAttempts, run }: Assignment,
     { state, result }: ExecutionOutcome,
   ): void {
     const common = (): AttemptEvent => ({
       taskId,
       epoch,
       attempt,
-      attemptsMax,
+      maxAttempts,
       handler: run.type === 'handler' ? run.name : null,
     });
     if (state === 'succeeded')
       this.#emit('succeeded', () => ({ ...common(), value: result.value }));
     else if (state === 'failed' || state === 'timedOut') {
       const { error, exitCode, signal } = result;
-      this.#emit(attempt < attemptsMax ? 'retrying' : 'failed', () => ({
+      this.#emit(attempt < maxAttempts ? 'retrying' : 'failed', () => ({
         ...common(),
         state,
         error,

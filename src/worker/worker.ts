@@ -177,7 +177,7 @@ export class Worker {
         return worker.#secrets?.names ?? [];
       },
       limits,
-      get runs() {
+      get capabilities() {
         return {
           programs: executors.exec !== undefined,
           containers: worker.runsContainers,
@@ -384,7 +384,7 @@ export class Worker {
   /**
    * Stops the worker. It accepts no more tasks, and those that run have `drainMs` to finish
    * (default 0). Then each is stopped within its own grace, or within `graceMs` if that is less.
-   * Such an attempt is reported as `returned`: its task runs elsewhere, at no cost of a try.
+   * Such an attempt is reported as `released`: its task runs elsewhere, at no cost of a try.
    */
   close(options: { readonly drainMs?: number; readonly graceMs?: number } = {}): Promise<void> {
     this.#stopping ??= this.#shutDown(

@@ -42,7 +42,7 @@ async function drawHours(page: Page): Promise<void> {
   await page.route('**/v1/overview*', async (route) => {
     const response = await route.fetch();
     const overview = (await response.json()) as Overview;
-    const { succeeded, failed } = overview.ended;
+    const { succeeded, failed } = overview.finished;
     for (let at = 0; at < succeeded.length - 5; at++) {
       succeeded[at] = Math.round(
         190 + 110 * Math.sin(at / 55) + 24 * Math.sin(at * 1.7) + (at > 150 && at < 185 ? 260 : 0),
@@ -75,7 +75,7 @@ t.test('every view of a busy cluster', async (t) => {
   const task = (name: string, id: string, input: object, more: object = {}) => ({
     id,
     run: { type: 'handler' as const, name, input },
-    attemptsMax: 1,
+    maxAttempts: 1,
     ...more,
   });
   const resources = (cpuMillis: number, memoryMiB: number) => ({
@@ -98,7 +98,7 @@ t.test('every view of a busy cluster', async (t) => {
       'report',
       'quarterly',
       { ms: 200, fail: 'connect ECONNREFUSED 10.0.4.9:5432' },
-      { attemptsMax: 4, backoffMs: 300 },
+      { maxAttempts: 4, backoffMs: 300 },
     ),
   ]);
   await cluster.settle();
@@ -218,9 +218,9 @@ t.test(
     t.equal(await direct.getByRole('status').getByRole('link').count(), 2, 'it names the others');
     await client.submit({
       id: 'after',
-      attemptsMax: 1,
+      maxAttempts: 1,
       run: { type: 'handler', name: 'nowhere' },
-      startBefore: Date.now() + 1500,
+      startDeadline: Date.now() + 1500,
     });
     await passed.getByRole('link', { name: 'after' }).waitFor();
     const now = (await client.cluster()).managers.find(({ role }) => role === 'leader')?.name;
@@ -302,7 +302,7 @@ t.test(
           capacity: { cpuMillis: 8000, memoryMiB: 16_000, slots: 8 },
           incarnation: 'i',
           held: [],
-          runs: { programs: false, handlers: ['y'] },
+          capabilities: { programs: false, handlers: ['y'] },
         };
         const result = await call.call(
           address,

@@ -70,7 +70,7 @@ export async function backUp(
       await client.submit({
         id,
         run: { type: 'handler', name: next % 2 === 0 ? 'digest' : 'nobody', input: { text: id } },
-        attemptsMax: 100,
+        maxAttempts: 100,
       });
       acknowledged.add(id);
       if (next % 10 === 0) finished.set(id, getOutcome(await client.waitFor(id)));

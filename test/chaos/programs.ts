@@ -49,7 +49,7 @@ type End = 'itself' | 'timeout' | 'cancel' | 'workerStops' | 'workerIsKilled';
 
 interface Plan {
   readonly id: string;
-  readonly end: End;
+  readonly outcome: End;
   readonly request: TaskRequest & { readonly id: string };
   /** Ignores SIGTERM: only SIGKILL ends it, and it writes no last line. */
   readonly ignoresSigterm: boolean;
@@ -94,7 +94,7 @@ export async function runPrograms(
       const plans = Array.from({ length: Math.min(AT_ONCE, programs - first) }, (_, at) =>
         draw(random, `p${seed}-${first + at}`, first + at, workerEnd, directory),
       );
-      for (const { end } of plans) ends[end] += 1;
+      for (const { outcome } of plans) ends[outcome] += 1;
       await round(cluster, plans, workerEnd, directory);
       note(
         `${first + plans.length} of ${programs} programs; the worker ${workerEnd === 'workerStops' ? 'was stopped' : 'was killed'}`,
@@ -115,11 +115,11 @@ function pick<T>(random: SimRandom, from: readonly T[]): T {
 }
 
 function draw(random: SimRandom, id: string, at: number, workerEnd: End, directory: string): Plan {
-  const end = pick(random, ['itself', 'itself', 'itself', 'timeout', 'cancel', workerEnd] as const);
-  const ignoresSigterm = end !== 'itself' && random.fraction() < 0.25;
+  const outcome = pick(random, ['itself', 'itself', 'itself', 'timeout', 'cancel', workerEnd] as const);
+  const ignoresSigterm = outcome !== 'itself' && random.fraction() < 0.25;
   const code = random.fraction() < 0.5 ? 0 : 1 + Math.floor(random.fraction() * 255);
   const signal =
-    end === 'itself' && random.fraction() < 0.3 ? pick(random, [1, 6, 9, 11, 15, 34, 50, 64]) : 0;
+    outcome === 'itself' && random.fraction() < 0.3 ? pick(random, [1, 6, 9, 11, 15, 34, 50, 64]) : 0;
   const lines = random.fraction() < 0.3 ? Math.floor(random.fraction() * 50_000) : 0;
   const mark = `9${process.pid}.${String(at + 1).padStart(6, '0')}`;
   const leftovers = Array.from({ length: Math.floor(random.fraction() * 3) }, () =>
@@ -131,7 +131,7 @@ function draw(random: SimRandom, id: string, at: number, workerEnd: End, directo
     ? `trap "" TERM; touch ${file}.up; while :; do sleep ${mark}; done`
     : `trap '${last} 2> /dev/null; echo > ${file}.saved; exit' TERM; touch ${file}.up; sleep ${mark} & wait`;
   const body =
-    end === 'itself'
+    outcome === 'itself'
       ? `${last}${random.fraction() < 0.5 ? ' >&2' : ''}; ${signal === 0 ? `exit ${code}` : `kill -${signal} $$; sleep ${mark}`}`
       : pick(random, PLACES);
   const script = [`: ${mark}`, ...leftovers, body]
@@ -139,20 +139,20 @@ function draw(random: SimRandom, id: string, at: number, workerEnd: End, directo
     .join('\n');
   return {
     id,
-    end,
+    outcome,
     ignoresSigterm,
     code,
     signal,
     lines,
     mark,
-    description: `${id}, ended by ${end}:\n${script}\nWORK=${work}`,
+    description: `${id}, ended by ${outcome}:\n${script}\nWORK=${work}`,
     request: {
       id,
       run: { type: 'exec', argv: ['bash', '-c', script], env: { WORK: work } },
-      attemptsMax: 1,
-      graceMs: ignoresSigterm ? 300 : GRACE_MS,
+      maxAttempts: 1,
+      stopTimeout: ignoresSigterm ? 300 : GRACE_MS,
       resources: { cpuMillis: 0, memoryMiB: 0 },
-      ...(end === 'timeout' ? { timeoutMs: 2000 } : {}),
+      ...(outcome === 'timeout' ? { timeout: 2000 } : {}),
     },
   };
 }
@@ -168,17 +168,17 @@ async function round(
   await worker.ready;
   await client.submitMany(plans.map(({ request }) => request));
   const up = (plan: Plan): boolean => existsSync(join(directory, `${plan.id}.up`));
-  const staying = plans.filter(({ end }) => end === workerEnd);
+  const staying = plans.filter(({ outcome }) => outcome === workerEnd);
   await Promise.all(
     plans.map(async (plan) => {
-      if (plan.end === workerEnd) return until(`${plan.description}\nto run`, () => up(plan));
-      if (plan.end === 'cancel') {
+      if (plan.outcome === workerEnd) return until(`${plan.description}\nto run`, () => up(plan));
+      if (plan.outcome === 'cancel') {
         await until(`${plan.description}\nto run`, () => up(plan));
         await client.cancel(plan.id);
       }
       const task = await client.waitFor(plan.id, { timeoutMs: WAIT_MS });
       // A timeout may come before the program was ready for it.
-      judge(plan, task, plan.end !== 'timeout' || up(plan));
+      judge(plan, task, plan.outcome !== 'timeout' || up(plan));
       const left = processes(plan.mark);
       if (left.length > 0)
         throw broken(plan, `has ended, but left the processes ${left.join(', ')} running`);
@@ -204,24 +204,24 @@ async function round(
 
 /** Checks that the cluster reports the actual outcome. */
 function judge(plan: Plan, task: TaskView, lastLine: boolean): void {
-  const { end, ignoresSigterm, code, signal, lines, id } = plan;
+  const { outcome, ignoresSigterm, code, signal, lines, id } = plan;
   const reported = {
     state: task.state,
-    end: task.attempts.at(-1)?.end,
+    outcome: task.attempts.at(-1)?.outcome,
     exitCode: task.result?.exitCode,
     signal: task.result?.signal,
   };
   const wanted =
-    end === 'timeout'
-      ? { state: 'failed', end: 'timedOut' }
-      : end === 'cancel'
-        ? { state: 'cancelled', end: 'cancelled' }
+    outcome === 'timeout'
+      ? { state: 'failed', outcome: 'timedOut' }
+      : outcome === 'cancel'
+        ? { state: 'cancelled', outcome: 'cancelled' }
         : signal > 0 || code > 0
-          ? { state: 'failed', end: 'failed' }
-          : { state: 'succeeded', end: 'succeeded' };
-  if (reported.state !== wanted.state || reported.end !== wanted.end)
+          ? { state: 'failed', outcome: 'failed' }
+          : { state: 'succeeded', outcome: 'succeeded' };
+  if (reported.state !== wanted.state || reported.outcome !== wanted.outcome)
     throw broken(plan, `was wrongly reported as ${JSON.stringify(reported)}`);
-  if (end === 'itself') {
+  if (outcome === 'itself') {
     const number = reported.signal == null ? 0 : NUMBERS[reported.signal];
     const fits =
       signal === 0

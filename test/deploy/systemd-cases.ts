@@ -28,7 +28,7 @@ async function submit(script: string, options: Partial<TaskRequest> = {}): Promi
   await client.submit({
     id,
     run: { type: 'exec', argv: ['sh', '-c', script] },
-    attemptsMax: 1,
+    maxAttempts: 1,
     ...options,
   });
   return id;
@@ -44,7 +44,7 @@ const workerLog = () => guest.sh('journalctl --boot --identifier quorate-worker'
 const mainPids = () => guest.sh('systemctl show --property MainPID quorate-manager quorate-worker');
 const outOfMemory = (error: RegExp) => ({
   state: 'failed',
-  result: { error, thrown: [{ code: 'outOfMemory' }] },
+  result: { error, errors: [{ code: 'outOfMemory' }] },
 });
 const cleanedUp = () =>
   eventually(
@@ -194,7 +194,7 @@ t.test(
 );
 
 t.test('a killed worker is restarted, and cleans up', { skip }, async (t) => {
-  const id = await submit('touch file; [ $QUORATE_ATTEMPT = 2 ] || sleep 3000', { attemptsMax: 2 });
+  const id = await submit('touch file; [ $QUORATE_ATTEMPT = 2 ] || sleep 3000', { maxAttempts: 2 });
   await running(id);
   await guest.sh('systemctl kill --signal KILL --kill-whom main quorate-worker');
   t.match(await finished(id), { state: 'succeeded' });

@@ -15,9 +15,9 @@ import { openManager } from '../../src/manager/open.js';
 import type { ManagerOptions } from '../../src/manager/options.js';
 import type { ClusterView, NodeView, SubmitResult, TaskView } from '../../src/protocol/schemas.js';
 import type {
-  AssignmentLine,
-  RegisterAnswer,
-  ReportsAnswer,
+  AssignmentUpdate,
+  RegisterResponse,
+  ReportsResponse,
 } from '../../src/protocol/worker-schemas.js';
 import { freePort, until } from '../unit/manager/process-helpers.js';
 
@@ -108,13 +108,13 @@ const RESULT = {
   signal: null,
   output: '',
   outputTruncated: false,
-  outputFrom: 0,
-  outputTurns: [],
+  outputOffset: 0,
+  outputSegments: [],
   outputBase64: null,
   value: 1,
   error: null,
-  thrown: [],
-  final: false,
+  errors: [],
+  nonRetryable: false,
 };
 
 async function submitted(base: string, id: string): Promise<void> {
@@ -245,10 +245,10 @@ t.test('invalid requests', async (t) => {
       'an absurd number',
       'POST',
       '/v1/tasks',
-      { ...TASK, attemptsMax: 1e15 },
+      { ...TASK, maxAttempts: 1e15 },
       400,
       'invalidRequest',
-      /attemptsMax: expected an integer from 1 to 1000/,
+      /maxAttempts: expected an integer from 1 to 1000/,
     ],
     [
       'a number that overflows',
@@ -408,16 +408,16 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
   t.teardown(() => manager.stop());
   await leads(manager);
   const base = manager.apiAddress;
-  const register = async (id: string): Promise<RegisterAnswer> =>
+  const register = async (id: string): Promise<RegisterResponse> =>
     (
       await ask(base, 'POST', '/v1/nodes', {
         id,
         capacity: CAPACITY,
-        runs: { programs: false, handlers: ['noop'] },
+        capabilities: { programs: false, handlers: ['noop'] },
         incarnation: 'i',
         held: [{ taskId: 'invented', epoch: 7 }],
       })
-    ).body as RegisterAnswer;
+    ).body as RegisterResponse;
   const report = async (node: string, session: number, items: object[]): Promise<Reply> =>
     ask(base, 'POST', `/v1/nodes/${node}/reports`, { session, items });
 
@@ -437,7 +437,7 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
     { taskId: 'real', epoch: Number.MAX_SAFE_INTEGER, state: 'failed', result: RESULT },
   ]);
   t.equal(wrong.status, 200);
-  t.notOk((wrong.body as ReportsAnswer).verdicts.includes('accepted'), JSON.stringify(wrong.body));
+  t.notOk((wrong.body as ReportsResponse).verdicts.includes('accepted'), JSON.stringify(wrong.body));
   t.match(
     (await ask(base, 'GET', '/v1/tasks/real')).body,
     { state: 'assigned', epoch, result: null },
@@ -451,18 +451,18 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
     { taskId: 'real', epoch, state: 'succeeded', result: RESULT },
   ]);
   t.notOk(
-    (stolen.body as ReportsAnswer).verdicts.includes('accepted'),
+    (stolen.body as ReportsResponse).verdicts.includes('accepted'),
     'nor may another node report it',
   );
 
   const right = await report('n1', session, [
     { taskId: 'real', epoch, state: 'succeeded', result: RESULT },
   ]);
-  t.same((right.body as ReportsAnswer).verdicts, ['accepted'], 'the real report counts');
+  t.same((right.body as ReportsResponse).verdicts, ['accepted'], 'the real report counts');
   const twice = await report('n1', session, [
     { taskId: 'real', epoch, state: 'failed', result: RESULT },
   ]);
-  t.notSame((twice.body as ReportsAnswer).verdicts, ['accepted'], 'and only once');
+  t.notSame((twice.body as ReportsResponse).verdicts, ['accepted'], 'and only once');
   t.match((await ask(base, 'GET', '/v1/tasks/real')).body, {
     state: 'succeeded',
     result: { value: 1 },
@@ -606,18 +606,18 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
     await ask(base, 'POST', '/v1/nodes', {
       id: 'n1',
       capacity: { ...CAPACITY, slots: 1 },
-      runs: { programs: false, handlers: ['noop'] },
+      capabilities: { programs: false, handlers: ['noop'] },
       incarnation: 'i',
       held: [],
     })
-  ).body as RegisterAnswer;
+  ).body as RegisterResponse;
   listen(t, base, 'n1', session);
 
   const times: number[] = [];
   const HOUR = 3_600_000;
   const submit = async (id: string): Promise<void> => {
     await submitted(base, id);
-    times.push(((await ask(base, 'GET', `/v1/tasks/${id}`)).body as TaskView).submittedAtMs);
+    times.push(((await ask(base, 'GET', `/v1/tasks/${id}`)).body as TaskView).submittedAt);
   };
   await submit('t0');
   let at = 0;
@@ -664,11 +664,11 @@ t.test('a stop ends streams with their last line, and the port is free again', a
     await ask(manager.apiAddress, 'POST', '/v1/nodes', {
       id: 'n1',
       capacity: CAPACITY,
-      runs: { programs: false, handlers: ['noop'] },
+      capabilities: { programs: false, handlers: ['noop'] },
       incarnation: 'i',
       held: [],
     })
-  ).body as RegisterAnswer;
+  ).body as RegisterResponse;
   const watching = ask(manager.apiAddress, 'GET', `/v1/nodes/n1/assignments?session=${session}`);
   const results = await Promise.all(
     Array.from({ length: 50 }, (_, at) =>
@@ -683,7 +683,7 @@ t.test('a stop ends streams with their last line, and the port is free again', a
   const lines = ((await watching).body as string)
     .trim()
     .split('\n')
-    .map((line) => JSON.parse(line) as AssignmentLine);
+    .map((line) => JSON.parse(line) as AssignmentUpdate);
   t.equal(lines[0]?.type, 'set');
   t.match(lines.at(-1), { type: 'end', reason: 'shuttingDown' });
   const squatter = createServer();

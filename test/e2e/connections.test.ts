@@ -20,7 +20,7 @@ t.test(
     const beside = await client.submit({
       id: 'beside',
       run: { type: 'handler', name: 'stuckFirst' },
-      attemptsMax: 1,
+      maxAttempts: 1,
     });
     await waitFor(
       'the neighbour to run',
@@ -30,7 +30,7 @@ t.test(
     const { id } = await client.submit({
       id: 'long',
       run: { type: 'handler', name: 'compute', input: { file } },
-      attemptsMax: 1,
+      maxAttempts: 1,
     });
     await waitFor(
       'the node to be reported as busy',

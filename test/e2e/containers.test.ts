@@ -51,7 +51,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   ): TaskRequest & { id: string } => ({
     id,
     run: { type: 'container', image: IMAGE, network: 'none', ...run },
-    attemptsMax: 1,
+    maxAttempts: 1,
     ...more,
   });
   const sh = (
@@ -94,7 +94,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
           state,
           result?.exitCode,
           result?.output,
-          result?.outputTurns,
+          result?.outputSegments,
           result?.error,
         ],
         ['failed', 3, 'out ends b c\nerr\n', [13, 4], 'exited with code 3'],
@@ -113,14 +113,14 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         sh('eats', 'tail /dev/zero', { resources: { memoryMiB: 64 } }),
         ({ state, result }) => [
           state,
-          result?.thrown[0]?.code,
+          result?.errors[0]?.code,
           /^outOfMemory: it took more than the 64 MiB/.test(result?.error ?? ''),
         ],
         ['failed', 'outOfMemory', true],
       ],
       [
         sh('pipeline', 'tail /dev/zero | cat', { resources: { memoryMiB: 64 } }),
-        ({ result }) => result?.thrown[0]?.code,
+        ({ result }) => result?.errors[0]?.code,
         'outOfMemory',
       ],
       [
@@ -141,13 +141,13 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       ],
       [
         task('absent', { image: 'absent:1', pull: 'never' }),
-        ({ state, result }) => [state, result?.thrown[0]?.code, result?.final],
+        ({ state, result }) => [state, result?.errors[0]?.code, result?.nonRetryable],
         ['failed', 'imageNotFound', true],
       ],
       [
         task('unreachable', { image: 'registry.invalid/a/b:1' }),
         ({ result }) => [
-          result?.thrown[0]?.code,
+          result?.errors[0]?.code,
           /^imagePullFailed: image registry.invalid\/a\/b:1 could not be pulled: /.test(
             result?.error ?? '',
           ),
@@ -164,20 +164,20 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       ],
       [
         task('nowhere', { mounts: [{ source: join(folder, 'absent'), target: '/x' }] }),
-        ({ result }) => result?.thrown[0]?.code,
+        ({ result }) => result?.errors[0]?.code,
         'mountMissing',
       ],
       [
         sh('late', 'trap "echo saved; exit 0" TERM; sleep 100 & wait', {
-          timeoutMs: 3000,
-          graceMs: 60_000,
+          timeout: 3000,
+          stopTimeout: 60_000,
         }),
-        ({ state, attempts, result }) => [state, attempts.at(-1)?.end, result?.output],
+        ({ state, attempts, result }) => [state, attempts.at(-1)?.outcome, result?.output],
         ['failed', 'timedOut', 'saved\n'],
       ],
       [
-        sh('deaf', 'trap "" TERM; while :; do sleep 1; done', { timeoutMs: 2000, graceMs: 500 }),
-        ({ attempts }) => attempts.at(-1)?.end,
+        sh('deaf', 'trap "" TERM; while :; do sleep 1; done', { timeout: 2000, stopTimeout: 500 }),
+        ({ attempts }) => attempts.at(-1)?.outcome,
         'timedOut',
       ],
       [
@@ -287,7 +287,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       await engine.end('SIGTERM');
       await until(
         'no containers are offered',
-        async () => (await client.getNode('n1')).runs?.containers === false,
+        async () => (await client.getNode('n1')).capabilities?.containers === false,
       );
       await client.submit(task('waits', {}));
       t.match(await client.explain('waits'), {
@@ -298,8 +298,8 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       const view = await client.waitFor('again', WAIT);
       t.match(view, { state: 'succeeded', attempt: 1 });
       t.strictSame(
-        view.attempts.map(({ end }) => end),
-        ['returned', 'succeeded'],
+        view.attempts.map(({ outcome }) => outcome),
+        ['released', 'succeeded'],
       );
       t.match(await client.waitFor('waits', WAIT), { state: 'succeeded' });
     },
@@ -328,7 +328,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     t.ok(clean);
     t.match(await client.getTask('given-back'), {
       state: 'pending',
-      attempts: [{ end: 'returned' }],
+      attempts: [{ outcome: 'released' }],
     });
     t.equal(engine.docker('ps', '-aq'), '');
   });

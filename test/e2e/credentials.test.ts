@@ -11,7 +11,7 @@ import { text } from 'node:stream/consumers';
 import t from 'tap';
 import { QuorateClient } from '../../src/client/index.js';
 import { systemClock } from '../../src/clock.js';
-import { type Authority, ROLES, type Role } from '../../src/model/access.js';
+import { type CertificateAuthority, ROLES, type Role } from '../../src/model/access.js';
 import { passedOn } from '../../src/manager/api/access/client-certificate.js';
 import { ANYBODY } from '../../src/manager/api/access/roles.js';
 import { certify } from '../../src/manager/keys/certificates.js';
@@ -116,9 +116,9 @@ async function send(
 
 /** Creates one credential of every kind and role. Tokens and certificates expire after `ttlMs`. */
 async function issue(node: string, server: string, ttlMs: number) {
-  const endsAtMs = clock.wallMs() + ttlMs;
+  const expiresAt = clock.wallMs() + ttlMs;
   const tokens = await Promise.all(
-    ROLES.map((role) => admin.makeToken({ name: `${node}-${role}`, role, endsAtMs })),
+    ROLES.map((role) => admin.makeToken({ name: `${node}-${role}`, role, expiresAt })),
   );
   const getToken = (role: Role) => tokens[ROLES.indexOf(role)] as (typeof tokens)[number];
   const joiner = withToken('worker', getToken('worker').token);
@@ -132,11 +132,11 @@ async function issue(node: string, server: string, ttlMs: number) {
       holder: { clusterId, kind, name, token },
       publicKey: pair.publicKey,
       hosts: [],
-      nowMs: endsAtMs - CERTIFICATE_TTL_MS,
+      nowMs: expiresAt - CERTIFICATE_TTL_MS,
     };
     return {
       key: pair.privateKey,
-      cert: certify(systemRandom, m1.replica.state.access.authorities.at(-1) as Authority, subject),
+      cert: certify(systemRandom, m1.replica.state.access.cas.at(-1) as CertificateAuthority, subject),
     };
   };
   const { headers } = await send(joiner, managers[2] as RunningManager, 'POST', '/session', {
@@ -309,7 +309,7 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
       capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
       incarnation: 'i',
       held: [],
-      runs: { programs: true, handlers: [] },
+      capabilities: { programs: true, handlers: [] },
     };
     const { session } = JSON.parse(
       (await send(caller, manager, 'POST', routes.registerNode.path, node)).body,
@@ -348,9 +348,9 @@ async function rotateCa(): Promise<void> {
       ),
     'new certificates',
   );
-  await admin.dropAuthorities();
+  await admin.pruneCas();
   await until(
-    () => keyrings().every((ring) => ring?.authorities.length === 1),
+    () => keyrings().every((ring) => ring?.cas.length === 1),
     'the old CA to be dropped',
   );
 }
@@ -414,7 +414,7 @@ t.test(
     const { id, token } = await admin.makeToken({ name: 'slow', role: 'submit' });
     const caller = withToken('submit', token);
     const events = closing(new QuorateClient({ managers: [m1.apiAddress], token })).events({
-      sinceMs: 1,
+      since: 1,
       task: 'pending',
     });
     await events.next();

@@ -19,7 +19,7 @@ t.test('a user finds a failed task and retries it', async (t) => {
   });
   await cluster.client.submit({
     id: 'broken',
-    attemptsMax: 1,
+    maxAttempts: 1,
     run: { type: 'exec', argv: ['sh', '-c', 'echo no disk 7; exit 3'] },
   });
   await cluster.client.waitFor('broken');

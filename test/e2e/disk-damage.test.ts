@@ -36,7 +36,7 @@ t.test(
         return {
           id,
           run: { type: 'handler' as const, name: 'digest', input: { text: id } },
-          attemptsMax: 1000,
+          maxAttempts: 1000,
           backoffMs: 10,
         };
       });

@@ -1,7 +1,7 @@
 /** Reads events while real leaders are killed, and compares them with the record of changes. */
 import t from 'tap';
 import {
-  type ChangeView,
+  type AuditEvent,
   type EventView,
   QuorateClient,
   type QuorateClientOptions,
@@ -37,7 +37,7 @@ class Reader {
         let left = everyEvents;
         for await (const event of client.events({
           signal: this.#stop.signal,
-          ...(last === undefined ? { sinceMs: 0 } : { after: last.cursor }),
+          ...(last === undefined ? { since: 0 } : { after: last.cursor }),
         })) {
           this.events.push(event);
           if (event.type === 'task.succeeded') this.succeeded += 1;
@@ -57,7 +57,7 @@ class Reader {
   }
 }
 
-const placeOf = ({ revision, place }: ChangeView): string => `${revision}.${place}`;
+const placeOf = ({ revision, index }: AuditEvent): string => `${revision}.${index}`;
 
 t.test(
   'readers on every manager miss no event and get none twice while leaders are killed',
@@ -75,7 +75,7 @@ t.test(
       const tasks = Array.from({ length: TASKS }, (_, at) => ({
         id: `${tag}-${at}`,
         run: { type: 'handler' as const, name: 'digest', input: { text: tag } },
-        attemptsMax: 1000,
+        maxAttempts: 1000,
       }));
       for (const { id, error } of await cluster.client.submitMany(tasks)) t.equal(error, null, id);
     };
@@ -94,7 +94,7 @@ t.test(
       await cluster.restart(serverId);
     }
     await cluster.settle();
-    const record: ChangeView[] = [];
+    const record: AuditEvent[] = [];
     for await (const change of cluster.client.changes({ limit: 1000 })) record.push(change);
     record.reverse();
     t.equal(record.filter(({ type }) => type === 'task.succeeded').length, 2 * TASKS);
@@ -121,7 +121,7 @@ t.test(
       one.stdout
         .trim()
         .split('\n')
-        .map((line) => placeOf(JSON.parse(line) as ChangeView)),
+        .map((line) => placeOf(JSON.parse(line) as AuditEvent)),
       record.filter(({ id }) => id === 'round-1-7').map(placeOf),
     );
     t.notMatch((await cluster.cli('audit')).stdout, /round-/, 'submits are not listed');

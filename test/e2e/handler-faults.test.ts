@@ -14,7 +14,7 @@ t.test('a fault in one handler ends only its own attempt', async (t) => {
     innocent.map((id) => ({
       id,
       run: { type: 'handler', name: 'untilThere', input: { file } },
-      attemptsMax: 1,
+      maxAttempts: 1,
     })),
   );
   const nodes = new Set<string | null>();
@@ -34,8 +34,8 @@ t.test('a fault in one handler ends only its own attempt', async (t) => {
     await client.submit({
       id,
       run: { type: 'handler', name: 'fault', input: { how } },
-      attemptsMax: 1,
-      timeoutMs: how.endsWith('signal') ? 100 : 0,
+      maxAttempts: 1,
+      timeout: how.endsWith('signal') ? 100 : 0,
     });
     const task = await waitFor(`${how} to fail`, async () =>
       [await client.getTask(id)].find(({ state }) => state === 'failed'),
@@ -80,16 +80,16 @@ t.test(
     await client.submit({
       id: 'beside',
       run: { type: 'handler', name: 'untilThere', input: { file } },
-      attemptsMax: 1,
+      maxAttempts: 1,
     });
     await running('beside');
     const run = { type: 'handler', name: 'compute', input: { file: `${file}-never` } } as const;
-    await client.submit({ id: 'holds', run, attemptsMax: 1, timeoutMs: 500, graceMs: 100 });
+    await client.submit({ id: 'holds', run, maxAttempts: 1, timeout: 500, stopTimeout: 100 });
     const task = await waitFor('the handler to fail', async () =>
       [await client.getTask('holds')].find(({ state }) => state === 'failed'),
     );
     t.match(task.result?.error, /blocked the worker's main loop for .*handlers\.js/s);
-    t.equal(task.attempts[0]?.end, 'timedOut');
+    t.equal(task.attempts[0]?.outcome, 'timedOut');
     t.match(await local.workers.get('w1')?.exited, { code: 1 });
     writeFileSync(file, '');
     local.startWorker('w2');
@@ -112,7 +112,7 @@ t.test(
       beside.map((id) => ({
         id,
         run: { type: 'handler', name: 'untilThere', input: { file } },
-        attemptsMax: 2,
+        maxAttempts: 2,
       })),
     );
     for (const id of beside)
@@ -120,7 +120,7 @@ t.test(
     await client.submit({
       id: 'poison',
       run: { type: 'handler', name: 'deadly' },
-      attemptsMax: 1000,
+      maxAttempts: 1000,
       backoffMs: 0,
     });
     for (const death of ['the first', 'the second']) {
@@ -147,20 +147,20 @@ t.test('with threads, a handler that computes forever affects no other task', as
   await client.submit({
     id: 'beside',
     run: { type: 'handler', name: 'untilThere', input: { file } },
-    attemptsMax: 1,
+    maxAttempts: 1,
   });
   await waitFor('it to run', async () => (await client.getTask('beside')).state === 'running');
   await client.submit({
     id: 'holds',
     run: { type: 'handler', name: 'compute', input: { file: `${file}-never` } },
-    attemptsMax: 1,
-    timeoutMs: 500,
-    graceMs: 100,
+    maxAttempts: 1,
+    timeout: 500,
+    stopTimeout: 100,
   });
   const holds = await waitFor('the other one to be ended', async () =>
     [await client.getTask('holds')].find(({ state }) => state === 'failed'),
   );
-  t.match(holds, { attempts: [{ end: 'timedOut' }], result: { error: /its thread was ended/ } });
+  t.match(holds, { attempts: [{ outcome: 'timedOut' }], result: { error: /its thread was ended/ } });
   t.equal((await client.getNode('w1')).capacity.slots, 2);
   writeFileSync(file, '');
   t.match(await client.waitFor('beside', { timeoutMs: 90_000 }), {

@@ -80,7 +80,7 @@ t.test(
         (
           await client.submit({
             run: { type: 'handler', name: 'untilThere', input: { file } },
-            attemptsMax: 1,
+            maxAttempts: 1,
           })
         ).id,
       );

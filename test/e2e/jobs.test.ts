@@ -71,9 +71,9 @@ const jobs = defineHandlers({
       rejectedCalls++;
     },
   },
-  breaks: function openTheFile({ final }: { readonly final: boolean }) {
+  breaks: function openTheFile({ nonRetryable }: { readonly nonRetryable: boolean }) {
     const cause = Object.assign(new Error('no such disk'), { code: 'ENOENT' });
-    if (final) throw new NonRetryableError('this file will never open', { cause });
+    if (nonRetryable) throw new NonRetryableError('this file will never open', { cause });
     throw Object.assign(new Error('the file did not open', { cause }), { code: 'E_FILE' });
   },
 });
@@ -127,7 +127,7 @@ t.test('typed handlers, over a real manager', async (t) => {
         () => client.run('arktype', { size: -1 }),
         () => client.run('typebox', { size: '1' } as never),
         () => client.run('late', 'no'),
-        () => client.run('never', undefined as never, { attemptsMax: 5 }),
+        () => client.run('never', undefined as never, { maxAttempts: 5 }),
       ]) {
         const error = (await run().catch((thrown: unknown) => thrown)) as TaskFailedError;
         t.type(error, TaskFailedError);
@@ -154,7 +154,7 @@ t.test('typed handlers, over a real manager', async (t) => {
     "run rethrows the handler's error with its message, code, cause and stack",
     async (t) => {
       const error = (await client
-        .run('breaks', { final: false }, { attemptsMax: 2, backoffMs: 0 })
+        .run('breaks', { nonRetryable: false }, { maxAttempts: 2, backoffMs: 0 })
         .catch((thrown: unknown) => thrown)) as TaskFailedError;
       t.match(error, {
         message: 'the file did not open',
@@ -172,7 +172,7 @@ t.test('typed handlers, over a real manager', async (t) => {
       );
       t.match(
         await client
-          .run('breaks', { final: true }, { attemptsMax: 5, backoffMs: 0 })
+          .run('breaks', { nonRetryable: true }, { maxAttempts: 5, backoffMs: 0 })
           .catch((thrown: unknown) => thrown),
         {
           message: 'this file will never open',

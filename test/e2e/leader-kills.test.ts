@@ -68,7 +68,7 @@ class Load {
     return {
       id,
       run: { type: 'handler' as const, name: 'digest', input: { text: id } },
-      attemptsMax: 1000,
+      maxAttempts: 1000,
       backoffMs: 10,
     };
   }

@@ -90,7 +90,7 @@ t.test('logs of tasks', async (t) => {
         attempt: 1,
         nodeId: 'w1',
         output: 'one\ntwo\nthree\n',
-        outputTurns: [8, 6],
+        outputSegments: [8, 6],
         next: null,
       });
     }
@@ -118,7 +118,7 @@ t.test('logs of tasks', async (t) => {
   await t.test('continue across attempts', async (t) => {
     const { env, give } = signs(t);
     const script = `${UNTIL}if [ "$QUORATE_ATTEMPT" = 1 ]; then echo first; until_there read; echo no more; exit 1; fi; echo second`;
-    await client.submit({ id: 'retried', run: sh(script, env), attemptsMax: 2, backoffMs: 0 });
+    await client.submit({ id: 'retried', run: sh(script, env), maxAttempts: 2, backoffMs: 0 });
     const following = cluster.startCli('logs', '-f', 'retried');
     await waitFor(
       'the first attempt',
@@ -134,7 +134,7 @@ t.test('logs of tasks', async (t) => {
     t.equal((await cluster.cli('logs', 'retried')).stdout, 'second\n', 'the latest attempt');
     t.equal((await cluster.cli('logs', '--all', 'retried')).stdout, 'first\nno more\nsecond\n');
 
-    await client.submit({ id: 'silent', run: sh('exit 1'), attemptsMax: 2, backoffMs: 0 });
+    await client.submit({ id: 'silent', run: sh('exit 1'), maxAttempts: 2, backoffMs: 0 });
     await client.waitFor('silent');
     t.match(await cluster.cli('logs', '--all', 'silent'), {
       code: 0,
@@ -191,7 +191,7 @@ t.test('logs of tasks', async (t) => {
       const first = (await reading.next()).value as LogPiece;
       t.match(await client.waitFor('huge'), {
         state: 'succeeded',
-        result: { outputFrom: size - 65_536, outputTruncated: true },
+        result: { outputOffset: size - 65_536, outputTruncated: true },
       });
       const rest = await all(reading);
       const pieces = [first, ...rest];
@@ -219,7 +219,7 @@ t.test('logs of tasks', async (t) => {
       'run',
       '--id',
       'kept',
-      '--keep-log',
+      '--log-retention',
       '1h',
       '--',
       '/bin/sh',
@@ -229,7 +229,7 @@ t.test('logs of tasks', async (t) => {
     t.equal(run.stdout, lines);
     t.equal((await cluster.cli('logs', '--tail', '2', 'kept')).stdout, 'line 29998\nline 29999\n');
     t.match(await client.getTask('kept'), {
-      keepLog: 3_600_000,
+      logRetention: 3_600_000,
       result: { outputTruncated: true },
     });
     await cluster.killWorker('w1');
@@ -248,7 +248,7 @@ t.test('logs of tasks', async (t) => {
   });
 
   await t.test('of a node that is gone', async (t) => {
-    await client.submit({ id: 'cut', run: sh('echo alive; exec sleep 1000'), attemptsMax: 1 });
+    await client.submit({ id: 'cut', run: sh('echo alive; exec sleep 1000'), maxAttempts: 1 });
     const following = cluster.startCli('logs', '-f', 'cut');
     await waitFor(
       'its output',

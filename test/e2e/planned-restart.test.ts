@@ -23,7 +23,7 @@ t.test('a rolling restart: each leader hands over, and nothing is lost', async (
       const result = await client.submit({
         id,
         run: { type: 'handler', name: 'digest', input: { text: id } },
-        attemptsMax: 1000,
+        maxAttempts: 1000,
         backoffMs: 10,
       });
       longestMs = Math.max(longestMs, systemClock.nowMs() - sentMs);

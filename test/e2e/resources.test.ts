@@ -117,9 +117,9 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   const { id } = await client.submit({
     run: { type: 'exec', argv: ['sh', '-c', script] },
     devices: { gpu: 2 },
-    attemptsMax: 3,
+    maxAttempts: 3,
     backoffMs: 0,
-    graceMs: 0,
+    stopTimeout: 0,
   });
   const lines = () =>
     readFileSync(log, 'utf8')

@@ -66,7 +66,7 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
       return {
         id,
         run: { type: 'handler' as const, name: 'digest', input: { text } },
-        attemptsMax: 1000,
+        maxAttempts: 1000,
         backoffMs: 10,
       };
     });

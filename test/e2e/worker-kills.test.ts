@@ -39,7 +39,7 @@ t.test(
         ids.map((id) => ({
           id,
           run: { type: 'handler', name: 'stuckFirst' },
-          attemptsMax: 3,
+          maxAttempts: 3,
           backoffMs: 0,
         })),
       );
@@ -64,8 +64,8 @@ t.test(
           `${name}: ${task.id} was done by the spare worker`,
         );
         t.match(task.attempts, [
-          { nodeId: node, end: 'lost' },
-          { nodeId: 'spare', end: 'succeeded' },
+          { nodeId: node, outcome: 'lost' },
+          { nodeId: 'spare', outcome: 'succeeded' },
         ]);
         t.ok(
           (task.attempts[1]?.epoch ?? 0) > (task.attempts[0]?.epoch ?? 0),
@@ -103,14 +103,14 @@ t.test(
           'if [ "$QUORATE_NODE_ID" = w1 ]; then echo $$; exec sleep 600; fi; echo again',
         ],
       },
-      attemptsMax: 1,
+      maxAttempts: 1,
       backoffMs: 60_000,
     });
     const file = join(temporary(t), 'end');
     const quick = await client.submit({
       id: 'quick',
       run: { type: 'handler', name: 'untilThere', input: { file } },
-      attemptsMax: 1,
+      maxAttempts: 1,
     });
     for (const each of [id, quick.id])
       await waitFor(`${each} to run`, async () => (await client.getTask(each)).state === 'running');
@@ -134,7 +134,7 @@ t.test(
       {
         state: 'pending',
         attempt: 0,
-        attempts: [{ attempt: 1, nodeId: 'w1', end: 'returned', reason: 'worker shutting down' }],
+        attempts: [{ attempt: 1, nodeId: 'w1', outcome: 'released', reason: 'worker shutting down' }],
       },
       'no lease had to run out',
     );

@@ -1,4 +1,4 @@
-import type { Block } from '../../src/model/command.js';
+import type { CommandBatch } from '../../src/model/command.js';
 import { VERSIONS, type Versions } from '../../src/model/versions.js';
 import { tooEarly } from '../../src/cluster/commands/versions.js';
 import type { Handlers } from '../../src/manager/api/api.js';
@@ -6,15 +6,15 @@ import { QuorateError } from '../../src/protocol/errors.js';
 import { fail } from './failure.js';
 
 /**
- * The current build. The simulation pretends that `keepLog` was added later, so this build does not
+ * The current build. The simulation pretends that `logRetention` was added later, so this build does not
  * support it.
  */
 export const THIS_BUILD: Versions = VERSIONS;
-/** The next build, with a newer cluster version that adds `keepLog`. */
+/** The next build, with a newer cluster version that adds `logRetention`. */
 export const NEXT_BUILD: Versions = {
   releases: [...VERSIONS.releases, 'the next release'],
-  options: { keepLog: VERSIONS.releases.length + 1 },
-  offers: {},
+  options: { logRetention: VERSIONS.releases.length + 1 },
+  nodeSpecs: {},
   results: {},
 };
 
@@ -23,8 +23,8 @@ export const withoutNewFields = (handlers: Handlers): Handlers => ({
   ...handlers,
   submitTasks: async (input, context) => {
     for (const task of Array.isArray(input.body) ? input.body : [input.body])
-      if (task.keepLog !== undefined)
-        throw new QuorateError('invalidRequest', 'task.keepLog: unknown field');
+      if (task.logRetention !== undefined)
+        throw new QuorateError('invalidRequest', 'task.logRetention: unknown field');
     return handlers.submitTasks(input, context);
   },
 });
@@ -33,7 +33,7 @@ export const withoutNewFields = (handlers: Handlers): Handlers => ({
  * Checks that every build allowed in the cluster can read this block. `number` is the cluster
  * version before the block.
  */
-export function checkReadable({ commands }: Block, number: number, index: number): void {
+export function checkReadable({ commands }: CommandBatch, number: number, index: number): void {
   for (const command of commands) {
     const early = command.type === 'submit' ? tooEarly(command.task, number, NEXT_BUILD) : null;
     if (early !== null)

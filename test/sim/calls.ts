@@ -7,7 +7,7 @@ import type { EventLine } from '../../src/protocol/events.js';
 import type { CallInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
 import { lineText } from '../../src/manager/leadership/assignment-update.js';
-import type { AssignmentLine } from '../../src/protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../src/protocol/worker-schemas.js';
 import { SimFailure } from './failure.js';
 import type { Network } from './network.js';
 import type { Process } from './scheduler.js';
@@ -130,8 +130,8 @@ export class SimCallPort implements CallPort {
     address: string,
     input: CallInput<'watchAssignments'>,
     options: WatchOptions,
-  ): Promise<Watched<AssignmentLine>> {
-    const parse = (text: string): AssignmentLine[] => [JSON.parse(text) as AssignmentLine];
+  ): Promise<Watched<AssignmentUpdate>> {
+    const parse = (text: string): AssignmentUpdate[] => [JSON.parse(text) as AssignmentUpdate];
     return this.#stream(
       address,
       'watchAssignments',

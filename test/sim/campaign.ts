@@ -140,8 +140,8 @@ export const SOMETIMES: readonly {
   { what: 'a task was submitted twice', counter: 'tasks.existing' },
   { what: 'a task id was refused', counter: 'tasks.conflicts' },
   { what: 'a task was delayed', counter: 'asked.waited' },
-  { what: 'a task missed its startBefore', counter: 'asked.startMissed' },
-  { what: 'a task missed its endBefore', counter: 'asked.endMissed' },
+  { what: 'a task missed its startDeadline', counter: 'asked.startMissed' },
+  { what: 'a task missed its deadline', counter: 'asked.endMissed' },
   { what: 'a unique key was taken', counter: 'asked.keysTaken' },
   { what: 'a task waited for the task it replaces to finish', counter: 'asked.replaced' },
   { what: 'a finished task was retried', counter: 'asked.retried' },
@@ -171,7 +171,7 @@ export function failureText(
   const { failure, plan } = result;
   if (failure === null) return '';
   return [
-    `seed ${result.seed} FAILED: ${failure.checker}, at ${(failure.atMs / 1000).toFixed(3)} s of virtual time`,
+    `seed ${result.seed} FAILED: ${failure.checker}, at ${(failure.at / 1000).toFixed(3)} s of virtual time`,
     `  ${failure.message}`,
     `  profile ${plan.profile.name}; ${plan.managers} managers, ${plan.workers} workers, ${plan.clients} clients; ${result.events} events; trace ${result.traceHash}`,
     '  before it:',

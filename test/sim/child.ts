@@ -11,7 +11,7 @@ process.on('message', (message) => {
       failure:
         failure === null
           ? null
-          : { checker: failure.checker, message: failure.message, atMs: failure.atMs },
+          : { checker: failure.checker, message: failure.message, at: failure.at },
     };
     process.send?.(response);
   });

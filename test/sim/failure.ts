@@ -1,7 +1,7 @@
-/** A violated guarantee. `checker` is its name and `atMs` is the virtual time. */
+/** A violated guarantee. `checker` is its name and `at` is the virtual time. */
 export class SimFailure extends Error {
   readonly checker: string;
-  atMs = 0;
+  at = 0;
   constructor(checker: string, message: string, options?: ErrorOptions) {
     super(message, options);
     this.name = 'SimFailure';

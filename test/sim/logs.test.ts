@@ -103,13 +103,13 @@ t.test(
       const seen = await follow(seed);
       faults += seen.faults;
       // The log of a lost or reassigned attempt is incomplete.
-      for (const { epoch, end, nodeId } of seen.attempts)
-        if (end === 'failed' || end === 'succeeded') {
+      for (const { epoch, outcome, nodeId } of seen.attempts)
+        if (outcome === 'failed' || outcome === 'succeeded') {
           whole++;
           t.equal(
             seen.read.get(epoch),
             getText(epoch).length,
-            `seed ${seed}: epoch ${epoch} on ${nodeId}, which has ${end}, was read to its end`,
+            `seed ${seed}: epoch ${epoch} on ${nodeId}, which has ${outcome}, was read to its end`,
           );
         }
     }

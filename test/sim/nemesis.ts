@@ -1,4 +1,4 @@
-import { newestOf } from '../../src/model/versions.js';
+import { getNewestVersion } from '../../src/model/versions.js';
 import { NEXT_BUILD, THIS_BUILD } from './builds.js';
 import { DiskFaults } from './disk-faults.js';
 import type { FaultName } from './profiles.js';
@@ -316,7 +316,7 @@ export class Nemesis {
         // Prefer the newer build, or the upgrade would never finish.
         manager.build = random.chance(0.75) ? NEXT_BUILD : THIS_BUILD;
         world.note(
-          `${manager.endpoint} gets a build that knows version ${newestOf(manager.build)}`,
+          `${manager.endpoint} gets a build that knows version ${getNewestVersion(manager.build)}`,
         );
         world.stats.builds++;
         random.chance(0.7) ? this.#stop(manager) : this.#crash([manager]);

@@ -11,8 +11,8 @@ import {
   RECORD_PREFIX,
 } from '../../src/cluster/codec/records.js';
 import { ChangeTail } from '../../src/cluster/queries/events.js';
-import type { Change } from '../../src/model/event.js';
-import type { Block, Outcome } from '../../src/model/command.js';
+import type { Event } from '../../src/model/event.js';
+import type { CommandBatch, Outcome } from '../../src/model/command.js';
 import type { TaskId } from '../../src/model/ids.js';
 import { checkInvariants } from '../invariants.js';
 import { type ClusterState, newState } from '../../src/cluster/state/state.js';
@@ -66,14 +66,14 @@ export class Oracle {
   #forgotten = 0;
   readonly #tail = new ChangeTail(
     this.state.history.all,
-    { revision: 0, place: 0 },
+    { revision: 0, index: 0 },
     {},
     this.finished,
   );
 
   commit(entry: Entry): void {
     if (entry.kind === 'command') {
-      let block: Block;
+      let block: CommandBatch;
       try {
         block = decodeBlock(entry.data);
       } catch (error) {
@@ -189,8 +189,8 @@ export interface Digests {
 const isHistory = (key: string): boolean =>
   key === HISTORY_KEY || key.startsWith(RECORD_PREFIX) || key.startsWith(PEOPLE_PREFIX);
 
-const changeRecord = (change: Change): [key: string, value: Uint8Array] => [
-  `${change.revision}.${change.place}`,
+const changeRecord = (change: Event): [key: string, value: Uint8Array] => [
+  `${change.revision}.${change.index}`,
   Buffer.from(JSON.stringify(change)),
 ];
 
@@ -242,7 +242,7 @@ export function digestOfState(state: ClusterState): string {
 }
 
 /** The tasks that a block mentions. Other affected tasks are found through the changed records. */
-function getTasks(block: Block, outcomes: readonly Outcome[]): Set<string> {
+function getTasks(block: CommandBatch, outcomes: readonly Outcome[]): Set<string> {
   const ids = new Set<string>();
   for (let at = 0; at < block.commands.length; at++) {
     const command = block.commands[at];

@@ -26,7 +26,7 @@ export interface Reply {
   readonly failure: {
     readonly checker: string;
     readonly message: string;
-    readonly atMs: number;
+    readonly at: number;
   } | null;
 }
 
@@ -57,7 +57,7 @@ class ChildRunner implements Runner {
           failure === null
             ? null
             : Object.assign(new SimFailure(failure.checker, failure.message), {
-                atMs: failure.atMs,
+                at: failure.at,
               }),
       });
     });

@@ -13,7 +13,7 @@ const OUTAGE = new Set(['noLeader', 'shuttingDown', 'overloaded', 'notFounded', 
 export async function readEvents(world: World, name: string, client: QuorateClient): Promise<void> {
   const { events } = world.oracle;
   const random = new SimRandom(world.plan.seed, `reader of ${name}`);
-  let from: { readonly after: string } | { readonly sinceMs: number } = { sinceMs: 0 };
+  let from: { readonly after: string } | { readonly since: number } = { since: 0 };
   for (;;) {
     if ('after' in from) events.stats.continued++;
     let left = random.between(1, 500);

@@ -112,7 +112,7 @@ export async function runSeed(seed: number, options: RunOptions = {}): Promise<R
             error instanceof Error ? (error.stack ?? error.message) : String(error),
             { cause: error },
           );
-    failure.atMs = world.scheduler.nowMs;
+    failure.at = world.scheduler.nowMs;
   } finally {
     current = null;
   }

@@ -1,7 +1,7 @@
 import type { QuorateClient } from '../../src/client/index.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
 import { EVERYTHING } from '../../src/cluster/state/paused.js';
-import { newestOf } from '../../src/model/versions.js';
+import { getNewestVersion } from '../../src/model/versions.js';
 import { NEXT_BUILD } from './builds.js';
 import { checkState } from './checkers/states.js';
 import { fail } from './failure.js';
@@ -55,9 +55,9 @@ export async function settle(world: World): Promise<void> {
       world,
       'cluster version',
       30_000,
-      () => world.oracle.state.version.number === newestOf(NEXT_BUILD),
+      () => world.oracle.state.version.number === getNewestVersion(NEXT_BUILD),
       () =>
-        `all managers support version ${newestOf(NEXT_BUILD)}, but the cluster version is ${JSON.stringify(world.oracle.state.version)}`,
+        `all managers support version ${getNewestVersion(NEXT_BUILD)}, but the cluster version is ${JSON.stringify(world.oracle.state.version)}`,
     );
   await world.scheduler.sleep(
     Math.max(0, healthy + world.plan.graceMs + world.plan.healthyMs - world.scheduler.nowMs),
@@ -83,7 +83,7 @@ export async function settle(world: World): Promise<void> {
         .slice(0, 5)
         .map(
           (task) =>
-            `${task.spec.id} ${task.state} attempt ${task.attempt}/${task.spec.attemptsMax} epoch ${task.epoch} on ${task.nodeId} (${JSON.stringify(task.spec.run)}, ${JSON.stringify(task.spec.resources)}, ${JSON.stringify(task.spec.constraints)})`,
+            `${task.spec.id} ${task.state} attempt ${task.attempt}/${task.spec.maxAttempts} epoch ${task.epoch} on ${task.nodeId} (${JSON.stringify(task.spec.run)}, ${JSON.stringify(task.spec.resources)}, ${JSON.stringify(task.spec.constraints)})`,
         )
         .join(
           '; ',
@@ -198,7 +198,7 @@ async function undrainAndResume(world: World, healthy: number): Promise<void> {
   // Cancel tasks that were submitted with a date just before the clock was corrected by a year.
   const { nowMs } = world.oracle.state;
   for (const { spec } of [...world.oracle.state.tasks.values()])
-    if (spec.notBefore > nowMs + 60_000)
+    if (spec.runAt > nowMs + 60_000)
       await operate(world, (client) => client.cancel(spec.id), ['taskFinished', 'taskNotFound']);
   const draining = [...world.oracle.state.nodes.values()]
     .filter((node) => node.draining)

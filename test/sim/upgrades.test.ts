@@ -38,7 +38,7 @@ t.test(
       const body = {
         id,
         run: { type: 'handler', name: 'work', input: { ms: 1, fate: 'ok' } },
-        keepLog: 1000,
+        logRetention: 1000,
       };
       const leader = await story.until('a leader', () => story.leader);
       const response = leader.server.handlers?.submitTasks({ params: {}, query: {}, body } as never, {

@@ -35,7 +35,7 @@ t.test(
       t.match(story.task('first'), {
         state: 'running',
         attempt: 3,
-        attempts: [{ end: 'lost' }, { end: 'lost' }, { end: null }],
+        attempts: [{ outcome: 'lost' }, { outcome: 'lost' }, { outcome: null }],
       });
     });
   },

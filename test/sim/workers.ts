@@ -170,7 +170,7 @@ export class SimWorker {
       if (input.fate === 'fail' || (input.fate === 'failFirst' && context.attempt === 1))
         throw plainError(`${input.fate} in attempt ${context.attempt}`);
       const value = { taskId: context.taskId, epoch: context.epoch, draw: this.#random.uint32() };
-      runs.ended(run, 'returned', value);
+      runs.ended(run, 'released', value);
       return value;
     } catch (error) {
       runs.ended(run, 'threw', null);

@@ -6,7 +6,7 @@ import {
 } from '../../src/client/index.js';
 import type { CallPort } from '../../src/protocol/transport.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas.js';
-import { dateOf } from '../../src/model/dates.js';
+import { toWallTime } from '../../src/model/dates.js';
 import { canonical } from './checkers/ledger.js';
 import { fail, SimFailure } from './failure.js';
 import { SimRandom } from './random.js';
@@ -185,7 +185,7 @@ export class Workload {
         const request: TaskRequest = {
           id: `${this.name}-${this.#tasks++}`,
           run: { type: 'handler', name: 'work', input },
-          keepLog: 1000,
+          logRetention: 1000,
         };
         const output = await this.#port.call(
           this.#newFeatureRandom.pick(addresses),
@@ -233,8 +233,8 @@ export class Workload {
           id,
           every: random.pick([1000, 1500, 5000]),
           overlap: random.pick(['allow', 'skip', 'replace']),
-          missed: random.pick(['one', 'all']),
-          task: { run, attemptsMax: 5, backoffMs: 50 },
+          catchUp: random.pick(['latest', 'all']),
+          task: { run, maxAttempts: 5, backoffMs: 50 },
         });
       } else if (what === 'pause') await client.pauseSchedule(id);
       else if (what === 'resume') await client.resumeSchedule(id);
@@ -555,13 +555,13 @@ export class Workload {
           signal: null,
           output: '',
           outputTruncated: false,
-          outputFrom: 0,
-          outputTurns: [],
+          outputOffset: 0,
+          outputSegments: [],
           outputBase64: null,
           value: 'from a zombie',
           error: null,
-          thrown: [],
-          final: false,
+          errors: [],
+          nonRetryable: false,
         };
         // Or repeat the earlier report, like a worker that lost the response.
         const again =
@@ -637,7 +637,7 @@ export class Workload {
     const spec = JSON.parse(account.spec) as {
       run: unknown;
       priority: number;
-      attemptsMax: number;
+      maxAttempts: number;
     };
     if (
       canonical(spec.run) !== canonical(request.run) ||
@@ -672,11 +672,11 @@ export class Workload {
     return {
       id: `${this.name}-${this.#tasks++}`,
       run: { type: 'handler', name: 'work', input },
-      attemptsMax: random.between(1, 5),
+      maxAttempts: random.between(1, 5),
       backoffMs: random.pick([0, 50, 500 / haste]),
       backoffMaxMs: 2000 / haste,
-      timeoutMs: drawn === 'hang' || random.chance(0.2) ? random.between(300, 4000 / haste) : 0,
-      graceMs: random.pick([50, 500 / haste]),
+      timeout: drawn === 'hang' || random.chance(0.2) ? random.between(300, 4000 / haste) : 0,
+      stopTimeout: random.pick([50, 500 / haste]),
       ...(random.chance(0.3) ? { priority: random.between(-3, 3) } : {}),
       ...(random.chance(0.3)
         ? {
@@ -707,9 +707,9 @@ export class Workload {
     const what = random.weighted({
       nothing: 12,
       delay: 2,
-      notBefore: 2,
-      startBefore: 2,
-      endBefore: 2,
+      runAt: 2,
+      startDeadline: 2,
+      deadline: 2,
       unique: 4,
     });
     const onConflict = random.pick(['reject', 'ignore', 'replace'] as const);
@@ -717,7 +717,7 @@ export class Workload {
       return {
         unique: {
           key: `key ${random.between(1, 3)}`,
-          for: random.pick([0, 0, soon(100, 3000)]),
+          ttl: random.pick([0, 0, soon(100, 3000)]),
           onConflict,
         },
       };
@@ -726,8 +726,8 @@ export class Workload {
     if (what === 'nothing' || nowMs === 0) return {};
     return {
       [what]:
-        dateOf(oracle.state.stretches, nowMs) +
-        (what === 'notBefore' ? soon(-500, 3000) : soon(100, 8000)),
+        toWallTime(oracle.state.stretches, nowMs) +
+        (what === 'runAt' ? soon(-500, 3000) : soon(100, 8000)),
     };
   }
 }
@@ -736,10 +736,10 @@ export class Workload {
  * Whether a task with these options may be refused with `code`. The checkers verify that the
  * refusal was justified.
  */
-function mayReject({ unique, startBefore, endBefore }: TaskRequest, code: string): boolean {
+function mayReject({ unique, startDeadline, deadline }: TaskRequest, code: string): boolean {
   return (
     (code === 'uniqueTaken' && unique !== undefined) ||
-    (code === 'deadlinePassed' && (startBefore !== undefined || endBefore !== undefined))
+    (code === 'deadlinePassed' && (startDeadline !== undefined || deadline !== undefined))
   );
 }
 

@@ -1,5 +1,5 @@
 import { plus, type ServerId } from '../../raft/ids.js';
-import { newestOf } from '../../src/model/versions.js';
+import { getNewestVersion } from '../../src/model/versions.js';
 import { UNKNOWN_CLUSTER } from '../../raft/membership.js';
 import { Members } from '../../src/manager/members/members.js';
 import { KnownVersions } from '../../src/manager/members/versions.js';
@@ -31,7 +31,7 @@ import { RunChecker } from './checkers/runs.js';
 import { Beside } from './beside.js';
 import { NEXT_BUILD, THIS_BUILD, withoutNewFields } from './builds.js';
 import { joinCluster } from './new-disks.js';
-import { beginEra } from '../../src/manager/bootstrap/timeline.js';
+import { beginTimeline } from '../../src/manager/bootstrap/timeline.js';
 import { configOf, type Founded, founded } from '../bootstrapped.js';
 import { SimDisk } from './disk.js';
 import { fail, SimFailure } from './failure.js';
@@ -366,13 +366,13 @@ export class World {
     box.process = process;
     const random = this.random.fork(`${process.name} ${++box.boot}`);
     const storage = await this.#openDisk(box, `${process.name}-${box.boot}`, UNKNOWN_CLUSTER);
-    const { era, known } = await beginEra(storage, random);
+    const { timeline, known } = await beginTimeline(storage, random);
     await storage.close();
     box.beside.known = known;
     process.end();
     box.process = null;
     this.stats.recoveries++;
-    this.note(`era ${era.number} begins on the disk of ${box.endpoint}, at entry ${known.index}`);
+    this.note(`era ${timeline.number} begins on the disk of ${box.endpoint}, at entry ${known.index}`);
   }
 
   #newBox(
@@ -502,7 +502,7 @@ export class World {
         serverId: id,
         name: config.name,
         start,
-        maxVersion: newestOf(members.versions.own),
+        maxVersion: getNewestVersion(members.versions.own),
         at: config.at,
         book: members.known,
       }),
@@ -642,7 +642,7 @@ export class World {
   /** Acts as the operator who starts a newer build after this one was refused as too old. */
   #upgrade(box: SimManager, process: Process): void {
     const { number } = this.oracle.state.version;
-    const newest = newestOf(box.running);
+    const newest = getNewestVersion(box.running);
     if (newest >= number)
       fail(
         'cluster version',

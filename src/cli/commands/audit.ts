@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
-import type { ChangeVerb } from '../../model/event-types.js';
-import type { ChangeView } from '../../protocol/event-schemas.js';
+import type { EventAction } from '../../model/event-types.js';
+import type { AuditEvent } from '../../protocol/event-schemas.js';
 import { dateMs } from '../lib/date.js';
 import { type ClusterFlags, clusterVerb, withClient } from '../lib/command.js';
 import { note, paintState, print, printJson, time } from '../lib/output.js';
@@ -13,7 +13,7 @@ interface Flags extends ClusterFlags {
   readonly who?: string;
   readonly task?: string;
   readonly node?: string;
-  readonly verb?: ChangeVerb;
+  readonly action?: EventAction;
   readonly all?: boolean;
   readonly limit: string;
 }
@@ -31,7 +31,7 @@ export const command = (): Command =>
     .option('--task <id>', 'only changes of this task')
     .option('--node <id>', 'only changes of this node and its tasks')
     .option(
-      '--verb <verb>',
+      '--action <verb>',
       'only changes of this kind: submit, cancel, assign, report, setDraining, removeNode, putToken, ...',
     )
     .option('--all', 'all changes, also those by workers and managers')
@@ -39,8 +39,8 @@ export const command = (): Command =>
     .action(async (flags: Flags) => {
       const most = integer(flags.limit, '--limit', 0, 1_000_000_000);
       const filter = {
-        ...(flags.who === undefined ? {} : { by: flags.who }),
-        ...(flags.verb === undefined ? {} : { verb: flags.verb }),
+        ...(flags.who === undefined ? {} : { actor: flags.who }),
+        ...(flags.action === undefined ? {} : { action: flags.action }),
         ...(flags.task === undefined ? {} : { task: id(flags.task, '--task') }),
         ...(flags.node === undefined ? {} : { node: id(flags.node, '--node') }),
       };
@@ -48,9 +48,9 @@ export const command = (): Command =>
       const since =
         flags.since === undefined
           ? {}
-          : { sinceMs: Math.max(0, Math.round(dateMs() - durationMs(flags.since, '--since'))) };
+          : { since: Math.max(0, Math.round(dateMs() - durationMs(flags.since, '--since'))) };
       await withClient(flags, async (client) => {
-        const found: ChangeView[] = [];
+        const found: AuditEvent[] = [];
         let shown = 0;
         let more = false;
         const limit = most === 0 ? 1000 : Math.min(most + 1, 1000);
@@ -90,13 +90,13 @@ const COLUMNS: readonly Column[] = [
   { title: 'AFTER' },
 ];
 
-const changeTable = (changes: readonly ChangeView[]): string =>
+const changeTable = (changes: readonly AuditEvent[]): string =>
   table(
     COLUMNS,
-    changes.map(({ atMs, by, verb, kind, id: about, node, before, after }) => [
-      time(atMs),
-      plain(by ?? '-'),
-      plain(verb),
+    changes.map(({ at, actor, action, kind, id: about, node, before, after }) => [
+      time(at),
+      plain(actor ?? '-'),
+      plain(action),
       plain(`${kind} ${about}`.trim()),
       node ?? '-',
       before === null ? '-' : paintState(before),

@@ -36,7 +36,7 @@ export const command = (): Command =>
       const { head } = await openBackup(file);
       if (flags.json === true) printJson(viewOf(file, bytes, head));
       else print(`${file}: ${size(bytes)}, ${tasksText(head)}, revision ${head.meta.index}`);
-      if (head.tls && head.authorities === null) note(NO_KEY);
+      if (head.tls && head.cas === null) note(NO_KEY);
     })
     .addCommand(inspect())
     .addCommand(newKey());
@@ -144,25 +144,25 @@ const tasksText = (head: BackupHead): string =>
 
 export const backupText = (head: BackupHead, bytes: number): string =>
   [
-    `Cluster ${head.clusterId}, era ${head.era}, as of revision ${head.meta.index}.`,
-    `Made ${time(head.madeAtMs)} by manager ${head.madeBy} (Quorate ${head.version}); ${size(bytes)}, complete.`,
+    `Cluster ${head.clusterId}, era ${head.timeline}, as of revision ${head.meta.index}.`,
+    `Made ${time(head.createdAt)} by manager ${head.madeBy} (Quorate ${head.version}); ${size(bytes)}, complete.`,
     `It holds ${tasksText(head)}.`,
   ].join('\n');
 
 const viewOf = (
   file: string,
   bytes: number,
-  { clusterId, era, meta, madeAtMs, madeBy, version, tasks, tls, authorities }: BackupHead,
+  { clusterId, timeline, meta, createdAt, madeBy, version, tasks, tls, cas }: BackupHead,
 ): object => ({
   file,
   bytes,
   clusterId,
-  era,
+  timeline,
   revision: meta.index,
-  madeAtMs,
+  createdAt,
   madeBy,
   version,
   tasks,
   /** Whether workers can continue after a restore. Otherwise each must join again. */
-  keepsWorkers: !tls || authorities !== null,
+  keepsWorkers: !tls || cas !== null,
 });

@@ -30,7 +30,7 @@ export function command(): Command {
       const flags = merged(self);
       return show(flags, async (client) => {
         refuseToLockOut(entryOf(flags).pass, (await client.authorities()).certificates);
-        return client.dropAuthorities();
+        return client.pruneCas();
       });
     }),
   );

@@ -155,7 +155,7 @@ class Dev {
 
   /** Prints an event. */
   say(event: string, line: string, more: Record<string, unknown> = {}): void {
-    if (this.#flags.json === true) printJson({ event, atMs: systemClock.wallMs(), ...more });
+    if (this.#flags.json === true) printJson({ event, at: systemClock.wallMs(), ...more });
     else
       print(
         `${paint(process.stdout, 'dim', new Date(systemClock.wallMs()).toTimeString().slice(0, 8))}  ${line}`,
@@ -328,8 +328,8 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
       );
     }
     this.#sayTasks(view.tasks);
-    for (const notice of view.notices)
-      if (!before.notices.includes(notice)) this.say('notice', `notice  ${notice}`, { notice });
+    for (const notice of view.warnings)
+      if (!before.warnings.includes(notice)) this.say('notice', `notice  ${notice}`, { notice });
   }
 
   /**

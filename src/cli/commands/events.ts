@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import type { ChangeType } from '../../model/event-types.js';
+import type { EventType } from '../../model/event-types.js';
 import type { EventView } from '../../protocol/events.js';
 import { dateMs } from '../lib/date.js';
 import { type ClusterFlags, clusterVerb, withClient } from '../lib/command.js';
@@ -39,11 +39,11 @@ export const command = (): Command =>
           follow,
           ...(since === undefined
             ? {}
-            : { sinceMs: Math.max(0, Math.round(dateMs() - durationMs(since, '--since'))) }),
+            : { since: Math.max(0, Math.round(dateMs() - durationMs(since, '--since'))) }),
           ...(flags.after === undefined ? {} : { after: flags.after }),
           ...(flags.type === undefined
             ? {}
-            : { types: flags.type.split(',').map((type) => type.trim() as ChangeType) }),
+            : { types: flags.type.split(',').map((type) => type.trim() as EventType) }),
           ...(flags.task === undefined ? {} : { task: id(flags.task, '--task') }),
           ...(flags.node === undefined ? {} : { node: id(flags.node, '--node') }),
           ...(flags.handler === undefined ? {} : { handler: flags.handler }),
@@ -55,11 +55,11 @@ export const command = (): Command =>
       });
     });
 
-function lineOf({ atMs, kind, id: about, before, after, verb, by, node }: EventView): string {
+function lineOf({ at, kind, id: about, before, after, action, actor, node }: EventView): string {
   const change =
     before === after
-      ? plain(verb)
+      ? plain(action)
       : `${before === null ? '' : `${paintState(before)} -> `}${after === null ? 'removed' : paintState(after)}`;
   const where = node === null ? '' : ` on ${node}`;
-  return `${time(atMs)}  ${plain(`${kind} ${about}`)}  ${change}${where}${by === null ? '' : `  by ${plain(by)}`}`;
+  return `${time(at)}  ${plain(`${kind} ${about}`)}  ${change}${where}${actor === null ? '' : `  by ${plain(actor)}`}`;
 }

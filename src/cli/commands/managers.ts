@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { sleep, systemClock } from '../../clock.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
-import type { ManagersAnswer, ManagerView } from '../../protocol/manager-schemas.js';
+import type { ManagersResponse, ManagerView } from '../../protocol/manager-schemas.js';
 import { type ClusterFlags, clusterVerb, entryOf, merged, withClient } from '../lib/command.js';
 import { EXIT, errorText, ExitWith } from '../lib/exit.js';
 import { duration, note, print, printJson } from '../lib/output.js';
@@ -35,7 +35,7 @@ export function command(): Command {
         return { name, removed: true };
       },
       async (client, name) => {
-        const left = (answer: ManagersAnswer): boolean =>
+        const left = (answer: ManagersResponse): boolean =>
           answer.managers.every((manager) => manager.name !== name);
         await until(client, left);
         return `${name} was removed from the cluster; its process ends by itself`;
@@ -107,7 +107,7 @@ function change(
  * Waits until `done` returns true, or for the timeout of the client. The change continues in any
  * case.
  */
-async function until(client: Client, done: (answer: ManagersAnswer) => boolean): Promise<void> {
+async function until(client: Client, done: (answer: ManagersResponse) => boolean): Promise<void> {
   const untilMs = systemClock.nowMs() + client.timeoutMs;
   while (!done(await client.listManagers())) {
     if (systemClock.nowMs() > untilMs) {
@@ -205,18 +205,18 @@ const mayStop = (): Command =>
       });
     });
 
-function managersText({ managers, open }: ManagersAnswer): string {
-  const rows = managers.map(({ name, serverId, role, api, behind, silentMs, labels }) => [
+function managersText({ managers, open }: ManagersResponse): string {
+  const rows = managers.map(({ name, serverId, role, api, lag, silentMs, labels }) => [
     name,
     role,
     api,
     silentMs > 0
       ? `silent for ${duration(silentMs)}`
-      : behind === null
+      : lag === null
         ? ''
-        : behind === 0
+        : lag === 0
           ? 'level'
-          : `${behind} behind`,
+          : `${lag} behind`,
     String(serverId),
     Object.entries(labels)
       .map(([label, value]) => `${label}=${value}`)

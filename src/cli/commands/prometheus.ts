@@ -51,7 +51,7 @@ async function write(client: Client, folder: string): Promise<string[]> {
           await client.makeToken({
             name: `prometheus-${wordOf(systemRandom, 4)}`,
             role: 'metrics',
-            endsAtMs: null,
+            expiresAt: null,
           })
         ).token,
       );

@@ -36,11 +36,11 @@ export const command = (): Command =>
             note('nothing was changed');
             throw new ExitWith(EXIT.failed);
           }
-          const era = await recovery.begin(systemRandom);
-          if (json === true) printJson({ event: 'recovered', era });
+          const timeline = await recovery.begin(systemRandom);
+          if (json === true) printJson({ event: 'recovered', timeline });
           else
             print(
-              `Era ${era} has begun. Start the manager with the flags that it had: quorate manager --data ${data} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
+              `Era ${timeline} has begun. Start the manager with the flags that it had: quorate manager --data ${data} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
             );
         } finally {
           await recovery.close();
@@ -49,11 +49,11 @@ export const command = (): Command =>
     );
 
 function survivorText(
-  { clusterId, name, era, lastIndex, tasks, finished, nodes, others }: Survivor,
+  { clusterId, name, timeline, lastIndex, tasks, finished, nodes, others }: Survivor,
   data: string,
 ): string {
   return [
-    `${data} is ${name} of cluster ${clusterId}, in era ${era}.`,
+    `${data} is ${name} of cluster ${clusterId}, in era ${timeline}.`,
     `It has everything up to log entry ${lastIndex}: ${count(tasks)} unfinished tasks, ${count(finished)} finished tasks, ${count(nodes)} nodes.`,
     'Later entries, which only the other managers have, are lost.',
     others.length === 0

@@ -62,7 +62,7 @@ async function run(
     notReadable(file),
   );
   const { head, bytes } = backup;
-  const authorities =
+  const cas =
     recoveryKeyFile === undefined ? null : decryptCas(head, readRecoveryKey(recoveryKeyFile));
   if (json !== true) print(backupText(head, bytes));
   const fill = (mode: Pick<RestoreOptions, 'takeOver'>) =>
@@ -82,16 +82,16 @@ async function run(
     revision: head.meta.index,
   };
   if (takeOver !== true) {
-    if (authorities !== null)
+    if (cas !== null)
       note('The recovery key opens this backup. It is used only with --take-over.');
-    const { directory, clusterId, era, secrets, lines } = await withFirstCredentials(
+    const { directory, clusterId, timeline, secrets, lines } = await withFirstCredentials(
       out,
       undefined,
       () => fill({}),
     );
     announce(
       json === true,
-      { ...event, cluster: clusterId, era, data: directory, ...secrets },
+      { ...event, cluster: clusterId, timeline, data: directory, ...secrets },
       [
         `Cluster ${clusterId} is an independent copy, without the tokens and workers of ${head.clusterId}. To replace that cluster, restore with --take-over instead.`,
         `Start the copy: quorate manager --data ${directory} --name ${own} --listen HOST:PORT`,
@@ -101,16 +101,16 @@ async function run(
     );
     return;
   }
-  if (head.tls && authorities === null) {
+  if (head.tls && cas === null) {
     note(withoutAuthorityText(head, recoveryKeyFile));
     if (yes !== true && !(await agreed('Continue without it?'))) throw new ExitWith(EXIT.failed);
   }
-  const { directory, era } = await fill({ takeOver: { authorities } });
+  const { directory, timeline } = await fill({ takeOver: { cas } });
   announce(
     json === true,
-    { ...event, cluster: head.clusterId, era, data: directory },
+    { ...event, cluster: head.clusterId, timeline, data: directory },
     [
-      `Era ${era} begins when its manager starts: quorate manager --data ${directory} --name ${own} --listen HOST:PORT`,
+      `Era ${timeline} begins when its manager starts: quorate manager --data ${directory} --name ${own} --listen HOST:PORT`,
       'No task is started before you run: quorate resume',
       'Let the other managers join again, each with: quorate join HOST:PORT --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)',
     ].join('\n'),
@@ -132,11 +132,11 @@ function counting(backup: Backup, onBytes: (bytes: number) => void): Backup {
   };
 }
 
-const withoutAuthorityText = ({ authorities }: BackupHead, file: string | undefined): string =>
+const withoutAuthorityText = ({ cas }: BackupHead, file: string | undefined): string =>
   `${
-    authorities === null
+    cas === null
       ? 'This backup was made without a recovery key, so it does not contain the authority of the cluster.'
       : 'Without its recovery key (--recovery-key-file) the authority in this backup cannot be read.'
   } The cluster gets a new authority: every worker must join again with a new token, and you need a new token, too (quorate tokens reset --data DIRECTORY).${
-    authorities === null && file !== undefined ? ' The given recovery key is not used.' : ''
+    cas === null && file !== undefined ? ' The given recovery key is not used.' : ''
   }`;

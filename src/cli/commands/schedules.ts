@@ -76,7 +76,7 @@ interface AddFlags extends TaskFlags {
   readonly every?: string;
   readonly at?: string;
   readonly overlap?: NonNullable<ScheduleBody['overlap']>;
-  readonly missed?: NonNullable<ScheduleBody['missed']>;
+  readonly catchUp?: NonNullable<ScheduleBody['catchUp']>;
 }
 
 /** Flags that make no sense for a schedule, because it has many tasks. */
@@ -99,9 +99,9 @@ function add(): Command {
     )
     .addOption(
       new Option(
-        '--missed <which>',
+        '--catch-up <which>',
         'which missed due times are made up for: one, if it is less than an hour ago (default), or all',
-      ).choices(['one', 'all']),
+      ).choices(['latest', 'all']),
     );
   addTaskOptions(verb);
   const wordsBehind = countWordsBehind(verb);
@@ -113,7 +113,7 @@ function add(): Command {
       throw new UsageError(
         `the id of the schedule is missing: quorate schedules add ID [flags] -- ${argv.length === 0 ? 'COMMAND' : scheduleId} ...`,
       );
-    // Without a timetable `schedules` has parsed the arguments itself, including --. The manager
+    // Without a trigger `schedules` has parsed the arguments itself, including --. The manager
     // reports what is missing.
     if (before > 1 && (flags.cron ?? flags.every ?? flags.at) !== undefined)
       throw new UsageError(
@@ -124,10 +124,10 @@ function add(): Command {
         throw new UsageError(
           `${verb.options.find((option) => option.attributeName() === name)?.long} is for one task, and a schedule has many`,
         );
-    const { cron, timeZone, every, at, overlap, missed } = flags;
+    const { cron, timeZone, every, at, overlap, catchUp } = flags;
     const { id: _id, ...task } = taskRequest(flags, argv, () => '');
-    const timetable = Object.fromEntries(
-      Object.entries({ cron, timeZone, every, at, overlap, missed }).filter(
+    const trigger = Object.fromEntries(
+      Object.entries({ cron, timeZone, every, at, overlap, catchUp }).filter(
         ([, value]) => value !== undefined,
       ),
     );
@@ -135,7 +135,7 @@ function add(): Command {
     await withClient(common, async (client) => {
       const schedule = await client.putSchedule({
         id: id(scheduleId, 'schedule'),
-        ...timetable,
+        ...trigger,
         task,
       });
       if (common.json === true) printJson(schedule);
@@ -181,14 +181,14 @@ const change = (
     });
 
 function rowOf(schedule: ScheduleView): string[] {
-  const { next, lastDueMs } = schedule;
+  const { next, lastDueAt } = schedule;
   const nowMs = dateMs();
   const upcoming = next[0] === undefined ? standing(schedule) : `in ${duration(next[0] - nowMs)}`;
   return [
     schedule.id,
     whenOf(schedule),
     upcoming,
-    lastDueMs === null ? '-' : `${duration(nowMs - lastDueMs)} ago`,
+    lastDueAt === null ? '-' : `${duration(nowMs - lastDueAt)} ago`,
     count(schedule.submitted),
   ];
 }
@@ -206,13 +206,13 @@ function description(schedule: ScheduleView): string {
   const {
     id: scheduleId,
     overlap,
-    missed,
+    catchUp,
     next,
-    lastDueMs,
+    lastDueAt,
     lastTaskId,
     submitted,
     skipped,
-    leftOut,
+    missedRuns,
     task,
   } = schedule;
 
@@ -223,12 +223,12 @@ function description(schedule: ScheduleView): string {
     ['next', next.length === 0 ? standing(schedule) : next.map(time).join('\n')],
     [
       'last',
-      lastDueMs === null
+      lastDueAt === null
         ? 'not yet'
-        : `${time(lastDueMs)}${lastTaskId === null ? '' : `, task ${lastTaskId}`}`,
+        : `${time(lastDueAt)}${lastTaskId === null ? '' : `, task ${lastTaskId}`}`,
     ],
     ['overlap', overlap],
-    ['missed', missed],
-    ['tasks', `${count(submitted)}, skipped ${count(skipped)}, left out ${count(leftOut)}`],
+    ['catchUp', catchUp],
+    ['tasks', `${count(submitted)}, skipped ${count(skipped)}, left out ${count(missedRuns)}`],
   ]);
 }

@@ -163,8 +163,8 @@ function statusText(best: ClusterView, seen: readonly Seen[]): string {
   ];
   // Only the manager itself knows that it is repairing its disk.
   const notices = new Set([
-    ...best.notices,
-    ...seen.flatMap(({ view }) => (view?.role === 'repairing' ? view.notices : [])),
+    ...best.warnings,
+    ...seen.flatMap(({ view }) => (view?.role === 'repairing' ? view.warnings : [])),
   ]);
   if (notices.size > 0)
     parts.push(

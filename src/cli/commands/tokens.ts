@@ -3,7 +3,7 @@ import { createHttpCall } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { dateMs } from '../lib/date.js';
 import { ROLES, type Role } from '../../model/access.js';
-import type { MadeToken } from '../../protocol/access-schemas.js';
+import type { CreatedToken } from '../../protocol/access-schemas.js';
 import { systemRandom, wordOf } from '../../random.js';
 import { withPendingSecret } from '../lib/pending-secret.js';
 import { newTokenFile, outOption } from '../lib/token-file.js';
@@ -57,14 +57,14 @@ function rowOf({
   id: tokenId,
   name,
   role,
-  madeAtMs,
-  endsAtMs,
+  createdAt,
+  expiresAt,
   labels = {},
 }: Awaited<ReturnType<Client['listTokens']>>['tokens'][number]): string[] {
   const nowMs = dateMs();
   const ends =
-    endsAtMs === null ? 'never' : endsAtMs <= nowMs ? 'over' : `in ${duration(endsAtMs - nowMs)}`;
-  return [tokenId, name, role, `${duration(nowMs - madeAtMs)} ago`, ends, labelText(labels)];
+    expiresAt === null ? 'never' : expiresAt <= nowMs ? 'over' : `in ${duration(expiresAt - nowMs)}`;
+  return [tokenId, name, role, `${duration(nowMs - createdAt)} ago`, ends, labelText(labels)];
 }
 
 const make = (): Command =>
@@ -84,13 +84,13 @@ const make = (): Command =>
     .addOption(outOption())
     .action(async (name: string, { role, endsIn, label, out }: MakeFlags, self: Command) => {
       const flags = merged(self);
-      const endsAtMs =
+      const expiresAt =
         endsIn === undefined ? null : Math.round(dateMs() + durationMs(endsIn, '--ends-in'));
       const fixed = label === undefined ? {} : { labels: pairs(label, '--label') };
       await withPendingSecret([flags.managers, name, role, endsIn, label], (secret) =>
         withClient(flags, (client) =>
           show(flags.json === true, out, () =>
-            client.makeToken({ name: id(name, 'token'), role, endsAtMs, ...fixed, secret }),
+            client.makeToken({ name: id(name, 'token'), role, expiresAt, ...fixed, secret }),
           ),
         ),
       );
@@ -168,7 +168,7 @@ const reset = (): Command =>
             );
           const name = `admin-${wordOf(systemRandom, 4)}`;
           await show(merged(self).json === true, out, () =>
-            client.makeToken({ name, role: 'admin', endsAtMs: null }),
+            client.makeToken({ name, role: 'admin', expiresAt: null }),
           );
         } finally {
           await client.close();
@@ -180,7 +180,7 @@ const reset = (): Command =>
 async function show(
   json: boolean,
   out: string | undefined,
-  make: () => Promise<MadeToken>,
+  make: () => Promise<CreatedToken>,
 ): Promise<void> {
   const file = out === undefined ? null : newTokenFile(out);
   const made = await make().catch((error: unknown) => {

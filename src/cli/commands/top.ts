@@ -99,7 +99,7 @@ const sum = (counts: readonly number[]): number => counts.reduce((all, each) => 
 
 /** The lines of the screen, with as many nodes as fit, fullest first. */
 export function topText(
-  { cluster, managers, nodes, ended, wants }: Overview,
+  { cluster, managers, nodes, finished, alerts }: Overview,
   width: number,
   rows: number,
 ): string[] {
@@ -110,24 +110,24 @@ export function topText(
   const lines = [
     `${bold(cluster.clusterId)}  ${leader === undefined ? paint(process.stdout, 'red', 'no manager leads') : `${leader} leads ${count(cluster.managers.length)} managers`}`,
     '',
-    `running ${bold(count(tasks.running + tasks.assigned))}   waiting ${bold(count(tasks.pending))}   in the last hour: succeeded ${bold(count(sum(ended.succeeded.slice(-HOUR_STEPS))))}, failed ${bold(count(sum(ended.failed.slice(-HOUR_STEPS))))}`,
+    `running ${bold(count(tasks.running + tasks.assigned))}   waiting ${bold(count(tasks.pending))}   in the last hour: succeeded ${bold(count(sum(finished.succeeded.slice(-HOUR_STEPS))))}, failed ${bold(count(sum(finished.failed.slice(-HOUR_STEPS))))}`,
     '',
-    ...(wants.length === 0
+    ...(alerts.length === 0
       ? [paint(process.stdout, 'green', 'No problems.')]
-      : wants.map(
+      : alerts.map(
           ({ level, text }) =>
             `${paint(process.stdout, level === 'bad' ? 'red' : 'yellow', level === 'bad' ? '!!' : ' !')} ${text.slice(0, wide - 3)}`,
         )),
     '',
-    `succeeded  ${sparkline(ended.succeeded, wide - 28)}  last 6 hours`,
-    `failed     ${sparkline(ended.failed, wide - 28)}`,
+    `succeeded  ${sparkline(finished.succeeded, wide - 28)}  last 6 hours`,
+    `failed     ${sparkline(finished.failed, wide - 28)}`,
     '',
     table(
       [{ title: 'MANAGER' }, { title: 'ROLE' }, { title: 'BEHIND', align: 'right' }],
-      managers?.map(({ name, role, behind }) => [
+      managers?.map(({ name, role, lag }) => [
         name,
         paintState(role),
-        behind === null ? '-' : count(behind),
+        lag === null ? '-' : count(lag),
       ]) ?? cluster.managers.map(({ name, role }) => [name, paintState(role), '-']),
       wide,
     ),
@@ -137,9 +137,9 @@ export function topText(
     id,
     state: nodes.states[at],
     tasks: nodes.tasks[at] ?? 0,
-    filled: nodes.filled[at] ?? 0,
+    utilization: nodes.utilization[at] ?? 0,
   }));
-  fullest.sort((a, b) => b.filled - a.filled || b.tasks - a.tasks || (a.id < b.id ? -1 : 1));
+  fullest.sort((a, b) => b.utilization - a.utilization || b.tasks - a.tasks || (a.id < b.id ? -1 : 1));
   const room = Math.max(1, rows - lines.length - 2);
   const shown = fullest.slice(0, room);
   lines.push(
@@ -151,12 +151,12 @@ export function topText(
         { title: 'FULL', align: 'right' },
         { title: '' },
       ],
-      shown.map(({ id, state, tasks: held, filled }) => [
+      shown.map(({ id, state, tasks: held, utilization }) => [
         id,
         paintState(STATES[state as keyof typeof STATES]),
         count(held),
-        `${filled}%`,
-        bar(filled),
+        `${utilization}%`,
+        bar(utilization),
       ]),
       wide,
     ).split('\n'),

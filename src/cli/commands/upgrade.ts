@@ -25,4 +25,4 @@ export const command = (): Command =>
 export const versionText = ({ number, release, next }: ClusterVersionView): string =>
   next === null
     ? `cluster version ${number}, for release ${release} and newer`
-    : `release ${release} can come back until ${time(next.atMs)}. Then cluster version ${next.number} takes effect. Sooner: quorate upgrade finish`;
+    : `release ${release} can come back until ${time(next.at)}. Then cluster version ${next.number} takes effect. Sooner: quorate upgrade finish`;

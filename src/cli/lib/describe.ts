@@ -43,9 +43,9 @@ export function taskTable(tasks: readonly TaskView[], wallMs: WallTime): string 
       task.id,
       paintState(task.state),
       task.nodeId ?? '-',
-      `${task.attempt}/${task.attemptsMax}`,
+      `${task.attempt}/${task.maxAttempts}`,
       task.epoch === 0 ? '-' : String(task.epoch),
-      duration(wallMs - task.submittedAtMs),
+      duration(wallMs - task.submittedAt),
       runText(task.run),
     ]),
   );
@@ -74,11 +74,11 @@ export function taskDetail(task: TaskView, wallMs: WallTime): string {
     ['id', task.id],
     [
       'state',
-      `${paintState(task.state)}${task.cancelRequested && task.finishedAtMs === null ? ' (cancel requested)' : ''}`,
+      `${paintState(task.state)}${task.cancelRequested && task.finishedAt === null ? ' (cancel requested)' : ''}`,
     ],
     ['run', runText(task.run)],
     ['node', task.nodeId ?? '-'],
-    ['attempt', `${task.attempt} of ${task.attemptsMax}`],
+    ['attempt', `${task.attempt} of ${task.maxAttempts}`],
     ['epoch', task.epoch === 0 ? '-' : String(task.epoch)],
     ['priority', String(task.priority)],
     ['takes', resourcesText(task.resources)],
@@ -99,33 +99,33 @@ export function taskDetail(task: TaskView, wallMs: WallTime): string {
       'constraints',
       task.constraints.length === 0 ? 'none' : task.constraints.map(constraintText).join('; '),
     ],
-    ['timeout', limit(task.timeoutMs)],
+    ['timeout', limit(task.timeout)],
     [
       'submitted',
-      `${time(task.submittedAtMs)} (${duration(wallMs - task.submittedAtMs)} ago)${task.submittedBy === '' ? '' : ` by ${task.submittedBy}`}`,
+      `${time(task.submittedAt)} (${duration(wallMs - task.submittedAt)} ago)${task.submittedBy === '' ? '' : ` by ${task.submittedBy}`}`,
     ],
   ];
-  if (task.notBefore > 0) rows.push(['not before', time(task.notBefore)]);
+  if (task.runAt > 0) rows.push(['not before', time(task.runAt)]);
   if (task.delay > 0) rows.push(['delay', duration(task.delay)]);
-  if (task.keepLog > 0) rows.push(['log', `kept on its node for ${duration(task.keepLog)}`]);
-  if (task.startBefore > 0) rows.push(['start before', time(task.startBefore)]);
-  if (task.endBefore > 0) rows.push(['end before', time(task.endBefore)]);
+  if (task.logRetention > 0) rows.push(['log', `kept on its node for ${duration(task.logRetention)}`]);
+  if (task.startDeadline > 0) rows.push(['start before', time(task.startDeadline)]);
+  if (task.deadline > 0) rows.push(['end before', time(task.deadline)]);
   const dueMs = Math.max(
-    task.notBefore,
-    task.delay === 0 ? 0 : task.submittedAtMs + task.delay,
-    task.backoffUntilMs,
+    task.runAt,
+    task.delay === 0 ? 0 : task.submittedAt + task.delay,
+    task.backoffUntil,
   );
   if (task.state === 'pending' && dueMs > wallMs)
     rows.push([
       'waits',
       `until ${time(dueMs)}: ${duration(dueMs - wallMs)} more before the next attempt`,
     ]);
-  if (task.finishedAtMs !== null)
+  if (task.finishedAt !== null)
     rows.push([
       'finished',
-      `${time(task.finishedAtMs)} (took ${duration(task.finishedAtMs - task.submittedAtMs)})`,
+      `${time(task.finishedAt)} (took ${duration(task.finishedAt - task.submittedAt)})`,
     ]);
-  if (task.progress !== null && task.finishedAtMs === null)
+  if (task.progress !== null && task.finishedAt === null)
     rows.push(['progress', progressText(task.progress)]);
   const result = task.result;
   if (result !== null) {
@@ -158,8 +158,8 @@ function attemptTable(task: TaskView): string {
       String(each.attempt),
       String(each.epoch),
       each.nodeId,
-      each.end ?? (each.startedAtMs === null ? 'assigned' : 'running'),
-      each.endedAtMs === null ? '-' : duration(each.endedAtMs - each.assignedAtMs),
+      each.outcome ?? (each.startedAt === null ? 'assigned' : 'running'),
+      each.finishedAt === null ? '-' : duration(each.finishedAt - each.assignedAt),
       plain(each.reason ?? ''),
     ]),
   );
@@ -204,7 +204,7 @@ export function nodeTable(nodes: readonly NodeView[], wallMs: WallTime): string 
       `${node.used.cpuMillis / 1000}/${node.capacity.cpuMillis / 1000}`,
       `${memory(node.used.memoryMiB)}/${memory(node.capacity.memoryMiB)}`,
       ...(anyDevices ? [devicesText(node)] : []),
-      duration(wallMs - node.changedAtMs),
+      duration(wallMs - node.updatedAt),
       ...(anyTokens ? [node.joinToken?.name ?? '-'] : []),
       labelText(node.labels),
     ]),

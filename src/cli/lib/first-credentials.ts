@@ -29,7 +29,7 @@ export async function withFirstCredentials<
     throw error;
   }
   const { directory, clusterId } = created;
-  const authority = fingerprintOf(readKeyring(directory)?.authorities[0]?.certificate as string);
+  const authority = fingerprintOf(readKeyring(directory)?.cas[0]?.certificate as string);
   const token = createInitialToken(
     systemRandom,
     directory,

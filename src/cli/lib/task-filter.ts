@@ -66,15 +66,15 @@ export async function* search(
   filter: Omit<TaskFilter, 'cursor'>,
 ): AsyncGenerator<TaskView, void, void> {
   let found = 0;
-  let reachedMs = 0;
+  let lastScannedAt = 0;
   // Created with the first answer. Until then the client reports what it waits for.
   let bar: ProgressBar | null = null;
   const reached = (timeMs: number): void => {
-    reachedMs = timeMs;
+    lastScannedAt = timeMs;
     bar ??= new ProgressBar('found', () => ({
       done: found,
       total: null,
-      note: `searched up to ${time(reachedMs)}`,
+      note: `searched up to ${time(lastScannedAt)}`,
     }));
   };
   try {

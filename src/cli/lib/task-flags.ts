@@ -36,7 +36,7 @@ const OPTION_FLAGS = {
     about: '-1000 to 1000, higher first (default: 0)',
     read: (text, flag) => integer(text, flag, -1000, 1000),
   },
-  attemptsMax: {
+  maxAttempts: {
     flag: '--attempts <n>',
     about: 'the maximum number of attempts (default: 3, or 1 for run)',
     read: (text, flag) => integer(text, flag, 1, 1000),
@@ -58,13 +58,13 @@ const OPTION_FLAGS = {
       'the random share of each pause, from 0 to 1, so that tasks that failed together are not retried together (default: 0)',
     read: share,
   },
-  finalExitCodes: {
-    flag: '--final-exit-codes <codes>',
+  nonRetryableExitCodes: {
+    flag: '--non-retryable-exit-codes <codes>',
     about: 'a command that ends with one of these is not tried again: 64,78 (default: none)',
     read: (text, flag) => text.split(',').map((code) => integer(code, flag, 1, 255)),
   },
-  notBefore: {
-    flag: '--not-before <time>',
+  runAt: {
+    flag: '--run-at <time>',
     about: 'the earliest start: 2026-12-24T18:00:00+01:00 (default: 0, at once)',
     read: (text) => text,
   },
@@ -73,28 +73,28 @@ const OPTION_FLAGS = {
     about: 'the time between its submit and its earliest start (default: 0)',
     read: durationMs,
   },
-  startBefore: {
-    flag: '--start-before <time>',
+  startDeadline: {
+    flag: '--start-deadline <time>',
     about: 'the task fails if it has not started by then (default: 0, no limit)',
     read: (text) => text,
   },
-  endBefore: {
-    flag: '--end-before <time>',
+  deadline: {
+    flag: '--deadline <time>',
     about: 'the task is stopped and fails if it has not ended by then (default: 0, no limit)',
     read: (text) => text,
   },
-  timeoutMs: {
+  timeout: {
     flag: '--timeout <duration>',
     about: 'the longest run of one attempt (default: 0, no limit)',
     read: durationMs,
   },
-  graceMs: {
+  stopTimeout: {
     flag: '--grace <duration>',
     about: 'the time between SIGTERM and SIGKILL when it is stopped (default: 5s)',
     read: durationMs,
   },
-  keepLog: {
-    flag: '--keep-log <duration>',
+  logRetention: {
+    flag: '--log-retention <duration>',
     about:
       'how long its whole log stays on its node after its end (default: 0, only the last 64 KiB stay)',
     read: durationMs,
@@ -258,7 +258,7 @@ export function taskDefaults(flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> 
       : {
           unique: {
             key: flags.unique,
-            for: durationMs(flags.uniqueFor ?? '0', '--unique-for'),
+            ttl: durationMs(flags.uniqueFor ?? '0', '--unique-for'),
             onConflict: flags.onConflict ?? 'reject',
           },
         }),
@@ -283,7 +283,7 @@ export function programOptions(flags: TaskFlags): Partial<ProgramOptions> {
   return {
     ...(flags.stopSignal === undefined ? {} : { stopSignal: stopSignal(flags.stopSignal) }),
     ...(flags.mergeOutput === undefined ? {} : { mergeOutput: flags.mergeOutput }),
-    ...(flags.finish === undefined ? {} : { finishMs: durationMs(flags.finish, '--finish') }),
+    ...(flags.finish === undefined ? {} : { childTimeout: durationMs(flags.finish, '--finish') }),
   };
 }
 

@@ -1,5 +1,5 @@
 import { CodecError, encodeVersioned, parseVersioned } from './bytes.js';
-import type { Block, Command, ReportItem } from '../../model/command.js';
+import type { CommandBatch, Command, ReportItem } from '../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
 import { assertJson } from './fields.js';
 import {
@@ -22,19 +22,19 @@ const BLOCK_VERSION = 11;
  * Throws CodecError `unwritable` for a value that managers could not decode or encode again: it
  * must not get into the log.
  */
-export function encodeBlock(block: Block): Uint8Array {
+export function encodeBlock(block: CommandBatch): Uint8Array {
   const { commands } = block;
   let inputs = '';
   for (const command of commands)
     if (command.type === 'submit') inputs += tabbedInput(command.task);
   return encodeVersioned(
     BLOCK_VERSION,
-    jsonWithTexts([block.atMs, commands.map(packCommand)], inputs),
+    jsonWithTexts([block.at, commands.map(packCommand)], inputs),
   );
 }
 
 /** Throws CodecError: unknownVersion, unknownCommand (a newer manager wrote it), damaged. */
-export function decodeBlock(bytes: Uint8Array): Block {
+export function decodeBlock(bytes: Uint8Array): CommandBatch {
   const inputs = new TabbedTexts(bytes);
   const value = parseVersioned(bytes.subarray(0, inputs.from), BLOCK_VERSION, 'block');
   if (!Array.isArray(value) || typeof value[0] !== 'number' || !Array.isArray(value[1])) {
@@ -51,7 +51,7 @@ export function decodeBlock(bytes: Uint8Array): Block {
       'damaged',
       `A block of ${bytes.length} bytes holds more inputs than tasks: the data is damaged`,
     );
-  return { atMs: value[0], commands };
+  return { at: value[0], commands };
 }
 
 /**
@@ -85,7 +85,7 @@ const OBJECTS: ReadonlySet<unknown> = new Set<
   'loseNode',
   'removeNode',
   'timeoutAttempt',
-  'forget',
+  'purge',
   'putSchedule',
   'removeSchedule',
   'pauseSchedule',
@@ -96,11 +96,11 @@ const OBJECTS: ReadonlySet<unknown> = new Set<
   'login',
   'logout',
   'issueCertificate',
-  'putAuthority',
-  'dropAuthorities',
+  'addCa',
+  'pruneCas',
   'setRecoveryKey',
   'note',
-  'beginEra',
+  'beginTimeline',
   'setClock',
   'planVersion',
   'setVersion',

@@ -11,10 +11,10 @@ import {
 } from './event-writer.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
-  type Change,
-  type ChangePosition,
+  type Event,
+  type EventPosition,
   TASK_STATE_CODES,
-  workerName,
+  formatWorkerActor,
 } from '../../model/event.js';
 import { revision } from '../../model/ids.js';
 
@@ -35,7 +35,7 @@ interface Submitted {
 
 /** Reads one pack of changes (event-writer.ts). The pack may grow between two reads. */
 export class ChangeReader {
-  #read: Change[] = [];
+  #read: Event[] = [];
   #bytes: Buffer = Buffer.alloc(0);
   #at = 0;
   readonly #words: (string | null)[] = [null];
@@ -50,7 +50,7 @@ export class ChangeReader {
    * Returns the next changes, at most `max`. `bytes` is the whole pack as it is now. Throws
    * CodecError.
    */
-  read(bytes: Uint8Array, max = Number.POSITIVE_INFINITY): Change[] {
+  read(bytes: Uint8Array, max = Number.POSITIVE_INFINITY): Event[] {
     this.#bytes = asBuffer(bytes);
     if (this.#at === 0) this.#at = beginOf(bytes).at;
     this.#read = [];
@@ -110,14 +110,14 @@ export class ChangeReader {
     });
   }
 
-  #add(what: Pick<Change, 'kind' | 'id' | 'node' | 'handler' | 'before' | 'after'>): void {
-    const by = this.#by === WORKER_OF_NODE ? workerName(what.node ?? what.id) : this.#by;
+  #add(what: Pick<Event, 'kind' | 'id' | 'node' | 'handler' | 'before' | 'after'>): void {
+    const actor = this.#by === WORKER_OF_NODE ? formatWorkerActor(what.node ?? what.id) : this.#by;
     this.#read.push({
       revision: revision(this.#revision),
-      place: this.#place++,
-      atMs: this.#atMs,
-      by,
-      verb: this.#verb,
+      index: this.#place++,
+      at: this.#atMs,
+      actor,
+      action: this.#verb,
       ...what,
     });
   }
@@ -149,13 +149,13 @@ export class ChangeReader {
 }
 
 /**
- * `end` is where the pack before this one ended; `revision` and `atMs` belong to the first change
+ * `end` is where the pack before this one ended; `revision` and `at` belong to the first change
  * of this one.
  */
 export interface ChangesHead {
-  readonly end: ChangePosition;
+  readonly end: EventPosition;
   readonly revision: number;
-  readonly atMs: ClusterTime;
+  readonly at: ClusterTime;
 }
 
 /** Reads the head only. Throws CodecError. */
@@ -163,11 +163,11 @@ export function headOfChanges(bytes: Uint8Array): ChangesHead {
   const { end, at } = beginOf(bytes);
   if (bytes[at] !== POSITION) throw damaged(bytes);
   const first = numberAt(bytes, at + 1);
-  return { end, revision: first.value, atMs: numberAt(bytes, first.end).value };
+  return { end, revision: first.value, at: numberAt(bytes, first.end).value };
 }
 
 /** Reads the version and the end of the pack before. `at` is the offset of the first operation. */
-function beginOf(bytes: Uint8Array): { readonly end: ChangePosition; readonly at: number } {
+function beginOf(bytes: Uint8Array): { readonly end: EventPosition; readonly at: number } {
   if (bytes[0] !== CHANGES_VERSION)
     throw new CodecError(
       'unknownVersion',
@@ -175,7 +175,7 @@ function beginOf(bytes: Uint8Array): { readonly end: ChangePosition; readonly at
     );
   const before = numberAt(bytes, 1);
   const place = numberAt(bytes, before.end);
-  return { end: { revision: before.value, place: place.value }, at: place.end };
+  return { end: { revision: before.value, index: place.value }, at: place.end };
 }
 
 function numberAt(

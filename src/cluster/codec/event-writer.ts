@@ -1,4 +1,4 @@
-import { type ChangePosition, TASK_STATE_CODES } from '../../model/event.js';
+import { type EventPosition, TASK_STATE_CODES } from '../../model/event.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { TaskState } from '../../model/model.js';
 
@@ -24,7 +24,7 @@ export const POSITION = 0xc0;
 export const ACTOR = 0xc1;
 export const OTHER = 0xc2;
 
-/** A value of `by`: the worker of the node that the change names. */
+/** A value of `actor`: the worker of the node that the change names. */
 export const WORKER_OF_NODE = '*';
 
 const INITIAL_BYTES = 32 << 10;
@@ -50,7 +50,7 @@ export class ChangeWriter {
    * Starts a new pack. `end` is where the pack before ended; `nextSeq` is the queuedSeq that the
    * next submitted task gets.
    */
-  begin(end: ChangePosition, nextSeq: number): void {
+  begin(end: EventPosition, nextSeq: number): void {
     this.#at = 0;
     this.#words.clear();
     this.#revision = 0;
@@ -62,7 +62,7 @@ export class ChangeWriter {
     this.#next = nextSeq;
     this.#bytes[this.#at++] = CHANGES_VERSION;
     this.#number(end.revision);
-    this.#number(end.place);
+    this.#number(end.index);
   }
 
   /** In bytes; 0 before begin() and after clear(). */
@@ -75,8 +75,8 @@ export class ChangeWriter {
   }
 
   /** The position after the last change. */
-  get end(): ChangePosition {
-    return { revision: this.#revision, place: this.#place };
+  get end(): EventPosition {
+    return { revision: this.#revision, index: this.#place };
   }
 
   /** The revision of the last change. */

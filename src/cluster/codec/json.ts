@@ -5,13 +5,13 @@ import type { Json, StoredRun } from '../../model/model.js';
  * overflows the stack at some thousands: managers could read such a value and never write it again.
  * The API has a lower limit; this one is the last defence.
  */
-const JSON_DEPTH_MAX = 128;
+const MAX_JSON_DEPTH = 128;
 
 /**
  * Why a value would not survive the log unchanged, or null if it would. Never recurses deeper than
- * JSON_DEPTH_MAX.
+ * MAX_JSON_DEPTH.
  */
-export const jsonProblem = (value: unknown): string | null => problemWithin(value, JSON_DEPTH_MAX);
+export const jsonProblem = (value: unknown): string | null => problemWithin(value, MAX_JSON_DEPTH);
 
 function problemWithin(value: unknown, levels: number): string | null {
   // 1e999 is JSON and parses to Infinity, which JSON.stringify turns into null: the leader would
@@ -19,7 +19,7 @@ function problemWithin(value: unknown, levels: number): string | null {
   if (typeof value === 'number')
     return Number.isFinite(value) ? null : 'a number is too large for JSON';
   if (typeof value !== 'object' || value === null) return null;
-  if (levels === 0) return `a value nests deeper than ${JSON_DEPTH_MAX} levels`;
+  if (levels === 0) return `a value nests deeper than ${MAX_JSON_DEPTH} levels`;
   if (Array.isArray(value)) {
     for (const item of value) {
       const problem = problemWithin(item, levels - 1);

@@ -3,7 +3,7 @@ import { fieldsOf, type PackedFields, packFields, sameFields } from './fields.js
 import type { TaskId } from '../../model/ids.js';
 import { NO_STRINGS } from './json.js';
 import {
-  type AttemptEnd,
+  type AttemptOutcome,
   type AttemptResult,
   BLANK_SPEC,
   CONTAINER_OPTIONS,
@@ -192,7 +192,7 @@ function unpackRun(packed: PackedRun, inputOf: () => string): StoredRun {
 }
 
 /** One letter for each state of a task and each end of an attempt. */
-type State = TaskState | AttemptEnd;
+type State = TaskState | AttemptOutcome;
 const LETTERS: { readonly [word in State]: string } = {
   pending: 'p',
   assigned: 'a',
@@ -201,7 +201,7 @@ const LETTERS: { readonly [word in State]: string } = {
   failed: 'f',
   cancelled: 'c',
   timedOut: 't',
-  returned: 'b',
+  released: 'b',
   lost: 'l',
 };
 const STATES: ReadonlyMap<string, State> = new Map(

@@ -1,5 +1,5 @@
-import type { Authority, NodeOwner, Token } from '../../model/access.js';
-import type { Stretch } from '../../model/dates.js';
+import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
+import type { ClockSegment } from '../../model/dates.js';
 import { encodeVersioned, parseVersioned } from './bytes.js';
 import {
   idsInUntouchedPack,
@@ -7,16 +7,16 @@ import {
   tasksInUntouchedPack,
   untouchedPackText,
 } from './submitted-pack.js';
-import type { ChangePosition } from '../../model/event.js';
+import type { EventPosition } from '../../model/event.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Schedule } from '../../model/schedule.js';
 import { fieldsOf, sameFields } from './fields.js';
 import {
-  ALIVE_PACK_TASKS,
-  type KeptKey,
+  TASKS_PER_UNFINISHED_PACK,
+  type RetainedKey,
   type Node,
-  NODE_OFFER,
+  NODE_SPEC,
   type Task,
   type TaskState,
 } from '../../model/model.js';
@@ -47,7 +47,7 @@ export const nodeOwnerKey = (id: NodeId): string => `o/${id}`;
  * The lowest queuedSeq of the group to which a task belongs. A group is stored as one pack, and one
  * more for each large task.
  */
-export const groupOf = (queuedSeq: number): number => queuedSeq - (queuedSeq % ALIVE_PACK_TASKS);
+export const groupOf = (queuedSeq: number): number => queuedSeq - (queuedSeq % TASKS_PER_UNFINISHED_PACK);
 /**
  * The key of a pack of alive tasks. A large task has a pack of its own, which sorts after the pack
  * that it would otherwise be in.
@@ -99,16 +99,16 @@ export function encodeAlivePack(tasks: readonly Task[]): Uint8Array {
 
 /** The value of `f/`. `lines` are the encoded tasks. */
 export function encodeFinishedPack(
-  { first, ids, states, finishedAtMs, marks }: FinishedHeader,
+  { first, ids, states, finishedAt, marks }: FinishedHeader,
   lines: Uint8Array,
 ): Uint8Array {
-  const since = finishedAtMs[0] ?? 0;
+  const since = finishedAt[0] ?? 0;
   const header = [
     first,
     ids,
     states.map((state) => state[0]).join(''),
     since,
-    finishedAtMs.map((timeMs) => timeMs - since),
+    finishedAt.map((timeMs) => timeMs - since),
   ];
   return Buffer.concat([
     encodeRecord(marks === null ? header : [...header, marks]),
@@ -128,7 +128,7 @@ export interface FinishedHeader {
   readonly first: number;
   readonly ids: readonly TaskId[];
   readonly states: readonly TaskState[];
-  readonly finishedAtMs: readonly ClusterTime[];
+  readonly finishedAt: readonly ClusterTime[];
   /**
    * Hashes by which lists find the tasks (state/pack-header.ts); null in a record of an older build.
    */
@@ -155,7 +155,7 @@ export function finishedHeader(value: Uint8Array): FinishedHeader {
     first,
     ids,
     states,
-    finishedAtMs: times.map((timeMs) => timeMs + since),
+    finishedAt: times.map((timeMs) => timeMs + since),
     marks: marks ?? null,
   };
 }
@@ -199,16 +199,16 @@ const encodeRecord = (value: unknown): Uint8Array =>
 
 /** The value of `n/<id>`. The resources in use are not stored: they follow from the tasks. */
 export function encodeNode(node: Node): Uint8Array {
-  const { id, state, draining, incarnation, session, registeredAtMs, changedAtMs, revision } = node;
+  const { id, state, draining, incarnation, session, registeredAt, updatedAt, revision } = node;
   return encodeRecord({
     id,
-    ...fieldsOf(NODE_OFFER, node),
+    ...fieldsOf(NODE_SPEC, node),
     state,
     draining,
     incarnation,
     session,
-    registeredAtMs,
-    changedAtMs,
+    registeredAt,
+    updatedAt,
     revision,
   } satisfies Node);
 }
@@ -225,7 +225,7 @@ export const decodeNodeOwner = (value: Uint8Array): NodeOwner =>
 export interface Meta {
   readonly revision: Revision;
   readonly nowMs: ClusterTime;
-  readonly stretches: readonly Stretch[];
+  readonly stretches: readonly ClockSegment[];
   readonly epoch: Epoch;
   readonly session: Session;
   readonly queuedSeq: number;
@@ -282,15 +282,15 @@ export const decodePaused = (value: Uint8Array): [string, number][] =>
 /** The value of `u/`. */
 export const encodeKept = ({
   key,
-  untilMs,
+  expiresAt,
   taskId,
   queuedSeq,
   state,
   submittedRevision,
-}: KeptKey): Uint8Array =>
-  encodeRecord({ key, untilMs, taskId, queuedSeq, state, submittedRevision } satisfies KeptKey);
-export const decodeKept = (value: Uint8Array): KeptKey =>
-  parseVersioned(value, RECORD_VERSION, 'record of a unique key') as KeptKey;
+}: RetainedKey): Uint8Array =>
+  encodeRecord({ key, expiresAt, taskId, queuedSeq, state, submittedRevision } satisfies RetainedKey);
+export const decodeKept = (value: Uint8Array): RetainedKey =>
+  parseVersioned(value, RECORD_VERSION, 'record of a unique key') as RetainedKey;
 
 /** The value of `s/`. */
 export const encodeSchedule = (schedule: Schedule): Uint8Array => encodeRecord(schedule);
@@ -300,12 +300,12 @@ export const decodeSchedule = (value: Uint8Array): Schedule =>
 /** The value of `a`. */
 export interface AccessRecord {
   readonly tokens: readonly Token[];
-  readonly authorities: readonly Authority[];
+  readonly cas: readonly CertificateAuthority[];
   readonly recoveryKey: string | null;
 }
 
-export const encodeAccess = ({ tokens, authorities, recoveryKey }: AccessRecord): Uint8Array =>
-  encodeRecord({ tokens, authorities, recoveryKey } satisfies AccessRecord);
+export const encodeAccess = ({ tokens, cas, recoveryKey }: AccessRecord): Uint8Array =>
+  encodeRecord({ tokens, cas, recoveryKey } satisfies AccessRecord);
 
 export const decodeAccess = (value: Uint8Array): AccessRecord => ({
   recoveryKey: null,
@@ -329,9 +329,9 @@ export interface ChangeLogNumbers {
   /** The size of all packs. */
   readonly bytes: number;
   /** Changes before this position were deleted. */
-  readonly begin: ChangePosition;
+  readonly begin: EventPosition;
   /** The position after the last change. */
-  readonly end: ChangePosition;
+  readonly end: EventPosition;
 }
 
 export const encodeHistory = (history: HistoryRecord): Uint8Array => encodeRecord(history);

@@ -18,11 +18,11 @@ import { isUntouched, untouchedTask } from './task-record.js';
  * Consecutive tasks of one block with the same handler and options are one *run*: the common part
  * is written once, followed by the id and input of each task.
  *
- *   [[count,[name],rest,submittedAtMs,submittedRevision,queuedSeq of the first], ...] TAB id TAB
+ *   [[count,[name],rest,submittedAt,submittedRevision,queuedSeq of the first], ...] TAB id TAB
  *     input TAB id TAB input ... TAB
  */
 
-/** count, [name], rest, submittedAtMs, submittedRevision, queuedSeq of the first. */
+/** count, [name], rest, submittedAt, submittedRevision, queuedSeq of the first. */
 type Run = readonly [number, unknown, unknown, number, Revision, number];
 
 const OPEN = 0x5b;
@@ -40,12 +40,12 @@ export function untouchedPackText(tasks: readonly Task[]): string | null {
   const runs: Run[] = [];
   for (let at = 0, count = 0; at < tasks.length; at += count) {
     count = runLength(tasks, at);
-    const { spec, submittedAtMs, submittedRevision, queuedSeq } = tasks[at] as Task;
+    const { spec, submittedAt, submittedRevision, queuedSeq } = tasks[at] as Task;
     runs.push([
       count,
       packRun(spec.run),
       packOptions(spec),
-      submittedAtMs,
+      submittedAt,
       submittedRevision,
       queuedSeq,
     ]);
@@ -74,14 +74,14 @@ function runLength(tasks: readonly Task[], at: number): number {
 export function tasksInUntouchedPack(value: Uint8Array, version: number): Task[] {
   const tasks: Task[] = [];
   const texts = new TabbedTexts(value);
-  for (const [count, name, rest, submittedAtMs, submittedRevision, queuedSeq] of runsOf(
+  for (const [count, name, rest, submittedAt, submittedRevision, queuedSeq] of runsOf(
     value,
     texts,
     version,
   )) {
     let seq = queuedSeq;
     for (const spec of readSimilarSpecs(name, rest, count, texts))
-      tasks.push(untouchedTask(spec, [submittedAtMs, submittedRevision, seq++]));
+      tasks.push(untouchedTask(spec, [submittedAt, submittedRevision, seq++]));
   }
   if (texts.left)
     throw new CodecError(

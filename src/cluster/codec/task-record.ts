@@ -8,7 +8,7 @@ import {
   NEW_TASK,
   NO_ATTEMPTS,
   type Task,
-  type TaskLife,
+  type TaskStatus,
   type TaskSpec,
 } from '../../model/model.js';
 import {
@@ -37,7 +37,7 @@ export function taskLine(task: Task): string {
   const { spec } = task;
   const packed: unknown[] = [spec.id, packRun(spec.run), packOptions(spec)];
   if (isUntouched(task))
-    packed.push(UNTOUCHED, task.submittedAtMs, task.submittedRevision, task.queuedSeq);
+    packed.push(UNTOUCHED, task.submittedAt, task.submittedRevision, task.queuedSeq);
   else if (isFirstTry(task)) packed.push(FIRST_TRY, ...packFirstTry(task));
   else packed.push(ANY, ...packAny(task));
   return jsonWithTexts(packed, tabbedInput(spec));
@@ -45,7 +45,7 @@ export function taskLine(task: Task): string {
 
 /** Whether the task is exactly as it was submitted. */
 export const isUntouched = (task: Task): boolean =>
-  task.revision === task.submittedRevision && sameFields<TaskLife>(NEW_TASK, task, NEW_TASK);
+  task.revision === task.submittedRevision && sameFields<TaskStatus>(NEW_TASK, task, NEW_TASK);
 
 function isFirstTry(task: Task): boolean {
   const first = task.attempts[0];
@@ -56,8 +56,8 @@ function isFirstTry(task: Task): boolean {
     first.attempt === 1 &&
     first.epoch === task.epoch &&
     first.nodeId === task.nodeId &&
-    first.endedAtMs === task.finishedAtMs &&
-    first.end === 'succeeded' &&
+    first.finishedAt === task.finishedAt &&
+    first.outcome === 'succeeded' &&
     task.attempt === 1 &&
     sameFields(OTHER_ATTEMPT, first, OTHER_ATTEMPT) &&
     sameFields(OTHER_TASK, task, OTHER_TASK)
@@ -69,10 +69,10 @@ const {
   attempt: _a,
   epoch: _b,
   nodeId: _c,
-  assignedAtMs: _d,
-  startedAtMs: _1,
-  endedAtMs: _2,
-  end: _3,
+  assignedAt: _d,
+  startedAt: _1,
+  finishedAt: _2,
+  outcome: _3,
   ...OTHER_ATTEMPT
 } = NEW_ATTEMPT;
 const {
@@ -80,7 +80,7 @@ const {
   attempt: _5,
   epoch: _6,
   nodeId: _7,
-  finishedAtMs: _8,
+  finishedAt: _8,
   finishedSeq: _9,
   attempts: _10,
   result: _11,
@@ -88,16 +88,16 @@ const {
 } = NEW_TASK;
 
 function packFirstTry(task: Task): FirstTryTask {
-  const { epoch, nodeId, submittedAtMs, submittedRevision, revision, queuedSeq, finishedSeq } =
+  const { epoch, nodeId, submittedAt, submittedRevision, revision, queuedSeq, finishedSeq } =
     task;
-  const { assignedAtMs, startedAtMs } = task.attempts[0] as Attempt;
-  const assigned = assignedAtMs - submittedAtMs;
-  const started = startedAtMs === null ? null : startedAtMs - submittedAtMs;
-  const finished = (task.finishedAtMs as ClusterTime) - submittedAtMs;
+  const { assignedAt, startedAt } = task.attempts[0] as Attempt;
+  const assigned = assignedAt - submittedAt;
+  const started = startedAt === null ? null : startedAt - submittedAt;
+  const finished = (task.finishedAt as ClusterTime) - submittedAt;
   return [
     epoch,
     nodeId,
-    submittedAtMs,
+    submittedAt,
     assigned,
     started,
     finished,
@@ -112,7 +112,7 @@ function packFirstTry(task: Task): FirstTryTask {
 function packAny(task: Task): AnyTask {
   const attempts = task.attempts.map((attempt) => packFields(NEW_ATTEMPT, attempt));
   return [
-    task.submittedAtMs,
+    task.submittedAt,
     task.submittedRevision,
     task.queuedSeq,
     task.revision,
@@ -140,10 +140,10 @@ function taskAt(packed: readonly unknown[], inputOf: () => string): Task {
   }
 }
 
-/** submittedAtMs, submittedRevision, queuedSeq. */
+/** submittedAt, submittedRevision, queuedSeq. */
 type UntouchedTask = readonly [number, Revision, number];
 /**
- * epoch, nodeId, submittedAtMs; assigned, started and finished as milliseconds after it;
+ * epoch, nodeId, submittedAt; assigned, started and finished as milliseconds after it;
  * submittedRevision, revision, queuedSeq, finishedSeq, result.
  */
 type FirstTryTask = readonly [
@@ -160,7 +160,7 @@ type FirstTryTask = readonly [
   unknown,
 ];
 
-/** submittedAtMs, submittedRevision, queuedSeq, revision, other fields, attempts, result. */
+/** submittedAt, submittedRevision, queuedSeq, revision, other fields, attempts, result. */
 type AnyTask = readonly [
   number,
   Revision,
@@ -173,11 +173,11 @@ type AnyTask = readonly [
 
 export const untouchedTask = (
   spec: TaskSpec,
-  [submittedAtMs, submittedRevision, queuedSeq]: UntouchedTask,
+  [submittedAt, submittedRevision, queuedSeq]: UntouchedTask,
 ): Task => ({
   ...BLANK_TASK,
   spec,
-  submittedAtMs,
+  submittedAt,
   submittedRevision,
   queuedSeq,
   revision: submittedRevision,
@@ -187,7 +187,7 @@ function firstTryTask(spec: TaskSpec, packed: FirstTryTask): Task {
   const [
     epoch,
     nodeId,
-    submittedAtMs,
+    submittedAt,
     assigned,
     started,
     finished,
@@ -197,24 +197,24 @@ function firstTryTask(spec: TaskSpec, packed: FirstTryTask): Task {
     finishedSeq,
     result,
   ] = packed;
-  const finishedAtMs = submittedAtMs + finished;
+  const finishedAt = submittedAt + finished;
   const attempt: Attempt = {
     ...NEW_ATTEMPT,
     attempt: 1,
     epoch,
     nodeId: nodeId as NodeId,
-    assignedAtMs: submittedAtMs + assigned,
-    startedAtMs: started === null ? null : submittedAtMs + started,
-    endedAtMs: finishedAtMs,
-    end: 'succeeded',
+    assignedAt: submittedAt + assigned,
+    startedAt: started === null ? null : submittedAt + started,
+    finishedAt,
+    outcome: 'succeeded',
   };
   return {
-    ...untouchedTask(spec, [submittedAtMs, submittedRevision, queuedSeq]),
+    ...untouchedTask(spec, [submittedAt, submittedRevision, queuedSeq]),
     state: 'succeeded',
     attempt: 1,
     epoch,
     nodeId,
-    finishedAtMs,
+    finishedAt,
     revision,
     finishedSeq,
     attempts: [attempt],
@@ -224,10 +224,10 @@ function firstTryTask(spec: TaskSpec, packed: FirstTryTask): Task {
 
 function anyTask(
   spec: TaskSpec,
-  [submittedAtMs, submittedRevision, queuedSeq, revision, life, attempts, result]: AnyTask,
+  [submittedAt, submittedRevision, queuedSeq, revision, life, attempts, result]: AnyTask,
 ): Task {
   return {
-    ...untouchedTask(spec, [submittedAtMs, submittedRevision, queuedSeq]),
+    ...untouchedTask(spec, [submittedAt, submittedRevision, queuedSeq]),
     ...(life === 0 ? null : life),
     revision,
     attempts:

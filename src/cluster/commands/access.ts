@@ -1,20 +1,20 @@
-import { type Authority, type JoinToken, type Token, TOKENS_MAX } from '../../model/access.js';
+import { type CertificateAuthority, type JoinToken, type Token, MAX_TOKENS } from '../../model/access.js';
 import type { Outcome } from '../../model/command.js';
 import type { WallTime } from '../../model/time.js';
-import { dateOf } from '../../model/dates.js';
+import { toWallTime } from '../../model/dates.js';
 import type { Turn } from '../state/state.js';
 import { releaseName, revocableTokens } from './node-owners.js';
 
 /** Adds a token, unless it exists already. Deletes expired ones. */
 export function putToken({ state, index }: Turn, token: Token): Outcome {
   const { tokens } = state.access;
-  const date = dateOf(state.stretches, state.nowMs);
-  for (const { id, endsAtMs } of tokens.values())
-    if (endsAtMs !== null && endsAtMs <= date) tokens.delete(id);
+  const date = toWallTime(state.stretches, state.nowMs);
+  for (const { id, expiresAt } of tokens.values())
+    if (expiresAt !== null && expiresAt <= date) tokens.delete(id);
   if (!tokens.has(token.id)) {
     for (const { name } of tokens.values())
-      if (name === token.name) return { code: 'tokenNameTaken', name };
-    if (tokens.size >= TOKENS_MAX) return { code: 'tooManyTokens' };
+      if (name === token.name) return { code: 'tokenNameConflict', name };
+    if (tokens.size >= MAX_TOKENS) return { code: 'tooManyTokens' };
     tokens.set(token.id, token);
     state.history.other('token', token.name, null, token.role);
   }
@@ -33,7 +33,7 @@ export function removeToken({ state, index }: Turn, id: string): Outcome {
   const { tokens, nodeOwners } = state.access;
   const token = revocableTokens(state).get(id);
   if (token === undefined) return { code: 'tokenNotFound', id };
-  if (isLastAdmin(token, tokens.values(), dateOf(state.stretches, state.nowMs)))
+  if (isLastAdmin(token, tokens.values(), toWallTime(state.stretches, state.nowMs)))
     return { code: 'lastAdmin', name: token.name };
   tokens.delete(id);
   state.history.other('token', token.name, token.role, null);
@@ -44,7 +44,7 @@ export function removeToken({ state, index }: Turn, id: string): Outcome {
 }
 
 function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: WallTime): boolean {
-  const endOf = ({ endsAtMs }: JoinToken): number => endsAtMs ?? Number.POSITIVE_INFINITY;
+  const endOf = ({ expiresAt }: JoinToken): number => expiresAt ?? Number.POSITIVE_INFINITY;
   if (token.role !== 'admin' || endOf(token) <= date) return false;
   const wanted = Math.min(endOf(token), date + ADMIN_MARGIN_MS);
   for (const other of tokens)
@@ -52,24 +52,24 @@ function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: WallTime):
   return true;
 }
 
-export function putAuthority(
+export function addCa(
   { state, index }: Turn,
-  authority: Authority,
+  authority: CertificateAuthority,
   after: string | null,
 ): Outcome {
-  const { authorities } = state.access;
-  const newest = authorities.at(-1)?.certificate ?? null;
+  const { cas } = state.access;
+  const newest = cas.at(-1)?.certificate ?? null;
   if (newest === authority.certificate) return { code: 'ok', revision: index };
   if (newest !== after) return { code: 'stale', reason: 'another authority signs meanwhile' };
-  authorities.push(authority);
+  cas.push(authority);
   state.changes.access = true;
   return { code: 'ok', revision: index };
 }
 
-export function dropAuthorities({ state, index }: Turn): Outcome {
-  const { authorities } = state.access;
-  const newest = authorities.splice(0).at(-1);
-  if (newest !== undefined) authorities.push({ ...newest, crossed: null });
+export function pruneCas({ state, index }: Turn): Outcome {
+  const { cas } = state.access;
+  const newest = cas.splice(0).at(-1);
+  if (newest !== undefined) cas.push({ ...newest, crossSigned: null });
   state.changes.access = true;
   return { code: 'ok', revision: index };
 }

@@ -1,6 +1,6 @@
-import { dropAuthorities, putAuthority, putToken, removeToken, setRecoveryKey } from './access.js';
+import { pruneCas, addCa, putToken, removeToken, setRecoveryKey } from './access.js';
 import { endOverdue } from './deadlines.js';
-import type { Block, Command, Outcome } from '../../model/command.js';
+import type { CommandBatch, Command, Outcome } from '../../model/command.js';
 import { epoch, type Revision, session } from '../../model/ids.js';
 import { invariant, unreachable } from '../../model/invariant.js';
 import { setClock } from './clock.js';
@@ -33,14 +33,14 @@ export type { Applied, ClusterEvent, FinishedLookup } from '../state/state.js';
  */
 export function applyBlock(
   state: ClusterState,
-  block: Block,
+  block: CommandBatch,
   index: Revision,
   lookup: FinishedLookup,
 ): Applied {
   invariant(index > state.revision, 'a block is applied once, and in order', index, state.revision);
   state.tasks.compact();
   state.revision = index;
-  if (block.atMs > state.nowMs) state.nowMs = block.atMs;
+  if (block.at > state.nowMs) state.nowMs = block.at;
   const turn: Turn = { state, index, lookup, events: [], placeable: false };
   const { history } = state;
   history.begin(index, state.nowMs, state.queuedSeq, lookup);
@@ -89,7 +89,7 @@ function applyCommand(turn: Turn, command: Command): Outcome {
       return removeNode(turn, command.nodeId, command.session ?? null);
     case 'timeoutAttempt':
       return timeoutAttempt(turn, command.taskId, command.epoch);
-    case 'forget':
+    case 'purge':
       return forgetTasks(turn, command.upTo);
     case 'putSchedule':
       return putSchedule(turn, command);
@@ -111,16 +111,16 @@ function applyCommand(turn: Turn, command: Command): Outcome {
       return removeToken(turn, command.id);
     case 'issueCertificate':
       return issueCertificate(turn, command);
-    case 'putAuthority':
-      return putAuthority(turn, command.authority, command.after);
-    case 'dropAuthorities':
-      return dropAuthorities(turn);
+    case 'addCa':
+      return addCa(turn, command.ca, command.after);
+    case 'pruneCas':
+      return pruneCas(turn);
     case 'setRecoveryKey':
       return setRecoveryKey(turn, command.publicKey);
-    case 'beginEra':
-      return beginEra(turn);
+    case 'beginTimeline':
+      return beginTimeline(turn);
     case 'setClock':
-      return setClock(turn, command.offMs, command.aheadMs);
+      return setClock(turn, command.downtimeMs, command.aheadMs);
     case 'planVersion':
       return planVersion(turn, command.next);
     case 'setVersion':
@@ -141,7 +141,7 @@ function applyCommand(turn: Turn, command: Command): Outcome {
 /** Skips all epochs and sessions that may have been used after the state was saved. */
 const ERA_STEP = 2 ** 40;
 
-function beginEra({ state, index }: Turn): Outcome {
+function beginTimeline({ state, index }: Turn): Outcome {
   state.epoch = epoch(state.epoch + ERA_STEP);
   state.session = session(state.session + ERA_STEP);
   state.history.eraBegan = index;

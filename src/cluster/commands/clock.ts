@@ -1,20 +1,20 @@
 import type { Outcome } from '../../model/command.js';
-import { lastStretch } from '../../model/dates.js';
+import { lastClockSegment } from '../../model/dates.js';
 import type { Turn } from '../state/state.js';
 
 /** Beyond this the oldest stretch is dropped. */
 const STRETCHES_MAX = 100;
 
 /**
- * Begins a new stretch after the whole cluster was off for `offMs`. With 0 it corrects the date of
+ * Begins a new stretch after the whole cluster was off for `downtimeMs`. With 0 it corrects the date of
  * the current stretch.
  */
-export function setClock({ state, index }: Turn, offMs: number, aheadMs: number): Outcome {
+export function setClock({ state, index }: Turn, downtimeMs: number, aheadMs: number): Outcome {
   const { stretches } = state;
-  if (offMs === 0) stretches.splice(-1, 1, { ...lastStretch(stretches), aheadMs });
+  if (downtimeMs === 0) stretches.splice(-1, 1, { ...lastClockSegment(stretches), aheadMs });
   else {
-    if (stretches.length === 0) stretches.push(lastStretch(stretches));
-    stretches.push({ fromMs: state.nowMs, offMs, aheadMs });
+    if (stretches.length === 0) stretches.push(lastClockSegment(stretches));
+    stretches.push({ startAt: state.nowMs, downtimeMs, aheadMs });
   }
   if (stretches.length > STRETCHES_MAX) stretches.shift();
   return { code: 'ok', revision: index };

@@ -9,8 +9,8 @@ import { endAttempt, finishTask } from './tasks.js';
 const ENDED_PER_BLOCK_MAX = 2000;
 
 const MISSED: { readonly [Name in Deadline]: string } = {
-  startBefore: 'startBefore: it had not begun by the time that its submit set',
-  endBefore: 'endBefore: it had not ended by the time that its submit set',
+  startDeadline: 'startDeadline: it had not begun by the time that its submit set',
+  deadline: 'deadline: it had not ended by the time that its submit set',
 };
 
 /**
@@ -21,7 +21,7 @@ export function endOverdue(turn: Turn): void {
   const { state } = turn;
   for (let left = ENDED_PER_BLOCK_MAX; left > 0; left--) {
     const due = state.deadlines.first;
-    if (due === undefined || due.atMs > state.nowMs) return;
+    if (due === undefined || due.at > state.nowMs) return;
     const task = state.tasks.getForUpdate(due.id);
     const missed = task === undefined ? null : nextDeadline(task);
     invariant(task !== undefined && missed !== null, 'a deadline belongs to an alive task', due.id);

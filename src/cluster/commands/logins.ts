@@ -1,7 +1,7 @@
 import type { Turn } from '../state/state.js';
 import { type Login, MAX_LOGINS_PER_TOKEN } from '../../model/access.js';
 import type { Outcome } from '../../model/command.js';
-import { dateOf } from '../../model/dates.js';
+import { toWallTime } from '../../model/dates.js';
 
 export const addLogin = (turn: Turn, tokenId: string, login: Login): Outcome =>
   updateLogins(turn, tokenId, (logins) => [...logins, login].slice(-MAX_LOGINS_PER_TOKEN));
@@ -17,7 +17,7 @@ function updateLogins(
 ): Outcome {
   const token = state.access.tokens.get(id);
   if (token === undefined) return { code: 'tokenNotFound', id };
-  const date = dateOf(state.stretches, state.nowMs);
+  const date = toWallTime(state.stretches, state.nowMs);
   const valid = token.logins?.filter(({ expiresAt }) => expiresAt > date) ?? [];
   state.access.tokens.set(id, { ...token, logins: update(valid) });
   state.history.other('token', token.name, token.role, token.role);

@@ -27,7 +27,7 @@ export function ownsNode(
   return owner?.key === key && owner.token.id === tokenId;
 }
 
-/** Returns why `claimant` cannot have the name at the cluster's time `atMs`, or null if it can. */
+/** Returns why `claimant` cannot have the name at the cluster's time `at`, or null if it can. */
 export function checkClaim(
   state: ClusterState,
   nodeId: NodeId,
@@ -41,7 +41,7 @@ export function checkClaim(
     return { code: 'nodeOwned', nodeId, reason: 'otherToken' };
   const isAlive = (state.nodes.get(nodeId)?.state ?? 'lost') !== 'lost';
   const isReserved =
-    owner !== undefined && !owner.hasRegistered && atMs < owner.claimedAtMs + RESERVATION_MS;
+    owner !== undefined && !owner.hasRegistered && atMs < owner.claimedAt + RESERVATION_MS;
   return isAlive || isReserved ? { code: 'nodeOwned', nodeId, reason: 'inUse' } : null;
 }
 
@@ -55,13 +55,13 @@ function claimNode(
   const { tokens, nodeOwners } = state.access;
   if (!nodeOwners.has(nodeId) && nodeOwners.size >= MAX_NODE_OWNERS)
     evictOwner(state, claimant.tokenId);
-  const { id, name, role, madeAtMs, endsAtMs, labels } = tokens.get(claimant.tokenId) as JoinToken;
-  const token = { id, name, role, madeAtMs, endsAtMs, ...(labels === undefined ? {} : { labels }) };
+  const { id, name, role, createdAt, expiresAt, labels } = tokens.get(claimant.tokenId) as JoinToken;
+  const token = { id, name, role, createdAt, expiresAt, ...(labels === undefined ? {} : { labels }) };
   putOwner(state, {
     nodeId,
     key: claimant.key,
     token,
-    claimedAtMs: state.nowMs,
+    claimedAt: state.nowMs,
     hasRegistered: false,
   });
   return null;
@@ -74,7 +74,7 @@ function claimNode(
 function evictOwner(state: ClusterState, tokenId: string): void {
   const compare = (a: NodeOwner, b: NodeOwner): number =>
     Number(b.token.id === tokenId) - Number(a.token.id === tokenId) ||
-    a.claimedAtMs - b.claimedAtMs ||
+    a.claimedAt - b.claimedAt ||
     (a.nodeId < b.nodeId ? -1 : 1);
   let first: NodeOwner | null = null;
   for (const owner of state.access.nodeOwners.values())

@@ -1,11 +1,11 @@
 import { markNode, markNodeRemoved } from '../state/dirty-set.js';
 import type { Command, HeldAttempt, Outcome } from '../../model/command.js';
-import { type NodeId, type Session, session, workerOf } from '../../model/ids.js';
+import { type NodeId, type Session, session, parseWorkerId } from '../../model/ids.js';
 import { fieldsOf } from '../codec/fields.js';
 import { sortedKeys, sortedStrings } from '../codec/json.js';
 import { newNode } from '../state/entries.js';
 import { addLabels, removeLabels } from '../state/labels.js';
-import { NODE_OFFER, type NodeOffer } from '../../model/model.js';
+import { NODE_SPEC, type NodeSpec } from '../../model/model.js';
 import type { NodeEntry, Turn } from '../state/state.js';
 import { admitWorker, releaseName } from './node-owners.js';
 import { loseTasks, type LossCause } from './quarantine.js';
@@ -63,10 +63,10 @@ export function registerNode(turn: Turn, command: Register): Outcome {
   return { code: 'registered', session: node.session, keep, revision: index };
 }
 
-function normalizeSpec(command: Register): NodeOffer {
-  const node = fieldsOf(NODE_OFFER, command);
-  if (node.runs !== null)
-    node.runs = { ...node.runs, handlers: [...new Set(node.runs.handlers)].sort() };
+function normalizeSpec(command: Register): NodeSpec {
+  const node = fieldsOf(NODE_SPEC, command);
+  if (node.capabilities !== null)
+    node.capabilities = { ...node.capabilities, handlers: [...new Set(node.capabilities.handlers)].sort() };
   // Duplicates count once.
   node.devices = sortedKeys(
     Object.fromEntries(
@@ -80,14 +80,14 @@ function normalizeSpec(command: Register): NodeOffer {
 function addNode({ state, index }: Turn, { nodeId, incarnation }: Register): NodeEntry {
   const node = newNode(
     {
-      ...NODE_OFFER,
+      ...NODE_SPEC,
       id: nodeId,
       state: 'ready',
       draining: false,
       incarnation,
       session: state.session,
-      registeredAtMs: state.nowMs,
-      changedAtMs: state.nowMs,
+      registeredAt: state.nowMs,
+      updatedAt: state.nowMs,
       revision: index,
     },
     null,
@@ -118,7 +118,7 @@ function endMissingAttempts(
     (task) => !kept.has(task.spec.id) && !(same && task.state === 'assigned'),
   );
   const how: LossCause =
-    workerOf(incarnation) !== null && workerOf(incarnation) === workerOf(node.incarnation)
+    parseWorkerId(incarnation) !== null && parseWorkerId(incarnation) === parseWorkerId(node.incarnation)
       ? 'restarted'
       : 'replaced';
   if (!same) loseTasks(turn, lost, how, 'the worker was restarted');
@@ -181,7 +181,7 @@ export function removeNode(turn: Turn, id: NodeId, lostUnder: Session | null): O
 }
 
 function markChanged({ state, index, events }: Turn, node: NodeEntry): void {
-  node.changedAtMs = state.nowMs;
+  node.updatedAt = state.nowMs;
   node.revision = index;
   markNode(state, node);
   events.push({ type: 'nodeChanged', nodeId: node.id, session: node.session });

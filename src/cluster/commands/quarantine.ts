@@ -36,14 +36,14 @@ export function loseTasks(
   const { nowMs } = turn.state;
   const suspects = how === 'silent' ? tasks.filter((task) => lostBefore(task, 1)) : tasks;
   let ranMs = 0;
-  for (const task of suspects) ranMs += nowMs - lastAttempt(task).assignedAtMs;
+  for (const task of suspects) ranMs += nowMs - lastAttempt(task).assignedAt;
   const convicted = new Set(
     suspects.filter(
-      (task) => task.aloneUntilMs > nowMs && (how === 'restarted' || lostBefore(task, 2)),
+      (task) => task.quarantinedUntil > nowMs && (how === 'restarted' || lostBefore(task, 2)),
     ),
   );
   for (const task of suspects)
-    task.aloneUntilMs = nowMs + Math.min(ALONE_MS + 2 * ranMs, ALONE_MS_MAX);
+    task.quarantinedUntil = nowMs + Math.min(ALONE_MS + 2 * ranMs, ALONE_MS_MAX);
   for (const task of tasks) {
     if (convicted.has(task))
       endAttempt(turn, task, 'lost', POISONOUS, { ...NO_RESULT, error: POISONOUS }, true);
@@ -55,10 +55,10 @@ export function loseTasks(
  * Whether the `times` attempts before this one were lost as well. Attempts before a retry on
  * request do not count.
  */
-function lostBefore({ attempts, retriedAtMs }: TaskEntry, times: number): boolean {
+function lostBefore({ attempts, retriedAt }: TaskEntry, times: number): boolean {
   for (let back = 2; back < 2 + times; back++) {
     const before = attempts.at(-back);
-    if (before?.end !== 'lost' || before.assignedAtMs < retriedAtMs) return false;
+    if (before?.outcome !== 'lost' || before.assignedAt < retriedAt) return false;
   }
   return true;
 }

@@ -49,8 +49,8 @@ function applyToCurrent(turn: Turn, task: TaskEntry, item: ReportItem): void {
     case 'failed':
     case 'timedOut':
     case 'cancelled':
-    case 'returned':
-      endAttempt(turn, task, item.state, reasonOf(item.result), item.result, item.result.final);
+    case 'released':
+      endAttempt(turn, task, item.state, reasonOf(item.result), item.result, item.result.nonRetryable);
       break;
     default:
       unreachable(item);
@@ -63,13 +63,13 @@ function markRunning(turn: Turn, task: TaskEntry, progress: Progress | null): vo
     task.state = 'running';
     state.counts.assigned--;
     state.counts.running++;
-    lastAttempt(task).startedAtMs = state.nowMs;
+    lastAttempt(task).startedAt = state.nowMs;
     events.push({
       type: 'started',
       taskId: task.spec.id,
       epoch: task.epoch,
-      timeoutMs: task.spec.timeoutMs,
-      graceMs: task.spec.graceMs,
+      timeout: task.spec.timeout,
+      stopTimeout: task.spec.stopTimeout,
     });
   } else if (
     progress === null ||
@@ -99,7 +99,7 @@ function verdictOnEnded(task: Task, nodeId: NodeId, item: ReportItem): ReportVer
   for (const attempt of task.attempts) {
     if (attempt.epoch !== item.epoch) continue;
     if (attempt.nodeId !== nodeId) return 'unknown';
-    return attempt.end === item.state ? 'accepted' : 'superseded';
+    return attempt.outcome === item.state ? 'accepted' : 'superseded';
   }
   const oldest = task.attempts[0];
   return oldest !== undefined && task.attempts.length === ATTEMPTS_KEPT && item.epoch < oldest.epoch

@@ -26,8 +26,8 @@ export function retryTask(turn: Turn, id: TaskId): Outcome {
   if (finished === null) return { code: 'taskNotFound', taskId: id };
   if (finished.state === 'succeeded')
     return { code: 'taskFinished', taskId: id, state: finished.state };
-  const { submittedAtMs, submittedRevision, epoch, attempts } = finished;
-  const again: Task = { ...finished, state: 'pending', finishedAtMs: null, result: null };
+  const { submittedAt, submittedRevision, epoch, attempts } = finished;
+  const again: Task = { ...finished, state: 'pending', finishedAt: null, result: null };
   if (isOverdue(again, state.nowMs))
     return {
       code: 'deadlinePassed',
@@ -42,11 +42,11 @@ export function retryTask(turn: Turn, id: TaskId): Outcome {
   if (full !== null) return full;
   state.counts[finished.state]--;
   addTask(turn, finished.spec, {
-    submittedAtMs,
+    submittedAt,
     submittedRevision,
     epoch,
     attempts,
-    retriedAtMs: state.nowMs,
+    retriedAt: state.nowMs,
     noted: finished.state,
   });
   return { code: 'ok', revision: index };
@@ -54,9 +54,9 @@ export function retryTask(turn: Turn, id: TaskId): Outcome {
 
 function endBackoff(turn: Turn, task: TaskEntry): void {
   const { state, index } = turn;
-  if (task.state !== 'pending' || task.backoffUntilMs <= state.nowMs) return;
+  if (task.state !== 'pending' || task.backoffUntil <= state.nowMs) return;
   dequeue(state.queues, task);
-  task.backoffUntilMs = 0;
+  task.backoffUntil = 0;
   task.revision = index;
   markTask(state, task);
   if (enqueue(state.queues, task, state.nowMs)) turn.placeable = true;

@@ -4,7 +4,7 @@ import type { Command, Outcome } from '../../model/command.js';
 import { type ScheduleId, taskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import {
-  dueTime,
+  toTriggerTime,
   NEW_SCHEDULE,
   type Schedule,
   type ScheduledRun,
@@ -13,20 +13,20 @@ import {
 } from '../../model/schedule.js';
 import { sameSpec } from './spec.js';
 import { submit } from './submit.js';
-import { dateOf, timeOf } from '../../model/dates.js';
+import { toWallTime, toClusterTime } from '../../model/dates.js';
 import { scheduleBytes } from '../state/sizes.js';
 import { checkRunSpace, checkSpace } from '../state/usage.js';
 
 type Of<Type extends Command['type']> = Extract<Command, { type: Type }>;
 
 /**
- * Creates or changes a schedule. If the timetable is unchanged, so is the next due time; so a
- * program may send its schedules at each start. With a new timetable, due times before the change
+ * Creates or changes a schedule. If the trigger is unchanged, so is the next due time; so a
+ * program may send its schedules at each start. With a new trigger, due times before the change
  * no longer count.
  */
 export function putSchedule(
   { state, index }: Turn,
-  { schedule: given, dueAtMs }: Of<'putSchedule'>,
+  { schedule: given, dueAt }: Of<'putSchedule'>,
 ): Outcome {
   const spec = completeSchedule(given);
   const known = state.schedules.get(spec.id);
@@ -37,20 +37,20 @@ export function putSchedule(
     scheduleBytes(spec) - (known === undefined ? 0 : scheduleBytes(known)),
   );
   if (full !== null) return full;
-  if (known !== undefined && sameJson(known.timetable, spec.timetable)) {
+  if (known !== undefined && sameJson(known.trigger, spec.trigger)) {
     state.schedules.put({ ...known, ...spec, revision: index });
     note(state, spec.id, known, known);
     return { code: 'ok', revision: index };
   }
-  if (dueAtMs === null)
+  if (dueAt === null)
     return { code: 'stale', reason: `schedule ${spec.id} was removed meanwhile` };
-  const before = known ?? { ...NEW_SCHEDULE, madeAtMs: state.nowMs };
-  let { lastDueMs } = before;
+  const before = known ?? { ...NEW_SCHEDULE, createdAt: state.nowMs };
+  let { lastDueAt } = before;
   // Intervals are due by the cluster time, all other triggers by the date.
-  const isInterval = spec.timetable.type === 'every';
-  if (lastDueMs !== null && isInterval !== (known?.timetable.type === 'every'))
-    lastDueMs = (isInterval ? timeOf : dateOf)(state.stretches, lastDueMs);
-  state.schedules.put({ ...before, ...spec, dueAtMs, lastDueMs, overAtMs: null, revision: index });
+  const isInterval = spec.trigger.type === 'every';
+  if (lastDueAt !== null && isInterval !== (known?.trigger.type === 'every'))
+    lastDueAt = (isInterval ? toClusterTime : toWallTime)(state.stretches, lastDueAt);
+  state.schedules.put({ ...before, ...spec, dueAt, lastDueAt, exhaustedAt: null, revision: index });
   note(state, spec.id, known, before);
   return { code: 'ok', revision: index };
 }
@@ -79,7 +79,7 @@ export function pauseSchedule({ state, index }: Turn, { id }: Of<'pauseSchedule'
 /** Due times during the pause do not count as missed. */
 export function resumeSchedule(
   { state, index }: Turn,
-  { id, revision, dueAtMs }: Of<'resumeSchedule'>,
+  { id, revision, dueAt }: Of<'resumeSchedule'>,
 ): Outcome {
   const known = state.schedules.get(id);
   if (known === undefined) return notFound(id);
@@ -88,8 +88,8 @@ export function resumeSchedule(
   state.schedules.put({
     ...known,
     paused: false,
-    dueAtMs,
-    overAtMs: dueAtMs === null ? state.nowMs : null,
+    dueAt,
+    exhaustedAt: dueAt === null ? state.nowMs : null,
     revision: index,
   });
   note(state, id, known, { paused: false });
@@ -103,13 +103,13 @@ export function resumeSchedule(
  */
 export function runSchedule(
   turn: Turn,
-  { id, revision, runs, leftOut, nextMs }: Of<'runSchedule'>,
+  { id, revision, runs, missedRuns, nextDueAt }: Of<'runSchedule'>,
 ): Outcome {
   const { state, index } = turn;
   const known = state.schedules.get(id);
   if (known === undefined) return notFound(id);
-  if (known.revision !== revision || known.paused || known.dueAtMs === null) return changed(id);
-  if (known.dueAtMs > dueTime(known.timetable, state.stretches, state.nowMs))
+  if (known.revision !== revision || known.paused || known.dueAt === null) return changed(id);
+  if (known.dueAt > toTriggerTime(known.trigger, state.stretches, state.nowMs))
     return { code: 'stale', reason: `schedule ${id} is not due yet` };
   const submitted: TaskSpec[] = [];
   let done = 0;
@@ -122,16 +122,16 @@ export function runSchedule(
     done++;
   }
   // Runs that did not fit stay due.
-  const dueAtMs = runs[done]?.dueAtMs ?? nextMs;
+  const dueAt = runs[done]?.dueAt ?? nextDueAt;
   state.schedules.put({
     ...known,
-    dueAtMs,
-    overAtMs: dueAtMs === null ? state.nowMs : null,
-    lastDueMs: runs[done - 1]?.dueAtMs ?? known.lastDueMs,
+    dueAt,
+    exhaustedAt: dueAt === null ? state.nowMs : null,
+    lastDueAt: runs[done - 1]?.dueAt ?? known.lastDueAt,
     lastTaskId: submitted.at(-1)?.id ?? known.lastTaskId,
     submitted: known.submitted + submitted.length,
     skipped: known.skipped + done - submitted.length,
-    leftOut: known.leftOut + (done === runs.length ? leftOut : 0),
+    missedRuns: known.missedRuns + (done === runs.length ? missedRuns : 0),
     revision: index,
   });
   return { code: 'scheduleRun', submitted, revision: index };
@@ -171,6 +171,6 @@ const changed = (id: ScheduleId): Outcome => ({
 
 const sameSchedule = (a: Schedule, b: ScheduleSpec): boolean =>
   a.overlap === b.overlap &&
-  a.missed === b.missed &&
-  sameJson(a.timetable, b.timetable) &&
+  a.catchUp === b.catchUp &&
+  sameJson(a.trigger, b.trigger) &&
   sameSpec(a.task, b.task);

@@ -1,7 +1,7 @@
 import { nextDeadline } from '../state/deadlines.js';
 import { findFinished } from '../state/finished.js';
 import { idHash } from '../state/id-hash.js';
-import { dueAtMs } from '../state/queue.js';
+import { dueAt } from '../state/queue.js';
 import type { Turn } from '../state/state.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Deadline, Outcome } from '../../model/command.js';
@@ -35,7 +35,7 @@ export function submit(turn: Turn, spec: TaskSpec): Outcome {
     };
   }
   const missed =
-    spec.startBefore === 0 && spec.endBefore === 0 ? null : missedDeadline(spec, state.nowMs);
+    spec.startDeadline === 0 && spec.deadline === 0 ? null : missedDeadline(spec, state.nowMs);
   if (missed !== null) return { code: 'deadlinePassed', taskId: spec.id, deadline: missed };
   const full = checkSpace(state, specBytes(spec));
   // A rejected task must not cancel the one that it would replace.
@@ -62,7 +62,7 @@ function sameButForDates({ state }: Turn, known: TaskSpec, spec: TaskSpec): bool
 
 /** The deadline that a new task would miss even if it started at once, or null. */
 function missedDeadline(spec: TaskSpec, nowMs: ClusterTime): Deadline | null {
-  const task: Task = { ...BLANK_TASK, spec, submittedAtMs: nowMs };
+  const task: Task = { ...BLANK_TASK, spec, submittedAt: nowMs };
   const next = nextDeadline(task);
-  return next !== null && next.atMs <= Math.max(nowMs, dueAtMs(task)) ? next.deadline : null;
+  return next !== null && next.at <= Math.max(nowMs, dueAt(task)) ? next.deadline : null;
 }

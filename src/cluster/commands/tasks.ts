@@ -10,7 +10,7 @@ import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js'
 import { invariant } from '../../model/invariant.js';
 import {
   type Attempt,
-  type AttemptEnd,
+  type AttemptOutcome,
   type AttemptResult,
   NEW_ATTEMPT,
   NO_RESULT,
@@ -18,7 +18,7 @@ import {
 } from '../../model/model.js';
 import {
   dequeue,
-  dueAtMs,
+  dueAt,
   joinRequirement,
   leaveRequirement,
   waitsSinceMs,
@@ -126,7 +126,7 @@ export function assign(
  * replicas perhaps not yet (releaseDue).
  */
 const isDue = (task: TaskEntry, nowMs: ClusterTime): boolean =>
-  task.queued !== 'blocked' && dueAtMs(task) <= nowMs;
+  task.queued !== 'blocked' && dueAt(task) <= nowMs;
 
 function assignOne(turn: Turn, task: TaskEntry, node: NodeEntry): Epoch {
   const { state } = turn;
@@ -139,7 +139,7 @@ function assignOne(turn: Turn, task: TaskEntry, node: NodeEntry): Epoch {
   task.attempt++;
   task.epoch = state.epoch;
   task.nodeId = node.id;
-  task.backoffUntilMs = 0;
+  task.backoffUntil = 0;
   task.progress = null;
   task.revision = turn.index;
   const attempt: Attempt = {
@@ -147,7 +147,7 @@ function assignOne(turn: Turn, task: TaskEntry, node: NodeEntry): Epoch {
     attempt: task.attempt,
     epoch: state.epoch,
     nodeId: node.id,
-    assignedAtMs: state.nowMs,
+    assignedAt: state.nowMs,
   };
   if (task.attempts.length === 0) task.attempts = [attempt];
   else if (task.attempts.push(attempt) > ATTEMPTS_KEPT)
@@ -173,7 +173,7 @@ export function timeoutAttempt(turn: Turn, id: TaskId, ofEpoch: Epoch): Outcome 
   const task = state.tasks.getForUpdate(id);
   if (task === undefined || task.epoch !== ofEpoch || task.state === 'pending')
     return { code: 'stale', reason: `task ${id} is not under epoch ${ofEpoch} any more` };
-  if (task.spec.timeoutMs === 0) return { code: 'stale', reason: `task ${id} has no timeout` };
+  if (task.spec.timeout === 0) return { code: 'stale', reason: `task ${id} has no timeout` };
   turn.events.push({
     type: 'stop',
     nodeId: task.nodeId as NodeId,
@@ -181,56 +181,56 @@ export function timeoutAttempt(turn: Turn, id: TaskId, ofEpoch: Epoch): Outcome 
     epoch: ofEpoch,
     reason: 'superseded',
   });
-  endAttempt(turn, task, 'timedOut', `ran longer than ${task.spec.timeoutMs} ms`, null);
+  endAttempt(turn, task, 'timedOut', `ran longer than ${task.spec.timeout} ms`, null);
   return { code: 'ok', revision: index };
 }
 
 /**
  * Ends the current attempt and decides the next state of the task. `succeeded` finishes it, even if
  * a cancel was requested meanwhile. Otherwise it is cancelled if that was requested, pending again
- * while attempts are left, or failed. `last` forbids another attempt. After `lost` and `returned`
- * there is no backoff, because the task did nothing wrong, and `returned` does not count as an
+ * while attempts are left, or failed. `last` forbids another attempt. After `lost` and `released`
+ * there is no backoff, because the task did nothing wrong, and `released` does not count as an
  * attempt. But a task that is lost twice in a row does wait: two workers may be taking one node
  * from each other, or the task may kill its workers, and would use up its attempts at once.
  */
 export function endAttempt(
   turn: Turn,
   task: TaskEntry,
-  end: AttemptEnd,
+  end: AttemptOutcome,
   reason: string | null,
   result: AttemptResult | null,
   last = false,
 ): void {
   const { state } = turn;
   const attempt = lastAttempt(task);
-  attempt.endedAtMs = state.nowMs;
-  attempt.end = end;
+  attempt.finishedAt = state.nowMs;
+  attempt.outcome = end;
   attempt.reason ??= reason;
   state.usage.taskBytes += attemptBytes(attempt);
   // The worker has survived the attempt, so the task is no suspect any more.
-  if (end !== 'lost' && end !== 'returned') task.aloneUntilMs = 0;
+  if (end !== 'lost' && end !== 'released') task.quarantinedUntil = 0;
   const why = attempt.reason ?? end;
   if (end === 'succeeded') finishTask(turn, task, 'succeeded', result, why);
   else if (task.cancelRequested) finishTask(turn, task, 'cancelled', result, why);
-  else if (end === 'returned') {
+  else if (end === 'released') {
     task.attempt--;
     retry(turn, task, 0);
-  } else if (last || task.attempt >= task.spec.attemptsMax || isFinal(task.spec, end, result))
+  } else if (last || task.attempt >= task.spec.maxAttempts || isFinal(task.spec, end, result))
     finishTask(turn, task, 'failed', result, why);
   else
-    retry(turn, task, end === 'lost' && task.attempts.at(-2)?.end !== 'lost' ? 0 : backoffOf(task));
+    retry(turn, task, end === 'lost' && task.attempts.at(-2)?.outcome !== 'lost' ? 0 : backoffOf(task));
 }
 
 const isFinal = (
-  { finalExitCodes }: TaskSpec,
-  end: AttemptEnd,
+  { nonRetryableExitCodes }: TaskSpec,
+  end: AttemptOutcome,
   result: AttemptResult | null,
 ): boolean =>
-  finalExitCodes.length > 0 &&
+  nonRetryableExitCodes.length > 0 &&
   end === 'failed' &&
   result !== null &&
   result.exitCode !== null &&
-  finalExitCodes.includes(result.exitCode);
+  nonRetryableExitCodes.includes(result.exitCode);
 
 /** The delay in milliseconds before the next attempt. */
 function backoffOf({ spec, attempt, idHash: hash, epoch: of }: TaskEntry): number {
@@ -265,7 +265,7 @@ function shortenAttempts({ state }: Turn, task: TaskEntry): void {
     last.reason = Buffer.from(last.reason).toString('utf8', 0, SHORT_REASON_BYTES);
   // quarantine.ts looks back at two losses.
   task.attempts = task.attempts.slice(
-    last.end === 'lost' && task.attempts.at(-2)?.end === 'lost' ? -2 : -1,
+    last.outcome === 'lost' && task.attempts.at(-2)?.outcome === 'lost' ? -2 : -1,
   );
   state.usage.taskBytes += taskBytes(task);
 }
@@ -278,7 +278,7 @@ function retry(turn: Turn, task: TaskEntry, waitMs: number): void {
   state.counts.pending++;
   task.state = 'pending';
   task.nodeId = null;
-  task.backoffUntilMs = waitMs === 0 ? 0 : state.nowMs + waitMs;
+  task.backoffUntil = waitMs === 0 ? 0 : state.nowMs + waitMs;
   task.progress = null;
   task.revision = turn.index;
   markTask(state, task);
@@ -308,9 +308,9 @@ export function finishTask(
   state.counts[task.state]--;
   state.counts[as]++;
   task.state = as;
-  task.backoffUntilMs = 0;
-  task.aloneUntilMs = 0;
-  task.finishedAtMs = state.nowMs;
+  task.backoffUntil = 0;
+  task.quarantinedUntil = 0;
+  task.finishedAt = state.nowMs;
   task.finishedSeq = ++state.finishedSeq;
   task.result =
     as === 'succeeded' || (result !== null && result.error !== null)
@@ -333,8 +333,8 @@ export function finishTask(
   });
 }
 
-const ranFor = ({ startedAtMs, assignedAtMs }: Attempt, untilMs: ClusterTime): number =>
-  untilMs - (startedAtMs ?? assignedAtMs);
+const ranFor = ({ startedAt, assignedAt }: Attempt, untilMs: ClusterTime): number =>
+  untilMs - (startedAt ?? assignedAt);
 
 function leaveNode(turn: Turn, task: TaskEntry): void {
   const node = turn.state.nodes.get(task.nodeId as NodeId);
@@ -369,7 +369,7 @@ export function forgetTasks(turn: Turn, upTo: number): Outcome {
 export function lastAttempt(task: TaskEntry): Attempt {
   const attempt = task.attempts[task.attempts.length - 1];
   invariant(
-    attempt !== undefined && attempt.epoch === task.epoch && attempt.end === null,
+    attempt !== undefined && attempt.epoch === task.epoch && attempt.outcome === null,
     'an assigned task has an open attempt under its epoch',
     task.spec.id,
     task.epoch,

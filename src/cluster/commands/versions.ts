@@ -45,10 +45,10 @@ export function versionDue(
   const { number, next } = version;
   if (next === null)
     return common > number
-      ? { type: 'planVersion', next: { number: common, atMs: nowMs + afterMs } }
+      ? { type: 'planVersion', next: { number: common, at: nowMs + afterMs } }
       : null;
   if (common < next.number) return { type: 'planVersion', next: null };
-  return nowMs >= next.atMs && managers.every(({ isHere }) => isHere)
+  return nowMs >= next.at && managers.every(({ isHere }) => isHere)
     ? raise(next.number, versions)
     : null;
 }

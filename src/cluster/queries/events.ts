@@ -3,13 +3,13 @@ import { ChangeReader, type ChangesHead, headOfChanges } from '../codec/event-re
 import type { ClusterTime } from '../../model/time.js';
 import type { ChangeLog } from '../state/event-log.js';
 import type { FinishedLookup } from '../state/finished.js';
-import { type Change, type ChangePosition, isBefore, typeOf } from '../../model/event.js';
+import { type Event, type EventPosition, isBefore, getEventType } from '../../model/event.js';
 
 /** Selects changes of the record. Undefined fields match everything. */
 export interface ChangeFilter {
   /** `-` selects changes by the managers themselves. */
-  readonly by?: string | undefined;
-  readonly verb?: string | undefined;
+  readonly actor?: string | undefined;
+  readonly action?: string | undefined;
   readonly task?: string | undefined;
   /** Selects changes of the node, and of tasks on it. */
   readonly node?: string | undefined;
@@ -21,16 +21,16 @@ export interface ChangeFilter {
 export const BY_MANAGERS = '-';
 
 export function fits(
-  change: Change,
-  { by, verb, task, node, handler, types }: ChangeFilter,
+  change: Event,
+  { actor, action, task, node, handler, types }: ChangeFilter,
 ): boolean {
   const { kind, id } = change;
-  if (by !== undefined && (change.by ?? BY_MANAGERS) !== by) return false;
-  if (verb !== undefined && change.verb !== verb) return false;
+  if (actor !== undefined && (change.actor ?? BY_MANAGERS) !== actor) return false;
+  if (action !== undefined && change.action !== action) return false;
   if (task !== undefined && (kind !== 'task' || id !== task)) return false;
   if (node !== undefined && change.node !== node && (kind !== 'node' || id !== node)) return false;
   if (handler !== undefined && change.handler !== handler) return false;
-  return types === undefined || types.includes(kind) || types.includes(typeOf(change));
+  return types === undefined || types.includes(kind) || types.includes(getEventType(change));
 }
 
 /**
@@ -39,11 +39,11 @@ export function fits(
  */
 export function packMayMatch(
   pack: Uint8Array,
-  { by, verb, task, node, handler }: ChangeFilter,
+  { actor, action, task, node, handler }: ChangeFilter,
 ): boolean {
   const bytes = asBuffer(pack);
-  const person = by === undefined || by === BY_MANAGERS || by.includes(' ') ? undefined : by;
-  for (const text of [person, verb, task, node, handler])
+  const person = actor === undefined || actor === BY_MANAGERS || actor.includes(' ') ? undefined : actor;
+  for (const text of [person, action, task, node, handler])
     if (text !== undefined && !bytes.includes(text)) return false;
   return true;
 }
@@ -52,14 +52,14 @@ export function packMayMatch(
 export const changePackAt = (log: ChangeLog, revision: number, lookup: FinishedLookup): number =>
   lastPackWhere(log, lookup, (head) => head.revision <= revision);
 
-/** A position before all changes since `atMs`, and after most older ones. */
+/** A position before all changes since `at`, and after most older ones. */
 export function positionSince(
   log: ChangeLog,
   atMs: ClusterTime,
   lookup: FinishedLookup,
-): ChangePosition {
+): EventPosition {
   const pack = log.pack(
-    lastPackWhere(log, lookup, (head) => head.atMs < atMs),
+    lastPackWhere(log, lookup, (head) => head.at < atMs),
     lookup,
   );
   return pack === null ? log.begin : headOfChanges(pack).end;
@@ -90,14 +90,14 @@ export class ChangeTail {
   readonly log: ChangeLog;
   readonly #lookup: FinishedLookup;
   readonly #filter: ChangeFilter;
-  #position: ChangePosition;
+  #position: EventPosition;
   #pack: number;
   /** Decodes packs that the log does not share. */
   #reader = new ChangeReader();
   /** How many changes of a shared pack were read. */
   #read = 0;
 
-  constructor(log: ChangeLog, from: ChangePosition, filter: ChangeFilter, lookup: FinishedLookup) {
+  constructor(log: ChangeLog, from: EventPosition, filter: ChangeFilter, lookup: FinishedLookup) {
     this.log = log;
     this.#lookup = lookup;
     this.#filter = filter;
@@ -106,7 +106,7 @@ export class ChangeTail {
   }
 
   /** The position of the next change to read. */
-  get position(): ChangePosition {
+  get position(): EventPosition {
     return this.#position;
   }
 
@@ -121,7 +121,7 @@ export class ChangeTail {
   }
 
   /** Reads at most `max` changes, and returns those that match. */
-  next(max: number): Change[] {
+  next(max: number): Event[] {
     const { log } = this;
     // The current pack was read and has been deleted since.
     if (this.#pack < log.first)
@@ -139,7 +139,7 @@ export class ChangeTail {
     );
     const last = read.at(-1);
     if (last !== undefined && !isBefore(last, this.#position))
-      this.#position = { revision: last.revision, place: last.place + 1 };
+      this.#position = { revision: last.revision, index: last.index + 1 };
     if (read.length < max && isComplete) {
       this.#enter(this.#pack + 1);
       // Needed if the pack was skipped.

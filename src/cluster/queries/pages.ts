@@ -36,8 +36,8 @@ export const ANY_TASK: TaskFilter = {
   text: null,
 };
 
-export const timeOfTask = ({ finishedAtMs, submittedAtMs }: Task): ClusterTime =>
-  finishedAtMs ?? submittedAtMs;
+export const timeOfTask = ({ finishedAt, submittedAt }: Task): ClusterTime =>
+  finishedAt ?? submittedAt;
 
 export function matches(filter: TaskFilter, task: Task): boolean {
   const { state, nodeId, handler, key, label, text } = filter;

@@ -9,7 +9,7 @@ import {
   NO_DEVICES,
   NO_SECRETS,
   type Node,
-  NODE_OFFER,
+  NODE_SPEC,
   omitTimeOptions,
   type Resources,
   type Run,
@@ -18,7 +18,7 @@ import {
   type StoredRun,
   type Task,
   TASK_OPTIONS,
-  type TaskLife,
+  type TaskStatus,
   type TaskOptions,
   type TaskSpec,
   type TimeOption,
@@ -79,11 +79,11 @@ export class LazyHandlerRun {
   }
 }
 
-type LifeView = Omit<TaskLife, 'finishedSeq'>;
+type LifeView = Omit<TaskStatus, 'finishedSeq'>;
 export interface TaskView extends TaskOptions, LifeView {
   id: string;
   run: Run;
-  submittedAtMs: ClusterTime;
+  submittedAt: ClusterTime;
   revision: number;
   submittedRevision: number;
 }
@@ -91,14 +91,14 @@ export interface TaskView extends TaskOptions, LifeView {
 const { finishedSeq: _, ...SHOWN } = NEW_TASK;
 
 export function taskView(task: Task): TaskView {
-  const { spec, submittedAtMs, revision, submittedRevision } = task;
+  const { spec, submittedAt, revision, submittedRevision } = task;
   return {
     id: spec.id,
     run: runView(spec.run),
     ...fieldsOf<TaskOptions>(TASK_OPTIONS, spec),
     ...fieldsOf<LifeView>(SHOWN, task),
     attempts: task.attempts.map((attempt) => ({ ...attempt })),
-    submittedAtMs,
+    submittedAt,
     revision,
     submittedRevision,
   };
@@ -124,11 +124,11 @@ export function nodeView(node: NodeEntry): NodeView {
     assigned,
     incarnation,
     session,
-    registeredAtMs,
-    changedAtMs,
+    registeredAt,
+    updatedAt,
     revision,
   } = node;
-  const offer = fieldsOf(NODE_OFFER, node);
+  const offer = fieldsOf(NODE_SPEC, node);
   return {
     id,
     state,
@@ -138,8 +138,8 @@ export function nodeView(node: NodeEntry): NodeView {
     tasks: assigned.size,
     incarnation,
     session,
-    registeredAtMs,
-    changedAtMs,
+    registeredAt,
+    updatedAt,
     revision,
   };
 }

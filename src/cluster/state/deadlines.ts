@@ -5,14 +5,14 @@ import type { TaskId } from '../../model/ids.js';
 import type { Attempt, Task } from '../../model/model.js';
 
 interface Due {
-  readonly atMs: ClusterTime;
+  readonly at: ClusterTime;
   readonly queuedSeq: number;
   readonly id: TaskId;
   index: number;
 }
 
 const soonerFirst = (a: Due, b: Due): boolean =>
-  a.atMs < b.atMs || (a.atMs === b.atMs && a.queuedSeq < b.queuedSeq);
+  a.at < b.at || (a.at === b.at && a.queuedSeq < b.queuedSeq);
 
 /**
  * Alive tasks that must begin or end by a time, the soonest first. Holds ids rather than tasks,
@@ -28,12 +28,12 @@ export class Deadlines {
     return this.#byId.size;
   }
 
-  get first(): { readonly atMs: ClusterTime; readonly id: TaskId } | undefined {
+  get first(): { readonly at: ClusterTime; readonly id: TaskId } | undefined {
     return this.#heap.first;
   }
 
   atMsOf(id: TaskId): ClusterTime | null {
-    return this.#byId.get(id)?.atMs ?? null;
+    return this.#byId.get(id)?.at ?? null;
   }
 
   /**
@@ -41,24 +41,24 @@ export class Deadlines {
    * take two comparisons.
    */
   follow(task: Task): void {
-    if (task.spec.startBefore === 0 && task.spec.endBefore === 0) return;
+    if (task.spec.startDeadline === 0 && task.spec.deadline === 0) return;
     const { spec, queuedSeq } = task;
     const next = nextDeadline(task);
     const known = this.#byId.get(spec.id);
-    if (known?.atMs === next?.atMs) return;
+    if (known?.at === next?.at) return;
     if (known !== undefined) this.#heap.remove(known.index);
     if (next === null) {
       this.#byId.delete(spec.id);
       return;
     }
-    const due: Due = { atMs: next.atMs, queuedSeq, id: spec.id, index: -1 };
+    const due: Due = { at: next.at, queuedSeq, id: spec.id, index: -1 };
     this.#byId.set(spec.id, due);
     this.#heap.push(due);
   }
 
   /** Removes a task that has finished. */
   leave({ spec }: Task): void {
-    if (spec.startBefore === 0 && spec.endBefore === 0) return;
+    if (spec.startDeadline === 0 && spec.deadline === 0) return;
     const known = this.#byId.get(spec.id);
     if (known === undefined) return;
     this.#heap.remove(known.index);
@@ -69,20 +69,20 @@ export class Deadlines {
 /** The next deadline of a task in its current state, or null. */
 export function nextDeadline(
   task: Task,
-): { readonly atMs: ClusterTime; readonly deadline: Deadline } | null {
-  const { startBefore, endBefore } = task.spec;
-  const mustBegin = startBefore !== 0 && task.state === 'pending' && !task.attempts.some(hasBegun);
-  if (mustBegin && (endBefore === 0 || startBefore <= endBefore))
-    return { atMs: startBefore, deadline: 'startBefore' };
-  return endBefore === 0 ? null : { atMs: endBefore, deadline: 'endBefore' };
+): { readonly at: ClusterTime; readonly deadline: Deadline } | null {
+  const { startDeadline, deadline } = task.spec;
+  const mustBegin = startDeadline !== 0 && task.state === 'pending' && !task.attempts.some(hasBegun);
+  if (mustBegin && (deadline === 0 || startDeadline <= deadline))
+    return { at: startDeadline, deadline: 'startDeadline' };
+  return deadline === 0 ? null : { at: deadline, deadline: 'deadline' };
 }
 
 /**
- * Without startedAtMs an attempt may still have begun: the worker of a short one reports only its
+ * Without startedAt an attempt may still have begun: the worker of a short one reports only its
  * end.
  */
-const hasBegun = ({ startedAtMs, end }: Attempt): boolean =>
-  startedAtMs !== null || (end !== null && end !== 'lost' && end !== 'returned');
+const hasBegun = ({ startedAt, outcome }: Attempt): boolean =>
+  startedAt !== null || (outcome !== null && outcome !== 'lost' && outcome !== 'released');
 
 export const isOverdue = (task: Task, nowMs: ClusterTime): boolean =>
-  (nextDeadline(task)?.atMs ?? Number.POSITIVE_INFINITY) <= nowMs;
+  (nextDeadline(task)?.at ?? Number.POSITIVE_INFINITY) <= nowMs;

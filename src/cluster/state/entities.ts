@@ -2,7 +2,7 @@ import { fieldsOf } from '../codec/fields.js';
 import * as codec from '../codec/records.js';
 import type { KeyRange, StateChange } from '../codec/records.js';
 import { invariant } from '../../model/invariant.js';
-import { NEW_TASK, type Task, type TaskLife } from '../../model/model.js';
+import { NEW_TASK, type Task, type TaskStatus } from '../../model/model.js';
 import { completeSchedule } from '../../model/schedule.js';
 import { entryOf, newNode } from './entries.js';
 import { restoreFinished, takeFinished } from './finished.js';
@@ -40,7 +40,7 @@ const onlyKey = (key: string): KeyRange => ({ gte: key, lt: `${key}/` });
 export const ENTITY_KINDS: readonly EntityKind[] = [
   singleton(codec.ACCESS_KEY, 'access', {
     encode: ({ access }) =>
-      access.tokens.size + access.authorities.length === 0 && access.recoveryKey === null
+      access.tokens.size + access.cas.length === 0 && access.recoveryKey === null
         ? null
         : codec.encodeAccess({ ...access, tokens: [...access.tokens.values()] }),
     load({ access }, value) {
@@ -76,7 +76,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
         state.changes.takenRevision = state.revision;
         // No event was recorded yet.
         if (state.history.all.last === 1)
-          state.history.all.beginAt({ revision: state.revision + 1, place: 0 });
+          state.history.all.beginAt({ revision: state.revision + 1, index: 0 });
       },
     }),
   },
@@ -227,7 +227,7 @@ function taskLoader(state: ClusterState): Loader {
 
 function loadTask(state: ClusterState, stored: Task): TaskEntry {
   const task = entryOf(stored, joinRequirement(state.queues, stored.spec));
-  Object.assign(task, fieldsOf<TaskLife>(NEW_TASK, stored));
+  Object.assign(task, fieldsOf<TaskStatus>(NEW_TASK, stored));
   task.revision = stored.revision;
   state.tasks.restore(task);
   state.deadlines.follow(task);

@@ -4,7 +4,7 @@ import type { ClusterTime } from '../../model/time.js';
 import {
   BLANK_TASK,
   type Node,
-  NODE_OFFER,
+  NODE_SPEC,
   type NodeState,
   PLACEMENT_OPTIONS,
   type PlacementOptions,
@@ -145,7 +145,7 @@ export function newTask(
   return {
     ...BLANK_ENTRY,
     spec,
-    submittedAtMs: atMs,
+    submittedAt: atMs,
     submittedRevision: index,
     revision: index,
     queuedSeq,
@@ -162,7 +162,7 @@ export function entryOf(stored: Task, requirement: Requirement): TaskEntry {
     idHash(spec.id),
     requirement,
     stored.queuedSeq,
-    stored.submittedAtMs,
+    stored.submittedAt,
     stored.submittedRevision,
   );
   task.noted = stored.state;
@@ -198,14 +198,14 @@ export const newNode = (node: Node, noted: NodeState | null): NodeEntry => ({
   noted,
 });
 const BLANK_NODE: NodeEntry = {
-  ...NODE_OFFER,
+  ...NODE_SPEC,
   id: '' as NodeId,
   state: 'ready',
   draining: false,
   incarnation: '',
   session: 0 as Session,
-  registeredAtMs: 0,
-  changedAtMs: 0,
+  registeredAt: 0,
+  updatedAt: 0,
   revision: 0 as Revision,
   used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
   usedDevices: new Map(),

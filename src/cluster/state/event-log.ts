@@ -2,7 +2,7 @@ import { ChangeReader, headOfChanges } from '../codec/event-reader.js';
 import { ChangeWriter } from '../codec/event-writer.js';
 import { type ChangeLogNumbers, changesKey } from '../codec/records.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { Change, ChangePosition } from '../../model/event.js';
+import type { Event, EventPosition } from '../../model/event.js';
 import { invariant } from '../../model/invariant.js';
 import type { FinishedLookup } from './finished.js';
 
@@ -27,7 +27,7 @@ const SMALL_BYTES = 4 << 10;
 interface SharedPack {
   readonly pack: number;
   readonly reader: ChangeReader;
-  readonly changes: Change[];
+  readonly changes: Event[];
 }
 
 interface Unread {
@@ -49,9 +49,9 @@ export class ChangeLog {
   #open = 1;
   /** The size of all closed packs. */
   #bytes = 0;
-  #begin: ChangePosition = { revision: 0, place: 0 };
+  #begin: EventPosition = { revision: 0, index: 0 };
   /** The position after the last change in a closed pack. */
-  #end: ChangePosition = { revision: 0, place: 0 };
+  #end: EventPosition = { revision: 0, index: 0 };
   /** How much of the open pack the last take wrote. */
   #takenBytes = 0;
   /** Closed packs that may not be readable on disk yet. */
@@ -78,18 +78,18 @@ export class ChangeLog {
   }
 
   /** Starts an empty log at this position. */
-  beginAt(begin: ChangePosition): void {
+  beginAt(begin: EventPosition): void {
     this.#begin = begin;
     this.#end = begin;
   }
 
   /** Changes before this position are not in the log. */
-  get begin(): ChangePosition {
+  get begin(): EventPosition {
     return this.#begin;
   }
 
   /** The position after the last change. */
-  get end(): ChangePosition {
+  get end(): EventPosition {
     return this.writer.length > 0 ? this.writer.end : this.#end;
   }
 
@@ -144,7 +144,7 @@ export class ChangeLog {
    * else null. PERF: all readers get the same objects, so they can cache what they derive from
    * them.
    */
-  shared(number: number): readonly Change[] | null {
+  shared(number: number): readonly Event[] | null {
     if (number !== this.#open)
       return this.#previousShared?.pack === number ? this.#previousShared.changes : null;
     this.#openShared ??= { pack: number, reader: new ChangeReader(), changes: [] };
@@ -167,7 +167,7 @@ export class ChangeLog {
     // The oldest pack ends where the next one begins.
     while (this.#first + 1 < this.#open) {
       const next = headOfChanges(this.pack(this.#first + 1, lookup) as Uint8Array);
-      if (this.#bytes <= this.#retention.bytesMax && next.atMs + this.#retention.ageMs > nowMs)
+      if (this.#bytes <= this.#retention.bytesMax && next.at + this.#retention.ageMs > nowMs)
         return;
       this.#bytes -= (this.pack(this.#first, lookup) as Uint8Array).length;
       this.#begin = next.end;

@@ -6,7 +6,7 @@ import {
   PEOPLE_PREFIX,
   RECORD_PREFIX,
 } from '../codec/records.js';
-import { ANYBODY_NAME, isPerson } from '../../model/event.js';
+import { ANONYMOUS_ACTOR, isUserActor } from '../../model/event.js';
 import type { Command } from '../../model/command.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Revision } from '../../model/ids.js';
@@ -70,7 +70,7 @@ export class History {
    * Called after a command. Records it if a person sent it and it changed nothing that has a state.
    */
   done(command: Command): void {
-    if (command.by === undefined || this.#lastCommand === command) return;
+    if (command.actor === undefined || this.#lastCommand === command) return;
     const { kind, id } = subjectOf(command);
     this.other(kind, id, null, null);
   }
@@ -134,8 +134,8 @@ export class History {
       this.#lastCommand = command;
       this.#by = command === null ? null : byOf(command);
       this.#verb =
-        command === null ? DEADLINE : command.type === 'note' ? command.verb : command.type;
-      this.#byPerson = command?.by !== undefined && isPerson(command.by);
+        command === null ? DEADLINE : command.type === 'note' ? command.action : command.type;
+      this.#byPerson = command?.actor !== undefined && isUserActor(command.actor);
     }
     const place = this.#place++;
     this.#writeHead(this.all, place);
@@ -159,10 +159,10 @@ function nodeOf({ state, attempts }: TaskEntry, before: TaskState | null): strin
 }
 
 function byOf(command: Command): string | null {
-  if (command.by !== undefined) return command.by;
+  if (command.actor !== undefined) return command.actor;
   switch (command.type) {
     case 'submit':
-      return command.task.submittedBy === '' ? ANYBODY_NAME : command.task.submittedBy;
+      return command.task.submittedBy === '' ? ANONYMOUS_ACTOR : command.task.submittedBy;
     case 'report':
     case 'registerNode':
       return WORKER_OF_NODE;

@@ -15,7 +15,7 @@ export class NewPack implements FinishedHeader {
   readonly head: PackHead;
   readonly ids: TaskId[] = [];
   readonly states: TaskState[] = [];
-  readonly finishedAtMs: ClusterTime[] = [];
+  readonly finishedAt: ClusterTime[] = [];
   /** The first `#length` bytes are the tasks, each followed by a line feed. */
   #bytes = Buffer.allocUnsafeSlow(PACK_BYTES + (4 << 10));
   #length = 0;
@@ -43,7 +43,7 @@ export class NewPack implements FinishedHeader {
     this.#length += this.#bytes.write(line, this.#length);
     this.ids.push(task.spec.id);
     this.states.push(task.state);
-    this.finishedAtMs.push(task.finishedAtMs as ClusterTime);
+    this.finishedAt.push(task.finishedAt as ClusterTime);
     addToHead(this.head, task);
   }
 

@@ -47,7 +47,7 @@ export const newFinished = (): Finished => ({
 export function addFinished(finished: Finished, task: Task): void {
   let pack = finished.unwritten.at(-1);
   if (pack === undefined || pack.full) {
-    pack = new NewPack(newHead(task.finishedSeq, task.finishedAtMs as ClusterTime));
+    pack = new NewPack(newHead(task.finishedSeq, task.finishedAt as ClusterTime));
     finished.unwritten.push(pack);
     finished.heads.push(pack.head);
     finished.unread.set(pack.first, pack);

@@ -95,15 +95,15 @@ export function addDevices(
  * Whether the node's worker can run this. A worker that did not declare its abilities is assumed to
  * run everything.
  */
-export function canRun({ runs }: NodeEntry, run: RunKind): boolean {
-  if (runs === null) return true;
+export function canRun({ capabilities }: NodeEntry, run: RunKind): boolean {
+  if (capabilities === null) return true;
   switch (run.type) {
     case 'exec':
-      return runs.programs;
+      return capabilities.programs;
     case 'container':
-      return runs.containers === true;
+      return capabilities.containers === true;
     case 'handler':
-      return runs.handlers.includes(run.name);
+      return capabilities.handlers.includes(run.name);
   }
 }
 
@@ -128,9 +128,9 @@ export function mayRun(node: NodeEntry, needs: Needs): boolean {
 export function aloneOn({ assigned }: NodeEntry, nowMs: ClusterTime): TaskEntry | null {
   if (assigned.size !== 1) return null;
   const task = assigned.values().next().value as TaskEntry;
-  return task.aloneUntilMs > nowMs ? task : null;
+  return task.quarantinedUntil > nowMs ? task : null;
 }
 
 /** Whether the task may run beside the tasks of the node. */
-export const mayJoin = (node: NodeEntry, { aloneUntilMs }: Task, nowMs: ClusterTime): boolean =>
-  aloneUntilMs > nowMs ? node.assigned.size === 0 : aloneOn(node, nowMs) === null;
+export const mayJoin = (node: NodeEntry, { quarantinedUntil }: Task, nowMs: ClusterTime): boolean =>
+  quarantinedUntil > nowMs ? node.assigned.size === 0 : aloneOn(node, nowMs) === null;

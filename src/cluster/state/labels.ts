@@ -25,9 +25,9 @@ const HANDLER = '\0handler';
 const ANY_HANDLER = '\0any';
 
 /** The pairs of label and value that the index has for a node. */
-export function indexedPairs({ labels, runs }: NodeEntry): [label: string, value: string][] {
+export function indexedPairs({ labels, capabilities }: NodeEntry): [label: string, value: string][] {
   const places: [string, string][] = Object.entries(labels);
-  for (const name of runs === null ? [ANY_HANDLER] : runs.handlers) places.push([HANDLER, name]);
+  for (const name of capabilities === null ? [ANY_HANDLER] : capabilities.handlers) places.push([HANDLER, name]);
   return places;
 }
 

@@ -41,13 +41,13 @@ export const newHead = (first: number, fromMs: ClusterTime): PackHead => ({
   marks: [],
 });
 
-export function headOf({ first, states, finishedAtMs, marks }: FinishedHeader): PackHead {
+export function headOf({ first, states, finishedAt, marks }: FinishedHeader): PackHead {
   let bits = 0;
   for (const state of states) bits |= BITS[state] ?? 0;
   return {
     first,
-    fromMs: finishedAtMs[0] ?? 0,
-    untilMs: finishedAtMs.at(-1) ?? 0,
+    fromMs: finishedAt[0] ?? 0,
+    untilMs: finishedAt.at(-1) ?? 0,
     states: bits,
     marks: marks === null ? null : [...marks],
   };
@@ -56,9 +56,9 @@ export function headOf({ first, states, finishedAtMs, marks }: FinishedHeader): 
 /** PERF: consecutive tasks usually have the same handler, so its hash is cached. */
 let cached = { name: '', mark: handlerMark('') };
 
-export function addToHead(head: PackHead, { state, finishedAtMs, spec }: Task): void {
+export function addToHead(head: PackHead, { state, finishedAt, spec }: Task): void {
   const { run, unique, labels } = spec;
-  head.untilMs = finishedAtMs as ClusterTime;
+  head.untilMs = finishedAt as ClusterTime;
   head.states |= BITS[state] ?? 0;
   if (run.type === 'handler') {
     if (cached.name !== run.name) cached = { name: run.name, mark: handlerMark(run.name) };

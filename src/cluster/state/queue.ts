@@ -15,22 +15,22 @@ import { nonDefaultFields, sameFields } from '../codec/fields.js';
 
 export const olderFirst = (a: Task, b: Task): boolean => a.queuedSeq < b.queuedSeq;
 const dueFirst = (a: TaskEntry, b: TaskEntry): boolean =>
-  dueAtMs(a) < dueAtMs(b) || (dueAtMs(a) === dueAtMs(b) && a.queuedSeq < b.queuedSeq);
+  dueAt(a) < dueAt(b) || (dueAt(a) === dueAt(b) && a.queuedSeq < b.queuedSeq);
 
 const trustedFirst = (a: TaskEntry, b: TaskEntry): boolean =>
-  a.aloneUntilMs < b.aloneUntilMs || (a.aloneUntilMs === b.aloneUntilMs && olderFirst(a, b));
+  a.quarantinedUntil < b.quarantinedUntil || (a.quarantinedUntil === b.quarantinedUntil && olderFirst(a, b));
 
 /** The time of the cluster before which a pending task is not placed. */
-export const dueAtMs = ({ spec, submittedAtMs, backoffUntilMs }: Task): ClusterTime =>
-  Math.max(spec.notBefore, spec.delay === 0 ? 0 : submittedAtMs + spec.delay, backoffUntilMs);
+export const dueAt = ({ spec, submittedAt, backoffUntil }: Task): ClusterTime =>
+  Math.max(spec.runAt, spec.delay === 0 ? 0 : submittedAt + spec.delay, backoffUntil);
 
 /** Since when a pending task has been waiting for a node. */
 export const waitsSinceMs = (task: Task): ClusterTime =>
   Math.max(
-    dueAtMs(task),
-    task.submittedAtMs,
-    task.retriedAtMs,
-    task.attempts[task.attempts.length - 1]?.endedAtMs ?? 0,
+    dueAt(task),
+    task.submittedAt,
+    task.retriedAt,
+    task.attempts[task.attempts.length - 1]?.finishedAt ?? 0,
   );
 
 /** A heap that keeps the heapIndex of its tasks. A task is in at most one heap. */
@@ -109,12 +109,12 @@ export function leaveRequirement(queues: Queues, requirement: Requirement): void
  * placed now.
  */
 export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): boolean {
-  if (dueAtMs(task) > nowMs) {
+  if (dueAt(task) > nowMs) {
     task.queued = 'delayed';
     queues.delayed.push(task);
     return false;
   }
-  if (task.aloneUntilMs > nowMs) {
+  if (task.quarantinedUntil > nowMs) {
     task.queued = 'alone';
     queues.alone.push(task);
     return true;
@@ -170,7 +170,7 @@ export const RELEASED_PER_BLOCK_MAX = 10_000;
 export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
   let any = false;
   const isDue = (task: TaskEntry | undefined): task is TaskEntry =>
-    task !== undefined && dueAtMs(task) <= nowMs;
+    task !== undefined && dueAt(task) <= nowMs;
   let left = RELEASED_PER_BLOCK_MAX;
   for (
     let task = queues.delayed.first;
@@ -184,7 +184,7 @@ export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
   queues.behind = isDue(queues.delayed.first);
   for (
     let task = queues.alone.first;
-    task !== undefined && task.aloneUntilMs <= nowMs;
+    task !== undefined && task.quarantinedUntil <= nowMs;
     task = queues.alone.first
   ) {
     queues.alone.remove(task.heapIndex);

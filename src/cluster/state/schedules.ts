@@ -18,9 +18,9 @@ const soonerFirst = (a: Entry, b: Entry): boolean =>
   a.wakeMs < b.wakeMs || (a.wakeMs === b.wakeMs && a.schedule.id < b.schedule.id);
 
 /** When the leader must next act on a schedule. */
-const wakeMsOf = ({ paused, dueAtMs, overAtMs }: Schedule): number => {
-  if (overAtMs !== null) return overAtMs + OVER_KEPT_MS;
-  return paused || dueAtMs === null ? Number.POSITIVE_INFINITY : dueAtMs;
+const wakeMsOf = ({ paused, dueAt, exhaustedAt }: Schedule): number => {
+  if (exhaustedAt !== null) return exhaustedAt + OVER_KEPT_MS;
+  return paused || dueAt === null ? Number.POSITIVE_INFINITY : dueAt;
 };
 
 const newHeap = (): Heap<Entry> =>
@@ -75,8 +75,8 @@ export class Schedules {
     yield* dueIn(this.#byDate, dateMs);
   }
 
-  #heapOf({ timetable, overAtMs }: Schedule): Heap<Entry> {
-    return timetable.type === 'every' || overAtMs !== null ? this.#byTime : this.#byDate;
+  #heapOf({ trigger, exhaustedAt }: Schedule): Heap<Entry> {
+    return trigger.type === 'every' || exhaustedAt !== null ? this.#byTime : this.#byDate;
   }
 
   #drop(id: ScheduleId): void {

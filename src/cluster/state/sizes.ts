@@ -1,4 +1,4 @@
-import type { Attempt, KeptKey, NodeOffer, StoredRun, Task, TaskSpec } from '../../model/model.js';
+import type { Attempt, RetainedKey, NodeSpec, StoredRun, Task, TaskSpec } from '../../model/model.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 
 /*
@@ -55,18 +55,18 @@ export function specBytes(spec: TaskSpec): number {
     spec.submittedBy.length +
     runBytes(spec.run) +
     valueBytes(spec.labels) +
-    valueBytes(spec.finalExitCodes);
+    valueBytes(spec.nonRetryableExitCodes);
   // The key of its scheduling class repeats these.
   bytes += 2 * (valueBytes(spec.constraints) + valueBytes(spec.devices) + valueBytes(spec.secrets));
   if (spec.unique !== null) bytes += ENTRY_BYTES + textBytes(spec.unique.key);
   if (spec.priority !== 0) bytes += ENTRY_BYTES;
-  if (spec.startBefore !== 0 || spec.endBefore !== 0) bytes += ENTRY_BYTES;
+  if (spec.startDeadline !== 0 || spec.deadline !== 0) bytes += ENTRY_BYTES;
   return bytes;
 }
 
 /** An attempt counts from its end. */
-export const attemptBytes = ({ end, nodeId, reason }: Attempt): number =>
-  end === null ? 0 : ENTRY_BYTES + nodeId.length + valueBytes(reason);
+export const attemptBytes = ({ outcome, nodeId, reason }: Attempt): number =>
+  outcome === null ? 0 : ENTRY_BYTES + nodeId.length + valueBytes(reason);
 
 export function taskBytes({ spec, attempts }: Task): number {
   let bytes = specBytes(spec);
@@ -75,17 +75,17 @@ export function taskBytes({ spec, attempts }: Task): number {
 }
 
 /** Less than the task that held the key, so finishing a task always frees space. */
-export const keptKeyBytes = ({ key, taskId }: KeptKey): number =>
+export const keptKeyBytes = ({ key, taskId }: RetainedKey): number =>
   2 * ENTRY_BYTES + taskId.length + textBytes(key);
 
-export const scheduleBytes = ({ id, timetable, task }: ScheduleSpec): number =>
-  SCHEDULE_BYTES + id.length + valueBytes(timetable) + specBytes(task);
+export const scheduleBytes = ({ id, trigger, task }: ScheduleSpec): number =>
+  SCHEDULE_BYTES + id.length + valueBytes(trigger) + specBytes(task);
 
-export function nodeBytes({ labels, runs, devices, secrets, metrics }: NodeOffer): number {
-  const indexed = Object.keys(labels).length + (runs?.handlers.length ?? 0);
+export function nodeBytes({ labels, capabilities, devices, secrets, metrics }: NodeSpec): number {
+  const indexed = Object.keys(labels).length + (capabilities?.handlers.length ?? 0);
   return (
     NODE_BYTES +
     indexed * ENTRY_BYTES +
-    valueBytes([labels, runs?.handlers, devices, secrets, metrics])
+    valueBytes([labels, capabilities?.handlers, devices, secrets, metrics])
   );
 }

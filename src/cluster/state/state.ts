@@ -1,8 +1,8 @@
-import type { Authority, NodeOwner, Token } from '../../model/access.js';
+import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
 import type { Outcome } from '../../model/command.js';
 import type { Retention } from './event-log.js';
 import { Deadlines } from './deadlines.js';
-import type { Stretch } from '../../model/dates.js';
+import type { ClockSegment } from '../../model/dates.js';
 import type { LabelIndex, NodeEntry, Queues } from './entries.js';
 import { type Finished, type FinishedLookup, newFinished } from './finished.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -34,10 +34,10 @@ export type { FinishedLookup } from './finished.js';
  */
 export interface ClusterState {
   revision: Revision;
-  /** The cluster's time: the `atMs` of the last block. Never decreases. */
+  /** The cluster's time: the `at` of the last block. Never decreases. */
   nowMs: ClusterTime;
   /** Converts times of the state to dates (model/dates.ts). */
-  readonly stretches: Stretch[];
+  readonly stretches: ClockSegment[];
   /** Limits what may be written to the log (model/versions.ts). */
   version: ClusterVersion;
   settings: ClusterSettings;
@@ -74,7 +74,7 @@ export interface Access {
    * Authorities whose certificates are trusted. The last one signs new certificates. Empty if the
    * cluster does not manage its own TLS.
    */
-  readonly authorities: Authority[];
+  readonly cas: CertificateAuthority[];
   /**
    * The public key with which backups encrypt the certificate authorities
    * (src/manager/keys/recovery-key.ts), or null if backups omit them.
@@ -123,8 +123,8 @@ export type ClusterEvent =
       readonly type: 'started';
       readonly taskId: TaskId;
       readonly epoch: Epoch;
-      readonly timeoutMs: number;
-      readonly graceMs: number;
+      readonly timeout: number;
+      readonly stopTimeout: number;
     }
   /**
    * `handler` is null for a program. `ranMs` is how long the last attempt ran, or null if the task
@@ -173,7 +173,7 @@ export function newState(hotTasks?: number, kept?: Retention): ClusterState {
     tasks: new TaskStore(() => state.queuedSeq, hotTasks),
     nodes: new Map(),
     labels: new Map(),
-    access: { tokens: new Map(), nodeOwners: new Map(), authorities: [], recoveryKey: null },
+    access: { tokens: new Map(), nodeOwners: new Map(), cas: [], recoveryKey: null },
     counts: { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 },
     queues: newQueues(),
     deadlines: new Deadlines(),

@@ -9,7 +9,7 @@ import {
 } from '../codec/records.js';
 import { isUntouched } from '../codec/task-record.js';
 import type { TaskId } from '../../model/ids.js';
-import { ALIVE_PACK_TASKS, type Task } from '../../model/model.js';
+import { TASKS_PER_UNFINISHED_PACK, type Task } from '../../model/model.js';
 import {
   entryOf,
   type Level,
@@ -151,7 +151,7 @@ export class TaskStore {
     if (pack.dirty) this.dirtyCount++;
     else this.markDirty(task);
     if (pack.large) this.#closed.push(pack);
-    if (task.queuedSeq % ALIVE_PACK_TASKS !== ALIVE_PACK_TASKS - 1) return;
+    if (task.queuedSeq % TASKS_PER_UNFINISHED_PACK !== TASKS_PER_UNFINISHED_PACK - 1) return;
     const group = this.#packs.get(groupOf(task.queuedSeq));
     if (group !== undefined) this.#closed.push(group);
   }
@@ -260,7 +260,7 @@ export class TaskStore {
    * long queue.
    */
   #isCold({ first, large, tasks }: TaskPack): boolean {
-    const isOpen = !large && this.#lastSeq() < first + ALIVE_PACK_TASKS - 1;
+    const isOpen = !large && this.#lastSeq() < first + TASKS_PER_UNFINISHED_PACK - 1;
     if (isOpen || tasks.length === 0) return false;
     for (const task of tasks)
       if (

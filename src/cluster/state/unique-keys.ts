@@ -3,7 +3,7 @@ import { Heap } from './heap.js';
 import type { TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import { invariant } from '../../model/invariant.js';
-import { FINISHED, type KeptKey, type Task } from '../../model/model.js';
+import { FINISHED, type RetainedKey, type Task } from '../../model/model.js';
 import { enqueue } from './queue.js';
 import { keptKeyBytes } from './sizes.js';
 
@@ -16,12 +16,12 @@ interface Holder {
   readonly next: { readonly taskId: TaskId; readonly queuedSeq: number } | null;
 }
 
-interface Kept extends KeptKey {
+interface Kept extends RetainedKey {
   index: number;
 }
 
-const soonerFirst = (a: KeptKey, b: KeptKey): boolean =>
-  a.untilMs < b.untilMs || (a.untilMs === b.untilMs && a.queuedSeq < b.queuedSeq);
+const soonerFirst = (a: RetainedKey, b: RetainedKey): boolean =>
+  a.expiresAt < b.expiresAt || (a.expiresAt === b.expiresAt && a.queuedSeq < b.queuedSeq);
 
 /**
  * Enqueues a pending task, unless another one with its key must end first. Returns whether it may
@@ -47,7 +47,7 @@ export class Uniques {
     kept.index = index;
   });
   /** Records of kept keys to write or, with null, to delete, by queuedSeq. */
-  readonly changes = new Map<number, KeptKey | null>();
+  readonly changes = new Map<number, RetainedKey | null>();
   /** The size of all kept keys. */
   keptBytes = 0;
 
@@ -55,7 +55,7 @@ export class Uniques {
     return this.#holders.size;
   }
 
-  get kept(): readonly KeptKey[] {
+  get kept(): readonly RetainedKey[] {
     return this.#kept.items;
   }
 
@@ -63,9 +63,9 @@ export class Uniques {
   holderOf(
     key: string,
     nowMs: ClusterTime,
-  ): { readonly taskId: TaskId; readonly kept: KeptKey | null } | null {
+  ): { readonly taskId: TaskId; readonly kept: RetainedKey | null } | null {
     const holder = this.#holders.get(key);
-    return holder === undefined || (holder.kept !== null && holder.kept.untilMs <= nowMs)
+    return holder === undefined || (holder.kept !== null && holder.kept.expiresAt <= nowMs)
       ? null
       : holder;
   }
@@ -113,7 +113,7 @@ export class Uniques {
 
   /** Called when a task has ended. Returns the task that has waited for its key, or null. */
   leave(
-    { spec, submittedAtMs, state, submittedRevision, queuedSeq }: Task,
+    { spec, submittedAt, state, submittedRevision, queuedSeq }: Task,
     nowMs: ClusterTime,
   ): TaskId | null {
     const { unique, id } = spec;
@@ -135,14 +135,14 @@ export class Uniques {
       this.#holders.set(key, { ...next, kept: null, next: null });
       return next.taskId;
     }
-    const untilMs = submittedAtMs + unique.for;
-    if (untilMs > nowMs)
-      this.keep({ key, untilMs, taskId: id, queuedSeq, state, submittedRevision });
+    const expiresAt = submittedAt + unique.ttl;
+    if (expiresAt > nowMs)
+      this.keep({ key, expiresAt, taskId: id, queuedSeq, state, submittedRevision });
     else this.#holders.delete(key);
     return null;
   }
 
-  keep(kept: KeptKey): void {
+  keep(kept: RetainedKey): void {
     const item: Kept = { ...kept, index: -1 };
     this.#holders.set(kept.key, {
       taskId: kept.taskId,
@@ -159,7 +159,7 @@ export class Uniques {
   forgetOver(nowMs: ClusterTime, most: number): void {
     for (
       let left = most, first = this.#kept.first;
-      left > 0 && first !== undefined && first.untilMs <= nowMs;
+      left > 0 && first !== undefined && first.expiresAt <= nowMs;
       left--, first = this.#kept.first
     ) {
       this.#free(first.key, this.#holders.get(first.key) as Holder);

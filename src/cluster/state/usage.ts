@@ -1,6 +1,6 @@
 import type { Outcome } from '../../model/command.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
-import { stateLimitOf } from '../../model/settings.js';
+import { getStateLimit } from '../../model/settings.js';
 import { SCHEDULING_CLASS_BYTES, specBytes, TASK_BYTES } from './sizes.js';
 import type { ClusterState } from './state.js';
 
@@ -25,7 +25,7 @@ export const backlogBytes = ({ usage, tasks }: ClusterState): number =>
 
 /** Nodes have a limit of their own, so that workers can join a full cluster to drain it. */
 export const nodeLimitOf = ({ settings }: ClusterState): number =>
-  Math.max(MIN_NODE_LIMIT_BYTES, Math.floor(stateLimitOf(settings) / 4));
+  Math.max(MIN_NODE_LIMIT_BYTES, Math.floor(getStateLimit(settings) / 4));
 
 const check = (
   of: StateFull['of'],
@@ -39,7 +39,7 @@ const check = (
 
 /** Returns null if the state may grow by `bytes`. */
 export const checkSpace = (state: ClusterState, bytes: number): StateFull | null =>
-  check('tasks', stateBytes(state), bytes, stateLimitOf(state.settings));
+  check('tasks', stateBytes(state), bytes, getStateLimit(state.settings));
 
 /** Returns null if the next task of the schedule fits. */
 export const checkRunSpace = (state: ClusterState, { task }: ScheduleSpec): StateFull | null =>

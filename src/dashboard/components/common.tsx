@@ -11,9 +11,9 @@ export const State = ({ of }: { readonly of: string }) => (
   </span>
 );
 
-export const Ago = ({ atMs }: { readonly atMs: number }) => (
-  <time dateTime={new Date(atMs).toISOString()} title={fullTime(atMs)}>
-    {duration(dateMs() - atMs)} ago
+export const Ago = ({ at }: { readonly at: number }) => (
+  <time dateTime={new Date(at).toISOString()} title={fullTime(at)}>
+    {duration(dateMs() - at)} ago
   </time>
 );
 

@@ -21,15 +21,15 @@ const joined = (counts: readonly number[], skip: number): number[] =>
  * Shows ended tasks in bars of five minutes. Failures have their own scale below, so that three
  * among ten thousand are visible.
  */
-export function EndedChart({ ended }: { readonly ended: Overview['ended'] }) {
+export function EndedChart({ finished }: { readonly finished: Overview['finished'] }) {
   const [chosen, setChosen] = useState<number | null>(null);
-  const skip = (JOIN - (Math.round(ended.fromMs / ended.stepMs) % JOIN)) % JOIN;
-  const failed = joined(ended.failed, skip);
-  const succeeded = joined(ended.succeeded, skip);
+  const skip = (JOIN - (Math.round(finished.startAt / finished.stepMs) % JOIN)) % JOIN;
+  const failed = joined(finished.failed, skip);
+  const succeeded = joined(finished.succeeded, skip);
   const most = Math.max(1, ...succeeded);
   const mostFailed = Math.max(1, ...failed);
   const bars = failed.length;
-  const at = (bar: number): number => ended.fromMs + (skip + bar * JOIN) * ended.stepMs;
+  const at = (bar: number): number => finished.startAt + (skip + bar * JOIN) * finished.stepMs;
   const move = (by: number): void =>
     setChosen(Math.min(bars - 1, Math.max(0, (chosen ?? bars) + by)));
   const bar = (counts: readonly number[], max: number, height: number, top: number, name: string) =>

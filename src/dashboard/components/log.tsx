@@ -1,5 +1,5 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
-import type { LogPage, LogPlace } from '../../protocol/log-schemas.js';
+import type { LogPage, LogOffset } from '../../protocol/log-schemas.js';
 import { ask } from '../api.js';
 import { untilSeen } from '../hooks.js';
 import { count } from '../text.js';
@@ -55,7 +55,7 @@ async function read(
   add: (text: string) => void,
   miss: (why: string | null) => void,
 ): Promise<void> {
-  let place: LogPlace = { epoch: 0, from: 0 };
+  let place: LogOffset = { epoch: 0, from: 0 };
   let last = 0;
   while (!signal.aborted) {
     await untilSeen();

@@ -7,7 +7,7 @@ interface Tile {
   readonly id: string;
   readonly state: 'ready' | 'draining' | 'lost';
   readonly tasks: number;
-  readonly filled: number;
+  readonly utilization: number;
 }
 
 /** With more nodes there is no room for names. */
@@ -15,8 +15,8 @@ const NAMED_MAX = 60;
 const STATES = { r: 'ready', d: 'draining', l: 'lost' } as const;
 const byName = new Intl.Collator('en', { numeric: true });
 
-const text = ({ id, state, tasks, filled }: Tile): string =>
-  `${id}: ${state === 'ready' ? '' : `${state}, `}${counted(tasks, 'task')}, ${filled}% full`;
+const text = ({ id, state, tasks, utilization }: Tile): string =>
+  `${id}: ${state === 'ready' ? '' : `${state}, `}${counted(tasks, 'task')}, ${utilization}% full`;
 
 /** Shows each node as a tile, filled by its load. */
 export function NodeField({ nodes }: { readonly nodes: Overview['nodes'] }) {
@@ -25,7 +25,7 @@ export function NodeField({ nodes }: { readonly nodes: Overview['nodes'] }) {
       id,
       state: STATES[nodes.states[at] as keyof typeof STATES],
       tasks: nodes.tasks[at] ?? 0,
-      filled: nodes.filled[at] ?? 0,
+      utilization: nodes.utilization[at] ?? 0,
     }),
   );
   if (tiles.length > NAMED_MAX) return <Canvas tiles={tiles} />;
@@ -36,8 +36,8 @@ export function NodeField({ nodes }: { readonly nodes: Overview['nodes'] }) {
         <li key={tile.id} class={tile.state}>
           <a href={linkTo(['tasks'], { nodeId: tile.id, state: 'running' })} title={text(tile)}>
             <b>{tile.id}</b>
-            <span>{tile.state === 'ready' ? `${tile.filled}%` : tile.state}</span>
-            <i aria-hidden="true" style={{ '--filled': `${tile.filled}%` }} />
+            <span>{tile.state === 'ready' ? `${tile.utilization}%` : tile.state}</span>
+            <i aria-hidden="true" style={{ '--filled': `${tile.utilization}%` }} />
             <small>{counted(tile.tasks, 'task')}</small>
           </a>
         </li>
@@ -71,7 +71,7 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
   const tile = chosen === null ? undefined : tiles[chosen];
   const move = (by: number): void =>
     setChosen(Math.min(tiles.length - 1, Math.max(0, (chosen ?? -1) + by)));
-  const busy = tiles.filter(({ filled }) => filled >= 90).length;
+  const busy = tiles.filter(({ utilization }) => utilization >= 90).length;
   return (
     <div class="field">
       <canvas
@@ -148,10 +148,10 @@ function draw(
   ];
   context.setTransform(scale, 0, 0, scale, 0, 0);
   context.clearRect(0, 0, width, height);
-  for (const [at, { state, filled }] of tiles.entries()) {
+  for (const [at, { state, utilization }] of tiles.entries()) {
     const x = (at % across) * (side + GAP);
     const y = Math.floor(at / across) * (side + GAP);
-    const tall = Math.round((side * filled) / 100);
+    const tall = Math.round((side * utilization) / 100);
     context.fillStyle = state === 'lost' ? lost : empty;
     context.fillRect(x, y, side, side);
     context.fillStyle = state === 'draining' ? draining : full;

@@ -10,11 +10,11 @@ const HOURS = Array.from({ length: 24 }, (_, hour) => hour);
 export function Week() {
   const { answer, error } = useAnswer('getCalendar', {}, 60_000);
   if (answer === null) return <Failed error={error} />;
-  const { fromMs, stepMs, dues, counted: known, schedules } = answer;
-  const most = Math.max(1, ...dues);
+  const { startAt, stepMs, occurrences, counted: known, schedules } = answer;
+  const most = Math.max(1, ...occurrences);
   const days = new Map<string, (number | undefined)[]>();
-  for (const [at, due] of dues.entries()) {
-    const date = new Date(fromMs + at * stepMs);
+  for (const [at, due] of occurrences.entries()) {
+    const date = new Date(startAt + at * stepMs);
     const day = date.toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric' });
     const hours = days.get(day) ?? HOURS.map(() => undefined);
     hours[date.getHours()] = due;
@@ -63,15 +63,15 @@ export function Week() {
 }
 
 /** Names the longest time without a run, from now on. Only the rest of the current hour counts. */
-function gapText({ fromMs, stepMs, dues }: Calendar): string {
+function gapText({ startAt, stepMs, occurrences }: Calendar): string {
   const nowMs = dateMs();
-  let best = { fromMs: 0, toMs: 0 };
+  let best = { startAt: 0, toMs: 0 };
   let beganMs = nowMs;
-  for (const [at, due] of dues.entries()) {
-    const toMs = fromMs + (at + 1) * stepMs;
+  for (const [at, due] of occurrences.entries()) {
+    const toMs = startAt + (at + 1) * stepMs;
     if (due > 0) beganMs = toMs;
-    else if (toMs - beganMs > best.toMs - best.fromMs) best = { fromMs: beganMs, toMs };
+    else if (toMs - beganMs > best.toMs - best.startAt) best = { startAt: beganMs, toMs };
   }
-  if (best.toMs - best.fromMs < stepMs) return 'There is a run in every hour.';
-  return `The longest time without a run is from ${dayTime(best.fromMs)} to ${dayTime(best.toMs)}.`;
+  if (best.toMs - best.startAt < stepMs) return 'There is a run in every hour.';
+  return `The longest time without a run is from ${dayTime(best.startAt)} to ${dayTime(best.toMs)}.`;
 }

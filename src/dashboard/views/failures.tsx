@@ -1,5 +1,5 @@
 import { useCallback, useRef, useState } from 'preact/hooks';
-import type { FailureFamily } from '../../protocol/overview-schemas.js';
+import type { ErrorGroupView } from '../../protocol/overview-schemas.js';
 import { linkTo } from '../router.js';
 import type { Seen } from '../view-props.js';
 import { ask, type Refused } from '../api.js';
@@ -19,7 +19,7 @@ const SPAN_TEXT = {
 } as const;
 
 /** Adds a page to the families: one family can be on several pages. */
-function joined(families: Map<string, FailureFamily>, page: readonly FailureFamily[]): void {
+function joined(families: Map<string, ErrorGroupView>, page: readonly ErrorGroupView[]): void {
   for (const family of page) {
     const key = `${family.what}\n${family.error}`;
     const known = families.get(key);
@@ -30,8 +30,8 @@ function joined(families: Map<string, FailureFamily>, page: readonly FailureFami
         : {
             ...known,
             count: known.count + family.count,
-            firstMs: Math.min(known.firstMs, family.firstMs),
-            lastMs: Math.max(known.lastMs, family.lastMs),
+            firstSeenAt: Math.min(known.firstSeenAt, family.firstSeenAt),
+            lastSeenAt: Math.max(known.lastSeenAt, family.lastSeenAt),
             ids: [...known.ids, ...family.ids],
           },
     );
@@ -48,14 +48,14 @@ export function Failures({
       : '1d';
   const { handler } = query;
   const [state, setState] = useState<{
-    readonly families: readonly FailureFamily[];
+    readonly groups: readonly ErrorGroupView[];
     readonly whole: boolean;
     readonly error: Refused | null;
   } | null>(null);
   const turn = useRef(0);
   const look = useCallback(async (): Promise<void> => {
     const ours = ++turn.current;
-    const families = new Map<string, FailureFamily>();
+    const families = new Map<string, ErrorGroupView>();
     const since = Math.round(dateMs() - SPANS[span]);
     let seen = 0;
     let cursor: string | null = null;
@@ -69,25 +69,25 @@ export function Failures({
           },
         });
         if (ours !== turn.current) return;
-        joined(families, page.families);
-        seen += page.families.reduce((sum, each) => sum + each.count, 0);
+        joined(families, page.groups);
+        seen += page.groups.reduce((sum, each) => sum + each.count, 0);
         cursor = page.cursor;
       } while (cursor !== null && seen < FAILURES_MAX);
       setState({
-        families: [...families.values()].sort((a, b) => b.count - a.count),
+        groups: [...families.values()].sort((a, b) => b.count - a.count),
         whole: cursor === null,
         error: null,
       });
     } catch (error) {
       setState((before) => ({
-        families: before?.families ?? [],
+        groups: before?.groups ?? [],
         whole: before?.whole ?? true,
         error: error as Refused,
       }));
     }
   }, [span, handler]);
   useRepeated(look, LOOK_MS);
-  const total = state?.families.reduce((sum, each) => sum + each.count, 0) ?? 0;
+  const total = state?.groups.reduce((sum, each) => sum + each.count, 0) ?? 0;
   return (
     <>
       <h1>Failures</h1>
@@ -106,15 +106,15 @@ export function Failures({
       <Failed error={state?.error ?? null} />
       {state === null ? (
         <p role="status">Loading…</p>
-      ) : state.families.length === 0 ? (
+      ) : state.groups.length === 0 ? (
         <p class="well">No task failed in the {SPAN_TEXT[span]}.</p>
       ) : (
         <>
           <p class="quiet">
-            {counted(total, 'failure')} of {counted(state.families.length, 'kind')}
+            {counted(total, 'failure')} of {counted(state.groups.length, 'kind')}
             {state.whole ? '.' : '. There are older ones.'}
           </p>
-          {state.families.map((family) => (
+          {state.groups.map((family) => (
             <Family
               key={`${family.what}\n${family.error}`}
               family={family}
@@ -136,7 +136,7 @@ function Family({
   may,
   again,
 }: {
-  readonly family: FailureFamily;
+  readonly family: ErrorGroupView;
   readonly may: boolean;
   readonly again: () => Promise<void>;
 }) {
@@ -145,14 +145,14 @@ function Family({
     readonly refused: number;
     readonly of: number;
     readonly why: string;
-    readonly lastMs: number;
+    readonly lastSeenAt: number;
   } | null>(null);
   // What failed again since then can be retried again.
-  const retried = latest !== null && family.lastMs <= latest.lastMs ? latest : null;
+  const retried = latest !== null && family.lastSeenAt <= latest.lastSeenAt ? latest : null;
   const retry = async (): Promise<void> => {
-    const { ids, lastMs } = family;
+    const { ids, lastSeenAt } = family;
     const left = [...ids];
-    const now = { done: 0, refused: 0, of: ids.length, why: '', lastMs };
+    const now = { done: 0, refused: 0, of: ids.length, why: '', lastSeenAt };
     const work = async (): Promise<void> => {
       for (let id = left.shift(); id !== undefined; id = left.shift()) {
         try {
@@ -179,10 +179,10 @@ function Family({
           <summary>
             {family.count > 1 && (
               <>
-                First <Ago atMs={family.firstMs} />, last{' '}
+                First <Ago at={family.firstSeenAt} />, last{' '}
               </>
             )}
-            <Ago atMs={family.lastMs} />
+            <Ago at={family.lastSeenAt} />
           </summary>
           <p>{family.sample}</p>
           <ul>

@@ -12,20 +12,20 @@ const lastHour = (counts: readonly number[]): number =>
   counts.slice(-HOUR_STEPS).reduce((sum, each) => sum + each, 0);
 
 export function Now({ overview, events }: Seen) {
-  const { cluster, nodes, ended, wants } = overview;
+  const { cluster, nodes, finished, alerts } = overview;
   const { tasks } = cluster;
   return (
     <>
       <h1 class="hidden">Now</h1>
       <Section title="Needs attention">
-        {wants.length === 0 ? (
+        {alerts.length === 0 ? (
           <p class="well">
             Nothing. {counted(cluster.managers.length, 'manager')} and{' '}
             {counted(cluster.nodes.ready, 'node')} are healthy.
           </p>
         ) : (
           <ul class="wanting">
-            {wants.map(({ level, text, about }) => (
+            {alerts.map(({ level, text, about }) => (
               <li key={text} class={level}>
                 {text} {about !== null && <a href={`#/${about}`}>See why</a>}
               </li>
@@ -46,17 +46,17 @@ export function Now({ overview, events }: Seen) {
         />
         <Figure
           name="Succeeded in the last hour"
-          value={lastHour(ended.succeeded)}
+          value={lastHour(finished.succeeded)}
           link={linkTo(['tasks'], { state: 'succeeded' })}
         />
         <Figure
           name="Failed in the last hour"
-          value={lastHour(ended.failed)}
+          value={lastHour(finished.failed)}
           link={linkTo(['failures'])}
         />
       </dl>
       <Section title="Ended tasks" aside="the last six hours">
-        <EndedChart ended={ended} />
+        <EndedChart finished={finished} />
       </Section>
       <Section title="Nodes" aside={nodeText(cluster.nodes)}>
         {nodes.ids.length === 0 ? (
@@ -107,11 +107,11 @@ const nodeText = ({ ready, draining, lost }: Overview['cluster']['nodes']): stri
 
 function Managers({ overview: { managers, cluster } }: { readonly overview: Overview }) {
   const rows =
-    managers?.map(({ name, role, behind, silentMs }) => ({
+    managers?.map(({ name, role, lag, silentMs }) => ({
       name,
       role: silentMs > 0 && role !== 'leader' ? 'silent' : role,
-      behind,
-    })) ?? cluster.managers.map(({ name, role }) => ({ name, role, behind: null }));
+      lag,
+    })) ?? cluster.managers.map(({ name, role }) => ({ name, role, lag: null }));
   return (
     <table>
       <thead>
@@ -122,13 +122,13 @@ function Managers({ overview: { managers, cluster } }: { readonly overview: Over
         </tr>
       </thead>
       <tbody>
-        {rows.map(({ name, role, behind }) => (
+        {rows.map(({ name, role, lag }) => (
           <tr key={name}>
             <th scope="row">{name}</th>
             <td>
               <State of={role} />
             </td>
-            <td class="number">{behind === null ? '–' : count(behind)}</td>
+            <td class="number">{lag === null ? '–' : count(lag)}</td>
           </tr>
         ))}
       </tbody>
@@ -139,8 +139,8 @@ function Managers({ overview: { managers, cluster } }: { readonly overview: Over
 const News = ({ events }: { readonly events: readonly EventView[] }) => (
   <ol class="news">
     {events.map((event) => (
-      <li key={`${event.revision}.${event.place}`}>
-        <time dateTime={new Date(event.atMs).toISOString()}>{clockTime(event.atMs)}</time>
+      <li key={`${event.revision}.${event.index}`}>
+        <time dateTime={new Date(event.at).toISOString()}>{clockTime(event.at)}</time>
         <span>
           {event.kind === 'task' ? (
             <>
@@ -151,10 +151,10 @@ const News = ({ events }: { readonly events: readonly EventView[] }) => (
           )}{' '}
           {didText(event)}
           {event.kind === 'task' && event.node !== null && ` on ${event.node}`}
-          {event.by !== null &&
+          {event.actor !== null &&
             event.kind !== 'task' &&
-            !event.by.startsWith('worker ') &&
-            event.by !== 'anybody' && <small> by {event.by}</small>}
+            !event.actor.startsWith('worker ') &&
+            event.actor !== 'anybody' && <small> by {event.actor}</small>}
         </span>
       </li>
     ))}

@@ -40,7 +40,7 @@ export function Schedules({ role }: Seen) {
           </thead>
           <tbody>
             {schedules.map((schedule) => {
-              const { id, next, paused, task, lastTaskId, lastDueMs, submitted } = schedule;
+              const { id, next, paused, task, lastTaskId, lastDueAt, submitted } = schedule;
               const params = { id };
               return (
                 <tr key={id}>
@@ -60,7 +60,7 @@ export function Schedules({ role }: Seen) {
                   </td>
                   <td class="wide">
                     {lastTaskId === null ? '–' : <TaskLink id={lastTaskId} />}{' '}
-                    {lastDueMs !== null && <Ago atMs={lastDueMs} />}
+                    {lastDueAt !== null && <Ago at={lastDueAt} />}
                   </td>
                   <td class="number wide">{count(submitted)}</td>
                   <td class="number">

@@ -61,12 +61,12 @@ export function Task({ id, role }: Seen & { readonly id: string }) {
       <pre class="command">{runText(task.run)}</pre>
       {task.state === 'pending' && <Waiting id={id} />}
       {task.attempts.length > 0 && (
-        <Section title="Attempts" aside={`${task.attempt} of ${task.attemptsMax}`}>
+        <Section title="Attempts" aside={`${task.attempt} of ${task.maxAttempts}`}>
           <Attempts task={task} />
         </Section>
       )}
       <Result task={task} />
-      {task.attempts.length > 0 && <Log id={id} key={task.retriedAtMs} />}
+      {task.attempts.length > 0 && <Log id={id} key={task.retriedAt} />}
       <Section title="Details">
         <Facts task={task} />
       </Section>
@@ -76,14 +76,14 @@ export function Task({ id, role }: Seen & { readonly id: string }) {
 
 /** Shows the attempts over time, with a line for each node. */
 function Attempts({
-  task: { attempts, submittedAtMs, finishedAtMs },
+  task: { attempts, submittedAt, finishedAt },
 }: {
   readonly task: TaskView;
 }) {
-  const untilMs = finishedAtMs ?? dateMs();
+  const untilMs = finishedAt ?? dateMs();
   // Most of a long wait is left out, otherwise the attempts would be too thin to see.
-  const firstMs = attempts[0]?.assignedAtMs ?? submittedAtMs;
-  const fromMs = Math.max(submittedAtMs, firstMs - (untilMs - firstMs) / 4);
+  const firstMs = attempts[0]?.assignedAt ?? submittedAt;
+  const fromMs = Math.max(submittedAt, firstMs - (untilMs - firstMs) / 4);
   const spanMs = Math.max(1, untilMs - fromMs);
   const nodes = [...new Set(attempts.map(({ nodeId }) => nodeId))];
   const percent = (ms: number): string => `${Math.max(0, Math.min(100, (ms / spanMs) * 100))}%`;
@@ -96,13 +96,13 @@ function Attempts({
             <div>
               {attempts
                 .filter(({ nodeId }) => nodeId === node)
-                .map(({ epoch, assignedAtMs, endedAtMs, end }) => (
+                .map(({ epoch, assignedAt, finishedAt, outcome }) => (
                   <i
                     key={epoch}
-                    class={end ?? 'running'}
+                    class={outcome ?? 'running'}
                     style={{
-                      left: percent(assignedAtMs - fromMs),
-                      width: percent((endedAtMs ?? untilMs) - assignedAtMs),
+                      left: percent(assignedAt - fromMs),
+                      width: percent((finishedAt ?? untilMs) - assignedAt),
                     }}
                   />
                 ))}
@@ -112,7 +112,7 @@ function Attempts({
         <p>
           <span>{clockTime(fromMs, spanMs < SECONDS_BELOW_MS)}</span>
           <span>
-            {finishedAtMs === null ? 'now' : clockTime(untilMs, spanMs < SECONDS_BELOW_MS)}
+            {finishedAt === null ? 'now' : clockTime(untilMs, spanMs < SECONDS_BELOW_MS)}
           </span>
         </p>
       </div>
@@ -128,14 +128,14 @@ function Attempts({
         </thead>
         <tbody>
           {attempts.map(
-            ({ attempt, epoch, nodeId, end, startedAtMs, assignedAtMs, endedAtMs, reason }) => (
+            ({ attempt, epoch, nodeId, outcome, startedAt, assignedAt, finishedAt, reason }) => (
               <tr key={epoch}>
                 <td class="number">{attempt}</td>
                 <td>{nodeId}</td>
                 <td>
-                  <State of={end ?? (startedAtMs === null ? 'assigned' : 'running')} />
+                  <State of={outcome ?? (startedAt === null ? 'assigned' : 'running')} />
                 </td>
-                <td class="number">{duration((endedAtMs ?? dateMs()) - assignedAtMs)}</td>
+                <td class="number">{duration((finishedAt ?? dateMs()) - assignedAt)}</td>
                 <td class="wide">{reason}</td>
               </tr>
             ),
@@ -146,8 +146,8 @@ function Attempts({
   );
 }
 
-function Result({ task: { result, progress, finishedAtMs } }: { readonly task: TaskView }) {
-  const { fraction = null, message = null } = (finishedAtMs === null ? progress : null) ?? {};
+function Result({ task: { result, progress, finishedAt } }: { readonly task: TaskView }) {
+  const { fraction = null, message = null } = (finishedAt === null ? progress : null) ?? {};
   return (
     <>
       {(fraction !== null || message !== null) && (
@@ -173,11 +173,11 @@ function Result({ task: { result, progress, finishedAtMs } }: { readonly task: T
 function Facts({ task }: { readonly task: TaskView }) {
   const {
     resources,
-    submittedAtMs,
+    submittedAt,
     submittedBy,
-    finishedAtMs,
+    finishedAt,
     priority,
-    timeoutMs,
+    timeout,
     labels,
     unique,
     result,
@@ -188,15 +188,15 @@ function Facts({ task }: { readonly task: TaskView }) {
     [
       'Submitted',
       <>
-        {fullTime(submittedAtMs)}, <Ago atMs={submittedAtMs} />
+        {fullTime(submittedAt)}, <Ago at={submittedAt} />
         {submittedBy !== '' && ` by ${submittedBy}`}
       </>,
     ],
   ];
-  if (finishedAtMs !== null)
+  if (finishedAt !== null)
     rows.push([
       'Ended',
-      `${fullTime(finishedAtMs)}, after ${duration(finishedAtMs - submittedAtMs)}`,
+      `${fullTime(finishedAt)}, after ${duration(finishedAt - submittedAt)}`,
     ]);
   if (result !== null && (result.exitCode !== null || result.signal !== null))
     rows.push(['Ended with', result.signal ?? `exit code ${result.exitCode}`]);
@@ -208,7 +208,7 @@ function Facts({ task }: { readonly task: TaskView }) {
   if (wanted.length > 0) rows.push(['Devices', wanted.join(', ')]);
   if (secrets.length > 0) rows.push(['Secrets', secrets.join(', ')]);
   if (priority !== 0) rows.push(['Priority', priority]);
-  if (timeoutMs > 0) rows.push(['Time limit', duration(timeoutMs)]);
+  if (timeout > 0) rows.push(['Time limit', duration(timeout)]);
   if (unique !== null) rows.push(['Unique key', unique.key]);
   for (const [name, value] of Object.entries(labels))
     rows.push([name, name === 'schedule' ? <a href={linkTo(['schedules'])}>{value}</a> : value]);

@@ -155,7 +155,7 @@ const TaskTable = ({ tasks }: { readonly tasks: readonly TaskView[] }) => (
       </tr>
     </thead>
     <tbody>
-      {tasks.map(({ id, state, run, nodeId, submittedAtMs, attempts, attempt, attemptsMax }) => {
+      {tasks.map(({ id, state, run, nodeId, submittedAt, attempts, attempt, maxAttempts }) => {
         const last = attempts.at(-1);
         return (
           <tr key={id}>
@@ -167,7 +167,7 @@ const TaskTable = ({ tasks }: { readonly tasks: readonly TaskView[] }) => (
               {attempt > 1 && (
                 <small>
                   {' '}
-                  {attempt}/{attemptsMax}
+                  {attempt}/{maxAttempts}
                 </small>
               )}
             </td>
@@ -176,10 +176,10 @@ const TaskTable = ({ tasks }: { readonly tasks: readonly TaskView[] }) => (
             </td>
             <td class="wide">{nodeId ?? '–'}</td>
             <td class="number wide">
-              {last?.endedAtMs == null ? '–' : duration(last.endedAtMs - last.assignedAtMs)}
+              {last?.finishedAt == null ? '–' : duration(last.finishedAt - last.assignedAt)}
             </td>
             <td class="number">
-              <Ago atMs={submittedAtMs} />
+              <Ago at={submittedAt} />
             </td>
           </tr>
         );

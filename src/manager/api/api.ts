@@ -1,7 +1,7 @@
 import type { EventLine } from '../../protocol/events.js';
 import type { AnswerOf, CallInput } from '../../protocol/http.js';
 import type { AnsweringRoute } from '../../protocol/routes.js';
-import type { AssignmentLine } from '../../protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../protocol/worker-schemas.js';
 import type { Caller } from './access/roles.js';
 
 export interface CallContext {
@@ -38,7 +38,7 @@ export type Handlers = {
   readonly watchAssignments: (
     input: CallInput<'watchAssignments'>,
     context: CallContext,
-  ) => Promise<AsyncIterable<AssignmentLine>>;
+  ) => Promise<AsyncIterable<AssignmentUpdate>>;
   /** The bytes of a backup file. The backup ends when the reader stops. */
   readonly getBackup: (
     input: CallInput<'getBackup'>,

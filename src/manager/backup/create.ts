@@ -53,7 +53,7 @@ export async function makeBackup({
       headOf(snapshot, {
         clusterId: replica.config.clusterId,
         madeBy: replica.config.name,
-        madeAtMs: clock.wallMs(),
+        createdAt: clock.wallMs(),
         version,
       }),
       closeAfter(snapshot, clock),
@@ -66,28 +66,28 @@ export async function makeBackup({
 
 function headOf(
   snapshot: LocalSnapshot,
-  of: Pick<BackupHead, 'clusterId' | 'madeBy' | 'madeAtMs' | 'version'>,
+  of: Pick<BackupHead, 'clusterId' | 'madeBy' | 'createdAt' | 'version'>,
 ): BackupHead {
   const { meta } = snapshot;
   const counters = snapshot.get(META_KEY);
   const record = snapshot.get(ACCESS_KEY);
   const { counts, version }: Pick<Meta, 'counts' | 'version'> =
     counters === undefined ? { counts: newState().counts } : decodeMeta(counters);
-  const { authorities, recoveryKey } =
+  const { cas, recoveryKey } =
     record === undefined ? newState().access : decodeAccess(record);
   return {
     format: BACKUP_FORMAT,
     recordVersion: RECORD_VERSION,
     ...of,
-    era: eraText(parseAddressBook(meta.configuration).era),
+    timeline: eraText(parseAddressBook(meta.configuration).timeline),
     meta,
     tasks: counts,
     ...(version === undefined ? {} : { clusterVersion: version.number }),
-    tls: authorities.length > 0,
-    authorities:
-      authorities.length === 0 || recoveryKey === null
+    tls: cas.length > 0,
+    cas:
+      cas.length === 0 || recoveryKey === null
         ? null
-        : sealFor(recoveryKey, JSON.stringify(authorities)),
+        : sealFor(recoveryKey, JSON.stringify(cas)),
   };
 }
 
@@ -96,7 +96,7 @@ function headOf(
  * sealed.
  */
 const withoutKeys = (key: string, value: Uint8Array): Uint8Array =>
-  key === ACCESS_KEY ? encodeAccess({ ...decodeAccess(value), authorities: [] }) : value;
+  key === ACCESS_KEY ? encodeAccess({ ...decodeAccess(value), cas: [] }) : value;
 
 /**
  * Yields the chunks of a snapshot, and closes it after the last one or after HELD_MS_MAX, even if

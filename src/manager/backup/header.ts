@@ -11,9 +11,9 @@ export interface BackupHead {
   readonly format: number;
   readonly clusterId: string;
   /** The text of `eraText`. */
-  readonly era: string;
+  readonly timeline: string;
   /** Milliseconds since 1970, by the clock of the manager that made it. */
-  readonly madeAtMs: WallTime;
+  readonly createdAt: WallTime;
   /** The name of that manager, and its version of Quorate. */
   readonly madeBy: string;
   readonly version: string;
@@ -30,7 +30,7 @@ export interface BackupHead {
    * The certificate authorities, sealed for the recovery key. Null if there are none, or if the
    * cluster has no recovery key.
    */
-  readonly authorities: Sealed | null;
+  readonly cas: Sealed | null;
 }
 
 /** A backup cannot be used. The text says why, and what to do. */

@@ -49,7 +49,7 @@ export function scheduleBackups(
     const nowMs = clock.wallMs();
     stats.newestMs =
       (await listBackups(plan.directory, begin))
-        .map(({ atMs }) => atMs)
+        .map(({ at }) => at)
         .findLast((atMs) => atMs <= nowMs + CLOCK_SKEW_MS) ?? null;
     if (stats.newestMs !== null && nowMs - stats.newestMs < plan.everyMs) return;
     const path = join(plan.directory, `${begin}${nameOf(nowMs)}${SUFFIX}`);
@@ -70,12 +70,12 @@ export function scheduleBackups(
   const removeOld = async (nowMs: WallTime): Promise<void> => {
     // Backups from before the clock was set back sort last, and must not displace newer ones.
     const old = (await listBackups(plan.directory, begin))
-      .filter(({ atMs }) => atMs <= nowMs + CLOCK_SKEW_MS)
+      .filter(({ at }) => at <= nowMs + CLOCK_SKEW_MS)
       .slice(0, -plan.keep);
     // Unfinished backups of managers that died. Younger ones may still be written by another
     // manager.
     const left = (await listBackups(plan.directory, begin, PART_SUFFIX)).filter(
-      ({ atMs }) => atMs < nowMs - 2 * HELD_MS_MAX,
+      ({ at }) => at < nowMs - 2 * HELD_MS_MAX,
     );
     for (const { name } of [...old, ...left])
       await fsp.rm(join(plan.directory, name), { force: true });
@@ -127,14 +127,14 @@ async function listBackups(
   directory: string,
   begin: string,
   more = '',
-): Promise<{ readonly name: string; readonly atMs: WallTime }[]> {
-  const all: { readonly name: string; readonly atMs: WallTime }[] = [];
+): Promise<{ readonly name: string; readonly at: WallTime }[]> {
+  const all: { readonly name: string; readonly at: WallTime }[] = [];
   for (const name of (await fsp.readdir(directory)).sort()) {
     if (!name.startsWith(begin) || !name.endsWith(`${SUFFIX}${more}`)) continue;
     const [, day, hours, minutes, seconds] =
       /^(\d{4}-\d\d-\d\d)T(\d\d)-(\d\d)-(\d\d)Z\./.exec(name.slice(begin.length)) ?? [];
     if (day !== undefined)
-      all.push({ name, atMs: Date.parse(`${day}T${hours}:${minutes}:${seconds}Z`) });
+      all.push({ name, at: Date.parse(`${day}T${hours}:${minutes}:${seconds}Z`) });
   }
   return all;
 }

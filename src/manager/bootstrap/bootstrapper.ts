@@ -27,7 +27,7 @@ export interface BootstrapIntent {
   /** The cluster to join, and the API addresses of its managers (`quorate join`). */
   readonly joinTarget: { readonly clusterId: string; readonly addresses: readonly string[] } | null;
   /** The accepted seed manager. Once set, this manager never bootstraps a cluster itself. */
-  readonly follows: string | null;
+  readonly bootstrapper: string | null;
   /** A witness votes and acknowledges, but holds no tasks. */
   readonly witness: boolean;
 }
@@ -77,7 +77,7 @@ export class Bootstrapper {
       key: wordOf(random, 24),
       newClusterId: null,
       joinTarget: null,
-      follows: null,
+      bootstrapper: null,
       witness: options.settings.witness,
     };
     if (intent === null) save(this.#intent);
@@ -90,10 +90,10 @@ export class Bootstrapper {
       name: settings.name,
       clusterId: null,
       serverId: null,
-      era: null,
+      timeline: null,
       ...settings.at,
-      follows: this.#intent.follows,
-      expects: expected.map(({ name }) => name),
+      bootstrapper: this.#intent.bootstrapper,
+      initialCluster: expected.map(({ name }) => name),
       waitsFor: this.#waitsFor,
       version,
     };
@@ -141,12 +141,12 @@ export class Bootstrapper {
     const responses = new Map(
       others.map(({ name }, index) => [name, toPeerState(name, identities[index] ?? null)]),
     );
-    const expects = expected.map(({ name }) => name);
+    const initialCluster = expected.map(({ name }) => name);
     const decision = decideBootstrap(
       {
         name: settings.name,
-        expects,
-        follows: this.#intent.follows,
+        initialCluster,
+        bootstrapper: this.#intent.bootstrapper,
         requestedCluster: this.#requestedCluster,
       },
       responses,
@@ -160,7 +160,7 @@ export class Bootstrapper {
         );
       }
       case 'follow':
-        this.#save({ ...this.#intent, follows: decision.seed });
+        this.#save({ ...this.#intent, bootstrapper: decision.seed });
         return null;
       case 'bootstrap':
         // After a crash during bootstrapping, continue with the same cluster id.
@@ -278,5 +278,5 @@ function toPeerState(name: string, identity: ManagerIdentity | null): PeerState 
   if (identity.name !== name)
     return { state: 'unreachable', reason: `${identity.name} responds at its address` };
   if (identity.clusterId !== null) return { state: 'member', clusterId: identity.clusterId };
-  return { state: 'empty', follows: identity.follows, expects: identity.expects };
+  return { state: 'empty', bootstrapper: identity.bootstrapper, initialCluster: identity.initialCluster };
 }

@@ -9,16 +9,16 @@ export type PeerState =
   /** In no cluster yet. `follows` is the seed manager that it has permanently accepted. */
   | {
       readonly state: 'empty';
-      readonly follows: string | null;
-      readonly expects: readonly string[];
+      readonly bootstrapper: string | null;
+      readonly initialCluster: readonly string[];
     }
   | { readonly state: 'unreachable'; readonly reason: string };
 
 export interface LocalState {
   readonly name: string;
   /** The names in --expect, this manager's included. */
-  readonly expects: readonly string[];
-  readonly follows: string | null;
+  readonly initialCluster: readonly string[];
+  readonly bootstrapper: string | null;
   /** The id of a cluster that a worker or client asked this manager for, so it exists somewhere. */
   readonly requestedCluster: string | null;
 }
@@ -59,18 +59,18 @@ export function decideBootstrap(local: LocalState, responses: ReadonlyMap<string
       `a worker or client asked this manager for cluster ${local.requestedCluster}, so that cluster exists. Join it (quorate join ADDRESS), or bootstrap a new one (quorate init)`,
     );
   for (const [name, response] of responses)
-    if (response.state === 'empty' && !sameNames(response.expects, local.expects))
+    if (response.state === 'empty' && !sameNames(response.initialCluster, local.initialCluster))
       return wait(
-        `${name} was started with --expect ${response.expects.join(',') || 'missing'}, this manager with ${local.expects.join(',')}: give every manager the same list`,
+        `${name} was started with --expect ${response.initialCluster.join(',') || 'missing'}, this manager with ${local.initialCluster.join(',')}: give every manager the same list`,
       );
 
-  const seed = [...local.expects].sort()[0] as string;
+  const seed = [...local.initialCluster].sort()[0] as string;
   if (local.name !== seed)
-    return local.follows === seed
+    return local.bootstrapper === seed
       ? wait(`${seed} will bootstrap the cluster`)
       : { action: 'follow', seed };
   const undecided = [...responses]
-    .filter(([, response]) => response.state === 'empty' && response.follows !== seed)
+    .filter(([, response]) => response.state === 'empty' && response.bootstrapper !== seed)
     .map(([name]) => name);
   return undecided.length === 0
     ? { action: 'bootstrap' }

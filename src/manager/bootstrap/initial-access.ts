@@ -23,8 +23,8 @@ export function createInitialToken(
   const { text, token } = newToken(random, cluster, {
     role: 'admin',
     name: 'first',
-    madeAtMs: nowMs,
-    endsAtMs: null,
+    createdAt: nowMs,
+    expiresAt: null,
   });
   writeSecret(directory, FIRST_TOKEN, token);
   return text;

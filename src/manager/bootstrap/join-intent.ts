@@ -34,7 +34,7 @@ export async function createJoinIntent(
     key: wordOf(random, 24),
     newClusterId: null,
     joinTarget: { clusterId, addresses: [...new Set([address, ...others])] },
-    follows: null,
+    bootstrapper: null,
     witness,
   };
 }

@@ -26,7 +26,7 @@ export function createInitialCa(
   nowMs: WallTime,
 ): string {
   const ca = makeAuthority(random, clusterId, nowMs, null);
-  writeKeyring(directory, { authorities: [ca], own: null });
+  writeKeyring(directory, { cas: [ca], own: null });
   return fingerprintOf(ca.certificate);
 }
 
@@ -146,7 +146,7 @@ export async function openKeyring(
         }
       },
     },
-    stored ?? { authorities: [], own: null },
+    stored ?? { cas: [], own: null },
   );
   await keyring.start();
   return keyring;
@@ -178,12 +178,12 @@ export function syncCas(
   const sync = async (): Promise<void> => {
     const cas = replica.isWitness
       ? await fetchCas(replica, transport)
-      : replica.state.access.authorities;
+      : replica.state.access.cas;
     if (closed) return;
-    const [first] = keyring.authorities;
+    const [first] = keyring.cas;
     if (cas.length > 0) await keyring.learnAuthorities(cas);
     else if (replica.leadership !== null && first !== undefined && first.key !== '')
-      await replica.propose([{ type: 'putAuthority', authority: first, after: null }], 4096);
+      await replica.propose([{ type: 'addCa', ca: first, after: null }], 4096);
     // This fails during every election, and the next pass tries again.
     await keyring
       .audit(record)
@@ -215,7 +215,7 @@ export function syncCas(
 async function fetchCas(
   { leader }: Replica,
   transport: CallPort,
-): Promise<Keyring['authorities']> {
+): Promise<Keyring['cas']> {
   if (leader === null) return [];
   const result = await transport.call(
     leader.api,

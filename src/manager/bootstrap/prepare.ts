@@ -29,7 +29,7 @@ export const createInitIntent = (random: Random): BootstrapIntent => ({
   key: wordOf(random, 24),
   newClusterId: wordOf(random, 20),
   joinTarget: null,
-  follows: null,
+  bootstrapper: null,
   witness: false,
 });
 

@@ -11,7 +11,7 @@ import type { Random } from '../../random.js';
 import { hasJoined, type ManagerEntry } from '../members/address-book.js';
 import { restoreState } from '../replica/snapshots.js';
 import { ConfigError } from '../shared/config.js';
-import { beginEra, inspectRecoverable } from './timeline.js';
+import { beginTimeline, inspectRecoverable } from './timeline.js';
 import { requireNoQuorum } from './live-cluster.js';
 
 /** A summary of a surviving manager's disk, for the operator who decides on recovery. */
@@ -20,7 +20,7 @@ export interface Survivor {
   readonly name: string;
   /** Base URL of its API. */
   readonly api: string;
-  readonly era: string;
+  readonly timeline: string;
   /** The last entry in its log. Later ones are lost. */
   readonly lastIndex: LogIndex;
   /** Counts in the applied state: unfinished tasks, finished tasks, nodes. */
@@ -75,7 +75,7 @@ export class Recovery {
         clusterId,
         name: self.name,
         api: self.api,
-        era: eraText(book.era),
+        timeline: eraText(book.timeline),
         lastIndex: storage.recovered.lastIndex,
         tasks: tasks.size,
         finished: counts.succeeded + counts.failed + counts.cancelled,
@@ -90,9 +90,9 @@ export class Recovery {
 
   /** Begins a new era, in which this manager is the only one. Returns the era. */
   async begin(random: Random): Promise<string> {
-    const { era, known } = await beginEra(this.#storage, random);
+    const { timeline, known } = await beginTimeline(this.#storage, random);
     new PeerStore(this.#directory).reset(known);
-    return eraText(era);
+    return eraText(timeline);
   }
 
   close(): Promise<void> {

@@ -10,9 +10,9 @@ import {
   NODE_RANGE,
   RECORD_VERSION,
 } from '../../cluster/codec/records.js';
-import type { Authority } from '../../model/access.js';
+import type { CertificateAuthority } from '../../model/access.js';
 import type { Command } from '../../model/command.js';
-import { newestOf, VERSIONS } from '../../model/versions.js';
+import { getNewestVersion, VERSIONS } from '../../model/versions.js';
 import type { WallTime } from '../../model/time.js';
 import { eraText } from '../../protocol/timeline.js';
 import { type Random, uuidBytes, wordOf } from '../../random.js';
@@ -32,9 +32,9 @@ const LOST_REASON = 'the cluster was restored from a backup';
 
 /** Decrypts a backup's CAs, or returns null if it has none. Throws BackupError on a wrong key. */
 export function decryptCas(
-  { authorities: cas }: BackupHead,
+  { cas }: BackupHead,
   recoveryKey: string,
-): readonly Authority[] | null {
+): readonly CertificateAuthority[] | null {
   if (cas === null) return null;
   const text = unseal(recoveryKey, cas);
   if (text === null)
@@ -42,7 +42,7 @@ export function decryptCas(
       'recoveryKeyWrong',
       'this is not the recovery key of the cluster in this backup. Nothing was changed',
     );
-  return JSON.parse(text) as Authority[];
+  return JSON.parse(text) as CertificateAuthority[];
 }
 
 export interface RestoreOptions {
@@ -55,7 +55,7 @@ export interface RestoreOptions {
    * it gets a new CA. By default the result is an independent cluster with a new id, a new CA, and
    * no tokens or nodes.
    */
-  readonly takeOver?: { readonly authorities: readonly Authority[] | null };
+  readonly takeOver?: { readonly cas: readonly CertificateAuthority[] | null };
   readonly random: Random;
   /** Milliseconds since 1970. */
   readonly wallMs: WallTime;
@@ -69,7 +69,7 @@ export interface RestoreOptions {
 export async function restore(
   backup: Backup,
   { directory: path, name, takeOver, random, wallMs }: RestoreOptions,
-): Promise<{ directory: string; clusterId: string; era: string }> {
+): Promise<{ directory: string; clusterId: string; timeline: string }> {
   const {
     clusterId: originId,
     meta,
@@ -78,7 +78,7 @@ export async function restore(
     recordVersion,
     clusterVersion = 1,
   } = backup.head;
-  if (recordVersion !== RECORD_VERSION || clusterVersion > newestOf(VERSIONS))
+  if (recordVersion !== RECORD_VERSION || clusterVersion > getNewestVersion(VERSIONS))
     throw new BackupError(
       'backupFormat',
       `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
@@ -86,18 +86,18 @@ export async function restore(
   const isIndependent = takeOver === undefined;
   if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
   const clusterId = isIndependent ? wordOf(random, 20) : originId;
-  const cas = takeOver?.authorities ?? null;
+  const cas = takeOver?.cas ?? null;
   const directory = await ensureEmptyDirectory(path);
   const oldBook = parseAddressBook(meta.configuration);
   const self = serverId(oldBook.nextId + ID_STEP);
   // The old cluster may have begun more eras since, and others may have restored this backup too.
   // The time makes the latest restore the newest era.
-  const era = {
-    number: Math.max(oldBook.era.number + 1, Math.floor(wallMs / 1000)),
+  const timeline = {
+    number: Math.max(oldBook.timeline.number + 1, Math.floor(wallMs / 1000)),
     word: wordOf(random, 8),
   };
   const book = encodeAddressBook({
-    era,
+    timeline,
     nextId: serverId(self + 1),
     minVoters: 0,
     managers: [createPlaceholderEntry(self, name, tls, random)],
@@ -107,7 +107,7 @@ export async function restore(
   const commands: Command[] = [{ type: 'pause', handler: null }];
   let previousCa: string | null = null;
   for (const ca of cas ?? []) {
-    commands.push({ type: 'putAuthority', authority: ca, after: previousCa });
+    commands.push({ type: 'addCa', ca, after: previousCa });
     previousCa = ca.certificate;
   }
   /** Also collects the commands for each node. */
@@ -128,7 +128,7 @@ export async function restore(
     isIndependent ? { clusterId: originId, restoredClusterId: clusterId, addresses } : null,
   );
   if (cas === null) createInitialCa(random, directory, clusterId, wallMs);
-  else writeKeyring(directory, { authorities: cas, own: null });
+  else writeKeyring(directory, { cas, own: null });
   const entries = () => createTimelineEntries({ after: meta.index, term: newTerm, self, book }, commands);
   new PeerStore(directory).saveBook({ index: plus(meta.index, 1), text: book });
   await fillDirectory(
@@ -152,7 +152,7 @@ export async function restore(
       }),
     },
   );
-  return { directory, clusterId, era: eraText(era) };
+  return { directory, clusterId, timeline: eraText(timeline) };
 }
 
 /** Uses addresses at which nothing listens. The manager reports its own when it first starts. */

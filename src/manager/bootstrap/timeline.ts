@@ -52,18 +52,18 @@ export function inspectRecoverable({ recovered }: Pick<Storage, 'recovered'>): R
  * in a new term. Keeps the whole log. Nothing else may write to the storage while it is open. The
  * caller must save the returned address book.
  */
-export async function beginEra(
+export async function beginTimeline(
   storage: Storage,
   random: Random,
-): Promise<{ readonly era: Era; readonly known: KnownBook }> {
+): Promise<{ readonly timeline: Era; readonly known: KnownBook }> {
   const inspected = inspectRecoverable(storage);
   if ('error' in inspected) throw new Error(`no era can begin from this disk: it ${inspected.error}`);
   const { lastIndex, hardState } = storage.recovered;
   const { self } = inspected;
-  const era = { number: inspected.book.era.number + 1, word: wordOf(random, 8) };
+  const timeline = { number: inspected.book.timeline.number + 1, word: wordOf(random, 8) };
   const book = encodeAddressBook({
     ...inspected.book,
-    era,
+    timeline,
     minVoters: 0,
     managers: [{ ...self, votes: true, replaces: 0 }],
   });
@@ -83,7 +83,7 @@ export async function beginEra(
     applied: null,
     compact: null,
   });
-  return { era, known: { index: plus(lastIndex, 1), text: book } };
+  return { timeline, known: { index: plus(lastIndex, 1), text: book } };
 }
 
 /**
@@ -115,7 +115,7 @@ export function createTimelineEntries(
       plus(after, 2),
       entryTerm,
       'command',
-      encodeBlock({ atMs: 0, commands: [{ type: 'beginEra', by: CONSOLE }, ...commands] }),
+      encodeBlock({ at: 0, commands: [{ type: 'beginTimeline', actor: CONSOLE }, ...commands] }),
     ),
   ];
 }

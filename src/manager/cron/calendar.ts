@@ -9,22 +9,22 @@ export const HOUR_MS = 3_600_000;
  * runs at all, so only the first is counted. The hour of a clock change may be wrong by that.
  */
 export function duesByHour(
-  { timetable, dueAtMs }: Pick<Schedule, 'timetable' | 'dueAtMs'>,
+  { trigger, dueAt }: Pick<Schedule, 'trigger' | 'dueAt'>,
   fromMs: number,
   hours: number,
 ): number[] {
   const counts = Array.from({ length: hours }, () => 0);
   const untilMs = fromMs + hours * HOUR_MS;
   const first =
-    dueAtMs === null ? null : dueAtMs >= fromMs ? dueAtMs : nextDue(timetable, fromMs - 1, dueAtMs);
+    dueAt === null ? null : dueAt >= fromMs ? dueAt : nextDue(trigger, fromMs - 1, dueAt);
   let anHour: number | null = null;
   for (let next = first; next !== null && next < untilMs; ) {
     const hour = Math.floor((next - fromMs) / HOUR_MS);
     const beginMs = fromMs + hour * HOUR_MS;
     const endMs = beginMs + HOUR_MS;
-    if (timetable.type === 'every') {
-      counts[hour] = Math.ceil((endMs - next) / timetable.everyMs);
-      next += (counts[hour] as number) * timetable.everyMs;
+    if (trigger.type === 'every') {
+      counts[hour] = Math.ceil((endMs - next) / trigger.everyMs);
+      next += (counts[hour] as number) * trigger.everyMs;
       continue;
     }
     if (anHour === null || hour === 0) {
@@ -32,13 +32,13 @@ export function duesByHour(
       for (
         let each: number | null = next;
         each !== null && each < endMs;
-        each = nextDue(timetable, each, each)
+        each = nextDue(trigger, each, each)
       )
         runs++;
       counts[hour] = runs;
       if (hour > 0) anHour = runs;
     } else counts[hour] = anHour;
-    next = nextDue(timetable, endMs - 1, next);
+    next = nextDue(trigger, endMs - 1, next);
   }
   return counts;
 }

@@ -9,7 +9,7 @@ interface Period {
   /**
    * The clock change at which this period begins, and the offset before it. Null if there was none.
    */
-  readonly since: { readonly atMs: number; readonly offsetMs: number } | null;
+  readonly since: { readonly at: number; readonly offsetMs: number } | null;
   /** Infinity if the clock will not be changed again. */
   readonly untilMs: number;
   readonly offsetMs: number;
@@ -70,7 +70,7 @@ function find(pattern: string, timeZone: string, afterMs: number): number | null
   let from = afterMs + here.offsetMs;
   // Times that come a second time, because the clock was set back, have already run.
   if (fixed && here.since !== null)
-    from = Math.max(from, here.since.atMs + here.since.offsetMs - 1);
+    from = Math.max(from, here.since.at + here.since.offsetMs - 1);
   for (;;) {
     const wall = wallClock.nextRun(new Date(from))?.getTime();
     if (wall === undefined) return null;
@@ -112,7 +112,7 @@ function read(pattern: string): { readonly fixed: boolean; readonly wallClock: C
 function periodAt(timeZone: string, atMs: number): Period {
   const known = zones.get(timeZone, () => []);
   let found = known.find(
-    ({ since, untilMs }) => (since === null || since.atMs <= atMs) && atMs < untilMs,
+    ({ since, untilMs }) => (since === null || since.at <= atMs) && atMs < untilMs,
   );
   if (found === undefined) {
     found = readPeriod(timeZone, atMs);
@@ -142,7 +142,7 @@ function readPeriod(timeZone: string, atMs: number): Period {
       since === null
         ? null
         : {
-            atMs: since.epochMilliseconds,
+            at: since.epochMilliseconds,
             offsetMs: offsetAt(since.subtract({ milliseconds: 1 })),
           },
     untilMs: until?.epochMilliseconds ?? Number.POSITIVE_INFINITY,

@@ -1,4 +1,4 @@
-import type { Schedule, Timetable } from '../../model/schedule.js';
+import type { Schedule, Trigger } from '../../model/schedule.js';
 import { nextRun, TimetableError } from './next-run.js';
 
 /** A schedule that makes up for one missed run does so for this long after its due time. */
@@ -12,16 +12,16 @@ const COUNTED_MAX = 1000;
  * The first due time after `afterMs`, or null if there is none. `lastMs` is any due time, from
  * which intervals are counted. Throws TimetableError.
  */
-export function nextDue(timetable: Timetable, afterMs: number, lastMs: number): number | null {
-  switch (timetable.type) {
+export function nextDue(trigger: Trigger, afterMs: number, lastMs: number): number | null {
+  switch (trigger.type) {
     case 'cron':
-      return nextRun(timetable.pattern, timetable.timeZone, afterMs);
+      return nextRun(trigger.pattern, trigger.timeZone, afterMs);
     case 'every': {
-      const { everyMs } = timetable;
+      const { everyMs } = trigger;
       return lastMs + everyMs * Math.max(0, Math.floor((afterMs - lastMs) / everyMs) + 1);
     }
     case 'once':
-      return timetable.atMs > afterMs ? timetable.atMs : null;
+      return trigger.at > afterMs ? trigger.at : null;
   }
 }
 
@@ -29,71 +29,71 @@ export interface Dues {
   /** The due times of the tasks to submit now, the oldest first. */
   readonly runs: readonly number[];
   /** The number of missed runs that are skipped. */
-  readonly leftOut: number;
-  readonly nextMs: number | null;
+  readonly missedRuns: number;
+  readonly nextDueAt: number | null;
 }
 
-/** The runs of a schedule that are due at `atMs`. Throws TimetableError. */
+/** The runs of a schedule that are due at `at`. Throws TimetableError. */
 export function duesOf(
-  { timetable, missed, dueAtMs }: Pick<Schedule, 'timetable' | 'missed' | 'dueAtMs'>,
+  { trigger, catchUp, dueAt }: Pick<Schedule, 'trigger' | 'catchUp' | 'dueAt'>,
   atMs: number,
 ): Dues {
-  if (dueAtMs === null || dueAtMs > atMs) return { runs: [], leftOut: 0, nextMs: dueAtMs };
+  if (dueAt === null || dueAt > atMs) return { runs: [], missedRuns: 0, nextDueAt: dueAt };
   // Its only run is never skipped, however late it is.
-  if (timetable.type === 'once') return { runs: [dueAtMs], leftOut: 0, nextMs: null };
-  return missed === 'one' ? newest(timetable, dueAtMs, atMs) : oldest(timetable, dueAtMs, atMs);
+  if (trigger.type === 'once') return { runs: [dueAt], missedRuns: 0, nextDueAt: null };
+  return catchUp === 'latest' ? newest(trigger, dueAt, atMs) : oldest(trigger, dueAt, atMs);
 }
 
-function newest(timetable: Timetable, dueAtMs: number, atMs: number): Dues {
+function newest(trigger: Trigger, dueAt: number, atMs: number): Dues {
   const sinceMs = atMs - MISSED_MS;
-  let nextMs: number | null =
-    dueAtMs >= sinceMs ? dueAtMs : nextDue(timetable, sinceMs - 1, dueAtMs);
+  let nextDueAt: number | null =
+    dueAt >= sinceMs ? dueAt : nextDue(trigger, sinceMs - 1, dueAt);
   let run: number | null = null;
-  while (nextMs !== null && nextMs <= atMs) {
-    run = nextMs;
+  while (nextDueAt !== null && nextDueAt <= atMs) {
+    run = nextDueAt;
     // PERF: computes the last interval directly instead of iterating over all of them.
-    nextMs =
-      timetable.type === 'every'
-        ? nextDue(timetable, atMs, dueAtMs)
-        : nextDue(timetable, nextMs, dueAtMs);
-    if (timetable.type === 'every' && nextMs !== null) run = nextMs - timetable.everyMs;
+    nextDueAt =
+      trigger.type === 'every'
+        ? nextDue(trigger, atMs, dueAt)
+        : nextDue(trigger, nextDueAt, dueAt);
+    if (trigger.type === 'every' && nextDueAt !== null) run = nextDueAt - trigger.everyMs;
   }
-  return { runs: run === null ? [] : [run], leftOut: 0, nextMs };
+  return { runs: run === null ? [] : [run], missedRuns: 0, nextDueAt };
 }
 
-function oldest(timetable: Timetable, dueAtMs: number, atMs: number): Dues {
+function oldest(trigger: Trigger, dueAt: number, atMs: number): Dues {
   const runs: number[] = [];
-  let nextMs: number | null = dueAtMs;
+  let nextDueAt: number | null = dueAt;
   for (
     ;
-    nextMs !== null && nextMs <= atMs && runs.length < RUNS_MAX;
-    nextMs = nextDue(timetable, nextMs, dueAtMs)
+    nextDueAt !== null && nextDueAt <= atMs && runs.length < RUNS_MAX;
+    nextDueAt = nextDue(trigger, nextDueAt, dueAt)
   )
-    runs.push(nextMs);
-  if (nextMs === null || nextMs > atMs) return { runs, leftOut: 0, nextMs };
-  const firstMs = nextMs;
-  nextMs = nextDue(timetable, atMs, dueAtMs);
-  if (timetable.type === 'every')
-    return { runs, leftOut: Math.floor((atMs - firstMs) / timetable.everyMs) + 1, nextMs };
-  let leftOut = 0;
+    runs.push(nextDueAt);
+  if (nextDueAt === null || nextDueAt > atMs) return { runs, missedRuns: 0, nextDueAt };
+  const firstMs = nextDueAt;
+  nextDueAt = nextDue(trigger, atMs, dueAt);
+  if (trigger.type === 'every')
+    return { runs, missedRuns: Math.floor((atMs - firstMs) / trigger.everyMs) + 1, nextDueAt };
+  let missedRuns = 0;
   for (
     let each: number | null = firstMs;
-    each !== null && each <= atMs && leftOut < COUNTED_MAX;
-    each = nextDue(timetable, each, dueAtMs)
+    each !== null && each <= atMs && missedRuns < COUNTED_MAX;
+    each = nextDue(trigger, each, dueAt)
   )
-    leftOut++;
-  return { runs, leftOut, nextMs };
+    missedRuns++;
+  return { runs, missedRuns, nextDueAt };
 }
 
 /** The next due times, at most `count`. */
-export function upcoming({ timetable, dueAtMs, paused }: Schedule, count: number): number[] {
+export function upcoming({ trigger, dueAt, paused }: Schedule, count: number): number[] {
   const times: number[] = [];
   if (paused) return times;
   try {
     for (
-      let next = dueAtMs;
+      let next = dueAt;
       next !== null && times.length < count;
-      next = nextDue(timetable, next, next)
+      next = nextDue(trigger, next, next)
     )
       times.push(next);
   } catch (error) {

@@ -40,7 +40,7 @@ import {
   X509Certificate,
 } from 'node:crypto';
 import { isIP } from 'node:net';
-import type { Authority } from '../../model/access.js';
+import type { CertificateAuthority } from '../../model/access.js';
 import type { WallTime } from '../../model/time.js';
 import { type CertifiedAs, nameInCertificate } from '../../protocol/certificate-subject.js';
 import type { Random } from '../../random.js';
@@ -66,8 +66,8 @@ export function makeAuthority(
   random: Random,
   clusterId: string,
   nowMs: WallTime,
-  before: Authority | null,
-): Authority {
+  before: CertificateAuthority | null,
+): CertificateAuthority {
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   // All authorities of a cluster have the same name: key identifiers tell them apart.
   const name = `Quorate ${clusterId}`;
@@ -93,7 +93,7 @@ export function makeAuthority(
     );
   return {
     certificate: signedBy(privateKey),
-    crossed: before === null ? null : signedBy(createPrivateKey(before.key)),
+    crossSigned: before === null ? null : signedBy(createPrivateKey(before.key)),
     key: privateKey.export({ type: 'pkcs8', format: 'pem' }) as string,
   };
 }
@@ -104,7 +104,7 @@ export function makeAuthority(
  */
 export function certify(
   random: Random,
-  authority: Authority,
+  authority: CertificateAuthority,
   {
     holder,
     publicKey,

@@ -29,7 +29,7 @@ export function newConsoleKey(
   const { text, token } = newToken(
     random,
     { clusterId, authority: null },
-    { role: 'admin', name: 'console', madeAtMs: 0, endsAtMs: null },
+    { role: 'admin', name: 'console', createdAt: 0, expiresAt: null },
   );
   const parts = parseToken(text) as TokenText;
   return {

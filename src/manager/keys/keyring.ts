@@ -2,9 +2,9 @@ import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import { CLUSTER_NAME, isManager, type TlsOptions } from '../../client/trust.js';
 import type { Clock, Timer } from '../../clock.js';
-import type { Authority } from '../../model/access.js';
+import type { CertificateAuthority } from '../../model/access.js';
 import type { Logger } from '../../logger.js';
-import type { CertifyAnswer } from '../../protocol/access-schemas.js';
+import type { CertificateResponse } from '../../protocol/access-schemas.js';
 import { type CertifiedAs, certifiedAs } from '../../protocol/certificate-subject.js';
 import type { Random } from '../../random.js';
 import { CERTIFICATE_MS, certify } from './certificates.js';
@@ -16,7 +16,7 @@ export interface StoredKeyring {
    * The trusted certificate authorities, the newest last. A witness, and a manager that has just
    * joined, do not have their private keys.
    */
-  readonly authorities: readonly Authority[];
+  readonly cas: readonly CertificateAuthority[];
   /** This manager's own certificate, PEM; null if it has none yet. */
   readonly own: {
     readonly key: string;
@@ -41,7 +41,7 @@ export interface KeyringOptions {
   /**
    * Asks another manager to sign a certificate. Called if the authority's private key is not here.
    */
-  readonly requestCertificate: (ring: Keyring, publicKey: string) => Promise<CertifyAnswer>;
+  readonly requestCertificate: (ring: Keyring, publicKey: string) => Promise<CertificateResponse>;
 }
 
 const FILE = 'ring';
@@ -72,18 +72,18 @@ export class Keyring {
         ? null
         : certifiedAs(new X509Certificate(kept.own.certificate).subjectAltName);
     this.#stored =
-      holder?.name === options.holder.name ? kept : { authorities: kept.authorities, own: null };
+      holder?.name === options.holder.name ? kept : { cas: kept.cas, own: null };
   }
 
-  get authorities(): readonly Authority[] {
-    return this.#stored.authorities;
+  get cas(): readonly CertificateAuthority[] {
+    return this.#stored.cas;
   }
 
   /** TLS options for both servers and clients. */
   get tls(): { readonly ca: string[]; readonly cert: string; readonly key: string } {
-    const { own, authorities } = this.#stored;
+    const { own, cas } = this.#stored;
     return {
-      ca: authorities.map(({ certificate }) => certificate),
+      ca: cas.map(({ certificate }) => certificate),
       cert: [own?.certificate ?? '', ...(own?.chain ?? [])].join('\n'),
       key: own?.key ?? '',
     };
@@ -109,7 +109,7 @@ export class Keyring {
    * another manager must sign it.
    */
   async start(): Promise<void> {
-    const canSign = (this.#stored.authorities.at(-1)?.key ?? '') !== '';
+    const canSign = (this.#stored.cas.at(-1)?.key ?? '') !== '';
     if (this.#needsRenewal && (canSign || !this.isCertified)) await this.#renew();
     this.#scheduleCheck(this.#needsRenewal ? 0 : CHECK_MS);
   }
@@ -123,14 +123,14 @@ export class Keyring {
    * Takes the authorities from the cluster's state, and renews the certificate if there is a new
    * one.
    */
-  async learnAuthorities(authorities: readonly Authority[]): Promise<void> {
+  async learnAuthorities(authorities: readonly CertificateAuthority[]): Promise<void> {
     if (
       authorities.length === 0 ||
-      JSON.stringify(authorities) === JSON.stringify(this.#stored.authorities)
+      JSON.stringify(authorities) === JSON.stringify(this.#stored.cas)
     )
       return;
     // Copied, because the state changes its list in place.
-    this.#save({ ...this.#stored, authorities: [...authorities] });
+    this.#save({ ...this.#stored, cas: [...authorities] });
     if (this.#needsRenewal) await this.#renew();
   }
 
@@ -151,10 +151,10 @@ export class Keyring {
   }
 
   get #needsRenewal(): boolean {
-    const { own, authorities } = this.#stored;
+    const { own, cas } = this.#stored;
     if (own === null) return true;
     const certificate = new X509Certificate(own.certificate);
-    const newest = authorities.at(-1);
+    const newest = cas.at(-1);
     if (
       newest === undefined ||
       !certificate.verify(new X509Certificate(newest.certificate).publicKey)
@@ -175,7 +175,7 @@ export class Keyring {
       publicKeyEncoding: { type: 'spki', format: 'pem' },
       privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
     });
-    const authority = this.#stored.authorities.at(-1);
+    const authority = this.#stored.cas.at(-1);
     if (authority !== undefined && authority.key !== '') {
       const certificate = certify(random, authority, {
         holder,
@@ -190,12 +190,12 @@ export class Keyring {
       this.#save({
         ...this.#stored,
         unaudited,
-        own: { key: pair.privateKey, certificate, chain: chainOf(this.#stored.authorities) },
+        own: { key: pair.privateKey, certificate, chain: chainOf(this.#stored.cas) },
       });
     } else {
-      const { certificate, chain, authorities } = await requestCertificate(this, pair.publicKey);
+      const { certificate, chain, cas } = await requestCertificate(this, pair.publicKey);
       this.#save({
-        authorities: authorities.map(withoutKey),
+        cas: cas.map(withoutKey),
         own: { key: pair.privateKey, certificate, chain },
       });
     }
@@ -228,15 +228,15 @@ export class Keyring {
   }
 }
 
-export const withoutKey = (certificate: string): Authority => ({
+export const withoutKey = (certificate: string): CertificateAuthority => ({
   certificate,
   key: '',
-  crossed: null,
+  crossSigned: null,
 });
 
 /** The cross-signed certificates of the authorities, for peers that know only an older one. */
-export const chainOf = (authorities: readonly Authority[]): string[] =>
-  authorities.flatMap(({ crossed }) => crossed ?? []).reverse();
+export const chainOf = (authorities: readonly CertificateAuthority[]): string[] =>
+  authorities.flatMap(({ crossSigned }) => crossSigned ?? []).reverse();
 
 const isValidFor = (certificate: X509Certificate, host: string): boolean =>
   (isIP(host) === 0 ? certificate.checkHost(host) : certificate.checkIP(host)) !== undefined;

@@ -1,13 +1,13 @@
 import { LazyHandlerRun } from '../../cluster/queries/views.js';
-import { JSON_DEPTH_MAX } from '../../protocol/schemas.js';
-import type { Assignment, AssignmentLine } from '../../protocol/worker-schemas.js';
+import { MAX_JSON_DEPTH } from '../../protocol/schemas.js';
+import type { Assignment, AssignmentUpdate } from '../../protocol/worker-schemas.js';
 import { measureJson } from '../shared/json-size.js';
 
 /**
  * The JSON of a line, without a line feed. PERF: copies the text of an input from the state,
  * instead of parsing and serialising it.
  */
-export function lineText(line: AssignmentLine): string {
+export function lineText(line: AssignmentUpdate): string {
   switch (line.type) {
     case 'set':
       return `{"type":"set","term":${line.term},"revision":${line.revision},"assignments":${listText(line.assignments)},"stop":${JSON.stringify(line.stop)}${
@@ -24,7 +24,7 @@ export function lineText(line: AssignmentLine): string {
 export function assignmentBytes({ run }: Assignment): number {
   return (
     AROUND_BYTES +
-    (run instanceof LazyHandlerRun ? run.inputText.length : measureJson(run, JSON_DEPTH_MAX))
+    (run instanceof LazyHandlerRun ? run.inputText.length : measureJson(run, MAX_JSON_DEPTH))
   );
 }
 

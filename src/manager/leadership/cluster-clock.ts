@@ -1,7 +1,7 @@
 import type { Clock } from '../../clock.js';
 import type { Command } from '../../model/command.js';
 import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
-import type { Stretch } from '../../model/dates.js';
+import type { ClockSegment } from '../../model/dates.js';
 import { AGREE_MS } from './wall-clocks.js';
 
 /**
@@ -48,7 +48,7 @@ export class ClusterClock {
    * Compares the time with the date that the managers agree on. Returns a command that corrects the
    * offset in the log, or null if the difference is small.
    */
-  follow(dateMs: WallTime, { aheadMs }: Stretch): SetClock | null {
+  follow(dateMs: WallTime, { aheadMs }: ClockSegment): SetClock | null {
     this.#read();
     const errorMs = (dateMs as number) - aheadMs - this.#timeMs;
     const waking = this.#waking;
@@ -59,9 +59,9 @@ export class ClusterClock {
       return null;
     }
     if (!waking || errorMs < 0)
-      return { type: 'setClock', offMs: 0, aheadMs: Math.round(aheadMs + errorMs) };
+      return { type: 'setClock', downtimeMs: 0, aheadMs: Math.round(aheadMs + errorMs) };
     this.#timeMs += errorMs;
-    return { type: 'setClock', offMs: Math.round(errorMs), aheadMs };
+    return { type: 'setClock', downtimeMs: Math.round(errorMs), aheadMs };
   }
 
   #read(): void {

@@ -24,7 +24,7 @@ export class Inheritance {
    * since it started.
    */
   clusterMs(nowMs: MonotonicTime): ClusterTime | null {
-    return this.#last === null ? null : this.#last.atMs + (nowMs - this.#receivedMs);
+    return this.#last === null ? null : this.#last.at + (nowMs - this.#receivedMs);
   }
 
   /** The sessions that were silent in the last briefing; none if it is older than `withinMs`. */

@@ -3,7 +3,7 @@ import type { Command, ReportItem } from '../../model/command.js';
 import { NO_RESULT } from '../../model/model.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import type { ClusterEvent } from '../../cluster/state/state.js';
-import type { AssignmentLine } from '../../protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../protocol/worker-schemas.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { BusyNodes } from './busy-nodes.js';
 import { ClusterClock } from './cluster-clock.js';
@@ -179,7 +179,7 @@ export class Leadership implements ControllerContext {
     for (const [epoch, taskId] of this.watches.unconfirmedOf(nodeId)) {
       const task = node.assigned.get(taskId);
       if (task?.epoch === epoch && task.state === 'assigned')
-        items.push({ taskId, epoch, state: 'returned', result: NEVER_SENT });
+        items.push({ taskId, epoch, state: 'released', result: NEVER_SENT });
     }
     return items.length === 0 ? [] : [{ type: 'report', nodeId, session: node.session, items }];
   }
@@ -194,11 +194,11 @@ export class Leadership implements ControllerContext {
     this.liveness.waits(nodeId, this.host.clock.nowMs());
   }
 
-  notices(): string[] {
+  warnings(): string[] {
     return this.#controllers.flatMap((controller) => controller.warnings?.() ?? []);
   }
 
-  end(line: AssignmentLine & { readonly type: 'end' }): void {
+  end(line: AssignmentUpdate & { readonly type: 'end' }): void {
     this.#runner.stopped = true;
     this.watches.endAll(line);
   }

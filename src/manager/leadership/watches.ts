@@ -3,7 +3,7 @@ import type { Epoch, NodeId, Session, TaskId } from '../../model/ids.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { assignmentOf } from '../../cluster/queries/views.js';
-import type { Assignment, AssignmentLine, StopOrder } from '../../protocol/worker-schemas.js';
+import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/worker-schemas.js';
 import { assignmentBytes } from './assignment-update.js';
 
 export interface WatchSource {
@@ -31,7 +31,7 @@ const FLUSHED_AT_ONCE = 64;
  * many. So its memory is bounded.
  */
 export class Watch
-  implements AsyncIterable<AssignmentLine>, AsyncIterator<AssignmentLine, undefined>
+  implements AsyncIterable<AssignmentUpdate>, AsyncIterator<AssignmentUpdate, undefined>
 {
   readonly nodeId: NodeId;
   readonly session: Session;
@@ -46,17 +46,17 @@ export class Watch
   readonly #onClosed: (watch: Watch) => void;
   readonly #onConfirmed: (watch: Watch, epochs: readonly number[]) => void;
   readonly #starts = new TransientMap<TaskId, Epoch>();
-  readonly #stops: StopOrder[] = [];
+  readonly #stops: StopRequest[] = [];
   #setDue = true;
   #beatDue = false;
-  #last: AssignmentLine | null = null;
+  #last: AssignmentUpdate | null = null;
   #ended = false;
   /**
    * The assigned epochs of each line that the worker has not confirmed yet. PERF: the lines
    * themselves would survive young collections.
    */
   readonly #sent: (readonly number[])[] = [];
-  #pendingRead: ((result: IteratorResult<AssignmentLine, undefined>) => void) | null = null;
+  #pendingRead: ((result: IteratorResult<AssignmentUpdate, undefined>) => void) | null = null;
 
   constructor(
     nodeId: NodeId,
@@ -82,7 +82,7 @@ export class Watch
     return this;
   }
 
-  next(): Promise<IteratorResult<AssignmentLine, undefined>> {
+  next(): Promise<IteratorResult<AssignmentUpdate, undefined>> {
     if (!this.confirms) while (this.#sent.length > 0) this.received();
     const line = this.#take();
     if (line !== null) return Promise.resolve({ done: false, value: line });
@@ -93,7 +93,7 @@ export class Watch
   }
 
   /** The reader stopped. */
-  return(): Promise<IteratorResult<AssignmentLine, undefined>> {
+  return(): Promise<IteratorResult<AssignmentUpdate, undefined>> {
     this.close();
     return Promise.resolve({ done: true, value: undefined });
   }
@@ -113,7 +113,7 @@ export class Watch
   }
 
   /** Ends with a last line. */
-  end(line: AssignmentLine & { readonly type: 'end' }): void {
+  end(line: AssignmentUpdate & { readonly type: 'end' }): void {
     if (this.#ended) return;
     this.#ended = true;
     this.#last = line;
@@ -128,7 +128,7 @@ export class Watch
     this.#bound();
   }
 
-  stop(order: StopOrder): void {
+  stop(order: StopRequest): void {
     if (this.#setDue) return;
     if (order.reason === 'superseded' && this.#starts.get(order.taskId as TaskId) === order.epoch)
       this.#starts.delete(order.taskId as TaskId);
@@ -170,13 +170,13 @@ export class Watch
     this.#beatDue = false;
   }
 
-  #take(): AssignmentLine | null {
+  #take(): AssignmentUpdate | null {
     const line = this.#build();
     if (line !== null) this.#sent.push(assignmentsOf(line).map(({ epoch }) => epoch));
     return line;
   }
 
-  #build(): AssignmentLine | null {
+  #build(): AssignmentUpdate | null {
     if (this.#ended) {
       const line = this.#last;
       this.#last = null;
@@ -224,11 +224,11 @@ export class Watch
   /** Assignments that do not fit into this line follow in the next ones. */
   #wholeSet(node: NodeEntry | undefined): {
     assignments: Assignment[];
-    stop: StopOrder[];
+    stop: StopRequest[];
     later?: number[];
   } {
     const assignments: Assignment[] = [];
-    const stop: StopOrder[] = [];
+    const stop: StopRequest[] = [];
     const later: number[] = [];
     let bytes = 0;
     for (const task of node?.assigned.values() ?? []) {
@@ -248,7 +248,7 @@ export class Watch
   }
 }
 
-const assignmentsOf = (line: AssignmentLine): readonly Assignment[] =>
+const assignmentsOf = (line: AssignmentUpdate): readonly Assignment[] =>
   line.type === 'set' ? line.assignments : line.type === 'change' ? line.start : [];
 
 /**
@@ -306,7 +306,7 @@ export class Watches {
     this.#dirty.add(watch);
   }
 
-  stop(nodeId: NodeId, order: StopOrder): void {
+  stop(nodeId: NodeId, order: StopRequest): void {
     // The attempt is over, and may never be sent.
     if (order.reason === 'superseded') this.#unconfirmed.get(nodeId)?.delete(order.epoch as Epoch);
     const watch = this.#byNode.get(nodeId);
@@ -345,11 +345,11 @@ export class Watches {
     this.#beats.add(watch);
   }
 
-  endNode(nodeId: NodeId, line: AssignmentLine & { readonly type: 'end' }): void {
+  endNode(nodeId: NodeId, line: AssignmentUpdate & { readonly type: 'end' }): void {
     this.#byNode.get(nodeId)?.end(line);
   }
 
-  endAll(line: AssignmentLine & { readonly type: 'end' }): void {
+  endAll(line: AssignmentUpdate & { readonly type: 'end' }): void {
     for (const watch of [...this.#byNode.values()]) watch.end(line);
   }
 

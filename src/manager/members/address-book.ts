@@ -8,7 +8,7 @@ import type { Era } from '../../protocol/timeline.js';
  * (docs/decisions/0011-manager-identity.md).
  */
 export interface AddressBook {
-  readonly era: Era;
+  readonly timeline: Era;
   /** Ids are never reused: a smaller id that is not in `managers` was removed permanently. */
   readonly nextId: ServerId;
   /** Writes are rejected until this many managers vote. 0 once the cluster is bootstrapped. */
@@ -38,7 +38,7 @@ export interface ManagerEntry {
 
 export const NO_TIMELINE: Era = { number: 0, word: '' };
 export const EMPTY_BOOK: AddressBook = {
-  era: NO_TIMELINE,
+  timeline: NO_TIMELINE,
   nextId: serverId(1),
   minVoters: 0,
   managers: [],

@@ -334,7 +334,7 @@ export function checkOkToStop(
 
 /** The address book of a new cluster, with ids reserved for the expected managers. */
 export function createAddressBook(
-  era: AddressBook['era'],
+  timeline: AddressBook['timeline'],
   seed: JoinRequest,
   expected: readonly Pick<ManagerEntry, 'name' | 'peer' | 'api'>[],
 ): AddressBook {
@@ -354,7 +354,7 @@ export function createAddressBook(
     ),
   ];
   return {
-    era,
+    timeline,
     nextId: serverId(managers.length + 1),
     minVoters: expected.length <= 1 ? 0 : Math.min(3, expected.length),
     managers,

@@ -3,7 +3,7 @@ import type { Known } from '../../cluster/commands/versions.js';
 import {
   type ClusterVersion,
   FIRST_VERSION,
-  newestOf,
+  getNewestVersion,
   VERSIONS,
   type Versions,
 } from '../../model/versions.js';
@@ -39,7 +39,7 @@ export class KnownVersions {
       .filter(hasJoined)
       .map(({ id, name }) =>
         id === self
-          ? { name, version: newestOf(this.own), isHere: true }
+          ? { name, version: getNewestVersion(this.own), isHere: true }
           : { name, version: this.#newest.get(id) ?? null, isHere: silentMs(id) === 0 },
       );
   }

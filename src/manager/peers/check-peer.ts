@@ -27,28 +27,28 @@ export function checkPeer(
       'wrongCluster',
       `this is manager ${members.getName(self)} of cluster ${clusterId}, not of ${handshake.clusterId}: check the addresses`,
     ];
-  const { era } = members.book;
-  const peerTimeline = handshake.book.text === '' ? NO_TIMELINE : parseAddressBook({ book: handshake.book.text }).era;
-  if (era.number > 0 && peerTimeline.number > 0) {
-    const order = compareEras(era, peerTimeline);
+  const { timeline } = members.book;
+  const peerTimeline = handshake.book.text === '' ? NO_TIMELINE : parseAddressBook({ book: handshake.book.text }).timeline;
+  if (timeline.number > 0 && peerTimeline.number > 0) {
+    const order = compareEras(timeline, peerTimeline);
     if (order === 'older')
       return [
         'eraOver',
-        `era ${eraText(peerTimeline)} of this cluster is over: it was recovered or restored, and is now in era ${eraText(era)}. ${HOW_TO_REJOIN}`,
+        `era ${eraText(peerTimeline)} of this cluster is over: it was recovered or restored, and is now in era ${eraText(timeline)}. ${HOW_TO_REJOIN}`,
       ];
     if (order === 'stranger')
       return [
         'eraConflict',
-        `this cluster was recovered twice, into era ${eraText(era)} and era ${eraText(peerTimeline)}. Keep one of them, and let the managers of the other join again`,
+        `this cluster was recovered twice, into era ${eraText(timeline)} and era ${eraText(peerTimeline)}. Keep one of them, and let the managers of the other join again`,
       ];
     if (order === 'newer') {
       context.onRetired(
         'eraOver',
-        `manager ${name} is in era ${eraText(peerTimeline)}: era ${eraText(era)} is over. ${HOW_TO_REJOIN}`,
+        `manager ${name} is in era ${eraText(peerTimeline)}: era ${eraText(timeline)} is over. ${HOW_TO_REJOIN}`,
       );
       return [
         'eraConflict',
-        `manager ${members.getName(self)} is still in era ${eraText(era)}, and stops now`,
+        `manager ${members.getName(self)} is still in era ${eraText(timeline)}, and stops now`,
       ];
     }
   }

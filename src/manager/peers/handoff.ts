@@ -16,12 +16,12 @@ export function decodeHandoff(payload: Uint8Array): HandoffState | null {
   if (
     raw === null ||
     !isCount(raw.term) ||
-    !isCount(raw.atMs) ||
+    !isCount(raw.at) ||
     !Array.isArray(raw.silent) ||
     !raw.silent.every(isCount)
   )
     return null;
-  return { term: raw.term as Term, atMs: raw.atMs, silent: raw.silent as Session[] };
+  return { term: raw.term as Term, at: raw.at, silent: raw.silent as Session[] };
 }
 
 /** Returns null if the bytes are invalid. */

@@ -4,7 +4,7 @@ import type { SnapshotReader } from '../../../storage/storage.js';
 import { type Clock, systemClock, type Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import { type Random, systemRandom } from '../../random.js';
-import { newestOf } from '../../model/versions.js';
+import { getNewestVersion } from '../../model/versions.js';
 import { wasRemoved } from '../members/address-book.js';
 import type { Addresses, Members } from '../members/members.js';
 import { LimitedLog } from '../shared/log-limit.js';
@@ -130,7 +130,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
           serverId,
           name,
           start,
-          maxVersion: newestOf(members.versions.own),
+          maxVersion: getNewestVersion(members.versions.own),
           at,
           book: members.known,
         }),

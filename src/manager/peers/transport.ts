@@ -23,7 +23,7 @@ export interface HandoffState {
   /** The leader's term. */
   readonly term: Term;
   /** The cluster's time when it was sent, in milliseconds since 1970. */
-  readonly atMs: ClusterTime;
+  readonly at: ClusterTime;
   /** The sessions of the nodes that the leader has not heard from lately. */
   readonly silent: readonly Session[];
 }

@@ -1,6 +1,6 @@
 import Denque from 'denque';
 import type { LogIndex, Term } from '../../../raft/ids.js';
-import type { Block, Command, Outcome } from '../../model/command.js';
+import type { CommandBatch, Command, Outcome } from '../../model/command.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 
@@ -18,7 +18,7 @@ interface Proposal {
 export interface InFlightBatch {
   readonly index: LogIndex;
   readonly term: Term;
-  readonly batch: Block;
+  readonly batch: CommandBatch;
   readonly proposals: readonly Proposal[];
   abandoned: boolean;
 }
@@ -77,7 +77,7 @@ export class Proposals {
   readonly #queue = new Denque<Proposal>();
   readonly #inFlight = new Denque<InFlightBatch>();
   /** A batch that the log was too busy for. It must be proposed before all others. */
-  #deferred: { batch: Block; data: Uint8Array; proposals: Proposal[] } | null = null;
+  #deferred: { batch: CommandBatch; data: Uint8Array; proposals: Proposal[] } | null = null;
 
   constructor(limits: ProposalLimits) {
     this.#limits = limits;
@@ -145,7 +145,7 @@ export class Proposals {
    */
   pack(
     now: () => ClusterTime,
-    encode: (batch: Block) => Uint8Array,
+    encode: (batch: CommandBatch) => Uint8Array,
     append: (data: Uint8Array) => AppendResult,
     complete: BatchCompleter,
   ): boolean {
@@ -179,9 +179,9 @@ export class Proposals {
 
   #nextBatch(
     now: () => ClusterTime,
-    encode: (batch: Block) => Uint8Array,
+    encode: (batch: CommandBatch) => Uint8Array,
     complete: BatchCompleter,
-  ): { batch: Block; data: Uint8Array; proposals: Proposal[] } | null {
+  ): { batch: CommandBatch; data: Uint8Array; proposals: Proposal[] } | null {
     const proposals: Proposal[] = [];
     let bytes = 0;
     let count = 0;
@@ -209,7 +209,7 @@ export class Proposals {
       commands.push(last);
       proposals.push(this.#leaderProposal(last));
     }
-    const batch: Block = { atMs: now(), commands };
+    const batch: CommandBatch = { at: now(), commands };
     return { batch, data: encode(batch), proposals };
   }
 

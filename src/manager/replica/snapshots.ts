@@ -9,7 +9,7 @@ import {
 } from '../../../storage/storage.js';
 import type { Clock, Timer } from '../../clock.js';
 import { Restore, RESTORE_RANGES } from '../../cluster/state/restore.js';
-import { newestOf, VERSIONS, type Versions } from '../../model/versions.js';
+import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { Logger } from '../../logger.js';
 import { formatTooOld } from '../members/versions.js';
@@ -374,6 +374,6 @@ export async function restoreState(
 
 /** Throws TooOldError if this build does not support the cluster's version. */
 export function requireSupportedVersion({ version }: ClusterState, versions: Versions): void {
-  if (version.number > newestOf(versions))
-    throw new TooOldError(formatTooOld(newestOf(versions), version));
+  if (version.number > getNewestVersion(versions))
+    throw new TooOldError(formatTooOld(getNewestVersion(versions), version));
 }

@@ -5,7 +5,7 @@ import type { Clock } from '../../clock.js';
 import type { Retention } from '../../cluster/state/event-log.js';
 import { applyBlock } from '../../cluster/commands/apply.js';
 import { decodeBlock } from '../../cluster/codec/command-batch.js';
-import type { Block } from '../../model/command.js';
+import type { CommandBatch } from '../../model/command.js';
 import { VERSIONS, type Versions } from '../../model/versions.js';
 import { revision } from '../../model/ids.js';
 import {
@@ -76,7 +76,7 @@ export class StateMachine {
    * outcomes and events unless it has commands. Throws TooOldError if a newer build wrote the
    * entry.
    */
-  apply(entry: Entry, batch: Block | null): Applied {
+  apply(entry: Entry, batch: CommandBatch | null): Applied {
     if (entry.index !== this.index + 1)
       throw new Error(`entries are applied in order: applied ${this.index}, got ${entry.index}`);
     this.index = entry.index;
@@ -118,7 +118,7 @@ export class StateMachine {
   }
 }
 
-function readBatch(data: Uint8Array): Block {
+function readBatch(data: Uint8Array): CommandBatch {
   try {
     return decodeBlock(data);
   } catch (error) {

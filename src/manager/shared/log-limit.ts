@@ -10,7 +10,7 @@ export class LimitedLog {
   readonly #clock: Clock;
   readonly #everyMs: number;
   readonly #keysMax = 1000;
-  readonly #last = new Map<string, { atMs: number; suppressed: number }>();
+  readonly #last = new Map<string, { at: number; suppressed: number }>();
 
   constructor(logger: Logger, clock: Clock, everyMs = 10_000) {
     this.#logger = logger;
@@ -21,7 +21,7 @@ export class LimitedLog {
   log(key: string, level: LogLevel, message: string, fields: Record<string, unknown> = {}): void {
     const nowMs = this.#clock.nowMs();
     const known = this.#last.get(key);
-    if (known !== undefined && nowMs - known.atMs < this.#everyMs) {
+    if (known !== undefined && nowMs - known.at < this.#everyMs) {
       known.suppressed += 1;
       return;
     }
@@ -33,6 +33,6 @@ export class LimitedLog {
         ? { ...fields, suppressed: known.suppressed }
         : fields,
     );
-    this.#last.set(key, { atMs: nowMs, suppressed: 0 });
+    this.#last.set(key, { at: nowMs, suppressed: 0 });
   }
 }

@@ -5,8 +5,8 @@ import type { ClusterMark } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type { AnswerOf, CallInput } from '../../protocol/http.js';
 import type { FromManager, FromWorker, WorkerRoute } from '../../protocol/worker-messages.js';
-import type { LogAnswer, LogQuestion } from '../../protocol/log-schemas.js';
-import type { AssignmentLine } from '../../protocol/worker-schemas.js';
+import type { LogResponse, LogRequest } from '../../protocol/log-schemas.js';
+import type { AssignmentUpdate } from '../../protocol/worker-schemas.js';
 import type { RouteName } from '../../protocol/routes.js';
 import type { HeartbeatConfig, ConnectionPort } from './port.js';
 import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
@@ -37,7 +37,7 @@ export class ConnectionClient implements ConnectionPort {
   #target: string | null = null;
   #status = 'no manager was reached yet';
   #permanentError: Problem | null = null;
-  #readLog: (request: LogQuestion) => Promise<LogAnswer> = () => Promise.resolve(null);
+  #readLog: (request: LogRequest) => Promise<LogResponse> = () => Promise.resolve(null);
   #lastId = 0;
   #closed = false;
 
@@ -116,7 +116,7 @@ export class ConnectionClient implements ConnectionPort {
     this.#post({ type: 'heartbeat', config });
   }
 
-  onLog(readLog: (request: LogQuestion) => Promise<LogAnswer>): void {
+  onLog(readLog: (request: LogRequest) => Promise<LogResponse>): void {
     this.#readLog = readLog;
   }
 
@@ -218,7 +218,7 @@ export class ConnectionClient implements ConnectionPort {
         this.#post({ type: 'cancel', address, id });
         finish('aborted');
       };
-      const updates = new LineQueue<AssignmentLine>({
+      const updates = new LineQueue<AssignmentUpdate>({
         onFull: () => {},
         onDrained: () => {},
         onLeft: cancel,

@@ -25,7 +25,7 @@ interface StoredKeys {
   readonly certificate: string;
   readonly chain: readonly string[];
   /** The certificate authorities that the worker trusts, newest last. */
-  readonly authorities: readonly string[];
+  readonly cas: readonly string[];
 }
 
 /**
@@ -33,7 +33,7 @@ interface StoredKeys {
  * connection that is refused.
  */
 interface ParsedKeys {
-  readonly authorities: readonly string[];
+  readonly cas: readonly string[];
   readonly tls: TlsOptions;
   /** All in milliseconds since 1970. */
   readonly validAt: number;
@@ -151,7 +151,7 @@ export class WorkerKeys {
       );
       if (
         result.kind === 'ok' &&
-        (this.#isRenewalDue(current) || result.answer.certificates.join() !== current.authorities.join())
+        (this.#isRenewalDue(current) || result.answer.certificates.join() !== current.cas.join())
       )
         await this.#renew(address);
     } finally {
@@ -209,8 +209,8 @@ export class WorkerKeys {
           this.#rejection = null;
         throw new QuorateError(rejection.code, rejection.detail, rejection.retryAfterMs ?? null);
       }
-      const { certificate, chain, authorities } = result.answer;
-      const issued = { nodeId, key, certificate, chain, authorities };
+      const { certificate, chain, cas } = result.answer;
+      const issued = { nodeId, key, certificate, chain, cas };
       this.#current = parse(issued);
       this.#privateKey = key;
       this.#rejection = null;
@@ -223,12 +223,12 @@ export class WorkerKeys {
 }
 
 /** Throws if the key or the certificate is damaged. */
-function parse({ key, certificate, chain, authorities }: StoredKeys): ParsedKeys {
-  const pem = { ca: [...authorities], cert: [certificate, ...chain].join('\n'), key };
+function parse({ key, certificate, chain, cas }: StoredKeys): ParsedKeys {
+  const pem = { ca: [...cas], cert: [certificate, ...chain].join('\n'), key };
   const { validFrom, validTo } = new X509Certificate(certificate);
   const expiresAt = Date.parse(validTo);
   return {
-    authorities,
+    cas,
     tls: {
       ...pem,
       secureContext: createSecureContext(pem),

@@ -201,7 +201,7 @@ export class ManagerConnections {
 
   /** Tells every manager, because one that was cut off may still run in an old era. */
   #announceCluster(cluster: ClusterMark | null): void {
-    if (cluster === null || (cluster.id === this.#cluster?.id && cluster.era === this.#cluster.era))
+    if (cluster === null || (cluster.id === this.#cluster?.id && cluster.timeline === this.#cluster.timeline))
       return;
     this.#cluster = cluster;
     for (const connection of this.#connections.values()) this.#sendHello(connection);

@@ -2,7 +2,7 @@ import type { CallPort } from '../../protocol/transport.js';
 import type { ClusterMark } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type { AnswerOf, CallInput } from '../../protocol/http.js';
-import type { LogAnswer, LogQuestion } from '../../protocol/log-schemas.js';
+import type { LogResponse, LogRequest } from '../../protocol/log-schemas.js';
 import type { RouteName } from '../../protocol/routes.js';
 
 /**
@@ -30,7 +30,7 @@ export interface ConnectionPort extends CallPort {
    * Sets the function that answers when a manager asks for the output of an attempt. It must not
    * reject.
    */
-  onLog?(readLog: (request: LogQuestion) => Promise<LogAnswer>): void;
+  onLog?(readLog: (request: LogRequest) => Promise<LogResponse>): void;
   /**
    * For a process that ends now: blocks until all calls are answered, or for `timeoutMs`. Returns
    * the answers that arrived. Missing in the simulation.

@@ -1,11 +1,11 @@
 import { pause } from '../../client/retry.js';
 import type { Clock } from '../../clock.js';
-import type { Abilities, Resources } from '../../model/model.js';
+import type { Capabilities, Resources } from '../../model/model.js';
 import type { Logger } from '../../logger.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { ClusterMark } from '../../protocol/timeline.js';
 import type { BodyOf } from '../../protocol/http.js';
-import type { AssignmentLine, RegisterAnswer } from '../../protocol/worker-schemas.js';
+import type { AssignmentUpdate, RegisterResponse } from '../../protocol/worker-schemas.js';
 import { jitter, type Random } from '../../random.js';
 import type { Attempts } from '../task/attempts.js';
 import { sendLastReport } from '../task/last-report.js';
@@ -30,7 +30,7 @@ export interface SessionOptions {
   readonly limits: boolean;
   /** The names, never the values. */
   readonly secrets: readonly string[];
-  readonly runs: Abilities;
+  readonly capabilities: Capabilities;
   readonly incarnation: string;
   /** HOST:PORT of this worker's metrics, or null. */
   readonly metrics: string | null;
@@ -253,7 +253,7 @@ export class Session {
   }
 
   #registration(): BodyOf<'registerNode'> {
-    const { nodeId, labels, capacity, devices, secrets, limits, runs, incarnation, metrics } =
+    const { nodeId, labels, capacity, devices, secrets, limits, capabilities, incarnation, metrics } =
       this.#options;
     // The epoch of an ended attempt must stay valid until its report is answered, so it is held
     // like one that runs.
@@ -264,7 +264,7 @@ export class Session {
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
       id: nodeId,
       labels,
-      runs,
+      capabilities,
       capacity: this.#withoutCapacity ? NO_CAPACITY : capacity,
       devices,
       secrets,
@@ -276,7 +276,7 @@ export class Session {
     };
   }
 
-  async #register(leader: string): Promise<RegisterAnswer | null> {
+  async #register(leader: string): Promise<RegisterResponse | null> {
     const { nodeId } = this.#options;
     this.#withoutCapacity = this.#leaving;
     this.#specChanged = false;
@@ -316,7 +316,7 @@ export class Session {
 
   #onRegistered(
     leader: string,
-    response: RegisterAnswer,
+    response: RegisterResponse,
     held: readonly { readonly taskId: string; readonly epoch: number }[],
   ): void {
     this.stats.registrations++;
@@ -348,7 +348,7 @@ export class Session {
   }
 
   /** Reads assignments and sends reports until one of them finds that the session is over. */
-  async #serve(leader: string, registered: RegisterAnswer): Promise<SessionEnd> {
+  async #serve(leader: string, registered: RegisterResponse): Promise<SessionEnd> {
     const aborter = new AbortController();
     let endReason: SessionEnd | null = null;
     let crash: unknown = null;
@@ -389,7 +389,7 @@ export class Session {
 
   async #readAssignments(
     leader: string,
-    { session, leaseMs }: RegisterAnswer,
+    { session, leaseMs }: RegisterResponse,
     signal: AbortSignal,
   ): Promise<SessionEnd> {
     const { nodeId } = this.#options;
@@ -428,7 +428,7 @@ export class Session {
   }
 
   /** Returns why the session is over, or null if it continues. */
-  #onUpdate(leader: string, update: AssignmentLine): SessionEnd | null {
+  #onUpdate(leader: string, update: AssignmentUpdate): SessionEnd | null {
     this.stats.updates++;
     switch (update.type) {
       case 'beat':

@@ -1,4 +1,4 @@
-import type { Thrown } from '../../model/model.js';
+import type { SerializedError } from '../../model/model.js';
 import { type ExecutionOutcome, createOutcome, safeString } from './executor.js';
 
 /**
@@ -22,8 +22,8 @@ const MAX_NAME_CHARS = 256;
 export function errorToOutcome(error: unknown): ExecutionOutcome {
   return createOutcome('failed', {
     error: formatErrorChain(error),
-    thrown: toErrorChain(error),
-    final: isNonRetryable(error),
+    errors: toErrorChain(error),
+    nonRetryable: isNonRetryable(error),
   });
 }
 
@@ -58,8 +58,8 @@ function formatCause(cause: unknown): string {
 }
 
 /** The value can be anything, and reading its properties can throw. */
-function toErrorChain(error: unknown): Thrown[] {
-  const chain: Thrown[] = [];
+function toErrorChain(error: unknown): SerializedError[] {
+  const chain: SerializedError[] = [];
   try {
     for (let next = error; next instanceof Error && chain.length < MAX_CHAIN_LENGTH; next = next.cause) {
       const { name, message } = next;

@@ -13,7 +13,7 @@ export type StopReason = 'cancelled' | 'superseded' | 'timeout' | 'shutdown';
 
 /** How an attempt ended. `bytes` is the approximate length of the result as JSON. */
 export interface ExecutionOutcome {
-  readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'returned';
+  readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
   readonly result: AttemptResult;
   readonly bytes: number;
 }
@@ -61,7 +61,7 @@ export const codedFailure = (
   createOutcome('failed', {
     ...fields,
     error: `${code}: ${message}`,
-    thrown: [{ name: 'Error', message, code }],
+    errors: [{ name: 'Error', message, code }],
   });
 
 /** Describes a thrown value. It can be anything, even a proxy that throws when it is converted. */
@@ -88,7 +88,7 @@ export function createOutcome(
         : error,
   };
   const outputBytes =
-    result.output.length + (result.outputBase64?.length ?? 0) + 6 * result.outputTurns.length;
+    result.output.length + (result.outputBase64?.length ?? 0) + 6 * result.outputSegments.length;
   return {
     state,
     result,
@@ -126,7 +126,7 @@ export function stoppedState(reason: StopReason): ExecutionOutcome['state'] {
       return 'timedOut';
     // The worker stops, and the task is not to blame: it runs elsewhere, at no cost of a try.
     case 'shutdown':
-      return 'returned';
+      return 'released';
   }
 }
 

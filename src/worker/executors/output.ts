@@ -1,7 +1,7 @@
 import { turnsBetween, type Written, writtenOf } from '../../client/output.js';
 import type { Clock } from '../../clock.js';
 import type { AttemptResult } from '../../model/model.js';
-import type { LogAnswer } from '../../protocol/log-schemas.js';
+import type { LogResponse } from '../../protocol/log-schemas.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
 import type { SecretMask, MaskedStream } from '../task/mask.js';
 import type { OutputStream } from './exec/launcher.js';
@@ -140,7 +140,7 @@ export class OutputRing {
   }
 }
 
-type OutputFields = Written & Pick<AttemptResult, 'outputFrom' | 'outputTruncated'>;
+type OutputFields = Written & Pick<AttemptResult, 'outputOffset' | 'outputTruncated'>;
 
 /**
  * Stores the output of one attempt from its first byte up to `total`, which is more than memory
@@ -224,7 +224,7 @@ export class AttemptOutput {
       this.#store === null &&
       logStore !== null &&
       assignment !== null &&
-      (assignment.keepLog > 0 || !ring.canHold(chunk.length))
+      (assignment.logRetention > 0 || !ring.canHold(chunk.length))
     )
       this.#store = withOutputSoFar(logStore.open(assignment), ring.slice(ring.begin, ring.total));
     this.#store?.append(stream, chunk);
@@ -236,7 +236,7 @@ export class AttemptOutput {
   result(): OutputFields {
     this.#flush();
     const { from, bytes, segments } = this.#ring.output();
-    return { ...writtenOf(bytes, segments), outputFrom: from, outputTruncated: from > 0 };
+    return { ...writtenOf(bytes, segments), outputOffset: from, outputTruncated: from > 0 };
   }
 
   /** The attempt has ended. Later writes are ignored. */
@@ -252,7 +252,7 @@ export class AttemptOutput {
    * Returns the next piece from this position. A negative position counts from the end. Waits up to
    * `waitMs` for output if there is none yet.
    */
-  async read(from: number, waitMs: number, clock: Clock): Promise<NonNullable<LogAnswer>> {
+  async read(from: number, waitMs: number, clock: Clock): Promise<NonNullable<LogResponse>> {
     if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.#finished)
       await this.#waitForOutput(waitMs, clock);
     return toLogResponse(
@@ -306,11 +306,11 @@ function withOutputSoFar(store: OutputStore, { bytes, segments }: OutputChunk): 
 }
 
 /** `isComplete` returns whether the output is complete and ends at this position. */
-export function toLogResponse(chunk: OutputChunk, isComplete: (to: number) => boolean): NonNullable<LogAnswer> {
+export function toLogResponse(chunk: OutputChunk, isComplete: (to: number) => boolean): NonNullable<LogResponse> {
   const end = chunk.from + chunk.bytes.length;
   const whole = isComplete(end) ? chunk : trimPartialCharacter(chunk);
   const to = whole.from + whole.bytes.length;
-  return { ...writtenOf(whole.bytes, whole.segments), from: whole.from, to, over: isComplete(to) };
+  return { ...writtenOf(whole.bytes, whole.segments), from: whole.from, to, finished: isComplete(to) };
 }
 
 /** Cuts off an incomplete character (UTF-8) at the end. The next piece has all of it. */

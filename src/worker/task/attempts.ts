@@ -63,7 +63,7 @@ export interface AttemptStats {
   failed: number;
   timedOut: number;
   cancelled: number;
-  returned: number;
+  released: number;
   superseded: number;
 }
 
@@ -92,7 +92,7 @@ export class Attempts {
     failed: 0,
     timedOut: 0,
     cancelled: 0,
-    returned: 0,
+    released: 0,
     superseded: 0,
   };
   readonly ends = new EndCounts({
@@ -100,7 +100,7 @@ export class Attempts {
     failed: 0,
     timedOut: 0,
     cancelled: 0,
-    returned: 0,
+    released: 0,
   });
   /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
   runSeconds: Histogram | null = null;
@@ -142,7 +142,7 @@ export class Attempts {
   get graceMs(): number {
     let longest = 0;
     for (const { assignment } of this.#byEpoch.values())
-      longest = Math.max(longest, assignment.graceMs);
+      longest = Math.max(longest, assignment.stopTimeout);
     return longest;
   }
 
@@ -203,7 +203,7 @@ export class Attempts {
       this.#outbox.drop(epoch);
     } else attempt.reason ??= reason;
     if (run !== null) {
-      run.stop(reason, Math.min(assignment.graceMs, this.#maxGraceMs));
+      run.stop(reason, Math.min(assignment.stopTimeout, this.#maxGraceMs));
       return;
     }
     this.#byEpoch.delete(epoch);
@@ -213,7 +213,7 @@ export class Attempts {
       this.#report(
         assignment,
         createOutcome(stoppedState(reason), {
-          error: `${formatStopReason(reason, assignment.timeoutMs)} before it was started`,
+          error: `${formatStopReason(reason, assignment.timeout)} before it was started`,
         }),
       );
     if (before === attempt) this.#leaveDeviceQueue(attempt);
@@ -258,19 +258,19 @@ export class Attempts {
     error: string,
   ): void {
     for (const { assignment, mask, reason } of this.#byEpoch.values()) {
-      const { taskId, epoch, timeoutMs } = assignment;
+      const { taskId, epoch, timeout } = assignment;
       if (reason === 'superseded') continue;
       if (epoch === owner.epoch && taskId === owner.taskId)
         this.#report(assignment, createOutcome(state, { error: mask?.text(error) ?? error }));
       else if (reason !== null)
         this.#report(
           assignment,
-          createOutcome(stoppedState(reason), { error: formatStopReason(reason, timeoutMs) }),
+          createOutcome(stoppedState(reason), { error: formatStopReason(reason, timeout) }),
         );
       else
         this.#report(
           assignment,
-          createOutcome('returned', { error: `task ${owner.taskId} ended the worker` }),
+          createOutcome('released', { error: `task ${owner.taskId} ended the worker` }),
         );
     }
   }
@@ -319,7 +319,7 @@ export class Attempts {
       this.#byTask.delete(assignment.taskId);
       this.#report(
         assignment,
-        createOutcome('returned', {
+        createOutcome('released', {
           error: 'the devices that it needs are still used by an attempt that could not be ended',
         }),
       );
@@ -360,7 +360,7 @@ export class Attempts {
 
   #launch(attempt: Attempt): void {
     const { assignment } = attempt;
-    const { taskId, epoch, run, timeoutMs } = assignment;
+    const { taskId, epoch, run, timeout } = assignment;
     this.stats.started++;
     const ranMs = -attempt.startedAt;
     attempt.startedAt += this.#clock.nowMs();
@@ -397,8 +397,8 @@ export class Attempts {
       attempt.run = finishedAttempt(failure(`the ${run.type} executor failed: ${safeString(error)}`));
     }
     // PERF: most tasks have no timeout, and need no timer.
-    if (timeoutMs > 0)
-      attempt.timeout = this.#clock.after(timeoutMs - ranMs, () => this.stop(epoch, 'timeout'));
+    if (timeout > 0)
+      attempt.timeout = this.#clock.after(timeout - ranMs, () => this.stop(epoch, 'timeout'));
     this.#outbox.running(taskId, epoch, null);
     void attempt.run.done.then(
       (outcome) => this.#onFinished(attempt, outcome),

@@ -82,8 +82,8 @@ export class LogStore implements OutputStoreFactory {
     this.#timer = this.#clock.after(0, () => this.#sweep());
   }
 
-  open({ taskId, epoch, keepLog }: Assignment): StoredLog {
-    const retentionMs = Math.max(keepLog, MIN_RETENTION_MS);
+  open({ taskId, epoch, logRetention }: Assignment): StoredLog {
+    const retentionMs = Math.max(logRetention, MIN_RETENTION_MS);
     const entry: Entry = {
       path: this.#buildPath(epoch, retentionMs, taskId),
       taskId,

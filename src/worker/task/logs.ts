@@ -1,7 +1,7 @@
 import type { Clock } from '../../clock.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { Logger } from '../../logger.js';
-import type { LogAnswer, LogQuestion } from '../../protocol/log-schemas.js';
+import type { LogResponse, LogRequest } from '../../protocol/log-schemas.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
 import { toLogResponse, AttemptOutput } from '../executors/output.js';
 import { LogStore } from './log-store.js';
@@ -78,7 +78,7 @@ export class TaskLogs {
   }
 
   /** Returns null if this worker has no output of the attempt. Never rejects. */
-  async read({ taskId, epoch, from, waitMs }: LogQuestion): Promise<LogAnswer> {
+  async read({ taskId, epoch, from, waitMs }: LogRequest): Promise<LogResponse> {
     const output = this.#running.get(epoch) ?? this.#finished.get(epoch);
     if (output !== undefined) return output.read(from, waitMs, this.#clock);
     const path = this.#logStore?.find(taskId, epoch) ?? null;

@@ -46,12 +46,12 @@ export class SecretMask {
 
   /** The output in the result is masked already, as a stream. */
   result(result: AttemptResult): AttemptResult {
-    const { value, error, thrown } = result;
+    const { value, error, errors } = result;
     return {
       ...result,
       value: this.json(value),
       error: error === null ? null : this.text(error),
-      thrown: this.json(thrown as unknown as Json) as unknown as typeof thrown,
+      errors: this.json(errors as unknown as Json) as unknown as typeof errors,
     };
   }
 

@@ -1,4 +1,4 @@
-import type { Assignment, AssignmentLine, StopOrder } from '../../protocol/worker-schemas.js';
+import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/worker-schemas.js';
 
 /** The version of the replicated state that an assignment line shows. */
 export interface StateVersion {
@@ -6,7 +6,7 @@ export interface StateVersion {
   readonly revision: number;
 }
 
-export type StateUpdate = Extract<AssignmentLine, { readonly type: 'set' | 'change' }>;
+export type StateUpdate = Extract<AssignmentUpdate, { readonly type: 'set' | 'change' }>;
 
 export const isOlder = (update: StateVersion, seen: StateVersion): boolean =>
   update.term < seen.term || (update.term === seen.term && update.revision < seen.revision);
@@ -22,7 +22,7 @@ export interface ReconcilePlan {
   readonly stop: { readonly epoch: number; readonly reason: 'cancelled' | 'superseded' }[];
   readonly start: Assignment[];
   /** Cancelled before they reached this worker. It only has to report their end. */
-  readonly neverStarted: StopOrder[];
+  readonly neverStarted: StopRequest[];
 }
 
 /**

@@ -2,7 +2,7 @@ import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { CallResult } from '../../protocol/transport.js';
-import type { RegisterAnswer, ReportsAnswer } from '../../protocol/worker-schemas.js';
+import type { RegisterResponse, ReportsResponse } from '../../protocol/worker-schemas.js';
 import { jitter, type Random } from '../../random.js';
 import type { Attempts } from './attempts.js';
 import { createOutcome, toReportedResult } from '../executors/executor.js';
@@ -61,7 +61,7 @@ export class ReportSender {
   }
 
   /** Runs until `signal` is aborted, or until this manager does not accept reports any more. */
-  async run(leader: string, { session }: RegisterAnswer, signal: AbortSignal): Promise<ReportsEnd> {
+  async run(leader: string, { session }: RegisterResponse, signal: AbortSignal): Promise<ReportsEnd> {
     const { outbox, clock, random } = this.#options;
     signal.addEventListener('abort', () => this.#wakeSoon(), { once: true });
     let failures = 0;
@@ -97,7 +97,7 @@ export class ReportSender {
     return 'lost';
   }
 
-  #onResponse(items: readonly ReportItem[], { verdicts, revision }: ReportsAnswer): void {
+  #onResponse(items: readonly ReportItem[], { verdicts, revision }: ReportsResponse): void {
     const { attempts, outbox, logger } = this.#options;
     this.#stats.reports++;
     this.#stats.items += items.length;

@@ -1,5 +1,5 @@
-import type { Change } from '../../../src/model/event.js';
-import type { ChangeView } from '../../../src/protocol/event-schemas.js';
+import type { Event } from '../../../src/model/event.js';
+import type { AuditEvent } from '../../../src/protocol/event-schemas.js';
 import { fail } from '../failure.js';
 
 const CHECK = 'no event is missed or doubled';
@@ -13,11 +13,11 @@ export class EventChecker {
   readonly #texts: string[] = [];
   readonly #read = new Map<string, number>();
 
-  committed(change: Change): void {
+  committed(change: Event): void {
     this.#texts.push(getText(change));
   }
 
-  saw(reader: string, event: ChangeView): void {
+  saw(reader: string, event: AuditEvent): void {
     const at = this.#read.get(reader) ?? 0;
     const text = getText(event);
     if (text !== this.#texts[at]) {
@@ -46,14 +46,14 @@ export class EventChecker {
 /** Omits the time, because it is reported as a date and so depends on the managers' clocks. */
 const getText = ({
   revision,
-  place,
-  by,
-  verb,
+  index,
+  actor,
+  action,
   kind,
   id,
   node,
   handler,
   before,
   after,
-}: Change | ChangeView): string =>
-  [revision, place, by, verb, kind, id, node, handler, before, after].join(' ');
+}: Event | AuditEvent): string =>
+  [revision, index, actor, action, kind, id, node, handler, before, after].join(' ');

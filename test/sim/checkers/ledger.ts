@@ -1,4 +1,4 @@
-import type { Block, Command, Outcome, ReportItem } from '../../../src/model/command.js';
+import type { CommandBatch, Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { FINISHED, type Task, type TaskSpec } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
 
@@ -39,9 +39,9 @@ export interface Account {
   final: string | null;
   finishedSeq: number;
   /** The time of the latest retry in the task's record. */
-  retriedAtMs: number;
+  retriedAt: number;
   /** The state machine ends any attempt still running at this time. 0 means no deadline. */
-  readonly endBefore: number;
+  readonly deadline: number;
   /** The index of the block that removed the task when its retention expired. */
   forgottenAt: number | null;
 }
@@ -109,7 +109,7 @@ export class Ledger {
   #corrected = false;
 
   /** Called before the block's changed records are passed to `record`. */
-  block(block: Block, outcomes: readonly Outcome[], index: number): void {
+  block(block: CommandBatch, outcomes: readonly Outcome[], index: number): void {
     this.stats.blocks++;
     if (outcomes.length !== block.commands.length)
       fail(
@@ -117,17 +117,17 @@ export class Ledger {
         `block ${index} has ${block.commands.length} commands and ${outcomes.length} outcomes`,
       );
     // The time of an era's first block does not come from a clock.
-    if (block.atMs < this.#atMs && block.commands[0]?.type !== 'beginEra')
+    if (block.at < this.#atMs && block.commands[0]?.type !== 'beginTimeline')
       fail(
         'time',
-        `block ${index} has time ${block.atMs}, earlier than a previous block's ${this.#atMs}`,
+        `block ${index} has time ${block.at}, earlier than a previous block's ${this.#atMs}`,
       );
     // All managers were down for so long that suspects no longer need to run alone.
-    if (this.#atMs > 0 && block.atMs - this.#atMs > HOUR_MS)
+    if (this.#atMs > 0 && block.at - this.#atMs > HOUR_MS)
       for (const account of this.accounts.values()) account.died = false;
-    this.#atMs = Math.max(this.#atMs, block.atMs);
+    this.#atMs = Math.max(this.#atMs, block.at);
     this.#close(
-      (account) => account.endBefore !== 0 && account.endBefore <= this.#atMs,
+      (account) => account.deadline !== 0 && account.deadline <= this.#atMs,
       'timedOut',
       NEVER,
     );
@@ -244,7 +244,7 @@ export class Ledger {
             command.type === 'loseNode' ? 2 : NEVER,
           );
         return;
-      case 'forget':
+      case 'purge':
         // Handled here rather than in `record`, because the same block may reuse the id.
         if (outcome.code !== 'ok') return;
         while (this.#forgotten < Math.min(command.upTo, this.#lastFinished)) {
@@ -360,8 +360,8 @@ export class Ledger {
         ends: new Map(),
         final: null,
         finishedSeq: 0,
-        retriedAtMs: 0,
-        endBefore: command.task.endBefore,
+        retriedAt: 0,
+        deadline: command.task.deadline,
         forgottenAt: null,
       });
     } else if (outcome.code === 'existing') {
@@ -443,7 +443,7 @@ export class Ledger {
     }
     this.#end(account, { state: item.state, result: canonical(item.result), nodeId });
     this.stats.completions++;
-    if (item.state === 'returned') this.stats.returned++;
+    if (item.state === 'released') this.stats.returned++;
   }
 
   #end(account: Account, end: End): void {
@@ -478,10 +478,10 @@ export class Ledger {
         fail('acknowledged is never lost', `block ${index} changes the spec of ${id}`);
       account.specText = specText;
     }
-    if (task.retriedAtMs !== account.retriedAtMs) {
+    if (task.retriedAt !== account.retriedAt) {
       // The task may have finished and been retried in the same block.
       reopen(account);
-      account.retriedAtMs = task.retriedAtMs;
+      account.retriedAt = task.retriedAt;
     }
     if (account.final !== null) {
       if (canonical(task) !== account.final)
@@ -502,18 +502,18 @@ export class Ledger {
         `block ${index} gives ${id} epoch ${task.epoch} outside of an assignment`,
       );
     // Only a returned attempt does not count.
-    const back = account.ends.get(account.epoch)?.state === 'returned' ? 1 : 0;
+    const back = account.ends.get(account.epoch)?.state === 'released' ? 1 : 0;
     if (task.attempt < account.attempt - back)
       fail('records', `block ${index} lowers the attempt count of ${id} to ${task.attempt}`);
-    if (back === 1 && task.state === 'pending' && task.backoffUntilMs > this.#atMs)
+    if (back === 1 && task.state === 'pending' && task.backoffUntil > this.#atMs)
       fail(
         'records',
-        `block ${index} makes ${id} back off until ${task.backoffUntilMs}, although its worker returned the attempt`,
+        `block ${index} makes ${id} back off until ${task.backoffUntil}, although its worker returned the attempt`,
       );
-    if (task.attempt > task.spec.attemptsMax)
+    if (task.attempt > task.spec.maxAttempts)
       fail(
         'records',
-        `block ${index} gives ${id} attempt ${task.attempt} of ${task.spec.attemptsMax}`,
+        `block ${index} gives ${id} attempt ${task.attempt} of ${task.spec.maxAttempts}`,
       );
     const held = task.state === 'assigned' || task.state === 'running';
     if (held && !account.open)
@@ -583,7 +583,7 @@ function reopen(account: Account): void {
  * time.
  */
 const withoutDates = (spec: string): string =>
-  spec.replace(/"(notBefore|startBefore|endBefore)":[1-9]\d*/g, '"$1":1');
+  spec.replace(/"(runAt|startDeadline|deadline)":[1-9]\d*/g, '"$1":1');
 
 const canonicalSpec = (spec: TaskSpec): string =>
   canonical(

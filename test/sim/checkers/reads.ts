@@ -159,17 +159,17 @@ export class ReadChecker {
 const getText = (view: TaskView): string =>
   JSON.stringify(view, (name, value) => (DATES.has(name) ? undefined : value));
 const DATES: ReadonlySet<string> = new Set([
-  'submittedAtMs',
-  'retriedAtMs',
-  'finishedAtMs',
-  'assignedAtMs',
-  'startedAtMs',
-  'endedAtMs',
-  'backoffUntilMs',
-  'aloneUntilMs',
-  'notBefore',
-  'startBefore',
-  'endBefore',
+  'submittedAt',
+  'retriedAt',
+  'finishedAt',
+  'assignedAt',
+  'startedAt',
+  'finishedAt',
+  'backoffUntil',
+  'quarantinedUntil',
+  'runAt',
+  'startDeadline',
+  'deadline',
 ]);
 
 /** Compares by value, because a JSON round trip can occasionally reorder fields. */

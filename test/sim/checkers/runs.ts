@@ -7,8 +7,8 @@ interface Run {
   readonly epoch: number;
   readonly nodeId: string;
   readonly gpus: readonly string[];
-  readonly startedAtMs: number;
-  over: 'returned' | 'threw' | null;
+  readonly startedAt: number;
+  over: 'released' | 'threw' | null;
   value: string | null;
 }
 
@@ -33,7 +33,7 @@ export class RunChecker {
     if (before !== undefined)
       fail(
         'an epoch runs once',
-        `${nodeId} starts epoch ${epoch} of ${taskId}, which ${before.nodeId} started at ${before.startedAtMs.toFixed(0)} ms`,
+        `${nodeId} starts epoch ${epoch} of ${taskId}, which ${before.nodeId} started at ${before.startedAt.toFixed(0)} ms`,
       );
     const node = `${taskId} on ${nodeId}`;
     const newest = this.#newest.get(node) ?? 0;
@@ -51,14 +51,14 @@ export class RunChecker {
         );
     }
     this.stats.gpus += gpus.length;
-    const run: Run = { taskId, epoch, nodeId, gpus, startedAtMs: nowMs, over: null, value: null };
+    const run: Run = { taskId, epoch, nodeId, gpus, startedAt: nowMs, over: null, value: null };
     this.stats.runs++;
     this.#runs.set(key, run);
     this.#running.add(run);
     return run;
   }
 
-  ended(run: Run, over: 'returned' | 'threw', value: unknown): void {
+  ended(run: Run, over: 'released' | 'threw', value: unknown): void {
     run.over = over;
     run.value = JSON.stringify(value ?? null);
     this.#running.delete(run);
@@ -77,7 +77,7 @@ export class RunChecker {
   finished(view: TaskView): void {
     if (view.state !== 'succeeded') return;
     const run = this.#runs.get(`${view.id} ${view.epoch}`);
-    if (run === undefined || run.over !== 'returned')
+    if (run === undefined || run.over !== 'released')
       fail(
         'one completion',
         `${view.id} succeeded under epoch ${view.epoch}, which ${run === undefined ? 'never ran' : `did not return (${run.over})`}`,

@@ -1,4 +1,4 @@
-import type { Block, Command, Outcome } from '../../../src/model/command.js';
+import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import { fail } from '../failure.js';
 
 /**
@@ -7,9 +7,9 @@ import { fail } from '../failure.js';
  */
 interface Account {
   everyMs: number;
-  missed: string;
+  catchUp: string;
   /** The next expected due time. */
-  nextMs: number;
+  nextDueAt: number;
   paused: boolean;
 }
 
@@ -20,18 +20,18 @@ const CHECK = 'a due time fires once';
  * early, and none is forgotten.
  */
 export class ScheduleChecker {
-  readonly stats = { runs: 0, madeUpFor: 0, leftOut: 0, pauses: 0, changes: 0 };
+  readonly stats = { runs: 0, madeUpFor: 0, missedRuns: 0, pauses: 0, changes: 0 };
   readonly #accounts = new Map<string, Account>();
 
-  block({ commands, atMs }: Block, outcomes: readonly Outcome[], index: number): void {
+  block({ commands, at: atMs }: CommandBatch, outcomes: readonly Outcome[], index: number): void {
     for (const [at, command] of commands.entries())
       this.#command(command, outcomes[at] as Outcome, atMs, index);
   }
 
-  /** Describes the schedules that are overdue at `atMs`. */
+  /** Describes the schedules that are overdue at `at`. */
   late(atMs: number): string[] {
-    return [...this.#accounts].flatMap(([id, { paused, nextMs }]) =>
-      !paused && nextMs < atMs ? [`${id}, due at ${nextMs}, overdue by ${atMs - nextMs} ms`] : [],
+    return [...this.#accounts].flatMap(([id, { paused, nextDueAt }]) =>
+      !paused && nextDueAt < atMs ? [`${id}, due at ${nextDueAt}, overdue by ${atMs - nextDueAt} ms`] : [],
     );
   }
 
@@ -39,16 +39,16 @@ export class ScheduleChecker {
     if (outcome.code !== 'ok' && outcome.code !== 'scheduleRun') return;
     switch (command.type) {
       case 'putSchedule': {
-        const { id, timetable, missed } = command.schedule;
-        if (timetable.type !== 'every') return;
+        const { id, trigger, catchUp } = command.schedule;
+        if (trigger.type !== 'every') return;
         const known = this.#accounts.get(id);
-        if (known?.everyMs === timetable.everyMs) known.missed = missed;
+        if (known?.everyMs === trigger.everyMs) known.catchUp = catchUp;
         else {
           this.stats.changes++;
           this.#accounts.set(id, {
-            everyMs: timetable.everyMs,
-            missed,
-            nextMs: command.dueAtMs as number,
+            everyMs: trigger.everyMs,
+            catchUp,
+            nextDueAt: command.dueAt as number,
             paused: known?.paused ?? false,
           });
         }
@@ -64,14 +64,14 @@ export class ScheduleChecker {
       case 'resumeSchedule': {
         const account = this.#accounts.get(command.id) as Account;
         if (!account.paused) return;
-        const { nextMs, everyMs } = account;
-        const dueAtMs = command.dueAtMs as number;
-        if (dueAtMs < nextMs || (dueAtMs - nextMs) % everyMs !== 0)
+        const { nextDueAt, everyMs } = account;
+        const dueAt = command.dueAt as number;
+        if (dueAt < nextDueAt || (dueAt - nextDueAt) % everyMs !== 0)
           fail(
             CHECK,
-            `block ${index} resumes ${command.id} at ${dueAtMs}, but it was due at ${nextMs} before the pause`,
+            `block ${index} resumes ${command.id} at ${dueAt}, but it was due at ${nextDueAt} before the pause`,
           );
-        account.nextMs = dueAtMs;
+        account.nextDueAt = dueAt;
         account.paused = false;
         return;
       }
@@ -90,22 +90,22 @@ export class ScheduleChecker {
   }
 
   #run(
-    { id, runs, leftOut, nextMs }: Extract<Command, { type: 'runSchedule' }>,
+    { id, runs, missedRuns, nextDueAt }: Extract<Command, { type: 'runSchedule' }>,
     account: Account,
     atMs: number,
     index: number,
   ): void {
-    const { everyMs, missed } = account;
-    const due = runs.map(({ dueAtMs }) => dueAtMs);
+    const { everyMs, catchUp } = account;
+    const due = runs.map(({ dueAt }) => dueAt);
     const all: number[] = [];
-    for (let each = account.nextMs; each < (nextMs as number); each += everyMs) all.push(each);
+    for (let each = account.nextDueAt; each < (nextDueAt as number); each += everyMs) all.push(each);
     // These are the due times before the next one, regardless of the leader's clock.
-    if (nextMs !== account.nextMs + all.length * everyMs)
+    if (nextDueAt !== account.nextDueAt + all.length * everyMs)
       fail(
         CHECK,
-        `block ${index} sets the next run of ${id} to ${nextMs}, which is not a due time after ${account.nextMs}`,
+        `block ${index} sets the next run of ${id} to ${nextDueAt}, which is not a due time after ${account.nextDueAt}`,
       );
-    const wanted = missed === 'one' ? all.slice(-1) : all.slice(0, all.length - leftOut);
+    const wanted = catchUp === 'latest' ? all.slice(-1) : all.slice(0, all.length - missedRuns);
     if (due.join() !== wanted.join())
       fail(
         CHECK,
@@ -114,8 +114,8 @@ export class ScheduleChecker {
     if ((all.at(-1) ?? 0) > atMs)
       fail(CHECK, `block ${index} runs ${id} at ${atMs}, before its due time ${all.at(-1)}`);
     this.stats.runs += due.length;
-    this.stats.leftOut += leftOut;
+    this.stats.missedRuns += missedRuns;
     if (all.length > 1) this.stats.madeUpFor++;
-    account.nextMs = nextMs as number;
+    account.nextDueAt = nextDueAt as number;
   }
 }

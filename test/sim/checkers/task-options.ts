@@ -1,4 +1,4 @@
-import type { Block, Command, Outcome } from '../../../src/model/command.js';
+import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import { FINISHED, type Task, type TaskSpec } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
 import type { Ledger } from './ledger.js';
@@ -6,7 +6,7 @@ import type { Ledger } from './ledger.js';
 /** A task's options and its progress so far. */
 interface Asked {
   readonly spec: TaskSpec;
-  readonly submittedAtMs: number;
+  readonly submittedAt: number;
   /** A worker has reported it as running or finished. */
   begun: boolean;
   alive: boolean;
@@ -45,8 +45,8 @@ export class AskedChecker {
     this.#ledger = ledger;
   }
 
-  block(block: Block, outcomes: readonly Outcome[], index: number): void {
-    this.#atMs = Math.max(this.#atMs, block.atMs);
+  block(block: CommandBatch, outcomes: readonly Outcome[], index: number): void {
+    this.#atMs = Math.max(this.#atMs, block.at);
     for (let at = 0; at < outcomes.length; at++)
       this.#command(block.commands[at] as Command, outcomes[at] as Outcome, index);
   }
@@ -70,7 +70,7 @@ export class AskedChecker {
         if (outcome.code !== 'reported') return;
         command.items.forEach(({ taskId, state }, at) => {
           const task = this.#tasks.get(taskId);
-          if (task !== undefined && outcome.verdicts[at] === 'accepted' && state !== 'returned')
+          if (task !== undefined && outcome.verdicts[at] === 'accepted' && state !== 'released')
             task.begun = true;
         });
         return;
@@ -102,7 +102,7 @@ export class AskedChecker {
     if (outcome.code === 'existing' && outcome.taskId !== id)
       this.#checkKeyHolder(outcome.taskId, unique?.key ?? '', id, index);
     if (outcome.code === 'deadlinePassed') {
-      const soonestMs = Math.max(this.#atMs, spec.notBefore, this.#atMs + spec.delay);
+      const soonestMs = Math.max(this.#atMs, spec.runAt, this.#atMs + spec.delay);
       if (spec[outcome.deadline] === 0 || spec[outcome.deadline] > soonestMs)
         fail(
           'deadlines',
@@ -117,7 +117,7 @@ export class AskedChecker {
     const { id, unique } = spec;
     const task: Asked = {
       spec,
-      submittedAtMs: this.#atMs,
+      submittedAt: this.#atMs,
       begun: false,
       alive: true,
       cancelRequested: false,
@@ -161,24 +161,24 @@ export class AskedChecker {
   #assigned(id: string, index: number): void {
     const task = this.#tasks.get(id);
     if (task === undefined) return;
-    const { spec, submittedAtMs, begun } = task;
-    const { notBefore, delay, startBefore, endBefore, run, unique } = spec;
-    const soonestMs = Math.max(notBefore, delay === 0 ? 0 : submittedAtMs + delay);
-    if (soonestMs > submittedAtMs) this.stats.waited++;
+    const { spec, submittedAt, begun } = task;
+    const { runAt, delay, startDeadline, deadline, run, unique } = spec;
+    const soonestMs = Math.max(runAt, delay === 0 ? 0 : submittedAt + delay);
+    if (soonestMs > submittedAt) this.stats.waited++;
     if (this.#atMs < soonestMs)
       fail(
         'delays',
         `block ${index} assigns ${id} at ${this.#atMs}, but it is delayed until ${soonestMs}`,
       );
-    if (startBefore !== 0 && !begun && this.#atMs >= startBefore)
+    if (startDeadline !== 0 && !begun && this.#atMs >= startDeadline)
       fail(
         'deadlines',
-        `block ${index} assigns ${id} at ${this.#atMs}, past its startBefore of ${startBefore}`,
+        `block ${index} assigns ${id} at ${this.#atMs}, past its startDeadline of ${startDeadline}`,
       );
-    if (endBefore !== 0 && this.#atMs >= endBefore)
+    if (deadline !== 0 && this.#atMs >= deadline)
       fail(
         'deadlines',
-        `block ${index} assigns ${id} at ${this.#atMs}, past its endBefore of ${endBefore}`,
+        `block ${index} assigns ${id} at ${this.#atMs}, past its deadline of ${deadline}`,
       );
     if (this.#paused.has(null) || (run.type === 'handler' && this.#paused.has(run.name)))
       fail('pauses', `block ${index} assigns ${id}, which is paused`);
@@ -197,7 +197,7 @@ export class AskedChecker {
   record(id: string, now: Task | null, index: number): void {
     const task = this.#tasks.get(id);
     if (task === undefined || now === null) return;
-    const { unique, startBefore, endBefore, attemptsMax } = task.spec;
+    const { unique, startDeadline, deadline, maxAttempts } = task.spec;
     task.cancelRequested = now.cancelRequested;
     const alive = !FINISHED.has(now.state);
     const ended = !alive && now.finishedSeq !== task.finishedSeq;
@@ -208,32 +208,32 @@ export class AskedChecker {
     if (unique !== null) {
       this.#alive.get(unique.key)?.delete(task);
       if (this.#alive.get(unique.key)?.size === 0)
-        this.#heldKeys.set(unique.key, { id, untilMs: task.submittedAtMs + unique.for });
+        this.#heldKeys.set(unique.key, { id, untilMs: task.submittedAt + unique.ttl });
     }
-    const atMs = now.finishedAtMs as number;
-    if (now.state === 'succeeded' && endBefore !== 0 && atMs >= endBefore)
+    const atMs = now.finishedAt as number;
+    if (now.state === 'succeeded' && deadline !== 0 && atMs >= deadline)
       fail(
         'deadlines',
-        `block ${index} accepts the success of ${id} at ${atMs}, past its endBefore of ${endBefore}`,
+        `block ${index} accepts the success of ${id} at ${atMs}, past its deadline of ${deadline}`,
       );
     if (now.state !== 'failed') return;
     const error = now.result?.error ?? '';
-    if (error.startsWith('startBefore: ')) {
+    if (error.startsWith('startDeadline: ')) {
       this.stats.startMissed++;
-      if (task.begun || atMs < startBefore)
+      if (task.begun || atMs < startDeadline)
         fail(
           'deadlines',
-          `block ${index} fails ${id} at ${atMs} for missing its startBefore of ${startBefore}, although it ${task.begun ? 'had started' : 'still has time'}`,
+          `block ${index} fails ${id} at ${atMs} for missing its startDeadline of ${startDeadline}, although it ${task.begun ? 'had started' : 'still has time'}`,
         );
-    } else if (error.startsWith('endBefore: ')) {
+    } else if (error.startsWith('deadline: ')) {
       this.stats.endMissed++;
-      if (atMs < endBefore)
+      if (atMs < deadline)
         fail(
           'deadlines',
-          `block ${index} fails ${id} at ${atMs} for missing its endBefore of ${endBefore}, although it still has time`,
+          `block ${index} fails ${id} at ${atMs} for missing its deadline of ${deadline}, although it still has time`,
         );
-    } else if (!error.startsWith('poisonous: ') && now.attempt !== attemptsMax)
-      fail('retries', `block ${index} fails ${id} after ${now.attempt} of ${attemptsMax} attempts`);
+    } else if (!error.startsWith('poisonous: ') && now.attempt !== maxAttempts)
+      fail('retries', `block ${index} fails ${id} after ${now.attempt} of ${maxAttempts} attempts`);
   }
 
   /** Called after all changed records of the block. */

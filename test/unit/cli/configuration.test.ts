@@ -219,7 +219,7 @@ t.test(
         key: 'k',
         newClusterId: null,
         joinTarget: { clusterId: 'c', addresses: [api] },
-        follows: null,
+        bootstrapper: null,
         witness: false,
       });
     const cases: readonly (readonly [string, RegExp])[] = [

@@ -121,16 +121,16 @@ t.test('the defaults that a manager applies are given in --help and in docs/cli.
   const spec = specFromRequest({ run: { type: 'exec', argv: ['true'] } }, taskId('x'));
   const values = {
     '--priority': spec.priority,
-    '--attempts': spec.attemptsMax,
+    '--attempts': spec.maxAttempts,
     '--backoff': spec.backoffMs,
     '--backoff-max': spec.backoffMaxMs,
     '--backoff-jitter': spec.backoffJitter,
-    '--not-before': spec.notBefore,
+    '--run-at': spec.runAt,
     '--delay': spec.delay,
-    '--start-before': spec.startBefore,
-    '--end-before': spec.endBefore,
-    '--timeout': spec.timeoutMs,
-    '--grace': spec.graceMs,
+    '--start-deadline': spec.startDeadline,
+    '--deadline': spec.deadline,
+    '--timeout': spec.timeout,
+    '--grace': spec.stopTimeout,
   };
   for (const [flag, value] of Object.entries(values)) {
     const row = rowsOf(section('### submit')).find((each) => each.startsWith(`| \`${flag} `)) ?? '';

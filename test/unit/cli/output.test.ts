@@ -35,19 +35,19 @@ function task(change: Partial<TaskView> = {}): TaskView {
     resources: { cpuMillis: 500, memoryMiB: 64, slots: 1 },
     constraints: [{ label: 'zone', operator: 'in', values: ['a', 'b'] }],
     attempt: 1,
-    attemptsMax: 3,
-    keepLog: 0,
+    maxAttempts: 3,
+    logRetention: 0,
     epoch: 7,
     nodeId: 'n1',
     cancelRequested: false,
     backoffMs: 0,
     backoffMaxMs: 0,
-    graceMs: 1000,
-    backoffUntilMs: 0,
-    aloneUntilMs: 0,
-    submittedAtMs: NOW_MS - 5000,
-    retriedAtMs: 0,
-    finishedAtMs: null,
+    stopTimeout: 1000,
+    backoffUntil: 0,
+    quarantinedUntil: 0,
+    submittedAt: NOW_MS - 5000,
+    retriedAt: 0,
+    finishedAt: null,
     revision: 9,
     submittedRevision: 8,
     progress: null,
@@ -63,26 +63,26 @@ const result = (
   signal: null,
   output: '',
   outputTruncated: false,
-  outputFrom: 0,
-  outputTurns: [],
+  outputOffset: 0,
+  outputSegments: [],
   outputBase64: null,
   value: null,
   error: null,
-  thrown: [],
-  final: false,
+  errors: [],
+  nonRetryable: false,
   ...change,
 });
 const attempt = (
-  end: 'failed' | 'timedOut' | 'lost' | 'succeeded',
+  outcome: 'failed' | 'timedOut' | 'lost' | 'succeeded',
   reason: string | null = null,
 ): TaskView['attempts'][number] => ({
   attempt: 1,
   epoch: 7,
   nodeId: 'n1',
-  assignedAtMs: NOW_MS - 4000,
-  startedAtMs: NOW_MS - 3900,
-  endedAtMs: NOW_MS - 1000,
-  end,
+  assignedAt: NOW_MS - 4000,
+  startedAt: NOW_MS - 3900,
+  finishedAt: NOW_MS - 1000,
+  outcome,
   reason,
 });
 
@@ -168,7 +168,7 @@ t.test("control sequences in a task's fields never reach the terminal", async (t
   const clear = '\u001b[2J\u001b]0;title\u0007\u009b8m\u001b[31mred';
   const hostile = task({
     state: 'failed',
-    finishedAtMs: NOW_MS,
+    finishedAt: NOW_MS,
     run: { type: 'exec', argv: ['printf', clear, 'a\nb'], env: {}, cwd: null },
     progress: { fraction: null, message: clear },
     attempts: [attempt('failed', clear)],
@@ -267,7 +267,7 @@ t.test('tasks are formatted for people', async (t) => {
   const detail = taskDetail(
     task({
       state: 'failed',
-      finishedAtMs: NOW_MS,
+      finishedAt: NOW_MS,
       attempts: [attempt('failed', 'exit code 3')],
       result: result({ exitCode: 3, output: 'no such file\n' }),
     }),
@@ -347,13 +347,13 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
   t.strictSame(
     taskOfLine('{"id":"a","run":{"type":"exec","argv":["true"]},"priority":3}', {
       priority: 1,
-      attemptsMax: 2,
+      maxAttempts: 2,
     }),
     {
       id: 'a',
       run: { type: 'exec', argv: ['true'] },
       priority: 3,
-      attemptsMax: 2,
+      maxAttempts: 2,
     },
   );
   t.match(
@@ -377,7 +377,7 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
     taskOfLine(
       '{"id":"a","run":{"type":"container","image":"a"}}',
       {},
-      { ...defaults, finishMs: 5, stopSignal: 'SIGINT' },
+      { ...defaults, childTimeout: 5, stopSignal: 'SIGINT' },
     ).run,
     { type: 'container', image: 'a', stopSignal: 'SIGINT', env: { A: 'flag', B: 'flag' } },
     'a container gets the defaults that apply to it',
@@ -401,9 +401,9 @@ t.test('--file accepts the output of quorate tasks --json', async (t) => {
   const valid = compileValidator(TaskRequestSchema, 'task');
   const options = {
     priority: 7,
-    timeoutMs: 5,
+    timeout: 5,
     labels: { a: 'b' },
-    unique: { key: 'k', for: 9, onConflict: 'ignore' },
+    unique: { key: 'k', ttl: 9, onConflict: 'ignore' },
     submittedBy: 'ann',
   } as const;
   for (const run of [
@@ -424,7 +424,7 @@ t.test('--file accepts the output of quorate tasks --json', async (t) => {
     t.match(spec, {
       id: 'job-1',
       priority: 7,
-      timeoutMs: 5,
+      timeout: 5,
       constraints: view.constraints,
       unique: options.unique,
       submittedBy: '',

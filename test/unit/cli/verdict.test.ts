@@ -17,15 +17,15 @@ function honest(): { tasks: TaskRecord[]; journal: JournalLine[] } {
     id,
     state: 'succeeded',
     epoch,
-    finishedAtMs: 100 + epoch,
+    finishedAt: 100 + epoch,
     sha256: `digest of ${id}`,
-    attempts: [{ epoch, nodeId: 'n1', end: 'succeeded' }],
+    attempts: [{ epoch, nodeId: 'n1', outcome: 'succeeded' }],
   });
   const again: TaskRecord = {
     ...good('c', 5),
     attempts: [
-      { epoch: 3, nodeId: 'n2', end: 'lost' },
-      { epoch: 5, nodeId: 'n1', end: 'succeeded' },
+      { epoch: 3, nodeId: 'n2', outcome: 'lost' },
+      { epoch: 5, nodeId: 'n1', outcome: 'succeeded' },
     ],
   };
   const ran = (taskId: string, epoch: number): JournalLine[] => [
@@ -105,7 +105,7 @@ t.test('each kind of violation is reported', async (t) => {
     'a task is gone': ['lost', evidence((tasks) => ({ tasks: tasks.slice(1), before: [] }))],
     'a task never finished': [
       'lost',
-      evidence((tasks) => ({ tasks: edit(tasks, 'b', { state: 'pending', finishedAtMs: null }) })),
+      evidence((tasks) => ({ tasks: edit(tasks, 'b', { state: 'pending', finishedAt: null }) })),
     ],
     'a task failed': [
       'lost',
@@ -116,8 +116,8 @@ t.test('each kind of violation is reported', async (t) => {
       evidence((tasks) => ({
         tasks: edit(tasks, 'c', {
           attempts: [
-            { epoch: 3, nodeId: 'n2', end: 'succeeded' },
-            { epoch: 5, nodeId: 'n1', end: 'succeeded' },
+            { epoch: 3, nodeId: 'n2', outcome: 'succeeded' },
+            { epoch: 5, nodeId: 'n1', outcome: 'succeeded' },
           ],
         }),
       })),
@@ -148,7 +148,7 @@ t.test('each kind of violation is reported', async (t) => {
       evidence((tasks) => ({
         tasks: edit(tasks, 'b', {
           epoch: 1,
-          attempts: [{ epoch: 1, nodeId: 'n1', end: 'succeeded' }],
+          attempts: [{ epoch: 1, nodeId: 'n1', outcome: 'succeeded' }],
         }),
       })),
     ],
@@ -157,8 +157,8 @@ t.test('each kind of violation is reported', async (t) => {
       evidence((tasks) => ({
         tasks: edit(tasks, 'c', {
           attempts: [
-            { epoch: 6, nodeId: 'n2', end: 'lost' },
-            { epoch: 5, nodeId: 'n1', end: 'succeeded' },
+            { epoch: 6, nodeId: 'n2', outcome: 'lost' },
+            { epoch: 5, nodeId: 'n1', outcome: 'succeeded' },
           ],
         }),
       })),

@@ -115,25 +115,25 @@ t.test(
 t.test('top shows problems first, then as many of the fullest nodes as fit', async (t) => {
   const none = Array.from({ length: 360 }, () => 0);
   const overview = {
-    atMs: 0,
-    wants: [{ level: 'bad', text: 'A node is lost: n3.', about: null }],
+    at: 0,
+    alerts: [{ level: 'bad', text: 'A node is lost: n3.', about: null }],
     cluster: {
       clusterId: 'c',
       leader: 2,
       managers: [{ serverId: 2, name: 'm2' }],
       tasks: { running: 40, assigned: 2, pending: 1234 },
     },
-    managers: [{ name: 'm2', role: 'leader', behind: 0 }],
+    managers: [{ name: 'm2', role: 'leader', lag: 0 }],
     nodes: {
       ids: Array.from({ length: 50 }, (_, at) => `n${at}`),
       states: 'rrrl'.padEnd(50, 'r'),
       tasks: none.slice(0, 50),
-      filled: none.slice(0, 50).map((_, at) => (at === 7 ? 90 : 0)),
+      utilization: none.slice(0, 50).map((_, at) => (at === 7 ? 90 : 0)),
     },
-    ended: {
+    finished: {
       stepMs: 60_000,
-      fromMs: 0,
-      knownFromMs: 0,
+      startAt: 0,
+      completeSince: 0,
       succeeded: none.map((_, at) => at),
       failed: none,
       cancelled: none,

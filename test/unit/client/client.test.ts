@@ -637,25 +637,25 @@ t.test(
     const { clock, cluster, client } = setUp();
     await client.submit({ id: 'a', run });
     // The old leader restarts from a disk of the previous era, and claims to lead.
-    cluster.cluster = { id: 'fake', era: '2.b' };
+    cluster.cluster = { id: 'fake', timeline: '2.b' };
     cluster.kill('http://m1:1');
     cluster.elect('http://m2:1');
     const after = outcome(client.submit({ id: 'b', run }));
     await clock.until(() => after.done, 'the new era is followed', 5000);
     for (const era of [
-      { id: 'fake', era: '1.a' },
-      { id: 'other', era: '9.z' },
-      { id: 'fake', era: '2.c' },
+      { id: 'fake', timeline: '1.a' },
+      { id: 'other', timeline: '9.z' },
+      { id: 'fake', timeline: '2.c' },
     ]) {
       for (const address of cluster.addresses) cluster.strangers.set(address, era);
       cluster.intercept = ({ name }) =>
         name === 'submitTasks' ? refusal('noLeader', 'moved') : null;
-      const lost = outcome(client.submit({ id: `${era.id}-${era.era}`, run }));
+      const lost = outcome(client.submit({ id: `${era.id}-${era.timeline}`, run }));
       await clock.until(() => lost.done, 'it gives up', 60_000);
       t.match(lost.error, {
         code: 'noLeader',
         message: new RegExp(
-          `belongs to cluster ${era.id} in era ${era.era}, not to fake in era 2.b`,
+          `belongs to cluster ${era.id} in era ${era.timeline}, not to fake in era 2.b`,
         ),
       });
       cluster.intercept = () => null;

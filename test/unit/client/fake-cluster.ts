@@ -7,7 +7,7 @@ import type { RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../../src/protocol/schemas.js';
 import type {
   Assignment,
-  AssignmentLine,
+  AssignmentUpdate,
   RegisterBody,
   ReportsBody,
 } from '../../../src/protocol/worker-schemas.js';
@@ -35,7 +35,7 @@ interface Stream {
   readonly address: string;
   readonly nodeId: string;
   readonly session: number;
-  readonly lines: LineQueue<AssignmentLine>;
+  readonly lines: LineQueue<AssignmentUpdate>;
   end: () => void;
 }
 
@@ -67,7 +67,7 @@ export class FakeCluster {
   leader: string | null = 'http://m1:1';
   term = 1;
   revision = 10;
-  cluster: ClusterMark = { id: 'fake', era: '1.a' };
+  cluster: ClusterMark = { id: 'fake', timeline: '1.a' };
   /** Managers that belong to another cluster, or to another era of it. */
   readonly strangers = new Map<string, ClusterMark>();
   heartbeatMs = 1500;
@@ -99,7 +99,7 @@ export class FakeCluster {
     for (const stream of this.#streams.filter((each) => each.address === address)) stream.end();
   }
 
-  endStreams(line?: AssignmentLine): void {
+  endStreams(line?: AssignmentUpdate): void {
     for (const stream of [...this.#streams]) {
       if (line !== undefined) stream.lines.push(line);
       stream.end();
@@ -110,7 +110,7 @@ export class FakeCluster {
     return this.#streams.length;
   }
 
-  send(nodeId: string, line: AssignmentLine): void {
+  send(nodeId: string, line: AssignmentUpdate): void {
     for (const stream of this.#streams) if (stream.nodeId === nodeId) stream.lines.push(line);
   }
 
@@ -127,10 +127,10 @@ export class FakeCluster {
       epoch: ++this.epoch,
       attempt: 1,
       run,
-      timeoutMs: 0,
-      graceMs: 1000,
-      attemptsMax: 3,
-      keepLog: 0,
+      timeout: 0,
+      stopTimeout: 1000,
+      maxAttempts: 3,
+      logRetention: 0,
       ...more,
     };
     node.assigned.set(assignment.epoch, assignment);
@@ -160,7 +160,7 @@ export class FakeCluster {
     });
   }
 
-  set(nodeId: string): AssignmentLine {
+  set(nodeId: string): AssignmentUpdate {
     const node = this.node(nodeId);
     const stop = [...node.stops].map((epoch) => ({
       taskId: node.assigned.get(epoch)?.taskId ?? '',
@@ -461,7 +461,7 @@ export class FakeCluster {
       return { kind: 'refused', problem: problem('nodeNotFound', input.params.id) };
     if (node.session !== input.query.session)
       return { kind: 'refused', problem: problem('sessionSuperseded', input.params.id) };
-    const lines = new LineQueue<AssignmentLine>({
+    const lines = new LineQueue<AssignmentUpdate>({
       onFull: () => {},
       onDrained: () => {},
       onLeft: () => stream.end(),

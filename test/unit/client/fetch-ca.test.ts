@@ -29,7 +29,7 @@ t.test(
     const { text: token } = newToken(
       systemRandom,
       { clusterId, authority: fingerprintOf(real.certificate) },
-      { name: 'x', role: 'read', madeAtMs: 0, endsAtMs: null },
+      { name: 'x', role: 'read', createdAt: 0, expiresAt: null },
     );
     let body: unknown;
     const server = createServer({ cert, key }, (request, response) => {

@@ -8,7 +8,7 @@ import { LineSplitter } from '../../../src/protocol/ndjson.js';
 import { newToken } from '../../../src/manager/keys/token.js';
 import { systemRandom } from '../../../src/random.js';
 import { problem } from '../../../src/protocol/errors.js';
-import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
 import { freePort } from '../manager/process-helpers.js';
 import { ManualClock } from '../../manual-clock.js';
 
@@ -344,7 +344,7 @@ t.test('connections are limited and reused, and aborting a queued call closes no
 t.test(
   'watch: yields whole lines in order, however they are chunked, until the stream ends',
   async (t) => {
-    const lines: AssignmentLine[] = [
+    const lines: AssignmentUpdate[] = [
       { type: 'set', term: 1, revision: 5, assignments: [], stop: [] },
       {
         type: 'change',
@@ -356,10 +356,10 @@ t.test(
             epoch: 1,
             attempt: 1,
             run: { type: 'handler', name: 'h', input: 'x'.repeat(100_000) },
-            timeoutMs: 0,
-            graceMs: 0,
-            attemptsMax: 3,
-            keepLog: 0,
+            timeout: 0,
+            stopTimeout: 0,
+            maxAttempts: 3,
+            logRetention: 0,
           },
         ],
         stop: [],
@@ -389,7 +389,7 @@ t.test(
       { params: { id: 'n' }, query: { session: 9 }, body: null },
       { silenceMs: PATIENCE_MS, signal: new AbortController().signal },
     );
-    const seen: AssignmentLine[] = [];
+    const seen: AssignmentUpdate[] = [];
     if (opened.kind === 'ok') for await (const line of opened.lines) seen.push(line);
     t.same(seen, lines);
   },
@@ -519,7 +519,7 @@ t.test(
     const { text: token } = newToken(
       systemRandom,
       { clusterId: 'c'.repeat(20), authority: 'a'.repeat(32) },
-      { name: 'x', role: 'read', madeAtMs: 0, endsAtMs: null },
+      { name: 'x', role: 'read', createdAt: 0, expiresAt: null },
     );
     const server = createTcpServer((socket) => socket.on('error', () => {}).resume()).listen(
       0,

@@ -11,7 +11,7 @@ import {
   finishedHeader,
   tasksInPack,
 } from '../../../src/cluster/codec/records.js';
-import type { Block, Command } from '../../../src/model/command.js';
+import type { CommandBatch, Command } from '../../../src/model/command.js';
 import { epoch, nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import { jsonProblem } from '../../../src/cluster/codec/json.js';
 import { type Attempt, type Json, NO_RESULT, type Task } from '../../../src/model/model.js';
@@ -52,13 +52,13 @@ t.test('a block round-trips, including unusual strings', async (t) => {
     signal: 'SIGKILL',
     output: NASTY.join(''),
     outputTruncated: true,
-    outputFrom: 9_000_000_000,
-    outputTurns: [],
+    outputOffset: 9_000_000_000,
+    outputSegments: [],
     outputBase64: null,
     value: input,
     error: NASTY.join('|'),
-    thrown: [{ name: NASTY.join(''), message: NASTY.join('|'), code: 7 }],
-    final: true,
+    errors: [{ name: NASTY.join(''), message: NASTY.join('|'), code: 7 }],
+    nonRetryable: true,
   };
   const commands: Command[] = [
     submit('a', {
@@ -117,7 +117,7 @@ t.test('a block round-trips, including unusual strings', async (t) => {
       type: 'registerNode',
       nodeId: nodeId('n'),
       labels: {},
-      runs: { programs: false, handlers: ['a', 'b'] },
+      capabilities: { programs: false, handlers: ['a', 'b'] },
       capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
       devices: { gpu: ['GPU-5c89', '1'] },
       secrets: ['DB_PASSWORD'],
@@ -128,10 +128,10 @@ t.test('a block round-trips, including unusual strings', async (t) => {
       session: session(7),
     },
     { type: 'timeoutAttempt', taskId: taskId('a'), epoch: epoch(Number.MAX_SAFE_INTEGER) },
-    { type: 'forget', upTo: 7 },
+    { type: 'purge', upTo: 7 },
     { type: 'tick' },
   ];
-  const block: Block = { atMs: 1_700_000_000_123, commands };
+  const block: CommandBatch = { at: 1_700_000_000_123, commands };
   const bytes = encodeBlock(block);
   t.equal(bytes[0], 11);
   t.strictSame(
@@ -139,7 +139,7 @@ t.test('a block round-trips, including unusual strings', async (t) => {
     JSON.stringify(block),
     'including the order of keys',
   );
-  t.same(decodeBlock(encodeBlock({ atMs: 0, commands: [] })), { atMs: 0, commands: [] });
+  t.same(decodeBlock(encodeBlock({ at: 0, commands: [] })), { at: 0, commands: [] });
 
   const { state, apply } = bare();
   apply(...commands.slice(0, 4), register('n', { labels: { zone: NASTY.join('') } }), {
@@ -181,18 +181,18 @@ const UNUSUAL: readonly Partial<SpecRequest>[] = [
   { resources: { slots: 2 } },
   { resources: { slots: 0 } },
   { constraints: [{ label: 'zone', operator: 'exists' }] },
-  { attemptsMax: 4 },
+  { maxAttempts: 4 },
   { backoffMs: 1001 },
   { backoffMaxMs: 60_001 },
-  { notBefore: 1 },
+  { runAt: 1 },
   { delay: 1 },
   { backoffJitter: 0.1 },
   { labels: { of: 'x' } },
-  { unique: { key: 'k', for: 0, onConflict: 'reject' } },
-  { startBefore: 9e12 },
-  { endBefore: 9e12 },
-  { timeoutMs: 1 },
-  { graceMs: 5001 },
+  { unique: { key: 'k', ttl: 0, onConflict: 'reject' } },
+  { startDeadline: 9e12 },
+  { deadline: 9e12 },
+  { timeout: 1 },
+  { stopTimeout: 5001 },
 ];
 
 t.test('default options are encoded in one character, and other options by name', async (t) => {
@@ -203,13 +203,13 @@ t.test('default options are encoded in one character, and other options by name'
     signal: null,
     output: '',
     outputTruncated: false,
-    outputFrom: 0,
-    outputTurns: [],
+    outputOffset: 0,
+    outputSegments: [],
     outputBase64: null,
     value: null,
     error: null,
-    thrown: [],
-    final: false,
+    errors: [],
+    nonRetryable: false,
   };
   const results = [
     plain,
@@ -233,9 +233,9 @@ t.test('default options are encoded in one character, and other options by name'
       result: { ...plain, ...one },
     })),
   };
-  const block: Block = { atMs: 5, commands: [...submits, reports] };
+  const block: CommandBatch = { at: 5, commands: [...submits, reports] };
   t.equal(JSON.stringify(decodeBlock(encodeBlock(block))), JSON.stringify(block));
-  const sizeOf = (command: Command) => encodeBlock({ atMs: 5, commands: [command] }).length;
+  const sizeOf = (command: Command) => encodeBlock({ at: 5, commands: [command] }).length;
   t.ok(
     submits.slice(1).every((command) => sizeOf(command) > sizeOf(submits[0] as Command) + 8),
     'only the first has all the defaults',
@@ -278,7 +278,7 @@ t.test('a field that an untyped caller omits is written to the log as null', asy
     session: 1,
     items: [{ taskId: 'a', epoch: 1, state: 'failed', result: {} }],
   } as unknown as Command;
-  t.same(decodeBlock(encodeBlock({ atMs: 1, commands: [loose] })).commands[0], {
+  t.same(decodeBlock(encodeBlock({ at: 1, commands: [loose] })).commands[0], {
     type: 'report',
     nodeId: 'n',
     session: 1,
@@ -292,13 +292,13 @@ t.test('a field that an untyped caller omits is written to the log as null', asy
           signal: null,
           output: '',
           outputTruncated: false,
-          outputFrom: 0,
-          outputTurns: [],
+          outputOffset: 0,
+          outputSegments: [],
           outputBase64: null,
           value: null,
           error: null,
-          thrown: [],
-          final: false,
+          errors: [],
+          nonRetryable: false,
         },
       },
     ],
@@ -312,7 +312,7 @@ t.test('a value that could not be encoded again is kept out of the log', async (
   t.match(jsonProblem({ a: [1, JSON.parse('1e999')] }), /too large for JSON/);
   t.equal(jsonProblem({ a: [{ b: 1 }, null, 'x', true] }), null);
   const code = 'unwritable';
-  const block = (command: Command): Block => ({ atMs: 1, commands: [command] });
+  const block = (command: Command): CommandBatch => ({ at: 1, commands: [command] });
   const run = { type: 'handler', name: 'x', input: deep } as const;
   t.throws(() => encodeBlock(block(submit('a', { run }))), { code });
   t.throws(() => encodeBlock(block(submit('a', { priority: Number.NaN }))), { code });
@@ -339,7 +339,7 @@ t.test(
         return (error as CodecError).code;
       }
     };
-    const good = encodeBlock({ atMs: 1, commands: [submit('a')] });
+    const good = encodeBlock({ at: 1, commands: [submit('a')] });
     const newer = Uint8Array.from(good);
     newer[0] = 12;
     const text = (json: string) => Buffer.from(`${String.fromCharCode(good[0] as number)}${json}`);
@@ -407,9 +407,9 @@ t.test(
       submit(`h${at}`, { run: { type: 'handler', name: `n\t${at}`, input } }),
       submit(`e${at}`, { run: { type: 'exec', argv: ['echo', 'a\tb'] } }),
     ]);
-    const block: Block = { atMs: 7, commands };
+    const block: CommandBatch = { at: 7, commands };
     t.equal(JSON.stringify(decodeBlock(encodeBlock(block))), JSON.stringify(block));
-    const without: Block = { atMs: 7, commands: commands.filter((_, at) => at % 2 === 1) };
+    const without: CommandBatch = { at: 7, commands: commands.filter((_, at) => at % 2 === 1) };
     t.equal(JSON.stringify(decodeBlock(encodeBlock(without))), JSON.stringify(without));
 
     const { state, apply } = bare();
@@ -428,7 +428,7 @@ t.test('a truncated or overlong block or record is never decoded as a valid one'
     submit('b', { run: { type: 'exec', argv: ['true'] } }),
     submit('c', { run: { type: 'handler', name: 'n', input: 123 } }),
   ];
-  const bytes = encodeBlock({ atMs: 1, commands });
+  const bytes = encodeBlock({ at: 1, commands });
   for (let length = 1; length < bytes.length; length++)
     t.throws(
       () => decodeBlock(bytes.subarray(0, length)),
@@ -471,7 +471,7 @@ t.test('submits round-trip in a block, with any options and any neighbours', asy
     { run: { type: 'exec', argv: ['true'] } },
     ...UNUSUAL,
   ];
-  const blockOf = (commands: Command[]): Block => ({ atMs: 7, commands });
+  const blockOf = (commands: Command[]): CommandBatch => ({ at: 7, commands });
   const comesBack = (commands: Command[], what: string) => {
     const bytes = encodeBlock(blockOf(commands));
     t.equal(JSON.stringify(decodeBlock(bytes)), JSON.stringify(blockOf(commands)), what);
@@ -585,10 +585,10 @@ t.test(
       attempt: 1,
       epoch: epoch(9),
       nodeId: nodeId('n'),
-      assignedAtMs: 2,
-      startedAtMs: 3,
-      endedAtMs: 5,
-      end: 'succeeded',
+      assignedAt: 2,
+      startedAt: 3,
+      finishedAt: 5,
+      outcome: 'succeeded',
       reason: null,
     };
     const done: Task = {
@@ -597,7 +597,7 @@ t.test(
       attempt: 1,
       epoch: epoch(9),
       nodeId: nodeId('n'),
-      finishedAtMs: 5,
+      finishedAt: 5,
       revision: revision(7),
       finishedSeq: 4,
       attempts: [first],
@@ -610,10 +610,10 @@ t.test(
       { nodeId: nodeId('m') },
       { nodeId: null },
       { cancelRequested: true },
-      { backoffUntilMs: 10 },
-      { submittedAtMs: 2 },
-      { finishedAtMs: 6 },
-      { finishedAtMs: null },
+      { backoffUntil: 10 },
+      { submittedAt: 2 },
+      { finishedAt: 6 },
+      { finishedAt: null },
       { submittedRevision: revision(3) },
       { revision: revision(8) },
       { queuedSeq: 77 },
@@ -628,13 +628,13 @@ t.test(
           { attempt: 2 },
           { epoch: epoch(8) },
           { nodeId: nodeId('m') },
-          { assignedAtMs: 1 },
-          { startedAtMs: null },
-          { endedAtMs: 6 },
-          { endedAtMs: null },
+          { assignedAt: 1 },
+          { startedAt: null },
+          { finishedAt: 6 },
+          { finishedAt: null },
         ] as Partial<Attempt>[]
       )
-        .concat([{ end: 'lost' }, { end: null }, { reason: 'x' }])
+        .concat([{ outcome: 'lost' }, { outcome: null }, { reason: 'x' }])
         .map((one) => ({ attempts: [{ ...first, ...one }] })),
     ];
     const tasks = [fresh, done].flatMap((one) => [one, ...odd.map((but) => ({ ...one, ...but }))]);

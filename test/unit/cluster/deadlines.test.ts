@@ -15,34 +15,34 @@ t.test('delay: counts from the submit, and a repeated submit is the same task', 
   const c = new Cluster();
   c.register('n');
   c.submit('a', { delay: 1000 });
-  const dueMs = c.atMs + 1000;
+  const dueMs = c.at + 1000;
   t.equal(nextDueMs(c.state), dueMs);
   c.wait(500).one(submit('a', { delay: 1000 }), 'existing');
   t.same(c.place(), {});
   c.wait(500).one(tick, 'ok');
   t.same(c.place(), { a: 'n' });
   c.report('a', 'failed');
-  t.equal(nextDueMs(c.state), c.atMs + 1000, 'a second attempt waits for its backoff only');
+  t.equal(nextDueMs(c.state), c.at + 1000, 'a second attempt waits for its backoff only');
 });
 
 t.test(
-  'startBefore: a task that has not started fails, and one that has may be retried later',
+  'startDeadline: a task that has not started fails, and one that has may be retried later',
   async (t) => {
     const c = new Cluster();
-    const startBefore = c.atMs + 100;
+    const startDeadline = c.at + 100;
     c.register('n', { capacity: { slots: 1 } });
-    c.submit('begun', { startBefore, backoffMs: 0 });
-    c.submit('waits', { startBefore });
+    c.submit('begun', { startDeadline, backoffMs: 0 });
+    c.submit('waits', { startDeadline });
     c.place();
     c.report('begun', 'running');
-    t.equal(nextDueMs(c.state), startBefore);
+    t.equal(nextDueMs(c.state), startDeadline);
     c.wait(99).one(tick, 'ok');
     t.equal(c.stateOf('waits'), 'pending');
     c.wait(1).one(tick, 'ok');
     t.match(c.task('waits'), {
       state: 'failed',
       attempts: [],
-      result: { error: /^startBefore: it had not begun/ },
+      result: { error: /^startDeadline: it had not begun/ },
     });
     t.match(c.events, [{ type: 'finished', taskId: 'waits', outcome: 'failed', ranMs: null }]);
     c.wait(50).report('begun', 'failed');
@@ -57,21 +57,21 @@ t.test(
   async (t) => {
     const c = new Cluster();
     c.register('n');
-    c.submit('a', { startBefore: c.atMs + 100, backoffMs: 200 });
+    c.submit('a', { startDeadline: c.at + 100, backoffMs: 200 });
     c.place();
     c.report('a', 'failed');
-    t.equal(nextDueMs(c.state), c.atMs + 200);
+    t.equal(nextDueMs(c.state), c.at + 200);
     c.wait(200).one(tick, 'ok');
     t.same(c.place(), { a: 'n' });
   },
 );
 
 t.test(
-  'startBefore: an attempt that was assigned but never ran does not count as a start',
+  'startDeadline: an attempt that was assigned but never ran does not count as a start',
   async (t) => {
     const c = new Cluster();
     c.register('n');
-    c.submit('a', { startBefore: c.atMs + 100 });
+    c.submit('a', { startDeadline: c.at + 100 });
     c.place();
     c.wait(150).one(tick, 'ok');
     t.equal(c.stateOf('a'), 'assigned', 'its worker may be starting it');
@@ -86,17 +86,17 @@ t.test(
       [0],
       'it can no longer be assigned',
     );
-    t.match(c.task('a'), { state: 'failed', result: { error: /^startBefore/ } });
+    t.match(c.task('a'), { state: 'failed', result: { error: /^startDeadline/ } });
   },
 );
 
 t.test(
-  'endBefore: at the deadline the task fails in any state, and its worker stops it',
+  'deadline: at the deadline the task fails in any state, and its worker stops it',
   async (t) => {
     const c = new Cluster();
-    const endBefore = c.atMs + 100;
+    const deadline = c.at + 100;
     c.register('n', { capacity: { slots: 2 } });
-    for (const id of ['runs', 'unwanted', 'waits']) c.submit(id, { endBefore });
+    for (const id of ['runs', 'unwanted', 'waits']) c.submit(id, { deadline });
     c.place();
     c.report('runs', 'running');
     const { epoch } = c.task('runs');
@@ -105,11 +105,11 @@ t.test(
     t.match(c.task('runs'), {
       state: 'failed',
       attempt: 1,
-      attempts: [{ end: 'timedOut', reason: /^endBefore: it had not ended/ }],
-      result: { error: /^endBefore/ },
+      attempts: [{ outcome: 'timedOut', reason: /^deadline: it had not ended/ }],
+      result: { error: /^deadline/ },
     });
     t.equal(c.stateOf('unwanted'), 'cancelled', 'a requested cancellation takes precedence');
-    t.match(c.task('waits'), { state: 'failed', result: { error: /^endBefore/ } });
+    t.match(c.task('waits'), { state: 'failed', result: { error: /^deadline/ } });
     t.match(
       c.events.filter(({ type }) => type === 'stop'),
       [{ taskId: 'runs', reason: 'superseded' }, { taskId: 'unwanted' }],
@@ -126,7 +126,7 @@ t.test(
 t.test('a success exactly at the deadline is too late, and an earlier one counts', async (t) => {
   const c = new Cluster();
   c.register('n');
-  for (const id of ['in-time', 'late']) c.submit(id, { endBefore: c.atMs + 100 });
+  for (const id of ['in-time', 'late']) c.submit(id, { deadline: c.at + 100 });
   c.place();
   const { epoch } = c.task('late');
   c.wait(99).report('in-time', 'succeeded');
@@ -139,7 +139,7 @@ t.test(
   'thousands of tasks that expire together fail in batches, and none is placed meanwhile',
   async (t) => {
     const { state, apply } = bare(10);
-    const submits = Array.from({ length: 4500 }, (_, at) => submit(`t${at}`, { startBefore: 3 }));
+    const submits = Array.from({ length: 4500 }, (_, at) => submit(`t${at}`, { startDeadline: 3 }));
     apply(register('n', { capacity: { slots: 10_000 } }), ...submits);
     apply(tick);
     t.equal(state.counts.failed, 0);

@@ -4,20 +4,20 @@ import { ChangeReader } from '../../../src/cluster/codec/event-reader.js';
 import { changesKey, PEOPLE_PREFIX, RECORD_PREFIX } from '../../../src/cluster/codec/records.js';
 import { Restore } from '../../../src/cluster/state/restore.js';
 import { newState } from '../../../src/cluster/state/state.js';
-import { type Change, typeOf } from '../../../src/model/event.js';
+import { type Event, getEventType } from '../../../src/model/event.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, taskId } from '../../../src/model/ids.js';
 import { applyBlock } from '../../../src/cluster/commands/apply.js';
 import { ChangeTail } from '../../../src/cluster/queries/events.js';
 import { changesIn, Cluster, handler, Replica, submit } from './helpers.js';
 
-const lineOf = (change: Change): string =>
+const lineOf = (change: Event): string =>
   [
     change.revision,
-    change.place,
-    change.by ?? '-',
-    change.verb,
-    typeOf(change),
+    change.index,
+    change.actor ?? '-',
+    change.action,
+    getEventType(change),
     change.id,
     change.before ?? '-',
     change.node ?? '-',
@@ -30,15 +30,15 @@ const token = {
   role: 'submit',
   name: 'ci',
   hash: 'x',
-  madeAtMs: 1,
-  endsAtMs: null,
+  createdAt: 1,
+  expiresAt: null,
 } as const;
 
 t.test(
   'each change records the actor, the action, the object and its previous state',
   async (t) => {
     const cluster = new Cluster();
-    cluster.submit('a', { attemptsMax: 2, backoffMs: 0 });
+    cluster.submit('a', { maxAttempts: 2, backoffMs: 0 });
     cluster.apply(submit('b'), {
       ...submit('c'),
       task: { ...(submit('c') as Extract<Command, { type: 'submit' }>).task, submittedBy: 'ci' },
@@ -48,11 +48,11 @@ t.test(
     cluster.report('a', 'running');
     cluster.report('a', 'running');
     cluster.report('a', 'failed', { error: 'no' });
-    cluster.apply({ type: 'cancel', taskId: taskId('b'), reason: '', by: 'alice' });
+    cluster.apply({ type: 'cancel', taskId: taskId('b'), reason: '', actor: 'alice' });
     cluster.place(1);
     cluster.apply(
-      { type: 'cancel', taskId: taskId('a'), reason: '', by: 'alice' },
-      { type: 'setDraining', nodeId: nodeId('n'), draining: true, by: 'alice' },
+      { type: 'cancel', taskId: taskId('a'), reason: '', actor: 'alice' },
+      { type: 'setDraining', nodeId: nodeId('n'), draining: true, actor: 'alice' },
     );
     cluster.apply({
       type: 'loseNode',
@@ -61,16 +61,16 @@ t.test(
       reason: 'silent',
     });
     cluster.apply(
-      { type: 'removeNode', nodeId: nodeId('n'), by: 'alice' },
-      { type: 'removeNode', nodeId: nodeId('n'), by: 'alice' },
+      { type: 'removeNode', nodeId: nodeId('n'), actor: 'alice' },
+      { type: 'removeNode', nodeId: nodeId('n'), actor: 'alice' },
     );
     cluster.apply(
-      { type: 'putToken', token, by: 'root' },
-      { type: 'removeToken', id: 'k1', by: 'root' },
-      { type: 'dropAuthorities', by: 'root' },
+      { type: 'putToken', token, actor: 'root' },
+      { type: 'removeToken', id: 'k1', actor: 'root' },
+      { type: 'pruneCas', actor: 'root' },
     );
     cluster.apply(
-      { type: 'note', verb: 'removeManager', kind: 'manager', id: 'm3', by: 'root' },
+      { type: 'note', action: 'removeManager', kind: 'manager', id: 'm3', actor: 'root' },
       { type: 'tick' },
     );
     t.same(recordOf(cluster), [
@@ -90,7 +90,7 @@ t.test(
       '12 0 alice removeNode node.removed n lost -',
       '13 0 root putToken token.submit ci - -',
       '13 1 root removeToken token.removed ci submit -',
-      '13 2 root dropAuthorities authorities.changed  - -',
+      '13 2 root pruneCas authorities.changed  - -',
       '14 0 root removeManager manager.changed m3 - -',
     ]);
     const { history } = cluster.leader.state;
@@ -106,20 +106,20 @@ t.test(
   'retries, pauses, replacements by key and deadlines are recorded under their own names',
   async (t) => {
     const cluster = new Cluster();
-    cluster.submit('a', { attemptsMax: 1 });
+    cluster.submit('a', { maxAttempts: 1 });
     cluster.register('n');
     cluster.place(1);
     cluster.report('a', 'failed', { error: 'no' });
-    cluster.apply({ type: 'retry', taskId: taskId('a'), by: 'alice' }, submit('b'));
+    cluster.apply({ type: 'retry', taskId: taskId('a'), actor: 'alice' }, submit('b'));
     cluster.apply(
-      { type: 'pause', handler: 'noop', by: 'alice' },
-      { type: 'pause', handler: null, by: 'alice' },
-      { type: 'resume', handler: null, by: 'alice' },
+      { type: 'pause', handler: 'noop', actor: 'alice' },
+      { type: 'pause', handler: null, actor: 'alice' },
+      { type: 'resume', handler: null, actor: 'alice' },
     );
-    const unique = { key: 'k', for: 0, onConflict: 'replace' } as const;
+    const unique = { key: 'k', ttl: 0, onConflict: 'replace' } as const;
     cluster.submit('c', { unique });
     cluster.submit('d', { unique });
-    cluster.submit('e', { startBefore: cluster.atMs + 10 });
+    cluster.submit('e', { startDeadline: cluster.at + 10 });
     cluster.wait(20).one({ type: 'tick' }, 'ok');
     t.same(recordOf(cluster).slice(4), [
       '5 0 alice retry task.pending a failed -',
@@ -144,7 +144,7 @@ t.test('the record contains no inputs, outputs or env values', async (t) => {
   cluster.place();
   cluster.report('a', 'succeeded', { value: 'SECRET-4', output: 'SECRET-5' });
   cluster.report('b', 'failed', { error: 'SECRET-6' });
-  cluster.apply({ type: 'cancel', taskId: taskId('b'), reason: 'SECRET-7', by: 'alice' });
+  cluster.apply({ type: 'cancel', taskId: taskId('b'), reason: 'SECRET-7', actor: 'alice' });
   cluster.leader.take();
   cluster.leader.durable();
   const packs = [...cluster.leader.records].filter(
@@ -158,7 +158,7 @@ t.test('the record contains no inputs, outputs or env values', async (t) => {
 /** Produces about 200 bytes of changes per call. PERF: it does not scan the alive tasks. */
 const busy = (replica: Replica, index: number, atMs: number): void => {
   const commands: Command[] = Array.from({ length: 8 }, (_, at) => submit(`task-${index}-${at}`));
-  applyBlock(replica.state, { atMs, commands }, revision(index), replica.finished);
+  applyBlock(replica.state, { at: atMs, commands }, revision(index), replica.finished);
 };
 
 t.test(
@@ -172,9 +172,9 @@ t.test(
       replica.state = newState(undefined, kept);
       replica.apply(
         {
-          atMs: 1,
+          at: 1,
           commands: [
-            { type: 'note', verb: 'promoteManager', kind: 'manager', id: 'm', by: 'alice' },
+            { type: 'note', action: 'promoteManager', kind: 'manager', id: 'm', actor: 'alice' },
           ],
         },
         1,
@@ -199,16 +199,16 @@ t.test(
         true,
       );
       const changes = changesIn(all, replica.finished);
-      const first = changes[0] as Change;
+      const first = changes[0] as Event;
       t.ok(all.begin.revision < first.revision, 'the record begins after the dropped changes');
       t.equal(changes.length, (1500 - first.revision) * 8, 'and has no gap');
       if (kept.bytesMax < 1e12) t.ok(all.bytes < kept.bytesMax + 20_000, `${all.bytes}`);
       else
         t.ok(
-          first.atMs > 1500 - kept.ageMs - 400 && first.atMs <= 1500 - kept.ageMs,
-          `${first.atMs}`,
+          first.at > 1500 - kept.ageMs - 400 && first.at <= 1500 - kept.ageMs,
+          `${first.at}`,
         );
-      t.equal(changesIn(people, replica.finished)[0]?.verb, 'promoteManager');
+      t.equal(changesIn(people, replica.finished)[0]?.action, 'promoteManager');
     }
   },
 );
@@ -220,9 +220,9 @@ t.test(
     replica.state = newState(undefined, { ageMs: 1e12, bytesMax: 10_000 });
     const { all } = replica.state.history;
     busy(replica, 1, 1);
-    const lost = new ChangeTail(all, { revision: 1, place: 3 }, {}, replica.finished);
+    const lost = new ChangeTail(all, { revision: 1, index: 3 }, {}, replica.finished);
     t.equal(lost.next(5).length, 2);
-    const early = new ChangeTail(all, { revision: 1, place: 0 }, {}, replica.finished);
+    const early = new ChangeTail(all, { revision: 1, index: 0 }, {}, replica.finished);
     t.equal(early.next(100).length, 8);
     t.ok(early.atEnd);
     let next = 2;
@@ -249,12 +249,12 @@ t.test(
   async (t) => {
     const replica = new Replica();
     const { all } = replica.state.history;
-    const begin = { revision: 0, place: 0 };
+    const begin = { revision: 0, index: 0 };
     const [one, other, slow] = [0, 1, 2].map(
       () => new ChangeTail(all, begin, {}, replica.finished),
     ) as [ChangeTail, ChangeTail, ChangeTail];
-    const read: Change[] = [];
-    const late: Change[] = [];
+    const read: Event[] = [];
+    const late: Event[] = [];
     for (let index = 1; index <= 200; index++) {
       busy(replica, index, index);
       const found = one.next(100);
@@ -300,7 +300,7 @@ t.test(
     const restore = new Restore();
     for (const key of ['m', ...[...replica.records.keys()].filter((each) => each.startsWith('t/'))])
       restore.add(key, replica.records.get(key) as Uint8Array);
-    t.same(restore.finish().history.all.begin, { revision: 8, place: 0 });
+    t.same(restore.finish().history.all.begin, { revision: 8, index: 0 });
   },
 );
 

@@ -11,7 +11,7 @@ import {
   NEW_ATTEMPT,
   NEW_TASK,
   NO_RESULT,
-  NODE_OFFER,
+  NODE_SPEC,
   PLACEMENT_OPTIONS,
   RUN_OPTIONS,
   TASK_OPTIONS,
@@ -25,7 +25,7 @@ for (const table of [
   NEW_TASK,
   NEW_ATTEMPT,
   NO_RESULT,
-  NODE_OFFER,
+  NODE_SPEC,
   BLANK_SPEC,
   BLANK_TASK,
 ])
@@ -146,12 +146,12 @@ t.test(
     const request = { remindAt: 2e12 };
     const submitNow = () =>
       submit('a', givenOptions(request as never, c.state.stretches) as object);
-    c.apply({ type: 'setClock', offMs: 0, aheadMs: 5000 });
+    c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });
     c.one(submitNow(), 'submitted');
     const task = c.state.tasks.get(taskId('a')) as TaskEntry;
     t.match(task.spec, { remindAt: 2e12 - 5000 });
     t.match(taskWithDates(taskView(task), c.state.stretches), request);
-    c.apply({ type: 'setClock', offMs: 0, aheadMs: 9000 });
+    c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 9000 });
     c.one(submitNow(), 'existing');
   },
 );

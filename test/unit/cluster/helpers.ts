@@ -4,7 +4,7 @@ import { changesDurable, liveRecords, takeChanges } from '../../../src/cluster/s
 import { decodeBlock, encodeBlock } from '../../../src/cluster/codec/command-batch.js';
 import { FINISHED_RANGE, tasksInPack } from '../../../src/cluster/codec/records.js';
 import type {
-  Block,
+  CommandBatch,
   Command,
   HeldAttempt,
   Outcome,
@@ -13,16 +13,16 @@ import type {
 import { epoch, nodeId, revision, session, type TaskId, taskId } from '../../../src/model/ids.js';
 import { checkInvariants } from '../../invariants.js';
 import type {
-  Abilities,
+  Capabilities,
   AttemptResult,
-  NodeOffer,
+  NodeSpec,
   Resources,
   Task,
 } from '../../../src/model/model.js';
 import { Restore, RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
 import type { ChangeLog } from '../../../src/cluster/state/event-log.js';
 import { type ChangeFilter, ChangeTail } from '../../../src/cluster/queries/events.js';
-import type { Change } from '../../../src/model/event.js';
+import type { Event } from '../../../src/model/event.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import {
   type Applied,
@@ -51,7 +51,7 @@ export class Replica {
 
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
 
-  apply(block: Block, index: number): Applied {
+  apply(block: CommandBatch, index: number): Applied {
     const applied = applyBlock(this.state, block, revision(index), this.finished);
     this.state.tasks.compact();
     checkInvariants(this.state);
@@ -113,9 +113,9 @@ export function changesIn(
   log: ChangeLog,
   lookup: FinishedLookup,
   filter: ChangeFilter = {},
-): Change[] {
+): Event[] {
   const tail = new ChangeTail(log, log.begin, filter, lookup);
-  const changes: Change[] = [];
+  const changes: Event[] = [];
   for (let steps = 0; !tail.atEnd; steps++) {
     assert.ok(steps < 100_000, 'a tail comes to the end');
     changes.push(...tail.next(7));
@@ -129,7 +129,7 @@ export const bare = (hotTasks?: number) => {
   let index = 0;
   const records = new Map<string, Uint8Array>();
   const apply = (...commands: Command[]): Applied => {
-    const applied = applyBlock(state, { atMs: ++index, commands }, revision(index), (key) =>
+    const applied = applyBlock(state, { at: ++index, commands }, revision(index), (key) =>
       records.get(key),
     );
     state.tasks.compact();
@@ -142,8 +142,8 @@ export const bare = (hotTasks?: number) => {
 export const bareAt = () => {
   const state = newState();
   let index = 0;
-  const apply = (atMs: number, ...commands: Command[]): Applied => {
-    const applied = applyBlock(state, { atMs, commands }, revision(++index), () => undefined);
+  const apply = (at: number, ...commands: Command[]): Applied => {
+    const applied = applyBlock(state, { at, commands }, revision(++index), () => undefined);
     state.tasks.compact();
     return applied;
   };
@@ -161,7 +161,7 @@ export class Cluster {
   readonly follower = new Replica(0);
   readonly restarted = new Replica(1);
   index = 0;
-  atMs = 1_000_000;
+  at = 1_000_000;
   events: ClusterEvent[] = [];
 
   get state(): ClusterState {
@@ -170,7 +170,7 @@ export class Cluster {
 
   apply(...commands: Command[]): Outcome[] {
     this.index++;
-    const block: Block = { atMs: this.atMs, commands };
+    const block: CommandBatch = { at: this.at, commands };
     const { outcomes, events } = this.leader.apply(block, this.index);
     const bytes = encodeBlock(block);
     for (const replica of [this.follower, this.restarted]) {
@@ -199,7 +199,7 @@ export class Cluster {
   }
 
   wait(ms: number): this {
-    this.atMs += ms;
+    this.at += ms;
     return this;
   }
 
@@ -278,15 +278,15 @@ export function register(
   id: string,
   {
     labels = {},
-    runs = null,
+    capabilities = null,
     devices = {},
     secrets = [],
     capacity = {},
     incarnation = 'first',
     held = [],
-  }: Partial<Pick<NodeOffer, 'devices' | 'secrets'>> & {
+  }: Partial<Pick<NodeSpec, 'devices' | 'secrets'>> & {
     labels?: Record<string, string>;
-    runs?: Abilities | null;
+    capabilities?: Capabilities | null;
     capacity?: Partial<Resources>;
     incarnation?: string;
     held?: readonly [string, number][];
@@ -296,7 +296,7 @@ export function register(
     type: 'registerNode',
     nodeId: nodeId(id),
     labels,
-    runs,
+    capabilities,
     capacity: { cpuMillis: 4000, memoryMiB: 8000, slots: 4, ...capacity },
     devices,
     secrets,
@@ -312,13 +312,13 @@ export const NOTHING: AttemptResult = {
   signal: null,
   output: '',
   outputTruncated: false,
-  outputFrom: 0,
-  outputTurns: [],
+  outputOffset: 0,
+  outputSegments: [],
   outputBase64: null,
   value: null,
   error: null,
-  thrown: [],
-  final: false,
+  errors: [],
+  nonRetryable: false,
 };
 
 export const item = (

@@ -7,7 +7,7 @@ import { bare, Cluster, register } from './helpers.js';
 const n = nodeId('n');
 const putToken = (id: string, more: Partial<Token> = {}): Command => ({
   type: 'putToken',
-  token: { id, name: id, role: 'worker', hash: 'h', madeAtMs: 0, endsAtMs: null, ...more },
+  token: { id, name: id, role: 'worker', hash: 'h', createdAt: 0, expiresAt: null, ...more },
 });
 const issue = (
   tokenId: string,
@@ -53,7 +53,7 @@ t.test('a name belongs to its key, then to its token, until an operator removes 
 
 t.test('a token fixes labels and can be revoked after its record has expired', async (t) => {
   const c = new Cluster();
-  c.apply(putToken('a', { endsAtMs: c.atMs + 10, labels: { zone: 'dmz' } }), issue('a', 'k'));
+  c.apply(putToken('a', { expiresAt: c.at + 10, labels: { zone: 'dmz' } }), issue('a', 'k'));
   c.wait(20).apply(putToken('b'));
   t.notOk(c.state.access.tokens.has('a'));
   c.one(registerAs('a', 'k'), 'registered');

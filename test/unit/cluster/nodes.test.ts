@@ -33,7 +33,7 @@ t.test('every registration gets a new session, and sets labels and capacity', as
   t.same(nodeView(c.node('n')), {
     id: 'n',
     state: 'ready',
-    runs: null,
+    capabilities: null,
     labels: { zone: 'c' },
     capacity: { cpuMillis: 4000, memoryMiB: 8000, slots: 9 },
     used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
@@ -45,8 +45,8 @@ t.test('every registration gets a new session, and sets labels and capacity', as
     incarnation: 'first',
     metrics: null,
     session: 3,
-    registeredAtMs: 1_000_000,
-    changedAtMs: 1_000_007,
+    registeredAt: 1_000_000,
+    updatedAt: 1_000_007,
     revision: 3,
   });
 });
@@ -82,7 +82,7 @@ t.test(
     ]);
     t.equal(states(c), 'running pending assigned assigned', 'b was held under a wrong epoch');
     t.match(c.task('b').attempts[0], {
-      end: 'lost',
+      outcome: 'lost',
       reason: 'the worker does not have it any more',
     });
     t.same(c.node('n').used.slots, 3);
@@ -96,7 +96,7 @@ t.test(
     const { keep } = c.register('n', { incarnation: 'second', held: [['d', 4]] });
     t.same(keep, [{ taskId: 'd', epoch: 4 }]);
     t.equal(states(c), 'pending pending pending assigned');
-    t.match(c.task('c').attempts[0], { end: 'lost', reason: 'the worker was restarted' });
+    t.match(c.task('c').attempts[0], { outcome: 'lost', reason: 'the worker was restarted' });
     t.same(c.place(), {}, 'tasks that ran there are retried alone (quarantine.test.ts)');
     c.report('d', 'succeeded');
     for (const id of ['a', 'b', 'c']) {
@@ -114,7 +114,7 @@ t.test(
       type: 'registerNode',
       nodeId: nodeId('n'),
       labels: {},
-      runs: null,
+      capabilities: null,
       capacity: { cpuMillis: 0, memoryMiB: 0, slots: 10 },
       devices: {},
       secrets: [],
@@ -247,7 +247,7 @@ t.test('removing a node ends its attempts', async (t) => {
   c.one(remove('n'), 'ok');
   t.same(c.events, [{ type: 'nodeRemoved', nodeId: 'n' }, { type: 'placeable' }]);
   t.equal(states(c), 'pending pending pending pending');
-  t.match(c.task('a').attempts[0], { end: 'lost', reason: 'node n was removed' });
+  t.match(c.task('a').attempts[0], { outcome: 'lost', reason: 'node n was removed' });
   t.same(c.one(remove('n'), 'nodeNotFound'), { code: 'nodeNotFound', nodeId: 'n' });
   t.equal(c.register('n', { held: [['a', 1]] }).session, 2, 'it can register again as a new node');
   t.equal(c.node('n').draining, false);

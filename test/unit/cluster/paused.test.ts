@@ -17,7 +17,7 @@ t.test('pausing a handler holds its tasks, and others still run', async (t) => {
   c.submit('before', resize);
   c.place();
   c.one(pause('resize'), 'ok');
-  const sinceMs = c.atMs;
+  const sinceMs = c.at;
   c.wait(5).one(pause('resize'), 'ok');
   t.same([...c.state.paused], [['resize', sinceMs]]);
   c.submit('a', resize);

@@ -9,7 +9,7 @@ import { Cluster } from './helpers.js';
 function afterDeath(ids: readonly string[], ranMs = 1000): Cluster {
   const c = new Cluster();
   dies(c);
-  for (const id of ids) c.submit(id, { backoffMs: 0, attemptsMax: 4 });
+  for (const id of ids) c.submit(id, { backoffMs: 0, maxAttempts: 4 });
   c.place();
   for (const id of ids) c.report(id, 'running');
   c.wait(ranMs);
@@ -39,7 +39,7 @@ t.test(
     t.match(c.task('a'), {
       state: 'pending',
       attempt: 1,
-      attempts: [{ end: 'lost', reason: 'the worker was restarted' }],
+      attempts: [{ outcome: 'lost', reason: 'the worker was restarted' }],
     });
 
     t.same(c.place(), { a: 'n' }, 'alone, and before any new task');
@@ -59,13 +59,13 @@ t.test(
       state: 'failed',
       attempt: 2,
       result: { error: /^poisonous: / },
-      attempts: [{}, { end: 'lost', reason: /^poisonous: / }],
+      attempts: [{}, { outcome: 'lost', reason: /^poisonous: / }],
     });
     t.match(why(c, 'poison').summary, /poisonous/);
 
     t.same(c.place(), { b: 'n' });
     c.report('b', 'succeeded');
-    t.match(c.task('b'), { attempt: 2, aloneUntilMs: 0 });
+    t.match(c.task('b'), { attempt: 2, quarantinedUntil: 0 });
     t.same(c.place(), { new: 'n' });
   },
 );
@@ -75,11 +75,11 @@ t.test(
   async (t) => {
     const c = new Cluster();
     dies(c);
-    for (const id of ['a', 'poison', 'b']) c.submit(id, { backoffMs: 0, attemptsMax: 4 });
+    for (const id of ['a', 'poison', 'b']) c.submit(id, { backoffMs: 0, maxAttempts: 4 });
     c.place();
     goesSilent(c);
     dies(c);
-    t.match(c.task('a'), { state: 'pending', attempt: 1, aloneUntilMs: 0 });
+    t.match(c.task('a'), { state: 'pending', attempt: 1, quarantinedUntil: 0 });
     c.submit('new', { backoffMs: 0 });
     t.same(c.place(), { a: 'n', poison: 'n', b: 'n', new: 'n' }, 'they run together as usual');
     goesSilent(c);
@@ -93,7 +93,7 @@ t.test(
       { state: 'failed', attempt: 3, result: { error: /^poisonous: / } },
       'it lost three nodes in a row, the last while running alone',
     );
-    t.match(c.task('new'), { state: 'pending', attempt: 1, aloneUntilMs: 0 });
+    t.match(c.task('new'), { state: 'pending', attempt: 1, quarantinedUntil: 0 });
 
     const alone = afterDeath(['a', 'b']);
     alone.place();
@@ -120,8 +120,8 @@ t.test('takeovers of its node by another worker fail a task only the third time'
 
 t.test('suspicion expires', async (t) => {
   const c = afterDeath(['a', 'b'], 10_000);
-  const untilMs = c.atMs + 60_000 + 2 * 20_000;
-  t.equal(c.task('a').aloneUntilMs, untilMs, 'a minute plus twice their running time');
+  const untilMs = c.at + 60_000 + 2 * 20_000;
+  t.equal(c.task('a').quarantinedUntil, untilMs, 'a minute plus twice their running time');
   c.submit('new');
   t.same(c.place(), { a: 'n' });
   c.wait(99_999).one({ type: 'tick' }, 'ok');
@@ -133,24 +133,24 @@ t.test('suspicion expires', async (t) => {
   dies(c);
   t.match(
     c.task('a'),
-    { state: 'pending', aloneUntilMs: c.atMs + 60_000 + 2 * 100_000 },
+    { state: 'pending', quarantinedUntil: c.at + 60_000 + 2 * 100_000 },
     'it was not alone: nothing is proved',
   );
 
   const long = afterDeath(['a', 'b', 'c', 'd'], 86_400_000);
-  t.equal(long.task('a').aloneUntilMs, long.atMs + 600_000, 'ten minutes at most');
+  t.equal(long.task('a').quarantinedUntil, long.at + 600_000, 'ten minutes at most');
 });
 
 t.test('any result that the worker reports clears the suspicion', async (t) => {
   for (const [end, left] of [
     ['failed', false],
     ['timedOut', false],
-    ['returned', true],
+    ['released', true],
   ] as const) {
     const c = afterDeath(['a']);
     c.place();
     c.report('a', end);
-    t.equal(c.task('a').aloneUntilMs > 0, left, end);
+    t.equal(c.task('a').quarantinedUntil > 0, left, end);
   }
 });
 

@@ -6,8 +6,8 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
 import { decodeBlock, encodeBlock } from '../../../src/cluster/codec/command-batch.js';
-import { type Change, isBefore } from '../../../src/model/event.js';
-import type { Block, Command, Outcome } from '../../../src/model/command.js';
+import { type Event, isBefore } from '../../../src/model/event.js';
+import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import {
   epoch,
   type NodeId,
@@ -23,7 +23,7 @@ import { changesIn, handler, item, register, Replica, submit } from './helpers.j
 
 const TASKS = ['a', 'b', 'c', 'd', 'e', 'f', 'g'];
 const NODES = ['n1', 'n2', 'n3'];
-const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'returned'] as const;
+const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as const;
 
 /**
  * An abstract step, which is turned into a command that fits the current state. Purely random
@@ -46,7 +46,7 @@ const step = fc.oneof(
     arbitrary: fc.record({
       do: fc.constant('report' as const),
       pick: fc.nat(20),
-      end: fc.nat(6),
+      outcome: fc.nat(6),
       stale: fc.nat(9),
     }),
   },
@@ -93,7 +93,7 @@ const step = fc.oneof(
       stale: fc.nat(3),
     }),
   },
-  { weight: 2, arbitrary: fc.record({ do: fc.constant('forget' as const), task: fc.nat(6) }) },
+  { weight: 2, arbitrary: fc.record({ do: fc.constant('purge' as const), task: fc.nat(6) }) },
   {
     weight: 1,
     arbitrary: fc.record({ do: fc.constant('assign' as const), task: fc.nat(6), node: fc.nat(2) }),
@@ -121,19 +121,19 @@ function commandOf(replica: Replica, what: Step): Command {
         { priority: 3 },
         { resources: { slots: 2 } },
         { constraints: [{ label: 'zone', operator: 'in' as const, values: ['z1'] }] },
-        { attemptsMax: 12, backoffMs: 0 },
-        { attemptsMax: 2, backoffMs: 70, timeoutMs: 0 },
+        { maxAttempts: 12, backoffMs: 0 },
+        { maxAttempts: 2, backoffMs: 70, timeout: 0 },
         { delay: 60 },
-        { startBefore: state.nowMs + 60 },
-        { endBefore: state.nowMs + 120, startBefore: state.nowMs + 90 },
-        { unique: { key: 'k', for: 0, onConflict: 'reject' as const }, attemptsMax: 2 },
-        { unique: { key: 'k', for: 90, onConflict: 'ignore' as const }, attemptsMax: 1 },
-        { unique: { key: 'k', for: 30, onConflict: 'replace' as const }, attemptsMax: 2, delay: 5 },
+        { startDeadline: state.nowMs + 60 },
+        { deadline: state.nowMs + 120, startDeadline: state.nowMs + 90 },
+        { unique: { key: 'k', ttl: 0, onConflict: 'reject' as const }, maxAttempts: 2 },
+        { unique: { key: 'k', ttl: 90, onConflict: 'ignore' as const }, maxAttempts: 1 },
+        { unique: { key: 'k', ttl: 30, onConflict: 'replace' as const }, maxAttempts: 2, delay: 5 },
       ];
       return submit(TASKS[what.task] as string, {
         run: handler,
         backoffMs: 30,
-        timeoutMs: 9,
+        timeout: 9,
         ...kinds[what.kind],
       });
     }
@@ -150,7 +150,7 @@ function commandOf(replica: Replica, what: Step): Command {
       const at = state.nodes.get(
         what.stale === 1 ? node(what.pick % 3) : (current?.nodeId ?? node(what.pick % 3)),
       );
-      const said = ENDS[what.end] ?? 'running';
+      const said = ENDS[what.outcome] ?? 'running';
       const given = (current?.epoch ?? 1) - (what.stale === 2 ? 1 : 0) + (what.stale === 3 ? 1 : 0);
       return {
         type: 'report',
@@ -185,11 +185,11 @@ function commandOf(replica: Replica, what: Step): Command {
       });
     }
     case 'cancel':
-      return { type: 'cancel', taskId: task(what.task), reason: 'random', by: 'alice' };
+      return { type: 'cancel', taskId: task(what.task), reason: 'random', actor: 'alice' };
     case 'retry':
-      return { type: 'retry', taskId: task(what.task), by: 'alice' };
+      return { type: 'retry', taskId: task(what.task), actor: 'alice' };
     case 'pause':
-      return { type: what.wanted === 0 ? 'pause' : 'resume', handler: what.handler, by: 'alice' };
+      return { type: what.wanted === 0 ? 'pause' : 'resume', handler: what.handler, actor: 'alice' };
     case 'lose':
       return {
         type: 'loseNode',
@@ -211,8 +211,8 @@ function commandOf(replica: Replica, what: Step): Command {
           (state.tasks.getForUpdate(task(what.task))?.epoch ?? 1) - (what.stale === 0 ? 1 : 0),
         ),
       };
-    case 'forget':
-      return { type: 'forget', upTo: state.finished.forgottenSeq + what.task };
+    case 'purge':
+      return { type: 'purge', upTo: state.finished.forgottenSeq + what.task };
     case 'tick':
       return { type: 'tick' };
   }
@@ -228,7 +228,7 @@ class Promises {
   #hurried = new Set<TaskId>();
   readonly seen = new Map<string, number>();
 
-  check(block: Block, outcomes: readonly Outcome[], replica: Replica): void {
+  check(block: CommandBatch, outcomes: readonly Outcome[], replica: Replica): void {
     assert.equal(outcomes.length, block.commands.length, 'each command has an outcome');
     outcomes.forEach((outcome, i) => {
       const command = block.commands[i] as Command;
@@ -247,7 +247,7 @@ class Promises {
     });
     const forgotten = Math.max(
       0,
-      ...block.commands.map((command) => (command.type === 'forget' ? command.upTo : 0)),
+      ...block.commands.map((command) => (command.type === 'purge' ? command.upTo : 0)),
     );
     for (const name of TASKS) {
       const id = taskId(name);
@@ -268,7 +268,7 @@ class Promises {
 
   #checkTask(task: Task): void {
     this.#count(task.state);
-    const succeeded = task.attempts.filter(({ end }) => end === 'succeeded').length;
+    const succeeded = task.attempts.filter(({ outcome }) => outcome === 'succeeded').length;
     assert.equal(
       succeeded,
       task.state === 'succeeded' ? 1 : 0,
@@ -277,45 +277,45 @@ class Promises {
     const poisonous = task.result?.error?.startsWith('poisonous: ') === true;
     if (poisonous) {
       this.#count('poisonous');
-      const ends = task.attempts.map(({ end }) => end).filter((end) => end !== 'returned');
+      const ends = task.attempts.map(({ outcome }) => outcome).filter((end) => end !== 'released');
       assert.deepEqual(
         ends.slice(-2),
         ['lost', 'lost'],
         'nothing but the death of workers makes a task poisonous',
       );
     } else if (/^(start|end)Before: /.test(task.result?.error ?? '')) {
-      const missed = task.result?.error?.startsWith('start') === true ? 'startBefore' : 'endBefore';
+      const missed = task.result?.error?.startsWith('start') === true ? 'startDeadline' : 'deadline';
       this.#count(missed);
       assert.ok(
-        (task.finishedAtMs as number) >= task.spec[missed],
+        (task.finishedAt as number) >= task.spec[missed],
         'a deadline ends nothing before its time',
       );
-      if (missed === 'startBefore')
+      if (missed === 'startDeadline')
         assert.ok(
-          !task.attempts.some(({ startedAtMs }) => startedAtMs !== null),
+          !task.attempts.some(({ startedAt }) => startedAt !== null),
           'a task that started in time continues',
         );
     } else if (task.state === 'failed')
       assert.equal(
         task.attempt,
-        task.spec.attemptsMax,
+        task.spec.maxAttempts,
         'a task fails when its attempts are used up',
       );
-    const { endBefore } = task.spec;
-    if (task.state === 'succeeded' && endBefore !== 0)
-      assert.ok((task.finishedAtMs as number) < endBefore, 'a successful task finished in time');
+    const { deadline } = task.spec;
+    if (task.state === 'succeeded' && deadline !== 0)
+      assert.ok((task.finishedAt as number) < deadline, 'a successful task finished in time');
     const last = task.attempts.at(-1);
     if (task.state !== 'pending') this.#hurried.delete(task.spec.id);
     if (
       task.state === 'pending' &&
       !this.#hurried.has(task.spec.id) &&
-      (last?.end === 'failed' || last?.end === 'timedOut')
+      (last?.outcome === 'failed' || last?.outcome === 'timedOut')
     ) {
       assert.equal(
-        task.backoffUntilMs,
+        task.backoffUntil,
         task.spec.backoffMs === 0
           ? 0
-          : (last.endedAtMs as number) +
+          : (last.finishedAt as number) +
               Math.min(task.spec.backoffMs * 2 ** (task.attempt - 1), task.spec.backoffMaxMs),
       );
     }
@@ -331,11 +331,11 @@ class Promises {
   }
 }
 
-const wordOf = ({ state, finishedSeq, epoch: of, finishedAtMs }: Task): string =>
-  `${state} ${finishedSeq} ${of} ${finishedAtMs}`;
+const wordOf = ({ state, finishedSeq, epoch: of, finishedAt }: Task): string =>
+  `${state} ${finishedSeq} ${of} ${finishedAt}`;
 
 /** The record of changes alone must give the state of every task and node. */
-function checkRecord(record: readonly Change[], { state, finished }: Replica): void {
+function checkRecord(record: readonly Event[], { state, finished }: Replica): void {
   const states = new Map<string, string | null>();
   record.forEach((change, at) => {
     const before = record[at - 1];
@@ -367,12 +367,12 @@ function run(turns: readonly Turn[]): void {
   const follower = new Replica(0);
   const restarted = new Replica(1);
   const promises = new Promises();
-  let atMs = 1000;
+  let at = 1000;
   turns.forEach((now, i) => {
-    atMs = Math.max(0, atMs + now.waitMs);
+    at = Math.max(0, at + now.waitMs);
     // Commands are built from the same state and applied as one block, so the later ones meet a
     // state that has changed.
-    const block: Block = { atMs, commands: now.steps.map((what) => commandOf(leader, what)) };
+    const block: CommandBatch = { at, commands: now.steps.map((what) => commandOf(leader, what)) };
     const applied = leader.apply(block, i + 1);
     const bytes = encodeBlock(block);
     assert.deepEqual(
@@ -429,8 +429,8 @@ t.test('random histories keep every guarantee, with and without restarts', async
     'pause ok',
     'resume ok',
     'retry taskFinished',
-    'startBefore',
-    'endBefore',
+    'startDeadline',
+    'deadline',
     'cancel ok',
     'cancel taskNotFound',
     'cancel taskFinished',
@@ -487,7 +487,7 @@ t.test('any command that decodes gets an outcome', async (t) => {
         cwd: fc.option(fc.string()),
         stopSignal: fc.string(),
         mergeOutput: fc.boolean(),
-        finishMs: number,
+        childTimeout: number,
       },
       { requiredKeys: ['type', 'argv', 'env', 'cwd'] },
     ),
@@ -511,8 +511,8 @@ t.test('any command that decodes gets an outcome', async (t) => {
     signal: fc.option(fc.string()),
     output: fc.string(),
     outputTruncated: fc.boolean(),
-    outputFrom: fc.maxSafeNat(),
-    outputTurns: fc.array(number),
+    outputOffset: fc.maxSafeNat(),
+    outputSegments: fc.array(number),
     outputBase64: fc.option(fc.string()),
     value: fc.jsonValue({ maxDepth: 2 }),
     error: fc.option(fc.string()),
@@ -537,14 +537,14 @@ t.test('any command that decodes gets an outcome', async (t) => {
     priority: number,
     resources,
     constraints: fc.array(constraint, { maxLength: 2 }),
-    attemptsMax: number,
+    maxAttempts: number,
     backoffMs: number,
     backoffMaxMs: number,
-    timeoutMs: number,
-    graceMs: number,
+    timeout: number,
+    stopTimeout: number,
     delay: number,
-    startBefore: number,
-    endBefore: number,
+    startDeadline: number,
+    deadline: number,
   });
   const command = fc.oneof(
     fc.record({ type: fc.constant('submit'), task: spec }),
@@ -572,7 +572,7 @@ t.test('any command that decodes gets an outcome', async (t) => {
     fc.record({ type: fc.constant('loseNode'), nodeId: id, session: number, reason: fc.string() }),
     fc.record({ type: fc.constant('removeNode'), nodeId: id }),
     fc.record({ type: fc.constant('timeoutAttempt'), taskId: id, epoch: number }),
-    fc.record({ type: fc.constant('forget'), upTo: fc.nat() }),
+    fc.record({ type: fc.constant('purge'), upTo: fc.nat() }),
     fc.constant({ type: 'tick' }),
   );
   let outcomes = 0;
@@ -585,9 +585,9 @@ t.test('any command that decodes gets an outcome', async (t) => {
       (blocks) => {
         const one = new Replica();
         const other = new Replica(0);
-        blocks.forEach(([commands, atMs], i) => {
+        blocks.forEach(([commands, at], i) => {
           const block = decodeBlock(
-            encodeBlock({ atMs, commands: commands as unknown as Command[] }),
+            encodeBlock({ at, commands: commands as unknown as Command[] }),
           );
           const applied = one.apply(block, i + 1);
           outcomes += applied.outcomes.length;

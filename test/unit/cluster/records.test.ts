@@ -37,7 +37,7 @@ const keys = (state: ReturnType<typeof newState>) =>
 
 const T0 = 't/0000000000000000';
 const F = (first: number): string => finishedKey(first);
-const forget = (upTo: number): Command => ({ type: 'forget', upTo });
+const forget = (upTo: number): Command => ({ type: 'purge', upTo });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
 t.test(
@@ -245,7 +245,7 @@ t.test(
       first: 129,
       ids: ids.slice(0, 22).reverse(),
       states: Array(22).fill('cancelled'),
-      finishedAtMs: Array(22).fill(2),
+      finishedAt: Array(22).fill(2),
       marks: [handlerMark('work')],
     });
     for (const { value } of packs)
@@ -299,10 +299,10 @@ t.test(
 t.test('a block is applied once, in order', async (t) => {
   const { state, apply } = bare();
   apply({ type: 'tick' });
-  t.throws(() => applyBlock(state, { atMs: 9, commands: [] }, revision(1), () => undefined), {
+  t.throws(() => applyBlock(state, { at: 9, commands: [] }, revision(1), () => undefined), {
     code: 'invariant',
   });
-  applyBlock(state, { atMs: 9, commands: [] }, revision(5), () => undefined);
+  applyBlock(state, { at: 9, commands: [] }, revision(5), () => undefined);
   t.equal(state.revision, 5, 'other log entries may lie between blocks');
 });
 

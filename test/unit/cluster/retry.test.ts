@@ -12,7 +12,7 @@ const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), r
 
 /** Submits a task, and lets its only attempt fail. */
 function failed(c: Cluster, id: string): void {
-  c.submit(id, { attemptsMax: 1 });
+  c.submit(id, { maxAttempts: 1 });
   c.place();
   c.report(id, 'failed', { error: `${id} went wrong` });
 }
@@ -22,29 +22,29 @@ t.test(
   async (t) => {
     const c = new Cluster();
     c.register('n', { capacity: { slots: 1 } });
-    c.submit('a', { attemptsMax: 2, backoffMs: 0 });
+    c.submit('a', { maxAttempts: 2, backoffMs: 0 });
     for (let attempt = 1; attempt <= 2; attempt++) {
       c.place();
       c.report('a', 'failed');
     }
-    const { submittedAtMs, submittedRevision } = c.task('a');
+    const { submittedAt, submittedRevision } = c.task('a');
     c.submit('b');
     c.wait(60_000).one(retry('a'), 'ok');
     t.match(c.task('a'), {
       state: 'pending',
       attempt: 0,
-      submittedAtMs,
+      submittedAt,
       submittedRevision,
-      retriedAtMs: c.atMs,
+      retriedAt: c.at,
       result: null,
-      finishedAtMs: null,
+      finishedAt: null,
       finishedSeq: 0,
     });
     t.equal(c.task('a').attempts.length, 2, 'the earlier attempts are still visible');
     t.match(c.state.counts, { pending: 2, failed: 0 });
     c.one(retry('a'), 'ok');
     t.equal(c.state.counts.pending, 2, 'two requests cause one retry');
-    t.match(c.one(submit('a', { attemptsMax: 2, backoffMs: 0 }), 'existing'), {
+    t.match(c.one(submit('a', { maxAttempts: 2, backoffMs: 0 }), 'existing'), {
       state: 'pending',
       revision: submittedRevision,
     });
@@ -77,7 +77,7 @@ t.test(
         ...Array.from({ length: between }, (_, at) => [submit(`x${at}`), cancel(`x${at}`)]).flat(),
       );
       c.one(retry('a'), 'ok');
-      c.one({ type: 'forget', upTo: 1 }, 'ok');
+      c.one({ type: 'purge', upTo: 1 }, 'ok');
       t.match(c.state.counts, { pending: 1, failed: 0, cancelled: between });
       c.place();
       c.report('a', 'failed');
@@ -85,10 +85,10 @@ t.test(
       c.place();
       c.report('a', 'succeeded');
       t.equal(c.stateOf('a'), 'succeeded');
-      c.one({ type: 'forget', upTo: between + 2 }, 'ok');
+      c.one({ type: 'purge', upTo: between + 2 }, 'ok');
       t.match(c.state.counts, { pending: 0, failed: 0, succeeded: 1, cancelled: 0 });
       t.equal(c.stateOf('a'), 'succeeded');
-      c.one({ type: 'forget', upTo: between + 3 }, 'ok');
+      c.one({ type: 'purge', upTo: between + 3 }, 'ok');
       t.same(Object.values(c.state.counts), [0, 0, 0, 0, 0, 0]);
       c.one(retry('a'), 'taskNotFound');
       t.equal(c.state.finished.index.size, 0);
@@ -101,14 +101,14 @@ t.test(
   async (t) => {
     const c = new Cluster();
     c.submit('unwanted');
-    c.submit('late', { startBefore: c.atMs + 10 });
-    c.submit('too-slow', { endBefore: c.atMs + 10 });
+    c.submit('late', { startDeadline: c.at + 10 });
+    c.submit('too-slow', { deadline: c.at + 10 });
     c.one(cancel('unwanted'), 'ok');
     c.one(retry('unwanted'), 'ok');
     t.equal(c.stateOf('unwanted'), 'pending');
     c.wait(10).one({ type: 'tick' }, 'ok');
-    t.match(c.one(retry('late'), 'deadlinePassed'), { deadline: 'startBefore' });
-    t.match(c.one(retry('too-slow'), 'deadlinePassed'), { deadline: 'endBefore' });
+    t.match(c.one(retry('late'), 'deadlinePassed'), { deadline: 'startDeadline' });
+    t.match(c.one(retry('too-slow'), 'deadlinePassed'), { deadline: 'deadline' });
     t.equal(c.state.counts.failed, 2);
   },
 );
@@ -148,7 +148,7 @@ t.test(
       },
       'reported',
     );
-    const pauses = ids.map((id) => c.task(id).backoffUntilMs - c.atMs);
+    const pauses = ids.map((id) => c.task(id).backoffUntil - c.at);
     t.ok(
       Math.min(...pauses) < 520 &&
         Math.min(...pauses) >= 500 &&
@@ -169,11 +169,11 @@ t.test(
 t.test('the backoff is constant if its maximum is no larger than its first value', async (t) => {
   const c = new Cluster();
   c.register('n');
-  c.submit('a', { backoffMs: 120_000, attemptsMax: 9 });
+  c.submit('a', { backoffMs: 120_000, maxAttempts: 9 });
   for (let attempt = 1; attempt <= 3; attempt++) {
     c.place();
     c.report('a', 'failed');
-    t.equal(c.task('a').backoffUntilMs - c.atMs, 120_000);
+    t.equal(c.task('a').backoffUntil - c.at, 120_000);
     c.wait(120_000).one({ type: 'tick' }, 'ok');
   }
 });
@@ -197,13 +197,13 @@ t.test(
   async (t) => {
     const c = new Cluster();
     c.register('n');
-    c.submit('a', { finalExitCodes: [64, 78], backoffMs: 0 });
+    c.submit('a', { nonRetryableExitCodes: [64, 78], backoffMs: 0 });
     c.place();
     c.report('a', 'failed', { exitCode: 1 });
     c.place();
     c.report('a', 'timedOut', { exitCode: 78 });
     t.equal(c.stateOf('a'), 'pending');
-    c.submit('b', { finalExitCodes: [64, 78] });
+    c.submit('b', { nonRetryableExitCodes: [64, 78] });
     c.place();
     c.report('b', 'failed', { exitCode: 78 });
     t.match(c.task('b'), { state: 'failed', attempt: 1 });

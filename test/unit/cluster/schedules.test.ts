@@ -13,25 +13,25 @@ class Story extends Cluster {
     return this.state.schedules.get(id) as Schedule;
   }
 
-  put(more: Partial<ScheduleSpec> = {}, dueAtMs: number | null = this.atMs + HOUR) {
+  put(more: Partial<ScheduleSpec> = {}, dueAt: number | null = this.at + HOUR) {
     const schedule: ScheduleSpec = {
       id,
-      timetable: { type: 'every', everyMs: HOUR },
+      trigger: { type: 'every', everyMs: HOUR },
       overlap: 'allow',
-      missed: 'one',
+      catchUp: 'latest',
       task: { ...BLANK_SPEC },
       ...more,
     };
-    return this.one({ type: 'putSchedule', schedule, dueAtMs }, 'ok');
+    return this.one({ type: 'putSchedule', schedule, dueAt }, 'ok');
   }
 
   run(
     names: readonly string[] = ['nightly:a'],
-    more: { revision?: number; nextMs?: number | null; leftOut?: number } = {},
+    more: { revision?: number; nextDueAt?: number | null; missedRuns?: number } = {},
   ) {
-    const { revision, dueAtMs } = this.schedule;
+    const { revision, dueAt } = this.schedule;
     const runs = names.map((name, at) => ({
-      dueAtMs: (dueAtMs as number) + at,
+      dueAt: (dueAt as number) + at,
       taskId: taskId(name),
     }));
     const [outcome] = this.apply({
@@ -39,8 +39,8 @@ class Story extends Cluster {
       id,
       revision,
       runs,
-      leftOut: 0,
-      nextMs: (dueAtMs as number) + HOUR,
+      missedRuns: 0,
+      nextDueAt: (dueAt as number) + HOUR,
       ...more,
     } as never);
     return outcome?.code === 'scheduleRun'
@@ -53,15 +53,15 @@ t.test(
   'a due time submits one task and sets the next due time; repeating the command, from any leader, does nothing',
   async (t) => {
     const c = new Story();
-    const first = c.atMs + HOUR;
+    const first = c.at + HOUR;
     c.put();
     t.equal(c.run(), 'stale', 'not before it is due');
     const { revision } = c.wait(HOUR).schedule;
     t.same(c.run(), ['nightly:a']);
     t.equal(c.run(['nightly:b'], { revision }), 'stale');
     t.match(c.schedule, {
-      dueAtMs: first + HOUR,
-      lastDueMs: first,
+      dueAt: first + HOUR,
+      lastDueAt: first,
       lastTaskId: 'nightly:a',
       submitted: 1,
       skipped: 0,
@@ -73,15 +73,15 @@ t.test(
 t.test("of two leaders' commands in one block, the first counts", async (t) => {
   const c = new Story();
   c.put();
-  const { revision, dueAtMs } = c.wait(HOUR).schedule;
+  const { revision, dueAt } = c.wait(HOUR).schedule;
   const command = (name: string) =>
     ({
       type: 'runSchedule',
       id,
       revision,
-      runs: [{ dueAtMs: dueAtMs as number, taskId: taskId(name) }],
-      leftOut: 0,
-      nextMs: (dueAtMs as number) + HOUR,
+      runs: [{ dueAt: dueAt as number, taskId: taskId(name) }],
+      missedRuns: 0,
+      nextDueAt: (dueAt as number) + HOUR,
     }) as const;
   t.same(
     c.apply(command('a'), command('b')).map(({ code }) => code),
@@ -89,22 +89,22 @@ t.test("of two leaders' commands in one block, the first counts", async (t) => {
   );
 });
 
-t.test('updating a schedule keeps its due time unless the timetable changes', async (t) => {
+t.test('updating a schedule keeps its due time unless the trigger changes', async (t) => {
   const c = new Story();
-  const first = c.atMs + HOUR;
+  const first = c.at + HOUR;
   const { revision } = c.put();
-  t.equal(c.wait(10).put({}, c.atMs + HOUR).revision, revision, 'nothing changed');
-  t.equal(c.schedule.dueAtMs, first);
-  c.put({ task: { ...BLANK_SPEC, priority: 3 } }, c.atMs + HOUR);
-  t.match(c.schedule, { dueAtMs: first, task: { priority: 3 } });
+  t.equal(c.wait(10).put({}, c.at + HOUR).revision, revision, 'nothing changed');
+  t.equal(c.schedule.dueAt, first);
+  c.put({ task: { ...BLANK_SPEC, priority: 3 } }, c.at + HOUR);
+  t.match(c.schedule, { dueAt: first, task: { priority: 3 } });
   c.wait(HOUR);
   t.equal(
     c.run(['late'], { revision }),
     'stale',
     'a command for an older revision of the schedule is stale',
   );
-  c.put({ timetable: { type: 'every', everyMs: 5000 } }, c.atMs + 5000);
-  t.equal(c.schedule.dueAtMs, c.atMs + 5000, 'due times before a change do not count as missed');
+  c.put({ trigger: { type: 'every', everyMs: 5000 } }, c.at + 5000);
+  t.equal(c.schedule.dueAt, c.at + 5000, 'due times before a change do not count as missed');
   c.one({ type: 'removeSchedule', id }, 'ok');
   c.one({ type: 'removeSchedule', id }, 'scheduleNotFound');
 });
@@ -116,19 +116,19 @@ t.test(
     c.put();
     c.one({ type: 'pauseSchedule', id }, 'ok');
     const { revision } = c.wait(3 * HOUR).schedule;
-    t.same([...c.state.schedules.due(c.atMs, Number(c.atMs))], [], 'it is not due');
+    t.same([...c.state.schedules.due(c.at, Number(c.at))], [], 'it is not due');
     t.equal(c.run(), 'stale');
     c.one(
       {
         type: 'resumeSchedule',
         id,
         revision: (revision - 1) as typeof revision,
-        dueAtMs: c.atMs + 5,
+        dueAt: c.at + 5,
       },
       'stale',
     );
-    c.one({ type: 'resumeSchedule', id, revision, dueAtMs: c.atMs + 5 }, 'ok');
-    t.match(c.schedule, { paused: false, dueAtMs: c.atMs + 5, leftOut: 0, submitted: 0 });
+    c.one({ type: 'resumeSchedule', id, revision, dueAt: c.at + 5 }, 'ok');
+    t.match(c.schedule, { paused: false, dueAt: c.at + 5, missedRuns: 0, submitted: 0 });
     t.same(c.wait(5).run(), ['nightly:a']);
   },
 );
@@ -139,7 +139,7 @@ t.test(
     const c = new Story();
     c.put({
       overlap: 'skip',
-      task: { ...BLANK_SPEC, unique: { key: 'k', for: 0, onConflict: 'reject' } },
+      task: { ...BLANK_SPEC, unique: { key: 'k', ttl: 0, onConflict: 'reject' } },
     });
     t.same(c.wait(HOUR).run(['a', 'b']), ['a']);
     t.same(c.wait(HOUR).run(['c']), []);
@@ -160,16 +160,16 @@ t.test(
   'a finished schedule is kept for a day, and sending it again does not rerun it',
   async (t) => {
     const c = new Story();
-    const timetable = { type: 'once', atMs: c.atMs + HOUR } as const;
-    c.put({ timetable }, timetable.atMs);
-    c.wait(HOUR).run(['once'], { nextMs: null });
-    t.match(c.schedule, { dueAtMs: null, overAtMs: c.atMs });
-    c.put({ timetable }, null);
-    t.equal(c.schedule.dueAtMs, null);
+    const trigger = { type: 'once', at: c.at + HOUR } as const;
+    c.put({ trigger }, trigger.at);
+    c.wait(HOUR).run(['once'], { nextDueAt: null });
+    t.match(c.schedule, { dueAt: null, exhaustedAt: c.at });
+    c.put({ trigger }, null);
+    t.equal(c.schedule.dueAt, null);
     const day = 86_400_000;
-    t.same([...c.state.schedules.due(c.atMs + day - 1, Number(c.atMs + day - 1))], []);
+    t.same([...c.state.schedules.due(c.at + day - 1, Number(c.at + day - 1))], []);
     t.equal(
-      [...c.state.schedules.due(c.atMs + day, Number(c.atMs + day))].length,
+      [...c.state.schedules.due(c.at + day, Number(c.at + day))].length,
       1,
       'after a day it is due for removal',
     );
@@ -180,21 +180,21 @@ t.test('due() returns all schedules that are due, however many', async (t) => {
   const { schedules } = new Cluster().state;
   const expected: number[] = [];
   const schedule = {
-    timetable: { type: 'every', everyMs: 1 },
+    trigger: { type: 'every', everyMs: 1 },
     overlap: 'allow',
-    missed: 'one',
+    catchUp: 'latest',
     task: BLANK_SPEC,
     paused: false,
-    overAtMs: null,
+    exhaustedAt: null,
   } as const;
   for (let at = 0; at < 500; at++) {
-    const dueAtMs = (at * 7919) % 1000;
-    schedules.put({ ...schedule, id: scheduleId(`s${at}`), dueAtMs } as unknown as Schedule);
-    if (dueAtMs <= 100) expected.push(dueAtMs);
+    const dueAt = (at * 7919) % 1000;
+    schedules.put({ ...schedule, id: scheduleId(`s${at}`), dueAt } as unknown as Schedule);
+    if (dueAt <= 100) expected.push(dueAt);
   }
   t.same(
     [...schedules.due(100, Number(100))]
-      .map(({ dueAtMs }) => dueAtMs as number)
+      .map(({ dueAt }) => dueAt as number)
       .sort((a, b) => a - b),
     expected.sort((a, b) => a - b),
   );
@@ -205,13 +205,13 @@ t.test(
   'the last due time keeps its date when an interval is replaced by a cron pattern and back, after a date correction',
   async (t) => {
     const c = new Story();
-    c.apply({ type: 'setClock', offMs: 0, aheadMs: -5 * HOUR });
+    c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: -5 * HOUR });
     c.put();
     c.wait(HOUR).run();
-    const lastDueMs = c.schedule.lastDueMs as number;
-    c.put({ timetable: { type: 'cron', pattern: '0 * * * *', timeZone: 'UTC' } });
-    t.equal(c.schedule.lastDueMs, lastDueMs - 5 * HOUR);
+    const lastDueAt = c.schedule.lastDueAt as number;
+    c.put({ trigger: { type: 'cron', pattern: '0 * * * *', timeZone: 'UTC' } });
+    t.equal(c.schedule.lastDueAt, lastDueAt - 5 * HOUR);
     c.put();
-    t.equal(c.schedule.lastDueMs, lastDueMs);
+    t.equal(c.schedule.lastDueAt, lastDueAt);
   },
 );

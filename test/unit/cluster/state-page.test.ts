@@ -24,15 +24,15 @@ t.test('the log entry and the records in docs/state.md match what is written', a
     id,
   );
   const state = newState();
-  const write = (index: number, atMs: number, command: Command): string => {
-    applyBlock(state, { atMs, commands: [command] }, revision(index), () => undefined);
+  const write = (index: number, at: number, command: Command): string => {
+    applyBlock(state, { at, commands: [command] }, revision(index), () => undefined);
     return takeChanges(state)
       .changes.filter(({ key, value }) => /^[tf]\//.test(key) && value !== null)
       .map(({ key, value }) => `${key} ${textOf(value as Uint8Array)}\n`)
       .join('');
   };
   const submit: Command = { type: 'submit', task };
-  const entry = `${textOf(encodeBlock({ atMs: 1_767_000_000_000, commands: [submit] }))}\n`;
+  const entry = `${textOf(encodeBlock({ at: 1_767_000_000_000, commands: [submit] }))}\n`;
   const records =
     write(7, 1_767_000_000_000, submit) +
     write(8, 1_767_000_001_000, { type: 'cancel', taskId: id, reason: 'x' });

@@ -10,7 +10,7 @@ import { hashOf } from '../../../src/cluster/state/id-hash.js';
 import { type TaskId, taskId } from '../../../src/model/ids.js';
 import { checkInvariants } from '../../invariants.js';
 import type { Task } from '../../../src/model/model.js';
-import { ALIVE_PACK_TASKS } from '../../../src/model/model.js';
+import { TASKS_PER_UNFINISHED_PACK } from '../../../src/model/model.js';
 import { Restore } from '../../../src/cluster/state/restore.js';
 import { type ClusterState, newState } from '../../../src/cluster/state/state.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
@@ -64,7 +64,7 @@ t.test('reading a dehydrated task returns it unchanged, and leaves it dehydrated
   const request = {
     run: { type: 'handler', name: 'digest', input: { of: ['ü', 1, null] } },
     priority: 3,
-    attemptsMax: 7,
+    maxAttempts: 7,
   } as const;
   apply(...many(0, 20), submit('u', request), ...many(20, 60));
   const plain = bare(Number.POSITIVE_INFINITY);
@@ -123,10 +123,10 @@ t.test(
   'a cancel hydrates one pack, and the rest of the pack is dehydrated again when it is written',
   async (t) => {
     const replica = new Replica(0);
-    replica.apply({ atMs: 1, commands: many(0, 64) }, 1);
+    replica.apply({ at: 1, commands: many(0, 64) }, 1);
     t.equal(dehydratedPacks(replica.state), 4);
     replica.apply(
-      { atMs: 2, commands: [{ type: 'cancel', taskId: taskId('t20'), reason: '' }] },
+      { at: 2, commands: [{ type: 'cancel', taskId: taskId('t20'), reason: '' }] },
       2,
     );
     t.equal(dehydratedPacks(replica.state), 3);
@@ -151,7 +151,7 @@ t.test(
 
 t.test('tasks loaded at startup are dehydrated at once, and retain no larger buffer', async (t) => {
   const source = new Replica(0);
-  source.apply({ atMs: 1, commands: many(0, 64) }, 1);
+  source.apply({ at: 1, commands: many(0, 64) }, 1);
   source.take();
   source.durable();
   const state = newState(0);
@@ -271,7 +271,7 @@ const step = fc.oneof(
     arbitrary: fc.record({
       do: fc.constant('end' as const),
       every: fc.integer({ min: 1, max: 3 }),
-      end: fc.constantFrom('succeeded', 'failed', 'returned'),
+      outcome: fc.constantFrom('succeeded', 'failed', 'released'),
     }),
   },
   { weight: 2, arbitrary: fc.record({ do: fc.constant('cancel' as const), pick: fc.nat(500) }) },
@@ -303,7 +303,7 @@ t.test(
       const apply = (...commands: Command[]): void => {
         index++;
         const applied = replicas.map((replica) =>
-          replica.apply({ atMs: 1000 * index, commands }, index),
+          replica.apply({ at: 1000 * index, commands }, index),
         );
         for (const other of applied)
           assert.deepEqual(other, applied[0], 'the same outcomes and events');
@@ -321,7 +321,7 @@ t.test(
             ...Array.from({ length: now.count }, (_, at) =>
               submit(`t${from + at}`, {
                 run: handler,
-                attemptsMax: 2,
+                maxAttempts: 2,
                 backoffMs: 1500,
                 ...(at % 5 === 0 ? KINDS[at % 6] : kind),
               }),
@@ -338,7 +338,7 @@ t.test(
               type: 'report',
               nodeId: node.id,
               session: node.session,
-              items: chosen.map(({ spec, epoch }) => item(spec.id, epoch, now.end as 'failed')),
+              items: chosen.map(({ spec, epoch }) => item(spec.id, epoch, now.outcome as 'failed')),
             };
           });
           apply(...reports);
@@ -352,7 +352,7 @@ t.test(
           apply(
             submit(`t${now.pick % Math.max(1, next)}`, {
               run: handler,
-              attemptsMax: 2,
+              maxAttempts: 2,
               backoffMs: 1500,
             }),
           );
@@ -394,9 +394,9 @@ t.test(
 
 t.test('the queue stays intact when its dehydrated head is removed, from either end', async (t) => {
   const { state, apply } = bare(0);
-  apply(...many(0, 4 * ALIVE_PACK_TASKS));
+  apply(...many(0, 4 * TASKS_PER_UNFINISHED_PACK));
   // Cancel all tasks, from last to first.
-  for (const id of ids(4 * ALIVE_PACK_TASKS).reverse()) {
+  for (const id of ids(4 * TASKS_PER_UNFINISHED_PACK).reverse()) {
     apply({ type: 'cancel', taskId: id, reason: '' });
     checkInvariants(state);
   }

@@ -3,7 +3,7 @@
  * every block; see helpers.ts.
  */
 import t from 'tap';
-import { type Token, TOKENS_MAX } from '../../../src/model/access.js';
+import { type Token, MAX_TOKENS } from '../../../src/model/access.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
 import { BLANK_SPEC, TASK_OPTIONS } from '../../../src/model/model.js';
@@ -18,7 +18,7 @@ const cancel = (id: string, reason = 'not needed any more'): Command => ({
   reason,
 });
 const ended = (c: Cluster, id: string) =>
-  c.task(id).attempts.map(({ epoch: of, nodeId: on, end }) => [of, on, end]);
+  c.task(id).attempts.map(({ epoch: of, nodeId: on, outcome }) => [of, on, outcome]);
 
 t.test('a task is submitted, assigned, run and finished, and each step is visible', async (t) => {
   const c = new Cluster();
@@ -35,14 +35,14 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
     epoch: 1,
     attempt: 1,
     run: { type: 'handler', name: 'work', input: null },
-    timeoutMs: 0,
-    graceMs: 5000,
-    attemptsMax: 3,
-    keepLog: 0,
+    timeout: 0,
+    stopTimeout: 5000,
+    maxAttempts: 3,
+    logRetention: 0,
   });
   c.wait(5);
   t.equal(c.report('a', 'running'), 'accepted');
-  t.same(c.events, [{ type: 'started', taskId: 'a', epoch: 1, timeoutMs: 0, graceMs: 5000 }]);
+  t.same(c.events, [{ type: 'started', taskId: 'a', epoch: 1, timeout: 0, stopTimeout: 5000 }]);
   c.wait(5);
   t.equal(c.report('a', 'succeeded', { value: { rows: 3 } }), 'accepted');
   t.same(c.events, [
@@ -58,11 +58,11 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
     epoch: 1,
     nodeId: 'n',
     cancelRequested: false,
-    backoffUntilMs: 0,
-    aloneUntilMs: 0,
-    retriedAtMs: 0,
-    submittedAtMs: 1_000_000,
-    finishedAtMs: 1_000_015,
+    backoffUntil: 0,
+    quarantinedUntil: 0,
+    retriedAt: 0,
+    submittedAt: 1_000_000,
+    finishedAt: 1_000_015,
     revision: 5,
     submittedRevision: 1,
     progress: null,
@@ -71,10 +71,10 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
         attempt: 1,
         epoch: 1,
         nodeId: 'n',
-        assignedAtMs: 1_000_005,
-        startedAtMs: 1_000_010,
-        endedAtMs: 1_000_015,
-        end: 'succeeded',
+        assignedAt: 1_000_005,
+        startedAt: 1_000_010,
+        finishedAt: 1_000_015,
+        outcome: 'succeeded',
         reason: null,
       },
     ],
@@ -83,13 +83,13 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
       signal: null,
       output: '',
       outputTruncated: false,
-      outputFrom: 0,
-      outputTurns: [],
+      outputOffset: 0,
+      outputSegments: [],
       outputBase64: null,
       value: { rows: 3 },
       error: null,
-      thrown: [],
-      final: false,
+      errors: [],
+      nonRetryable: false,
     },
   });
   t.same(c.state.counts, {
@@ -108,7 +108,7 @@ t.test('a fast handler reports only the end', async (t) => {
   c.register('n');
   c.place();
   t.equal(c.report('a', 'succeeded'), 'accepted');
-  t.equal(c.task('a').attempts[0]?.startedAtMs, null);
+  t.equal(c.task('a').attempts[0]?.startedAt, null);
 });
 
 t.test(
@@ -146,11 +146,11 @@ t.test(
       priority: 5,
       resources: { cpuMillis: 100, memoryMiB: 10, slots: 2 },
       constraints: [{ label: 'zone', operator: 'in', values: ['a', 'b'] }],
-      attemptsMax: 2,
+      maxAttempts: 2,
       backoffMs: 10,
       backoffMaxMs: 20,
-      timeoutMs: 30,
-      graceMs: 40,
+      timeout: 30,
+      stopTimeout: 40,
     } as const;
     const others = [
       { run: { ...request.run, argv: ['sh', '-c', 'false'] } },
@@ -161,7 +161,7 @@ t.test(
       { run: { type: 'exec', argv: request.run.argv, env: request.run.env } },
       { run: { ...request.run, stopSignal: 'SIGINT' } },
       { run: { ...request.run, mergeOutput: true } },
-      { run: { ...request.run, finishMs: 0 } },
+      { run: { ...request.run, childTimeout: 0 } },
       { run: { type: 'handler', name: 'sh' } },
       { priority: 4 },
       { resources: { ...request.resources, cpuMillis: 101 } },
@@ -171,11 +171,11 @@ t.test(
       { constraints: [{ label: 'zone', operator: 'in', values: ['a'] }] },
       { constraints: [{ label: 'zone', operator: 'notIn', values: ['a', 'b'] }] },
       { constraints: [{ label: 'zones', operator: 'in', values: ['a', 'b'] }] },
-      { attemptsMax: 3 },
+      { maxAttempts: 3 },
       { backoffMs: 11 },
       { backoffMaxMs: 21 },
-      { timeoutMs: 31 },
-      { graceMs: 41 },
+      { timeout: 31 },
+      { stopTimeout: 41 },
     ] as const;
     const c = new Cluster();
     c.submit('a', request);
@@ -282,29 +282,29 @@ t.test(
   'an attempt that its worker returns does not count and causes no backoff, but uses up its epoch',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { attemptsMax: 2, backoffMs: 1000 });
+    c.submit('a', { maxAttempts: 2, backoffMs: 1000 });
     c.register('n');
     for (let round = 1; round <= 12; round++) {
       t.same(c.place(), { a: 'n' });
       if (round % 2 === 0) c.report('a', 'running');
       t.equal(c.task('a').attempt, 1, 'still the first attempt');
-      t.equal(c.report('a', 'returned'), 'accepted');
+      t.equal(c.report('a', 'released'), 'accepted');
       t.match(c.task('a'), {
         state: 'pending',
         attempt: 0,
-        backoffUntilMs: 0,
+        backoffUntil: 0,
         nodeId: null,
         epoch: round,
       });
       t.equal(
-        c.reportAs('n', c.node('n').session, 'a', round, 'returned'),
+        c.reportAs('n', c.node('n').session, 'a', round, 'released'),
         'accepted',
         'a repeated report',
       );
       t.equal(c.reportAs('n', c.node('n').session, 'a', round, 'succeeded'), 'superseded');
     }
     t.equal(
-      c.reportAs('n', c.node('n').session, 'a', 1, 'returned'),
+      c.reportAs('n', c.node('n').session, 'a', 1, 'released'),
       'superseded',
       'no longer in the attempt history',
     );
@@ -312,13 +312,13 @@ t.test(
     c.report('a', 'failed');
     t.match(
       c.task('a'),
-      { state: 'pending', attempt: 1, backoffUntilMs: c.state.nowMs + 1000 },
+      { state: 'pending', attempt: 1, backoffUntil: c.state.nowMs + 1000 },
       'a failure counts as usual',
     );
     c.wait(1000).one({ type: 'tick' }, 'ok');
     t.same(c.place(), { a: 'n' });
     t.equal(c.task('a').attempt, 2);
-    c.report('a', 'returned');
+    c.report('a', 'released');
     t.same(c.place(), { a: 'n' });
     c.report('a', 'failed');
     t.equal(c.stateOf('a'), 'failed');
@@ -326,11 +326,11 @@ t.test(
       c
         .task('a')
         .attempts.slice(-4)
-        .map(({ attempt, end }) => [attempt, end]),
+        .map(({ attempt, outcome }) => [attempt, outcome]),
       [
-        [1, 'returned'],
+        [1, 'released'],
         [1, 'failed'],
-        [2, 'returned'],
+        [2, 'released'],
         [2, 'failed'],
       ],
     );
@@ -341,7 +341,7 @@ t.test('the final state of a cancelled task depends on how its attempt ends', as
   const cases: [string, (c: Cluster) => void, string, string][] = [
     ['failed while it was stopped', (c) => void c.report('a', 'failed'), 'cancelled', 'failed'],
     ['its timeout came first', (c) => void c.report('a', 'timedOut'), 'cancelled', 'timedOut'],
-    ['its worker returned it', (c) => void c.report('a', 'returned'), 'cancelled', 'returned'],
+    ['its worker returned it', (c) => void c.report('a', 'released'), 'cancelled', 'released'],
     [
       'its work was done before the stop came',
       (c) => void c.report('a', 'succeeded', { value: 7 }),
@@ -379,7 +379,7 @@ t.test('the final state of a cancelled task depends on how its attempt ends', as
     c.one(cancel('a', ''), 'ok');
     then(c);
     t.equal(c.stateOf('a'), state, name);
-    t.equal(c.task('a').attempts[0]?.end, end, name);
+    t.equal(c.task('a').attempts[0]?.outcome, end, name);
     t.equal(c.task('a').attempts[0]?.reason, 'a cancel was asked for', name);
   }
 });
@@ -388,7 +388,7 @@ t.test(
   'a report that is not for the current attempt gets the right verdict and has no effect (P3)',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { backoffMs: 0, attemptsMax: 1000 });
+    c.submit('a', { backoffMs: 0, maxAttempts: 1000 });
     c.submit('b');
     c.register('m');
     c.register('n', { capacity: { slots: 0 } });
@@ -437,12 +437,12 @@ t.test(
   'an attempt whose node was lost does not count when the node comes back with it',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { attemptsMax: 1 });
+    c.submit('a', { maxAttempts: 1 });
     c.register('n');
     c.place();
     c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' }, 'ok');
     t.equal(c.stateOf('a'), 'failed');
-    t.match(c.task('a').attempts[0], { end: 'lost', reason: 'node n was lost: silent' });
+    t.match(c.task('a').attempts[0], { outcome: 'lost', reason: 'node n was lost: silent' });
     t.match(
       c.task('a').result,
       { error: 'node n was lost: silent', exitCode: null },
@@ -457,10 +457,10 @@ t.test(
 
 t.test('every unsuccessful task has an error, even if no result was reported', async (t) => {
   const c = new Cluster();
-  const timed = { timeoutMs: 10, attemptsMax: 1 };
+  const timed = { timeout: 10, maxAttempts: 1 };
   c.apply(
     submit('timed', timed),
-    submit('silent', { attemptsMax: 1 }),
+    submit('silent', { maxAttempts: 1 }),
     submit('stopped'),
     submit('waits'),
     submit('unwanted'),
@@ -491,10 +491,10 @@ t.test('every unsuccessful task has an error, even if no result was reported', a
 
 t.test('a failure marked as final is not retried', async (t) => {
   const c = new Cluster();
-  c.submit('a', { attemptsMax: 5 });
+  c.submit('a', { maxAttempts: 5 });
   c.register('n');
   c.place();
-  c.report('a', 'failed', { error: 'invalid input', final: true });
+  c.report('a', 'failed', { error: 'invalid input', nonRetryable: true });
   t.match(c.task('a'), { state: 'failed', attempt: 1, result: { error: 'invalid input' } });
 });
 
@@ -532,13 +532,13 @@ t.test(
       for (const end of ['failed', 'timedOut', 'cancelled'] as const) {
         const c = new Cluster();
         c.register('n');
-        c.submit('a', { backoffMs, backoffMaxMs, attemptsMax: waits.length + 1 });
+        c.submit('a', { backoffMs, backoffMaxMs, maxAttempts: waits.length + 1 });
         for (const wait of waits) {
           t.same(c.place(), { a: 'n' });
           c.report('a', end);
           t.equal(
-            c.task('a').backoffUntilMs,
-            wait === 0 ? 0 : c.atMs + wait,
+            c.task('a').backoffUntil,
+            wait === 0 ? 0 : c.at + wait,
             `${backoffMs}..${backoffMaxMs} after ${end}`,
           );
           t.equal(c.task('a').nodeId, null);
@@ -564,11 +564,11 @@ t.test(
     }
     const c = new Cluster();
     c.register('n');
-    c.submit('a', { backoffMs: 86_400_000, backoffMaxMs: 86_400_000, attemptsMax: 1000 });
+    c.submit('a', { backoffMs: 86_400_000, backoffMaxMs: 86_400_000, maxAttempts: 1000 });
     for (let n = 1; n < 40; n++) {
       c.place();
       c.report('a', 'failed', { exitCode: n });
-      t.equal(c.task('a').backoffUntilMs, c.atMs + 86_400_000);
+      t.equal(c.task('a').backoffUntil, c.at + 86_400_000);
       c.wait(86_400_000).one({ type: 'tick' }, 'ok');
     }
     t.same(
@@ -585,14 +585,14 @@ t.test(
   'a lost attempt counts and is retried at once, but a second loss in a row causes a backoff',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { attemptsMax: 5, backoffMs: 100 });
+    c.submit('a', { maxAttempts: 5, backoffMs: 100 });
     const lose = (state: string, n: number, waitMs: number): void => {
       const { session: of } = c.register('n');
       t.same(c.place(), { a: 'n' });
       c.one({ type: 'loseNode', nodeId: nodeId('n'), session: of, reason: 'silent' }, 'ok');
       t.equal(c.stateOf('a'), state);
       t.equal(c.task('a').attempt, n);
-      t.equal(c.task('a').backoffUntilMs, waitMs === 0 ? 0 : c.atMs + waitMs);
+      t.equal(c.task('a').backoffUntil, waitMs === 0 ? 0 : c.at + waitMs);
       c.wait(waitMs).one({ type: 'tick' }, 'ok');
     };
     lose('pending', 1, 0);
@@ -610,7 +610,7 @@ t.test(
   'two workers competing for one node do not quickly use up the attempts of its tasks',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { attemptsMax: 4, backoffMs: 1000 });
+    c.submit('a', { maxAttempts: 4, backoffMs: 1000 });
     for (let at = 0; at < 50; at++) {
       c.wait(10).register('n', { incarnation: at % 2 === 0 ? 'one' : 'two' });
       c.place();
@@ -620,7 +620,7 @@ t.test(
       attempt: 2,
       attempts: [{ reason: 'the worker was restarted' }, { reason: 'the worker was restarted' }],
     });
-    t.ok(c.task('a').backoffUntilMs > c.atMs, 'it waits out the flapping');
+    t.ok(c.task('a').backoffUntil > c.at, 'it waits out the flapping');
   },
 );
 
@@ -647,7 +647,7 @@ t.test('a timeout ends the attempt it was meant for, and no other', async (t) =>
     epoch: epoch(of),
   });
   c.one(over('a', 1), 'stale');
-  c.submit('a', { timeoutMs: 50, backoffMs: 0, attemptsMax: 2 });
+  c.submit('a', { timeout: 50, backoffMs: 0, maxAttempts: 2 });
   c.submit('endless');
   c.one(over('a', 0), 'stale');
   c.register('n');
@@ -666,7 +666,7 @@ t.test('a timeout ends the attempt it was meant for, and no other', async (t) =>
   c.one(over('a', 1), 'stale');
   c.one(over('a', 3), 'ok');
   t.equal(c.stateOf('a'), 'failed');
-  t.match(c.task('a').attempts.at(-1), { end: 'timedOut', reason: 'ran longer than 50 ms' });
+  t.match(c.task('a').attempts.at(-1), { outcome: 'timedOut', reason: 'ran longer than 50 ms' });
 });
 
 t.test(
@@ -711,7 +711,7 @@ t.test(
   'finished tasks are forgotten in finishing order, and their ids can then be reused',
   async (t) => {
     const c = new Cluster();
-    const forget = (upTo: number): Command => ({ type: 'forget', upTo });
+    const forget = (upTo: number): Command => ({ type: 'purge', upTo });
     for (const id of ['alive', 'fresh', 'written', 'underway']) c.submit(id);
     c.one(cancel('written'), 'ok');
     c.leader.take();
@@ -761,7 +761,7 @@ t.test('time never runs backwards', async (t) => {
   c.report('a', 'failed');
   c.wait(200).one({ type: 'tick' }, 'ok');
   c.wait(-1000).submit('b');
-  t.equal(c.task('b').submittedAtMs, 1_000_200);
+  t.equal(c.task('b').submittedAt, 1_000_200);
   t.same(Object.keys(c.place()), ['a', 'b'], 'an expired backoff stays expired');
 });
 
@@ -776,16 +776,16 @@ t.test(
         name: `name-${id}`,
         role: 'read',
         hash: `hash-${id}`,
-        madeAtMs: c.atMs,
-        endsAtMs: null,
+        createdAt: c.at,
+        expiresAt: null,
         ...more,
       },
     });
     c.one(put('a'), 'ok');
     c.one(put('a'), 'ok');
-    c.one(put('b', { name: 'name-a' }), 'tokenNameTaken');
-    c.one(put('short', { endsAtMs: c.atMs + 1 }), 'ok');
-    for (let n = c.state.access.tokens.size; n < TOKENS_MAX; n += 1) c.one(put(`t${n}`), 'ok');
+    c.one(put('b', { name: 'name-a' }), 'tokenNameConflict');
+    c.one(put('short', { expiresAt: c.at + 1 }), 'ok');
+    for (let n = c.state.access.tokens.size; n < MAX_TOKENS; n += 1) c.one(put(`t${n}`), 'ok');
     c.one(put('c'), 'tooManyTokens');
     c.wait(1).one(put('c'), 'ok');
     c.one({ type: 'removeToken', id: 'a' }, 'ok');
@@ -801,11 +801,11 @@ t.test(
   async (t) => {
     const c = new Cluster();
     const day = 86_400_000;
-    const put = (id: string, endsAtMs: number | null, role: Token['role'] = 'admin') =>
+    const put = (id: string, expiresAt: number | null, role: Token['role'] = 'admin') =>
       c.one(
         {
           type: 'putToken',
-          token: { id, name: `name-${id}`, role, hash: '', madeAtMs: c.atMs, endsAtMs },
+          token: { id, name: `name-${id}`, role, hash: '', createdAt: c.at, expiresAt },
         },
         'ok',
       );
@@ -813,9 +813,9 @@ t.test(
     put('first', null);
     put('operator', null, 'operate');
     t.match(remove('first', 'lastAdmin'), { name: 'name-first' });
-    put('short', c.atMs + day - 1);
+    put('short', c.at + day - 1);
     remove('first', 'lastAdmin');
-    put('long', c.atMs + day);
+    put('long', c.at + day);
     remove('first', 'ok');
     remove('long', 'lastAdmin');
     remove('short', 'ok');
@@ -829,9 +829,9 @@ t.test(
   'a task that cannot meet its deadline is refused, but a repeated submit still returns the same task',
   async (t) => {
     const c = new Cluster();
-    const soon = c.atMs + 100;
-    for (const deadline of ['startBefore', 'endBefore'] as const) {
-      t.match(c.one(submit('late', { [deadline]: c.atMs }), 'deadlinePassed'), {
+    const soon = c.at + 100;
+    for (const deadline of ['startDeadline', 'deadline'] as const) {
+      t.match(c.one(submit('late', { [deadline]: c.at }), 'deadlinePassed'), {
         taskId: 'late',
         deadline,
       });
@@ -839,7 +839,7 @@ t.test(
       c.one(submit(deadline, { [deadline]: soon, delay: 99 }), 'submitted');
     }
     c.wait(100);
-    for (const deadline of ['startBefore', 'endBefore'])
+    for (const deadline of ['startDeadline', 'deadline'])
       t.match(c.one(submit(deadline, { [deadline]: soon, delay: 99 }), 'existing'), {
         state: 'failed',
       });
@@ -849,7 +849,7 @@ t.test(
 
 t.test('a taken unique key and too many pauses have their own outcomes', async (t) => {
   const c = new Cluster();
-  const unique = { key: 'k', for: 0, onConflict: 'reject' } as const;
+  const unique = { key: 'k', ttl: 0, onConflict: 'reject' } as const;
   c.submit('a', { unique });
   c.one(submit('b', { unique }), 'uniqueTaken');
   const pauses = Array.from(
@@ -879,17 +879,17 @@ t.test('schedule commands have their own outcomes', async (t) => {
   c.one({ type: 'pauseSchedule', id }, 'scheduleNotFound');
   const schedule = {
     id,
-    timetable: { type: 'once', atMs: c.atMs + 5 },
+    trigger: { type: 'once', at: c.at + 5 },
     overlap: 'allow',
-    missed: 'one',
+    catchUp: 'latest',
     task: { ...BLANK_SPEC },
   } as const;
-  const { revision } = c.one({ type: 'putSchedule', schedule, dueAtMs: c.atMs + 5 }, 'ok');
-  const runs = [{ dueAtMs: c.atMs + 5, taskId: taskId('nightly:1') }];
+  const { revision } = c.one({ type: 'putSchedule', schedule, dueAt: c.at + 5 }, 'ok');
+  const runs = [{ dueAt: c.at + 5, taskId: taskId('nightly:1') }];
   t.match(
     c
       .wait(5)
-      .one({ type: 'runSchedule', id, revision, runs, leftOut: 0, nextMs: null }, 'scheduleRun'),
+      .one({ type: 'runSchedule', id, revision, runs, missedRuns: 0, nextDueAt: null }, 'scheduleRun'),
     { submitted: [{ id: 'nightly:1' }] },
   );
 });
@@ -920,27 +920,27 @@ t.test('the tests have covered every outcome code', async (t) => {
     scheduleRun: true,
     lastAdmin: true,
     tokenNotFound: true,
-    tokenNameTaken: true,
+    tokenNameConflict: true,
     tooManyTokens: true,
   };
   t.same([...Cluster.codes].sort(), Object.keys(all).sort());
 });
 
 t.test(
-  'notBefore: a task is neither placed nor assigned early, even after restarts, and a retry also waits for its backoff',
+  'runAt: a task is neither placed nor assigned early, even after restarts, and a retry also waits for its backoff',
   async (t) => {
     const c = new Cluster();
     c.register('n', { capacity: { slots: 1 } });
-    const notBefore = c.atMs + 1000;
-    c.submit('late', { notBefore, attemptsMax: 2 });
+    const runAt = c.at + 1000;
+    c.submit('late', { runAt, maxAttempts: 2 });
     t.same(c.events, [], 'nothing to place');
-    c.submit('past', { notBefore: c.atMs - 1 });
+    c.submit('past', { runAt: c.at - 1 });
     t.same(c.place(), { past: 'n' }, 'a time in the past causes no wait');
     c.report('past', 'succeeded');
-    c.one(submit('late', { notBefore, attemptsMax: 2 }), 'existing');
-    c.one(submit('late', { notBefore: notBefore + 1, attemptsMax: 2 }), 'taskConflict');
+    c.one(submit('late', { runAt, maxAttempts: 2 }), 'existing');
+    c.one(submit('late', { runAt: runAt + 1, maxAttempts: 2 }), 'taskConflict');
     c.wait(999).one({ type: 'tick' }, 'ok');
-    t.equal(nextDueMs(c.state), notBefore, 'the leader knows when the task is due');
+    t.equal(nextDueMs(c.state), runAt, 'the leader knows when the task is due');
     t.same(c.place(), {});
     t.same(
       c.one(
@@ -954,6 +954,6 @@ t.test(
     t.same(c.events, [{ type: 'placeable' }]);
     t.same(c.place(), { late: 'n' }, 'in submission order, as usual');
     c.report('late', 'failed');
-    t.equal(nextDueMs(c.state), c.atMs + 1000, 'the end of its backoff');
+    t.equal(nextDueMs(c.state), c.at + 1000, 'the end of its backoff');
   },
 );

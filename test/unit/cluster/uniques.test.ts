@@ -10,7 +10,7 @@ const unique = (
   onConflict: Unique['onConflict'] = 'reject',
   forMs = 0,
   key = 'k',
-): { unique: Unique } => ({ unique: { key, for: forMs, onConflict } });
+): { unique: Unique } => ({ unique: { key, ttl: forMs, onConflict } });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
 t.test('reject: a second task is refused until the first has finished', async (t) => {
@@ -104,7 +104,7 @@ t.test(
       state: 'succeeded',
       revision,
     });
-    c.one({ type: 'forget', upTo: 1 }, 'ok');
+    c.one({ type: 'purge', upTo: 1 }, 'ok');
     c.wait(989).one(submit('b', unique()), 'uniqueTaken');
     c.wait(1).submit('b', unique('reject', 1000));
     c.place();

@@ -17,13 +17,13 @@ t.test(
   'a full state rejects submits and retries; repeats, cancels, registrations and reports go on',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { unique: { key: 'k', for: 0, onConflict: 'reject' } });
+    c.submit('a', { unique: { key: 'k', ttl: 0, onConflict: 'reject' } });
     c.submit('b');
     leaveSpace(c, 0);
     c.one(submit('c'), 'stateFull');
     c.one(submit('b'), 'existing');
-    c.one(submit('c', { unique: { key: 'k', for: 0, onConflict: 'ignore' } }), 'existing');
-    c.one(submit('c', { unique: { key: 'k', for: 0, onConflict: 'replace' } }), 'stateFull');
+    c.one(submit('c', { unique: { key: 'k', ttl: 0, onConflict: 'ignore' } }), 'existing');
+    c.one(submit('c', { unique: { key: 'k', ttl: 0, onConflict: 'replace' } }), 'stateFull');
     t.equal(c.stateOf('a'), 'pending', 'a rejected task replaces nothing');
     cancel(c, 'b');
     c.submit('c');
@@ -54,7 +54,7 @@ t.test('text counts in bytes, wherever it is in a task', async () => {
 t.test('a unique key counts until it expires', async () => {
   const c = new Cluster();
   leaveSpace(c, 1100);
-  c.submit('a', { unique: { key: 'k', for: 1000, onConflict: 'reject' } });
+  c.submit('a', { unique: { key: 'k', ttl: 1000, onConflict: 'reject' } });
   cancel(c, 'a');
   c.one(submit('b'), 'stateFull');
   c.wait(1000).submit('b');
@@ -63,7 +63,7 @@ t.test('a unique key counts until it expires', async () => {
 t.test('failed attempts do not make a full state grow', async (t) => {
   const c = new Cluster();
   c.register('n');
-  c.submit('a', { attemptsMax: 13, backoffMs: 0 });
+  c.submit('a', { maxAttempts: 13, backoffMs: 0 });
   leaveSpace(c, 0);
   const error = 'e'.repeat(60_000);
   for (let attempt = 1; attempt <= 13; attempt++) {
@@ -79,24 +79,24 @@ t.test('schedules count, and runs that do not fit stay due', async (t) => {
   const id = scheduleId('s');
   const schedule = {
     id,
-    timetable: { type: 'every', everyMs: 1000 },
+    trigger: { type: 'every', everyMs: 1000 },
     overlap: 'allow',
-    missed: 'all',
+    catchUp: 'all',
     task: BLANK_SPEC,
   } as const;
-  const runs = [0, 1].map((n) => ({ dueAtMs: c.atMs + 1000 * n, taskId: taskId(`s:${n}`) }));
-  const { revision } = c.one({ type: 'putSchedule', schedule, dueAtMs: c.atMs }, 'ok');
+  const runs = [0, 1].map((n) => ({ dueAt: c.at + 1000 * n, taskId: taskId(`s:${n}`) }));
+  const { revision } = c.one({ type: 'putSchedule', schedule, dueAt: c.at }, 'ok');
   leaveSpace(c, 0);
-  c.one({ type: 'putSchedule', schedule, dueAtMs: null }, 'ok');
+  c.one({ type: 'putSchedule', schedule, dueAt: null }, 'ok');
   c.one(
-    { type: 'putSchedule', schedule: { ...schedule, id: scheduleId('t') }, dueAtMs: c.atMs },
+    { type: 'putSchedule', schedule: { ...schedule, id: scheduleId('t') }, dueAt: c.at },
     'stateFull',
   );
   c.one(
     {
       type: 'putSchedule',
       schedule: { ...schedule, task: { ...BLANK_SPEC, labels: { a: 'b' } } },
-      dueAtMs: null,
+      dueAt: null,
     },
     'stateFull',
   );
@@ -105,13 +105,13 @@ t.test('schedules count, and runs that do not fit stay due', async (t) => {
     id,
     revision,
     runs,
-    leftOut: 0,
-    nextMs: c.atMs + 2000,
+    missedRuns: 0,
+    nextDueAt: c.at + 2000,
   } as const;
   c.wait(1000).one(run, 'stateFull');
   leaveSpace(c, 2000);
   c.one(run, 'scheduleRun');
-  t.match(c.state.schedules.get(id), { submitted: 1, skipped: 0, dueAtMs: c.atMs });
+  t.match(c.state.schedules.get(id), { submitted: 1, skipped: 0, dueAt: c.at });
 });
 
 t.test('nodes have a limit of their own, and a known node can always return', async () => {
@@ -135,7 +135,7 @@ t.test(
     };
     const due = () => [
       ...taskRetentionController({ host } as never).reconcile(c.state, {
-        cluster: c.atMs,
+        cluster: c.at,
         monotonic: 0,
       }),
     ];
@@ -144,6 +144,6 @@ t.test(
     leaveSpace(c, 100);
     t.same(due(), []);
     c.one({ type: 'updateSettings', settings: { heapCapacityBytes: 100 } }, 'ok');
-    t.same(due(), [{ commands: [{ type: 'forget', upTo: 1 }] }]);
+    t.same(due(), [{ commands: [{ type: 'purge', upTo: 1 }] }]);
   },
 );

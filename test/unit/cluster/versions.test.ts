@@ -7,15 +7,15 @@ import {
   versionDue,
 } from '../../../src/cluster/commands/versions.js';
 import { newState } from '../../../src/cluster/state/state.js';
-import { NODE_OFFER } from '../../../src/model/model.js';
+import { NODE_SPEC } from '../../../src/model/model.js';
 import { FIRST_VERSION, VERSIONS, type Versions } from '../../../src/model/versions.js';
 import { packageVersion } from '../../../src/package.js';
 import { Cluster } from './helpers.js';
 
 const NEXT: Versions = {
   releases: ['0.1.0', '0.2.0'],
-  options: { keepLog: 2 },
-  offers: { metrics: 2 },
+  options: { logRetention: 2 },
+  nodeSpecs: { metrics: 2 },
   results: {},
 };
 const DAY = 86_400_000;
@@ -32,12 +32,12 @@ t.test(
       nowMs: number,
       ...known: (number | null | 'away')[]
     ) => versionDue(version, managers(...known), NEXT, nowMs, DAY);
-    const planned = { ...FIRST_VERSION, next: { number: 2, atMs: DAY + 5 } };
+    const planned = { ...FIRST_VERSION, next: { number: 2, at: DAY + 5 } };
     t.equal(due(FIRST_VERSION, 5, 2, 2, 1), null, 'one manager does not support it');
     t.equal(due(FIRST_VERSION, 5, 2, 2, null), null, 'one manager has not reported yet');
     t.same(due(FIRST_VERSION, 5, 2, 2, 2), {
       type: 'planVersion',
-      next: { number: 2, atMs: DAY + 5 },
+      next: { number: 2, at: DAY + 5 },
     });
     t.equal(due(planned, DAY, 2, 2, 2), null, 'not yet');
     t.equal(
@@ -61,28 +61,28 @@ t.test(
 );
 
 t.test('newer features are not written before their version takes effect', async (t) => {
-  t.same(tooEarly({ keepLog: 5 }, 1, NEXT), { option: 'keepLog', version: 2 });
+  t.same(tooEarly({ logRetention: 5 }, 1, NEXT), { option: 'logRetention', version: 2 });
   t.equal(
-    tooEarly({ keepLog: 0 }, 1, NEXT),
+    tooEarly({ logRetention: 0 }, 1, NEXT),
     null,
     'a default value is not written, so it is allowed',
   );
   t.equal(tooEarly({ priority: 5 }, 1, NEXT), null);
-  t.equal(tooEarly({ keepLog: 5 }, 2, NEXT), null);
-  const offer = { ...NODE_OFFER, metrics: 'a:1', limits: true };
-  t.same(allowed(NODE_OFFER, offer, NEXT.offers, 1), { ...offer, metrics: null });
-  t.equal(allowed(NODE_OFFER, offer, NEXT.offers, 2), offer);
+  t.equal(tooEarly({ logRetention: 5 }, 2, NEXT), null);
+  const offer = { ...NODE_SPEC, metrics: 'a:1', limits: true };
+  t.same(allowed(NODE_SPEC, offer, NEXT.nodeSpecs, 1), { ...offer, metrics: null });
+  t.equal(allowed(NODE_SPEC, offer, NEXT.nodeSpecs, 2), offer);
 });
 
 t.test(
   'the version is part of the state, is changed by a command, and never decreases',
   async (t) => {
     const c = new Cluster();
-    c.one({ type: 'planVersion', next: { number: 2, atMs: 7 } }, 'ok');
-    t.same(c.state.version, { ...FIRST_VERSION, next: { number: 2, atMs: 7 } });
+    c.one({ type: 'planVersion', next: { number: 2, at: 7 } }, 'ok');
+    t.same(c.state.version, { ...FIRST_VERSION, next: { number: 2, at: 7 } });
     c.one({ type: 'setVersion', number: 2, release: '0.2.0' }, 'ok');
     c.one({ type: 'setVersion', number: 1, release: '0.1.0' }, 'ok');
-    c.one({ type: 'planVersion', next: { number: 2, atMs: 9 } }, 'ok');
+    c.one({ type: 'planVersion', next: { number: 2, at: 9 } }, 'ok');
     for (const { state } of [c.leader, c.follower, c.restarted])
       t.same(state.version, { number: 2, release: '0.2.0', next: null });
   },

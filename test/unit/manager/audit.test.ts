@@ -7,7 +7,7 @@ import { systemRandom } from '../../../src/random.js';
 import { makeAuthority } from '../../../src/manager/keys/certificates.js';
 import { makeRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import type { Caller } from '../../../src/manager/api/access/roles.js';
-import { CHANGE_TYPES, CHANGE_VERBS } from '../../../src/model/event-types.js';
+import { EVENT_TYPES, EVENT_ACTIONS } from '../../../src/model/event-types.js';
 import type { AnsweringRoute, routes } from '../../../src/protocol/routes.js';
 import { type VirtualManager, VirtualCluster } from './helpers.js';
 
@@ -42,7 +42,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   },
   cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
   retryTask: { input: named('a'), told: 'retry task.pending a' },
-  forgetTasks: { input: { body: { olderMs: 0 } }, told: 'forget cluster.changed ' },
+  forgetTasks: { input: { body: { olderThan: 0 } }, told: 'forget cluster.changed ' },
   updateSettings: {
     input: { body: { maxStateBytes: 2 ** 28 } },
     told: 'updateSettings settings.changed ',
@@ -69,8 +69,8 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
     },
     told: 'removeToken token.removed ci',
   },
-  changeAuthority: { input: {}, told: 'putAuthority authority.changed ' },
-  dropAuthorities: { input: {}, told: 'dropAuthorities authorities.changed ' },
+  changeAuthority: { input: {}, told: 'addCa authority.changed ' },
+  pruneCas: { input: {}, told: 'pruneCas authorities.changed ' },
   setRecoveryKey: {
     input: { body: { publicKey: makeRecoveryKey().publicKey } },
     told: 'setRecoveryKey recoveryKey.changed ',
@@ -101,8 +101,8 @@ t.test('each route that changes something is recorded with its caller', async (t
     leader.replica.propose(
       [
         {
-          type: 'putAuthority',
-          authority: makeAuthority(systemRandom, 'virtual', 1_700_000_000_000, null),
+          type: 'addCa',
+          ca: makeAuthority(systemRandom, 'virtual', 1_700_000_000_000, null),
           after: null,
         },
       ],
@@ -115,25 +115,25 @@ t.test('each route that changes something is recorded with its caller', async (t
     // before it is carried out.
     const code = await sim.codeOf(sim.call(leader, route, input, { caller: boss }));
     if (!route.endsWith('Manager') && route !== 'transferLeadership') t.equal(code, 'ok', route);
-    const { changes } = await sim.wait(
-      sim.call(leader, 'listChanges', { query: { by: 'boss', limit: 1 } }, { caller: boss }),
+    const { events } = await sim.wait(
+      sim.call(leader, 'listChanges', { query: { actor: 'boss', limit: 1 } }, { caller: boss }),
     );
-    t.equal(changes.map(({ verb, type, id }) => `${verb} ${type} ${id}`)[0], reported, route);
+    t.equal(events.map(({ action, type, id }) => `${action} ${type} ${id}`)[0], reported, route);
   }
-  const { changes } = await sim.wait(
+  const { events } = await sim.wait(
     sim.call(leader, 'listChanges', { query: { of: 'people' } }, { caller: boss }),
   );
-  for (const { type, verb } of changes)
+  for (const { type, action } of events)
     t.ok(
-      CHANGE_TYPES.includes(type) && CHANGE_VERBS.includes(verb),
-      `${verb} ${type} is a valid filter`,
+      EVENT_TYPES.includes(type) && EVENT_ACTIONS.includes(action),
+      `${action} ${type} is a valid filter`,
     );
   t.equal(
-    changes.length,
+    events.length,
     Object.keys(steps).length - 1,
     'everything except submits is in the event log by people',
   );
-  const { changes: seen } = await sim.wait(
+  const { events: seen } = await sim.wait(
     sim.call(
       leader,
       'listChanges',

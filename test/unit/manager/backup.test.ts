@@ -22,15 +22,15 @@ import { tasks, Trio } from './trio.js';
 const HEAD: BackupHead = {
   format: BACKUP_FORMAT,
   clusterId: 'c',
-  era: '1.a',
-  madeAtMs: 5,
+  timeline: '1.a',
+  createdAt: 5,
   madeBy: 'm1',
   version: '1.2.3',
   recordVersion: 1,
   meta: { index: 7, term: 2, configuration: UNKNOWN_CLUSTER } as never,
   tasks: { pending: 1, assigned: 0, running: 0, succeeded: 2, failed: 0, cancelled: 0 },
   tls: false,
-  authorities: null,
+  cas: null,
 };
 
 async function* from<T>(items: readonly T[]): AsyncGenerator<T> {

@@ -15,17 +15,17 @@ import {
 } from '../../../src/manager/bootstrap/decide.js';
 
 const NAMES = ['m1', 'm2', 'm3'];
-const blank = (follows: string | null = null, expects = NAMES): PeerState => ({
+const blank = (bootstrapper: string | null = null, initialCluster = NAMES): PeerState => ({
   state: 'empty',
-  follows,
-  expects,
+  bootstrapper,
+  initialCluster,
 });
 const silent: PeerState = { state: 'unreachable', reason: 'no answer' };
 const member = (clusterId = 'c'): PeerState => ({ state: 'member', clusterId });
 const own = (name: string, more: Partial<LocalState> = {}): LocalState => ({
   name,
-  expects: NAMES,
-  follows: null,
+  initialCluster: NAMES,
+  bootstrapper: null,
   requestedCluster: null,
   ...more,
 });
@@ -39,12 +39,12 @@ t.test(
       text: /^m2 must first record/,
     });
     t.same(sendRequest(own('m2'), ['m1', blank()], ['m3', blank()]), { action: 'follow', seed: 'm1' });
-    t.match(sendRequest(own('m2', { follows: 'm1' }), ['m1', blank()], ['m3', blank()]), {
+    t.match(sendRequest(own('m2', { bootstrapper: 'm1' }), ['m1', blank()], ['m3', blank()]), {
       action: 'wait',
       text: /m1 will bootstrap/,
     });
     t.same(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', blank('m1')]), { action: 'bootstrap' });
-    t.same(sendRequest(own('m1', { expects: ['m1'] })), { action: 'bootstrap' }, 'alone');
+    t.same(sendRequest(own('m1', { initialCluster: ['m1'] })), { action: 'bootstrap' }, 'alone');
   },
 );
 
@@ -112,7 +112,7 @@ t.test(
         const disks = NAMES.map((name) => ({
           name,
           up: true,
-          follows: null as string | null,
+          bootstrapper: null as string | null,
           cluster: null as string | null,
         }));
         let bootstrapped = 0;
@@ -125,7 +125,7 @@ t.test(
           else if (what === 'empty') {
             // Wiping a majority would lose the cluster, so only one disk is wiped at a time.
             if (disks.some((other) => other !== disk && other.cluster !== null) || open.size === 0)
-              Object.assign(disk, { follows: null, cluster: null });
+              Object.assign(disk, { bootstrapper: null, cluster: null });
           } else if (disk.up && disk.cluster === null) {
             const responses = disks
               .filter((other) => other !== disk)
@@ -134,11 +134,11 @@ t.test(
                 !other.up
                   ? silent
                   : other.cluster === null
-                    ? blank(other.follows)
+                    ? blank(other.bootstrapper)
                     : member(other.cluster),
               ]);
-            const decision = decideBootstrap(own(disk.name, { follows: disk.follows }), new Map(responses));
-            if (decision.action === 'follow') disk.follows = decision.seed;
+            const decision = decideBootstrap(own(disk.name, { bootstrapper: disk.bootstrapper }), new Map(responses));
+            if (decision.action === 'follow') disk.bootstrapper = decision.seed;
             else if (decision.action === 'join')
               disk.cluster = disks.find(({ name }) => name === decision.via)?.cluster ?? null;
             else if (decision.action === 'bootstrap') {

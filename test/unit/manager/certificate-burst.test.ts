@@ -14,14 +14,14 @@ t.test(
   async (t) => {
     const clock = new ManualClock();
     const state = newState();
-    state.access.authorities.push(makeAuthority(random, 'c', clock.wallMs(), null));
+    state.access.cas.push(makeAuthority(random, 'c', clock.wallMs(), null));
     state.access.tokens.set('t', {
       id: 't',
       name: 't',
       role: 'worker',
       hash: '',
-      madeAtMs: 0,
-      endsAtMs: null,
+      createdAt: 0,
+      expiresAt: null,
     });
     const replica = { state, leadershipConfirmed: true, propose: async () => [{ code: 'ok' }] };
     const { certify } = certificateHandlers({

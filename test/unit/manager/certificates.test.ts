@@ -3,7 +3,7 @@ import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import type { AddressInfo } from 'node:net';
 import t from 'tap';
 import { connect, createServer } from 'node:tls';
-import type { Authority } from '../../../src/model/access.js';
+import type { CertificateAuthority } from '../../../src/model/access.js';
 import { certify, makeAuthority } from '../../../src/manager/keys/certificates.js';
 import { chainOf } from '../../../src/manager/keys/keyring.js';
 import { certifiedAs } from '../../../src/protocol/certificate-subject.js';
@@ -17,7 +17,7 @@ const keys = generateKeyPairSync('ec', {
   privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
 });
 const holder = { clusterId: 'c1', kind: 'manager', name: '3', token: '' } as const;
-const by = (ca: Authority): string =>
+const by = (ca: CertificateAuthority): string =>
   certify(systemRandom, ca, {
     holder,
     publicKey: keys.publicKey,
@@ -35,7 +35,7 @@ const third = makeAuthority(systemRandom, 'c1', nowMs, second);
  */
 async function judged(
   certificates: readonly string[],
-  ca: readonly Authority[],
+  ca: readonly CertificateAuthority[],
 ): Promise<string | null> {
   const server = createServer({ cert: certificates.join('\n'), key: keys.privateKey }, (socket) =>
     socket.end(),

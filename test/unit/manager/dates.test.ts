@@ -4,7 +4,7 @@
  */
 import t from 'tap';
 import { serverId } from '../../../raft/ids.js';
-import { dateOf, offSince, timeOf } from '../../../src/model/dates.js';
+import { toWallTime, downtimeSince, toClusterTime } from '../../../src/model/dates.js';
 import { WallClocks } from '../../../src/manager/leadership/wall-clocks.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
 import { createMetrics, createWriteHistogram } from '../../../src/manager/metrics.js';
@@ -40,21 +40,21 @@ t.test(
   'cluster times and dates are converted correctly before and after a clock change',
   async (t) => {
     const segments = [
-      { fromMs: 0, offMs: 0, aheadMs: 5 },
-      { fromMs: 1000, offMs: 400, aheadMs: -7 },
+      { startAt: 0, downtimeMs: 0, aheadMs: 5 },
+      { startAt: 1000, downtimeMs: 400, aheadMs: -7 },
     ];
     t.same(
-      [0, 999, 1000, 5000].map((timeMs) => dateOf(segments, timeMs)),
+      [0, 999, 1000, 5000].map((timeMs) => toWallTime(segments, timeMs)),
       [5, 1004, 993, 4993],
     );
     t.same(
-      [5, 1004, 993, 4993].map((dateMs) => timeOf(segments, dateMs)),
+      [5, 1004, 993, 4993].map((dateMs) => toClusterTime(segments, dateMs)),
       [0, 1011, 1000, 5000],
       'a date that occurred twice maps to the later time',
     );
-    t.equal(dateOf([], 42), 42);
+    t.equal(toWallTime([], 42), 42);
     t.same(
-      [500, 1000].map((timeMs) => offSince(segments, timeMs)),
+      [500, 1000].map((timeMs) => downtimeSince(segments, timeMs)),
       [400, 0],
     );
   },
@@ -65,7 +65,7 @@ async function withFinished(limits: { finishedAgeMs: number }): Promise<{
   sim: VirtualCluster;
   dates: (
     manager: VirtualManager,
-  ) => Promise<{ submittedAtMs: number; finishedAtMs: number | null }>;
+  ) => Promise<{ submittedAt: number; finishedAt: number | null }>;
 }> {
   const sim = await VirtualCluster.open({ managers: 3, limits });
   const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
@@ -103,14 +103,14 @@ t.test(
       );
       t.same(await dates(sim.leader), before);
       await sim.wait(sim.submit(sim.leader, { id: 'new' }));
-      const { submittedAtMs } = await sim.wait(
+      const { submittedAt } = await sim.wait(
         sim.call(sim.leader, 'getTask', { params: { id: 'new' } }),
       );
       t.ok(
-        Math.abs(submittedAtMs - (sim.leader.process.clock.wallMs() as number)) < 2000,
+        Math.abs(submittedAt - (sim.leader.process.clock.wallMs() as number)) < 2000,
         'new dates are right',
       );
-      t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).notices, [
+      t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings, [
         /clock of manager .* 691200 s ahead/,
       ]);
     }
@@ -148,15 +148,15 @@ t.test(
     for (const byMs of [3_600_000, -365 * DAY_MS]) {
       const { sim, dates } = await withFinished({ finishedAgeMs: 120_000 });
       const before = await dates(sim.leader);
-      const old = { id: 'old', notBefore: sim.leader.process.clock.wallMs() + 3_600_000 };
+      const old = { id: 'old', runAt: sim.leader.process.clock.wallMs() + 3_600_000 };
       await sim.wait(sim.submit(sim.leader, old));
       const timeMs = sim.leader.replica.state.nowMs;
       const startedAt = sim.scheduler.nowMs;
       for (const manager of sim.managers) manager.process.jumpWall(byMs);
       await sim.elapse(10_000);
       t.equal(
-        (await dates(sim.leader)).finishedAtMs,
-        (before.finishedAtMs as number) + byMs,
+        (await dates(sim.leader)).finishedAt,
+        (before.finishedAt as number) + byMs,
         'earlier dates are corrected too',
       );
       t.match(
@@ -165,14 +165,14 @@ t.test(
         'a repeated submit is the same task after the date has changed',
       );
       t.equal(await sim.codeOf(sim.submit(sim.leader, { ...old, priority: 1 })), 'taskConflict');
-      const notBefore = sim.leader.process.clock.wallMs() + 60_000;
-      await sim.wait(sim.submit(sim.leader, { id: 'new', notBefore }));
+      const runAt = sim.leader.process.clock.wallMs() + 60_000;
+      await sim.wait(sim.submit(sim.leader, { id: 'new', runAt }));
       t.equal(
-        (await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'new' } }))).notBefore,
-        notBefore,
+        (await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'new' } }))).runAt,
+        runAt,
       );
       const dueInMs =
-        (sim.leader.replica.state.tasks.get('new' as never)?.spec.notBefore ?? 0) -
+        (sim.leader.replica.state.tasks.get('new' as never)?.spec.runAt ?? 0) -
         sim.leader.replica.state.nowMs;
       t.ok(Math.abs(dueInMs - 60_000) < 2500, `it is due in ${dueInMs} ms`);
       const passedMs = sim.leader.replica.state.nowMs - timeMs;

@@ -56,7 +56,7 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
     const warnings = async (): Promise<string> =>
-      (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).notices.join(' ');
+      (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings.join(' ');
     const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: 1 }));
     const heartbeats = async (ms: number): Promise<void> => {
       for (let at = 0; at < ms; at += 1000) {
@@ -119,12 +119,12 @@ t.test(
       { state: 'pending' },
       'reads still work',
     );
-    t.same(await sim.wait(sim.call(sim.leader, 'forgetTasks', { body: { olderMs: 60_000 } })), {
-      forgotten: 0,
+    t.same(await sim.wait(sim.call(sim.leader, 'forgetTasks', { body: { olderThan: 60_000 } })), {
+      purged: 0,
       more: false,
     });
-    t.same(await sim.wait(sim.call(sim.leader, 'forgetTasks', { body: { olderMs: 1000 } })), {
-      forgotten: 2,
+    t.same(await sim.wait(sim.call(sim.leader, 'forgetTasks', { body: { olderThan: 1000 } })), {
+      purged: 2,
       more: false,
     });
 

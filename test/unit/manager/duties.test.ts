@@ -30,7 +30,7 @@ t.test(
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 4 }));
     for (const id of ['done-1', 'done-2', 'fails', 'runs-on'])
       await sim.wait(
-        sim.submit(leader, { id, attemptsMax: 2, backoffMs: 2000, timeoutMs: 1000, graceMs: 0 }),
+        sim.submit(leader, { id, maxAttempts: 2, backoffMs: 2000, timeout: 1000, stopTimeout: 0 }),
       );
     await sim.until(() => task('runs-on')?.state === 'assigned', 'all are assigned');
     const epochs = ['done-1', 'done-2', 'fails', 'runs-on'].map((id) => task(id)?.epoch as number);
@@ -48,7 +48,7 @@ t.test(
     t.equal(task('waits')?.state, 'pending', 'one more, which is not placed yet');
 
     // From here on a second leader decides from the same state, and all its proposals fail.
-    const written: { type: Command['type']; atMs: number }[] = [];
+    const written: { type: Command['type']; at: number }[] = [];
     let nowMs = 0;
     const clock = {
       ...leader.process.clock,
@@ -65,7 +65,7 @@ t.test(
         storage: leader.replica.storagePort,
         state,
         proposeInternal: async (commands) => {
-          for (const { type } of commands) written.push({ type, atMs: nowMs });
+          for (const { type } of commands) written.push({ type, at: nowMs });
           throw new Error('the log takes nothing');
         },
         sendHandoff: () => {},
@@ -88,8 +88,8 @@ t.test(
       leadership.iterate();
       await tick();
     }
-    for (const type of ['assign', 'tick', 'loseNode', 'timeoutAttempt', 'forget', 'removeNode']) {
-      const times = written.filter((one) => one.type === type).map(({ atMs }) => atMs);
+    for (const type of ['assign', 'tick', 'loseNode', 'timeoutAttempt', 'purge', 'removeNode']) {
+      const times = written.filter((one) => one.type === type).map(({ at }) => at);
       t.ok(times.length > 0, `${type} was decided`);
       const last = times.at(-1) ?? 0;
       const longest = Math.max(
@@ -149,7 +149,7 @@ for (const [name, hours] of [
       const old = sim.leader;
       const { session } = await sim.wait(sim.register(old, 'n1', { slots: 2 }));
       const submitted = ['done', 'retried'].map((id) =>
-        sim.submit(old, { id, attemptsMax: 2, backoffMs: 60_000, backoffMaxMs: 60_000 }),
+        sim.submit(old, { id, maxAttempts: 2, backoffMs: 60_000, backoffMaxMs: 60_000 }),
       );
       await sim.wait(Promise.all(submitted));
       const task = (manager: VirtualManager, id: string) =>

@@ -28,14 +28,14 @@ t.test(
     t.teardown(() => client.close());
     await client.cancel('a-1');
 
-    const all = getLines((await sendRequest(base, 'GET', '/v1/events?sinceMs=0&follow=no')).text);
+    const all = getLines((await sendRequest(base, 'GET', '/v1/events?since=0&follow=no')).text);
     t.match(all, [
       { type: 'beat' },
       {
         type: 'task.pending',
         id: 'a-0',
-        verb: 'submit',
-        by: 'anybody',
+        action: 'submit',
+        actor: 'anybody',
         before: null,
         after: 'pending',
         handler: 'noop',
@@ -43,7 +43,7 @@ t.test(
       },
       { type: 'task.pending', id: 'a-1' },
       { type: 'task.pending', id: 'a-2' },
-      { type: 'task.cancelled', id: 'a-1', verb: 'cancel', before: 'pending', after: 'cancelled' },
+      { type: 'task.cancelled', id: 'a-1', action: 'cancel', before: 'pending', after: 'cancelled' },
       { type: 'end', reason: 'upToDate' },
     ]);
     const path = (query: Record<string, string>): string =>
@@ -58,12 +58,12 @@ t.test(
         .flatMap((each) => ('id' in each ? [`${each.id} ${each.type}`] : []));
       t.strictSame(await read({ after: line.cursor }), rest, `after line ${at}`);
     }
-    t.strictSame(await read({ sinceMs: '0', type: 'task.cancelled,node' }), ['a-1 task.cancelled']);
-    t.strictSame(await read({ sinceMs: '0', task: 'a-2' }), ['a-2 task.pending']);
-    t.strictSame(await read({ sinceMs: '0', handler: 'other' }), []);
+    t.strictSame(await read({ since: '0', type: 'task.cancelled,node' }), ['a-1 task.cancelled']);
+    t.strictSame(await read({ since: '0', task: 'a-2' }), ['a-2 task.pending']);
+    t.strictSame(await read({ since: '0', handler: 'other' }), []);
     t.strictSame(await read({}), [], 'without a cursor, only new events are sent');
 
-    const sse = await sendRequest(base, 'GET', path({ sinceMs: '0', task: 'a-1' }), undefined, {
+    const sse = await sendRequest(base, 'GET', path({ since: '0', task: 'a-1' }), undefined, {
       accept: 'text/event-stream',
     });
     t.match(sse.headers['content-type'], 'text/event-stream');
@@ -77,7 +77,7 @@ t.test(
       );
     t.match(JSON.parse(messages[1]?.['data'] as string), { id: 'a-1', type: 'task.pending' });
     t.match(messages[3], { event: 'end' });
-    const again = await sendRequest(base, 'GET', path({ sinceMs: '0', task: 'a-1' }), undefined, {
+    const again = await sendRequest(base, 'GET', path({ since: '0', task: 'a-1' }), undefined, {
       accept: 'text/event-stream',
       'last-event-id': messages[1]?.['id'] as string,
     });
@@ -97,8 +97,8 @@ t.test(
       await rejected(path({ type: 'node,task.sucseeded' })),
       /"task.sucseeded" is unknown. Did you mean task.succeeded\?/,
     );
-    t.match(await rejected('/v1/changes?verb=sumbit'), /"sumbit" is unknown. Did you mean submit\?/);
-    t.match(await rejected('/v1/changes?verb=xyz'), /There are submit, cancel/);
+    t.match(await rejected('/v1/changes?action=sumbit'), /"sumbit" is unknown. Did you mean submit\?/);
+    t.match(await rejected('/v1/changes?action=xyz'), /There are submit, cancel/);
     const [era] = (all[0] as EventLine).cursor.split(':') as [string];
     const [number, nonce] = era.split('.') as [string, string];
     const old = JSON.parse(
@@ -134,7 +134,7 @@ t.test('a stalled reader is disconnected with a reason, and memory does not grow
   const clock = new ManualClock();
   let reported = 0;
   let ended = false;
-  const line = { revision: 1, place: 0, cursor: '', text: 'x'.repeat(100_000) };
+  const line = { revision: 1, index: 0, cursor: '', text: 'x'.repeat(100_000) };
   const { server, base } = await serve(
     {
       watchEvents: async () =>

@@ -11,11 +11,11 @@ import { ANYBODY, type Caller } from '../../../src/manager/api/access/roles.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import type { LeaderInfo } from '../../../src/protocol/worker-messages.js';
-import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { memoryLogger } from './process-helpers.js';
 
-const HEARTBEAT: AssignmentLine = { type: 'beat', term: 1, revision: 2 };
+const HEARTBEAT: AssignmentUpdate = { type: 'beat', term: 1, revision: 2 };
 
 function setUp(handlers: object = {}, options: Partial<LinesOptions> = {}) {
   const clock = new ManualClock();
@@ -271,12 +271,12 @@ t.test(
       },
     );
     const [ours, other] = [connect(), connect()];
-    ours.say({ hello: true, cluster: { id: 'c', era: '2.x' } });
+    ours.say({ hello: true, cluster: { id: 'c', timeline: '2.x' } });
     ours.say({ hello: true, cluster: 'c' });
-    other.say({ hello: true, cluster: { id: 'd', era: '1.y' } });
+    other.say({ hello: true, cluster: { id: 'd', timeline: '1.y' } });
     t.same(seen, [
-      { id: 'c', era: '2.x' },
-      { id: 'd', era: '1.y' },
+      { id: 'c', timeline: '2.x' },
+      { id: 'd', timeline: '1.y' },
     ]);
     t.match(
       [ours, other].map(({ state, heard: received }) => [state.closed, received.length]),
@@ -292,7 +292,7 @@ t.test(
   'streams: the leader serves them, a follower relays them, and a worker ends one by no longer reading',
   async (t) => {
     let signal: AbortSignal | null = null;
-    async function* endless(): AsyncGenerator<AssignmentLine> {
+    async function* endless(): AsyncGenerator<AssignmentUpdate> {
       for (let at = 0; at < 3; at += 1) yield HEARTBEAT;
     }
     const relayed: unknown[] = [];
@@ -343,11 +343,11 @@ t.test(
 t.test(
   'an assignment is sent at once, or with the response to the report that caused it',
   async (t) => {
-    let give: (line: AssignmentLine) => void = () => {};
+    let give: (line: AssignmentUpdate) => void = () => {};
     let response: (verdicts: object) => void = () => {};
     async function* stream() {
       for (;;)
-        yield await new Promise<AssignmentLine>((resolve) => {
+        yield await new Promise<AssignmentUpdate>((resolve) => {
           give = resolve;
         });
     }
@@ -381,7 +381,7 @@ t.test(
 
 t.test('a heartbeat confirms received messages, but never more than were sent', async (t) => {
   let received = 0;
-  async function* three(): AsyncGenerator<AssignmentLine> {
+  async function* three(): AsyncGenerator<AssignmentUpdate> {
     for (let at = 0; at < 3; at += 1) yield HEARTBEAT;
   }
   const { connect, leading } = setUp({
@@ -408,7 +408,7 @@ t.test('a heartbeat confirms received messages, but never more than were sent', 
 });
 
 t.test('heartbeats from many lines are forwarded in one call', async (t) => {
-  const calls: { body: { beats: unknown[] } }[] = [];
+  const calls: { body: { heartbeats: unknown[] } }[] = [];
   const { clock, connect } = setUp({
     beatNodes: async (input: (typeof calls)[number]) => {
       calls.push(input);
@@ -419,5 +419,5 @@ t.test('heartbeats from many lines are forwarded in one call', async (t) => {
     connect().say({ heartbeat: { nodeId: `n${session}`, session, blockedMs: 0 } });
   await clock.advance(1000);
   t.equal(calls.length, 1);
-  t.equal(calls[0]?.body.beats.length, 50);
+  t.equal(calls[0]?.body.heartbeats.length, 50);
 });

@@ -2,7 +2,7 @@ import { decodeMessage, encodeMessage } from '../../../raft/codec.js';
 import { type ServerId, serverId, type Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { Logger } from '../../../src/logger.js';
-import { newestOf } from '../../../src/model/versions.js';
+import { getNewestVersion } from '../../../src/model/versions.js';
 import { nodeId, session } from '../../../src/model/ids.js';
 import type { CallContext, Handlers } from '../../../src/manager/api/api.js';
 import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.js';
@@ -20,7 +20,7 @@ import { problem, QuorateError } from '../../../src/protocol/errors.js';
 import type { CallInput } from '../../../src/protocol/http.js';
 import type { AnsweringRoute, RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
-import type { AssignmentLine, RegisterAnswer } from '../../../src/protocol/worker-schemas.js';
+import type { AssignmentUpdate, RegisterResponse } from '../../../src/protocol/worker-schemas.js';
 import type { RaftOptions } from '../../../raft/raft-types.js';
 import { checkInvariants } from '../../invariants.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
@@ -171,7 +171,7 @@ export class VirtualCluster {
     const directory = directoryOf(this.#founded);
     // There is no handshake here, so record the versions directly.
     for (const { config } of this.managers)
-      directory.versions.record(config.serverId, newestOf(directory.versions.own));
+      directory.versions.record(config.serverId, getNewestVersion(directory.versions.own));
     manager.fatal = null;
     manager.replica = new Replica({
       config: manager.config,
@@ -302,7 +302,7 @@ export class VirtualCluster {
     manager: VirtualManager,
     id: string,
     more: { slots?: number; incarnation?: string; held?: unknown[]; reads?: boolean } = {},
-  ): Promise<RegisterAnswer> {
+  ): Promise<RegisterResponse> {
     const response = await this.call(manager, 'registerNode', {
       body: {
         id,
@@ -500,12 +500,12 @@ class Link implements PeerTransport {
 
 /** Reads an assignment stream: all of it with `drain`, or line by line with `step`. */
 export class Reader {
-  readonly lines: AssignmentLine[] = [];
+  readonly lines: AssignmentUpdate[] = [];
   done = false;
   readonly abort: AbortController;
-  readonly #iterator: AsyncIterator<AssignmentLine>;
+  readonly #iterator: AsyncIterator<AssignmentUpdate>;
 
-  constructor(source: AsyncIterable<AssignmentLine>, abort: AbortController) {
+  constructor(source: AsyncIterable<AssignmentUpdate>, abort: AbortController) {
     this.#iterator = source[Symbol.asyncIterator]();
     this.abort = abort;
   }
@@ -521,11 +521,11 @@ export class Reader {
     while (!this.done) await this.step();
   }
 
-  ofType<Type extends AssignmentLine['type']>(
+  ofType<Type extends AssignmentUpdate['type']>(
     type: Type,
-  ): Extract<AssignmentLine, { type: Type }>[] {
+  ): Extract<AssignmentUpdate, { type: Type }>[] {
     return this.lines.filter((line) => line.type === type) as Extract<
-      AssignmentLine,
+      AssignmentUpdate,
       { type: Type }
     >[];
   }
@@ -540,13 +540,13 @@ export const succeeded = (taskId: string, epoch: number, value: unknown = null):
     signal: null,
     output: '',
     outputTruncated: false,
-    outputFrom: 0,
-    outputTurns: [],
+    outputOffset: 0,
+    outputSegments: [],
     outputBase64: null,
     value,
     error: null,
-    thrown: [],
-    final: false,
+    errors: [],
+    nonRetryable: false,
   },
 });
 export const running = (taskId: string, epoch: number): unknown => ({

@@ -12,7 +12,7 @@ import {
 import { ERROR_STATUS, type ErrorCode, type Problem } from '../../../src/protocol/errors.js';
 import { type RouteName, routes } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
-import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { memoryLogger } from './process-helpers.js';
 
@@ -144,14 +144,14 @@ export const TASK = { run: { type: 'handler', name: 'noop' } };
 
 /** Lines that a test pushes by hand. */
 export function pushed(): {
-  lines: AsyncIterable<AssignmentLine>;
-  push(line: AssignmentLine | null): void;
+  lines: AsyncIterable<AssignmentUpdate>;
+  push(line: AssignmentUpdate | null): void;
   returned: () => boolean;
 } {
-  const queue: (AssignmentLine | null)[] = [];
+  const queue: (AssignmentUpdate | null)[] = [];
   let wake: () => void = () => {};
   let returned = false;
-  async function* read(): AsyncGenerator<AssignmentLine> {
+  async function* read(): AsyncGenerator<AssignmentUpdate> {
     try {
       for (;;) {
         const line = queue.shift();
@@ -176,4 +176,4 @@ export function pushed(): {
   };
 }
 
-export const heartbeat = (revision: number): AssignmentLine => ({ type: 'beat', term: 1, revision });
+export const heartbeat = (revision: number): AssignmentUpdate => ({ type: 'beat', term: 1, revision });

@@ -12,7 +12,7 @@ import {
   QuorateError,
 } from '../../../src/protocol/errors.js';
 import { type Route, type RouteName, routes } from '../../../src/protocol/routes.js';
-import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { until } from './process-helpers.js';
 import { sendRequest, isProblem, pushed, serve, TASK, taken } from './http-helpers.js';
@@ -35,7 +35,7 @@ t.test(
         submitTasks: TASK,
         cancelTask: { reason: 'why' },
         putSchedule: { id: 's', every: '1h', task: { run: { type: 'handler', name: 'report' } } },
-        forgetTasks: { olderMs: 60_000 },
+        forgetTasks: { olderThan: 60_000 },
         updateSettings: { maxStateBytes: 2 ** 28 },
         pause: { handler: 'resize' },
         resume: {},
@@ -47,7 +47,7 @@ t.test(
         },
         reportNode: { session: 1, items: [] },
         leaveNode: { session: 1 },
-        beatNodes: { beats: [{ nodeId: 'n', session: 1, blockedMs: 0 }] },
+        beatNodes: { heartbeats: [{ nodeId: 'n', session: 1, blockedMs: 0 }] },
         joinCluster: {
           clusterId: 'c',
           name: 'm4',
@@ -580,7 +580,7 @@ t.test(
     const graceMs = 60_000;
     const closing = server.close(graceMs);
     isProblem(t, await polling, 'shuttingDown', /./);
-    const lines: AssignmentLine[] = [];
+    const lines: AssignmentUpdate[] = [];
     if (watched.kind === 'ok') for await (const line of watched.lines) lines.push(line);
     t.same(lines, [{ type: 'end', reason: 'shuttingDown', leader: null }]);
     release();

@@ -54,7 +54,7 @@ const getRequests = (
     },
   ],
   listChanges: eachConsistency((query) => sim.call(manager, 'listChanges', { query })),
-  watchEvents: [{}, { sinceMs: 0 }, { sinceMs: 0, follow: 'no' as const }].map(
+  watchEvents: [{}, { since: 0 }, { since: 0, follow: 'no' as const }].map(
     (query) => async () => {
       const lines = await manager.handlers.watchEvents(
         { params: {}, query, body: null },

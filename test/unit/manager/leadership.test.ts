@@ -429,7 +429,7 @@ t.test(
     const sim = await VirtualCluster.open({ managers: 3 });
     const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
     await sim.wait(
-      sim.submit(sim.leader, { id: 'a', timeoutMs: 1000, graceMs: 0, attemptsMax: 1 }),
+      sim.submit(sim.leader, { id: 'a', timeout: 1000, stopTimeout: 0, maxAttempts: 1 }),
     );
     const task = () => sim.leader.replica.state.tasks.get('a' as never);
     await sim.until(() => task()?.state === 'assigned', 'assigned');
@@ -443,6 +443,6 @@ t.test(
       t.equal(sim.leader.replica.state.nodes.get('n1' as never)?.state, 'ready');
     }
     const view = await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'a' } }));
-    t.match(view, { state: 'failed', attempts: [{ end: 'timedOut' }] });
+    t.match(view, { state: 'failed', attempts: [{ outcome: 'timedOut' }] });
   },
 );

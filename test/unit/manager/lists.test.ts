@@ -30,7 +30,7 @@ async function filled() {
       input: { path: `photo ${at}.jpg` },
     },
     labels: { team: `${at % 2}`, ...(at === 7 ? { 'only one': 'a "quoted" \u00e9' } : {}) },
-    attemptsMax: 1,
+    maxAttempts: 1,
     ...(at % 10 === 0 ? { unique: `key ${at}` } : {}),
   }));
   await sim.wait(sim.call(leader, 'submitTasks', { body }));
@@ -189,7 +189,7 @@ t.test(
       seen.push(...page.tasks);
       if (page.next === null) break;
       t.ok(
-        (page.reachedMs as number) <= (page.tasks.at(-1)?.finishedAtMs as number),
+        (page.lastScannedAt as number) <= (page.tasks.at(-1)?.finishedAt as number),
         'it searched at least as far back as its oldest result',
       );
       place = page.next;

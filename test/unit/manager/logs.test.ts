@@ -4,10 +4,10 @@
  */
 import t from 'tap';
 import type {
-  LogAnswer,
+  LogResponse,
   LogPage,
-  LogPlace,
-  LogQuestion,
+  LogOffset,
+  LogRequest,
 } from '../../../src/protocol/log-schemas.js';
 import type { Socket } from '../../../src/protocol/worker-messages.js';
 import { type VirtualManager, VirtualCluster, running } from './helpers.js';
@@ -16,18 +16,18 @@ import { type VirtualManager, VirtualCluster, running } from './helpers.js';
 class FakeWorker {
   readonly written = new Map<number, string>();
   readonly ended = new Set<number>();
-  readonly asked: LogQuestion[] = [];
+  readonly asked: LogRequest[] = [];
 
   /** Opens its line to this manager. */
   connect(manager: VirtualManager, node = 'n1'): void {
     const socket: Socket = {
       send: (text) => {
-        const { requestId, log } = JSON.parse(text) as { requestId: number; log: LogQuestion };
+        const { requestId, log } = JSON.parse(text) as { requestId: number; log: LogRequest };
         this.asked.push(log);
         const response = this.#answer(log);
         // Without new output, it responds at the timeout.
         const waitMs =
-          response !== null && response.to === response.from && !response.over ? log.waitMs : 0;
+          response !== null && response.to === response.from && !response.finished ? log.waitMs : 0;
         manager.process.at(waitMs + 0.5, 'told', () =>
           manager.questions.told(socket, requestId, this.#answer(log)),
         );
@@ -37,16 +37,16 @@ class FakeWorker {
     manager.questions.opened(node, socket);
   }
 
-  #answer({ epoch, from }: LogQuestion): LogAnswer {
+  #answer({ epoch, from }: LogRequest): LogResponse {
     const text = this.written.get(epoch);
     if (text === undefined) return null;
     return {
       from,
       to: text.length,
       output: text.slice(from),
-      outputTurns: [],
+      outputSegments: [],
       outputBase64: null,
-      over: this.ended.has(epoch),
+      finished: this.ended.has(epoch),
     };
   }
 }
@@ -55,7 +55,7 @@ const log = (
   sim: VirtualCluster,
   manager: VirtualManager,
   id: string,
-  query: Partial<LogPlace> & { waitMs?: number; consistency?: 'stale' } = {},
+  query: Partial<LogOffset> & { waitMs?: number; consistency?: 'stale' } = {},
 ): Promise<LogPage> => sim.wait(sim.call(manager, 'getLog', { params: { id }, query }));
 const program = { run: { type: 'exec' as const, argv: ['make'] } };
 const ended = (taskId: string, epoch: number, state: string, result: object): unknown => ({
@@ -135,7 +135,7 @@ t.test(
     const { leader } = sim;
     const worker = new FakeWorker();
     worker.connect(leader);
-    const { session, begin } = await started(sim, 'a', { attemptsMax: 3, backoffMs: 0 });
+    const { session, begin } = await started(sim, 'a', { maxAttempts: 3, backoffMs: 0 });
     const first = await begin();
     worker.written.set(first, 'first');
     worker.ended.add(first);
@@ -169,8 +169,8 @@ t.test(
     const result = {
       exitCode: 0,
       output: 'out err',
-      outputTurns: [4, 3],
-      outputFrom: 100,
+      outputSegments: [4, 3],
+      outputOffset: 100,
       outputTruncated: true,
     };
     await sim.wait(sim.report(leader, 'n1', session, [ended('a', third, 'succeeded', result)]));
@@ -179,19 +179,19 @@ t.test(
       epoch: third,
       from: 100,
       output: 'out err',
-      outputTurns: [4, 3],
+      outputSegments: [4, 3],
       next: null,
     });
     t.match(await log(sim, leader, 'a', { epoch: third, from: 102 }), {
       from: 102,
       output: 't err',
-      outputTurns: [2, 3],
+      outputSegments: [2, 3],
       next: null,
     });
     t.match(await log(sim, leader, 'a', { from: -3 }), {
       from: 104,
       output: 'err',
-      outputTurns: [0, 3],
+      outputSegments: [0, 3],
       next: null,
     });
     t.match(await log(sim, leader, 'a', { from: -1000 }), {
@@ -233,7 +233,7 @@ t.test(
   'a manager that does not know the latest attempt yet does not report the log as complete',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
-    const { session, begin } = await started(sim, 'a', { attemptsMax: 1 });
+    const { session, begin } = await started(sim, 'a', { maxAttempts: 1 });
     const first = await begin();
     await sim.wait(
       sim.report(sim.leader, 'n1', session, [
@@ -260,7 +260,7 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
     const { leader } = sim;
-    const { session, begin } = await started(sim, 'a', { attemptsMax: 1 });
+    const { session, begin } = await started(sim, 'a', { maxAttempts: 1 });
     const epoch = await begin();
     const missing = 'node n1 does not answer: the output of attempt 1 is not available now';
     t.match(

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import t, { type Test } from 'tap';
 import { createHttpCall } from '../../../src/client/http-call.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
-import type { Authority } from '../../../src/model/access.js';
+import type { CertificateAuthority } from '../../../src/model/access.js';
 import { silentLogger } from '../../../src/logger.js';
 import { certify } from '../../../src/manager/keys/certificates.js';
 import { Keyring, readKeyring } from '../../../src/manager/keys/keyring.js';
@@ -37,7 +37,7 @@ const {
   managers,
 } = await startTlsCluster(t);
 
-const newestCa = (): Authority => m1.replica.state.access.authorities.at(-1) as Authority;
+const newestCa = (): CertificateAuthority => m1.replica.state.access.cas.at(-1) as CertificateAuthority;
 const newKey = (): string =>
   generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey.export({
     type: 'pkcs8',
@@ -125,8 +125,8 @@ async function requesterOf({ certificate }: Keys): Promise<string | null> {
   const { serialNumber } = new X509Certificate(certificate);
   let requester: string | null = null;
   await until(async () => {
-    for await (const { id, by } of admin.changes({ verb: 'issueCertificate' }))
-      if (id.endsWith(serialNumber)) requester = by;
+    for await (const { id, actor } of admin.changes({ action: 'issueCertificate' }))
+      if (id.endsWith(serialNumber)) requester = actor;
     return requester !== null;
   }, 'an audit entry');
   return requester;
@@ -178,7 +178,7 @@ t.test('workers outlive their expired token, and are revoked by node or by token
   const { id, token } = await admin.makeToken({
     name: 'brief',
     role: 'worker',
-    endsAtMs: Date.now() + DAY_MS,
+    expiresAt: Date.now() + DAY_MS,
     labels: { zone: 'dmz' },
   });
   for (const name of ['a', 'b']) await (await startWorker(t, name, token, name)).close();
@@ -201,7 +201,7 @@ t.test('workers outlive their expired token, and are revoked by node or by token
       await results(call, 'certify', request('worker', name, keys.key)),
       'certificateRevoked',
     );
-    t.equal(await results(call, 'beatNodes', { beats: [] }), 'certificateRevoked');
+    t.equal(await results(call, 'beatNodes', { heartbeats: [] }), 'certificateRevoked');
   }
 });
 
@@ -256,8 +256,8 @@ t.test(
     t.equal(await results(withKeys(workerKeys('dead')), 'registerNode', registration), 'ok');
     t.equal((await startWorker(t, 'dead', token, 'successor')).nodeId, 'dead');
     const events: string[] = [];
-    for await (const { type, by } of admin.changes({ node: 'dead' }))
-      if (by === null) events.push(type);
+    for await (const { type, actor } of admin.changes({ node: 'dead' }))
+      if (actor === null) events.push(type);
     t.same(events, ['node.lost']);
   },
 );
@@ -307,7 +307,7 @@ t.test(
       logger: silentLogger,
       requestCertificate: () => Promise.reject(),
     };
-    const ring = new Keyring(options, { authorities: [newestCa()], own: null });
+    const ring = new Keyring(options, { cas: [newestCa()], own: null });
     t.teardown(() => ring.close());
     await ring.start();
     aheadMs = 0;
@@ -337,9 +337,9 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
     'new certificates',
   );
   t.same(await requesters(), ['manager 1', 'manager 2', 'manager 3']);
-  await admin.dropAuthorities();
+  await admin.pruneCas();
   await until(
-    () => names.every((name) => readKeyring(join(root, name))?.authorities.length === 1),
+    () => names.every((name) => readKeyring(join(root, name))?.cas.length === 1),
     'the old CA to be dropped',
   );
   t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'certificateForeign');

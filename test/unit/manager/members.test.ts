@@ -48,7 +48,7 @@ const entry = (id: number, more: Partial<ManagerEntry> = {}): ManagerEntry => ({
   ...more,
 });
 const book = (managers: ManagerEntry[], more: Partial<AddressBook> = {}): AddressBook => ({
-  era: ERA,
+  timeline: ERA,
   nextId: serverId(Math.max(...managers.map(({ id }) => id)) + 1),
   minVoters: 0,
   managers,

@@ -10,7 +10,7 @@ t.test(
     const { session } = await sim.wait(sim.register(leader, 'n1'));
     const at = async (id: string): Promise<number> => {
       await sim.wait(sim.submit(leader, { id }));
-      return (await sim.wait(sim.call(leader, 'getTask', { params: { id } }))).submittedAtMs;
+      return (await sim.wait(sim.call(leader, 'getTask', { params: { id } }))).submittedAt;
     };
     const startedAt = sim.scheduler.nowMs;
     const first = await at('a');
@@ -33,7 +33,7 @@ t.test(
     await sim.until(() => sim.leading !== null, 'a new leader');
     await sim.wait(sim.submit(sim.leader, { id: 'c' }));
     const later = (await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'c' } })))
-      .submittedAtMs;
+      .submittedAt;
     t.ok(later >= last && later < last + 5000, `it never runs backwards: ${later - last} ms later`);
   },
 );
@@ -152,13 +152,13 @@ t.test(
       await heartbeat(all.slice(0, 4));
     }
     t.same(lost(), [], '6 of 10 are silent for 8 s');
-    t.match((await sim.wait(sim.call(leader, 'getCluster', {}))).notices, [
+    t.match((await sim.wait(sim.call(leader, 'getCluster', {}))).warnings, [
       /6 of 10 nodes fell silent at once/,
     ]);
     await heartbeat(all.slice(0, 8));
     await sim.elapse(1000);
     t.same(lost(), ['n9', 'n10'], 'four returned, so the other two are lost as usual');
-    t.same((await sim.wait(sim.call(leader, 'getCluster', {}))).notices, []);
+    t.same((await sim.wait(sim.call(leader, 'getCluster', {}))).warnings, []);
 
     for (let at = 0; at < 13; at += 1) {
       await sim.elapse(1000);
@@ -327,7 +327,7 @@ t.test('while the brake holds, no node is forgotten', async (t) => {
     await heartbeat();
   }
   t.equal(leader.replica.state.nodes.get('old' as never)?.state, 'lost');
-  const braking = (): boolean => (leader.replica.leadership?.notices().length ?? 0) > 0;
+  const braking = (): boolean => (leader.replica.leadership?.warnings().length ?? 0) > 0;
   await sim.until(braking, 'the others fall silent', 7000);
   t.ok(has());
   // Meanwhile its retention expires, and the leader sweeps the nodes.
@@ -343,7 +343,7 @@ t.test(
     const overrides: string[] = [];
     const sim = await VirtualCluster.open({ over: (code) => overrides.push(code) });
     const { leader } = sim;
-    const register = (cluster?: { id: string; era: string }) =>
+    const register = (cluster?: { id: string; timeline: string }) =>
       sim.call(leader, 'registerNode', {
         body: {
           id: 'n1',
@@ -353,22 +353,22 @@ t.test(
           ...(cluster === undefined ? {} : { cluster }),
         },
       });
-    const { cluster } = (await sim.wait(register())) as { cluster: { id: string; era: string } };
-    t.same(cluster, { id: 'virtual', era: '2.test' });
+    const { cluster } = (await sim.wait(register())) as { cluster: { id: string; timeline: string } };
+    t.same(cluster, { id: 'virtual', timeline: '2.test' });
     t.equal(await sim.codeOf(register(cluster)), 'ok');
     t.equal(
-      await sim.codeOf(register({ id: 'virtual', era: '1.old' })),
+      await sim.codeOf(register({ id: 'virtual', timeline: '1.old' })),
       'ok',
       'the worker learns of the new era',
     );
-    t.equal(await sim.codeOf(register({ id: 'other', era: '2.test' })), 'wrongCluster');
+    t.equal(await sim.codeOf(register({ id: 'other', timeline: '2.test' })), 'wrongCluster');
     t.equal(
-      await sim.codeOf(register({ id: 'virtual', era: '2.apart' })),
+      await sim.codeOf(register({ id: 'virtual', timeline: '2.apart' })),
       'wrongCluster',
       'an era from a separate recovery is rejected',
     );
     t.same(overrides, []);
-    t.equal(await sim.codeOf(register({ id: 'virtual', era: '3.new' })), 'eraOver');
+    t.equal(await sim.codeOf(register({ id: 'virtual', timeline: '3.new' })), 'eraOver');
     t.same(overrides, ['eraOver']);
   },
 );

@@ -25,19 +25,19 @@ t.test(
   'finished tasks are counted per minute, whenever the overview is read, and recounted after a restart',
   async (t) => {
     const c = new Cluster();
-    c.atMs = 1000 * STEP_MS;
+    c.at = 1000 * STEP_MS;
     c.register('n', { capacity: { slots: 1000, cpuMillis: 0, memoryMiB: 0 } });
     const looking = new EndedCounts();
     let ended = 0;
     const end = (state: 'succeeded' | 'failed', count: number): void => {
       for (let at = 0; at < count; at++) {
         const id = `t${++ended}`;
-        c.submit(id, { attemptsMax: 1, resources: { slots: 1, cpuMillis: 0, memoryMiB: 0 } });
+        c.submit(id, { maxAttempts: 1, resources: { slots: 1, cpuMillis: 0, memoryMiB: 0 } });
         c.place();
         c.report(id, state);
       }
     };
-    const read = (counts: EndedCounts) => counts.read(c.state, c.leader.finished, c.atMs);
+    const read = (counts: EndedCounts) => counts.read(c.state, c.leader.finished, c.at);
     end('succeeded', 70);
     t.same(read(looking).succeeded.slice(-2), [0, 70]);
     c.wait(STEP_MS);
@@ -46,7 +46,7 @@ t.test(
     c.leader.take();
     c.leader.durable();
     for (const counts of [looking, new EndedCounts()]) {
-      const { fromMs, knownFromMs, succeeded, failed, cancelled } = read(counts);
+      const { startAt, completeSince, succeeded, failed, cancelled } = read(counts);
       t.same(
         [succeeded.slice(-3), failed.slice(-3)],
         [
@@ -54,14 +54,14 @@ t.test(
           [0, 0, 3],
         ],
       );
-      t.equal(fromMs, c.atMs - (STEPS - 1) * STEP_MS);
-      t.equal(knownFromMs, fromMs);
+      t.equal(startAt, c.at - (STEPS - 1) * STEP_MS);
+      t.equal(completeSince, startAt);
       t.equal(sum(cancelled), 0);
     }
     for (const aheadMs of [3_600_000, -3_600_000, 0]) {
-      c.apply({ type: 'setClock', offMs: 0, aheadMs });
+      c.apply({ type: 'setClock', downtimeMs: 0, aheadMs });
       t.same(
-        looking.read(c.state, c.leader.finished, c.atMs + aheadMs).succeeded.slice(-2),
+        looking.read(c.state, c.leader.finished, c.at + aheadMs).succeeded.slice(-2),
         [70, 5],
         'the counts follow a date correction',
       );
@@ -80,13 +80,13 @@ t.test('failures are grouped by error, ignoring the numbers and names in it', as
   const c = new Cluster();
   c.register('n');
   const fail = (id: string, run: object, result: object): void => {
-    c.submit(id, { run: run as never, attemptsMax: 1 });
+    c.submit(id, { run: run as never, maxAttempts: 1 });
     c.place();
     c.wait(1000).report(id, 'failed', result);
   };
   const thrown = (message: string) => ({
     error: 'long\nstack',
-    thrown: [{ name: 'TypeError', message, code: null }],
+    errors: [{ name: 'TypeError', message, code: null }],
   });
   fail('a', { type: 'handler', name: 'resize', input: null }, thrown('no image 17'));
   fail('b', { type: 'handler', name: 'resize', input: null }, thrown('no image 18'));
@@ -99,7 +99,7 @@ t.test('failures are grouped by error, ignoring the numbers and names in it', as
       cwd: null,
       stopSignal: null,
       mergeOutput: false,
-      finishMs: 0,
+      childTimeout: 0,
     },
     { ...NOTHING, exitCode: 23, output: 'x\ndisk 5 is full\n' },
   );
@@ -108,7 +108,7 @@ t.test('failures are grouped by error, ignoring the numbers and names in it', as
     { type: 'handler', name: 'fetch', input: null },
     {
       error: 'x',
-      thrown: [{ name: 'Error', message: 'connect 10.0.0.1:80', code: 'ECONNREFUSED' }],
+      errors: [{ name: 'Error', message: 'connect 10.0.0.1:80', code: 'ECONNREFUSED' }],
     },
   );
   const found = familiesOf(['b', 'c', 'a', 'd'].map((id) => taskView(c.task(id))));
@@ -123,24 +123,24 @@ t.test('failures are grouped by error, ignoring the numbers and names in it', as
     { what: 'rsync', error: 'exit code 23: disk … is full', count: 1, ids: ['c'] },
     { what: 'fetch', error: 'ECONNREFUSED: connect …' },
   ]);
-  t.equal((found[0]?.lastMs ?? 0) - (found[0]?.firstMs ?? 0), 1000);
+  t.equal((found[0]?.lastSeenAt ?? 0) - (found[0]?.firstSeenAt ?? 0), 1000);
 });
 
 t.test('problems that need attention are listed worst first', async (t) => {
   const none = Array.from({ length: STEPS }, () => 0);
   const well = {
-    atMs: 0,
+    at: 0,
     cluster: {
       nodes: { ready: 2 },
-      notices: [],
+      warnings: [],
       disk: { freeBytes: 5e9, sizeBytes: 1e10 },
     } as unknown as Overview['cluster'],
     managers: [{ name: 'm1', role: 'leader', silentMs: 0 }] as unknown as Overview['managers'],
-    nodes: { ids: ['a', 'b'], states: 'rr', tasks: [0, 0], filled: [0, 0] },
-    ended: {
+    nodes: { ids: ['a', 'b'], states: 'rr', tasks: [0, 0], utilization: [0, 0] },
+    finished: {
       stepMs: STEP_MS,
-      fromMs: 0,
-      knownFromMs: 0,
+      startAt: 0,
+      completeSince: 0,
       succeeded: none,
       failed: none,
       cancelled: none,
@@ -152,12 +152,12 @@ t.test('problems that need attention are listed worst first', async (t) => {
       ...well,
       cluster: {
         nodes: { ready: 1 },
-        notices: ['Manager m2 does not answer the leader.', 'Tasks of x are paused.'],
+        warnings: ['Manager m2 does not answer the leader.', 'Tasks of x are paused.'],
         disk: { freeBytes: 1e6, sizeBytes: 1e10 },
       } as never,
       managers: [{ name: 'm2', role: 'voter', silentMs: 4200 }] as never,
       nodes: { ...well.nodes, states: 'rl' },
-      ended: { ...well.ended, failed: [...none.slice(3), 2, 0, 1] },
+      finished: { ...well.finished, failed: [...none.slice(3), 2, 0, 1] },
     },
     {
       told: [
@@ -207,7 +207,7 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
   const { state, apply } = bareAt();
   apply(
     1,
-    register('n', { runs: { programs: false, handlers: ['work'] }, capacity: { slots: 1 } }),
+    register('n', { capabilities: { programs: false, handlers: ['work'] }, capacity: { slots: 1 } }),
   );
   apply(
     1,

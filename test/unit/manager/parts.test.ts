@@ -6,8 +6,8 @@ import { LazyHandlerRun } from '../../../src/cluster/queries/views.js';
 import { lineText } from '../../../src/manager/leadership/assignment-update.js';
 import type {
   Assignment,
-  AssignmentLine,
-  StopOrder,
+  AssignmentUpdate,
+  StopRequest,
 } from '../../../src/protocol/worker-schemas.js';
 import { logIndex, term } from '../../../raft/ids.js';
 import { newState } from '../../../src/cluster/state/state.js';
@@ -47,8 +47,8 @@ t.test(
         spec: {
           id,
           run: { type: 'handler', name: 'x', inputText: 'null' },
-          timeoutMs: 0,
-          graceMs: 0,
+          timeout: 0,
+          stopTimeout: 0,
         },
         idHash: idHash(id as never),
         epoch,
@@ -90,7 +90,7 @@ t.test(
     const inputText = JSON.stringify('x'.repeat(1_500_000));
     const assign = (epoch: number, taskState: string, cancelRequested = false): void => {
       const id = `t${epoch}`;
-      const spec = { id, run: { type: 'handler', name: 'x', inputText }, timeoutMs: 0, graceMs: 0 };
+      const spec = { id, run: { type: 'handler', name: 'x', inputText }, timeout: 0, stopTimeout: 0 };
       const task = {
         spec,
         idHash: idHash(id as never),
@@ -113,7 +113,7 @@ t.test(
       stop: [{ taskId: 't6', epoch: 6, reason: 'cancelled' }],
       later: [4, 5, 6],
     });
-    const second = (await next()) as AssignmentLine & { type: 'change' };
+    const second = (await next()) as AssignmentUpdate & { type: 'change' };
     t.same(
       second.start.map(({ epoch }) => epoch),
       [4, 6],
@@ -125,7 +125,7 @@ t.test(
     }
     watches.flush(0);
     t.match(await next(), { type: 'change', start: [{ epoch: 7 }, { epoch: 8 }, { epoch: 9 }] });
-    const last = (await next()) as AssignmentLine & { type: 'change' };
+    const last = (await next()) as AssignmentUpdate & { type: 'change' };
     t.same(
       last.start.map(({ epoch }) => epoch),
       [10, 11],
@@ -242,7 +242,7 @@ t.test(
     t.equal(time.nowMs(), 50_010, 'it follows the monotonic clock, in whole milliseconds');
     clock.set(900);
     t.equal(time.nowMs(), 50_010, 'it never runs backwards');
-    const none = { fromMs: 0, offMs: 0, aheadMs: 0 };
+    const none = { startAt: 0, downtimeMs: 0, aheadMs: 0 };
     for (const byMs of [-1500, 0, 1500]) {
       clock.set(0);
       const inherited = new ClusterClock(clock, 60_000, 70_000);
@@ -261,18 +261,18 @@ t.test(
     const other = new ClusterClock(clock, 60_000, 70_000);
     t.same(
       other.follow(10_000, none),
-      { type: 'setClock', offMs: 0, aheadMs: -60_000 },
+      { type: 'setClock', downtimeMs: 0, aheadMs: -60_000 },
       'the date changes, and cluster time continues',
     );
     t.equal(other.follow(10_000, { ...none, aheadMs: -60_000 }), null);
     t.equal(other.nowMs(), 70_000);
     const woken = new ClusterClock(clock, 60_000, null);
     t.equal(woken.nowMs(), 60_000, 'the downtime is not known yet');
-    t.same(woken.follow(99_000, none), { type: 'setClock', offMs: 39_000, aheadMs: 0 });
+    t.same(woken.follow(99_000, none), { type: 'setClock', downtimeMs: 39_000, aheadMs: 0 });
     t.equal(woken.nowMs(), 99_000);
     t.same(
       new ClusterClock(clock, 60_000, null).follow(10_000, none),
-      { type: 'setClock', offMs: 0, aheadMs: -50_000 },
+      { type: 'setClock', downtimeMs: 0, aheadMs: -50_000 },
       'time never runs backwards',
     );
 
@@ -372,10 +372,10 @@ t.test('an assignment line built from parts equals the JSON of the whole', async
     epoch: 7,
     attempt: 2,
     run: what,
-    timeoutMs: 0,
-    graceMs: 5000,
-    attemptsMax: 3,
-    keepLog: 0,
+    timeout: 0,
+    stopTimeout: 5000,
+    maxAttempts: 3,
+    logRetention: 0,
   });
   const exec = { type: 'exec', argv: ['true', '"\n'], env: { A: '1' }, cwd: null } as const;
   const some = [
@@ -383,7 +383,7 @@ t.test('an assignment line built from parts equals the JSON of the whole', async
     assignment('b', exec),
     assignment('c', run(null)),
   ];
-  const stop: StopOrder[] = [{ taskId: 'x', epoch: 3, reason: 'cancelled' }];
+  const stop: StopRequest[] = [{ taskId: 'x', epoch: 3, reason: 'cancelled' }];
   for (const line of [
     { type: 'set', term: 3, revision: 9, assignments: some, stop },
     { type: 'set', term: 3, revision: 9, assignments: [], stop: [] },
@@ -392,7 +392,7 @@ t.test('an assignment line built from parts equals the JSON of the whole', async
     { type: 'change', term: 3, revision: 10, start: some, stop },
     { type: 'beat', term: 3, revision: 11 },
     { type: 'end', reason: 'leadershipMoved', leader: null },
-  ] satisfies AssignmentLine[]) {
+  ] satisfies AssignmentUpdate[]) {
     const text = lineText(line);
     t.same(JSON.parse(text), JSON.parse(JSON.stringify(line)));
     t.notOk(text.includes('\n'), 'one line');

@@ -525,13 +525,13 @@ t.test(
     t.match(
       await sendRequest({
         serverId: 3,
-        book: { index: 1, text: bookWith({ era: { number: 1, word: 'old' } }) },
+        book: { index: 1, text: bookWith({ timeline: { number: 1, word: 'old' } }) },
       }),
       { code: 'eraOver' },
     );
     t.same(overrides, []);
     t.match(
-      await sendRequest({ book: { index: 1, text: bookWith({ era: { number: 3, word: 'new' } }) } }),
+      await sendRequest({ book: { index: 1, text: bookWith({ timeline: { number: 3, word: 'new' } }) } }),
       { code: 'eraConflict' },
     );
     t.same(overrides, ['eraOver'], 'this manager has to stop');

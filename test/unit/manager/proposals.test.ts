@@ -1,7 +1,7 @@
 /** Queued proposals and reads: batching, limits, and their outcomes when leadership is lost. */
 import t from 'tap';
 import { logIndex, term } from '../../../raft/ids.js';
-import type { Block, Command, Outcome } from '../../../src/model/command.js';
+import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import { revision } from '../../../src/model/ids.js';
 import { type AppendResult, Proposals } from '../../../src/manager/replica/proposals.js';
 import { Reads } from '../../../src/manager/replica/reads.js';
@@ -10,8 +10,8 @@ import { track, tick } from './promises.js';
 const submit = (id: string): Command => ({ type: 'cancel', taskId: id as never, reason: '' });
 const ok = (index: number): Outcome => ({ code: 'ok', revision: revision(index) });
 /** A fake log in which the n-th block gets index n. */
-function log(responses: AppendResult[] = []): { blocks: Block[]; pack: (proposals: Proposals) => boolean } {
-  const batches: Block[] = [];
+function log(responses: AppendResult[] = []): { blocks: CommandBatch[]; pack: (proposals: Proposals) => boolean } {
+  const batches: CommandBatch[] = [];
   return {
     blocks: batches,
     pack: (proposals) =>
@@ -107,7 +107,7 @@ t.test(
           const ids = Array.from({ length: count }, () => `${++number}`);
           return { ids, seen: track(proposals.add(ids.map(submit), 1, 'client', at * 10)) };
         });
-        const batches: Block[] = [];
+        const batches: CommandBatch[] = [];
         const responses: AppendResult[] = busy ? ['busy'] : [];
         const pack = (): boolean =>
           proposals.pack(

@@ -33,7 +33,7 @@ t.test('recover begins a new era, in which the survivor is the only voter', asyn
   t.match(recovery.survivor, {
     clusterId: 'c',
     name: 'm2',
-    era: '2.test',
+    timeline: '2.test',
     lastIndex: 0,
     tasks: 0,
     others: [{ name: 'm1' }, { name: 'm3' }],
@@ -47,7 +47,7 @@ t.test('recover begins a new era, in which the survivor is the only voter', asyn
   t.same(configuration?.voters, [2]);
   t.match(configuration, { learners: [], outgoing: null, next: null });
   const book = parseAddressBook({ book: configuration?.book ?? '' });
-  t.match(book, { era: { number: 3 }, nextId: 4, managers: [{ id: 2, name: 'm2' }] });
+  t.match(book, { timeline: { number: 3 }, nextId: 4, managers: [{ id: 2, name: 'm2' }] });
   t.equal(book.managers.length, 1, 'the old disks are removed');
-  t.equal(era, `3.${book.era.word}`);
+  t.equal(era, `3.${book.timeline.word}`);
 });

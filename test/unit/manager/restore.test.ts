@@ -124,7 +124,7 @@ t.test(
     await until(
       () =>
         old.replica.state.access.recoveryKey !== null &&
-        old.replica.state.access.authorities.length === 1,
+        old.replica.state.access.cas.length === 1,
       'what init made is in the state',
     );
 
@@ -154,7 +154,7 @@ t.test(
     await client.submit({ id: 'done', run });
     await client.waitFor('done');
     for (const id of ['running', 'waiting'])
-      await client.submit({ id, run, attemptsMax: 3, backoffMs: 0 });
+      await client.submit({ id, run, maxAttempts: 3, backoffMs: 0 });
     await until(() => started.includes('running'), 'a task runs');
 
     const backup = await createTestBackup(fixture);
@@ -173,22 +173,22 @@ t.test(
       code: 'recoveryKeyWrong',
     });
     const cas = decryptCas(backup.head, recoveryKey);
-    t.same(cas, readKeyring(join(folder, 'first'))?.authorities);
+    t.same(cas, readKeyring(join(folder, 'first'))?.cas);
     const data = join(folder, 'second');
-    const { era } = await restore(backup, {
+    const { timeline } = await restore(backup, {
       directory: data,
       name: 'm1',
-      takeOver: { authorities: cas },
+      takeOver: { cas },
       ...AT,
     });
     await t.rejects(
-      restore(backup, { directory: data, name: 'm1', takeOver: { authorities: cas }, ...AT }),
+      restore(backup, { directory: data, name: 'm1', takeOver: { cas }, ...AT }),
       { code: 'invalidConfig' },
       'the directory is not empty any more',
     );
 
     const next = await fixture.start(data);
-    t.equal(`${next.replica.members.book.era.number}.${next.replica.members.book.era.word}`, era);
+    t.equal(`${next.replica.members.book.timeline.number}.${next.replica.members.book.timeline.word}`, timeline);
     await until(
       () => next.replica.state.nodes.get('n1' as never)?.state === 'ready',
       'the worker is back, with the certificate that it has',
@@ -225,7 +225,7 @@ t.test(
     const fixture = await open(t);
     const { folder } = fixture;
     const old = await fixture.start(join(folder, 'first'));
-    await until(() => old.replica.state.access.authorities.length === 1, 'the authority');
+    await until(() => old.replica.state.access.cas.length === 1, 'the authority');
     await fixture.client.submit({ id: 'a', run: { type: 'handler', name: 'x' } });
     const backup = await createTestBackup(fixture);
     await old.stop();
@@ -239,7 +239,7 @@ t.test(
         }
       },
     };
-    const how = { directory: data, name: 'm1', takeOver: { authorities: null }, ...AT };
+    const how = { directory: data, name: 'm1', takeOver: { cas: null }, ...AT };
     const other = { ...backup, head: { ...backup.head, recordVersion: 1 } };
     await t.rejects(restore(other, how), { code: 'backupFormat' });
     await t.rejects(
@@ -253,10 +253,10 @@ t.test(
     await restore(backup, how);
     t.notOk((await readdir(data)).includes('creating') || existsSync(join(data, 'filling')));
     const next = await fixture.start(data);
-    await until(() => next.replica.state.access.authorities.length === 1, 'the new authority');
+    await until(() => next.replica.state.access.cas.length === 1, 'the new authority');
     t.not(
-      next.replica.state.access.authorities[0]?.certificate,
-      readKeyring(join(folder, 'first'))?.authorities[0]?.certificate,
+      next.replica.state.access.cas[0]?.certificate,
+      readKeyring(join(folder, 'first'))?.cas[0]?.certificate,
     );
     t.ok(next.replica.state.tasks.has('a' as never));
   },

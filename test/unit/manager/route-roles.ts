@@ -64,7 +64,7 @@ export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
   recordCertificate: ['manager', 'admin'],
   certify: ['worker', 'manager', 'admin'],
   changeAuthority: ['admin'],
-  dropAuthorities: ['admin'],
+  pruneCas: ['admin'],
   listTokens: ['admin'],
   makeToken: ['admin'],
   revokeToken: ['admin'],

@@ -35,29 +35,29 @@ t.test(
     const due = at - 30_000;
     const occurrences = (
       trigger: typeof minutely | typeof hourly,
-      missed: 'one' | 'all',
-      dueAtMs: number,
-    ) => duesOf({ timetable: trigger, missed, dueAtMs }, at);
-    t.same(occurrences(minutely, 'one', due), { runs: [due], leftOut: 0, nextMs: due + MINUTE });
-    t.same(occurrences(minutely, 'one', due - 5 * MINUTE), {
+      catchUp: 'latest' | 'all',
+      dueAt: number,
+    ) => duesOf({ trigger, catchUp, dueAt }, at);
+    t.same(occurrences(minutely, 'latest', due), { runs: [due], missedRuns: 0, nextDueAt: due + MINUTE });
+    t.same(occurrences(minutely, 'latest', due - 5 * MINUTE), {
       runs: [due],
-      leftOut: 0,
-      nextMs: due + MINUTE,
+      missedRuns: 0,
+      nextDueAt: due + MINUTE,
     });
-    t.same(occurrences(minutely, 'one', due - 500 * HOUR), {
+    t.same(occurrences(minutely, 'latest', due - 500 * HOUR), {
       runs: [due],
-      leftOut: 0,
-      nextMs: due + MINUTE,
+      missedRuns: 0,
+      nextDueAt: due + MINUTE,
     });
-    t.same(occurrences(hourly, 'one', at - 30 * MINUTE), {
+    t.same(occurrences(hourly, 'latest', at - 30 * MINUTE), {
       runs: [at - 30 * MINUTE],
-      leftOut: 0,
-      nextMs: at + 30 * MINUTE,
+      missedRuns: 0,
+      nextDueAt: at + 30 * MINUTE,
     });
-    t.same(occurrences(hourly, 'one', at - 90 * MINUTE), {
+    t.same(occurrences(hourly, 'latest', at - 90 * MINUTE), {
       runs: [at - 30 * MINUTE],
-      leftOut: 0,
-      nextMs: at + 30 * MINUTE,
+      missedRuns: 0,
+      nextDueAt: at + 30 * MINUTE,
     });
     t.equal(
       nextDue(hourly, at, due + 2 * HOUR),
@@ -66,26 +66,26 @@ t.test(
     );
     const daily = { type: 'cron', pattern: '0 3 * * *', timeZone: 'UTC' } as const;
     t.same(
-      duesOf({ timetable: daily, missed: 'one', dueAtMs: due - 9 * HOUR }, at),
-      { runs: [], leftOut: 0, nextMs: due + 15 * HOUR },
+      duesOf({ trigger: daily, catchUp: 'latest', dueAt: due - 9 * HOUR }, at),
+      { runs: [], missedRuns: 0, nextDueAt: due + 15 * HOUR },
       'more than an hour ago',
     );
-    t.same(duesOf({ timetable: daily, missed: 'all', dueAtMs: due - 33 * HOUR }, at), {
+    t.same(duesOf({ trigger: daily, catchUp: 'all', dueAt: due - 33 * HOUR }, at), {
       runs: [due - 33 * HOUR, due - 9 * HOUR],
-      leftOut: 0,
-      nextMs: due + 15 * HOUR,
+      missedRuns: 0,
+      nextDueAt: due + 15 * HOUR,
     });
     const many = occurrences(minutely, 'all', due - 149 * MINUTE);
     t.same(
-      [many.runs.length, many.runs[0], many.leftOut, many.nextMs],
+      [many.runs.length, many.runs[0], many.missedRuns, many.nextDueAt],
       [100, due - 149 * MINUTE, 50, due + MINUTE],
       'the oldest run first, and the rest are counted',
     );
     const intervals = occurrences(hourly, 'all', at - 1000 * HOUR);
-    t.same([intervals.runs.length, intervals.leftOut, intervals.nextMs], [100, 901, at + HOUR]);
+    t.same([intervals.runs.length, intervals.missedRuns, intervals.nextDueAt], [100, 901, at + HOUR]);
     t.same(
-      duesOf({ timetable: { type: 'once', atMs: 5 }, missed: 'one', dueAtMs: 5 }, at),
-      { runs: [5], leftOut: 0, nextMs: null },
+      duesOf({ trigger: { type: 'once', at: 5 }, catchUp: 'latest', dueAt: 5 }, at),
+      { runs: [5], missedRuns: 0, nextDueAt: null },
       'a one-off run is never too late',
     );
   },
@@ -248,21 +248,21 @@ t.test('the calendar counts the due times in each hour', async (t) => {
       expected[Math.floor((next - from) / HOUR)] =
         (expected[Math.floor((next - from) / HOUR)] as number) + 1;
     t.same(
-      duesByHour({ timetable: trigger, dueAtMs: nextDue(trigger, from - 1, 0) }, from, HOURS),
+      duesByHour({ trigger, dueAt: nextDue(trigger, from - 1, 0) }, from, HOURS),
       expected,
       pattern,
     );
   }
   const every = { type: 'every', everyMs: 25 * MINUTE } as const;
-  t.same(duesByHour({ timetable: every, dueAtMs: from + 10 * MINUTE }, from, 4), [2, 3, 2, 3]);
+  t.same(duesByHour({ trigger: every, dueAt: from + 10 * MINUTE }, from, 4), [2, 3, 2, 3]);
   t.same(
-    duesByHour({ timetable: every, dueAtMs: from - 15 * MINUTE }, from, 4),
+    duesByHour({ trigger: every, dueAt: from - 15 * MINUTE }, from, 4),
     [2, 3, 2, 3],
     'starting from a due time in the past',
   );
   t.same(
-    duesByHour({ timetable: { type: 'once', atMs: from + HOUR }, dueAtMs: from + HOUR }, from, 3),
+    duesByHour({ trigger: { type: 'once', at: from + HOUR }, dueAt: from + HOUR }, from, 3),
     [0, 1, 0],
   );
-  t.same(duesByHour({ timetable: every, dueAtMs: null }, from, 2), [0, 0]);
+  t.same(duesByHour({ trigger: every, dueAt: null }, from, 2), [0, 0]);
 });

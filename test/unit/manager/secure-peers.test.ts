@@ -3,7 +3,7 @@ import { generateKeyPairSync } from 'node:crypto';
 import t, { type Test } from 'tap';
 import { logIndex, serverId, term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
-import type { Authority } from '../../../src/model/access.js';
+import type { CertificateAuthority } from '../../../src/model/access.js';
 import { certify, makeAuthority } from '../../../src/manager/keys/certificates.js';
 import { createTcpTransport, type TcpTransport } from '../../../src/manager/peers/peers.js';
 import type { PeerKeys } from '../../../src/manager/peers/tls.js';
@@ -25,14 +25,14 @@ const pair = generateKeyPairSync('ec', {
 
 function getKeys(
   id: number,
-  { by = ca, atMs = Date.now() }: { readonly by?: Authority; readonly atMs?: number } = {},
+  { by = ca, at = Date.now() }: { readonly by?: CertificateAuthority; readonly at?: number } = {},
 ): PeerKeys {
   const holder = { clusterId: 'c', kind: 'manager', name: String(id), token: '' } as const;
   const cert = certify(systemRandom, by, {
     holder,
     publicKey: pair.publicKey,
     hosts: [],
-    nowMs: atMs,
+    nowMs: at,
   });
   return { tls: { ca: [by.certificate], cert, key: pair.privateKey }, onChange: () => {} };
 }
@@ -125,10 +125,10 @@ for (const [what, keys, code] of [
   ],
   [
     'one that is over its time',
-    getKeys(2, { atMs: Date.now() - 400 * DAY_MS }),
+    getKeys(2, { at: Date.now() - 400 * DAY_MS }),
     /certificateTime.*valid from .* to .* here it is/,
   ],
-  ['one that does not begin yet', getKeys(2, { atMs: Date.now() + 10 * DAY_MS }), /certificateTime/],
+  ['one that does not begin yet', getKeys(2, { at: Date.now() + 10 * DAY_MS }), /certificateTime/],
   ['no TLS at all', null, /noTls/],
 ] as const)
   t.test(`${what}: refused, and the log says so`, async (t) => {

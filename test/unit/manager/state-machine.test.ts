@@ -17,7 +17,7 @@ const tick = (index: number): Entry => ({
   index: index as LogIndex,
   term: 1 as Term,
   kind: 'command',
-  data: encodeBlock({ atMs: 1000 + index, commands: [{ type: 'tick' }] }),
+  data: encodeBlock({ at: 1000 + index, commands: [{ type: 'tick' }] }),
 });
 
 t.test('the old state is not written during or after the installation of a snapshot', async (t) => {

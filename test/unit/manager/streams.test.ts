@@ -8,7 +8,7 @@ import type { CallContext } from '../../../src/manager/api/api.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
-import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
 import { until } from './process-helpers.js';
 import { type HttpResponse, sendRequest, heartbeat, isProblem, pushed, serve, TASK, taken } from './http-helpers.js';
 
@@ -219,7 +219,7 @@ t.test(
 
     const call = createHttpCall();
     const open = async (): Promise<{
-      lines: AsyncIterator<AssignmentLine>;
+      lines: AsyncIterator<AssignmentUpdate>;
       leave: AbortController;
     }> => {
       const leave = new AbortController();
@@ -263,7 +263,7 @@ t.test('a stalled watcher causes back pressure instead of buffering', async (t) 
   let produced = 0;
   const { server, port } = await serve({
     watchAssignments: async () =>
-      (async function* endless(): AsyncGenerator<AssignmentLine> {
+      (async function* endless(): AsyncGenerator<AssignmentUpdate> {
         for (;;) {
           produced += 1;
           yield {

@@ -129,13 +129,13 @@ t.test('result fields that a report omits default to null, empty or false', asyn
         signal: null,
         output: '',
         outputTruncated: false,
-        outputFrom: 0,
-        outputTurns: [],
+        outputOffset: 0,
+        outputSegments: [],
         outputBase64: null,
         value: null,
         error: null,
-        thrown: [],
-        final: false,
+        errors: [],
+        nonRetryable: false,
         ...whole,
       },
       id,
@@ -448,7 +448,7 @@ t.test('a cluster that is being bootstrapped accepts no work until it has three 
   t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'notFounded');
   t.equal(await sim.codeOf(sim.register(sim.leader, 'n1')), 'notFounded');
   t.equal(sim.leader.replica.state.tasks.size, 0);
-  t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).notices, [
+  t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings, [
     /being founded.*before 3 managers vote/,
   ]);
   reported(2, 0);
@@ -498,8 +498,8 @@ t.test(
       ],
       [{ ...handler, constraints: [{ label: 'zone', operator: 'notExists' }] }, null],
       [
-        { ...handler, notBefore: 1_790_000_000 },
-        /notBefore is 1790000000: give milliseconds since 1970 \(seconds are too few\)/,
+        { ...handler, runAt: 1_790_000_000 },
+        /runAt is 1790000000: give milliseconds since 1970 \(seconds are too few\)/,
       ],
       ...[
         '2026-12-24T18:00:00',
@@ -509,26 +509,26 @@ t.test(
         '2026-02-30T00:00:00Z',
         '2026-12-24T25:00:00Z',
         '1969-12-24T18:00:00Z',
-      ].map((notBefore): [object, RegExp] => [
-        { ...handler, notBefore },
-        /notBefore is .* or a time with its offset/,
+      ].map((runAt): [object, RegExp] => [
+        { ...handler, runAt },
+        /runAt is .* or a time with its offset/,
       ]),
       [{ ...handler, delay: '90' }, /delay is "90": give milliseconds, or a text like 90s/],
       [{ ...handler, delay: `${'9'.repeat(60)}d` }, /delay is "9+d": .* 36500d at most/],
       [{ ...handler, delay: '1h30m' }, null],
       [
-        { ...handler, unique: { key: 'k', for: 'soon' } },
-        /unique\.for is "soon": give milliseconds/,
+        { ...handler, unique: { key: 'k', ttl: 'soon' } },
+        /unique\.ttl is "soon": give milliseconds/,
       ],
-      [{ ...handler, startBefore: 'soon' }, /startBefore is "soon": give/],
-      [{ ...handler, endBefore: 1 }, /endBefore is 1: give/],
+      [{ ...handler, startDeadline: 'soon' }, /startDeadline is "soon": give/],
+      [{ ...handler, deadline: 1 }, /deadline is 1: give/],
       [
-        { ...handler, notBefore: 1_790_000_000_000, startBefore: 1_790_000_000_000 },
-        /startBefore is not after notBefore/,
+        { ...handler, runAt: 1_790_000_000_000, startDeadline: 1_790_000_000_000 },
+        /startDeadline is not after runAt/,
       ],
       [
-        { ...handler, notBefore: '2096-12-24T18:00:00Z', endBefore: '2096-12-24T18:00:00+01:00' },
-        /endBefore is not after notBefore/,
+        { ...handler, runAt: '2096-12-24T18:00:00Z', deadline: '2096-12-24T18:00:00+01:00' },
+        /deadline is not after runAt/,
       ],
       ...[
         0,
@@ -536,7 +536,7 @@ t.test(
         '2026-12-24T18:00:00+01:00',
         '2024-02-29T23:59Z',
         '2026-12-24T18:00:00.5-03:30',
-      ].map((notBefore): [object, null] => [{ ...handler, notBefore }, null]),
+      ].map((runAt): [object, null] => [{ ...handler, runAt }, null]),
     ];
     const body = cases.map(([request], at) => ({ id: `t${at}`, ...request }));
     const response = await sim.wait(sim.call(sim.leader, 'submitTasks', { body: body as never }));
@@ -637,9 +637,9 @@ t.test(
     await sim.wait(
       sim.submit(sim.leader, {
         id: 'a',
-        timeoutMs: 2000,
-        graceMs: 1000,
-        attemptsMax: 2,
+        timeout: 2000,
+        stopTimeout: 1000,
+        maxAttempts: 2,
         backoffMs: 3000,
       }),
     );

@@ -12,7 +12,7 @@ import { createHttpCall } from '../../../src/client/http-call.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
 import { type Clock, systemClock } from '../../../src/clock.js';
-import type { Authority } from '../../../src/model/access.js';
+import type { CertificateAuthority } from '../../../src/model/access.js';
 import { nodeId } from '../../../src/model/ids.js';
 import { silentLogger } from '../../../src/logger.js';
 import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.js';
@@ -48,7 +48,7 @@ const pair = generateKeyPairSync('ec', {
 
 interface Fixture {
   readonly manager: RunningManager;
-  readonly authority: Authority;
+  readonly authority: CertificateAuthority;
   readonly clusterId: string;
   /** Returns `code: detail` for a rejection, or 'in' if the caller is admitted. */
   ask<Name extends RouteName>(how: Calls, name: Name, input: CallInput<Name>): Promise<string>;
@@ -56,7 +56,7 @@ interface Fixture {
   /** Presents a certificate from this cluster's CA, unless another is given. */
   certified(
     holder: Partial<CertifiedAs>,
-    more?: { readonly by?: Authority; readonly atMs?: number },
+    more?: { readonly actor?: CertificateAuthority; readonly at?: number },
   ): Calls;
   make(
     role: 'worker' | 'manager' | 'admin',
@@ -97,10 +97,10 @@ async function open(
   await until(
     () =>
       manager.replica.state.access.tokens.size === 1 &&
-      manager.replica.state.access.authorities.length === 1,
+      manager.replica.state.access.cas.length === 1,
     'the first token and the authority',
   );
-  const ca = readKeyring(directory)?.authorities.at(-1) as Authority;
+  const ca = readKeyring(directory)?.cas.at(-1) as CertificateAuthority;
   const closed = (call: Calls): Calls => {
     t.teardown(() => call.close());
     return call;
@@ -122,7 +122,7 @@ async function open(
         ? (result as Unreachable).reason
         : `${rejection.code}: ${rejection.detail}`;
     },
-    certified(holder, { by = ca, atMs = Date.now() } = {}) {
+    certified(holder, { actor = ca, at = Date.now() } = {}) {
       const [first = ''] = manager.replica.state.access.tokens.keys();
       const whole = {
         clusterId,
@@ -132,12 +132,12 @@ async function open(
         ...holder,
       } as const;
       const cert =
-        certify(systemRandom, by, {
+        certify(systemRandom, actor, {
           holder: whole,
           publicKey: pair.publicKey,
           hosts: [],
-          nowMs: atMs,
-        }) + (by.crossed ?? '');
+          nowMs: at,
+        }) + (actor.crossSigned ?? '');
       const tls = {
         ca: [ca.certificate],
         cert,
@@ -179,7 +179,7 @@ const registration = (id: string): CallInput<'registerNode'> => ({
     capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
     incarnation: `${id}.1`,
     held: [],
-    runs: { programs: true, handlers: [] },
+    capabilities: { programs: true, handlers: [] },
   },
 });
 const forNode = (name: string, kind: 'worker' | 'manager' = 'worker'): CallInput<'certify'> => ({
@@ -241,7 +241,7 @@ t.test('certificates of another CA or cluster are rejected', async (t) => {
   const { ask: sendRequest, certified, clusterId } = await open(t);
   const stranger = makeAuthority(systemRandom, clusterId, Date.now(), null);
   t.match(
-    await sendRequest(certified({}, { by: stranger }), 'registerNode', registration('n1')),
+    await sendRequest(certified({}, { actor: stranger }), 'registerNode', registration('n1')),
     /^certificateForeign: .*authority/,
   );
   t.match(
@@ -250,7 +250,7 @@ t.test('certificates of another CA or cluster are rejected', async (t) => {
   );
   t.match(
     await sendRequest(
-      certified({ kind: 'manager', name: '1' }, { by: stranger }),
+      certified({ kind: 'manager', name: '1' }, { actor: stranger }),
       'certify',
       forNode('1', 'manager'),
     ),
@@ -263,7 +263,7 @@ t.test(
   async (t) => {
     const { ask: sendRequest, certified, make, withToken, manager } = await open(t);
     const { id, token } = await make('worker');
-    const old = () => certified({ token: id }, { atMs: Date.now() - 400 * DAY_MS });
+    const old = () => certified({ token: id }, { at: Date.now() - 400 * DAY_MS });
     const year = new Date().getUTCFullYear();
     t.match(
       await sendRequest(old(), 'registerNode', registration('n1')),
@@ -273,7 +273,7 @@ t.test(
     t.match(await sendRequest(old(), 'certify', forNode('n2')), /^certificateForeign/);
     t.match(
       await sendRequest(
-        certified({}, { atMs: Date.now() + 10 * DAY_MS }),
+        certified({}, { at: Date.now() + 10 * DAY_MS }),
         'registerNode',
         registration('n1'),
       ),
@@ -336,7 +336,7 @@ t.test("a forwarded caller identity is trusted only with a manager's certificate
   );
   t.match(
     await sendRequest(
-      asAdmin(certified({ kind: 'manager', name: '1' }, { atMs: Date.now() - 400 * DAY_MS })),
+      asAdmin(certified({ kind: 'manager', name: '1' }, { at: Date.now() - 400 * DAY_MS })),
       'listTokens',
       EMPTY_INPUT,
     ),
@@ -351,22 +351,22 @@ t.test(
     const leader = withToken((await make('admin')).token);
     t.equal(await sendRequest(leader, 'changeAuthority', EMPTY_INPUT), 'in');
     const { access } = manager.replica.state;
-    t.equal(access.authorities.length, 2);
-    const second = access.authorities.at(-1) as Authority;
+    t.equal(access.cas.length, 2);
+    const second = access.cas.at(-1) as CertificateAuthority;
     t.equal(
       await sendRequest(certified({}), 'registerNode', registration('n1')),
       'in',
       'an old certificate is presented to a manager with a new one',
     );
     t.equal(
-      await sendRequest(certified({ name: 'n2' }, { by: second }), 'registerNode', registration('n2')),
+      await sendRequest(certified({ name: 'n2' }, { actor: second }), 'registerNode', registration('n2')),
       'in',
     );
     const kept = certified({ name: 'n3' });
     t.equal(await sendRequest(kept, 'registerNode', registration('n3')), 'in');
-    t.equal(await sendRequest(leader, 'dropAuthorities', EMPTY_INPUT), 'in');
+    t.equal(await sendRequest(leader, 'pruneCas', EMPTY_INPUT), 'in');
     t.same(
-      access.authorities.map(({ certificate }) => certificate),
+      access.cas.map(({ certificate }) => certificate),
       [second.certificate],
     );
     await until(
@@ -417,7 +417,7 @@ t.test('a manager that was off for a year renews its own certificate', async (t)
     nowMs: Date.now() - 400 * DAY_MS,
   });
   writeKeyring(directory, {
-    authorities: readKeyring(directory)?.authorities ?? [],
+    cas: readKeyring(directory)?.cas ?? [],
     own: { key: pair.privateKey, certificate, chain: [] },
   });
   const flags = {

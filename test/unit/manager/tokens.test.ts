@@ -208,7 +208,7 @@ t.test('malformed, foreign and expired tokens are rejected', async (t) => {
     leader,
     'POST',
     '/v1/tokens',
-    '{"name":"old","role":"read","endsAtMs":5}',
+    '{"name":"old","role":"read","expiresAt":5}',
     { authorization: `Bearer ${admin}` },
   );
   t.equal(

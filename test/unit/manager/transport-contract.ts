@@ -253,7 +253,7 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
         await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
         const handoff: HandoffState = {
           term: term(3),
-          atMs: 1_700_000_000_123,
+          at: 1_700_000_000_123,
           silent: [session(7), session(2 ** 40)],
         };
         a.sendHandoff(serverId(99), handoff);

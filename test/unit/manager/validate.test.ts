@@ -19,13 +19,13 @@ const ITEM = {
     signal: null,
     output: '',
     outputTruncated: false,
-    outputFrom: 0,
-    outputTurns: [],
+    outputOffset: 0,
+    outputSegments: [],
     outputBase64: null,
     value: null,
     error: null,
-    thrown: [],
-    final: false,
+    errors: [],
+    nonRetryable: false,
   },
 };
 
@@ -58,7 +58,7 @@ t.test('a validation error names the field, the expected value and the actual on
         cwd: '/',
         stopSignal: 'SIGRTMIN+3',
         mergeOutput: true,
-        finishMs: 0,
+        childTimeout: 0,
       }),
       null,
     ],
@@ -80,7 +80,7 @@ t.test('a validation error names the field, the expected value and the actual on
     [exec({ env: { 'A=B': '1' } }), /^body\.run\.env\.A=B: the name does not match \^/],
     [
       exec({ shell: true }),
-      'body.run.shell: unknown field; known: type, argv, env, cwd, stopSignal, mergeOutput, finishMs',
+      'body.run.shell: unknown field; known: type, argv, env, cwd, stopSignal, mergeOutput, childTimeout',
     ],
     [
       {
@@ -110,7 +110,7 @@ t.test('a validation error names the field, the expected value and the actual on
     ],
     [
       { ...TASK, prioritty: 5 },
-      /^body\.prioritty: unknown field; known: id, run, priority, resources, constraints, attemptsMax, /,
+      /^body\.prioritty: unknown field; known: id, run, priority, resources, constraints, maxAttempts, /,
     ],
     [
       { ...TASK, priority: 1001 },
@@ -119,16 +119,16 @@ t.test('a validation error names the field, the expected value and the actual on
     [{ ...TASK, priority: '5' }, 'body.priority: expected an integer, got "5"'],
     [{ ...TASK, priority: 1.5 }, 'body.priority: expected an integer, got 1.5'],
     [
-      { ...TASK, timeoutMs: -1 },
-      'body.timeoutMs: expected an integer from 0 to 31536000000, got -1',
+      { ...TASK, timeout: -1 },
+      'body.timeout: expected an integer from 0 to 31536000000, got -1',
     ],
     [
-      { ...TASK, timeoutMs: 1e300 },
-      'body.timeoutMs: expected an integer from 0 to 31536000000, got 1e+300',
+      { ...TASK, timeout: 1e300 },
+      'body.timeout: expected an integer from 0 to 31536000000, got 1e+300',
     ],
     [
-      { ...TASK, attemptsMax: Infinity },
-      'body.attemptsMax: expected an integer, got a number too large for JSON',
+      { ...TASK, maxAttempts: Infinity },
+      'body.maxAttempts: expected an integer, got a number too large for JSON',
     ],
     [
       { ...TASK, resources: { cpuMillis: -5 } },
@@ -173,7 +173,7 @@ t.test('a validation error names the field, the expected value and the actual on
     [[], null],
     [
       [{ ...ITEM, state: 'lost' }],
-      'body.items[0].state: expected one of running, succeeded, failed, timedOut, cancelled, returned, got "lost"',
+      'body.items[0].state: expected one of running, succeeded, failed, timedOut, cancelled, released, got "lost"',
     ],
     [
       [{ ...ITEM, epoch: 0 }],

@@ -41,7 +41,7 @@ t.test(
         const { session } = await sim.wait(sim.register(leader, 'n1', { reads: false }));
         const watch = open(leader, 'n1', session);
         await watch.next();
-        await sim.wait(sim.submit(leader, { id: 'a', attemptsMax: 2 }));
+        await sim.wait(sim.submit(leader, { id: 'a', maxAttempts: 2 }));
         await sim.until(() => task(leader, 'a')?.state === 'assigned', 'assigned');
         t.match((await watch.next()).value, { type: 'change', start: [{ taskId: 'a' }] });
         // The previous message is confirmed, but not the one with the task.
@@ -61,7 +61,7 @@ t.test(
           {
             state: 'pending',
             attempt: reported ? 1 : 0,
-            attempts: [{ end: reported ? 'lost' : 'returned' }],
+            attempts: [{ outcome: reported ? 'lost' : 'released' }],
           },
           `${how}, ${reported ? 'told' : 'not told'}`,
         );
@@ -118,7 +118,7 @@ t.test(
         sim.call(leader, 'registerNode', {
           body: {
             id,
-            runs: { programs, containers, handlers },
+            capabilities: { programs, containers, handlers },
             capacity: { cpuMillis: 0, memoryMiB: 0, slots: 10 },
             incarnation: 'i',
             held: [],

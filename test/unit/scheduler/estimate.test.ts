@@ -77,7 +77,7 @@ function chance(seed: number): () => number {
 const BEGAN = 1_000_000;
 
 interface Said extends Estimate {
-  readonly atMs: number;
+  readonly at: number;
 }
 
 /**
@@ -92,8 +92,8 @@ class Cluster {
   readonly #bare = bareAt();
   readonly #runs = new Map<string, Run[]>();
   readonly #meanMs = new Map<string, number>();
-  readonly #events = new Heap<{ readonly atMs: number; readonly act: () => void }>(
-    (a, b) => a.atMs < b.atMs,
+  readonly #events = new Heap<{ readonly at: number; readonly act: () => void }>(
+    (a, b) => a.at < b.at,
   );
   readonly #asked = new Map<string, Said[]>();
 
@@ -112,13 +112,13 @@ class Cluster {
   }
 
   later(ms: number, act: () => void): void {
-    this.#events.push({ atMs: this.nowMs + ms, act });
+    this.#events.push({ at: this.nowMs + ms, act });
   }
 
   runUntil(untilMs: number): void {
     while (this.#events.first !== undefined && this.nowMs < BEGAN + untilMs) {
-      const event = this.#events.remove() as { readonly atMs: number; act(): void };
-      this.nowMs = event.atMs;
+      const event = this.#events.remove() as { readonly at: number; act(): void };
+      this.nowMs = event.at;
       event.act();
     }
   }
@@ -156,7 +156,7 @@ class Cluster {
     if (standing === undefined || task?.state !== 'pending') return;
     const estimate = estimateStart(state, task, standing.requirement, this.#runs, this.nowMs);
     if (estimate === null) this.silent++;
-    else this.#asked.set(id, [...(this.#asked.get(id) ?? []), { ...estimate, atMs: this.nowMs }]);
+    else this.#asked.set(id, [...(this.#asked.get(id) ?? []), { ...estimate, at: this.nowMs }]);
   }
 
   #place(): void {
@@ -208,12 +208,12 @@ class Cluster {
 }
 
 const isRight = ({
-  atMs,
+  at,
   fromMs,
   toMs,
   startedMs,
 }: Said & { readonly startedMs: number }): boolean =>
-  startedMs >= atMs + fromMs && startedMs <= atMs + toMs;
+  startedMs >= at + fromMs && startedMs <= at + toMs;
 
 function simulateDay(seed: number): Cluster {
   const cluster = new Cluster(seed, 12, { cpuMillis: 4000, memoryMiB: 8000, slots: 16 });

@@ -17,7 +17,7 @@ import { newTasksOf } from '../../../src/scheduler/new-tasks.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { item, register, submit } from '../cluster/helpers.js';
 
-const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'returned'] as const;
+const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as const;
 
 /** A leader's state, and the blocks that it has proposed but not yet applied. */
 class Leader {
@@ -31,7 +31,7 @@ class Leader {
     this.index++;
     const { outcomes } = applyBlock(
       this.state,
-      { atMs: this.index, commands },
+      { at: this.index, commands },
       revision(this.index),
       () => undefined,
     );
@@ -168,7 +168,7 @@ t.test('a task that may not start yet is not assigned in its block', async (t) =
   );
   const later = leader.state.nowMs + 1000;
   t.same(
-    leader.propose(submit('delayed', { delay: 5 }), submit('tomorrow', { notBefore: later })),
+    leader.propose(submit('delayed', { delay: 5 }), submit('tomorrow', { runAt: later })),
     [],
   );
   t.same(

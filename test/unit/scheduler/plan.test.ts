@@ -105,7 +105,7 @@ t.test(
     const state = newState();
     let index = 0;
     const apply = (...commands: Command[]) => {
-      applyBlock(state, { atMs: ++index, commands }, revision(index), () => undefined);
+      applyBlock(state, { at: ++index, commands }, revision(index), () => undefined);
       checkInvariants(state);
     };
     const ids = Array.from({ length: 400 }, (_, i) => `t${i}`);
@@ -157,12 +157,12 @@ t.test('a plan uses only ready nodes, and only tasks that are due', async (t) =>
   c.report('a', 'failed');
   c.place();
   c.report('b', 'failed');
-  t.equal(nextDueMs(c.state), c.atMs + 50, 'the earlier of two');
+  t.equal(nextDueMs(c.state), c.at + 50, 'the earlier of two');
   t.equal(hasPlaceable(c.state), false);
   t.same(into(c), []);
   c.wait(50).one({ type: 'tick' }, 'ok');
   t.same(into(c), ['b:ready']);
-  t.equal(nextDueMs(c.state), c.atMs + 50);
+  t.equal(nextDueMs(c.state), c.at + 50);
   c.wait(50).one({ type: 'tick' }, 'ok');
   t.same(into(c), ['a:ready'], 'the older one goes first again');
 });
@@ -242,7 +242,7 @@ function plainPlan(state: ClusterState, pairsMax: number): Pair[] {
     ]),
   );
   const pending = [...state.tasks.values()].filter(
-    (task) => task.state === 'pending' && task.backoffUntilMs <= state.nowMs,
+    (task) => task.state === 'pending' && task.backoffUntil <= state.nowMs,
   );
   pending.sort((a, b) => b.spec.priority - a.spec.priority || a.queuedSeq - b.queuedSeq);
   const share = ({ capacity, used }: { capacity: Resources; used: Resources }): number =>
@@ -304,7 +304,7 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
         const state = newState();
         let index = 0;
         const apply = (...commands: Command[]) =>
-          applyBlock(state, { atMs: ++index, commands }, revision(index), () => undefined);
+          applyBlock(state, { at: ++index, commands }, revision(index), () => undefined);
         const zoneOf = (zone: string): Constraint[] => {
           if (zone === '') return [];
           return zone.startsWith('!')
@@ -376,7 +376,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
       ),
       fc.constantFrom<Needs['run']>({ type: 'exec' }, { type: 'handler', name: 'b' }),
       fc.nat(2),
-      (task, { capacity, zone, devices, secrets }, used, state, runs, run, gpus) => {
+      (task, { capacity, zone, devices, secrets }, used, state, capabilities, run, gpus) => {
         const constraints: Constraint[] =
           task.zone === '' ? [] : [{ label: 'zone', operator: 'in', values: [task.zone] }];
         const offer = {
@@ -385,7 +385,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
           capacity,
           used,
           state,
-          runs,
+          capabilities,
           devices,
           secrets,
           usedDevices: new Map([['gpu', gpus]]),
@@ -477,12 +477,12 @@ t.test('explain says why a task waits, and what would help', async (t) => {
       /after 1 attempt of 3: the last one ended failed \(exit code 3\)\. It waits until 1000040 \(the backoff after its last attempt\)/,
     unblock: [/Wait until 1000040/],
   });
-  c.submit('later', { notBefore: c.atMs + 70, startBefore: c.atMs + 80 });
+  c.submit('later', { runAt: c.at + 70, startDeadline: c.at + 80 });
   t.match(why('later'), {
-    summary: /It waits until 1000080 \(its notBefore\)\. It fails if it has not begun by 1000090/,
+    summary: /It waits until 1000080 \(its runAt\)\. It fails if it has not begun by 1000090/,
     unblock: [/Wait until 1000080/],
   });
-  c.submit('delayed', { delay: 70, endBefore: c.atMs + 100 });
+  c.submit('delayed', { delay: 70, deadline: c.at + 100 });
   t.match(why('delayed'), {
     summary: /It waits until 1000080 \(its delay\)\. It fails if it has not ended by 1000110/,
     unblock: [/Wait until 1000080/],
@@ -613,10 +613,10 @@ t.test(
   'when each node lacks something different, explain lists all that one node would need',
   async (t) => {
     const c = new Cluster();
-    c.register('programs', { runs: { programs: true, handlers: [] }, secrets: ['S'] });
+    c.register('programs', { capabilities: { programs: true, handlers: [] }, secrets: ['S'] });
     c.register('gpus', {
       devices: { gpu: ['0', '1'] },
-      runs: { programs: false, handlers: ['x'] },
+      capabilities: { programs: false, handlers: ['x'] },
     });
     c.submit('a', {
       run: { type: 'exec', argv: ['x'], env: {} },
@@ -641,7 +641,7 @@ t.test('explain lists at most 100 nodes, closest fit first, and gives the total'
   applyBlock(
     state,
     {
-      atMs: 1,
+      at: 1,
       commands: [...nodes, submit('a', { constraints: [{ label: 'zone', operator: 'exists' }] })],
     },
     revision(1),
@@ -665,7 +665,7 @@ t.test(
     const apply = (...commands: Command[]) =>
       applyBlock(
         state,
-        { atMs: 1_700_000_000_000 + ++index, commands },
+        { at: 1_700_000_000_000 + ++index, commands },
         revision(index),
         () => undefined,
       );

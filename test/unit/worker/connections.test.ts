@@ -109,7 +109,7 @@ t.test(
   async (t) => {
     const { clock, lines: connections, wire: socket, wires: sockets } = setUp([A, B]);
     await settle();
-    const cluster = { id: 'c', era: '2.new' };
+    const cluster = { id: 'c', timeline: '2.new' };
     connections.handle({ type: 'addManagers', addresses: [C], cluster });
     connections.handle({ type: 'addManagers', addresses: [C], cluster });
     await settle();

@@ -27,10 +27,10 @@ function assignment(run: Assignment['run'], more: Partial<Assignment> = {}): Ass
     epoch: 7,
     attempt: 2,
     run,
-    timeoutMs: 0,
-    graceMs: 1000,
-    attemptsMax: 3,
-    keepLog: 0,
+    timeout: 0,
+    stopTimeout: 1000,
+    maxAttempts: 3,
+    logRetention: 0,
     ...more,
   };
 }
@@ -445,9 +445,9 @@ t.test(
       ['cancelled', 'cancelled'],
       ['superseded', 'cancelled'],
       ['timeout', 'timedOut'],
-      ['shutdown', 'returned'],
+      ['shutdown', 'released'],
     ] as const) {
-      const attempt = start('listens', null, { timeoutMs: 250 });
+      const attempt = start('listens', null, { timeout: 250 });
       attempt.stop(reason, 1000);
       t.equal((await attempt.done).state, state);
       const seen = reasons.pop();
@@ -457,12 +457,12 @@ t.test(
     const finishes = start('finishes');
     finishes.stop('shutdown', 1000);
     t.match(await finishes.done, {
-      state: 'returned',
+      state: 'released',
       result: { error: 'worker shutting down', value: null },
     });
     t.equal(clock.pending, 0, 'the grace timers are gone');
 
-    const ignores = start('ignores', null, { timeoutMs: 250 });
+    const ignores = start('ignores', null, { timeout: 250 });
     ignores.stop('timeout', 1000);
     let done = false;
     void ignores.done.then(() => {

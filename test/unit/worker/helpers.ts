@@ -18,10 +18,10 @@ export const assignment = (epoch: number, taskId = `t${epoch}`): Assignment => (
   epoch,
   attempt: 1,
   run: { type: 'handler', name: 'h', input: null },
-  timeoutMs: 0,
-  graceMs: 100,
-  attemptsMax: 3,
-  keepLog: 0,
+  timeout: 0,
+  stopTimeout: 100,
+  maxAttempts: 3,
+  logRetention: 0,
 });
 
 export const handler = (name: string, input: unknown = null): Assignment['run'] => ({

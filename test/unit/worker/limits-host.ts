@@ -29,7 +29,7 @@ const run = {
 } as const;
 const resources = { cpuMillis: 500, memoryMiB: 32, slots: 1 };
 executor.start(
-  { taskId: 't', epoch: 1, attempt: 1, run, ...RUN_OPTIONS, graceMs: 1000, resources },
+  { taskId: 't', epoch: 1, attempt: 1, run, ...RUN_OPTIONS, stopTimeout: 1000, resources },
   { progress() {}, output: new AttemptOutput() },
 );
 const look = setInterval(() => {

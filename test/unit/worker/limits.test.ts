@@ -168,7 +168,7 @@ t.test('real control groups limit programs to the resources that they requested'
           attempt: 1,
           run: { type: 'exec', argv: ['perl', '-e', script], env: {}, cwd: null },
           ...RUN_OPTIONS,
-          graceMs: 1000,
+          stopTimeout: 1000,
           resources: { cpuMillis, memoryMiB, slots: 1 },
         },
         { progress() {}, output: new AttemptOutput() },
@@ -188,7 +188,7 @@ t.test('real control groups limit programs to the resources that they requested'
         result: {
           error: /^outOfMemory: it took more than the 64 MiB of memory that it asked for/,
           output: '',
-          thrown: [{ code: 'outOfMemory' }],
+          errors: [{ code: 'outOfMemory' }],
         },
       },
       isolation,

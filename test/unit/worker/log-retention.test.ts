@@ -8,7 +8,7 @@ t.test('a log is kept for its retention time, even if the wall clock jumps', asy
   for (const byMs of [86_400_000, -86_400_000]) {
     const clock = new ManualClock();
     const logs = new LogStore({ directory: folder, maxBytes: 1 << 20, clock, logger: silentLogger });
-    logs.open({ taskId: 'a', epoch: 1, keepLog: 600_000 } as never).end();
+    logs.open({ taskId: 'a', epoch: 1, logRetention: 600_000 } as never).end();
     logs.markFinished(1);
     clock.wallOffsetMs += byMs;
     await clock.advance(590_000);

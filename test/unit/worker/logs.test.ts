@@ -2,7 +2,7 @@
 import { readdirSync } from 'node:fs';
 import t from 'tap';
 import { piecesOf } from '../../../src/client/output.js';
-import type { LogAnswer } from '../../../src/protocol/log-schemas.js';
+import type { LogResponse } from '../../../src/protocol/log-schemas.js';
 import { silentLogger } from '../../../src/logger.js';
 import { AttemptOutput, OUTPUT_BYTES } from '../../../src/worker/executors/output.js';
 import { TaskLogs } from '../../../src/worker/task/logs.js';
@@ -17,9 +17,9 @@ const HOUR = 3_600_000;
  * lost bytes.
  */
 async function readAll(
-  read: (from: number) => Promise<LogAnswer>,
+  read: (from: number) => Promise<LogResponse>,
   begin = 0,
-): Promise<{ out: string; err: string; gone: number; over: boolean }> {
+): Promise<{ out: string; err: string; gone: number; finished: boolean }> {
   const [out, err]: [Buffer[], Buffer[]] = [[], []];
   let gone = 0;
   for (let from = begin; ; ) {
@@ -27,12 +27,12 @@ async function readAll(
     if (response === null) throw new Error('nothing is known of it');
     gone += response.from - from;
     for (const { stream, bytes } of piecesOf(response)) (stream === 'stdout' ? out : err).push(bytes);
-    if (response.over || response.to === from)
+    if (response.finished || response.to === from)
       return {
         out: Buffer.concat(out).toString(),
         err: Buffer.concat(err).toString(),
         gone,
-        over: response.over,
+        finished: response.finished,
       };
     from = response.to;
   }
@@ -43,7 +43,7 @@ t.test(
   async (t) => {
     const clock = new ManualClock();
     const output = new AttemptOutput();
-    const answers: LogAnswer[] = [];
+    const answers: LogResponse[] = [];
     void output.read(0, 1000, clock).then((response) => answers.push(response));
     await settle();
     t.same(answers, [], 'it waits');
@@ -51,7 +51,7 @@ t.test(
     await settle();
     t.match(
       answers,
-      [{ from: 0, to: 2, output: 'gr', over: false }],
+      [{ from: 0, to: 2, output: 'gr', finished: false }],
       'an incomplete character is held back',
     );
     output.write('stdout', Buffer.from('grün').subarray(3));
@@ -60,22 +60,22 @@ t.test(
       from: 2,
       to: 6,
       output: 'ün!',
-      outputTurns: [3, 1],
+      outputSegments: [3, 1],
     });
     const late = output.read(6, 1000, clock);
     await clock.advance(1000);
-    t.match(await late, { from: 6, to: 6, output: '', over: false });
+    t.match(await late, { from: 6, to: 6, output: '', finished: false });
     const last = output.read(6, 1000, clock);
     output.end();
-    t.match(await last, { from: 6, to: 6, over: true });
+    t.match(await last, { from: 6, to: 6, finished: true });
     t.match(
       await output.read(0, 0, clock),
-      { output: 'grün!', over: true },
+      { output: 'grün!', finished: true },
       'it can be read after the attempt has ended',
     );
     t.match(
       await output.read(-2, 0, clock),
-      { from: 4, output: 'n!'.slice(0, 2), over: true },
+      { from: 4, output: 'n!'.slice(0, 2), finished: true },
       'the last bytes',
     );
     output.write('stdout', Buffer.from('too late'));
@@ -98,7 +98,7 @@ t.test(
     short.write('stdout', Buffer.alloc(OUTPUT_BYTES, 'x'));
     t.same(readdirSync(directory), [], 'short output stays in memory');
     logs.end(assignment(1, 'task-1'));
-    t.match(await readAll(read(1)), { out: 'x'.repeat(OUTPUT_BYTES), gone: 0, over: true });
+    t.match(await readAll(read(1)), { out: 'x'.repeat(OUTPUT_BYTES), gone: 0, finished: true });
 
     const long = logs.begin(assignment(2, 'task-1'));
     const status = { stdout: '', stderr: '' };
@@ -109,9 +109,9 @@ t.test(
       long.write(stream, Buffer.from(line));
     }
     t.equal(readdirSync(directory).length, 2);
-    t.same(await readAll(read(2)), { out: status.stdout, err: status.stderr, gone: 0, over: false });
+    t.same(await readAll(read(2)), { out: status.stdout, err: status.stderr, gone: 0, finished: false });
     logs.end(assignment(2, 'task-1'));
-    t.same(await readAll(read(2)), { out: status.stdout, err: status.stderr, gone: 0, over: true });
+    t.same(await readAll(read(2)), { out: status.stdout, err: status.stderr, gone: 0, finished: true });
 
     const program = {
       ...assignment(9, 'task-1'),
@@ -119,10 +119,10 @@ t.test(
     };
     logs.begin(program);
     logs.end(program);
-    t.match(await read(9)(0), { output: '', over: true }, 'a silent program has an empty log');
+    t.match(await read(9)(0), { output: '', finished: true }, 'a silent program has an empty log');
 
     // The worker restarts.
-    const kept = logs.begin({ ...assignment(3, 'task-1'), keepLog: HOUR });
+    const kept = logs.begin({ ...assignment(3, 'task-1'), logRetention: HOUR });
     kept.write('stderr', Buffer.from('in short'));
     logs.end(assignment(3, 'task-1'));
     const later = new TaskLogs(clock, silentLogger);
@@ -134,10 +134,10 @@ t.test(
       out: status.stdout,
       err: status.stderr,
       gone: 0,
-      over: true,
+      finished: true,
     });
-    t.same(await readAll(readLater(3)), { out: '', err: 'in short', gone: 0, over: true });
-    t.match(await readLater(3)(-5), { from: 3, output: 'short', outputTurns: [0, 5], over: true });
+    t.same(await readAll(readLater(3)), { out: '', err: 'in short', gone: 0, finished: true });
+    t.match(await readLater(3)(-5), { from: 3, output: 'short', outputSegments: [0, 5], finished: true });
     t.equal(await later.read({ taskId: 'another', epoch: 3, from: 0, waitMs: 0 }), null);
   },
 );
@@ -148,8 +148,8 @@ t.test('logs on disk have a size limit, and the oldest are deleted first', async
   const directory = folder(t);
   logs.storeIn(directory, 1_000_000);
   t.teardown(() => logs.close());
-  const write = (epoch: number, bytes: number, keepLog = 0): void => {
-    const output = logs.begin({ ...assignment(epoch, 'task-1'), keepLog });
+  const write = (epoch: number, bytes: number, logRetention = 0): void => {
+    const output = logs.begin({ ...assignment(epoch, 'task-1'), logRetention });
     for (let at = 0; at < bytes; at += 50_000)
       output.write('stdout', Buffer.alloc(50_000, String(epoch)));
   };
@@ -159,25 +159,25 @@ t.test('logs on disk have a size limit, and the oldest are deleted first', async
   logs.end(assignment(1, 'task-1'));
   write(2, 400_000);
   write(3, 400_000);
-  t.same(epochs(), ['1', '2', '3'], 'a log with keepLog is not evicted for one without');
+  t.same(epochs(), ['1', '2', '3'], 'a log with logRetention is not evicted for one without');
   t.same(
     await readAll((from) => logs.read({ taskId: 'task-1', epoch: 3, from, waitMs: 0 })),
     {
       out: '3'.repeat(150_000 + OUTPUT_BYTES),
       err: '',
       gone: 400_000 - 150_000 - OUTPUT_BYTES,
-      over: false,
+      finished: false,
     },
     'a log that does not fit keeps its beginning and its end',
   );
   logs.end(assignment(2, 'task-1'));
   write(4, 400_000, HOUR);
-  t.same(epochs(), ['1', '3', '4'], 'logs without keepLog are deleted first');
+  t.same(epochs(), ['1', '3', '4'], 'logs without logRetention are deleted first');
   write(5, 400_000, HOUR);
   t.same(epochs(), ['3', '4', '5'], 'then the oldest');
   for (const epoch of [3, 4, 5]) logs.end(assignment(epoch, 'task-1'));
   await clock.advance(130_000);
-  t.same(epochs(), ['4', '5'], 'a log without keepLog is deleted a minute after it ends');
+  t.same(epochs(), ['4', '5'], 'a log without logRetention is deleted a minute after it ends');
   await clock.advance(HOUR);
   t.same(epochs(), []);
   write(6, 600_000);

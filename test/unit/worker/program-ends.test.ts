@@ -99,8 +99,8 @@ for (const isolation of [
       const deaf = `bash -c 'trap "echo asked >> ${at}/asked" TERM; echo up > ${at}/up; while :; do sleep ${mark}; done'`;
       const end = await sh(
         `${isolation === 'group' ? '' : 'setsid '}${deaf} & until [ -s ${at}/up ]; do sleep 0.01; done; echo done; exit 3`,
-        { finishMs: 50 },
-        { graceMs: 300 },
+        { childTimeout: 50 },
+        { stopTimeout: 300 },
       ).done;
       t.match(
         end,

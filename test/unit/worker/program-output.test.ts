@@ -106,11 +106,11 @@ t.test(
   async (t) => {
     const { sh } = launcher(t);
     const status = await sh('echo 1; sleep 0.1; echo two >&2; sleep 0.1; echo 3').done;
-    t.match(status, { result: { output: '1\ntwo\n3\n', outputTurns: [2, 4, 2] } });
-    t.match(await sh('echo err >&2').done, { result: { outputTurns: [0, 4] } });
+    t.match(status, { result: { output: '1\ntwo\n3\n', outputSegments: [2, 4, 2] } });
+    t.match(await sh('echo err >&2').done, { result: { outputSegments: [0, 4] } });
     t.match(
       await sh('echo out').done,
-      { result: { outputTurns: [], outputBase64: null } },
+      { result: { outputSegments: [], outputBase64: null } },
       'all of it is stdout',
     );
     const all = Buffer.from(Array.from({ length: 256 }, (_, at) => at));

@@ -99,7 +99,7 @@ t.test(
       limits: false,
     });
     const start = (id: string, gpu: number, name = 'hold') =>
-      cluster.assign('n1', id, handler(name), { devices: { gpu }, graceMs: 1000 });
+      cluster.assign('n1', id, handler(name), { devices: { gpu }, stopTimeout: 1000 });
     const has = () =>
       Object.fromEntries(gates.map(({ context }) => [context.taskId, context.devices['gpu']]));
     start('a', 1);
@@ -142,7 +142,7 @@ t.test(
     t.match(offered(), { devices: { gpu: ['1', '2', '3'] } });
     start('four', 4);
     await clock.until(() => cluster.ends('four').length > 0, 'there will not be four of them');
-    t.match(cluster.ends('four'), [{ state: 'returned', result: { error: /still used/ } }]);
+    t.match(cluster.ends('four'), [{ state: 'released', result: { error: /still used/ } }]);
     gates.find(({ context }) => context.taskId === 'stubborn')?.finish();
     await clock.until(
       () => cluster.count('registerNode') > registrations + 1,
@@ -216,7 +216,7 @@ t.test(
         state: 'failed',
         result: {
           error: 'secretMissing: the secret GONE cannot be read: its file is gone',
-          thrown: [{ code: 'secretMissing' }],
+          errors: [{ code: 'secretMissing' }],
         },
       },
     ]);

@@ -79,7 +79,7 @@ t.test(
     const { run } = open(t, 1);
     t.match(await run('exitsLater'), { state: 'succeeded' });
     t.match(await run('holds'), {
-      state: 'returned',
+      state: 'released',
       result: { error: /an earlier task ended the thread: .*process\.exit\(3\)/ },
     });
     t.match(await run('tell'), { state: 'succeeded' });
@@ -91,7 +91,7 @@ t.test(
   async (t) => {
     const { start, run } = open(t, 2);
     const beside = start('holds');
-    const blocks = start('block', { timeoutMs: 50 });
+    const blocks = start('block', { timeout: 50 });
     blocks.stop('timeout', 50);
     t.match(await blocks.done, {
       state: 'timedOut',
@@ -99,7 +99,7 @@ t.test(
     });
     t.match(await run('tell'), { state: 'succeeded' });
     beside.stop('shutdown', 60_000);
-    t.match(await beside.done, { state: 'returned' }, 'the other attempt survived');
+    t.match(await beside.done, { state: 'released' }, 'the other attempt survived');
   },
 );
 
@@ -110,11 +110,11 @@ t.test('attempts wait when all threads are busy', async (t) => {
   const third = start('tell');
   third.stop('cancelled', 0);
   t.match(await third.done, { state: 'cancelled', result: { error: /before a thread was free/ } });
-  const fourth = start('tell', { timeoutMs: 50 });
+  const fourth = start('tell', { timeout: 50 });
   fourth.stop('timeout', 0);
   t.match(
     await fourth.done,
-    { state: 'returned', result: { error: /no thread was free within its timeout of 50 ms/ } },
+    { state: 'released', result: { error: /no thread was free within its timeout of 50 ms/ } },
     'the attempt does not count',
   );
   first.stop('timeout', 60_000);

@@ -6,8 +6,8 @@ t.test(
   'stop: accepts no new tasks, ends running attempts within the grace period, reports them, and closes',
   async (t) => {
     const { clock, cluster, worker, gates, logged } = await started(t);
-    cluster.assign('n1', 'a', handler('hold'), { graceMs: 3_600_000 });
-    cluster.assign('n1', 'b', handler('deaf'), { graceMs: 3_600_000 });
+    cluster.assign('n1', 'a', handler('hold'), { stopTimeout: 3_600_000 });
+    cluster.assign('n1', 'b', handler('deaf'), { stopTimeout: 3_600_000 });
     await settle();
     let stopped = false;
     const stopping = worker.close({ graceMs: 2000 }).then(() => {
@@ -15,7 +15,7 @@ t.test(
     });
     await clock.advance(500);
     t.ok(gates[0]?.context.signal.aborted);
-    t.match(cluster.ends('a'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
+    t.match(cluster.ends('a'), [{ state: 'released', result: { error: 'worker shutting down' } }]);
     t.same(
       cluster.node('n1').capacity,
       { cpuMillis: 0, memoryMiB: 0, slots: 0 },
@@ -30,11 +30,11 @@ t.test(
     ]);
     cluster.assign('n1', 'c', handler('now'));
     await settle();
-    t.match(cluster.ends('c'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
+    t.match(cluster.ends('c'), [{ state: 'released', result: { error: 'worker shutting down' } }]);
     t.notOk(stopped);
     await clock.advance(1600);
     await stopping;
-    t.match(cluster.ends('b'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
+    t.match(cluster.ends('b'), [{ state: 'released', result: { error: 'worker shutting down' } }]);
     t.equal(gates.length, 2);
     await settle();
     t.equal(cluster.open, 0);
@@ -77,7 +77,7 @@ t.test(
     });
     cluster.assign('n1', 'c', handler('now'));
     await clock.advance(500);
-    t.match(cluster.ends('c'), [{ state: 'returned' }], 'nothing is started any more');
+    t.match(cluster.ends('c'), [{ state: 'released' }], 'nothing is started any more');
     t.notOk(gates.some(({ context }) => context.signal.aborted));
     gates[0]?.finish();
     await clock.advance(500);
@@ -86,8 +86,8 @@ t.test(
     await clock.advance(1100);
     t.ok(gates[1]?.context.signal.aborted);
     await stopping;
-    t.match(cluster.ends('b'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
-    t.match(worker.stats, { succeeded: 1, returned: 1, failed: 0 });
+    t.match(cluster.ends('b'), [{ state: 'released', result: { error: 'worker shutting down' } }]);
+    t.match(worker.stats, { succeeded: 1, released: 1, failed: 0 });
     await clock.advance(60_000);
     t.equal(clock.pending, 0, 'no timer is left');
   },

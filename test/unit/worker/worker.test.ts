@@ -163,7 +163,7 @@ t.test(
 
 t.test('a newer attempt of a task waits until the older one has ended', async (t) => {
   const { clock, cluster, gates } = await started(t);
-  const older = cluster.assign('n1', 'a', handler('deaf', 1), { graceMs: 500 });
+  const older = cluster.assign('n1', 'a', handler('deaf', 1), { stopTimeout: 500 });
   await settle();
   cluster.stop('n1', older, 'superseded');
   const newer = cluster.assign('n1', 'a', handler('deaf', 2));
@@ -177,7 +177,7 @@ t.test('a newer attempt of a task waits until the older one has ended', async (t
   gates[1]?.finish('ok');
   await settle();
   t.match(cluster.ends('a'), [{ epoch: newer, state: 'succeeded' }]);
-  const third = cluster.assign('n1', 'b', handler('deaf'), { graceMs: 500 });
+  const third = cluster.assign('n1', 'b', handler('deaf'), { stopTimeout: 500 });
   await settle();
   cluster.stop('n1', third, 'superseded');
   const fourth = cluster.assign('n1', 'b', handler('deaf'));
@@ -193,8 +193,8 @@ t.test('a newer attempt of a task waits until the older one has ended', async (t
 
 t.test("the worker enforces timeouts, with the task's grace period", async (t) => {
   const { clock, cluster, worker, logged } = await started(t);
-  cluster.assign('n1', 'a', handler('hold'), { timeoutMs: 2000, graceMs: 500 });
-  cluster.assign('n1', 'b', handler('deaf'), { timeoutMs: 2000, graceMs: 500 });
+  cluster.assign('n1', 'a', handler('hold'), { timeout: 2000, stopTimeout: 500 });
+  cluster.assign('n1', 'b', handler('deaf'), { timeout: 2000, stopTimeout: 500 });
   await clock.advance(1990);
   t.same(cluster.ends(), []);
   await clock.advance(20);

@@ -12,5 +12,5 @@ export const command = (): Command =>
     example: '--state pending --handler resize',
     act: (client, taskId, { reason }) => client.cancel(taskId, reason),
     line: (task) =>
-      `${task.id}  ${paintState(task.state)}${task.finishedAtMs === null ? ' (its worker is stopping it)' : ''}`,
+      `${task.id}  ${paintState(task.state)}${task.finishedAt === null ? ' (its worker is stopping it)' : ''}`,
   }).option('--reason <text>', 'the reason, which is stored with the task');

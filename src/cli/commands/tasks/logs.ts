@@ -23,7 +23,7 @@ export const command = (): Command =>
     .option('--all', 'begin with the first attempt, not with the latest one')
     .addHelpText(
       'after',
-      '\nThe last 64 KiB of the output stay with a finished task. To keep all of it on the node: quorate submit --keep-log 2d',
+      '\nThe last 64 KiB of the output stay with a finished task. To keep all of it on the node: quorate submit --log-retention 2d',
     )
     .action(async (taskId: string, flags: Flags) => {
       const task = id(taskId, 'task');
@@ -33,8 +33,8 @@ export const command = (): Command =>
           '--tail begins in the latest attempt, and --all with the first one: use one of them',
         );
       await withClient(flags, async (client) => {
-        const { attempts, finishedAtMs, state } = await client.getTask(task);
-        if (attempts.length === 0 && finishedAtMs === null)
+        const { attempts, finishedAt, state } = await client.getTask(task);
+        if (attempts.length === 0 && finishedAt === null)
           note(
             paint(
               process.stderr,
@@ -53,7 +53,7 @@ export const command = (): Command =>
         if (flags.json === true)
           for await (const { bytes, ...piece } of pieces)
             printJson({ ...piece, text: bytes.toString() });
-        else if (!(await printLog(task, pieces)) && finishedAtMs !== null)
+        else if (!(await printLog(task, pieces)) && finishedAt !== null)
           note(paint(process.stderr, 'dim', `${task} has written nothing (${state})`));
       });
     });

@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import type { PausesAnswer } from '../../../protocol/schemas.js';
+import type { PausesResponse } from '../../../protocol/schemas.js';
 import { type ClusterFlags, clusterVerb, withClient } from '../../lib/command.js';
 import { print, printJson, time } from '../../lib/output.js';
 import { id } from '../../lib/parse.js';
@@ -24,12 +24,12 @@ export const pausingVerb = (name: 'pause' | 'resume', description: string): Comm
 export const command = (): Command =>
   pausingVerb('pause', 'Stop starting tasks. Running tasks continue, and new ones wait.');
 
-function pausesText({ paused }: PausesAnswer): string {
+function pausesText({ paused }: PausesResponse): string {
   if (paused.length === 0) return 'nothing is paused';
   return paused
     .map(
-      ({ handler, sinceMs }) =>
-        `${handler === null ? 'everything' : `handler ${handler}`} is paused since ${time(sinceMs)}`,
+      ({ handler, pausedAt }) =>
+        `${handler === null ? 'everything' : `handler ${handler}`} is paused since ${time(pausedAt)}`,
     )
     .join('\n');
 }

@@ -18,29 +18,29 @@ export const command = (): Command =>
       'only tasks that finished at least this long ago: 2d, 12h; 0 for all',
     )
     .action(async (flags: Flags) => {
-      const olderMs = durationMs(flags.older, '--older');
+      const olderThan = durationMs(flags.older, '--older');
       await withClient(flags, async (client) => {
-        let forgotten = 0;
+        let purged = 0;
         const bar = new ProgressBar('deleting', () => ({
-          done: forgotten,
+          done: purged,
           total: null,
           note: 'tasks',
         }));
         try {
           for (let more = true; more; ) {
-            const answer = await client.forgetTasks(olderMs);
-            forgotten += answer.forgotten;
+            const answer = await client.forgetTasks(olderThan);
+            purged += answer.purged;
             more = answer.more;
           }
         } finally {
           bar.stop();
         }
-        if (flags.json === true) printJson({ forgotten });
+        if (flags.json === true) printJson({ purged });
         else
           print(
-            forgotten === 0
+            purged === 0
               ? 'no task finished that long ago'
-              : `${count(forgotten)} finished ${forgotten === 1 ? 'task' : 'tasks'} deleted`,
+              : `${count(purged)} finished ${purged === 1 ? 'task' : 'tasks'} deleted`,
           );
       });
     });

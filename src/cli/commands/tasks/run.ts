@@ -134,7 +134,7 @@ async function runTask(
     )
       note(`${task.id} failed: ${failure(task)}`);
     say(
-      `${task.id} ${task.state}${task.state === 'failed' ? ` (${failure(task)})` : ''} after ${duration((task.finishedAtMs ?? task.submittedAtMs) - task.submittedAtMs)}`,
+      `${task.id} ${task.state}${task.state === 'failed' ? ` (${failure(task)})` : ''} after ${duration((task.finishedAt ?? task.submittedAt) - task.submittedAt)}`,
     );
     return code;
   } catch (error) {
@@ -171,7 +171,7 @@ function cancelOnSignal(client: Client, taskId: string, say: (line: string) => v
   const cancel = (): void => {
     client.cancel(taskId, 'cancelled from the command line').then(
       (task) => {
-        if (!over) patience = systemClock.after(task.graceMs + CANCEL_EXTRA_MS, () => gone.abort());
+        if (!over) patience = systemClock.after(task.stopTimeout + CANCEL_EXTRA_MS, () => gone.abort());
       },
       (error: unknown) => {
         // The task has finished. waitFor() has returned, or soon will.
@@ -230,7 +230,7 @@ async function printStates(
     if (over.signal.aborted) return;
     const task = await client.getTask(taskId).catch(() => null);
     if (over.signal.aborted) return;
-    const line = task === null || task.finishedAtMs !== null ? last : situation(task);
+    const line = task === null || task.finishedAt !== null ? last : situation(task);
     if (task !== null && line !== last) {
       const why = line === waiting(task.id) ? await missingEverywhere(client, task) : null;
       if (over.signal.aborted) return;
@@ -269,22 +269,22 @@ async function missingEverywhere(
 }
 
 export function situation(task: TaskView): string {
-  const where = `on ${task.nodeId ?? '?'} (attempt ${task.attempt} of ${task.attemptsMax}, epoch ${task.epoch})`;
+  const where = `on ${task.nodeId ?? '?'} (attempt ${task.attempt} of ${task.maxAttempts}, epoch ${task.epoch})`;
   if (task.state === 'assigned') return `${task.id} assigned ${where}`;
   if (task.state === 'running')
     return `${task.id} running ${where}${task.progress === null ? '' : ` ${progressText(task.progress)}`}`;
   const before = task.attempts.at(-1);
-  if (before === undefined || before.end === null) return waiting(task.id);
-  return `${task.id} pending again: attempt ${before.attempt} ended as ${before.end}${before.reason === null ? '' : ` (${firstLine(before.reason)})`}`;
+  if (before === undefined || before.outcome === null) return waiting(task.id);
+  return `${task.id} pending again: attempt ${before.attempt} ended as ${before.outcome}${before.reason === null ? '' : ` (${firstLine(before.reason)})`}`;
 }
 
 /** The reason in a few words. `quorate tasks ID` has the whole stack of a handler. */
 export function failure(task: TaskView): string {
   const result = task.result;
   const last = task.attempts.at(-1);
-  if (last?.end === 'timedOut') return `timed out after ${duration(task.timeoutMs)}`;
-  if (result === null) return firstLine(last?.reason ?? last?.end ?? 'no result');
-  if (result.signal !== null && result.thrown.length === 0) return `ended by ${result.signal}`;
+  if (last?.outcome === 'timedOut') return `timed out after ${duration(task.timeout)}`;
+  if (result === null) return firstLine(last?.reason ?? last?.outcome ?? 'no result');
+  if (result.signal !== null && result.errors.length === 0) return `ended by ${result.signal}`;
   if (result.error !== null) return firstLine(result.error);
   return `exit code ${result.exitCode ?? '?'}`;
 }
@@ -297,7 +297,7 @@ const endedByItself = ({ result }: TaskView): boolean =>
 /** The exit code that a shell would have for this task. */
 export function exitCodeOfTask(task: TaskView): number {
   if (task.state === 'cancelled') return EXIT.cancelled;
-  if (task.attempts.at(-1)?.end === 'timedOut') return EXIT.timedOut;
+  if (task.attempts.at(-1)?.outcome === 'timedOut') return EXIT.timedOut;
   const { exitCode = null, signal = null } = task.result ?? {};
   if (task.state === 'succeeded') return exitCode ?? EXIT.ok;
   if (signal !== null) return 128 + (constants.signals[signal as NodeJS.Signals] ?? 0);

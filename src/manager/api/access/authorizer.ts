@@ -175,7 +175,7 @@ export class Gate {
     if (
       token === undefined ||
       login === undefined ||
-      Math.min(login.expiresAt, token.endsAtMs ?? login.expiresAt) <= replica.dateMs()
+      Math.min(login.expiresAt, token.expiresAt ?? login.expiresAt) <= replica.dateMs()
     )
       return null;
     return { ...ANYBODY, name: token.name, role: token.role, token: token.id, authorization };
@@ -183,7 +183,7 @@ export class Gate {
 
   #counts({ token, untilMs }: Seen): boolean {
     const { clock, console, replica } = this.#options;
-    if (token.endsAtMs !== null && token.endsAtMs <= replica.dateMs()) return false;
+    if (token.expiresAt !== null && token.expiresAt <= replica.dateMs()) return false;
     if (untilMs !== null) return clock.nowMs() < untilMs;
     return token === console || replica.state.access.tokens.get(token.id)?.hash === token.hash;
   }
@@ -275,7 +275,7 @@ export class Gate {
         'tokenUnknown',
         `manager ${leader.name} leads, but does not check tokens: start all managers with --tokens`,
       );
-    const token: Token = { id, name, role, hash: '', madeAtMs: 0, endsAtMs: null };
+    const token: Token = { id, name, role, hash: '', createdAt: 0, expiresAt: null };
     return this.#remember(authorization, token, clock.nowMs() + CACHED_MS) ?? ANYBODY;
   }
 }

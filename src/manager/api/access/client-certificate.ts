@@ -3,7 +3,7 @@ import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { serverId } from '../../../../raft/ids.js';
 import { ownsNode } from '../../../cluster/commands/node-owners.js';
-import type { Authority } from '../../../model/access.js';
+import type { CertificateAuthority } from '../../../model/access.js';
 import { nodeId } from '../../../model/ids.js';
 import type { Clock } from '../../../clock.js';
 import type { CallPort } from '../../../protocol/transport.js';
@@ -219,10 +219,10 @@ export const certificateRevoked = (node: string): QuorateError =>
 export const trustedAuthorities = (
   replica: Replica,
   ring: Keyring | null | undefined,
-): readonly Authority[] =>
-  replica.state.access.authorities.length > 0
-    ? replica.state.access.authorities
-    : (ring?.authorities ?? []);
+): readonly CertificateAuthority[] =>
+  replica.state.access.cas.length > 0
+    ? replica.state.access.cas
+    : (ring?.cas ?? []);
 
 const PASSED_ON = 'Quorate ';
 

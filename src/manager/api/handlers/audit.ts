@@ -5,11 +5,11 @@ import {
   packMayMatch,
   changePackAt,
 } from '../../../cluster/queries/events.js';
-import { type Change, isBefore, type ChangePosition, typeOf } from '../../../model/event.js';
-import { CHANGE_TYPES, CHANGE_VERBS, type ChangeType } from '../../../model/event-types.js';
+import { type Event, isBefore, type EventPosition, getEventType } from '../../../model/event.js';
+import { EVENT_TYPES, EVENT_ACTIONS, type EventType } from '../../../model/event-types.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { dateOf, timeOf } from '../../../model/dates.js';
-import type { ChangeView } from '../../../protocol/event-schemas.js';
+import { toWallTime, toClusterTime } from '../../../model/dates.js';
+import type { AuditEvent } from '../../../protocol/event-schemas.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { nearest } from '../../../protocol/nearest.js';
@@ -32,14 +32,14 @@ export function changeHandlers({ replica }: HandlersOptions): Pick<Handlers, 'li
     listChanges: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const place = placeOf(replica, query.cursor);
-      const { changes, next } = pageOfChanges(
+      const { events, next } = pageOfChanges(
         replica,
         query,
         caller ?? null,
         place === null ? END : positionOf(place),
       );
       return {
-        changes: changes.map((change) => changeView(replica.state, change)),
+        events: events.map((change) => changeView(replica.state, change)),
         cursor: cursorAt(replica, next),
         revision: replica.state.revision,
       };
@@ -47,10 +47,10 @@ export function changeHandlers({ replica }: HandlersOptions): Pick<Handlers, 'li
   };
 }
 
-const END: ChangePosition = { revision: Number.MAX_SAFE_INTEGER, place: 0 };
+const END: EventPosition = { revision: Number.MAX_SAFE_INTEGER, index: 0 };
 
 interface Page {
-  readonly changes: Change[];
+  readonly events: Event[];
   /** The cursor of the next page, or null after the last one. */
   readonly next: string | null;
 }
@@ -63,13 +63,13 @@ function pageOfChanges(
   { state, finished }: Replica,
   query: QueryOf<'listChanges'>,
   caller: Caller | null,
-  before: ChangePosition,
+  before: EventPosition,
 ): Page {
   const { all, people } = state.history;
   const { limit = PAGE_DEFAULT, of } = query;
-  const sinceMs = timeOf(state.stretches, query.sinceMs ?? 0);
+  const sinceMs = toClusterTime(state.stretches, query.since ?? 0);
   const filter = filterOf(query);
-  const changes: Change[] = [];
+  const events: Event[] = [];
   let position = before;
   let cost = 0;
   for (const log of of === 'people' ? [people] : [all, people]) {
@@ -82,37 +82,37 @@ function pageOfChanges(
     ) {
       const pack = log.pack(number, finished);
       if (pack === null) continue;
-      if (cost >= COST_MAX) return { changes, next: placeText(position) };
+      if (cost >= COST_MAX) return { events, next: placeText(position) };
       const found = packMayMatch(pack, filter) ? new ChangeReader().read(pack) : [];
       cost += 1 + found.length / 1000;
       for (let at = found.length - 1; at >= 0; at--) {
-        const change = found[at] as Change;
+        const change = found[at] as Event;
         if (!isBefore(change, position)) continue;
-        if (change.atMs < sinceMs) return { changes, next: null };
+        if (change.at < sinceMs) return { events, next: null };
         if (!fits(change, filter) || !mayRead(caller, change)) continue;
-        changes.push(change);
-        if (changes.length >= limit) return { changes, next: placeText(change) };
+        events.push(change);
+        if (events.length >= limit) return { events, next: placeText(change) };
       }
       const head = headOfChanges(pack);
-      if (head.atMs < sinceMs) return { changes, next: null };
-      if (isBefore({ revision: head.revision, place: 0 }, position))
-        position = { revision: head.revision, place: 0 };
+      if (head.at < sinceMs) return { events, next: null };
+      if (isBefore({ revision: head.revision, index: 0 }, position))
+        position = { revision: head.revision, index: 0 };
     }
   }
-  return { changes, next: null };
+  return { events, next: null };
 }
 
-type Asked = Pick<QueryOf<'listChanges'>, 'by' | 'verb' | 'task' | 'node' | 'handler' | 'type'>;
+type Asked = Pick<QueryOf<'listChanges'>, 'actor' | 'action' | 'task' | 'node' | 'handler' | 'type'>;
 
 /** Throws QuorateError invalidRequest for an unknown type or verb. */
-export function filterOf({ by, verb, task, node, handler, type }: Asked): ChangeFilter {
+export function filterOf({ actor, action, task, node, handler, type }: Asked): ChangeFilter {
   const types = type?.split(',');
-  for (const each of types ?? []) known('type', each, CHANGE_TYPES);
-  if (verb !== undefined) known('verb', verb, CHANGE_VERBS);
-  return { by, verb, task, node, handler, types };
+  for (const each of types ?? []) known('type', each, EVENT_TYPES);
+  if (action !== undefined) known('action', action, EVENT_ACTIONS);
+  return { actor, action, task, node, handler, types };
 }
 
-function known(what: 'type' | 'verb', word: string, all: readonly string[]): void {
+function known(what: 'type' | 'action', word: string, all: readonly string[]): void {
   if (all.includes(word)) return;
   const meant = nearest(word, all);
   const remedy = meant === null ? `There are ${all.join(', ')}` : `Did you mean ${meant}?`;
@@ -122,27 +122,27 @@ function known(what: 'type' | 'verb', word: string, all: readonly string[]): voi
   );
 }
 
-export const changeView = ({ stretches }: ClusterState, change: Change): ChangeView => ({
-  type: typeOf(change) as ChangeType,
+export const changeView = ({ stretches }: ClusterState, change: Event): AuditEvent => ({
+  type: getEventType(change) as EventType,
   ...change,
-  atMs: dateOf(stretches, change.atMs),
+  at: toWallTime(stretches, change.at),
 });
 
 /** Only admins see changes of tokens and authorities, as in their lists. */
-export const mayRead = (caller: Caller | null, { kind }: Change): boolean =>
+export const mayRead = (caller: Caller | null, { kind }: Event): boolean =>
   caller === null || caller.role === 'admin' || !SECRET.has(kind);
 const SECRET: ReadonlySet<string> = new Set([
   'token',
   'certificate',
-  'authority',
-  'authorities',
+  'ca',
+  'cas',
   'recoveryKey',
 ]);
 
-export const placeText = ({ revision, place }: ChangePosition): string => `${revision}.${place}`;
+export const placeText = ({ revision, index }: EventPosition): string => `${revision}.${index}`;
 
-export function positionOf(text: string): ChangePosition {
+export function positionOf(text: string): EventPosition {
   const [, revision, place] = /^(\d{1,16})\.(\d{1,10})$/.exec(text) ?? [];
   if (revision === undefined) throw madeUp(text);
-  return { revision: Number(revision), place: Number(place) };
+  return { revision: Number(revision), index: Number(place) };
 }

@@ -1,4 +1,4 @@
-import { dateOf } from '../../../model/dates.js';
+import { toWallTime } from '../../../model/dates.js';
 import type { Schedule } from '../../../model/schedule.js';
 import { duesByHour, HOUR_MS } from '../../cron/calendar.js';
 import { TimetableError } from '../../cron/next-run.js';
@@ -20,18 +20,18 @@ export function calendarHandlers({
     getCalendar: async ({ query }) => {
       await untilConsistent(replica, query.consistency);
       const { schedules, stretches } = replica.state;
-      const fromMs = Math.floor(replica.dateMs() / HOUR_MS) * HOUR_MS;
-      const dues = Array.from({ length: HOURS }, () => 0);
+      const startAt = Math.floor(replica.dateMs() / HOUR_MS) * HOUR_MS;
+      const occurrences = Array.from({ length: HOURS }, () => 0);
       // Many schedules have the same pattern.
       const known = new Map<string, readonly number[]>();
-      const countsOf = ({ timetable, dueAtMs }: Schedule): readonly number[] => {
-        if (timetable.type !== 'cron') {
+      const countsOf = ({ trigger, dueAt }: Schedule): readonly number[] => {
+        if (trigger.type !== 'cron') {
           const date =
-            dueAtMs !== null && timetable.type === 'every' ? dateOf(stretches, dueAtMs) : dueAtMs;
-          return duesByHour({ timetable, dueAtMs: date }, fromMs, HOURS);
+            dueAt !== null && trigger.type === 'every' ? toWallTime(stretches, dueAt) : dueAt;
+          return duesByHour({ trigger, dueAt: date }, startAt, HOURS);
         }
-        const key = `${timetable.pattern} ${timetable.timeZone}`;
-        const counts = known.get(key) ?? duesByHour({ timetable, dueAtMs }, fromMs, HOURS);
+        const key = `${trigger.pattern} ${trigger.timeZone}`;
+        const counts = known.get(key) ?? duesByHour({ trigger, dueAt }, startAt, HOURS);
         known.set(key, counts);
         return counts;
       };
@@ -44,7 +44,7 @@ export function calendarHandlers({
         if (schedule.paused) continue;
         try {
           for (const [hour, runs] of countsOf(schedule).entries())
-            dues[hour] = (dues[hour] ?? 0) + runs;
+            occurrences[hour] = (occurrences[hour] ?? 0) + runs;
         } catch (error) {
           // This manager does not know the time zone.
           if (!(error instanceof TimetableError)) throw error;
@@ -53,7 +53,7 @@ export function calendarHandlers({
         await new Promise<void>((resolve) => clock.soon(resolve));
         turnMs = clock.nowMs();
       }
-      return { fromMs, stepMs: HOUR_MS, dues, counted, schedules: schedules.size };
+      return { startAt, stepMs: HOUR_MS, occurrences, counted, schedules: schedules.size };
     },
   };
 }

@@ -1,10 +1,10 @@
 import { X509Certificate } from 'node:crypto';
 import { fingerprintOf } from '../../../client/fetch-ca.js';
-import type { Authority } from '../../../model/access.js';
+import type { CertificateAuthority } from '../../../model/access.js';
 import type { Command } from '../../../model/command.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
 import { checkClaim } from '../../../cluster/commands/node-owners.js';
-import type { CertifyBody } from '../../../protocol/access-schemas.js';
+import type { CertificateBody } from '../../../protocol/access-schemas.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { certify, keyFingerprint, parsePublicKey, makeAuthority } from '../../keys/certificates.js';
 import { isPublicKey } from '../../keys/recovery-key.js';
@@ -26,7 +26,7 @@ type CertificateHandlers = Pick<
   | 'certify'
   | 'recordCertificate'
   | 'changeAuthority'
-  | 'dropAuthorities'
+  | 'pruneCas'
   | 'setRecoveryKey'
 >;
 
@@ -43,11 +43,11 @@ export function certificateHandlers({
   ring,
 }: HandlersOptions): CertificateHandlers {
   const signing = new OnePerPass(clock);
-  const authorities = (): readonly Authority[] => replica.state.access.authorities;
-  const answer = (all: readonly Authority[]): { certificates: string[] } => ({
+  const authorities = (): readonly CertificateAuthority[] => replica.state.access.cas;
+  const answer = (all: readonly CertificateAuthority[]): { certificates: string[] } => ({
     certificates: all.map(({ certificate }) => certificate),
   });
-  const newest = (): Authority => {
+  const newest = (): CertificateAuthority => {
     const authority = authorities().at(-1);
     if (authority === undefined)
       throw new QuorateError(
@@ -104,7 +104,7 @@ export function certificateHandlers({
         throw ownershipError(replica, outcome);
       if (outcome.code !== 'ok') throw unexpected(outcome);
       const all = authorities();
-      return { certificate, chain: chainOf(all), authorities: answer(all).certificates };
+      return { certificate, chain: chainOf(all), cas: answer(all).certificates };
     },
 
     recordCertificate: async ({ body: { serial } }, { caller }) => {
@@ -124,10 +124,10 @@ export function certificateHandlers({
 
     changeAuthority: async (_input, { caller }) => {
       const before = newest();
-      const authority = makeAuthority(random, config.clusterId, clock.wallMs(), before);
+      const ca = makeAuthority(random, config.clusterId, clock.wallMs(), before);
       const outcome = await proposeOne(
         replica,
-        { type: 'putAuthority', authority, after: before.certificate },
+        { type: 'addCa', ca, after: before.certificate },
         caller,
       );
       if (outcome.code !== 'ok')
@@ -138,8 +138,8 @@ export function certificateHandlers({
       return answer(authorities());
     },
 
-    dropAuthorities: async (_input, { caller }) => {
-      await proposeOne(replica, { type: 'dropAuthorities' }, caller);
+    pruneCas: async (_input, { caller }) => {
+      await proposeOne(replica, { type: 'pruneCas' }, caller);
       return answer(authorities());
     },
 
@@ -160,7 +160,7 @@ export function certificateHandlers({
  * A token with the role worker can certify only workers, and one with the role manager only
  * managers. A certificate can be renewed only by its owner.
  */
-function refuseOther(caller: Caller, { kind, name }: CertifyBody): void {
+function refuseOther(caller: Caller, { kind, name }: CertificateBody): void {
   if (caller.role !== 'admin' && caller.role !== kind) throw roleMissing(caller, kind);
   if (caller.boundTo !== null && caller.boundTo !== name)
     throw new QuorateError(
@@ -181,7 +181,7 @@ function requestedKey(publicKey: string): string {
  * A token alone is not enough for a manager's certificate, not even an admin's: the certificate
  * would outlive it, under the name of another machine.
  */
-function requireMember(replica: Replica, caller: Caller, { name, joinSecret }: CertifyBody): void {
+function requireMember(replica: Replica, caller: Caller, { name, joinSecret }: CertificateBody): void {
   const entry = parseAddressBook(replica.status().configuration).managers.find(
     ({ id }) => String(id) === name,
   );
@@ -225,7 +225,7 @@ function workerClaim(replica: Replica, caller: Caller, name: string, key: string
 }
 
 /** The authority in new tokens, or null if the cluster has none. */
-export const authorityWord = (authorities: readonly Authority[]): string | null => {
+export const authorityWord = (authorities: readonly CertificateAuthority[]): string | null => {
   const newest = authorities.at(-1);
   return newest === undefined ? null : fingerprintOf(newest.certificate);
 };

@@ -17,10 +17,10 @@ export function meetWorker(
   if (order === 'other')
     throw new QuorateError(
       'wrongCluster',
-      `this is cluster ${own.id} in era ${own.era}, and the worker belongs to ${known?.id} in era ${known?.era}`,
+      `this is cluster ${own.id} in era ${own.timeline}, and the worker belongs to ${known?.id} in era ${known?.timeline}`,
     );
   if (order !== 'newer') return;
-  const text = `this manager is in era ${own.era} of its cluster, but era ${known?.era} has begun: let it join again with quorate join --again`;
+  const text = `this manager is in era ${own.timeline} of its cluster, but era ${known?.timeline} has begun: let it join again with quorate join --again`;
   over?.('eraOver', text);
   throw new QuorateError('eraOver', text);
 }

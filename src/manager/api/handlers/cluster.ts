@@ -3,7 +3,7 @@ import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { raise } from '../../../cluster/commands/versions.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
-import { dateOf } from '../../../model/dates.js';
+import { toWallTime } from '../../../model/dates.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { CallInput } from '../../../protocol/http.js';
 import type { ClusterVersionView, ClusterView, SettingsView } from '../../../protocol/schemas.js';
@@ -16,7 +16,7 @@ import { proposeOne, unexpected } from './outcomes.js';
 import { pausesOf } from './pauses.js';
 import { clusterMarkOf, leadershipOf } from './reads.js';
 import { stateBytes } from '../../../cluster/state/usage.js';
-import { stateLimitOf } from '../../../model/settings.js';
+import { getStateLimit } from '../../../model/settings.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 
 /**
@@ -79,7 +79,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
       // setVersion.
       const asked: Command = {
         type: 'note',
-        verb: 'setVersion',
+        action: 'setVersion',
         kind: 'version',
         id: String(number),
       };
@@ -96,7 +96,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
 
 const settingsView = (state: ClusterState): SettingsView => ({
   maxStateBytes: state.settings.maxStateBytes,
-  stateLimitBytes: stateLimitOf(state.settings),
+  stateLimitBytes: getStateLimit(state.settings),
   stateBytes: stateBytes(state),
 });
 
@@ -106,7 +106,7 @@ const versionView = ({
 }: ClusterState): ClusterVersionView => ({
   number,
   release,
-  next: next === null ? null : { number: next.number, atMs: dateOf(stretches, next.atMs) },
+  next: next === null ? null : { number: next.number, at: toWallTime(stretches, next.at) },
 });
 
 /** The view of a witness. Tasks and nodes come from the leader, so this fails without one. */
@@ -115,7 +115,7 @@ async function witnessView(
   input: CallInput<'getCluster'>,
   context: CallContext,
 ): Promise<ClusterView> {
-  const { tasks, nodes, paused, revision, notices, clusterVersion } = await forward(
+  const { tasks, nodes, paused, revision, warnings, clusterVersion } = await forward(
     options,
     'getCluster',
     input,
@@ -129,7 +129,7 @@ async function witnessView(
     nodes,
     paused,
     revision,
-    notices: [...new Set([...own.notices, ...notices])],
+    warnings: [...new Set([...own.warnings, ...warnings])],
     ...(clusterVersion === undefined ? {} : { clusterVersion }),
   };
 }
@@ -164,33 +164,33 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
       active: progress?.recentlyActive ?? (self ? true : null),
     };
   });
-  const notices = replica.leadership === null ? [] : replica.leadership.notices();
+  const warnings = replica.leadership === null ? [] : replica.leadership.warnings();
   if (status.leader === 0)
-    notices.push(
+    warnings.push(
       'This manager knows no leader. An election takes about a second. If it takes longer, a majority of the managers cannot be reached.',
     );
   const { minVoters } = replica.members.book;
   if (minVoters > 0)
-    notices.push(
+    warnings.push(
       `The cluster is being founded: it accepts no tasks before ${minVoters} managers vote.`,
     );
   const { repair } = replica;
   if (repair !== null)
-    notices.push(
+    warnings.push(
       `Manager ${config.name} does not vote until the others have restored its log up to entry ${repair.until}. It has ${status.commit} now. ${repair.damage}`,
     );
   for (const { server, recentlyActive } of status.progress)
     if (!recentlyActive)
-      notices.push(`Manager ${replica.members.getName(server)} does not answer the leader.`);
+      warnings.push(`Manager ${replica.members.getName(server)} does not answer the leader.`);
   const paused = pausesOf(state);
   for (const { handler } of paused)
-    notices.push(
+    warnings.push(
       handler === null
         ? 'Everything is paused: no task is started before quorate resume.'
         : `Tasks of ${handler} are paused: quorate resume --handler ${handler}.`,
     );
   if (state.counts.pending > 0 && nodes.ready === 0)
-    notices.push(
+    warnings.push(
       `${state.counts.pending} tasks are pending, and no node is ready: start a worker.`,
     );
   return {
@@ -206,7 +206,7 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
     nodes,
     paused,
     disk: replica.disk,
-    notices,
+    warnings,
     version,
     clusterVersion: versionView(state),
   };

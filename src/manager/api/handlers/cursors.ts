@@ -9,7 +9,7 @@ import type { Replica } from '../../replica/replica.js';
 
 /** Returns null after the last page. */
 export const cursorAt = ({ members }: Replica, place: string | null): string | null =>
-  place === null ? null : `${eraText(members.book.era)}:${place}`;
+  place === null ? null : `${eraText(members.book.timeline)}:${place}`;
 
 /**
  * Returns the place of a cursor, or null for the beginning. `over` creates the error for a cursor
@@ -21,13 +21,13 @@ export function placeOf(
   over: (era: string, ours: string, place: string) => QuorateError = beginAgain,
 ): string | null {
   if (cursor === undefined) return null;
-  const { era } = members.book;
-  const ours = eraText(era);
+  const { timeline } = members.book;
+  const ours = eraText(timeline);
   if (cursor.startsWith(`${ours}:`)) return cursor.slice(ours.length + 1);
   const [text = ''] = cursor.split(':', 1);
   const theirs = parseEra(text);
   if (theirs === null || text === cursor) throw madeUp(cursor);
-  if (compareEras(era, theirs) === 'newer')
+  if (compareEras(timeline, theirs) === 'newer')
     throw new QuorateError(
       'eraOver',
       `the cursor belongs to era ${text}, and this manager is still in era ${ours}: ask another one`,

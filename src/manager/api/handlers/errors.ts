@@ -20,7 +20,7 @@ export const deadlinePassed = ({
 }: Extract<Outcome, { code: 'deadlinePassed' }>): QuorateError =>
   new QuorateError(
     'deadlinePassed',
-    `task ${taskId} cannot ${deadline === 'startBefore' ? 'start' : 'end'} before its deadline (${deadline}): submit it with a later one`,
+    `task ${taskId} cannot ${deadline === 'startDeadline' ? 'start' : 'end'} before its deadline (${deadline}): submit it with a later one`,
   );
 export const uniqueTaken = ({
   taskId,

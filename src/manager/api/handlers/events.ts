@@ -1,6 +1,6 @@
 import { type ChangeFilter, ChangeTail, positionSince } from '../../../cluster/queries/events.js';
-import { type Change, isBefore, type ChangePosition } from '../../../model/event.js';
-import { timeOf } from '../../../model/dates.js';
+import { type Event, isBefore, type EventPosition } from '../../../model/event.js';
+import { toClusterTime } from '../../../model/dates.js';
 import type { EventLine, EventsEnd, EventView } from '../../../protocol/events.js';
 import { CompactedError, QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
@@ -22,30 +22,30 @@ const BEAT_MS = 5000;
  * because unread changes stay in the record.
  */
 export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'watchEvents'> {
-  const cursor = (at: ChangePosition): string => cursorAt(replica, placeText(at)) as string;
+  const cursor = (at: EventPosition): string => cursorAt(replica, placeText(at)) as string;
   /** PERF: readers at the end of the record get the same changes, so the lines are shared. */
-  const views = new WeakMap<Change, EventView>();
-  const viewOf = (change: Change): EventView => {
+  const views = new WeakMap<Event, EventView>();
+  const viewOf = (change: Event): EventView => {
     const known = views.get(change);
     if (known !== undefined) return known;
     const view = {
       ...changeView(replica.state, change),
-      cursor: cursor({ revision: change.revision, place: change.place + 1 }),
+      cursor: cursor({ revision: change.revision, index: change.index + 1 }),
     };
     views.set(change, view);
     return view;
   };
 
   async function* lines(
-    from: ChangePosition,
+    from: EventPosition,
     filter: ChangeFilter,
     query: QueryOf<'watchEvents'>,
     caller: Caller | null,
     signal: AbortSignal,
   ): AsyncGenerator<EventLine[]> {
     const { follow = 'yes' } = query;
-    const sinceMs = timeOf(replica.state.stretches, query.sinceMs ?? 0);
-    const end = (reason: EventsEnd, at: ChangePosition): EventLine[] => [
+    const sinceMs = toClusterTime(replica.state.stretches, query.since ?? 0);
+    const end = (reason: EventsEnd, at: EventPosition): EventLine[] => [
       { type: 'end', reason, cursor: cursor(at) },
     ];
     let tail = new ChangeTail(replica.state.history.all, from, filter, replica.finished);
@@ -66,7 +66,7 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
         }
         const found = tail
           .next(CHANGES_AT_ONCE)
-          .filter((change) => change.atMs >= sinceMs && mayRead(caller, change));
+          .filter((change) => change.at >= sinceMs && mayRead(caller, change));
         if (found.length > 0) yield found.map(viewOf);
         if (!tail.atEnd) {
           // Let other work run.
@@ -104,17 +104,17 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
 /** Where the stream begins. */
 function beginOf(
   replica: Replica,
-  { after, sinceMs }: QueryOf<'watchEvents'>,
-  cursor: (at: ChangePosition) => string,
-): ChangePosition {
+  { after, since }: QueryOf<'watchEvents'>,
+  cursor: (at: EventPosition) => string,
+): EventPosition {
   const { revision, history, stretches } = replica.state;
   const { begin } = history.all;
   if (after === undefined)
-    return sinceMs === undefined
-      ? { revision: revision + 1, place: 0 }
-      : positionSince(history.all, timeOf(stretches, sinceMs), replica.finished);
+    return since === undefined
+      ? { revision: revision + 1, index: 0 }
+      : positionSince(history.all, toClusterTime(stretches, since), replica.finished);
   const place = placeOf(replica, after, (era, ours, theirs) => {
-    const [seen, began] = [positionOf(theirs), { revision: history.eraBegan, place: 0 }];
+    const [seen, began] = [positionOf(theirs), { revision: history.eraBegan, index: 0 }];
     const text = `the cursor belongs to era ${era}, and this is era ${ours}: the cluster continued from an older state, so some events that this reader has seen may be undone`;
     return new CompactedError(
       `${text}. Continue after ${cursor(isBefore(seen, began) ? seen : began)}`,

@@ -11,7 +11,7 @@ import {
 import { findFinished, headerOf, isNewest, packAt } from '../../../cluster/state/finished.js';
 import type { PackHead } from '../../../cluster/state/pack-header.js';
 import type { TaskId } from '../../../model/ids.js';
-import { ALIVE_PACK_TASKS, FINISHED, type Task } from '../../../model/model.js';
+import { TASKS_PER_UNFINISHED_PACK, FINISHED, type Task } from '../../../model/model.js';
 import {
   marksOf,
   matches,
@@ -24,7 +24,7 @@ import type { ClusterTime } from '../../../model/time.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { type TaskView, taskView } from '../../../cluster/queries/views.js';
 import type { Clock } from '../../../clock.js';
-import { JSON_DEPTH_MAX } from '../../../protocol/schemas.js';
+import { MAX_JSON_DEPTH } from '../../../protocol/schemas.js';
 import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
 import { madeUp } from './cursors.js';
@@ -34,7 +34,7 @@ export interface TaskPage {
   /** The beginning of the next page, or null after the last one. */
   readonly next: string | null;
   /** The time of the last task that was checked, or null. */
-  readonly reachedMs: ClusterTime | null;
+  readonly lastScannedAt: ClusterTime | null;
 }
 
 /** The sources of a list. */
@@ -114,7 +114,7 @@ export async function pageOfTasks(
   return {
     tasks: page.tasks,
     next: next === null ? null : textOf(next),
-    reachedMs: page.reachedMs,
+    lastScannedAt: page.lastScannedAt,
   };
 }
 
@@ -122,7 +122,7 @@ class Page {
   readonly tasks: TaskView[] = [];
   readonly wanted: Wanted;
   checked = 0;
-  reachedMs: ClusterTime | null = null;
+  lastScannedAt: ClusterTime | null = null;
   readonly #source: ListSource;
   readonly #startedMs: number;
   #turnMs: number;
@@ -158,12 +158,12 @@ class Page {
 
   add(task: Task): void {
     this.checked += 1;
-    this.reachedMs = timeOfTask(task);
+    this.lastScannedAt = timeOfTask(task);
     if (!matches(this.wanted.filter, task)) return;
     const view = taskView(task);
     this.tasks.push(view);
     this.#shown?.add(view.id);
-    this.#bytes += measureJson(view, JSON_DEPTH_MAX + VIEW_LEVELS);
+    this.#bytes += measureJson(view, MAX_JSON_DEPTH + VIEW_LEVELS);
   }
 
   /** Adds a task unless this page already has it in an earlier state. */
@@ -219,7 +219,7 @@ async function alivePart(
     if (group >= 0)
       last = newest
         ? Math.min(last, Math.max(group, 1))
-        : Math.max(last, group + ALIVE_PACK_TASKS - 1);
+        : Math.max(last, group + TASKS_PER_UNFINISHED_PACK - 1);
     return page.full;
   };
   const range = newest
@@ -228,7 +228,7 @@ async function alivePart(
         lt:
           after === Number.MAX_SAFE_INTEGER
             ? ALIVE_RANGE.lt
-            : packKey(groupOf(after) + ALIVE_PACK_TASKS, false),
+            : packKey(groupOf(after) + TASKS_PER_UNFINISHED_PACK, false),
       }
     : { gte: packKey(groupOf(after + 1), false), lt: ALIVE_RANGE.lt };
   for await (const [key, value] of storage.scanState({
@@ -289,7 +289,7 @@ async function finishedPart(
       }
     }
     seq = newest ? head.first : last;
-    page.reachedMs = newest ? head.fromMs : head.untilMs;
+    page.lastScannedAt = newest ? head.fromMs : head.untilMs;
     if (await page.pause()) return { ...position, seq };
   }
 

@@ -3,7 +3,7 @@ import { findTask } from '../../../cluster/queries/views.js';
 import { taskId } from '../../../model/ids.js';
 import { type Attempt, type AttemptResult, FINISHED, type Task } from '../../../model/model.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { LogAnswer, LogPage, LogPlace } from '../../../protocol/log-schemas.js';
+import type { LogResponse, LogPage, LogOffset } from '../../../protocol/log-schemas.js';
 import { hasJoined } from '../../members/address-book.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { CallContext, Handlers } from '../api.js';
@@ -17,7 +17,7 @@ const READERS_MAX = 500;
 const RELAY_MS = 1500;
 /** A worker that does not know the attempt yet is asked again after this long. */
 const AGAIN_MS = 1000;
-const NOTHING: Written = { output: '', outputTurns: [], outputBase64: null };
+const NOTHING: Written = { output: '', outputSegments: [], outputBase64: null };
 
 /**
  * A piece of the output of one attempt. `to` is the beginning of the next piece, or null at the
@@ -43,7 +43,7 @@ export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> 
    * Returns the task from the local state, unless the reader has already seen a later attempt on
    * another manager.
    */
-  const taskAt = async (id: string, { epoch, from }: LogPlace): Promise<Task> => {
+  const taskAt = async (id: string, { epoch, from }: LogOffset): Promise<Task> => {
     if (replica.isStopping) throw stoppingError();
     const known = findTask(replica.state, taskId(id), replica.finished);
     if (known !== null && !replica.isReplacing && (from <= 0 || epoch <= known.epoch)) return known;
@@ -53,7 +53,7 @@ export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> 
 
   const read = async (
     id: string,
-    first: LogPlace,
+    first: LogOffset,
     waitMs: number,
     context: CallContext,
   ): Promise<LogPage> => {
@@ -119,7 +119,7 @@ const pageOf = (
   { state }: Task,
   attempt: Attempt | null,
   { written, from, missing }: Piece,
-  next: LogPlace | null,
+  next: LogOffset | null,
 ): LogPage => ({
   state,
   attempt: attempt?.attempt ?? 0,
@@ -139,19 +139,19 @@ async function pieceOf(
   waitMs: number,
   context: CallContext,
 ): Promise<Piece> {
-  const { end, nodeId, startedAtMs } = attempt;
+  const { outcome, nodeId, startedAt } = attempt;
   const result = resultOf(task, attempt);
-  if (result !== null && (from < 0 || from >= result.outputFrom)) return endOf(result, from, null);
+  if (result !== null && (from < 0 || from >= result.outputOffset)) return endOf(result, from, null);
   const begin = Math.max(0, from);
   const nothing = { written: NOTHING, from: begin, to: begin, missing: null };
   // The worker may not know the attempt yet.
-  if (end === null && startedAtMs === null) return nothing;
+  if (outcome === null && startedAt === null) return nothing;
   const answer = await ask(
     options,
     task.spec.id,
     attempt,
     from,
-    end === null ? waitMs : 0,
+    outcome === null ? waitMs : 0,
     context,
   );
   if (typeof answer === 'string') {
@@ -159,20 +159,20 @@ async function pieceOf(
     if (result !== null) return endOf(result, from, missing);
     // A lost node will not come back soon, so the reader continues with the next attempt.
     const isLost = (options.replica.state.nodes.get(nodeId)?.state ?? 'lost') === 'lost';
-    return { ...nothing, to: end !== null && isLost ? null : begin, missing };
+    return { ...nothing, to: outcome !== null && isLost ? null : begin, missing };
   }
   if (answer !== null && answer.to > answer.from) {
-    const { from: at, to, over, ...written } = answer;
-    return { written, from: at, to: over ? null : to, missing: null };
+    const { from: at, to, finished, ...written } = answer;
+    return { written, from: at, to: finished ? null : to, missing: null };
   }
   if (result !== null) return endOf(result, from, null);
-  if (answer === null && end !== null && task.spec.run.type !== 'handler')
+  if (answer === null && outcome !== null && task.spec.run.type !== 'handler')
     return {
       ...nothing,
       to: null,
       missing: `node ${nodeId} has no output of attempt ${attempt.attempt} any more`,
     };
-  return { ...nothing, to: end !== null || answer?.over === true ? null : begin };
+  return { ...nothing, to: outcome !== null || answer?.finished === true ? null : begin };
 }
 
 /**
@@ -191,15 +191,15 @@ function resultOf(task: Task, { epoch }: Attempt): AttemptResult | null {
 }
 
 function endOf(
-  { outputFrom, output, outputTurns, outputBase64 }: AttemptResult,
+  { outputOffset, output, outputSegments, outputBase64 }: AttemptResult,
   from: number,
   missing: string | null,
 ): Piece {
-  const { length } = bytesOf({ output, outputTurns, outputBase64 });
-  const skipped = Math.max(0, from < 0 ? length + from : from - outputFrom);
+  const { length } = bytesOf({ output, outputSegments, outputBase64 });
+  const skipped = Math.max(0, from < 0 ? length + from : from - outputOffset);
   return {
-    written: writtenBehind({ output, outputTurns, outputBase64 }, skipped),
-    from: outputFrom + skipped,
+    written: writtenBehind({ output, outputSegments, outputBase64 }, skipped),
+    from: outputOffset + skipped,
     to: null,
     missing,
   };
@@ -213,7 +213,7 @@ async function ask(
   from: number,
   waitMs: number,
   { forwarded, caller, signal }: CallContext,
-): Promise<LogAnswer | Unanswered> {
+): Promise<LogResponse | Unanswered> {
   const untilMs = clock.nowMs() + waitMs;
   const answer = await questions.log(nodeId, { taskId: id, epoch, from, waitMs }, signal);
   if (answer !== 'unconnected' || forwarded) return answer;
@@ -233,14 +233,14 @@ async function ask(
     };
     const result = await call.call(manager.api, 'getLog', input, limits);
     if (result.kind !== 'ok' || result.answer.missing !== null) continue;
-    const { epoch: of, from: begin, next, output, outputTurns, outputBase64 } = result.answer;
-    if (of !== epoch) return { ...NOTHING, from: 0, to: 0, over: true };
-    const written = { output, outputTurns, outputBase64 };
+    const { epoch: of, from: begin, next, output, outputSegments, outputBase64 } = result.answer;
+    if (of !== epoch) return { ...NOTHING, from: 0, to: 0, finished: true };
+    const written = { output, outputSegments, outputBase64 };
     return {
       ...written,
       from: begin,
       to: begin + bytesOf(written).length,
-      over: next?.epoch !== epoch,
+      finished: next?.epoch !== epoch,
     };
   }
   return 'unconnected';

@@ -1,4 +1,4 @@
-import type { ManagerVerb } from '../../../model/event-types.js';
+import type { ManagerAction } from '../../../model/event-types.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ManagerView } from '../../../protocol/manager-schemas.js';
@@ -46,12 +46,12 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
    * Managers are not part of the state, so the request is written to the record of changes before
    * it is carried out.
    */
-  const record = async (verb: ManagerVerb, id: string, { caller }: CallContext): Promise<void> => {
+  const record = async (action: ManagerAction, id: string, { caller }: CallContext): Promise<void> => {
     if (book().minVoters === 0)
-      await proposeOne(replica, { type: 'note', verb, kind: 'manager', id }, caller);
+      await proposeOne(replica, { type: 'note', action, kind: 'manager', id }, caller);
   };
   const ordered = async (
-    verb: ManagerVerb,
+    verb: ManagerAction,
     id: string,
     order: MembershipRequest<ProbedHealth>,
     context: CallContext,
@@ -85,20 +85,20 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
       name: config.name,
       clusterId: config.clusterId,
       serverId: config.serverId,
-      era: eraText(members.book.era),
+      timeline: eraText(members.book.timeline),
       ...config.at,
-      follows: null,
-      expects: [],
+      bootstrapper: null,
+      initialCluster: [],
       waitsFor: null,
       version,
     }),
 
     listManagers: async () => {
       const status = replica.status();
-      const { era, minVoters, managers } = book();
+      const { timeline, minVoters, managers } = book();
       return {
         clusterId: config.clusterId,
-        era: eraText(era),
+        timeline: eraText(timeline),
         open: minVoters === 0,
         managers: managers.map((entry) => viewOf(replica, status, book(), entry)),
       };
@@ -178,7 +178,7 @@ function viewOf(
     api,
     labels,
     role: roleOf(status, managers, entry),
-    behind: self
+    lag: self
       ? 0
       : progress === undefined
         ? null

@@ -75,7 +75,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
         await replica.propose(
           [
             ...leadershipOf(replica).returnUnsent(nodeId),
-            { type: 'removeNode', nodeId, by: nameOf(caller) },
+            { type: 'removeNode', nodeId, actor: nameOf(caller) },
           ],
           256,
         )

@@ -1,11 +1,11 @@
-import { ANYBODY_NAME } from '../../../model/event.js';
+import { ANONYMOUS_ACTOR } from '../../../model/event.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 
 /** The name of the caller in the record of changes. */
-export const nameOf = (caller: Caller | null | undefined): string => caller?.name ?? ANYBODY_NAME;
+export const nameOf = (caller: Caller | null | undefined): string => caller?.name ?? ANONYMOUS_ACTOR;
 
 /**
  * Proposes one command for a caller, and returns its outcome. Rejects if the caller's role does not
@@ -19,7 +19,7 @@ export async function proposeOne(
 ): Promise<Outcome> {
   const restriction = caller?.role === 'submit' ? ({ handlersOnly: true } as const) : {};
   const [outcome] = await replica.propose(
-    [{ ...command, ...restriction, by: nameOf(caller) }],
+    [{ ...command, ...restriction, actor: nameOf(caller) }],
     bytes,
   );
   if (outcome === undefined) throw unexpected(outcome);

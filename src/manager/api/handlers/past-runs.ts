@@ -1,6 +1,6 @@
 import { finishedKey, tasksInPack } from '../../../cluster/codec/records.js';
 import type { Requirement } from '../../../cluster/state/entries.js';
-import { dueAtMs } from '../../../cluster/state/queue.js';
+import { dueAt } from '../../../cluster/state/queue.js';
 import { handlerMark, holdsMark, type PackHead } from '../../../cluster/state/pack-header.js';
 import type { ClusterState, FinishedLookup } from '../../../cluster/state/state.js';
 import type { Task } from '../../../model/model.js';
@@ -29,14 +29,14 @@ export function runsOf(
       known = [];
       runs.set(like, known);
     }
-    let waitedFromMs = Math.max(task.submittedAtMs, dueAtMs(task));
-    for (const { assignedAtMs, endedAtMs } of task.attempts) {
+    let waitedFromMs = Math.max(task.submittedAt, dueAt(task));
+    for (const { assignedAt, finishedAt } of task.attempts) {
       known.push({
-        waitedFromMs: Math.min(waitedFromMs, assignedAtMs),
-        startedMs: assignedAtMs,
-        endedMs: endedAtMs,
+        waitedFromMs: Math.min(waitedFromMs, assignedAt),
+        startedMs: assignedAt,
+        endedMs: finishedAt,
       });
-      waitedFromMs = endedAtMs ?? assignedAtMs;
+      waitedFromMs = finishedAt ?? assignedAt;
     }
   };
   // PERF: thousands of tasks run, with few different requirements.

@@ -1,16 +1,16 @@
-import { dateOf } from '../../../model/dates.js';
+import { toWallTime } from '../../../model/dates.js';
 import { EVERYTHING } from '../../../cluster/state/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { PausesAnswer } from '../../../protocol/schemas.js';
+import type { PausesResponse } from '../../../protocol/schemas.js';
 import type { CallContext, Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 
-export const pausesOf = ({ paused, stretches }: ClusterState): PausesAnswer['paused'] =>
+export const pausesOf = ({ paused, stretches }: ClusterState): PausesResponse['paused'] =>
   [...paused].map(([name, sinceMs]) => ({
     handler: name === EVERYTHING ? null : name,
-    sinceMs: dateOf(stretches, sinceMs),
+    pausedAt: toWallTime(stretches, sinceMs),
   }));
 
 export function pauseHandlers({ replica }: HandlersOptions): Pick<Handlers, 'pause' | 'resume'> {
@@ -19,7 +19,7 @@ export function pauseHandlers({ replica }: HandlersOptions): Pick<Handlers, 'pau
     async (
       { body: { handler } }: { readonly body: { readonly handler?: string } },
       { caller }: CallContext,
-    ): Promise<PausesAnswer> => {
+    ): Promise<PausesResponse> => {
       const outcome = await proposeOne(replica, { type, handler: handler ?? null }, caller);
       if (outcome.code === 'tooManyPauses')
         throw new QuorateError(

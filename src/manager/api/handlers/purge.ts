@@ -8,9 +8,9 @@ const CALL_MS = 1000;
 
 export function forgetHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'forgetTasks'> {
   return {
-    forgetTasks: async ({ body: { olderMs } }, { caller }) => {
+    forgetTasks: async ({ body: { olderThan } }, { caller }) => {
       const untilMs = clock.nowMs() + CALL_MS;
-      let forgotten = 0;
+      let purged = 0;
       while (true) {
         const { leadership, state } = replica;
         if (leadership === null) throw replica.noLeader();
@@ -19,15 +19,15 @@ export function forgetHandlers({ replica, clock }: HandlersOptions): Pick<Handle
         const upTo = expiredUpTo(
           state,
           (key) => replica.storagePort.getState(key),
-          olderMs,
+          olderThan,
           leadership.time.nowMs(),
           most,
         );
-        if (upTo <= forgottenSeq) return { forgotten, more: false };
-        if (clock.nowMs() > untilMs) return { forgotten, more: true };
-        const outcome = await proposeOne(replica, { type: 'forget', upTo }, caller);
+        if (upTo <= forgottenSeq) return { purged, more: false };
+        if (clock.nowMs() > untilMs) return { purged, more: true };
+        const outcome = await proposeOne(replica, { type: 'purge', upTo }, caller);
         if (outcome.code !== 'ok') throw unexpected(outcome);
-        forgotten += upTo - forgottenSeq;
+        purged += upTo - forgottenSeq;
       }
     },
   };

@@ -26,7 +26,7 @@ export function untilConsistent(
 /** The cluster of this manager and its era. */
 export const clusterMarkOf = ({ config, members }: Replica): ClusterMark => ({
   id: config.clusterId,
-  era: eraText(members.book.era),
+  timeline: eraText(members.book.timeline),
 });
 
 /** Returns the leadership, or throws. A new leader has it one round trip after its election. */

@@ -3,7 +3,7 @@ import { epoch, taskId as toTaskId } from '../../../model/ids.js';
 import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
 import { fieldsOf } from '../../../cluster/codec/fields.js';
 import type { CallInput } from '../../../protocol/http.js';
-import { JSON_DEPTH_MAX } from '../../../protocol/schemas.js';
+import { MAX_JSON_DEPTH } from '../../../protocol/schemas.js';
 import { largerThan, measureJson } from '../../shared/json-size.js';
 
 /** A report is split into commands of about this size. */
@@ -32,7 +32,7 @@ export function reportPieces(
     if (item.state === 'running')
       kept = { taskId: id, epoch: ofEpoch, state: item.state, progress: item.progress };
     else {
-      const valueBytes = measureJson(item.result?.value ?? null, JSON_DEPTH_MAX);
+      const valueBytes = measureJson(item.result?.value ?? null, MAX_JSON_DEPTH);
       const result =
         item.result === undefined
           ? NO_RESULT
@@ -42,7 +42,7 @@ export function reportPieces(
         result.output.length +
         (result.error?.length ?? 0) +
         (result.value === null ? 0 : valueBytes);
-      for (const { message } of result.thrown) bytes += ITEM_OVERHEAD + message.length;
+      for (const { message } of result.errors) bytes += ITEM_OVERHEAD + message.length;
     }
     if (piece.items.length > 0 && piece.bytes + bytes > PIECE_BYTES_MAX) {
       piece = { items: [], bytes: 0 };
@@ -63,7 +63,7 @@ function wholeResult(
   if (valueBytes >= 0 && !largerThan(result.value, valueBytes, valueBytesMax)) return result;
   const why =
     valueBytes < 0
-      ? `nests deeper than ${JSON_DEPTH_MAX} levels or holds a number too large for JSON`
+      ? `nests deeper than ${MAX_JSON_DEPTH} levels or holds a number too large for JSON`
       : `is larger than ${valueBytesMax} bytes`;
   return {
     ...result,

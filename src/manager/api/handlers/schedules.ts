@@ -2,8 +2,8 @@ import { sameJson } from '../../../cluster/codec/json.js';
 import { scheduledTaskView } from '../../../cluster/queries/views.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import { type ScheduleId, scheduleId, type TaskId } from '../../../model/ids.js';
-import { dateOf, type Stretch } from '../../../model/dates.js';
-import { dueTime, type Schedule, type Timetable } from '../../../model/schedule.js';
+import { toWallTime, type ClockSegment } from '../../../model/dates.js';
+import { toTriggerTime, type Schedule, type Trigger } from '../../../model/schedule.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ScheduleBody, ScheduleView } from '../../../protocol/schedule-schemas.js';
 import type { TaskRequest } from '../../../protocol/schemas.js';
@@ -87,8 +87,8 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
 
     putSchedule: async ({ body }, { caller = null }) => {
       const id = scheduleId(body.id);
-      const timetable = timetableOf(body);
-      const { overlap = 'allow', missed = 'one' } = body;
+      const trigger = timetableOf(body);
+      const { overlap = 'allow', catchUp = 'latest' } = body;
       const request = requestOf(body);
       const bytes = checked(
         { replica, taskBytesMax: config.limits.taskBytesMax },
@@ -100,8 +100,8 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       const task = specOf(replica, request, '' as TaskId, caller);
       await change(id, caller, bytes + SMALL, () => ({
         type: 'putSchedule',
-        schedule: { id, timetable, overlap, missed, task },
-        dueAtMs: firstDue(replica, id, timetable),
+        schedule: { id, trigger, overlap, catchUp, task },
+        dueAt: firstDue(replica, id, trigger),
       }));
       return viewOf(replica.state.stretches, scheduleOf(id), NEXT_SHOWN, caller);
     },
@@ -124,18 +124,18 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
 
     resumeSchedule: async ({ params }, { caller = null }) => {
       await change(params.id, caller, SMALL, () => {
-        const { id, revision, timetable, dueAtMs, lastDueMs } = scheduleOf(params.id);
+        const { id, revision, trigger, dueAt, lastDueAt } = scheduleOf(params.id);
         // The clock may have been set back, but the last due time must not repeat.
         const nowMs = Math.max(
-          lastDueMs ?? 0,
-          dueTime(timetable, replica.state.stretches, leadershipOf(replica).time.nowMs()),
+          lastDueAt ?? 0,
+          toTriggerTime(trigger, replica.state.stretches, leadershipOf(replica).time.nowMs()),
         );
         return {
           type: 'resumeSchedule',
           id,
           revision,
-          dueAtMs:
-            dueAtMs === null ? null : checkTimetable(() => nextDue(timetable, nowMs, dueAtMs)),
+          dueAt:
+            dueAt === null ? null : checkTimetable(() => nextDue(trigger, nowMs, dueAt)),
         };
       });
       return viewOf(replica.state.stretches, scheduleOf(params.id), NEXT_SHOWN, caller);
@@ -155,7 +155,7 @@ function checkTimetable<Value>(work: () => Value): Value {
   }
 }
 
-function timetableOf({ cron, timeZone, every, at }: ScheduleBody): Timetable {
+function timetableOf({ cron, timeZone, every, at }: ScheduleBody): Trigger {
   const given = [cron, every, at].filter((each) => each !== undefined).length;
   if (given !== 1)
     throw wrong(
@@ -180,20 +180,20 @@ function timetableOf({ cron, timeZone, every, at }: ScheduleBody): Timetable {
   }
   const atMs = timeMs(at as number | string);
   if (!(atMs > 0)) throw wrong('at', `${JSON.stringify(at)} is not a valid time: ${TIME_TEXT}`);
-  return { type: 'once', atMs };
+  return { type: 'once', at: atMs };
 }
 
-/** Returns the first due time of a new timetable, or null if the timetable has not changed. */
-function firstDue(replica: Replica, id: ScheduleId, timetable: Timetable): number | null {
+/** Returns the first due time of a new trigger, or null if the trigger has not changed. */
+function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | null {
   const known = replica.state.schedules.get(id);
-  if (known !== undefined && sameJson(known.timetable, timetable)) return null;
-  const nowMs = dueTime(timetable, replica.state.stretches, leadershipOf(replica).time.nowMs());
-  const first = checkTimetable(() => nextDue(timetable, nowMs, nowMs));
+  if (known !== undefined && sameJson(known.trigger, trigger)) return null;
+  const nowMs = toTriggerTime(trigger, replica.state.stretches, leadershipOf(replica).time.nowMs());
+  const first = checkTimetable(() => nextDue(trigger, nowMs, nowMs));
   if (first !== null) return first;
-  if (timetable.type === 'cron')
+  if (trigger.type === 'cron')
     throw wrong(
       'cron',
-      `${JSON.stringify(timetable.pattern)} never comes due: there is no such day`,
+      `${JSON.stringify(trigger.pattern)} never comes due: there is no such day`,
     );
   throw wrong('at', 'this time has passed already');
 }
@@ -214,43 +214,43 @@ function requestOf({ id, overlap = 'allow', task }: ScheduleBody): TaskRequest {
 }
 
 function viewOf(
-  stretches: readonly Stretch[],
+  stretches: readonly ClockSegment[],
   schedule: Schedule,
   next: number,
   caller: Caller | null | undefined,
 ): ScheduleView {
   const {
     id,
-    timetable,
+    trigger,
     overlap,
-    missed,
+    catchUp,
     paused,
-    lastDueMs,
+    lastDueAt,
     lastTaskId,
     submitted,
     skipped,
-    leftOut,
-    madeAtMs,
+    missedRuns,
+    createdAt,
     revision,
     task,
   } = schedule;
-  const dueDate = (ms: number): number => (timetable.type === 'every' ? dateOf(stretches, ms) : ms);
+  const dueDate = (ms: number): number => (trigger.type === 'every' ? toWallTime(stretches, ms) : ms);
   return {
     id,
-    cron: timetable.type === 'cron' ? timetable.pattern : null,
-    timeZone: timetable.type === 'cron' ? timetable.timeZone : null,
-    every: timetable.type === 'every' ? timetable.everyMs : null,
-    at: timetable.type === 'once' ? timetable.atMs : null,
+    cron: trigger.type === 'cron' ? trigger.pattern : null,
+    timeZone: trigger.type === 'cron' ? trigger.timeZone : null,
+    every: trigger.type === 'every' ? trigger.everyMs : null,
+    at: trigger.type === 'once' ? trigger.at : null,
     overlap,
-    missed,
+    catchUp,
     paused,
     next: upcoming(schedule, next).map(dueDate),
-    lastDueMs: lastDueMs === null ? null : dueDate(lastDueMs),
+    lastDueAt: lastDueAt === null ? null : dueDate(lastDueAt),
     lastTaskId,
     submitted,
     skipped,
-    leftOut,
-    madeAtMs: dateOf(stretches, madeAtMs),
+    missedRuns,
+    createdAt: toWallTime(stretches, createdAt),
     revision,
     task: shownTo(caller, scheduledTaskView(task)) as ScheduleView['task'],
   };

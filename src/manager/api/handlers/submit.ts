@@ -5,7 +5,7 @@ import type { SpecRequest } from '../../../cluster/commands/spec.js';
 import { specFromRequest } from '../../../cluster/queries/views.js';
 import type { TaskSpec } from '../../../model/model.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
-import { JSON_DEPTH_MAX, type SubmitResult, type TaskRequest } from '../../../protocol/schemas.js';
+import { MAX_JSON_DEPTH, type SubmitResult, type TaskRequest } from '../../../protocol/schemas.js';
 import { imageNameFlaw } from '../../../protocol/image-name.js';
 import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../../shared/json-size.js';
 import { type Caller, refusalOf } from '../access/roles.js';
@@ -168,11 +168,11 @@ export function checked(
       code: 'upgradeUnfinished',
       detail: `task ${id}: ${tooEarlyText(early, state.version)}`,
     };
-  const size = measureJson(request, JSON_DEPTH_MAX + REQUEST_LEVELS);
+  const size = measureJson(request, MAX_JSON_DEPTH + REQUEST_LEVELS);
   if (size === TOO_DEEP)
     return {
       code: 'invalidRequest',
-      detail: `task ${id}: its input nests deeper than ${JSON_DEPTH_MAX} levels: flatten it`,
+      detail: `task ${id}: its input nests deeper than ${MAX_JSON_DEPTH} levels: flatten it`,
     };
   if (size === NOT_A_NUMBER)
     return {

@@ -1,5 +1,5 @@
 import { ANY_TASK, type TaskFilter } from '../../../cluster/queries/pages.js';
-import { type Stretch, timeOf } from '../../../model/dates.js';
+import { type ClockSegment, toClusterTime } from '../../../model/dates.js';
 import type { WallTime } from '../../../model/time.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
@@ -8,7 +8,7 @@ import { timeMs } from './task-options.js';
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
 export function taskFilter(
   { state, nodeId, handler, key, label, since, until, text }: QueryOf<'listTasks'>,
-  stretches: readonly Stretch[],
+  stretches: readonly ClockSegment[],
 ): TaskFilter {
   return {
     state: state ?? null,
@@ -16,8 +16,8 @@ export function taskFilter(
     handler: handler ?? null,
     key: key ?? null,
     label: label === undefined ? null : labelOf(label),
-    sinceMs: since === undefined ? ANY_TASK.sinceMs : timeOf(stretches, dateOf(since, 'since')),
-    untilMs: until === undefined ? ANY_TASK.untilMs : timeOf(stretches, dateOf(until, 'until')),
+    sinceMs: since === undefined ? ANY_TASK.sinceMs : toClusterTime(stretches, dateOf(since, 'since')),
+    untilMs: until === undefined ? ANY_TASK.untilMs : toClusterTime(stretches, dateOf(until, 'until')),
     text: text ?? null,
   };
 }

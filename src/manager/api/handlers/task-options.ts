@@ -1,4 +1,4 @@
-import { type Stretch, timeOf } from '../../../model/dates.js';
+import { type ClockSegment, toClusterTime } from '../../../model/dates.js';
 import {
   type TaskOptions,
   TIME_OPTION_NAMES,
@@ -8,7 +8,7 @@ import {
 } from '../../../model/model.js';
 import type { WallTime } from '../../../model/time.js';
 import { millisecondsOf } from '../../../protocol/durations.js';
-import { DURATION_MS_MAX, type TaskRequest } from '../../../protocol/schemas.js';
+import { MAX_DURATION_MS, type TaskRequest } from '../../../protocol/schemas.js';
 import { compileComparison } from '../../../cluster/codec/fields.js';
 
 /**
@@ -16,7 +16,7 @@ import { compileComparison } from '../../../cluster/codec/fields.js';
  * milliseconds.
  */
 
-type Given = Pick<TaskOptions, TimeOption | 'delay' | 'keepLog' | 'unique'>;
+type Given = Pick<TaskOptions, TimeOption | 'delay' | 'logRetention' | 'unique'>;
 
 const hasSameTimes = compileComparison(TIME_OPTIONS);
 const NO_TIMES = {};
@@ -24,13 +24,13 @@ const NO_TIMES = {};
 /** Returns null for most tasks, which have none of these options. Dates become cluster times. */
 export function givenOptions(
   request: TaskRequest,
-  stretches: readonly Stretch[] = [],
+  stretches: readonly ClockSegment[] = [],
 ): Partial<Given> | null {
-  const { delay, keepLog, unique } = request;
+  const { delay, logRetention, unique } = request;
   // PERF: called for each submitted task.
   if (
     delay === undefined &&
-    keepLog === undefined &&
+    logRetention === undefined &&
     unique === undefined &&
     hasSameTimes(request, NO_TIMES)
   )
@@ -40,10 +40,10 @@ export function givenOptions(
     const time = request[name];
     if (time === undefined) continue;
     const dateMs = timeMs(time);
-    given[name] = dateMs === 0 ? 0 : timeOf(stretches, dateMs);
+    given[name] = dateMs === 0 ? 0 : toClusterTime(stretches, dateMs);
   }
   if (delay !== undefined) given.delay = durationMs(delay);
-  if (keepLog !== undefined) given.keepLog = durationMs(keepLog);
+  if (logRetention !== undefined) given.logRetention = durationMs(logRetention);
   if (unique !== undefined) given.unique = uniqueOf(unique);
   return given;
 }
@@ -55,17 +55,17 @@ export function optionsFlaw(request: TaskRequest): string | null {
   for (const name of TIME_OPTION_NAMES)
     if (Number.isNaN(given[name]))
       return `${name} is ${JSON.stringify(request[name])}: ${TIME_TEXT}`;
-  const { delay = 0, keepLog = 0, notBefore = 0, startBefore = 0, endBefore = 0, unique } = given;
-  if (!(delay <= DURATION_MS_MAX))
+  const { delay = 0, logRetention = 0, runAt = 0, startDeadline = 0, deadline = 0, unique } = given;
+  if (!(delay <= MAX_DURATION_MS))
     return `delay is ${JSON.stringify(request.delay)}: ${DURATION_TEXT}`;
-  if (!(keepLog <= DURATION_MS_MAX))
-    return `keepLog is ${JSON.stringify(request.keepLog)}: ${DURATION_TEXT}`;
-  if (!((unique?.for ?? 0) <= DURATION_MS_MAX))
-    return `unique.for is ${JSON.stringify((request.unique as Partial<Unique>).for)}: ${DURATION_TEXT}`;
-  if (startBefore !== 0 && startBefore <= notBefore)
-    return 'startBefore is not after notBefore: the task could never start';
-  if (endBefore !== 0 && endBefore <= notBefore)
-    return 'endBefore is not after notBefore: the task could never end in time';
+  if (!(logRetention <= MAX_DURATION_MS))
+    return `logRetention is ${JSON.stringify(request.logRetention)}: ${DURATION_TEXT}`;
+  if (!((unique?.ttl ?? 0) <= MAX_DURATION_MS))
+    return `unique.ttl is ${JSON.stringify((request.unique as Partial<Unique>).ttl)}: ${DURATION_TEXT}`;
+  if (startDeadline !== 0 && startDeadline <= runAt)
+    return 'startDeadline is not after runAt: the task could never start';
+  if (deadline !== 0 && deadline <= runAt)
+    return 'deadline is not after runAt: the task could never end in time';
   return null;
 }
 
@@ -73,10 +73,10 @@ function uniqueOf(given: NonNullable<TaskRequest['unique']> | null): Unique | nu
   if (given === null) return null;
   const {
     key,
-    for: time = 0,
+    ttl: time = 0,
     onConflict = 'reject',
   } = typeof given === 'string' ? { key: given } : given;
-  return { key, for: durationMs(time), onConflict };
+  return { key, ttl: durationMs(time), onConflict };
 }
 
 export const durationMs = (given: number | string): number =>

@@ -1,6 +1,6 @@
 import { taskId as toTaskId } from '../../../model/ids.js';
 import { FINISHED } from '../../../model/model.js';
-import { dateOf } from '../../../model/dates.js';
+import { toWallTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
 import { type TaskView as View, taskView } from '../../../cluster/queries/views.js';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -37,7 +37,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     taskBytesMax: config.limits.taskBytesMax,
   };
   const listSource = listSourceOf(replica, clock);
-  const date = (timeMs: ClusterTime): WallTime => dateOf(replica.state.stretches, timeMs);
+  const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.stretches, timeMs);
   const shown = (caller: Caller | null | undefined, view: View): TaskView =>
     taskWithDates(shownTo(caller, view), replica.state.stretches) as TaskView;
   return {
@@ -57,7 +57,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         limit: query.limit ?? PAGE_DEFAULT,
         order: query.order ?? null,
       };
-      const { tasks, next, reachedMs } = await pageOfTasks(
+      const { tasks, next, lastScannedAt } = await pageOfTasks(
         listSource,
         wanted,
         placeOf(replica, query.cursor),
@@ -67,7 +67,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       return {
         tasks: tasks.map((task) => shown(caller, task)),
         cursor: cursorAt(replica, next),
-        reachedMs: reachedMs === null ? null : date(reachedMs),
+        lastScannedAt: lastScannedAt === null ? null : date(lastScannedAt),
         revision,
       };
     },

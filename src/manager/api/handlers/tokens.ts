@@ -31,7 +31,7 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
           'lastAdmin',
           `${outcome.name} is the last admin token that is valid for another day, and without it nobody could make tokens. Make another one first: quorate tokens make NAME --role admin`,
         );
-      case 'tokenNameTaken':
+      case 'tokenNameConflict':
         throw new QuorateError(
           'nameTaken',
           `there is already a token ${outcome.name}: revoke it, or choose another name`,
@@ -53,7 +53,7 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
       return { tokens: [...revocableTokens(replica.state).values()].map(viewOf) };
     },
 
-    makeToken: async ({ body: { name, role, secret, endsAtMs = null, labels } }, { caller }) => {
+    makeToken: async ({ body: { name, role, secret, expiresAt = null, labels } }, { caller }) => {
       if (labels !== undefined && role !== 'worker')
         throw new QuorateError(
           'invalidRequest',
@@ -68,8 +68,8 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
         {
           name,
           role,
-          madeAtMs: Math.round(replica.dateMs()),
-          endsAtMs,
+          createdAt: Math.round(replica.dateMs()),
+          expiresAt,
           ...(labels === undefined ? {} : { labels }),
         },
         secret,
@@ -93,12 +93,12 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
   };
 }
 
-const viewOf = ({ id, name, role, madeAtMs, endsAtMs, labels }: JoinToken): TokenView => ({
+const viewOf = ({ id, name, role, createdAt, expiresAt, labels }: JoinToken): TokenView => ({
   id,
   name,
   role,
-  madeAtMs,
-  endsAtMs,
+  createdAt,
+  expiresAt,
   ...(labels === undefined ? {} : { labels }),
 });
 

@@ -1,13 +1,13 @@
-import { workerName } from '../../../model/event.js';
+import { formatWorkerActor } from '../../../model/event.js';
 import type { Command, HeldAttempt } from '../../../model/command.js';
 import {
   epoch,
   nodeId as toNodeId,
   session as toSession,
   taskId as toTaskId,
-  workerOf,
+  parseWorkerId,
 } from '../../../model/ids.js';
-import { type AttemptResult, NO_RESULT, NODE_OFFER } from '../../../model/model.js';
+import { type AttemptResult, NO_RESULT, NODE_SPEC } from '../../../model/model.js';
 import { checkClaim, ownsNode } from '../../../cluster/commands/node-owners.js';
 import { allowed } from '../../../cluster/commands/versions.js';
 import { fieldsOf } from '../../../cluster/codec/fields.js';
@@ -51,9 +51,9 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         type: 'registerNode',
         nodeId: toNodeId(body.id),
         ...allowed(
-          NODE_OFFER,
-          fieldsOf(NODE_OFFER, body),
-          versions.offers,
+          NODE_SPEC,
+          fieldsOf(NODE_SPEC, body),
+          versions.nodeSpecs,
           replica.state.version.number,
         ),
         incarnation: body.incarnation,
@@ -141,16 +141,16 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
     leaveNode: async ({ params, body }, { caller }) => {
       refuseOtherNode(caller, params.id);
       const { id: nodeId, session, draining } = sessionOf(replica, params.id, body.session, caller);
-      const by = workerName(nodeId);
+      const actor = formatWorkerActor(nodeId);
       const lost: Command = {
         type: 'loseNode',
         nodeId,
         session,
         reason: 'its worker was stopped',
-        by,
+        actor,
       };
       const commands: Command[] = [...leadershipOf(replica).returnUnsent(nodeId), lost];
-      if (!draining) commands.push({ type: 'removeNode', nodeId, session, by });
+      if (!draining) commands.push({ type: 'removeNode', nodeId, session, actor });
       const outcome = (await replica.propose(commands, 256, 'worker')).at(-1);
       if (outcome?.code !== 'ok')
         throw superseded(params.id, body.session, replica.state.nodes.get(nodeId));
@@ -158,10 +158,10 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
     },
 
     beatNodes: async ({ body }, { caller }) => {
-      for (const { nodeId } of body.beats) refuseOtherNode(caller, nodeId);
+      for (const { nodeId } of body.heartbeats) refuseOtherNode(caller, nodeId);
       const leading = leadershipOf(replica);
       const nowMs = clock.nowMs();
-      for (const { nodeId, session, blockedMs } of body.beats) {
+      for (const { nodeId, session, blockedMs } of body.heartbeats) {
         leading.heard(toNodeId(nodeId), toSession(session));
         leading.busy.heard(toNodeId(nodeId), toSession(session), blockedMs, nowMs);
       }
@@ -207,7 +207,7 @@ function sessionOf(
 
 /** Whether both incarnations have a worker key, and the keys differ. */
 function isAnother(holder: NodeEntry, incarnation: string): boolean {
-  const mine = workerOf(incarnation);
-  const theirs = workerOf(holder.incarnation);
+  const mine = parseWorkerId(incarnation);
+  const theirs = parseWorkerId(holder.incarnation);
   return holder.state !== 'lost' && mine !== null && theirs !== null && mine !== theirs;
 }

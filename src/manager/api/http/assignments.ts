@@ -1,7 +1,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { CallInput } from '../../../protocol/http.js';
-import type { AssignmentLine } from '../../../protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
 import { lineText } from '../../leadership/assignment-update.js';
 import type { Handlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
@@ -54,7 +54,7 @@ export class AssignmentStreams {
         ended = true;
         if (!raw.writableEnded)
           raw.end(
-            `${JSON.stringify({ type: 'end', reason: 'shuttingDown', leader: null } satisfies AssignmentLine)}\n`,
+            `${JSON.stringify({ type: 'end', reason: 'shuttingDown', leader: null } satisfies AssignmentUpdate)}\n`,
           );
         context.abort();
       };

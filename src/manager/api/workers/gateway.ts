@@ -11,7 +11,7 @@ import {
   type WorkerRoute,
   type Socket,
 } from '../../../protocol/worker-messages.js';
-import type { AssignmentLine } from '../../../protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
 import { lineText } from '../../leadership/assignment-update.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
@@ -44,7 +44,7 @@ export interface LinesOptions {
     input: CallInput<'watchAssignments'>,
     signal: AbortSignal,
     caller: Caller | null,
-  ) => Promise<AsyncIterable<AssignmentLine>>;
+  ) => Promise<AsyncIterable<AssignmentUpdate>>;
   readonly isWitness?: boolean;
   /** What this manager asks the workers. */
   readonly questions: Questions;
@@ -80,7 +80,7 @@ const BEATS_MS = 100;
 const WITNESS_BATCH_SIZE = 10;
 
 /** The leader's own streams (leadership/watches.ts) track which lines the worker has received. */
-type Lines = AsyncIterable<AssignmentLine> & { confirms?: boolean; received?(): void };
+type Lines = AsyncIterable<AssignmentUpdate> & { confirms?: boolean; received?(): void };
 
 interface Line {
   readonly wire: Socket;
@@ -272,9 +272,9 @@ export class LineServer {
   }
 
   #hello(line: Line, cluster: unknown, node: unknown): void {
-    const { id, era } = (cluster ?? {}) as Partial<ClusterMark>;
+    const { id, timeline } = (cluster ?? {}) as Partial<ClusterMark>;
     try {
-      if (typeof id === 'string' && typeof era === 'string') this.#options.meet({ id, era });
+      if (typeof id === 'string' && typeof timeline === 'string') this.#options.meet({ id, timeline });
       if (typeof node === 'string' && node !== line.node) this.#serves(line, node);
     } catch (error) {
       this.#refuseLine(line, (error as Error).message);
@@ -329,12 +329,12 @@ export class LineServer {
     )
       return;
     this.#clock.after(BEATS_MS, () => {
-      const beats = this.#beats;
+      const heartbeats = this.#beats;
       this.#beats = [];
       // Without a leader nobody counts silence either.
       this.#options.handlers
         .beatNodes(
-          { params: {}, query: {}, body: { beats } },
+          { params: {}, query: {}, body: { heartbeats } },
           contextOf(this.#options.self ?? line.visitor.caller),
         )
         .catch(() => {});

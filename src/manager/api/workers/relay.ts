@@ -4,7 +4,7 @@ import { nodeId as toNodeId } from '../../../model/ids.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { CallInput } from '../../../protocol/http.js';
 import type { LeaderInfo } from '../../../protocol/worker-messages.js';
-import type { AssignmentLine } from '../../../protocol/worker-schemas.js';
+import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
 import type { Caller } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
 import { meetWorker } from '../handlers/check-cluster.js';
@@ -21,7 +21,7 @@ export interface LineSource {
     input: CallInput<'watchAssignments'>,
     signal: AbortSignal,
     caller: Caller | null,
-  ): Promise<AsyncIterable<AssignmentLine>>;
+  ): Promise<AsyncIterable<AssignmentUpdate>>;
 }
 
 /** A follower passes on what it cannot answer: `relay` opens the stream at the leader. */

@@ -1,9 +1,9 @@
 import type { Clock, Timer } from '../../../clock.js';
 import type { ManagerRequest, Socket } from '../../../protocol/worker-messages.js';
 import {
-  type LogAnswer,
-  LogAnswerSchema,
-  type LogQuestion,
+  type LogResponse,
+  LogResponseSchema,
+  type LogRequest,
 } from '../../../protocol/log-schemas.js';
 import { compileValidator } from '../http/validate.js';
 
@@ -16,12 +16,12 @@ export type Unanswered = 'unconnected' | 'silent';
 interface Asked {
   readonly wire: Socket;
   readonly timer: Timer;
-  readonly settle: (answer: LogAnswer | Unanswered) => void;
+  readonly settle: (answer: LogResponse | Unanswered) => void;
 }
 
 /** How much longer than its `waitMs` an answer may take. */
 const LATE_MS = 2000;
-const validAnswer = compileValidator(LogAnswerSchema, 'body');
+const validAnswer = compileValidator(LogResponseSchema, 'body');
 
 /**
  * Questions to workers, sent over their lines. Every manager has a line to each worker, so this
@@ -38,12 +38,12 @@ export class Questions {
   }
 
   /** Also resolves with `silent` when the signal aborts. Never rejects. */
-  log(nodeId: string, log: LogQuestion, signal: AbortSignal): Promise<LogAnswer | Unanswered> {
+  log(nodeId: string, log: LogRequest, signal: AbortSignal): Promise<LogResponse | Unanswered> {
     const wire = this.#wires.get(nodeId);
     if (wire === undefined) return Promise.resolve('unconnected');
     return new Promise((resolve) => {
       const ask = ++this.#lastId;
-      const settle = (answer: LogAnswer | Unanswered): void => {
+      const settle = (answer: LogResponse | Unanswered): void => {
         this.#asked.delete(ask);
         timer.cancel();
         signal.removeEventListener('abort', left);
@@ -74,7 +74,7 @@ export class Questions {
     // It came too late.
     if (asked === undefined || asked.wire !== wire) return null;
     const flaw = validAnswer(log);
-    asked.settle(flaw === null ? (log as LogAnswer) : 'silent');
+    asked.settle(flaw === null ? (log as LogResponse) : 'silent');
     return flaw === null ? null : `the answer to a question about a log is not valid: ${flaw}`;
   }
 }

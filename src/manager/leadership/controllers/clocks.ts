@@ -1,4 +1,4 @@
-import { lastStretch } from '../../../model/dates.js';
+import { lastClockSegment } from '../../../model/dates.js';
 import { nextDueMs } from '../../../scheduler/timers.js';
 import type { WrongClock } from '../wall-clocks.js';
 import type { Controller, ControllerContext } from './controller.js';
@@ -28,14 +28,14 @@ export function dateController({ host, time }: ControllerContext): Controller {
           });
         if (wrong.server === host.config.serverId) host.stepAside('its clock is wrong');
       }
-      const command = time.follow(date, lastStretch(stretches));
+      const command = time.follow(date, lastClockSegment(stretches));
       if (command === null) return;
-      const { offMs, aheadMs } = command;
+      const { downtimeMs, aheadMs } = command;
       const message =
-        offMs > 0
+        downtimeMs > 0
           ? 'all managers were off for a while: finished tasks are kept that much longer'
           : 'the date of the cluster is corrected';
-      host.logger.log('warn', message, { offMs, aheadMs });
+      host.logger.log('warn', message, { downtimeMs, aheadMs });
       yield { commands: [command] };
     },
   };

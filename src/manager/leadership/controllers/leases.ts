@@ -41,7 +41,7 @@ export function leaseController(context: ControllerContext): Controller {
 export const handoffController = ({ host, term, liveness }: ControllerContext): Controller => ({
   intervalMs: 250,
   reconcile(_, now) {
-    host.sendHandoff({ term, atMs: now.cluster, silent: liveness.silent(now.monotonic) });
+    host.sendHandoff({ term, at: now.cluster, silent: liveness.silent(now.monotonic) });
     return [];
   },
 });

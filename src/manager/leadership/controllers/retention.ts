@@ -2,7 +2,7 @@ import { finishedCount } from '../../../cluster/state/dirty-set.js';
 import { type FinishedLookup, headerOf } from '../../../cluster/state/finished.js';
 import type { PackHead } from '../../../cluster/state/pack-header.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
-import { offSince } from '../../../model/dates.js';
+import { downtimeSince } from '../../../model/dates.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import { DEFAULT_SETTINGS } from '../../../model/settings.js';
 import type { Controller, ControllerContext } from './controller.js';
@@ -55,14 +55,14 @@ export function taskRetentionController({ host }: ControllerContext): Controller
         most,
       );
       if (upTo < most || upTo === state.finishedSeq) nextAtMs = nowMs + PAUSE_MS;
-      if (upTo > forgottenSeq) yield { commands: [{ type: 'forget', upTo }] };
+      if (upTo > forgottenSeq) yield { commands: [{ type: 'purge', upTo }] };
     },
   };
 }
 
 /**
  * The last finishedSeq up to `most` whose task finished more than `ageMs` ago; 0 if there is none.
- * `atMs` is the cluster's time.
+ * `at` is the cluster's time.
  */
 export function expiredUpTo(
   { finished, stretches }: ClusterState,
@@ -75,12 +75,12 @@ export function expiredUpTo(
   for (let at = finished.forgottenHeads; at < finished.heads.length && last < most; at++) {
     const head = finished.heads[at] as PackHead;
     if (head.fromMs + ageMs > atMs) return last;
-    const { first, finishedAtMs } = headerOf(finished, head.first, lookup);
-    for (let place = 0; place < finishedAtMs.length; place++) {
-      const endedMs = finishedAtMs[place] as ClusterTime;
+    const { first, finishedAt } = headerOf(finished, head.first, lookup);
+    for (let place = 0; place < finishedAt.length; place++) {
+      const endedMs = finishedAt[place] as ClusterTime;
       // Time during which all managers were off does not count, because nobody could look at the
       // task.
-      if (endedMs + offSince(stretches, endedMs) + ageMs > atMs) return last;
+      if (endedMs + downtimeSince(stretches, endedMs) + ageMs > atMs) return last;
       last = first + place;
     }
   }
@@ -113,8 +113,8 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
         }
         if (
           node.state === 'lost' &&
-          node.changedAtMs +
-            offSince(stretches, node.changedAtMs) +
+          node.updatedAt +
+            downtimeSince(stretches, node.updatedAt) +
             host.config.limits.lostNodeAgeMs <=
             now.cluster
         )

@@ -3,8 +3,8 @@ import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { type ScheduleId, taskId } from '../../../model/ids.js';
 import type { ClusterTime } from '../../../model/time.js';
-import { dateOf } from '../../../model/dates.js';
-import { dueTime, type Schedule } from '../../../model/schedule.js';
+import { toWallTime } from '../../../model/dates.js';
+import { toTriggerTime, type Schedule } from '../../../model/schedule.js';
 import type { Logger } from '../../../logger.js';
 import { TimetableError } from '../../cron/next-run.js';
 import { duesOf } from '../../cron/trigger.js';
@@ -19,7 +19,7 @@ const TASKS_MAX = 2000;
  * Schedules with the same pattern count once.
  */
 const SEARCHES_MAX = 100;
-/** When a schedule is tried again whose timetable this manager cannot evaluate. */
+/** When a schedule is tried again whose trigger this manager cannot evaluate. */
 const RETRY_MS = 60_000;
 
 /** The commands of one proposal, and their schedules. If it is `full`, more may be due. */
@@ -60,7 +60,7 @@ export function scheduleController(context: ControllerContext): Controller {
 export class DueSchedules {
   readonly #clock: Clock;
   readonly #logger: Logger;
-  /** Schedules whose timetable this manager cannot evaluate, and when each is tried again. */
+  /** Schedules whose trigger this manager cannot evaluate, and when each is tried again. */
   readonly #stuck = new Map<ScheduleId, number>();
   /** Schedules in a proposal. Each change of a schedule creates a new object. */
   readonly #underWay = new Set<Schedule>();
@@ -71,7 +71,7 @@ export class DueSchedules {
   }
 
   /**
-   * Returns commands for schedules that are due and not in a proposal yet. `atMs` is the cluster's
+   * Returns commands for schedules that are due and not in a proposal yet. `at` is the cluster's
    * time. PERF: one comparison while none is due.
    */
   take(state: ClusterState, atMs: ClusterTime): Batch {
@@ -82,26 +82,26 @@ export class DueSchedules {
     let tasks = 0;
     let searches = 0;
     let waiting = 0;
-    for (const schedule of schedules.due(atMs, dateOf(stretches, atMs))) {
+    for (const schedule of schedules.due(atMs, toWallTime(stretches, atMs))) {
       // It stays due until its task fits.
-      if (schedule.overAtMs === null && checkRunSpace(state, schedule) !== null) {
+      if (schedule.exhaustedAt === null && checkRunSpace(state, schedule) !== null) {
         if (++waiting >= TASKS_MAX) break;
         continue;
       }
       const command = this.#underWay.has(schedule)
         ? null
-        : this.#commandOf(schedule, dueTime(schedule.timetable, stretches, atMs));
+        : this.#commandOf(schedule, toTriggerTime(schedule.trigger, stretches, atMs));
       if (command === null) continue;
       commands.push(command);
       batch.schedules.push(schedule);
       this.#underWay.add(schedule);
       if (command.type === 'runSchedule') tasks += command.runs.length;
-      const { timetable } = schedule;
-      if (timetable.type === 'cron') {
-        searches += patterns.has(timetable.pattern) ? 0 : 1;
-        patterns.add(timetable.pattern);
-        if (command.type === 'runSchedule' && schedule.missed === 'all')
-          searches += command.runs.length + command.leftOut - 1;
+      const { trigger } = schedule;
+      if (trigger.type === 'cron') {
+        searches += patterns.has(trigger.pattern) ? 0 : 1;
+        patterns.add(trigger.pattern);
+        if (command.type === 'runSchedule' && schedule.catchUp === 'all')
+          searches += command.runs.length + command.missedRuns - 1;
       }
       batch.full = tasks >= TASKS_MAX || commands.length >= TASKS_MAX;
       if (batch.full) break;
@@ -116,26 +116,26 @@ export class DueSchedules {
   }
 
   #commandOf(schedule: Schedule, atMs: number): Command | null {
-    const { id, revision, overAtMs, timetable } = schedule;
-    if (overAtMs !== null) return { type: 'removeSchedule', id, revision };
+    const { id, revision, exhaustedAt, trigger } = schedule;
+    if (exhaustedAt !== null) return { type: 'removeSchedule', id, revision };
     const nowMs = this.#clock.nowMs();
     if ((this.#stuck.get(id) ?? 0) > nowMs) return null;
     this.#stuck.delete(id);
     try {
-      const { runs, leftOut, nextMs } = duesOf(schedule, atMs);
-      if (leftOut > 0)
+      const { runs, missedRuns, nextDueAt } = duesOf(schedule, atMs);
+      if (missedRuns > 0)
         this.#logger.log(
           'warn',
           'a schedule missed more runs than are made up for; the rest is skipped',
-          { schedule: id, runs: runs.length, leftOut },
+          { schedule: id, runs: runs.length, missedRuns },
         );
       return {
         type: 'runSchedule',
         id,
         revision,
-        runs: runs.map((dueAtMs) => ({ dueAtMs, taskId: taskId(`${id}:${timeText(dueAtMs)}`) })),
-        leftOut,
-        nextMs,
+        runs: runs.map((dueAt) => ({ dueAt, taskId: taskId(`${id}:${timeText(dueAt)}`) })),
+        missedRuns,
+        nextDueAt,
       };
     } catch (error) {
       if (!(error instanceof TimetableError)) throw error;
@@ -144,10 +144,10 @@ export class DueSchedules {
       this.#stuck.set(id, nowMs + RETRY_MS);
       this.#logger.log(
         'warn',
-        'a schedule cannot run, because this manager cannot evaluate its timetable: update the time zone data of Node.js',
+        'a schedule cannot run, because this manager cannot evaluate its trigger: update the time zone data of Node.js',
         {
           schedule: id,
-          timetable,
+          trigger,
           reason: error.message,
         },
       );

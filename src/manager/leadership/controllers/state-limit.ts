@@ -1,5 +1,5 @@
 import { stateBytes } from '../../../cluster/state/usage.js';
-import { DEFAULT_SETTINGS, stateLimitOf } from '../../../model/settings.js';
+import { DEFAULT_SETTINGS, getStateLimit } from '../../../model/settings.js';
 import { formatMiB, heapTooSmallText } from '../../shared/heap-capacity.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controller.js';
 
@@ -22,10 +22,10 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
     const heapCapacityBytes = heapCapacityFor(host, settings.maxStateBytes);
     // Expired keys are deleted only when an entry is applied, and schedules that wait for their
     // space write none.
-    const expired = (uniques.kept[0]?.untilMs ?? Number.POSITIVE_INFINITY) <= now.cluster;
+    const expired = (uniques.kept[0]?.expiresAt ?? Number.POSITIVE_INFINITY) <= now.cluster;
     if (heapCapacityBytes !== settings.heapCapacityBytes)
       yield { commands: [{ type: 'updateSettings', settings: { heapCapacityBytes } }] };
-    else if (expired && stateBytes(state) > stateLimitOf(settings) / 2)
+    else if (expired && stateBytes(state) > getStateLimit(settings) / 2)
       yield { commands: [{ type: 'tick' }] };
   },
   warnings() {
@@ -38,9 +38,9 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
           ? heapTooSmallText(name, capacityBytes, maxStateBytes)
           : [],
       );
-    if (stateBytes(state) < WARNING_SHARE * stateLimitOf(state.settings)) return [];
+    if (stateBytes(state) < WARNING_SHARE * getStateLimit(state.settings)) return [];
     return [
-      `The state takes ${formatMiB(stateBytes(state))} of ${formatMiB(stateLimitOf(state.settings))}. At the limit, submits are rejected and schedules wait: add workers, cancel tasks, or see quorate settings.`,
+      `The state takes ${formatMiB(stateBytes(state))} of ${formatMiB(getStateLimit(state.settings))}. At the limit, submits are rejected and schedules wait: add workers, cancel tasks, or see quorate settings.`,
       ...warnings,
     ];
   },

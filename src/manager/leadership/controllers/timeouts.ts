@@ -5,7 +5,7 @@ import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 interface Due {
-  atMs: MonotonicTime;
+  at: MonotonicTime;
   readonly taskId: TaskId;
   readonly epoch: Epoch;
 }
@@ -25,12 +25,12 @@ export function timeoutController({ host }: ControllerContext): Controller {
   for (const node of host.state.nodes.values())
     for (const { state, spec, epoch } of node.assigned.values())
       if (state === 'running')
-        timeouts.add(spec.id, epoch, spec.timeoutMs, spec.graceMs, startedMs, host.state);
+        timeouts.add(spec.id, epoch, spec.timeout, spec.stopTimeout, startedMs, host.state);
   return {
     maxInFlight: Number.POSITIVE_INFINITY,
     onEvent(event, nowMs) {
       if (event.type === 'started')
-        timeouts.add(event.taskId, event.epoch, event.timeoutMs, event.graceMs, nowMs, host.state);
+        timeouts.add(event.taskId, event.epoch, event.timeout, event.stopTimeout, nowMs, host.state);
     },
     onStall: (ms) => timeouts.stalled(ms),
     *reconcile(state, now) {
@@ -48,7 +48,7 @@ export function timeoutController({ host }: ControllerContext): Controller {
   };
 }
 
-const soonerFirst = (a: Due, b: Due): boolean => a.atMs < b.atMs;
+const soonerFirst = (a: Due, b: Due): boolean => a.at < b.at;
 
 /**
  * The deadlines of running attempts on this leader's monotonic clock, counted from when it first
@@ -73,7 +73,7 @@ export class AttemptTimeouts {
   ): void {
     if (timeoutMs === 0) return;
     if (this.size >= this.#sweepAt) this.#sweep(state);
-    this.#heap.push({ atMs: nowMs + timeoutMs + graceMs + MARGIN_MS, taskId, epoch });
+    this.#heap.push({ at: nowMs + timeoutMs + graceMs + MARGIN_MS, taskId, epoch });
   }
 
   /**
@@ -81,7 +81,7 @@ export class AttemptTimeouts {
    * unread, so all deadlines move. Their order stays the same.
    */
   stalled(ms: number): void {
-    for (const due of this.#heap.items) due.atMs += ms;
+    for (const due of this.#heap.items) due.at += ms;
   }
 
   /** Removes and returns at most `max` attempts that are still running after their deadline. */
@@ -89,7 +89,7 @@ export class AttemptTimeouts {
     const found: { taskId: TaskId; epoch: Epoch }[] = [];
     for (
       let due = this.#heap.first;
-      found.length < max && due !== undefined && due.atMs <= nowMs;
+      found.length < max && due !== undefined && due.at <= nowMs;
       due = this.#heap.first
     ) {
       this.#heap.remove();

@@ -162,7 +162,7 @@ export class ContainerAttempt implements RunningAttempt {
         }
         if (this.#stopReason !== null) return this.#stoppedOutcome();
         if (!(await this.#waitAtMost(ENGINE_WAIT_MS, reconnected)))
-          return createOutcome('returned', { error: error.message });
+          return createOutcome('released', { error: error.message });
       }
     }
   }
@@ -305,7 +305,7 @@ export class ContainerAttempt implements RunningAttempt {
     const reason = this.#stopReason ?? 'superseded';
     return createOutcome(stoppedState(reason), {
       ...this.#hooks.output.result(),
-      error: formatStopReason(reason, this.#assignment.timeoutMs),
+      error: formatStopReason(reason, this.#assignment.timeout),
     });
   }
 
@@ -314,7 +314,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (this.#stopReason !== null)
       return createOutcome(stoppedState(this.#stopReason), {
         ...fields,
-        error: formatStopReason(this.#stopReason, this.#assignment.timeoutMs),
+        error: formatStopReason(this.#stopReason, this.#assignment.timeout),
       });
     const { memoryMiB = 0 } = this.#assignment.resources ?? {};
     const events =
@@ -324,7 +324,7 @@ export class ContainerAttempt implements RunningAttempt {
     // An engine that restarts stops its containers, and many programs then exit with 0. If the
     // engine has events from the start on and no kill, the program ended by itself.
     if (this.#exitedUnobserved && (!events.includes('start') || events.includes('kill')))
-      return createOutcome('returned', {
+      return createOutcome('released', {
         ...fields,
         error: 'the container was stopped from outside: its engine was stopped or restarted',
       });
@@ -344,9 +344,9 @@ export class ContainerAttempt implements RunningAttempt {
     const { image } = this.#run;
     if (this.#stopReason !== null) return this.#stoppedOutcome();
     if (error instanceof PolicyError)
-      return codedFailure(error.code, error.message, { final: error.code !== 'mountMissing' });
+      return codedFailure(error.code, error.message, { nonRetryable: error.code !== 'mountMissing' });
     if (error instanceof ImagePullError)
-      return codedFailure(error.code, error.message, { final: error.code === 'imageNotFound' });
+      return codedFailure(error.code, error.message, { nonRetryable: error.code === 'imageNotFound' });
     if (!(error instanceof DockerApiError))
       return failure(`the container could not be run: ${error.message}`);
     const { status, message } = error;
@@ -354,7 +354,7 @@ export class ContainerAttempt implements RunningAttempt {
       return codedFailure(
         'imageNotFound',
         `image ${image} is not on this node, and the task does not allow to pull it`,
-        { final: true },
+        { nonRetryable: true },
       );
     if (/no such container/i.test(message))
       return codedFailure(

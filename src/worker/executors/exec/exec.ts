@@ -287,13 +287,13 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   onExit(exit: ProgramExit): void {
     this.#exit = exit;
     if (this.#stopReason !== null) return;
-    this.#timer = this.#clock.after(this.#settings.finishMs, () => {
+    this.#timer = this.#clock.after(this.#settings.childTimeout, () => {
       this.#logger.log(
         'info',
         'a program has ended, but processes that it started still run: they are stopped now',
         this.#logFields(),
       );
-      this.#stopWithin(this.#assignment.graceMs);
+      this.#stopWithin(this.#assignment.stopTimeout);
     });
   }
 
@@ -390,7 +390,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     if (this.#stopReason !== null)
       return createOutcome(stoppedState(this.#stopReason), {
         ...fields,
-        error: formatStopReason(this.#stopReason, this.#assignment.timeoutMs),
+        error: formatStopReason(this.#stopReason, this.#assignment.timeout),
       });
     if (this.#startError !== null) return createOutcome('failed', this.#startError);
     const cause =

@@ -1,5 +1,5 @@
 import { fileURLToPath } from 'node:url';
-import { type Json, JSON_DEPTH_MAX } from '../../../model/model.js';
+import { type Json, MAX_JSON_DEPTH } from '../../../model/model.js';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import {
@@ -209,7 +209,7 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
   }
 
   get timeoutMs(): number {
-    return this.#assignment.timeoutMs;
+    return this.#assignment.timeout;
   }
 
   get devices(): AttemptResources['devices'] {
@@ -270,10 +270,10 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
   }
 
   remainingBlockMs(blockedMs: number): number {
-    const { timeoutMs, graceMs } = this.#assignment;
-    return timeoutMs === 0
+    const { timeout, stopTimeout } = this.#assignment;
+    return timeout === 0
       ? this.#maxBlockMs - blockedMs
-      : this.#startedAt + timeoutMs + graceMs - this.#clock.nowMs();
+      : this.#startedAt + timeout + stopTimeout - this.#clock.nowMs();
   }
 
   /** Fails the attempt, and aborts its signal to stop the rest of the handler. */
@@ -328,9 +328,9 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
 
   /** The timer of the timeout cannot run while a handler blocks the main loop. */
   #checkTimeout(): void {
-    const { timeoutMs } = this.#assignment;
+    const { timeout } = this.#assignment;
     // PERF: most tasks have no timeout.
-    if (timeoutMs > 0 && this.#clock.nowMs() - this.#startedAt >= timeoutMs)
+    if (timeout > 0 && this.#clock.nowMs() - this.#startedAt >= timeout)
       this.#stopReason ??= 'timeout';
   }
 
@@ -343,11 +343,11 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
 
   #stoppedOutcome(): ExecutionOutcome {
     const reason = this.#stopReason as StopReason;
-    return createOutcome(stoppedState(reason), { error: formatStopReason(reason, this.#assignment.timeoutMs) });
+    return createOutcome(stoppedState(reason), { error: formatStopReason(reason, this.#assignment.timeout) });
   }
 
   #stoppedError(reason: StopReason): StoppedError {
-    return new StoppedError(reason, formatStopReason(reason, this.#assignment.timeoutMs));
+    return new StoppedError(reason, formatStopReason(reason, this.#assignment.timeout));
   }
 }
 
@@ -371,9 +371,9 @@ function valueToOutcome(value: unknown): ExecutionOutcome {
     );
   // A copy, because the handler can still change its object.
   const copy = JSON.parse(text) as Json;
-  if (nestsDeeper(copy, JSON_DEPTH_MAX))
+  if (nestsDeeper(copy, MAX_JSON_DEPTH))
     return failure(
-      `the handler's result nests deeper than ${JSON_DEPTH_MAX} levels: flatten it, or return it as a string`,
+      `the handler's result nests deeper than ${MAX_JSON_DEPTH} levels: flatten it, or return it as a string`,
     );
   return createOutcome('succeeded', { value: copy }, bytes);
 }

@@ -227,8 +227,8 @@ class ThreadAttempt implements RunningAttempt {
       // The attempt has not run, so the task must not lose a try.
       if (reason === 'timeout')
         this.end(
-          createOutcome('returned', {
-            error: `no thread was free within its timeout of ${this.assignment.timeoutMs} ms`,
+          createOutcome('released', {
+            error: `no thread was free within its timeout of ${this.assignment.timeout} ms`,
           }),
         );
       else this.end(stoppedOutcome(reason, this.assignment, ' before a thread was free'));
@@ -262,7 +262,7 @@ class ThreadAttempt implements RunningAttempt {
       this.end(
         causedExit
           ? failure(reason)
-          : createOutcome('returned', { error: `an earlier task ended the thread: ${reason}` }),
+          : createOutcome('released', { error: `an earlier task ended the thread: ${reason}` }),
       );
   }
 
@@ -275,6 +275,6 @@ class ThreadAttempt implements RunningAttempt {
 
 const stoppedOutcome = (
   reason: StopReason,
-  { timeoutMs }: Assignment,
+  { timeout }: Assignment,
   suffix: string,
-): ExecutionOutcome => createOutcome(stoppedState(reason), { error: formatStopReason(reason, timeoutMs) + suffix });
+): ExecutionOutcome => createOutcome(stoppedState(reason), { error: formatStopReason(reason, timeout) + suffix });

@@ -25,10 +25,10 @@ const NONE_STUCK = { told: [], more: 0 };
 
 /** Lists the problems that need a person, worst first. */
 export function wantsOf(
-  { cluster, managers, nodes, ended }: Omit<Overview, 'wants'>,
+  { cluster, managers, nodes, finished }: Omit<Overview, 'alerts'>,
   stuck: { readonly told: readonly Stuck[]; readonly more: number } = NONE_STUCK,
-): Overview['wants'] {
-  const wants: Overview['wants'] = [];
+): Overview['alerts'] {
+  const wants: Overview['alerts'] = [];
   for (const { name, role, silentMs } of managers ?? [])
     if (silentMs > 0 && role !== 'leader')
       wants.push({
@@ -62,7 +62,7 @@ export function wantsOf(
       wants.push({ level: 'bad', text, about: 'tasks?state=pending' });
     }
   }
-  for (const text of cluster.notices)
+  for (const text of cluster.warnings)
     if (managers === null || !text.endsWith(SILENT_NOTICE))
       wants.push({ level: 'warn', text, about: null });
   const { disk } = cluster;
@@ -72,8 +72,8 @@ export function wantsOf(
       text: `The disk of this manager has ${Math.round(disk.freeBytes / 2 ** 20)} MiB left.`,
       about: null,
     });
-  const failed = ended.failed
-    .slice(-Math.ceil(HOUR_MS / ended.stepMs))
+  const failed = finished.failed
+    .slice(-Math.ceil(HOUR_MS / finished.stepMs))
     .reduce((sum, each) => sum + each, 0);
   if (failed > 0)
     wants.push({

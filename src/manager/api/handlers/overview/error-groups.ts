@@ -1,4 +1,4 @@
-import type { FailureFamily } from '../../../../protocol/overview-schemas.js';
+import type { ErrorGroupView } from '../../../../protocol/overview-schemas.js';
 import type { TaskView } from '../../../../cluster/queries/views.js';
 
 const TEXT_MAX = 300;
@@ -23,15 +23,15 @@ export function failureOf({ run, result, attempts }: TaskView): {
       ? run.name
       : ((run.type === 'container' ? run.image : run.argv[0])?.split('/').at(-1) ?? '');
   const last = attempts.at(-1);
-  const thrown = result?.thrown[0];
+  const thrown = result?.errors[0];
   if (thrown !== undefined)
     return {
       what,
       how: typeof thrown.code === 'string' ? thrown.code : thrown.name,
       text: line(thrown.message),
     };
-  if (last !== undefined && last.end !== 'failed')
-    return { what, how: last.end ?? 'failed', text: line(last.reason ?? result?.error ?? '') };
+  if (last !== undefined && last.outcome !== 'failed')
+    return { what, how: last.outcome ?? 'failed', text: line(last.reason ?? result?.error ?? '') };
   if (result?.signal != null) return { what, how: result.signal, text: lastLine(result.output) };
   if (result?.exitCode != null)
     return { what, how: `exit code ${result.exitCode}`, text: lastLine(result.output) };
@@ -44,13 +44,13 @@ const lastLine = (output: string): string =>
   output.slice(-4096).trimEnd().split('\n').at(-1)?.trim().slice(0, TEXT_MAX) ?? '';
 
 /** Groups tasks with similar errors. `tasks` must be sorted by their end, newest first. */
-export function familiesOf(tasks: readonly TaskView[]): FailureFamily[] {
-  const families = new Map<string, FailureFamily>();
+export function familiesOf(tasks: readonly TaskView[]): ErrorGroupView[] {
+  const families = new Map<string, ErrorGroupView>();
   for (const task of tasks) {
     const { what, how, text } = failureOf(task);
     const said = (words: string): string => (words === '' ? how : `${how}: ${words}`);
     const error = said(alike(text));
-    const endedMs = task.finishedAtMs ?? task.submittedAtMs;
+    const endedMs = task.finishedAt ?? task.submittedAt;
     const key = `${what}\n${error}`;
     const family = families.get(key);
     if (family === undefined)
@@ -59,14 +59,14 @@ export function familiesOf(tasks: readonly TaskView[]): FailureFamily[] {
         error,
         sample: said(text),
         count: 1,
-        firstMs: endedMs,
-        lastMs: endedMs,
+        firstSeenAt: endedMs,
+        lastSeenAt: endedMs,
         ids: [task.id],
       });
     else {
       family.count++;
-      family.firstMs = Math.min(family.firstMs, endedMs);
-      family.lastMs = Math.max(family.lastMs, endedMs);
+      family.firstSeenAt = Math.min(family.firstSeenAt, endedMs);
+      family.lastSeenAt = Math.max(family.lastSeenAt, endedMs);
       family.ids.push(task.id);
     }
   }

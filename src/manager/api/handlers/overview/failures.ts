@@ -1,4 +1,4 @@
-import { dateOf } from '../../../../model/dates.js';
+import { toWallTime } from '../../../../model/dates.js';
 import type { Handlers } from '../../api.js';
 import { cursorAt, placeOf } from '../cursors.js';
 import { familiesOf } from './error-groups.js';
@@ -26,22 +26,22 @@ export function failureHandlers({
         limit: LIMIT,
         order: 'newest',
       } as const;
-      const { tasks, next, reachedMs } = await pageOfTasks(
+      const { tasks, next, lastScannedAt } = await pageOfTasks(
         source,
         wanted,
         placeOf(replica, cursor),
         queuedSeq,
       );
-      const date = (timeMs: ClusterTime): WallTime => dateOf(replica.state.stretches, timeMs);
-      const families = familiesOf(tasks).map((family) => ({
+      const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.stretches, timeMs);
+      const groups = familiesOf(tasks).map((family) => ({
         ...family,
-        firstMs: date(family.firstMs),
-        lastMs: date(family.lastMs),
+        firstSeenAt: date(family.firstSeenAt),
+        lastSeenAt: date(family.lastSeenAt),
       }));
       return {
-        families,
+        groups,
         cursor: cursorAt(replica, next),
-        reachedMs: reachedMs === null ? null : date(reachedMs),
+        lastScannedAt: lastScannedAt === null ? null : date(lastScannedAt),
       };
     },
   };

@@ -2,7 +2,7 @@ import { headerOf, packAt } from '../../../../cluster/state/finished.js';
 import type { PackHead } from '../../../../cluster/state/pack-header.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
 import type { ClusterState, FinishedLookup } from '../../../../cluster/state/state.js';
-import { dateOf, lastStretch } from '../../../../model/dates.js';
+import { toWallTime, lastClockSegment } from '../../../../model/dates.js';
 import type { Overview } from '../../../../protocol/overview-schemas.js';
 
 export const STEP_MS = 60_000;
@@ -29,11 +29,11 @@ export class EndedCounts {
   /** The offset of the date under which they were counted. */
   #aheadMs = 0;
 
-  read(state: ClusterState, lookup: FinishedLookup, nowMs: WallTime): Overview['ended'] {
+  read(state: ClusterState, lookup: FinishedLookup, nowMs: WallTime): Overview['finished'] {
     const { finished, finishedSeq, stretches } = state;
     const now = Math.floor(nowMs / STEP_MS);
     const oldest = now - STEPS + 1;
-    const { aheadMs } = lastStretch(stretches);
+    const { aheadMs } = lastClockSegment(stretches);
     if (
       aheadMs !== this.#aheadMs ||
       finishedSeq < this.#last ||
@@ -45,14 +45,14 @@ export class EndedCounts {
       this.#last = finishedSeq;
     }
     const count = (seq: number, to: number, from: number): void => {
-      const { first, states, finishedAtMs } = headerOf(
+      const { first, states, finishedAt } = headerOf(
         finished,
         (finished.heads[packAt(finished, seq)] as PackHead).first,
         lookup,
       );
       for (let each = from; each <= to; each++) {
         const minute = Math.floor(
-          dateOf(stretches, finishedAtMs[each - first] as ClusterTime) / STEP_MS,
+          toWallTime(stretches, finishedAt[each - first] as ClusterTime) / STEP_MS,
         );
         let counts = this.#minutes.get(minute);
         if (counts === undefined) {
@@ -79,7 +79,7 @@ export class EndedCounts {
       known = to <= finished.forgottenSeq;
       if (known) break;
       const head = finished.heads[packAt(finished, to)] as PackHead;
-      known = dateOf(stretches, head.untilMs) < oldest * STEP_MS;
+      known = toWallTime(stretches, head.untilMs) < oldest * STEP_MS;
       if (known) break;
       const from = Math.max(head.first, finished.forgottenSeq + 1);
       count(to, to, from);
@@ -91,8 +91,8 @@ export class EndedCounts {
     const earliest = known ? oldest : Math.min(now, ...this.#minutes.keys());
     return {
       stepMs: STEP_MS,
-      fromMs: oldest * STEP_MS,
-      knownFromMs: earliest * STEP_MS,
+      startAt: oldest * STEP_MS,
+      completeSince: earliest * STEP_MS,
       succeeded: column('succeeded'),
       failed: column('failed'),
       cancelled: column('cancelled'),

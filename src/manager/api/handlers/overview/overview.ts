@@ -27,15 +27,15 @@ export function overviewHandlers(options: HandlersOptions): Pick<Handlers, 'getO
       ? (await listManagers({ params: {}, query: {}, body: null }, context)).managers
       : null;
     const { state } = replica;
-    const atMs = replica.dateMs();
+    const at = replica.dateMs();
     const seen = {
-      atMs,
+      at,
       cluster: clusterView(options),
       managers,
       nodes: nodeColumns(state.nodes.values()),
-      ended: ended.read(state, replica.finished, atMs),
+      finished: ended.read(state, replica.finished, at),
     };
-    return { ...seen, wants: wantsOf(seen, stuckIn(state)) };
+    return { ...seen, alerts: wantsOf(seen, stuckIn(state)) };
   };
 
   return {
@@ -94,7 +94,7 @@ function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
     ids: nodes.map(({ id }) => id),
     states: nodes.map(({ state }) => state[0]).join(''),
     tasks: nodes.map(({ assigned }) => assigned.size),
-    filled: nodes.map(filledPercent),
+    utilization: nodes.map(filledPercent),
   };
 }
 

@@ -2,17 +2,17 @@
  * Measures the cluster state machine and the scheduler, without a log, disk or network.
  * node --expose-gc dist/bench/apply.js [tasks, 1000000]
  */
-import { applyBlock } from '../src/cluster/commands/apply.js';
-import { changesDurable, takeChanges } from '../src/cluster/state/dirty-set.js';
-import { decodeBlock, encodeBlock } from '../src/cluster/codec/command-batch.js';
+import { applyBatch } from '../src/cluster/commands/apply.js';
+import { markDurable, takeChanges } from '../src/cluster/state/dirty-set.js';
+import { decodeBatch, encodeBatch } from '../src/cluster/codec/command-batch.js';
 import type { CommandBatch, Command } from '../src/model/command.js';
 import { nodeId, revision, type TaskId, taskId } from '../src/model/ids.js';
 import { type AttemptResult, type Json, NODE_SPEC } from '../src/model/model.js';
-import { Restore } from '../src/cluster/state/restore.js';
+import { StateRestorer } from '../src/cluster/state/restore.js';
 import {
   type ClusterState,
-  type FinishedLookup,
-  newState,
+  type RecordLookup,
+  createState,
   type NodeEntry,
 } from '../src/cluster/state/state.js';
 import { specFromRequest } from '../src/cluster/queries/views.js';
@@ -22,7 +22,7 @@ const tasks = Number(process.argv[2] ?? 1_000_000);
 const NODES = 200;
 const SLOTS = 10;
 const PER_BLOCK = 100;
-const none: FinishedLookup = () => undefined;
+const none: RecordLookup = () => undefined;
 const DONE: AttemptResult = {
   exitCode: 0,
   signal: null,
@@ -55,12 +55,12 @@ const microseconds = (work: () => void, times: number): string => {
 };
 
 class Cluster {
-  state: ClusterState = newState();
+  state: ClusterState = createState();
   #index = 0;
-  finished: FinishedLookup = none;
+  finished: RecordLookup = none;
   apply(commands: readonly Command[]) {
     this.#index = Math.max(this.#index, this.state.revision) + 1;
-    return applyBlock(
+    return applyBatch(
       this.state,
       { at: 1_700_000_000_000 + this.#index, commands },
       revision(this.#index),
@@ -77,7 +77,7 @@ class Cluster {
     }
     store.dirtyCount = 0;
     finished.unwritten = [];
-    finished.unread.clear();
+    finished.unflushed.clear();
   }
 }
 
@@ -174,9 +174,9 @@ function taken(): void {
         cluster.apply(Array.from({ length: PER_BLOCK }, (_, k) => submit(n + i + k)));
       cluster.apply([{ type: 'assign', pairs: plan(cluster.state, round) }]);
       for (const node of cluster.state.nodes.values()) cluster.apply([succeed(node)]);
-      const { changes, mark } = takeChanges(cluster.state);
+      const { changes, writeSeq: mark } = takeChanges(cluster.state);
       for (const { key, value } of changes) if (value !== null) db.set(key, value);
-      changesDurable(cluster.state, mark);
+      markDurable(cluster.state, mark);
     }
   };
   run(0, 10_000);
@@ -188,15 +188,15 @@ function taken(): void {
 
 function codec(): void {
   const all = blocks(0, 100_000);
-  for (const block of all.slice(0, 100)) decodeBlock(encodeBlock(block));
+  for (const block of all.slice(0, 100)) decodeBatch(encodeBatch(block));
   let bytes: Uint8Array[] = [];
   say(
-    'encodeBlock of 100 submits, per submit',
-    microseconds(() => (bytes = all.map(encodeBlock)), 100_000),
+    'encodeBatch of 100 submits, per submit',
+    microseconds(() => (bytes = all.map(encodeBatch)), 100_000),
   );
   say(
-    'decodeBlock of 100 submits, per submit',
-    microseconds(() => bytes.forEach((value) => void decodeBlock(value)), 100_000),
+    'decodeBatch of 100 submits, per submit',
+    microseconds(() => bytes.forEach((value) => void decodeBatch(value)), 100_000),
   );
   say(
     'bytes of a submit in the log',
@@ -210,14 +210,14 @@ function backlog(): void {
   const cluster = new Cluster();
   const encoded = function* () {
     for (let n = 0; n < tasks; n += PER_BLOCK)
-      yield encodeBlock({
+      yield encodeBatch({
         at: 0,
         commands: Array.from({ length: PER_BLOCK }, (_, i) => submit(n + i)),
       });
   };
   let spent = 0;
   for (const bytes of encoded()) {
-    const { commands } = decodeBlock(bytes);
+    const { commands } = decodeBatch(bytes);
     const from = performance.now();
     cluster.apply(commands);
     spent += performance.now() - from;
@@ -244,7 +244,7 @@ function backlog(): void {
   const held = records.splice(0);
   globalThis.gc?.();
   const restoreFrom = cpuMicroseconds();
-  const restore = new Restore();
+  const restore = new StateRestorer();
   for (const [key, value] of held) restore.add(key, value);
   const restored = restore.finish();
   say(`restore of ${tasks} tasks`, `${((cpuMicroseconds() - restoreFrom) / 1000).toFixed(0)} ms`);

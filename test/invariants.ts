@@ -1,24 +1,24 @@
 import { placeableTasks } from '../src/cluster/state/walk.js';
 import { TASKS_PER_UNFINISHED_PACK, FINISHED, PLACEMENT_OPTIONS, type Task } from '../src/model/model.js';
 import { addDevices } from '../src/cluster/state/fit.js';
-import type { Level, Queued, Requirement } from '../src/cluster/state/entries.js';
-import { headBytes, type PackHead } from '../src/cluster/state/pack-header.js';
+import type { PriorityQueue, QueueItem, SchedulingClass } from '../src/cluster/state/entries.js';
+import { headBytes, type PackSummary } from '../src/cluster/state/pack-header.js';
 import { nextDeadline } from '../src/cluster/state/deadlines.js';
 import { idHash } from '../src/cluster/state/id-hash.js';
 import { invariant } from '../src/model/invariant.js';
 import { indexedPairs } from '../src/cluster/state/labels.js';
 import { dueAt, sameKind } from '../src/cluster/state/queue.js';
-import { encodeAlivePack, tasksInPack } from '../src/cluster/codec/records.js';
+import { encodeUnfinishedPack, decodePack } from '../src/cluster/codec/records.js';
 import { sameFields } from '../src/cluster/codec/fields.js';
 import {
-  ATTEMPTS_KEPT,
+  MAX_RETAINED_ATTEMPTS,
   type ClusterState,
   type NodeEntry,
   type TaskEntry,
 } from '../src/cluster/state/state.js';
 import { isUntouched } from '../src/cluster/codec/task-record.js';
 import type { PackRange, TaskPack } from '../src/cluster/state/task-store.js';
-import { keptKeyBytes, nodeBytes, scheduleBytes, taskBytes } from '../src/cluster/state/sizes.js';
+import { retainedKeyBytes, nodeBytes, scheduleBytes, taskBytes } from '../src/cluster/state/sizes.js';
 
 /** Checks what must hold after every block. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {
@@ -43,15 +43,15 @@ function checkUsage(state: ClusterState): void {
     for (const thing of things) bytes += sizeOf(thing);
     invariant(counted === bytes, 'the counted size is the sum of all sizes', what, counted, bytes);
   };
-  const { usage, nodes, schedules, uniques, finished } = state;
+  const { usage, nodes, schedules, uniqueKeys, finished } = state;
   check('tasks', usage.taskBytes, state.tasks.values(), taskBytes);
   check('nodes', usage.nodeBytes, nodes.values(), nodeBytes);
   check('schedules', schedules.bytes, schedules.values(), scheduleBytes);
-  check('unique keys', uniques.keptBytes, uniques.kept, keptKeyBytes);
+  check('unique keys', uniqueKeys.retainedBytes, uniqueKeys.retained, retainedKeyBytes);
   check(
     'finished packs',
     finished.headBytes,
-    finished.heads.slice(finished.forgottenHeads),
+    finished.heads.slice(finished.purgedHeads),
     headBytes,
   );
 }
@@ -96,17 +96,17 @@ function checkSchedules({ schedules, nowMs }: ClusterState): void {
 }
 
 function checkUniques(state: ClusterState): void {
-  const { uniques, nowMs } = state;
+  const { uniqueKeys, nowMs } = state;
   const keys = new Map<string, number>();
   for (const task of state.tasks.values()) {
     const { id, unique } = task.spec;
     if (unique === null) continue;
     const { key } = unique;
     keys.set(key, (keys.get(key) ?? 0) + 1);
-    const holder = uniques.holderOf(key, nowMs);
+    const holder = uniqueKeys.getHolder(key, nowMs);
     const held = holder?.taskId !== id;
     invariant(
-      holder?.kept === null && (!held || uniques.nextOf(key) === id),
+      holder?.retained === null && (!held || uniqueKeys.getWaiter(key) === id),
       'an alive task has its unique key, or waits for it',
       id,
       key,
@@ -120,42 +120,42 @@ function checkUniques(state: ClusterState): void {
   }
   for (const [key, alive] of keys)
     invariant(
-      alive === (uniques.nextOf(key) === null ? 1 : 2),
+      alive === (uniqueKeys.getWaiter(key) === null ? 1 : 2),
       'a unique key has one task, and one at most that waits for its end',
       key,
     );
   invariant(
-    uniques.size === keys.size + uniques.kept.length,
+    uniqueKeys.size === keys.size + uniqueKeys.retained.length,
     'a unique key is known as long as it is taken',
-    uniques.size,
+    uniqueKeys.size,
     keys.size,
   );
 }
 
 function checkDeadlines(state: ClusterState): void {
-  let known = 0;
+  let existing = 0;
   for (const task of state.tasks.values()) {
     const atMs = nextDeadline(task)?.at ?? null;
     invariant(
-      state.deadlines.atMsOf(task.spec.id) === atMs,
+      state.deadlines.get(task.spec.id) === atMs,
       'the next deadline of every alive task is known',
       task.spec.id,
       atMs,
     );
-    if (atMs !== null) known++;
+    if (atMs !== null) existing++;
   }
   invariant(
-    state.deadlines.size === known,
+    state.deadlines.size === existing,
     'only alive tasks have deadlines',
     state.deadlines.size,
-    known,
+    existing,
   );
 }
 
 function checkTasks(state: ClusterState): void {
   const alive = { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 };
   const epochs = new Set<number>();
-  const places = new Set<number>();
+  const indexes = new Set<number>();
   for (const task of entries(state)) {
     const { id } = task.spec;
     invariant(
@@ -174,12 +174,12 @@ function checkTasks(state: ClusterState): void {
     );
     alive[task.state]++;
     invariant(
-      task.queuedSeq >= 1 && task.queuedSeq <= state.queuedSeq && !places.has(task.queuedSeq),
+      task.queuedSeq >= 1 && task.queuedSeq <= state.queuedSeq && !indexes.has(task.queuedSeq),
       'every task has a place of its own in the order',
       id,
       task.queuedSeq,
     );
-    places.add(task.queuedSeq);
+    indexes.add(task.queuedSeq);
     checkAttempts(state, task, epochs);
     if (task.state === 'pending') {
       invariant(
@@ -188,7 +188,7 @@ function checkTasks(state: ClusterState): void {
         id,
       );
       invariant(
-        state.uniques.blockerOf(task) !== null
+        state.uniqueKeys.getBlocker(task) !== null
           ? task.queued === 'blocked'
           : isInItsQueue(state, task),
         'a pending task is in the right queue, or waits for another to end',
@@ -207,20 +207,20 @@ function checkTasks(state: ClusterState): void {
       );
     }
     invariant(
-      task.spec.resources === task.requirement.resources &&
-        state.queues.requirements.get(task.requirement.key) === task.requirement,
+      task.spec.resources === task.schedulingClass.resources &&
+        state.queues.classes.get(task.schedulingClass.key) === task.schedulingClass,
       'a task shares its requirement',
       id,
     );
   }
   for (const pack of dehydratedPacks(state)) {
-    for (const { queuedSeq } of tasksInPack(dehydratedOf(pack).record)) {
+    for (const { queuedSeq } of decodePack(dehydratedOf(pack).record)) {
       invariant(
-        queuedSeq >= 1 && queuedSeq <= state.queuedSeq && !places.has(queuedSeq),
+        queuedSeq >= 1 && queuedSeq <= state.queuedSeq && !indexes.has(queuedSeq),
         'every task has a place of its own in the order',
         queuedSeq,
       );
-      places.add(queuedSeq);
+      indexes.add(queuedSeq);
       alive.pending++;
     }
   }
@@ -231,29 +231,29 @@ function checkTasks(state: ClusterState): void {
 }
 
 function isInItsQueue({ queues, nowMs }: ClusterState, task: TaskEntry): boolean {
-  if (task.queued === 'delayed') return dueAt(task) > nowMs || queues.behind;
+  if (task.queued === 'delayed') return dueAt(task) > nowMs || queues.hasDueBacklog;
   return task.queued !== 'no' && task.queued !== 'blocked' && dueAt(task) <= nowMs;
 }
 
 function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
-  const { unwritten, taken, unread, index, heads, forgottenHeads, forgottenSeq } = finished;
+  const { unwritten, taken, unflushed: unread, index, heads, purgedHeads, purgedSeq } = finished;
   const counted = counts.succeeded + counts.failed + counts.cancelled;
   invariant(
     counts.succeeded >= 0 &&
       counts.failed >= 0 &&
       counts.cancelled >= 0 &&
-      counted <= finishedSeq - forgottenSeq,
+      counted <= finishedSeq - purgedSeq,
     'finished tasks are counted until they are forgotten or tried again',
     counted,
     finishedSeq,
-    forgottenSeq,
+    purgedSeq,
   );
   invariant(
-    index.size === finishedSeq - forgottenSeq,
+    index.size === finishedSeq - purgedSeq,
     'the index has every end of a task',
     index.size,
     finishedSeq,
-    forgottenSeq,
+    purgedSeq,
   );
   const packs = [...taken.flatMap((take) => take.packs), ...unwritten];
   invariant(
@@ -264,7 +264,7 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
   );
   // A pack that was forgotten before it was written leaves a gap.
   const follows = (before: number, first: number): boolean =>
-    first === before || (first > before && first - 1 <= forgottenSeq);
+    first === before || (first > before && first - 1 <= purgedSeq);
   let next = packs[0]?.first ?? finishedSeq + 1;
   for (const pack of packs) {
     invariant(
@@ -281,12 +281,12 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
     next,
     finishedSeq,
   );
-  for (let at = forgottenHeads + 1; at < heads.length; at++) {
-    const [before, head] = [heads[at - 1] as PackHead, heads[at] as PackHead];
+  for (let index = purgedHeads + 1; index < heads.length; index++) {
+    const [before, head] = [heads[index - 1] as PackSummary, heads[index] as PackSummary];
     invariant(
       head.first > before.first && head.fromMs >= before.untilMs && head.untilMs >= head.fromMs,
       'packs lie in order',
-      at,
+      index,
     );
   }
 }
@@ -297,13 +297,13 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
   const spent = attempts.reduce((sum, { outcome }) => sum + (outcome === 'released' ? 0 : 1), 0);
   // A full state drops earlier attempts.
   const dropped = (attempts[0]?.attempt ?? 1) - 1;
-  const known = attempts.length <= ATTEMPTS_KEPT && task.attempt === dropped + spent;
+  const existing = attempts.length <= MAX_RETAINED_ATTEMPTS && task.attempt === dropped + spent;
   const again =
     task.retriedAt > 0 &&
-    attempts.length <= ATTEMPTS_KEPT &&
+    attempts.length <= MAX_RETAINED_ATTEMPTS &&
     task.attempt <= task.spec.maxAttempts;
   invariant(
-    known || again,
+    existing || again,
     'the last attempts are kept, and each counts unless it was returned',
     id,
     attempts.length,
@@ -447,46 +447,46 @@ function checkUsed(state: ClusterState, node: NodeEntry): void {
 }
 
 function checkQueues(state: ClusterState): void {
-  const { requirements, active, delayed, alone } = state.queues;
-  const shared = new Map<Requirement, number>();
+  const { classes: requirements, active, delayed, quarantined } = state.queues;
+  const shared = new Map<SchedulingClass, number>();
   for (const task of entries(state))
-    shared.set(task.requirement, (shared.get(task.requirement) ?? 0) + 1);
+    shared.set(task.schedulingClass, (shared.get(task.schedulingClass) ?? 0) + 1);
   for (const pack of dehydratedPacks(state))
-    for (const { requirement, count } of dehydratedOf(pack).ranges)
-      shared.set(requirement, (shared.get(requirement) ?? 0) + count);
-  let queued = delayed.items.length + alone.items.length;
+    for (const { schedulingClass, count } of dehydratedOf(pack).ranges)
+      shared.set(schedulingClass, (shared.get(schedulingClass) ?? 0) + count);
+  let queued = delayed.items.length + quarantined.items.length;
   for (const task of entries(state)) if (task.queued === 'blocked') queued++;
-  alone.items.forEach((task, i) => {
-    const known =
-      task.queued === 'alone' && task.heapIndex === i && task.quarantinedUntil > state.nowMs;
+  quarantined.items.forEach((task, i) => {
+    const existing =
+      task.queued === 'quarantined' && task.heapIndex === i && task.quarantinedUntil > state.nowMs;
     invariant(
-      known,
+      existing,
       'those that wait for a node without tasks are suspects, and know their place',
       task.spec.id,
       task.queued,
       i,
     );
   });
-  for (const [key, requirement] of requirements) {
+  for (const [key, schedulingClass] of requirements) {
     invariant(
-      requirement.key === key && requirement.tasks === shared.get(requirement),
+      schedulingClass.key === key && schedulingClass.tasks === shared.get(schedulingClass),
       'a requirement lives as long as a task has it',
       key,
-      requirement.tasks,
+      schedulingClass.tasks,
     );
     invariant(
-      active.has(requirement) === requirement.placeable > 0,
+      active.has(schedulingClass) === schedulingClass.placeable > 0,
       'a requirement is active while a task of it can be placed',
       key,
-      requirement.placeable,
+      schedulingClass.placeable,
     );
-    queued += checkRequirement(requirement);
+    queued += checkRequirement(schedulingClass);
   }
-  for (const requirement of active)
+  for (const schedulingClass of active)
     invariant(
-      requirements.get(requirement.key) === requirement,
+      requirements.get(schedulingClass.key) === schedulingClass,
       'an active requirement is a known one',
-      requirement.key,
+      schedulingClass.key,
     );
   invariant(
     queued === state.counts.pending,
@@ -507,36 +507,36 @@ function checkQueues(state: ClusterState): void {
   });
 }
 
-function checkRequirement(requirement: Requirement): number {
-  const { key, levels } = requirement;
+function checkRequirement(schedulingClass: SchedulingClass): number {
+  const { key, priorityQueues } = schedulingClass;
   let seen = 0;
-  levels.forEach((level, i) => {
+  priorityQueues.forEach((queue, i) => {
     let last = 0;
     invariant(
-      i === 0 || level.priority < (levels[i - 1] as typeof level).priority,
+      i === 0 || queue.priority < (priorityQueues[i - 1] as typeof queue).priority,
       'levels go from high to low',
       key,
-      level.priority,
+      queue.priority,
     );
     invariant(
-      levels.length === 1 || level.first !== null || level.returned.items.length > 0,
+      priorityQueues.length === 1 || queue.first !== null || queue.requeued.items.length > 0,
       'only a sole level is empty',
       key,
-      level.priority,
+      queue.priority,
     );
-    let before: Queued | null = null;
-    for (let queued = level.first; queued !== null; queued = queued.next) {
+    let before: QueueItem | null = null;
+    for (let queued = queue.first; queued !== null; queued = queued.next) {
       invariant(
-        queued.previous === before && queued.requirement === requirement,
+        queued.previous === before && queued.schedulingClass === schedulingClass,
         'the list of a level is whole',
         key,
         queued.queuedSeq,
       );
       const seqs =
-        queued.queued === 'range' ? checkRange(queued as PackRange, level) : [queued.queuedSeq];
+        queued.queued === 'range' ? checkRange(queued as PackRange, queue) : [queued.queuedSeq];
       invariant(
         queued.queued === 'range' ||
-          (queued.queued === 'listed' && queued.spec.priority === level.priority),
+          (queued.queued === 'listed' && queued.spec.priority === queue.priority),
         'the list of a level has its own',
         key,
       );
@@ -547,20 +547,20 @@ function checkRequirement(requirement: Requirement): number {
       }
       before = queued;
     }
-    invariant(level.last === before, 'the list of a level ends with its last', key);
-    level.returned.items.forEach((task, at) => {
-      const parent = level.returned.items[(at - 1) >> 1];
+    invariant(queue.last === before, 'the list of a level ends with its last', key);
+    queue.requeued.items.forEach((task, index) => {
+      const parent = queue.requeued.items[(index - 1) >> 1];
       invariant(
-        task.heapIndex === at &&
-          task.queued === 'returned' &&
-          task.spec.priority === level.priority &&
-          task.requirement === requirement,
+        task.heapIndex === index &&
+          task.queued === 'requeued' &&
+          task.spec.priority === queue.priority &&
+          task.schedulingClass === schedulingClass,
         'the returned tasks know their place',
         key,
         task.spec.id,
       );
       invariant(
-        at === 0 || !level.returned.before(task, parent as TaskEntry),
+        index === 0 || !queue.requeued.before(task, parent as TaskEntry),
         'the returned tasks are a heap',
         key,
         task.spec.id,
@@ -569,35 +569,35 @@ function checkRequirement(requirement: Requirement): number {
     });
   });
   invariant(
-    seen === requirement.placeable,
+    seen === schedulingClass.placeable,
     'a requirement counts its placeable tasks',
     key,
     seen,
-    requirement.placeable,
+    schedulingClass.placeable,
   );
-  checkWalk(requirement);
+  checkWalk(schedulingClass);
   return seen;
 }
 
 /** placeableTasks must give each placeable task once, in order. */
-function checkWalk(requirement: Requirement): void {
+function checkWalk(schedulingClass: SchedulingClass): void {
   let steps = 0;
   let before: Task | null = null;
-  for (const task of placeableTasks(requirement)) {
+  for (const task of placeableTasks(schedulingClass)) {
     const inOrder =
       before === null ||
       task.spec.priority < before.spec.priority ||
       (task.spec.priority === before.spec.priority && task.queuedSeq > before.queuedSeq);
-    invariant(inOrder, 'the walk is by priority, then by age', requirement.key, task.spec.id);
+    invariant(inOrder, 'the walk is by priority, then by age', schedulingClass.key, task.spec.id);
     before = task;
     steps++;
   }
   invariant(
-    steps === requirement.placeable,
+    steps === schedulingClass.placeable,
     'the walk meets every placeable task',
-    requirement.key,
+    schedulingClass.key,
     steps,
-    requirement.placeable,
+    schedulingClass.placeable,
   );
 }
 
@@ -645,18 +645,18 @@ function checkPacks(state: ClusterState): void {
 /** Returns the number of tasks in the pack. */
 function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
   const { record, ranges } = dehydratedOf(pack);
-  const tasks = tasksInPack(record);
+  const tasks = decodePack(record);
   invariant(
     pack.tasks.length === 0 && (pack.large || state.queuedSeq >= pack.first + TASKS_PER_UNFINISHED_PACK - 1),
     'a dehydrated pack is closed, and its tasks are nowhere else',
     pack.first,
   );
   invariant(
-    Buffer.compare(encodeAlivePack(tasks), record) === 0,
+    Buffer.compare(encodeUnfinishedPack(tasks), record) === 0,
     'a dehydrated pack has the record that its tasks would give',
     pack.first,
   );
-  tasks.forEach((task, place) => {
+  tasks.forEach((task, index) => {
     const { id } = task.spec;
     invariant(
       state.tasks.inspect().table.get(id) === pack,
@@ -665,19 +665,19 @@ function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
       id,
     );
     invariant(isUntouched(task), 'only tasks that never ran are dehydrated', pack.first, id);
-    const into = ranges.filter(({ members }) => (members & (1 << place)) !== 0);
-    const { requirement, level } = into[0] as PackRange;
+    const into = ranges.filter(({ members }) => (members & (1 << index)) !== 0);
+    const { schedulingClass, queue } = into[0] as PackRange;
     invariant(
-      into.length === 1 && level.priority === task.spec.priority,
+      into.length === 1 && queue.priority === task.spec.priority,
       'a dehydrated task is in one place of its priority',
       pack.first,
       id,
     );
-    const sameNeeds =
-      sameFields(PLACEMENT_OPTIONS, requirement, task.spec) &&
-      sameKind(requirement.run, task.spec.run);
+    const sameRequirements =
+      sameFields(PLACEMENT_OPTIONS, schedulingClass, task.spec) &&
+      sameKind(schedulingClass.run, task.spec.run);
     invariant(
-      sameNeeds && state.queues.requirements.get(requirement.key) === requirement,
+      sameRequirements && state.queues.classes.get(schedulingClass.key) === schedulingClass,
       'a dehydrated task belongs to its requirement',
       pack.first,
       id,
@@ -687,13 +687,13 @@ function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
 }
 
 /** Returns the queuedSeqs of its tasks. */
-function checkRange(range: PackRange, level: Level): number[] {
+function checkRange(range: PackRange, queue: PriorityQueue): number[] {
   const { record, ranges } = dehydratedOf(range.pack);
-  const seqs = tasksInPack(record).flatMap(({ queuedSeq }, place) =>
-    (range.members & (1 << place)) === 0 ? [] : [queuedSeq],
+  const seqs = decodePack(record).flatMap(({ queuedSeq }, index) =>
+    (range.members & (1 << index)) === 0 ? [] : [queuedSeq],
   );
   invariant(
-    ranges.includes(range) && range.level === level,
+    ranges.includes(range) && range.queue === queue,
     'a range belongs to its pack',
     range.pack.first,
   );

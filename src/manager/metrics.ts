@@ -10,7 +10,7 @@ import type { BackupSchedule } from './backup/schedule.js';
 import type { DiskWatch } from './disk-watch.js';
 import type { TcpTransport } from './peers/peers.js';
 import type { Replica } from './replica/replica.js';
-import { nodeLimitOf, stateBytes } from '../cluster/state/usage.js';
+import { getNodeLimit, stateBytes } from '../cluster/state/usage.js';
 import { getStateLimit } from '../model/settings.js';
 
 /** The storage with its synced writes timed. */
@@ -108,7 +108,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
         ? []
         : each('kind', {
             tasks: getStateLimit(replica.state.settings),
-            nodes: nodeLimitOf(replica.state),
+            nodes: getNodeLimit(replica.state),
           }),
   );
   gauge('state_revision', 'The log index of the last applied command; none on a witness', () =>

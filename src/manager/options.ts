@@ -1,7 +1,7 @@
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';
 import type { Retention } from '../cluster/state/event-log.js';
-import { CHANGES_KEPT } from '../cluster/state/event-recorder.js';
+import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
 import { isId } from '../model/ids.js';
 import {
   ConfigError,
@@ -347,7 +347,7 @@ function backupsOf(options: ManagerOptions, data: string): Pick<ManagerSettings,
 }
 
 function keptOf(text: string): Retention {
-  let kept = CHANGES_KEPT;
+  let kept = DEFAULT_EVENT_RETENTION;
   for (const part of text.split(',')) {
     const bytesMax = parseBytes(part.trim());
     const ageMs = millisecondsOf(part.trim());
@@ -355,7 +355,7 @@ function keptOf(text: string): Retention {
       throw new ConfigError(
         `--changes-kept ${show(text)}: expected an age, a size of at least 1MiB, or both, such as 7d,1GiB`,
       );
-    kept = ageMs > 0 ? { ...kept, ageMs } : { ...kept, bytesMax };
+    kept = ageMs > 0 ? { ...kept, ageMs } : { ...kept, maxBytes: bytesMax };
   }
   return kept;
 }

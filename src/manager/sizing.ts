@@ -2,7 +2,7 @@ import { getHeapStatistics } from 'node:v8';
 import { getDiskSize } from '../../storage/write-buffer.js';
 import type { Storage } from '../../storage/storage.js';
 import { decodeMeta, META_KEY } from '../cluster/codec/records.js';
-import { CHANGES_KEPT } from '../cluster/state/event-recorder.js';
+import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
 import { DEFAULT_SETTINGS } from '../model/settings.js';
 import type { Logger } from '../logger.js';
 import type { ManagerConfig } from './shared/config.js';
@@ -11,13 +11,13 @@ import { asTooOld } from './shared/too-old.js';
 
 /** Lowers the limits that this manager's heap or disk is too small for. */
 export function fitToMachine(config: ManagerConfig): ManagerConfig {
-  const { limits, changesKept = CHANGES_KEPT } = config;
+  const { limits, changesKept = DEFAULT_EVENT_RETENTION } = config;
   const heapCapacityBytes = heapCapacityOf(getHeapStatistics().heap_size_limit);
   const diskBytes = getDiskSize(config.directory);
   return {
     ...config,
     ...(config.witness ? null : { heapCapacityBytes }),
-    changesKept: { ...changesKept, bytesMax: Math.min(changesKept.bytesMax, diskBytes / 10) },
+    changesKept: { ...changesKept, maxBytes: Math.min(changesKept.maxBytes, diskBytes / 10) },
     limits: {
       ...limits,
       pendingBytesMax: Math.min(limits.pendingBytesMax, heapCapacityBytes / 2),

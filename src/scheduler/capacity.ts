@@ -1,13 +1,13 @@
 import type { NodeId } from '../model/ids.js';
 import { type DeviceCounts, NO_DEVICES, type Resources } from '../model/model.js';
-import type { Needs } from '../cluster/state/entries.js';
-import { addDevices, devicesOf } from '../cluster/state/fit.js';
+import type { Requirements } from '../cluster/state/entries.js';
+import { addDevices, countDevices } from '../cluster/state/fit.js';
 import { Heap } from '../cluster/state/heap.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import type { InFlight } from './in-flight.js';
 
 /** The free resources of a node during one plan. */
-export interface Room {
+export interface NodeCapacity {
   readonly node: NodeEntry;
   /** Devices taken by blocks in flight and by this plan, by kind; null if none. */
   devices: Map<string, number> | null;
@@ -18,77 +18,77 @@ export interface Room {
   share: number;
 }
 
-export interface Rooms {
+export interface ClusterCapacity {
   /** Ready nodes with enough free resources for the smallest task. */
-  readonly list: readonly Room[];
+  readonly list: readonly NodeCapacity[];
   /** PERF: created only when it is needed. */
-  byNode(): ReadonlyMap<NodeEntry, Room>;
+  byNode(): ReadonlyMap<NodeEntry, NodeCapacity>;
   /**
    * The largest free amount of each resource on any node. A task that does not fit into this fits
    * nowhere.
    */
-  readonly most: Resources;
+  readonly max: Resources;
 }
 
 /**
  * Computes the free resources at the start of a plan. PERF: allocates only for nodes with enough of
  * them.
  */
-export function openRooms(
+export function computeCapacity(
   state: ClusterState,
-  wanting: Iterable<{ readonly resources: Resources }>,
+  demands: Iterable<{ readonly resources: Resources }>,
   inFlight: InFlight,
-  reaches: (node: NodeId) => boolean,
-  closed: (node: NodeEntry) => boolean,
-): Rooms {
-  const least = { cpuMillis: Infinity, memoryMiB: Infinity, slots: Infinity };
-  for (const { resources } of wanting) {
-    if (resources.cpuMillis < least.cpuMillis) least.cpuMillis = resources.cpuMillis;
-    if (resources.memoryMiB < least.memoryMiB) least.memoryMiB = resources.memoryMiB;
-    if (resources.slots < least.slots) least.slots = resources.slots;
+  isConnected: (node: NodeId) => boolean,
+  isExcluded: (node: NodeEntry) => boolean,
+): ClusterCapacity {
+  const min = { cpuMillis: Infinity, memoryMiB: Infinity, slots: Infinity };
+  for (const { resources } of demands) {
+    if (resources.cpuMillis < min.cpuMillis) min.cpuMillis = resources.cpuMillis;
+    if (resources.memoryMiB < min.memoryMiB) min.memoryMiB = resources.memoryMiB;
+    if (resources.slots < min.slots) min.slots = resources.slots;
   }
-  const list: Room[] = [];
-  let byNode: ReadonlyMap<NodeEntry, Room> | null = null;
-  const most = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
+  const list: NodeCapacity[] = [];
+  let byNode: ReadonlyMap<NodeEntry, NodeCapacity> | null = null;
+  const max = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   for (const node of state.nodes.values()) {
     if (node.state !== 'ready') continue;
-    const room = roomOf(node, inFlight.usedBy(node), inFlight.devicesOf(node), least);
-    if (room === null || !reaches(node.id) || closed(node)) continue;
-    list.push(room);
-    if (room.cpuMillis > most.cpuMillis) most.cpuMillis = room.cpuMillis;
-    if (room.memoryMiB > most.memoryMiB) most.memoryMiB = room.memoryMiB;
-    if (room.slots > most.slots) most.slots = room.slots;
+    const free = computeNodeCapacity(node, inFlight.usedBy(node), inFlight.devicesUsedBy(node), min);
+    if (free === null || !isConnected(node.id) || isExcluded(node)) continue;
+    list.push(free);
+    if (free.cpuMillis > max.cpuMillis) max.cpuMillis = free.cpuMillis;
+    if (free.memoryMiB > max.memoryMiB) max.memoryMiB = free.memoryMiB;
+    if (free.slots > max.slots) max.slots = free.slots;
   }
   return {
     list,
     byNode: () => {
-      byNode ??= new Map(list.map((room) => [room.node, room]));
+      byNode ??= new Map(list.map((free) => [free.node, free]));
       return byNode;
     },
-    most,
+    max,
   };
 }
 
-/** Returns null if the node has less than `least`. */
-function roomOf(
+/** Returns null if the node has less than `min`. */
+function computeNodeCapacity(
   node: NodeEntry,
   inFlight: Resources | null,
   devices: ReadonlyMap<string, number> | null,
-  least: Resources,
-): Room | null {
+  min: Resources,
+): NodeCapacity | null {
   const { capacity, used } = node;
   const cpuMillis = capacity.cpuMillis - used.cpuMillis - (inFlight?.cpuMillis ?? 0);
   const memoryMiB = capacity.memoryMiB - used.memoryMiB - (inFlight?.memoryMiB ?? 0);
   const slots = capacity.slots - used.slots - (inFlight?.slots ?? 0);
   if (
     !(
-      enough(cpuMillis, least.cpuMillis) &&
-      enough(memoryMiB, least.memoryMiB) &&
-      enough(slots, least.slots)
+      enough(cpuMillis, min.cpuMillis) &&
+      enough(memoryMiB, min.memoryMiB) &&
+      enough(slots, min.slots)
     )
   )
     return null;
-  const room: Room = {
+  const free: NodeCapacity = {
     node,
     devices: devices === null ? null : new Map(devices),
     cpuMillis,
@@ -96,48 +96,48 @@ function roomOf(
     slots,
     share: 0,
   };
-  room.share = shareOf(room);
-  return room;
+  free.share = computeShare(free);
+  return free;
 }
 
 /** A need of 0 fits even if the node is overcommitted. */
-const enough = (left: number, needed: number): boolean => needed === 0 || needed <= left;
+const enough = (remaining: number, needed: number): boolean => needed === 0 || needed <= remaining;
 
-export const fits = (room: Resources, needed: Resources): boolean =>
-  enough(room.cpuMillis, needed.cpuMillis) &&
-  enough(room.memoryMiB, needed.memoryMiB) &&
-  enough(room.slots, needed.slots);
+export const fits = (free: Resources, needed: Resources): boolean =>
+  enough(free.cpuMillis, needed.cpuMillis) &&
+  enough(free.memoryMiB, needed.memoryMiB) &&
+  enough(free.slots, needed.slots);
 
-export const fitsNeeds = (
-  room: Room,
-  { resources, devices }: Pick<Needs, 'resources' | 'devices'>,
-): boolean => fits(room, resources) && (devices === NO_DEVICES || devicesLeft(room, devices));
+export const fitsRequirements = (
+  free: NodeCapacity,
+  { resources, devices }: Pick<Requirements, 'resources' | 'devices'>,
+): boolean => fits(free, resources) && (devices === NO_DEVICES || hasFreeDevices(free, devices));
 
-function devicesLeft({ node, devices }: Room, needed: DeviceCounts): boolean {
+function hasFreeDevices({ node, devices }: NodeCapacity, needed: DeviceCounts): boolean {
   for (const kind in needed)
     if (
       (needed[kind] as number) >
-      devicesOf(node, kind) - (node.usedDevices.get(kind) ?? 0) - (devices?.get(kind) ?? 0)
+      countDevices(node, kind) - (node.usedDevices.get(kind) ?? 0) - (devices?.get(kind) ?? 0)
     )
       return false;
   return true;
 }
 
-export function takeFrom(
-  room: Room,
-  { resources: needed, devices }: Pick<Needs, 'resources' | 'devices'>,
+export function allocate(
+  free: NodeCapacity,
+  { resources: needed, devices }: Pick<Requirements, 'resources' | 'devices'>,
 ): void {
   if (devices !== NO_DEVICES) {
-    room.devices ??= new Map();
-    addDevices(room.devices, devices, 1);
+    free.devices ??= new Map();
+    addDevices(free.devices, devices, 1);
   }
-  room.cpuMillis -= needed.cpuMillis;
-  room.memoryMiB -= needed.memoryMiB;
-  room.slots -= needed.slots;
-  room.share = shareOf(room);
+  free.cpuMillis -= needed.cpuMillis;
+  free.memoryMiB -= needed.memoryMiB;
+  free.slots -= needed.slots;
+  free.share = computeShare(free);
 }
 
-function shareOf({ node, cpuMillis, memoryMiB, slots }: Room): number {
+function computeShare({ node, cpuMillis, memoryMiB, slots }: NodeCapacity): number {
   const { capacity } = node;
   let share = 1;
   if (capacity.cpuMillis > 0) share = Math.min(share, cpuMillis / capacity.cpuMillis);
@@ -150,44 +150,44 @@ function shareOf({ node, cpuMillis, memoryMiB, slots }: Room): number {
  * Prefers the larger free share; among equals the node that registered first, so that the plan does
  * not depend on the order of a Map.
  */
-export const isBetter = (a: Room, b: Room): boolean =>
+export const isBetter = (a: NodeCapacity, b: NodeCapacity): boolean =>
   a.share > b.share || (a.share === b.share && a.node.session < b.node.session);
 
 /** A room with its share when it was last sorted. */
-interface Place {
-  readonly room: Room;
+interface HeapEntry {
+  readonly free: NodeCapacity;
   share: number;
 }
 
-const placeBefore = (a: Place, b: Place): boolean =>
-  a.share > b.share || (a.share === b.share && a.room.node.session < b.room.node.session);
+const entryBefore = (a: HeapEntry, b: HeapEntry): boolean =>
+  a.share > b.share || (a.share === b.share && a.free.node.session < b.free.node.session);
 
 /**
  * The rooms that tasks with the same needs may use, the best first. Other tasks take from the same
  * rooms, so their order may be outdated. As rooms only shrink, it is enough to check the first one,
  * and to sort it again or remove it.
  */
-export class RoomHeap {
-  readonly #needed: Needs;
-  readonly #places = new Heap<Place>(placeBefore);
+export class CapacityHeap {
+  readonly #needed: Requirements;
+  readonly #entries = new Heap<HeapEntry>(entryBefore);
 
-  constructor(needed: Needs) {
+  constructor(needed: Requirements) {
     this.#needed = needed;
   }
 
-  add(room: Room): void {
-    this.#places.push({ room, share: room.share });
+  add(free: NodeCapacity): void {
+    this.#entries.push({ free, share: free.share });
   }
 
   /** The room with the most left that the need fits into, or null. */
-  best(): Room | null {
-    for (let top = this.#places.first; top !== undefined; top = this.#places.first) {
-      const { room } = top;
-      if (!fitsNeeds(room, this.#needed)) this.#places.remove();
-      else if (room.share === top.share) return room;
+  best(): NodeCapacity | null {
+    for (let top = this.#entries.first; top !== undefined; top = this.#entries.first) {
+      const { free } = top;
+      if (!fitsRequirements(free, this.#needed)) this.#entries.remove();
+      else if (free.share === top.share) return free;
       else {
-        top.share = room.share;
-        this.#places.firstChanged();
+        top.share = free.share;
+        this.#entries.firstChanged();
       }
     }
     return null;

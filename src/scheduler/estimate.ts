@@ -1,5 +1,5 @@
-import type { Requirement } from '../cluster/state/entries.js';
-import { needsKey } from '../cluster/state/queue.js';
+import type { SchedulingClass } from '../cluster/state/entries.js';
+import { requirementsKey } from '../cluster/state/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import { countBefore, waitingSinceMs } from '../cluster/state/walk.js';
@@ -12,16 +12,16 @@ export interface Estimate {
 }
 
 /** With fewer starts of similar tasks there is no estimate. */
-export const STARTS_MIN = 20;
+export const MIN_STARTS = 20;
 /** The estimate ranges from half to double the expected time. */
 const SPREAD = 2;
-const EXPECTED_MS_MIN = 1000;
+const MIN_EXPECTED_MS = 1000;
 
 /** Similar tasks have the same needs and run the same handler. */
-export const similarityKey = needsKey;
+export const similarityKey = requirementsKey;
 
 /** One run of a task, in the cluster's time. */
-export interface Run {
+export interface RunSample {
   /** Since when the task had waited for a node. */
   readonly waitedFromMs: ClusterTime;
   readonly startedMs: ClusterTime;
@@ -30,19 +30,19 @@ export interface Run {
 }
 
 /** Runs of similar tasks by their key, the last started first. */
-export type Runs = ReadonlyMap<string, readonly Run[]>;
+export type RunSamples = ReadonlyMap<string, readonly RunSample[]>;
 
 /**
  * The most runs that are used. More are used for a task with more tasks before it, because the last
  * minute says little about a backlog of hours.
  */
-const RUNS_MAX = 200;
+const MAX_RUNS = 200;
 
 /**
  * How long similar tasks were waiting or running since the first of these runs started.
  * Idle time is left out, because it says nothing about the speed of a queue.
  */
-function busyMs(runs: readonly Run[], waitingSinceMs: ClusterTime, nowMs: ClusterTime): number {
+function busyMs(runs: readonly RunSample[], waitingSinceMs: ClusterTime, nowMs: ClusterTime): number {
   const spans = runs.map(({ waitedFromMs, endedMs }) => ({
     fromMs: waitedFromMs,
     toMs: endedMs ?? nowMs,
@@ -50,7 +50,7 @@ function busyMs(runs: readonly Run[], waitingSinceMs: ClusterTime, nowMs: Cluste
   spans.push({ fromMs: waitingSinceMs, toMs: nowMs });
   spans.sort((a, b) => a.fromMs - b.fromMs);
   let busy = 0;
-  let seenMs = (runs.at(-1) as Run).startedMs;
+  let seenMs = (runs.at(-1) as RunSample).startedMs;
   for (const { fromMs, toMs } of spans)
     if (toMs > seenMs) {
       busy += toMs - Math.max(fromMs, seenMs);
@@ -69,45 +69,45 @@ function busyMs(runs: readonly Run[], waitingSinceMs: ClusterTime, nowMs: Cluste
 export function estimateStart(
   { nodes, queues }: ClusterState,
   { spec, queuedSeq }: Task,
-  requirement: Requirement,
-  runs: Runs,
+  schedulingClass: SchedulingClass,
+  runs: RunSamples,
   nowMs: ClusterTime,
 ): Estimate | null {
-  const untilStarted = (tasks: number, like: Requirement): number | null => {
-    const known = runs.get(similarityKey(like)) ?? [];
-    if (known.length < STARTS_MIN) return null;
-    const counted = known.slice(0, Math.min(RUNS_MAX, Math.max(STARTS_MIN, tasks)));
-    return (tasks * Math.max(1, busyMs(counted, waitingSinceMs(like), nowMs))) / counted.length;
+  const untilStarted = (tasks: number, similar: SchedulingClass): number | null => {
+    const samples = runs.get(similarityKey(similar)) ?? [];
+    if (samples.length < MIN_STARTS) return null;
+    const counted = samples.slice(0, Math.min(MAX_RUNS, Math.max(MIN_STARTS, tasks)));
+    return (tasks * Math.max(1, busyMs(counted, waitingSinceMs(similar), nowMs))) / counted.length;
   };
-  const turnMs = untilStarted(countBefore(requirement, spec.priority, queuedSeq) + 1, requirement);
-  if (turnMs === null) return null;
+  const queueMs = untilStarted(countBefore(schedulingClass, spec.priority, queuedSeq) + 1, schedulingClass);
+  if (queueMs === null) return null;
   let othersMs = 0;
   for (const other of queues.active)
-    if (other !== requirement)
+    if (other !== schedulingClass)
       othersMs = Math.max(othersMs, untilStarted(other.placeable, other) ?? 0);
-  const hinderedMs = Math.min(turnMs, othersMs);
+  const contendedMs = Math.min(queueMs, othersMs);
   const expectedMs = Math.max(
-    EXPECTED_MS_MIN * SPREAD,
-    hinderedMs +
-      (turnMs - hinderedMs) * (hinderedMs > 0 ? shareOf(nodes.values(), requirement) : 1),
+    MIN_EXPECTED_MS * SPREAD,
+    contendedMs +
+      (queueMs - contendedMs) * (contendedMs > 0 ? computeShare(nodes.values(), schedulingClass) : 1),
   );
   return { fromMs: expectedMs / SPREAD, toMs: expectedMs * SPREAD };
 }
 
 /** The share of these tasks in the resources that are in use. */
-function shareOf(nodes: Iterable<NodeEntry>, requirement: Requirement): number {
+function computeShare(nodes: Iterable<NodeEntry>, schedulingClass: SchedulingClass): number {
   let all = 0;
   let ours = 0;
   for (const { capacity, assigned } of nodes)
     for (const task of assigned.values()) {
-      const { cpuMillis, memoryMiB, slots } = task.requirement.resources;
+      const { cpuMillis, memoryMiB, slots } = task.schedulingClass.resources;
       const takes = Math.max(
         cpuMillis / (capacity.cpuMillis || 1),
         memoryMiB / (capacity.memoryMiB || 1),
         slots / (capacity.slots || 1),
       );
       all += takes;
-      if (task.requirement === requirement) ours += takes;
+      if (task.schedulingClass === schedulingClass) ours += takes;
     }
   return all === 0 ? 1 : ours / all;
 }
@@ -120,7 +120,7 @@ const UNITS = [
 const SOON_MS = 10_000;
 
 /** `in 4 to 9 minutes` */
-export function startText({ fromMs, toMs }: Estimate): string {
+export function formatEstimate({ fromMs, toMs }: Estimate): string {
   if (toMs <= SOON_MS) return 'in a few seconds';
   const { ms, name } = UNITS.find((unit) => toMs >= 2 * unit.ms) ?? UNITS[2];
   const round = (value: number): string =>

@@ -1,9 +1,9 @@
-import type { Needs } from '../cluster/state/entries.js';
-import { aloneOn, devicesOf, hasRoom, canRun, satisfies } from '../cluster/state/fit.js';
+import type { Requirements } from '../cluster/state/entries.js';
+import { findQuarantinedTask, countDevices, hasCapacity, hasCapability, satisfies } from '../cluster/state/fit.js';
 import type { ClusterTime } from '../model/time.js';
 import type { Constraint, DeviceCounts, Resources, Task } from '../model/model.js';
 import type { NodeEntry } from '../cluster/state/state.js';
-import type { AlonePlan } from './quarantine.js';
+import type { QuarantinePlan } from './quarantine.js';
 
 /**
  * Reasons with `Busy` end when other tasks end. The others stay until the node or the task changes.
@@ -12,7 +12,7 @@ export type ReasonCode =
   | 'nodeLost'
   | 'nodeNotConnected'
   | 'nodeDraining'
-  | 'nodeOffersNothing'
+  | 'noCapacity'
   | 'labelMismatch'
   | 'handlerMissing'
   | 'programsNotAllowed'
@@ -26,8 +26,8 @@ export type ReasonCode =
   | 'memoryBusy'
   | 'slotsBusy'
   | 'devicesBusy'
-  | 'othersRunThere'
-  | 'keptForOne';
+  | 'nodeNotEmpty'
+  | 'nodeReserved';
 export interface Reason {
   readonly code: ReasonCode;
   readonly detail: string;
@@ -37,21 +37,21 @@ export interface Reason {
  * Why a node cannot run a task. Empty if and only if mayRun (src/cluster/state/fit.ts) is true,
  * which a test checks.
  */
-export function whyNot(
+export function findObstacles(
   node: NodeEntry,
-  { resources, constraints, devices, secrets, run }: Needs,
+  { resources, constraints, devices, secrets, run }: Requirements,
 ): Reason[] {
   const reasons: Reason[] = [];
   if (node.state === 'lost')
     reasons.push({ code: 'nodeLost', detail: 'the node is lost: its worker does not answer' });
   if (node.state === 'draining')
     reasons.push({ code: 'nodeDraining', detail: 'the node is draining: it gets no new tasks' });
-  if (!canRun(node, run)) reasons.push(missingAbility(run));
+  if (!hasCapability(node, run)) reasons.push(missingCapability(run));
   for (const constraint of constraints) {
     if (!satisfies(node.labels, constraint))
       reasons.push({
         code: 'labelMismatch',
-        detail: `wanted ${constraintText(constraint)}, ${labelText(node, constraint.label)}`,
+        detail: `wanted ${formatConstraint(constraint)}, ${formatLabel(node, constraint.label)}`,
       });
   }
   for (const name of secrets)
@@ -62,16 +62,16 @@ export function whyNot(
     for (const name of NAMES) addResourceReason(reasons, node, resources, name);
   // A worker that is stopped registers without capacity. That says nothing about the next worker of
   // a lost node.
-  else if (node.state !== 'lost' && !hasRoom(node, resources))
+  else if (node.state !== 'lost' && !hasCapacity(node, resources))
     reasons.push({
-      code: 'nodeOffersNothing',
+      code: 'noCapacity',
       detail:
         'the node offers nothing at the moment: its worker is being stopped, or was started without capacity',
     });
   return reasons;
 }
 
-function missingAbility(run: Needs['run']): Reason {
+function missingCapability(run: Requirements['run']): Reason {
   switch (run.type) {
     case 'exec':
       return {
@@ -105,11 +105,11 @@ const UNITS = {
   slots: ['slot', 'slots'],
 } as const;
 /** In cores rather than millicores. */
-const amountOf = (resources: Resources, name: keyof Resources): number =>
+const getAmount = (resources: Resources, name: keyof Resources): number =>
   name === 'cpuMillis' ? resources.cpuMillis / 1000 : resources[name];
 /** `0.5 cores`, `512 MiB of memory`, `1 slot` */
-export const amountText = (resources: Resources, name: keyof Resources): string => {
-  const amount = amountOf(resources, name);
+export const formatAmount = (resources: Resources, name: keyof Resources): string => {
+  const amount = getAmount(resources, name);
   return `${amount} ${UNITS[name][amount === 1 ? 0 : 1]}`;
 };
 
@@ -122,14 +122,14 @@ function addResourceReason(
   if (needed[name] === 0 || needed[name] <= capacity[name] - used[name]) return;
   const [never, busy] = CODES[name];
   const free = Math.max(0, capacity[name] - used[name]);
-  const numbers = `needs ${amountText(needed, name)}, ${amountOf({ ...capacity, [name]: free }, name)} free of ${amountOf(capacity, name)}`;
+  const numbers = `needs ${formatAmount(needed, name)}, ${getAmount({ ...capacity, [name]: free }, name)} free of ${getAmount(capacity, name)}`;
   if (needed[name] > capacity[name])
     reasons.push({ code: never, detail: `${numbers}: can never fit here` });
   else reasons.push({ code: busy, detail: `${numbers}: busy with other tasks` });
 }
 
 function addDeviceReason(reasons: Reason[], node: NodeEntry, kind: string, needed: number): void {
-  const offered = devicesOf(node, kind);
+  const offered = countDevices(node, kind);
   const free = Math.max(0, offered - (node.usedDevices.get(kind) ?? 0));
   if (needed > offered)
     reasons.push({
@@ -145,12 +145,12 @@ function addDeviceReason(reasons: Reason[], node: NodeEntry, kind: string, neede
 }
 
 /** `2 gpu and 1 fpga` */
-export const devicesText = (devices: DeviceCounts): string =>
+export const formatDevices = (devices: DeviceCounts): string =>
   Object.entries(devices)
     .map(([kind, count]) => `${count} ${kind}`)
     .join(' and ');
 
-export function constraintText({ label, operator, values }: Constraint): string {
+export function formatConstraint({ label, operator, values }: Constraint): string {
   switch (operator) {
     case 'in':
       return `${label} in [${values.join(', ')}]`;
@@ -163,36 +163,36 @@ export function constraintText({ label, operator, values }: Constraint): string 
   }
 }
 
-const labelText = ({ labels }: NodeEntry, label: string): string =>
+const formatLabel = ({ labels }: NodeEntry, label: string): string =>
   Object.hasOwn(labels, label) ? `has ${label}=${labels[label]}` : `has no label ${label}`;
 
 /**
  * Why a task may not run beside the tasks of the node, or null. Checks mayJoin, and whether the
  * node is reserved for another task.
  */
-export function whyNotBeside(
+export function findQuarantineObstacle(
   node: NodeEntry,
   task: Task,
   nowMs: ClusterTime,
-  reserved: AlonePlan['reserved'],
+  reserved: QuarantinePlan['reserved'],
 ): Reason | null {
   const tasks = node.assigned.size;
   if (task.quarantinedUntil > nowMs)
     return tasks === 0
       ? null
       : {
-          code: 'othersRunThere',
+          code: 'nodeNotEmpty',
           detail: `the task must run alone, and ${tasks === 1 ? 'another one runs' : `${tasks} others run`} there`,
         };
-  const other = aloneOn(node, nowMs);
+  const other = findQuarantinedTask(node, nowMs);
   if (other !== null)
     return {
-      code: 'keptForOne',
+      code: 'nodeReserved',
       detail: `task ${other.spec.id} runs there alone, because the worker process ended under it`,
     };
   if (reserved?.node !== node) return null;
   return {
-    code: 'keptForOne',
+    code: 'nodeReserved',
     detail: `it gets nothing new, so that task ${reserved.task.spec.id} can run there alone: the worker process ended under it`,
   };
 }

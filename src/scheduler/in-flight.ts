@@ -1,5 +1,5 @@
 import type { Command } from '../model/command.js';
-import type { Needs, NodeEntry } from '../cluster/state/entries.js';
+import type { Requirements, NodeEntry } from '../cluster/state/entries.js';
 import { addDevices } from '../cluster/state/fit.js';
 import { TransientMap } from '../cluster/state/transient-map.js';
 import { type DeviceCounts, NO_DEVICES, type Resources, type TaskSpec } from '../model/model.js';
@@ -12,15 +12,15 @@ type Report = Extract<Command, { type: 'report' }>;
 const NO_TASKS: ReadonlyMap<TaskId, TaskSpec> = new Map();
 
 /** What one block will change for placement when it is applied. */
-interface Step {
+interface BatchEffect {
   readonly commands: readonly Command[];
   /** The queuedSeqs of tasks that it assigns. */
   readonly tasks: number[];
   /** Resources that it takes from a node, or frees with -1. */
   readonly uses: {
     readonly node: NodeEntry;
-    readonly needs: Pick<Needs, 'resources' | 'devices'>;
-    readonly times: 1 | -1;
+    readonly requirements: Pick<Requirements, 'resources' | 'devices'>;
+    readonly sign: 1 | -1;
   }[];
 }
 
@@ -31,7 +31,7 @@ interface Step {
  * costs only one pair of the plan, because `assign` checks again.
  */
 export class InFlight {
-  readonly #steps: Step[] = [];
+  readonly #effects: BatchEffect[] = [];
   readonly #tasks = new Set<number>();
   readonly #used = new TransientMap<NodeEntry, { -readonly [Name in keyof Resources]: number }>();
   readonly #devices = new Map<NodeEntry, Map<string, number>>();
@@ -50,27 +50,27 @@ export class InFlight {
   }
 
   /** The same for its devices, by kind. */
-  devicesOf(node: NodeEntry): ReadonlyMap<string, number> | null {
+  devicesUsedBy(node: NodeEntry): ReadonlyMap<string, number> | null {
     return this.#devices.get(node) ?? null;
   }
 
   /** Called when a block of these commands is proposed. Returns whether it frees resources. */
   add(state: ClusterState, commands: readonly Command[]): boolean {
-    const step: Step = { commands, tasks: [], uses: [] };
-    let room = false;
+    const effect: BatchEffect = { commands, tasks: [], uses: [] };
+    let freesCapacity = false;
     for (const command of commands) {
-      if (command.type === 'assign') this.#assign(state, step, command.pairs);
-      else if (command.type === 'report') room = this.#report(state, step, command) || room;
+      if (command.type === 'assign') this.#assign(state, effect, command.pairs);
+      else if (command.type === 'report') freesCapacity = this.#report(state, effect, command) || freesCapacity;
     }
-    this.#steps.push(step);
-    return room;
+    this.#effects.push(effect);
+    return freesCapacity;
   }
 
   /** Adds assignments to the last block. `newTasks` are tasks that the same block submits. */
   complete(state: ClusterState, pairs: Pairs, newTasks: readonly TaskSpec[] = []): void {
     this.#assign(
       state,
-      this.#steps[this.#steps.length - 1] as Step,
+      this.#effects[this.#effects.length - 1] as BatchEffect,
       pairs,
       new Map(newTasks.map((spec) => [spec.id, spec])),
     );
@@ -78,68 +78,68 @@ export class InFlight {
 
   /** Called when the block of these commands was applied or rejected. */
   remove(commands: readonly Command[]): void {
-    const at = this.#steps.findIndex((step) => step.commands === commands);
-    if (at < 0) return;
-    const { tasks, uses } = this.#steps.splice(at, 1)[0] as Step;
+    const index = this.#effects.findIndex((effect) => effect.commands === commands);
+    if (index < 0) return;
+    const { tasks, uses } = this.#effects.splice(index, 1)[0] as BatchEffect;
     for (const queuedSeq of tasks) this.#tasks.delete(queuedSeq);
-    for (const { node, needs, times } of uses) this.#use(node, needs, times === 1 ? -1 : 1);
+    for (const { node, requirements, sign } of uses) this.#use(node, requirements, sign === 1 ? -1 : 1);
   }
 
   #assign(
     state: ClusterState,
-    step: Step,
+    effect: BatchEffect,
     pairs: Pairs,
     newTasks: ReadonlyMap<TaskId, TaskSpec> = NO_TASKS,
   ): void {
     for (const { taskId, nodeId } of pairs) {
       const task = state.tasks.get(taskId);
-      const needs = task?.spec ?? newTasks.get(taskId);
+      const requirements = task?.spec ?? newTasks.get(taskId);
       const node = state.nodes.get(nodeId);
-      if (needs === undefined || node === undefined) continue;
+      if (requirements === undefined || node === undefined) continue;
       if (task !== undefined) {
         this.#tasks.add(task.queuedSeq);
-        step.tasks.push(task.queuedSeq);
+        effect.tasks.push(task.queuedSeq);
       }
-      this.#use(node, needs, 1);
-      step.uses.push({ node, needs, times: 1 });
+      this.#use(node, requirements, 1);
+      effect.uses.push({ node, requirements, sign: 1 });
     }
   }
 
-  #report(state: ClusterState, step: Step, { nodeId, session, items }: Report): boolean {
+  #report(state: ClusterState, effect: BatchEffect, { nodeId, session, items }: Report): boolean {
     const node = state.nodes.get(nodeId);
     if (node === undefined || node.session !== session) return false;
-    let room = false;
+    let freesCapacity = false;
     for (const { taskId, epoch, state: end } of items) {
       if (end === 'running') continue;
       const task = node.assigned.get(taskId);
       if (task === undefined || task.epoch !== epoch) continue;
-      this.#use(node, task.requirement, -1);
-      step.uses.push({ node, needs: task.requirement, times: -1 });
-      room = true;
+      this.#use(node, task.schedulingClass, -1);
+      effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
+      freesCapacity = true;
     }
-    return room;
+    return freesCapacity;
   }
 
   #use(
     node: NodeEntry,
-    { resources: { cpuMillis, memoryMiB, slots }, devices }: Pick<Needs, 'resources' | 'devices'>,
-    times: 1 | -1,
+    { resources: { cpuMillis, memoryMiB, slots }, devices }: Pick<Requirements, 'resources' | 'devices'>,
+    sign: 1 | -1,
   ): void {
-    if (devices !== NO_DEVICES) this.#useDevices(node, devices, times);
+    if (devices !== NO_DEVICES) this.#useDevices(node, devices, sign);
     let used = this.#used.get(node);
     if (used === undefined) {
       used = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
       this.#used.set(node, used);
     }
-    used.cpuMillis += times * cpuMillis;
-    used.memoryMiB += times * memoryMiB;
-    used.slots += times * slots;
+    used.cpuMillis += sign * cpuMillis;
+    used.memoryMiB += sign * memoryMiB;
+    used.slots += sign * slots;
     if (used.cpuMillis === 0 && used.memoryMiB === 0 && used.slots === 0) this.#used.delete(node);
   }
 
-  #useDevices(node: NodeEntry, devices: DeviceCounts, times: 1 | -1): void {
+  #useDevices(node: NodeEntry, devices: DeviceCounts, sign: 1 | -1): void {
     const counts = this.#devices.get(node) ?? new Map<string, number>();
-    addDevices(counts, devices, times);
+    addDevices(counts, devices, sign);
     if (counts.size === 0) this.#devices.delete(node);
     else this.#devices.set(node, counts);
   }

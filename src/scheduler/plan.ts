@@ -1,32 +1,32 @@
-import type { Needs } from '../cluster/state/entries.js';
+import type { Requirements } from '../cluster/state/entries.js';
 import { Heap } from '../cluster/state/heap.js';
 import type { NodeId, TaskId } from '../model/ids.js';
 import { placeableTasks } from '../cluster/state/walk.js';
 import type { TaskSpec } from '../model/model.js';
-import { aloneOn, isSuitable } from '../cluster/state/fit.js';
-import { EVERYTHING, isPaused } from '../cluster/state/paused.js';
+import { findQuarantinedTask, isSuitable } from '../cluster/state/fit.js';
+import { ALL_TASKS, isPaused } from '../cluster/state/paused.js';
 import type { ClusterTime } from '../model/time.js';
 import { anyPlaceable } from '../cluster/state/queue.js';
 import { smallestCandidates } from '../cluster/state/labels.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import { InFlight } from './in-flight.js';
-import { planAlone } from './quarantine.js';
-import { groupByNeeds, inOrder, type WaitingTask } from './new-tasks.js';
+import { planQuarantined } from './quarantine.js';
+import { groupByRequirements, inOrder, type WaitingTask } from './new-tasks.js';
 import {
   fits,
-  fitsNeeds,
+  fitsRequirements,
   isBetter,
-  openRooms,
-  type Room,
-  RoomHeap,
-  type Rooms,
-  takeFrom,
+  computeCapacity,
+  type NodeCapacity,
+  CapacityHeap,
+  type ClusterCapacity,
+  allocate,
 } from './capacity.js';
 
 const NOTHING_IN_FLIGHT = new InFlight();
-const everywhere = (): boolean => true;
+const alwaysConnected = (): boolean => true;
 
-export interface Pair {
+export interface Placement {
   readonly taskId: TaskId;
   readonly nodeId: NodeId;
 }
@@ -35,11 +35,11 @@ export interface Pair {
 export const hasPlaceable = (state: ClusterState): boolean => anyPlaceable(state.queues);
 
 /**
- * Chooses nodes for up to pairsMax tasks, by priority and then by age. Each task gets the node with
+ * Chooses nodes for up to maxPairs tasks, by priority and then by age. Each task gets the node with
  * the most free resources, so that load spreads. Tasks that must run alone come first (quarantine.ts). A
  * task that fits nowhere does not delay tasks with other needs. The state is not changed.
  *
- * `reaches` tells whether the worker of a node is connected; others get no tasks. `nowMs` is the
+ * `isConnected` tells whether the worker of a node is connected; others get no tasks. `nowMs` is the
  * cluster's time, which may be later than that of the state. `newTasks` are submitted by the next
  * block, and placed after all pending tasks.
  * PERF: nodes + requirements x (nodes with room, or those with a wanted label if fewer) + pairs x
@@ -47,56 +47,56 @@ export const hasPlaceable = (state: ClusterState): boolean => anyPlaceable(state
  */
 export function plan(
   state: ClusterState,
-  pairsMax: number,
+  maxPairs: number,
   inFlight: InFlight = NOTHING_IN_FLIGHT,
-  reaches: (node: NodeId) => boolean = everywhere,
+  isConnected: (node: NodeId) => boolean = alwaysConnected,
   nowMs: ClusterTime = state.nowMs,
   newTasks: readonly TaskSpec[] = [],
-): Pair[] {
+): Placement[] {
   const { active } = state.queues;
   if (
-    pairsMax <= 0 ||
+    maxPairs <= 0 ||
     (newTasks.length === 0 && !hasPlaceable(state)) ||
-    state.paused.has(EVERYTHING)
+    state.paused.has(ALL_TASKS)
   )
     return [];
-  const alone = planAlone(state, pairsMax, inFlight, reaches, nowMs);
-  const pairs: Pair[] = [];
-  for (const { task, node } of alone.pairs) pairs.push({ taskId: task.spec.id, nodeId: node.id });
-  const closed = (node: NodeEntry): boolean =>
-    alone.reserved?.node === node ||
-    alone.pairs.some((pair) => pair.node === node) ||
-    aloneOn(node, nowMs) !== null;
-  const rooms = openRooms(
+  const quarantined = planQuarantined(state, maxPairs, inFlight, isConnected, nowMs);
+  const pairs: Placement[] = [];
+  for (const { task, node } of quarantined.pairs) pairs.push({ taskId: task.spec.id, nodeId: node.id });
+  const isExcluded = (node: NodeEntry): boolean =>
+    quarantined.reserved?.node === node ||
+    quarantined.pairs.some((pair) => pair.node === node) ||
+    findQuarantinedTask(node, nowMs) !== null;
+  const cluster = computeCapacity(
     state,
     newTasks.length === 0 ? active : [...active, ...newTasks],
     inFlight,
-    reaches,
-    closed,
+    isConnected,
+    isExcluded,
   );
-  if (rooms.list.length === 0) return pairs;
+  if (cluster.list.length === 0) return pairs;
   const queues = new Heap<PlanQueue>(goesFirst);
-  const open = (needs: Needs, tasks: () => Iterator<WaitingTask, void>): void => {
-    if (!fits(rooms.most, needs.resources) || isPaused(state.paused, needs.run)) return;
-    const walk = tasks();
-    const task = nextTask(walk, inFlight);
-    if (task !== null) queues.push({ needs, walk, task, placed: 0, candidates: null, rooms: null });
+  const open = (requirements: Requirements, tasks: () => Iterator<WaitingTask, void>): void => {
+    if (!fits(cluster.max, requirements.resources) || isPaused(state.paused, requirements.run)) return;
+    const iterator = tasks();
+    const task = nextTask(iterator, inFlight);
+    if (task !== null) queues.push({ requirements, iterator, task, placed: 0, candidates: null, heap: null });
   };
-  for (const requirement of active) open(requirement, () => placeableTasks(requirement));
-  for (const group of groupByNeeds(state, newTasks)) open(group.needs, () => inOrder(state, group));
+  for (const schedulingClass of active) open(schedulingClass, () => placeableTasks(schedulingClass));
+  for (const group of groupByRequirements(state, newTasks)) open(group.requirements, () => inOrder(state, group));
   for (
     let queue = queues.first;
-    queue !== undefined && pairs.length < pairsMax;
+    queue !== undefined && pairs.length < maxPairs;
     queue = queues.first
   ) {
-    const room = bestRoom(state, queue, rooms);
-    if (room === null) {
+    const free = selectNode(state, queue, cluster);
+    if (free === null) {
       queues.remove();
       continue;
     }
-    pairs.push({ taskId: queue.task.spec.id, nodeId: room.node.id });
-    takeFrom(room, queue.needs);
-    const next = nextTask(queue.walk, inFlight);
+    pairs.push({ taskId: queue.task.spec.id, nodeId: free.node.id });
+    allocate(free, queue.requirements);
+    const next = nextTask(queue.iterator, inFlight);
     if (next === null) queues.remove();
     else {
       queue.task = next;
@@ -108,15 +108,15 @@ export function plan(
 
 /** Tasks with the same needs, during one plan. */
 interface PlanQueue {
-  readonly needs: Needs;
-  readonly walk: Iterator<WaitingTask, void>;
+  readonly requirements: Requirements;
+  readonly iterator: Iterator<WaitingTask, void>;
   /** The next task to place. */
   task: WaitingTask;
   placed: number;
   /** Computed when the first task is placed. */
-  candidates: readonly Room[] | null;
-  /** Created after SCANS_MAX tasks. */
-  rooms: RoomHeap | null;
+  candidates: readonly NodeCapacity[] | null;
+  /** Created after MAX_SCANS tasks. */
+  heap: CapacityHeap | null;
 }
 
 function goesFirst({ task: a }: PlanQueue, { task: b }: PlanQueue): boolean {
@@ -127,9 +127,9 @@ function goesFirst({ task: a }: PlanQueue, { task: b }: PlanQueue): boolean {
 }
 
 /** The next task that no block in flight assigns, or null. */
-function nextTask(walk: Iterator<WaitingTask, void>, inFlight: InFlight): WaitingTask | null {
+function nextTask(iterator: Iterator<WaitingTask, void>, inFlight: InFlight): WaitingTask | null {
   for (;;) {
-    const { value } = walk.next();
+    const { value } = iterator.next();
     if (!value) return null;
     if (!inFlight.assigns(value.queuedSeq)) return value;
   }
@@ -139,46 +139,46 @@ function nextTask(walk: Iterator<WaitingTask, void>, inFlight: InFlight): Waitin
  * PERF: the first tasks of a queue scan all rooms, which allocates nothing. A heap of rooms pays
  * only for more tasks.
  */
-const SCANS_MAX = 8;
+const MAX_SCANS = 8;
 
-function bestRoom(state: ClusterState, queue: PlanQueue, rooms: Rooms): Room | null {
-  const { needs } = queue;
-  if (queue.rooms !== null) return queue.rooms.best();
-  queue.candidates ??= candidates(state, needs, rooms);
-  if (queue.placed++ < SCANS_MAX) return bestOf(queue.candidates, needs);
-  queue.rooms = new RoomHeap(needs);
-  for (const room of queue.candidates)
-    if (fitsNeeds(room, needs) && isSuitable(room.node, needs)) queue.rooms.add(room);
-  return queue.rooms.best();
+function selectNode(state: ClusterState, queue: PlanQueue, cluster: ClusterCapacity): NodeCapacity | null {
+  const { requirements } = queue;
+  if (queue.heap !== null) return queue.heap.best();
+  queue.candidates ??= candidates(state, requirements, cluster);
+  if (queue.placed++ < MAX_SCANS) return scanForBest(queue.candidates, requirements);
+  queue.heap = new CapacityHeap(requirements);
+  for (const free of queue.candidates)
+    if (fitsRequirements(free, requirements) && isSuitable(free.node, requirements)) queue.heap.add(free);
+  return queue.heap.best();
 }
 
-function bestOf(candidates: readonly Room[], needs: Needs): Room | null {
-  let best: Room | null = null;
-  for (const room of candidates)
+function scanForBest(candidates: readonly NodeCapacity[], requirements: Requirements): NodeCapacity | null {
+  let best: NodeCapacity | null = null;
+  for (const free of candidates)
     if (
-      fitsNeeds(room, needs) &&
-      (best === null || isBetter(room, best)) &&
-      isSuitable(room.node, needs)
+      fitsRequirements(free, requirements) &&
+      (best === null || isBetter(free, best)) &&
+      isSuitable(free.node, requirements)
     )
-      best = room;
+      best = free;
   return best;
 }
 
 /** All rooms, or only those of nodes with a required label or handler if they are fewer. */
 function candidates(
   state: ClusterState,
-  { constraints, run }: Needs,
-  rooms: Rooms,
-): readonly Room[] {
+  { constraints, run }: Requirements,
+  cluster: ClusterCapacity,
+): readonly NodeCapacity[] {
   const bound = smallestCandidates(state.labels, constraints, run);
-  if (bound === null || bound.size >= rooms.list.length) return rooms.list;
-  const some: Room[] = [];
-  const byNode = rooms.byNode();
+  if (bound === null || bound.size >= cluster.list.length) return cluster.list;
+  const matching: NodeCapacity[] = [];
+  const byNode = cluster.byNode();
   for (const nodes of bound.sets) {
     for (const node of nodes) {
-      const room = byNode.get(node);
-      if (room !== undefined) some.push(room);
+      const free = byNode.get(node);
+      if (free !== undefined) matching.push(free);
     }
   }
-  return some;
+  return matching;
 }

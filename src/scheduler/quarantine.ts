@@ -1,5 +1,5 @@
-import type { NodeEntry, Requirement } from '../cluster/state/entries.js';
-import { aloneOn, mayRun } from '../cluster/state/fit.js';
+import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
+import { findQuarantinedTask, canPlace } from '../cluster/state/fit.js';
 import { isPaused } from '../cluster/state/paused.js';
 import { byAge } from '../cluster/state/walk.js';
 import type { ClusterTime } from '../model/time.js';
@@ -9,7 +9,7 @@ import type { ClusterState } from '../cluster/state/state.js';
 import type { InFlight } from './in-flight.js';
 
 /** A plan for the tasks that must run alone (src/cluster/commands/quarantine.ts). */
-export interface AlonePlan {
+export interface QuarantinePlan {
   readonly pairs: readonly { readonly task: Task; readonly node: NodeEntry }[];
   /**
    * A node that gets no other tasks until it is empty, because this task finds no empty one; or
@@ -18,45 +18,45 @@ export interface AlonePlan {
   readonly reserved: { readonly task: Task; readonly node: NodeEntry } | null;
 }
 
-const NOTHING: AlonePlan = { pairs: [], reserved: null };
+const EMPTY_PLAN: QuarantinePlan = { pairs: [], reserved: null };
 
 /** Called before all other tasks are placed, because those would fill the nodes. */
-export function planAlone(
+export function planQuarantined(
   state: ClusterState,
-  pairsMax: number,
+  maxPairs: number,
   inFlight: InFlight,
-  reaches: (node: NodeId) => boolean,
+  isConnected: (node: NodeId) => boolean,
   nowMs: ClusterTime,
-): AlonePlan {
-  const { alone } = state.queues;
-  if (alone.first === undefined) return NOTHING;
+): QuarantinePlan {
+  const { quarantined } = state.queues;
+  if (quarantined.first === undefined) return EMPTY_PLAN;
   const nodes = [...state.nodes.values()].filter(
-    (node) => node.state === 'ready' && reaches(node.id),
+    (node) => node.state === 'ready' && isConnected(node.id),
   );
   const free = new Set(
     nodes.filter((node) => node.assigned.size === 0 && inFlight.usedBy(node) === null),
   );
-  const pairs: AlonePlan['pairs'][number][] = [];
-  const nowhere = new Set<Requirement>();
-  let reserved: AlonePlan['reserved'] = null;
-  for (const task of byAge(alone.items)) {
-    const { requirement } = task;
-    if (pairs.length >= pairsMax || (free.size === 0 && reserved !== null)) break;
+  const pairs: QuarantinePlan['pairs'][number][] = [];
+  const unavailable = new Set<SchedulingClass>();
+  let reserved: QuarantinePlan['reserved'] = null;
+  for (const task of byAge(quarantined.items)) {
+    const { schedulingClass } = task;
+    if (pairs.length >= maxPairs || (free.size === 0 && reserved !== null)) break;
     if (
       inFlight.assigns(task.queuedSeq) ||
-      nowhere.has(requirement) ||
-      isPaused(state.paused, requirement.run)
+      unavailable.has(schedulingClass) ||
+      isPaused(state.paused, schedulingClass.run)
     )
       continue;
-    const node = fewestTasks(free, (each) => mayRun(each, requirement));
+    const node = fewestTasks(free, (candidate) => canPlace(candidate, schedulingClass));
     if (node !== null) {
       pairs.push({ task, node });
       free.delete(node);
       continue;
     }
-    nowhere.add(requirement);
+    unavailable.add(schedulingClass);
     const next: NodeEntry | null =
-      reserved === null ? soonestFree(nodes, requirement, pairs, nowMs) : null;
+      reserved === null ? soonestFree(nodes, schedulingClass, pairs, nowMs) : null;
     if (next !== null) reserved = { task, node: next };
   }
   return { pairs, reserved };
@@ -68,18 +68,18 @@ export function planAlone(
  */
 function soonestFree(
   nodes: readonly NodeEntry[],
-  requirement: Requirement,
-  pairs: AlonePlan['pairs'],
+  schedulingClass: SchedulingClass,
+  pairs: QuarantinePlan['pairs'],
   nowMs: ClusterTime,
 ): NodeEntry | null {
-  const able = nodes.filter((node) =>
-    mayRun({ ...node, used: NO_USE, usedDevices: new Map() }, requirement),
+  const feasible = nodes.filter((node) =>
+    canPlace({ ...node, used: NO_USE, usedDevices: new Map() }, schedulingClass),
   );
   // Prefers a node where another suspect runs alone, or will.
   return (
-    able.find(
-      (node) => aloneOn(node, nowMs) !== null || pairs.some((pair) => pair.node === node),
-    ) ?? fewestTasks(able, () => true)
+    feasible.find(
+      (node) => findQuarantinedTask(node, nowMs) !== null || pairs.some((pair) => pair.node === node),
+    ) ?? fewestTasks(feasible, () => true)
   );
 }
 const NO_USE = { cpuMillis: 0, memoryMiB: 0, slots: 0 };

@@ -10,7 +10,7 @@ export function nextDueMs({ queues, deadlines }: ClusterState): ClusterTime | nu
   const delayed = queues.delayed.first;
   const atMs = Math.min(
     delayed === undefined ? Number.POSITIVE_INFINITY : dueAt(delayed),
-    queues.alone.first?.quarantinedUntil ?? Number.POSITIVE_INFINITY,
+    queues.quarantined.first?.quarantinedUntil ?? Number.POSITIVE_INFINITY,
     deadlines.first?.at ?? Number.POSITIVE_INFINITY,
   );
   return atMs === Number.POSITIVE_INFINITY ? null : atMs;

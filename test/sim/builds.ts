@@ -1,6 +1,6 @@
 import type { CommandBatch } from '../../src/model/command.js';
 import { VERSIONS, type Versions } from '../../src/model/versions.js';
-import { tooEarly } from '../../src/cluster/commands/versions.js';
+import { findGatedOption } from '../../src/cluster/commands/versions.js';
 import type { Handlers } from '../../src/manager/api/api.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { fail } from './failure.js';
@@ -35,7 +35,7 @@ export const withoutNewFields = (handlers: Handlers): Handlers => ({
  */
 export function checkReadable({ commands }: CommandBatch, number: number, index: number): void {
   for (const command of commands) {
-    const early = command.type === 'submit' ? tooEarly(command.task, number, NEXT_BUILD) : null;
+    const early = command.type === 'submit' ? findGatedOption(command.task, number, NEXT_BUILD) : null;
     if (early !== null)
       fail(
         'cluster version',

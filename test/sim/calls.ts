@@ -6,7 +6,7 @@ import { CompactedError, type Problem, QuorateError, problem } from '../../src/p
 import type { EventLine } from '../../src/protocol/events.js';
 import type { CallInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
-import { lineText } from '../../src/manager/leadership/assignment-update.js';
+import { serializeUpdate } from '../../src/manager/leadership/assignment-update.js';
 import type { AssignmentUpdate } from '../../src/protocol/worker-schemas.js';
 import { SimFailure } from './failure.js';
 import type { Network } from './network.js';
@@ -138,7 +138,7 @@ export class SimCallPort implements CallPort {
       input,
       options,
       (handlers, parsed, context) => handlers.watchAssignments(parsed, context),
-      lineText,
+      serializeUpdate,
       parse,
     );
   }

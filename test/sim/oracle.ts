@@ -1,21 +1,21 @@
-import { applyBlock } from '../../src/cluster/commands/apply.js';
-import { changesDurable, liveRecords, takeChanges } from '../../src/cluster/state/dirty-set.js';
-import { decodeBlock } from '../../src/cluster/codec/command-batch.js';
-import { ChangeReader } from '../../src/cluster/codec/event-reader.js';
+import { applyBatch } from '../../src/cluster/commands/apply.js';
+import { markDurable, liveRecords, takeChanges } from '../../src/cluster/state/dirty-set.js';
+import { decodeBatch } from '../../src/cluster/codec/command-batch.js';
+import { EventReader } from '../../src/cluster/codec/event-reader.js';
 import {
   decodeMeta,
-  finishedHeader,
-  HISTORY_KEY,
+  decodeFinishedHeader,
+  EVENT_LOG_KEY,
   META_KEY,
-  PEOPLE_PREFIX,
-  RECORD_PREFIX,
+  USER_EVENTS_PREFIX,
+  ALL_EVENTS_PREFIX,
 } from '../../src/cluster/codec/records.js';
-import { ChangeTail } from '../../src/cluster/queries/events.js';
+import { EventTail } from '../../src/cluster/queries/events.js';
 import type { Event } from '../../src/model/event.js';
 import type { CommandBatch, Outcome } from '../../src/model/command.js';
 import type { TaskId } from '../../src/model/ids.js';
 import { checkInvariants } from '../invariants.js';
-import { type ClusterState, newState } from '../../src/cluster/state/state.js';
+import { type ClusterState, createState } from '../../src/cluster/state/state.js';
 import { findTask, taskView } from '../../src/cluster/queries/views.js';
 import type { Entry } from '../../raft/entry.js';
 import { revision } from '../../src/model/ids.js';
@@ -36,7 +36,7 @@ const DIGESTS_KEPT = 4000;
  * and the read checker.
  */
 export class Oracle {
-  readonly state: ClusterState = newState();
+  readonly state: ClusterState = createState();
   readonly ledger = new Ledger();
   readonly asked = new AskedChecker(this.ledger);
   readonly reads = new ReadChecker();
@@ -64,8 +64,8 @@ export class Oracle {
    */
   readonly #lines = new Map<number, Uint8Array>();
   #forgotten = 0;
-  readonly #tail = new ChangeTail(
-    this.state.history.all,
+  readonly #tail = new EventTail(
+    this.state.recorder.all,
     { revision: 0, index: 0 },
     {},
     this.finished,
@@ -75,7 +75,7 @@ export class Oracle {
     if (entry.kind === 'command') {
       let block: CommandBatch;
       try {
-        block = decodeBlock(entry.data);
+        block = decodeBatch(entry.data);
       } catch (error) {
         throw new SimFailure('apply', `the committed entry ${entry.index} does not decode`, {
           cause: error,
@@ -84,7 +84,7 @@ export class Oracle {
       checkReadable(block, this.state.version.number, entry.index);
       let outcomes: readonly Outcome[];
       try {
-        ({ outcomes } = applyBlock(this.state, block, revision(entry.index), this.finished));
+        ({ outcomes } = applyBatch(this.state, block, revision(entry.index), this.finished));
         // PERF: this check scans the whole state, so a large state is not checked after every
         // block.
         if (this.state.tasks.size < 40 || entry.index % 8 === 0) {
@@ -108,10 +108,10 @@ export class Oracle {
           this.events.committed(change);
         }
       }
-      const { changes, mark } = takeChanges(this.state);
+      const { changes, writeSeq: mark } = takeChanges(this.state);
       for (const change of changes) this.#record(change.key, change.value, touched);
-      changesDurable(this.state, mark);
-      for (; this.#forgotten < this.state.finished.forgottenSeq; this.#forgotten++)
+      markDurable(this.state, mark);
+      for (; this.#forgotten < this.state.finished.purgedSeq; this.#forgotten++)
         this.#forget(this.#forgotten + 1, touched);
       for (const id of touched) this.#changed(id as TaskId, entry.index);
       this.asked.settled(entry.index);
@@ -187,7 +187,7 @@ export interface Digests {
 }
 
 const isHistory = (key: string): boolean =>
-  key === HISTORY_KEY || key.startsWith(RECORD_PREFIX) || key.startsWith(PEOPLE_PREFIX);
+  key === EVENT_LOG_KEY || key.startsWith(ALL_EVENTS_PREFIX) || key.startsWith(USER_EVENTS_PREFIX);
 
 const changeRecord = (change: Event): [key: string, value: Uint8Array] => [
   `${change.revision}.${change.index}`,
@@ -205,7 +205,7 @@ const idOfLine = (line: string): string =>
 export function finishedLines(
   record: Uint8Array,
 ): { readonly seq: number; readonly id: string; readonly line: Uint8Array }[] {
-  const { first, ids } = finishedHeader(record);
+  const { first, ids } = decodeFinishedHeader(record);
   return getLines(record).map((line, at) => ({
     seq: first + at,
     id: ids[at] as string,
@@ -219,10 +219,10 @@ export class DiskDigest {
   #forgotten = 0;
 
   add(key: string, value: Uint8Array): void {
-    if (key === META_KEY) this.#forgotten = decodeMeta(value).forgottenSeq;
+    if (key === META_KEY) this.#forgotten = decodeMeta(value).purgedSeq;
     if (isHistory(key)) {
-      if (key.startsWith(RECORD_PREFIX))
-        for (const change of new ChangeReader().read(value))
+      if (key.startsWith(ALL_EVENTS_PREFIX))
+        for (const change of new EventReader().read(value))
           this.#digest.add(...changeRecord(change));
     } else if (!key.startsWith('f/')) this.#digest.add(key, value);
     else

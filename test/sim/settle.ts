@@ -1,6 +1,6 @@
 import type { QuorateClient } from '../../src/client/index.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
-import { EVERYTHING } from '../../src/cluster/state/paused.js';
+import { ALL_TASKS } from '../../src/cluster/state/paused.js';
 import { getNewestVersion } from '../../src/model/versions.js';
 import { NEXT_BUILD } from './builds.js';
 import { checkState } from './checkers/states.js';
@@ -191,7 +191,7 @@ async function undrainAndResume(world: World, healthy: number): Promise<void> {
   for (const handler of [...world.oracle.state.paused.keys()])
     await operate(
       world,
-      (client) => client.resume(handler === EVERYTHING ? undefined : handler),
+      (client) => client.resume(handler === ALL_TASKS ? undefined : handler),
       [],
     );
   if (world.oracle.state.paused.size > 0) fail('liveness', 'tasks are still paused after a resume');

@@ -726,7 +726,7 @@ export class Workload {
     if (what === 'nothing' || nowMs === 0) return {};
     return {
       [what]:
-        toWallTime(oracle.state.stretches, nowMs) +
+        toWallTime(oracle.state.clockSegments, nowMs) +
         (what === 'runAt' ? soon(-500, 3000) : soon(100, 8000)),
     };
   }

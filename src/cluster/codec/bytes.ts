@@ -26,13 +26,13 @@ export function encodeVersioned(version: number, text: string): Uint8Array {
 const decoder = new TextDecoder();
 
 /**
- * Parses the JSON after the version byte. Throws CodecError; `what` names the value in its message.
+ * Parses the JSON after the version byte. Throws CodecError; `label` names the value in its message.
  */
-export function parseVersioned(bytes: Uint8Array, version: number, what: string): unknown {
+export function parseVersioned(bytes: Uint8Array, version: number, label: string): unknown {
   if (bytes[0] !== version) {
     throw new CodecError(
       'unknownVersion',
-      `A ${what} has version ${bytes[0]}, this build reads version ${version}: run the build that wrote it`,
+      `A ${label} has version ${bytes[0]}, this build reads version ${version}: run the build that wrote it`,
     );
   }
   try {
@@ -40,7 +40,7 @@ export function parseVersioned(bytes: Uint8Array, version: number, what: string)
   } catch (error) {
     throw new CodecError(
       'damaged',
-      `A ${what} of ${bytes.length} bytes is not JSON: the data is damaged`,
+      `A ${label} of ${bytes.length} bytes is not JSON: the data is damaged`,
       { cause: error },
     );
   }

@@ -7,8 +7,8 @@ import {
   packOptions,
   packResult,
   packRun,
-  resultOf,
-  specAt,
+  unpackResult,
+  unpackSpec,
   stateFromLetter,
   stateLetter,
   tabbedInput,
@@ -16,27 +16,27 @@ import {
 } from './packing.js';
 
 /** Incremented with every change of the format. An entry of another version is refused. */
-const BLOCK_VERSION = 11;
+const BATCH_VERSION = 11;
 
 /**
  * Throws CodecError `unwritable` for a value that managers could not decode or encode again: it
  * must not get into the log.
  */
-export function encodeBlock(block: CommandBatch): Uint8Array {
-  const { commands } = block;
+export function encodeBatch(batch: CommandBatch): Uint8Array {
+  const { commands } = batch;
   let inputs = '';
   for (const command of commands)
     if (command.type === 'submit') inputs += tabbedInput(command.task);
   return encodeVersioned(
-    BLOCK_VERSION,
-    jsonWithTexts([block.at, commands.map(packCommand)], inputs),
+    BATCH_VERSION,
+    jsonWithTexts([batch.at, commands.map(packCommand)], inputs),
   );
 }
 
 /** Throws CodecError: unknownVersion, unknownCommand (a newer manager wrote it), damaged. */
-export function decodeBlock(bytes: Uint8Array): CommandBatch {
+export function decodeBatch(bytes: Uint8Array): CommandBatch {
   const inputs = new TabbedTexts(bytes);
-  const value = parseVersioned(bytes.subarray(0, inputs.from), BLOCK_VERSION, 'block');
+  const value = parseVersioned(bytes.subarray(0, inputs.from), BATCH_VERSION, 'block');
   if (!Array.isArray(value) || typeof value[0] !== 'number' || !Array.isArray(value[1])) {
     throw new CodecError(
       'damaged',
@@ -46,7 +46,7 @@ export function decodeBlock(bytes: Uint8Array): CommandBatch {
   const commands: Command[] = [];
   for (const packed of value[1] as readonly unknown[])
     commands.push(unpackCommand(packed, inputs.next));
-  if (inputs.left)
+  if (inputs.hasMore)
     throw new CodecError(
       'damaged',
       `A block of ${bytes.length} bytes holds more inputs than tasks: the data is damaged`,
@@ -73,7 +73,7 @@ function packCommand(command: Command): unknown {
   }
 }
 
-const OBJECTS: ReadonlySet<unknown> = new Set<
+const OBJECT_COMMANDS: ReadonlySet<unknown> = new Set<
   Exclude<Command['type'], 'submit' | 'report' | 'assign'>
 >([
   'cancel',
@@ -108,11 +108,11 @@ const OBJECTS: ReadonlySet<unknown> = new Set<
   'tick',
 ]);
 
-function unpackCommand(packed: unknown, inputOf: () => string): Command {
+function unpackCommand(packed: unknown, readInput: () => string): Command {
   if (Array.isArray(packed)) {
     switch (packed[0]) {
       case 's':
-        return { type: 'submit', task: specAt(packed, 1, inputOf) };
+        return { type: 'submit', task: unpackSpec(packed, 1, readInput) };
       case 'r':
         return {
           type: 'report',
@@ -123,7 +123,7 @@ function unpackCommand(packed: unknown, inputOf: () => string): Command {
       case 'a':
         return { type: 'assign', pairs: unpackPairs(packed[1]) };
     }
-  } else if (OBJECTS.has((packed as Command | null)?.type)) {
+  } else if (OBJECT_COMMANDS.has((packed as Command | null)?.type)) {
     return packed as Command;
   }
   throw new CodecError(
@@ -145,7 +145,7 @@ function unpackItem(packed: readonly unknown[]): ReportItem {
   const taskId = packed[0] as TaskId;
   const epoch = packed[1] as Epoch;
   const state = stateFromLetter(packed[2]) as ReportItem['state'];
-  if (state !== 'running') return { taskId, epoch, state, result: resultOf(packed[3]) };
+  if (state !== 'running') return { taskId, epoch, state, result: unpackResult(packed[3]) };
   return {
     taskId,
     epoch,
@@ -159,7 +159,7 @@ function unpackItem(packed: readonly unknown[]): ReportItem {
 
 function unpackPairs(packed: readonly string[]): { taskId: TaskId; nodeId: NodeId }[] {
   const pairs: { taskId: TaskId; nodeId: NodeId }[] = [];
-  for (let at = 0; at < packed.length; at += 2)
-    pairs.push({ taskId: packed[at] as TaskId, nodeId: packed[at + 1] as NodeId });
+  for (let offset = 0; offset < packed.length; offset += 2)
+    pairs.push({ taskId: packed[offset] as TaskId, nodeId: packed[offset + 1] as NodeId });
   return pairs;
 }

@@ -1,9 +1,9 @@
 import { asBuffer, CodecError } from './bytes.js';
 import {
   ACTOR,
-  CHANGES_VERSION,
-  KNOWN,
-  NAMED,
+  EVENTS_VERSION,
+  TASK_BY_ORDINAL,
+  TASK_BY_ID,
   OTHER,
   POSITION,
   SUBMITTED,
@@ -28,23 +28,23 @@ const STATES: readonly (string | null)[] = Object.entries(TASK_STATE_CODES).redu
   [null],
 );
 
-interface Submitted {
+interface SubmittedTask {
   readonly id: string;
   readonly handler: string | null;
 }
 
 /** Reads one pack of changes (event-writer.ts). The pack may grow between two reads. */
-export class ChangeReader {
-  #read: Event[] = [];
+export class EventReader {
+  #events: Event[] = [];
   #bytes: Buffer = Buffer.alloc(0);
-  #at = 0;
-  readonly #words: (string | null)[] = [null];
-  readonly #submitted: Submitted[] = [];
+  #offset = 0;
+  readonly #strings: (string | null)[] = [null];
+  readonly #submitted: SubmittedTask[] = [];
   #revision = 0;
   #atMs: ClusterTime = 0;
-  #place = 0;
-  #by: string | null = null;
-  #verb = '';
+  #index = 0;
+  #actor: string | null = null;
+  #action = '';
 
   /**
    * Returns the next changes, at most `max`. `bytes` is the whole pack as it is now. Throws
@@ -52,98 +52,98 @@ export class ChangeReader {
    */
   read(bytes: Uint8Array, max = Number.POSITIVE_INFINITY): Event[] {
     this.#bytes = asBuffer(bytes);
-    if (this.#at === 0) this.#at = beginOf(bytes).at;
-    this.#read = [];
-    while (this.#at < this.#bytes.length && this.#read.length < max) this.#operation();
-    return this.#read;
+    if (this.#offset === 0) this.#offset = readPreamble(bytes).at;
+    this.#events = [];
+    while (this.#offset < this.#bytes.length && this.#events.length < max) this.#operation();
+    return this.#events;
   }
 
   #operation(): void {
-    const lead = this.#bytes[this.#at++] as number;
-    switch (lead & 0xc0) {
+    const opcode = this.#bytes[this.#offset++] as number;
+    switch (opcode & 0xc0) {
       case SUBMITTED: {
-        const task = { id: this.#text(), handler: this.#word() };
+        const task = { id: this.#text(), handler: this.#internedString() };
         this.#submitted.push(task);
-        this.#task(task, null, lead);
+        this.#task(task, null, opcode);
         return;
       }
-      case KNOWN: {
-        const task = this.#submitted[this.#number()];
+      case TASK_BY_ORDINAL: {
+        const task = this.#submitted[this.#varint()];
         if (task === undefined) throw damaged(this.#bytes);
-        this.#task(task, this.#word(), lead);
+        this.#task(task, this.#internedString(), opcode);
         return;
       }
-      case NAMED: {
-        const task = { id: this.#text(), handler: this.#word() };
-        this.#task(task, this.#word(), lead);
+      case TASK_BY_ID: {
+        const task = { id: this.#text(), handler: this.#internedString() };
+        this.#task(task, this.#internedString(), opcode);
         return;
       }
     }
-    if (lead === POSITION) {
-      this.#revision += this.#number();
-      this.#atMs += this.#number();
-      this.#place = this.#number();
-    } else if (lead === ACTOR) {
-      this.#by = this.#word();
-      this.#verb = this.#word() ?? '';
-    } else if (lead === OTHER) {
-      const kind = this.#word() ?? '';
+    if (opcode === POSITION) {
+      this.#revision += this.#varint();
+      this.#atMs += this.#varint();
+      this.#index = this.#varint();
+    } else if (opcode === ACTOR) {
+      this.#actor = this.#internedString();
+      this.#action = this.#internedString() ?? '';
+    } else if (opcode === OTHER) {
+      const kind = this.#internedString() ?? '';
       this.#add({
         kind,
         id: this.#text(),
         node: null,
         handler: null,
-        before: this.#word(),
-        after: this.#word(),
+        before: this.#internedString(),
+        after: this.#internedString(),
       });
     } else throw damaged(this.#bytes);
   }
 
-  #task({ id, handler }: Submitted, node: string | null, lead: number): void {
+  #task({ id, handler }: SubmittedTask, node: string | null, opcode: number): void {
     this.#add({
       kind: 'task',
       id,
       node,
       handler,
-      before: STATES[(lead >> 3) & 7] ?? null,
-      after: STATES[lead & 7] ?? null,
+      before: STATES[(opcode >> 3) & 7] ?? null,
+      after: STATES[opcode & 7] ?? null,
     });
   }
 
-  #add(what: Pick<Event, 'kind' | 'id' | 'node' | 'handler' | 'before' | 'after'>): void {
-    const actor = this.#by === WORKER_OF_NODE ? formatWorkerActor(what.node ?? what.id) : this.#by;
-    this.#read.push({
+  #add(subject: Pick<Event, 'kind' | 'id' | 'node' | 'handler' | 'before' | 'after'>): void {
+    const actor = this.#actor === WORKER_OF_NODE ? formatWorkerActor(subject.node ?? subject.id) : this.#actor;
+    this.#events.push({
       revision: revision(this.#revision),
-      index: this.#place++,
+      index: this.#index++,
       at: this.#atMs,
-      actor,
-      action: this.#verb,
-      ...what,
+      actor: actor,
+      action: this.#action,
+      ...subject,
     });
   }
 
-  #word(): string | null {
-    const number = this.#number();
-    const known = this.#words[number];
-    if (known !== undefined) return known;
-    if (number !== this.#words.length) throw damaged(this.#bytes);
-    const word = this.#text();
-    this.#words.push(word);
-    return word;
-  }
-
-  #text(): string {
-    const length = this.#number();
-    const end = this.#at + length;
-    if (end > this.#bytes.length) throw damaged(this.#bytes);
-    const text = this.#bytes.toString('utf8', this.#at, end);
-    this.#at = end;
+  #internedString(): string | null {
+    const number = this.#varint();
+    const interned = this.#strings[number];
+    if (interned !== undefined) return interned;
+    if (number !== this.#strings.length) throw damaged(this.#bytes);
+    const text = this.#text();
+    this.#strings.push(text);
     return text;
   }
 
-  #number(): number {
-    const found = numberAt(this.#bytes, this.#at);
-    this.#at = found.end;
+  #text(): string {
+    const length = this.#varint();
+    const end = this.#offset + length;
+    if (end > this.#bytes.length) throw damaged(this.#bytes);
+    const text = this.#bytes.toString('utf8', this.#offset, end);
+    this.#offset = end;
+    return text;
+  }
+
+  #varint(): number {
+    const found = readVarint(this.#bytes, this.#offset);
+    this.#offset = found.end;
     return found.value;
   }
 }
@@ -152,42 +152,42 @@ export class ChangeReader {
  * `end` is where the pack before this one ended; `revision` and `at` belong to the first change
  * of this one.
  */
-export interface ChangesHead {
+export interface EventPackHeader {
   readonly end: EventPosition;
   readonly revision: number;
   readonly at: ClusterTime;
 }
 
 /** Reads the head only. Throws CodecError. */
-export function headOfChanges(bytes: Uint8Array): ChangesHead {
-  const { end, at } = beginOf(bytes);
-  if (bytes[at] !== POSITION) throw damaged(bytes);
-  const first = numberAt(bytes, at + 1);
-  return { end, revision: first.value, at: numberAt(bytes, first.end).value };
+export function readEventPackHeader(bytes: Uint8Array): EventPackHeader {
+  const { end, at: offset } = readPreamble(bytes);
+  if (bytes[offset] !== POSITION) throw damaged(bytes);
+  const first = readVarint(bytes, offset + 1);
+  return { end, revision: first.value, at: readVarint(bytes, first.end).value };
 }
 
-/** Reads the version and the end of the pack before. `at` is the offset of the first operation. */
-function beginOf(bytes: Uint8Array): { readonly end: EventPosition; readonly at: number } {
-  if (bytes[0] !== CHANGES_VERSION)
+/** Reads the version and the end of the pack before. `offset` is the offset of the first operation. */
+function readPreamble(bytes: Uint8Array): { readonly end: EventPosition; readonly at: number } {
+  if (bytes[0] !== EVENTS_VERSION)
     throw new CodecError(
       'unknownVersion',
-      `A pack of changes has version ${bytes[0]}, this build reads version ${CHANGES_VERSION}: run the build that wrote it`,
+      `A pack of changes has version ${bytes[0]}, this build reads version ${EVENTS_VERSION}: run the build that wrote it`,
     );
-  const before = numberAt(bytes, 1);
-  const place = numberAt(bytes, before.end);
-  return { end: { revision: before.value, index: place.value }, at: place.end };
+  const before = readVarint(bytes, 1);
+  const index = readVarint(bytes, before.end);
+  return { end: { revision: before.value, index: index.value }, at: index.end };
 }
 
-function numberAt(
+function readVarint(
   bytes: Uint8Array,
   from: number,
 ): { readonly value: number; readonly end: number } {
   let value = 0;
   let scale = 1;
-  for (let at = from; at < bytes.length; at++) {
-    const byte = bytes[at] as number;
+  for (let offset = from; offset < bytes.length; offset++) {
+    const byte = bytes[offset] as number;
     value += (byte & 0x7f) * scale;
-    if (byte < 0x80) return { value, end: at + 1 };
+    if (byte < 0x80) return { value, end: offset + 1 };
     scale *= 0x80;
   }
   throw damaged(bytes);

@@ -16,10 +16,10 @@ import type { TaskState } from '../../model/model.js';
  *   who does what          0xc1                          by, verb
  *   another thing changed  0xc2                          kind, id, before, after
  */
-export const CHANGES_VERSION = 1;
+export const EVENTS_VERSION = 1;
 export const SUBMITTED = 0;
-export const KNOWN = 0x40;
-export const NAMED = 0x80;
+export const TASK_BY_ORDINAL = 0x40;
+export const TASK_BY_ID = 0x80;
 export const POSITION = 0xc0;
 export const ACTOR = 0xc1;
 export const OTHER = 0xc2;
@@ -33,15 +33,15 @@ const INITIAL_BYTES = 32 << 10;
  * Writes one pack. PERF: each task causes four changes that are rarely read, so a usual change
  * takes four bytes and allocates nothing.
  */
-export class ChangeWriter {
+export class EventWriter {
   #bytes = Buffer.allocUnsafeSlow(INITIAL_BYTES);
-  #at = 0;
-  readonly #words = new Map<string, number>();
+  #offset = 0;
+  readonly #strings = new Map<string, number>();
   #revision = 0;
   #atMs: ClusterTime = 0;
-  #place = 0;
-  #by: string | null = '';
-  #verb = '';
+  #index = 0;
+  #actor: string | null = '';
+  #action = '';
   /** Tasks with #first <= queuedSeq < #next were submitted in this pack. */
   #first = 0;
   #next = 0;
@@ -51,32 +51,32 @@ export class ChangeWriter {
    * next submitted task gets.
    */
   begin(end: EventPosition, nextSeq: number): void {
-    this.#at = 0;
-    this.#words.clear();
+    this.#offset = 0;
+    this.#strings.clear();
     this.#revision = 0;
     this.#atMs = 0;
-    this.#place = 0;
-    this.#by = '';
-    this.#verb = '';
+    this.#index = 0;
+    this.#actor = '';
+    this.#action = '';
     this.#first = nextSeq;
     this.#next = nextSeq;
-    this.#bytes[this.#at++] = CHANGES_VERSION;
-    this.#number(end.revision);
-    this.#number(end.index);
+    this.#bytes[this.#offset++] = EVENTS_VERSION;
+    this.#varint(end.revision);
+    this.#varint(end.index);
   }
 
   /** In bytes; 0 before begin() and after clear(). */
   get length(): number {
-    return this.#at;
+    return this.#offset;
   }
 
   clear(): void {
-    this.#at = 0;
+    this.#offset = 0;
   }
 
   /** The position after the last change. */
   get end(): EventPosition {
-    return { revision: this.#revision, index: this.#place };
+    return { revision: this.#revision, index: this.#index };
   }
 
   /** The revision of the last change. */
@@ -86,30 +86,30 @@ export class ChangeWriter {
 
   /** A view, valid until the next change is written. */
   get written(): Uint8Array {
-    return this.#bytes.subarray(0, this.#at);
+    return this.#bytes.subarray(0, this.#offset);
   }
 
   /** Sets the position of the next change. Neither revision nor time may decrease. */
-  position(revision: number, atMs: ClusterTime, place: number): void {
-    if (revision === this.#revision && place === this.#place) return;
+  position(revision: number, atMs: ClusterTime, index: number): void {
+    if (revision === this.#revision && index === this.#index) return;
     this.#reserve(1 + 3 * NUMBER_BYTES);
-    this.#bytes[this.#at++] = POSITION;
-    this.#number(revision - this.#revision);
-    this.#number(atMs - this.#atMs);
-    this.#number(place);
+    this.#bytes[this.#offset++] = POSITION;
+    this.#varint(revision - this.#revision);
+    this.#varint(atMs - this.#atMs);
+    this.#varint(index);
     this.#revision = revision;
     this.#atMs = atMs;
-    this.#place = place;
+    this.#index = index;
   }
 
-  actor(by: string | null, verb: string): void {
-    if (verb === this.#verb && by === this.#by) return;
+  actor(actor: string | null, action: string): void {
+    if (action === this.#action && actor === this.#actor) return;
     this.#reserve(1);
-    this.#bytes[this.#at++] = ACTOR;
-    this.#word(by);
-    this.#word(verb);
-    this.#by = by;
-    this.#verb = verb;
+    this.#bytes[this.#offset++] = ACTOR;
+    this.#internedString(actor);
+    this.#internedString(action);
+    this.#actor = actor;
+    this.#action = action;
   }
 
   /** `node` is where the task runs or last ran. */
@@ -121,97 +121,97 @@ export class ChangeWriter {
     before: TaskState | null,
     after: TaskState,
   ): void {
-    this.#place++;
+    this.#index++;
     const states = (before === null ? 0 : TASK_STATE_CODES[before] << 3) | TASK_STATE_CODES[after];
     this.#reserve(1 + NUMBER_BYTES);
     if (node === null && queuedSeq === this.#next) {
       this.#next++;
-      this.#bytes[this.#at++] = SUBMITTED | states;
+      this.#bytes[this.#offset++] = SUBMITTED | states;
       this.#text(id);
-      this.#word(handler);
+      this.#internedString(handler);
     } else if (queuedSeq >= this.#first && queuedSeq < this.#next) {
-      this.#bytes[this.#at++] = KNOWN | states;
-      this.#number(queuedSeq - this.#first);
-      this.#word(node);
+      this.#bytes[this.#offset++] = TASK_BY_ORDINAL | states;
+      this.#varint(queuedSeq - this.#first);
+      this.#internedString(node);
     } else {
-      this.#bytes[this.#at++] = NAMED | states;
+      this.#bytes[this.#offset++] = TASK_BY_ID | states;
       this.#text(id);
-      this.#word(handler);
-      this.#word(node);
+      this.#internedString(handler);
+      this.#internedString(node);
     }
   }
 
   other(kind: string, id: string, before: string | null, after: string | null): void {
-    this.#place++;
+    this.#index++;
     this.#reserve(1);
-    this.#bytes[this.#at++] = OTHER;
-    this.#word(kind);
+    this.#bytes[this.#offset++] = OTHER;
+    this.#internedString(kind);
     this.#text(id);
-    this.#word(before);
-    this.#word(after);
+    this.#internedString(before);
+    this.#internedString(after);
   }
 
-  #word(word: string | null): void {
+  #internedString(text: string | null): void {
     this.#reserve(NUMBER_BYTES);
-    if (word === null) {
-      this.#bytes[this.#at++] = 0;
+    if (text === null) {
+      this.#bytes[this.#offset++] = 0;
       return;
     }
-    const known = this.#words.get(word);
-    if (known !== undefined) {
-      this.#number(known);
+    const interned = this.#strings.get(text);
+    if (interned !== undefined) {
+      this.#varint(interned);
       return;
     }
-    const number = this.#words.size + 1;
-    this.#words.set(word, number);
-    this.#number(number);
-    this.#text(word);
+    const number = this.#strings.size + 1;
+    this.#strings.set(text, number);
+    this.#varint(number);
+    this.#text(text);
   }
 
   #text(text: string): void {
     const { length } = text;
     this.#reserve(NUMBER_BYTES + 3 * length);
-    const from = this.#at;
+    const from = this.#offset;
     const bytes = this.#bytes;
     if (length < 0x80) {
-      let at = from;
-      bytes[at++] = length;
-      let place = 0;
-      for (; place < length; place++) {
-        const unit = text.charCodeAt(place);
+      let offset = from;
+      bytes[offset++] = length;
+      let index = 0;
+      for (; index < length; index++) {
+        const unit = text.charCodeAt(index);
         if (unit > 0x7f) break;
-        bytes[at++] = unit;
+        bytes[offset++] = unit;
       }
-      if (place === length) {
-        this.#at = at;
+      if (index === length) {
+        this.#offset = offset;
         return;
       }
     }
-    this.#number(Buffer.byteLength(text));
-    this.#at += bytes.write(text, this.#at);
+    this.#varint(Buffer.byteLength(text));
+    this.#offset += bytes.write(text, this.#offset);
   }
 
   /**
    * Writes a varint; values above 2^53 - 1 are clamped. The caller must have reserved the space.
    */
-  #number(value: number): void {
+  #varint(value: number): void {
     const bytes = this.#bytes;
     let rest = value <= Number.MAX_SAFE_INTEGER ? value : Number.MAX_SAFE_INTEGER;
     while (rest > 0x7fff_ffff) {
-      bytes[this.#at++] = (rest % 0x80) | 0x80;
+      bytes[this.#offset++] = (rest % 0x80) | 0x80;
       rest = Math.floor(rest / 0x80);
     }
     while (rest > 0x7f) {
-      bytes[this.#at++] = (rest & 0x7f) | 0x80;
+      bytes[this.#offset++] = (rest & 0x7f) | 0x80;
       rest >>>= 7;
     }
-    bytes[this.#at++] = rest;
+    bytes[this.#offset++] = rest;
   }
 
   #reserve(bytes: number): void {
-    if (this.#at + bytes <= this.#bytes.length) return;
-    const larger = Buffer.allocUnsafeSlow(Math.max(this.#at + bytes, this.#bytes.length * 2));
-    this.#bytes.copy(larger, 0, 0, this.#at);
+    if (this.#offset + bytes <= this.#bytes.length) return;
+    const larger = Buffer.allocUnsafeSlow(Math.max(this.#offset + bytes, this.#bytes.length * 2));
+    this.#bytes.copy(larger, 0, 0, this.#offset);
     this.#bytes = larger;
   }
 }

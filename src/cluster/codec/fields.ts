@@ -1,5 +1,5 @@
 import { CodecError } from './bytes.js';
-import { jsonProblem, sameJson } from './json.js';
+import { validateJson, sameJson } from './json.js';
 import type { Json } from '../../model/model.js';
 
 /**
@@ -48,41 +48,41 @@ export function packFields<Table extends object>(table: Table, value: Table): Pa
   if (identical(table, value, table)) return 0;
   let packed: Partial<Table> | 0 = 0;
   for (const name in table) {
-    const own = value[name];
-    if (own === undefined || same(own, table[name])) continue;
-    assertJson(own, name);
+    const field = value[name];
+    if (field === undefined || same(field, table[name])) continue;
+    assertJson(field, name);
     if (packed === 0) packed = {};
-    packed[name] = own;
+    packed[name] = field;
   }
   return packed;
 }
 
-/** Throws CodecError `unwritable`; `what` names the value in its message. */
-export function assertJson(value: unknown, what: string): void {
-  const flaw = jsonProblem(value);
-  if (flaw !== null)
-    throw new CodecError('unwritable', `${what} cannot be written to the log: ${flaw}`);
+/** Throws CodecError `unwritable`; `label` names the value in its message. */
+export function assertJson(value: unknown, label: string): void {
+  const problem = validateJson(value);
+  if (problem !== null)
+    throw new CodecError('unwritable', `${label} cannot be written to the log: ${problem}`);
 }
 
 export type PackedFields = 0 | object;
 
-type Some<Table> = { readonly [Name in keyof Table]?: Table[Name] | undefined };
+type OptionalFields<Table> = { readonly [Name in keyof Table]?: Table[Name] | undefined };
 
 /** The fields of the table and no others, with defaults for those that `value` lacks. */
-export const fieldsOf = <Table extends object>(table: Table, value: Some<Table>): Table =>
+export const pickFields = <Table extends object>(table: Table, value: OptionalFields<Table>): Table =>
   assignFields({ ...table }, table, value);
 
 /** Copies the fields that `value` has to `into`, which must have all of them already. */
 export function assignFields<Table extends object, Into extends Table>(
   into: Into,
   table: Table,
-  value: Some<Table>,
+  value: OptionalFields<Table>,
 ): Into {
   // PERF: loops over `value`, because most fields are missing there and V8 is slow to find that.
   for (const name in value) {
-    const own = value[name];
-    if (own !== undefined && Object.hasOwn(table, name))
-      (into as Table)[name] = own as Table[typeof name];
+    const field = value[name];
+    if (field !== undefined && Object.hasOwn(table, name))
+      (into as Table)[name] = field as Table[typeof name];
   }
   return into;
 }
@@ -94,8 +94,8 @@ export function nonDefaultFields<Table extends object>(
 ): Partial<Table> {
   const fields: Partial<Table> = {};
   for (const name in table) {
-    const own = value[name];
-    if (own !== undefined && !same(own, table[name])) fields[name] = own;
+    const field = value[name];
+    if (field !== undefined && !same(field, table[name])) fields[name] = field;
   }
   return fields;
 }

@@ -11,24 +11,24 @@ const MAX_JSON_DEPTH = 128;
  * Why a value would not survive the log unchanged, or null if it would. Never recurses deeper than
  * MAX_JSON_DEPTH.
  */
-export const jsonProblem = (value: unknown): string | null => problemWithin(value, MAX_JSON_DEPTH);
+export const validateJson = (value: unknown): string | null => validateNested(value, MAX_JSON_DEPTH);
 
-function problemWithin(value: unknown, levels: number): string | null {
+function validateNested(value: unknown, priorityQueues: number): string | null {
   // 1e999 is JSON and parses to Infinity, which JSON.stringify turns into null: the leader would
   // keep another value than its followers.
   if (typeof value === 'number')
     return Number.isFinite(value) ? null : 'a number is too large for JSON';
   if (typeof value !== 'object' || value === null) return null;
-  if (levels === 0) return `a value nests deeper than ${MAX_JSON_DEPTH} levels`;
+  if (priorityQueues === 0) return `a value nests deeper than ${MAX_JSON_DEPTH} levels`;
   if (Array.isArray(value)) {
     for (const item of value) {
-      const problem = problemWithin(item, levels - 1);
+      const problem = validateNested(item, priorityQueues - 1);
       if (problem !== null) return problem;
     }
     return null;
   }
   for (const key in value) {
-    const problem = problemWithin((value as Record<string, unknown>)[key], levels - 1);
+    const problem = validateNested((value as Record<string, unknown>)[key], priorityQueues - 1);
     if (problem !== null) return problem;
   }
   return null;
@@ -42,13 +42,13 @@ const LARGE_RUN_CHARS = 2048;
  */
 export function isLargeRun(run: StoredRun): boolean {
   if (run.type === 'handler') return run.inputText.length > LARGE_RUN_CHARS;
-  let left = LARGE_RUN_CHARS - (run.cwd?.length ?? 0);
+  let remaining = LARGE_RUN_CHARS - (run.cwd?.length ?? 0);
   if (run.type === 'container')
-    for (const { source, target } of run.mounts ?? []) left -= source.length + target.length;
+    for (const { source, target } of run.mounts ?? []) remaining -= source.length + target.length;
   for (const argument of (run.type === 'exec' ? run.argv : run.command) ?? [])
-    left -= argument.length + 3;
-  for (const name in run.env) left -= name.length + (run.env[name] as string).length + 6;
-  return left < 0;
+    remaining -= argument.length + 3;
+  for (const name in run.env) remaining -= name.length + (run.env[name] as string).length + 6;
+  return remaining < 0;
 }
 
 /** Whether two values are equal, whatever the order of their keys. */

@@ -1,5 +1,5 @@
 import { asBuffer, CodecError } from './bytes.js';
-import { fieldsOf, type PackedFields, packFields, sameFields } from './fields.js';
+import { pickFields, type PackedFields, packFields, sameFields } from './fields.js';
 import type { TaskId } from '../../model/ids.js';
 import { NO_STRINGS } from './json.js';
 import {
@@ -41,43 +41,43 @@ export class TabbedTexts {
   readonly from: number;
   readonly #bytes: Buffer;
   /** The offset of the tab before the next text. */
-  #at: number;
+  #offset: number;
 
   constructor(bytes: Uint8Array) {
     this.#bytes = asBuffer(bytes);
     const tab = this.#bytes.indexOf(TAB, 1);
     this.from = tab < 0 ? bytes.length : tab;
-    this.#at = this.from;
+    this.#offset = this.from;
   }
 
-  get left(): boolean {
-    return this.#at < this.#bytes.length - 1;
+  get hasMore(): boolean {
+    return this.#offset < this.#bytes.length - 1;
   }
 
   /** Throws CodecError. */
   readonly next = (): string => {
-    const from = this.#at + 1;
+    const from = this.#offset + 1;
     return this.#bytes.toString('utf8', from, this.#end(from));
   };
 
   /** Reads an id, which is ASCII. Throws CodecError. */
   nextId(): TaskId {
-    const from = this.#at + 1;
+    const from = this.#offset + 1;
     return this.#bytes.toString('latin1', from, this.#end(from)) as TaskId;
   }
 
   skip(): void {
-    this.#end(this.#at + 1);
+    this.#end(this.#offset + 1);
   }
 
   #end(from: number): number {
-    const tab = this.left ? this.#bytes.indexOf(TAB, from) : -1;
+    const tab = this.hasMore ? this.#bytes.indexOf(TAB, from) : -1;
     if (tab < 0)
       throw new CodecError(
         'damaged',
         `An input is cut off in a value of ${this.#bytes.length} bytes: the data is damaged`,
       );
-    this.#at = tab;
+    this.#offset = tab;
     return tab;
   }
 }
@@ -99,8 +99,8 @@ export const sameHandlerAndOptions = (a: TaskSpec, b: TaskSpec): boolean =>
 
 /** Whether an id can be written between tabs without escapes. Every id that the API accepts can. */
 export function isPrintableAscii(id: string): boolean {
-  for (let at = 0; at < id.length; at++) {
-    const unit = id.charCodeAt(at);
+  for (let offset = 0; offset < id.length; offset++) {
+    const unit = id.charCodeAt(offset);
     if (unit <= 32 || unit >= 127) return false;
   }
   return true;
@@ -116,8 +116,8 @@ export function* readSimilarSpecs(
   texts: TabbedTexts,
 ): Generator<TaskSpec, void, undefined> {
   const handler = (name as readonly [string])[0];
-  const common = specOf('' as TaskId, BLANK_SPEC.run, rest as PackedFields);
-  for (let left = count; left > 0; left--) {
+  const common = createSpec('' as TaskId, BLANK_SPEC.run, rest as PackedFields);
+  for (let remaining = count; remaining > 0; remaining--) {
     const id = texts.nextId();
     yield { ...common, id, run: { type: 'handler', name: handler, inputText: texts.next() } };
   }
@@ -140,18 +140,18 @@ export function packRun(run: StoredRun): PackedRun {
 }
 
 /**
- * Reads a spec from the SPEC_WIDTH values at `at`. `inputOf` reads the next input; it is called for
+ * Reads a spec from the SPEC_WIDTH values at `offset`. `readInput` reads the next input; it is called for
  * handlers only.
  */
-export function specAt(values: readonly unknown[], at: number, inputOf: () => string): TaskSpec {
-  return specOf(
-    values[at] as TaskId,
-    unpackRun(values[at + 1] as PackedRun, inputOf),
-    values[at + 2] as PackedFields,
+export function unpackSpec(values: readonly unknown[], offset: number, readInput: () => string): TaskSpec {
+  return createSpec(
+    values[offset] as TaskId,
+    unpackRun(values[offset + 1] as PackedRun, readInput),
+    values[offset + 2] as PackedFields,
   );
 }
 
-const specOf = (id: TaskId, run: StoredRun, rest: PackedFields): TaskSpec => ({
+const createSpec = (id: TaskId, run: StoredRun, rest: PackedFields): TaskSpec => ({
   ...BLANK_SPEC,
   ...(rest === 0 ? null : rest),
   id,
@@ -169,9 +169,9 @@ type PackedRun =
       PackedFields,
     ];
 
-function unpackRun(packed: PackedRun, inputOf: () => string): StoredRun {
+function unpackRun(packed: PackedRun, readInput: () => string): StoredRun {
   if (typeof packed[0] === 'string')
-    return { type: 'handler', name: packed[0], inputText: inputOf() };
+    return { type: 'handler', name: packed[0], inputText: readInput() };
   if (packed[0] === 0)
     return {
       type: 'container',
@@ -193,7 +193,7 @@ function unpackRun(packed: PackedRun, inputOf: () => string): StoredRun {
 
 /** One letter for each state of a task and each end of an attempt. */
 type State = TaskState | AttemptOutcome;
-const LETTERS: { readonly [word in State]: string } = {
+const LETTERS: { readonly [state in State]: string } = {
   pending: 'p',
   assigned: 'a',
   running: 'r',
@@ -205,7 +205,7 @@ const LETTERS: { readonly [word in State]: string } = {
   lost: 'l',
 };
 const STATES: ReadonlyMap<string, State> = new Map(
-  Object.entries(LETTERS).map(([word, letter]) => [letter, word as State]),
+  Object.entries(LETTERS).map(([state, letter]) => [letter, state as State]),
 );
 
 export const stateLetter = (state: State): string => LETTERS[state] ?? state;
@@ -214,5 +214,5 @@ export const stateFromLetter = (letter: unknown): State =>
 
 export const packResult = (result: AttemptResult | null): PackedFields | null =>
   result === null ? null : packFields(NO_RESULT, result);
-export const resultOf = (packed: unknown): AttemptResult =>
-  packed === 0 ? NO_RESULT : fieldsOf(NO_RESULT, packed as Partial<AttemptResult>);
+export const unpackResult = (packed: unknown): AttemptResult =>
+  packed === 0 ? NO_RESULT : pickFields(NO_RESULT, packed as Partial<AttemptResult>);

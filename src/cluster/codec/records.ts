@@ -11,7 +11,7 @@ import type { EventPosition } from '../../model/event.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Schedule } from '../../model/schedule.js';
-import { fieldsOf, sameFields } from './fields.js';
+import { pickFields, sameFields } from './fields.js';
 import {
   TASKS_PER_UNFINISHED_PACK,
   type RetainedKey,
@@ -22,7 +22,7 @@ import {
 } from '../../model/model.js';
 import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
 import { stateFromLetter } from './packing.js';
-import { taskFrom, taskLine } from './task-record.js';
+import { decodeTask, encodeTask } from './task-record.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 
 /**
@@ -32,14 +32,14 @@ import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js'
 export const RECORD_VERSION = 11;
 
 // Keys of records. 16 hex digits sort like the numbers.
-const seqText = (seq: number): string => seq.toString(16).padStart(16, '0');
+const formatSeq = (seq: number): string => seq.toString(16).padStart(16, '0');
 export const META_KEY = 'm';
 /** Tokens and authorities. Missing in a cluster without tokens. */
 export const ACCESS_KEY = 'a';
 /** Paused handlers. Missing while nothing is paused. */
 export const PAUSED_KEY = 'p';
 /** The key of a unique key that stays taken after its task has ended. */
-export const keptKey = (queuedSeq: number): string => `u/${seqText(queuedSeq)}`;
+export const retainedKeyKey = (queuedSeq: number): string => `u/${formatSeq(queuedSeq)}`;
 export const scheduleKey = (id: ScheduleId): string => `s/${id}`;
 export const nodeKey = (id: NodeId): string => `n/${id}`;
 export const nodeOwnerKey = (id: NodeId): string => `o/${id}`;
@@ -47,31 +47,31 @@ export const nodeOwnerKey = (id: NodeId): string => `o/${id}`;
  * The lowest queuedSeq of the group to which a task belongs. A group is stored as one pack, and one
  * more for each large task.
  */
-export const groupOf = (queuedSeq: number): number => queuedSeq - (queuedSeq % TASKS_PER_UNFINISHED_PACK);
+export const groupStart = (queuedSeq: number): number => queuedSeq - (queuedSeq % TASKS_PER_UNFINISHED_PACK);
 /**
  * The key of a pack of alive tasks. A large task has a pack of its own, which sorts after the pack
  * that it would otherwise be in.
  */
 export const packKey = (first: number, large: boolean): string =>
-  large ? `t/${seqText(first)}+` : `t/${seqText(first)}`;
+  large ? `t/${formatSeq(first)}+` : `t/${formatSeq(first)}`;
 /** The lowest queuedSeq that the pack with this key may hold. */
-export const packFirst = (key: string): number => Number.parseInt(key.slice(2, 18), 16);
+export const parsePackKey = (key: string): number => Number.parseInt(key.slice(2, 18), 16);
 /** The key of a pack of finished tasks. */
-export const finishedKey = (first: number): string => `f/${seqText(first)}`;
+export const finishedKey = (first: number): string => `f/${formatSeq(first)}`;
 
 /** Bounds of the record of changes. */
-export const HISTORY_KEY = 'h';
+export const EVENT_LOG_KEY = 'h';
 /** Prefixes of the packs of changes: all changes, and those made by people. */
-export const RECORD_PREFIX = 'h/';
-export const PEOPLE_PREFIX = 'hp/';
+export const ALL_EVENTS_PREFIX = 'h/';
+export const USER_EVENTS_PREFIX = 'hp/';
 /** Packs are numbered from 1. */
-export const changesKey = (prefix: string, pack: number): string => prefix + seqText(pack);
+export const eventPackKey = (prefix: string, pack: number): string => prefix + formatSeq(pack);
 
 export interface KeyRange {
   readonly gte: string;
   readonly lt: string;
 }
-export const ALIVE_RANGE: KeyRange = { gte: 't/', lt: 't0' };
+export const UNFINISHED_RANGE: KeyRange = { gte: 't/', lt: 't0' };
 export const NODE_RANGE: KeyRange = { gte: 'n/', lt: 'n0' };
 export const NODE_OWNER_RANGE: KeyRange = { gte: 'o/', lt: 'o0' };
 export const FINISHED_RANGE: KeyRange = { gte: 'f/', lt: 'f0' };
@@ -90,16 +90,16 @@ export interface StateChange {
 const LINE_FEED = 10;
 
 /** The value of `t/`. */
-export function encodeAlivePack(tasks: readonly Task[]): Uint8Array {
+export function encodeUnfinishedPack(tasks: readonly Task[]): Uint8Array {
   const text =
     untouchedPackText(tasks) ??
-    [JSON.stringify(tasks.map(({ spec }) => spec.id)), ...tasks.map(taskLine)].join('\n');
+    [JSON.stringify(tasks.map(({ spec }) => spec.id)), ...tasks.map(encodeTask)].join('\n');
   return encodeVersioned(RECORD_VERSION, text);
 }
 
 /** The value of `f/`. `lines` are the encoded tasks. */
 export function encodeFinishedPack(
-  { first, ids, states, finishedAt, marks }: FinishedHeader,
+  { first, ids, states, finishedAt, hashes }: FinishedHeader,
   lines: Uint8Array,
 ): Uint8Array {
   const since = finishedAt[0] ?? 0;
@@ -111,14 +111,14 @@ export function encodeFinishedPack(
     finishedAt.map((timeMs) => timeMs - since),
   ];
   return Buffer.concat([
-    encodeRecord(marks === null ? header : [...header, marks]),
+    encodeRecord(hashes === null ? header : [...header, hashes]),
     Uint8Array.of(LINE_FEED),
     lines,
   ]);
 }
 
 /** The ids of a `t/` record. Throws CodecError, as do all readers below. */
-export const aliveIds = (value: Uint8Array): readonly TaskId[] =>
+export const decodeTaskIds = (value: Uint8Array): readonly TaskId[] =>
   isUntouchedPack(value)
     ? idsInUntouchedPack(value, RECORD_VERSION)
     : (parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of tasks') as readonly TaskId[]);
@@ -132,7 +132,7 @@ export interface FinishedHeader {
   /**
    * Hashes by which lists find the tasks (state/pack-header.ts); null in a record of an older build.
    */
-  readonly marks: readonly number[] | null;
+  readonly hashes: readonly number[] | null;
 }
 
 type PackedHeader = [
@@ -144,8 +144,8 @@ type PackedHeader = [
   marks?: number[],
 ];
 
-export function finishedHeader(value: Uint8Array): FinishedHeader {
-  const [first, ids, letters, since, times, marks] = parseVersioned(
+export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
+  const [first, ids, letters, since, offsets, hashes] = parseVersioned(
     headerBytes(value),
     RECORD_VERSION,
     'pack of finished tasks',
@@ -155,19 +155,19 @@ export function finishedHeader(value: Uint8Array): FinishedHeader {
     first,
     ids,
     states,
-    finishedAt: times.map((timeMs) => timeMs + since),
-    marks: marks ?? null,
+    finishedAt: offsets.map((timeMs) => timeMs + since),
+    hashes: hashes ?? null,
   };
 }
 
 /** All tasks of a `t/` or `f/` record. */
-export function tasksInPack(value: Uint8Array): Task[] {
+export function decodePack(value: Uint8Array): Task[] {
   if (isUntouchedPack(value)) return tasksInUntouchedPack(value, RECORD_VERSION);
   parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of tasks');
   const tasks: Task[] = [];
   for (let from = value.indexOf(LINE_FEED) + 1; from > 0 && from < value.length; ) {
     const end = value.indexOf(LINE_FEED, from);
-    tasks.push(taskFrom(value, from, end < 0 ? value.length : end));
+    tasks.push(decodeTask(value, from, end < 0 ? value.length : end));
     from = end + 1;
   }
   return tasks;
@@ -175,7 +175,7 @@ export function tasksInPack(value: Uint8Array): Task[] {
 
 /** The newest task with this id in an `f/` record, or null. */
 export function taskInPack(value: Uint8Array, id: TaskId): Task | null {
-  const line = finishedHeader(value).ids.lastIndexOf(id);
+  const line = decodeFinishedHeader(value).ids.lastIndexOf(id);
   return line < 0 ? null : taskInLines(value, value.indexOf(LINE_FEED) + 1, line);
 }
 
@@ -184,7 +184,7 @@ export function taskInLines(value: Uint8Array, from: number, line: number): Task
   let start = from;
   for (let before = 0; before < line; before++) start = value.indexOf(LINE_FEED, start) + 1;
   const end = value.indexOf(LINE_FEED, start);
-  return taskFrom(value, start, end < 0 ? value.length : end);
+  return decodeTask(value, start, end < 0 ? value.length : end);
 }
 
 /** The version byte and the first line. */
@@ -202,7 +202,7 @@ export function encodeNode(node: Node): Uint8Array {
   const { id, state, draining, incarnation, session, registeredAt, updatedAt, revision } = node;
   return encodeRecord({
     id,
-    ...fieldsOf(NODE_SPEC, node),
+    ...pickFields(NODE_SPEC, node),
     state,
     draining,
     incarnation,
@@ -225,13 +225,13 @@ export const decodeNodeOwner = (value: Uint8Array): NodeOwner =>
 export interface Meta {
   readonly revision: Revision;
   readonly nowMs: ClusterTime;
-  readonly stretches: readonly ClockSegment[];
+  readonly clockSegments: readonly ClockSegment[];
   readonly epoch: Epoch;
   readonly session: Session;
   readonly queuedSeq: number;
   readonly finishedSeq: number;
   /** Finished tasks up to this finishedSeq are forgotten. */
-  readonly forgottenSeq: number;
+  readonly purgedSeq: number;
   readonly counts: { readonly [State in TaskState]: number };
   /** Absent for the first version, because builds of that time do not know the field. */
   readonly version?: ClusterVersion;
@@ -243,12 +243,12 @@ export function encodeMeta(meta: Meta): Uint8Array {
   const {
     revision,
     nowMs,
-    stretches,
+    clockSegments,
     epoch,
     session,
     queuedSeq,
     finishedSeq,
-    forgottenSeq,
+    purgedSeq,
     counts,
     version = FIRST_VERSION,
     settings = DEFAULT_SETTINGS,
@@ -258,12 +258,12 @@ export function encodeMeta(meta: Meta): Uint8Array {
   return encodeRecord({
     revision,
     nowMs,
-    stretches,
+    clockSegments,
     epoch,
     session,
     queuedSeq,
     finishedSeq,
-    forgottenSeq,
+    purgedSeq,
     counts,
     ...later,
     ...changed,
@@ -280,7 +280,7 @@ export const decodePaused = (value: Uint8Array): [string, number][] =>
   parseVersioned(value, RECORD_VERSION, 'record of pauses') as [string, number][];
 
 /** The value of `u/`. */
-export const encodeKept = ({
+export const encodeRetainedKey = ({
   key,
   expiresAt,
   taskId,
@@ -289,7 +289,7 @@ export const encodeKept = ({
   submittedRevision,
 }: RetainedKey): Uint8Array =>
   encodeRecord({ key, expiresAt, taskId, queuedSeq, state, submittedRevision } satisfies RetainedKey);
-export const decodeKept = (value: Uint8Array): RetainedKey =>
+export const decodeRetainedKey = (value: Uint8Array): RetainedKey =>
   parseVersioned(value, RECORD_VERSION, 'record of a unique key') as RetainedKey;
 
 /** The value of `s/`. */
@@ -316,14 +316,14 @@ export const decodeAccess = (value: Uint8Array): AccessRecord => ({
 });
 
 /** The value of `h`. */
-export interface HistoryRecord {
-  readonly all: ChangeLogNumbers;
-  readonly people: ChangeLogNumbers;
-  readonly eraBegan: number;
+export interface EventLogRecord {
+  readonly all: EventLogBounds;
+  readonly users: EventLogBounds;
+  readonly timelineStart: number;
 }
 
 /** Packs have the numbers first <= n < next. */
-export interface ChangeLogNumbers {
+export interface EventLogBounds {
   readonly first: number;
   readonly next: number;
   /** The size of all packs. */
@@ -334,7 +334,7 @@ export interface ChangeLogNumbers {
   readonly end: EventPosition;
 }
 
-export const encodeHistory = (history: HistoryRecord): Uint8Array => encodeRecord(history);
+export const encodeEventLog = (recorder: EventLogRecord): Uint8Array => encodeRecord(recorder);
 
-export const decodeHistory = (value: Uint8Array): HistoryRecord =>
-  parseVersioned(value, RECORD_VERSION, 'record of numbers') as HistoryRecord;
+export const decodeEventLog = (value: Uint8Array): EventLogRecord =>
+  parseVersioned(value, RECORD_VERSION, 'record of numbers') as EventLogRecord;

@@ -25,11 +25,11 @@ import { isUntouched, untouchedTask } from './task-record.js';
 /** count, [name], rest, submittedAt, submittedRevision, queuedSeq of the first. */
 type Run = readonly [number, unknown, unknown, number, Revision, number];
 
-const OPEN = 0x5b;
+const OPEN_BRACKET = 0x5b;
 
 /** Any other pack of alive tasks begins with a list of strings. */
 export const isUntouchedPack = (value: Uint8Array): boolean =>
-  value[1] === OPEN && value[2] === OPEN;
+  value[1] === OPEN_BRACKET && value[2] === OPEN_BRACKET;
 
 /** Returns null if the tasks need the general form. */
 export function untouchedPackText(tasks: readonly Task[]): string | null {
@@ -38,9 +38,9 @@ export function untouchedPackText(tasks: readonly Task[]): string | null {
     if (task.spec.run.type !== 'handler' || !isUntouched(task) || !isPrintableAscii(task.spec.id))
       return null;
   const runs: Run[] = [];
-  for (let at = 0, count = 0; at < tasks.length; at += count) {
-    count = runLength(tasks, at);
-    const { spec, submittedAt, submittedRevision, queuedSeq } = tasks[at] as Task;
+  for (let offset = 0, count = 0; offset < tasks.length; offset += count) {
+    count = runLength(tasks, offset);
+    const { spec, submittedAt, submittedRevision, queuedSeq } = tasks[offset] as Task;
     runs.push([
       count,
       packRun(spec.run),
@@ -55,26 +55,26 @@ export function untouchedPackText(tasks: readonly Task[]): string | null {
   return jsonWithTexts(runs, texts);
 }
 
-function runLength(tasks: readonly Task[], at: number): number {
-  const first = tasks[at] as Task;
-  let end = at + 1;
+function runLength(tasks: readonly Task[], offset: number): number {
+  const first = tasks[offset] as Task;
+  let end = offset + 1;
   for (; end < tasks.length; end++) {
     const next = tasks[end] as Task;
     if (
-      next.queuedSeq !== first.queuedSeq + end - at ||
+      next.queuedSeq !== first.queuedSeq + end - offset ||
       next.submittedRevision !== first.submittedRevision ||
       !sameHandlerAndOptions(first.spec, next.spec)
     )
       break;
   }
-  return end - at;
+  return end - offset;
 }
 
 /** Throws CodecError, as does idsInUntouchedPack. */
 export function tasksInUntouchedPack(value: Uint8Array, version: number): Task[] {
   const tasks: Task[] = [];
   const texts = new TabbedTexts(value);
-  for (const [count, name, rest, submittedAt, submittedRevision, queuedSeq] of runsOf(
+  for (const [count, name, rest, submittedAt, submittedRevision, queuedSeq] of parseRuns(
     value,
     texts,
     version,
@@ -83,7 +83,7 @@ export function tasksInUntouchedPack(value: Uint8Array, version: number): Task[]
     for (const spec of readSimilarSpecs(name, rest, count, texts))
       tasks.push(untouchedTask(spec, [submittedAt, submittedRevision, seq++]));
   }
-  if (texts.left)
+  if (texts.hasMore)
     throw new CodecError(
       'damaged',
       `A pack of ${value.length} bytes holds more texts than tasks: the data is damaged`,
@@ -94,8 +94,8 @@ export function tasksInUntouchedPack(value: Uint8Array, version: number): Task[]
 export function idsInUntouchedPack(value: Uint8Array, version: number): TaskId[] {
   const ids: TaskId[] = [];
   const texts = new TabbedTexts(value);
-  for (const [count] of runsOf(value, texts, version)) {
-    for (let left = count; left > 0; left--) {
+  for (const [count] of parseRuns(value, texts, version)) {
+    for (let remaining = count; remaining > 0; remaining--) {
       ids.push(texts.nextId());
       texts.skip();
     }
@@ -103,5 +103,5 @@ export function idsInUntouchedPack(value: Uint8Array, version: number): TaskId[]
   return ids;
 }
 
-const runsOf = (value: Uint8Array, texts: TabbedTexts, version: number): readonly Run[] =>
+const parseRuns = (value: Uint8Array, texts: TabbedTexts, version: number): readonly Run[] =>
   parseVersioned(value.subarray(0, texts.from), version, 'pack of tasks') as readonly Run[];

@@ -1,6 +1,6 @@
 import { asBuffer, CodecError } from './bytes.js';
 import type { Epoch, NodeId, Revision } from '../../model/ids.js';
-import { fieldsOf, type PackedFields, packFields, sameFields } from './fields.js';
+import { pickFields, type PackedFields, packFields, sameFields } from './fields.js';
 import {
   type Attempt,
   BLANK_TASK,
@@ -16,9 +16,9 @@ import {
   packOptions,
   packResult,
   packRun,
-  resultOf,
+  unpackResult,
   SPEC_WIDTH,
-  specAt,
+  unpackSpec,
   TAB,
   tabbedInput,
 } from './packing.js';
@@ -33,7 +33,7 @@ const FIRST_TRY = 1;
 const ANY = 2;
 
 /** A task as one line of its pack: JSON, then the input of a handler. */
-export function taskLine(task: Task): string {
+export function encodeTask(task: Task): string {
   const { spec } = task;
   const packed: unknown[] = [spec.id, packRun(spec.run), packOptions(spec)];
   if (isUntouched(task))
@@ -116,17 +116,17 @@ function packAny(task: Task): AnyTask {
     task.submittedRevision,
     task.queuedSeq,
     task.revision,
-    packFields(LIFE, task),
+    packFields(STATUS_FIELDS, task),
     attempts,
     packResult(task.result),
   ];
 }
 
 /** Without attempts and result, which have tables of their own. */
-const { attempts: _12, result: _13, ...LIFE } = NEW_TASK;
+const { attempts: _12, result: _13, ...STATUS_FIELDS } = NEW_TASK;
 
-function taskAt(packed: readonly unknown[], inputOf: () => string): Task {
-  const spec = specAt(packed, 0, inputOf);
+function unpackTask(packed: readonly unknown[], readInput: () => string): Task {
+  const spec = unpackSpec(packed, 0, readInput);
   const rest: unknown = packed.slice(SPEC_WIDTH + 1);
   switch (packed[SPEC_WIDTH]) {
     case UNTOUCHED:
@@ -218,32 +218,32 @@ function firstTryTask(spec: TaskSpec, packed: FirstTryTask): Task {
     revision,
     finishedSeq,
     attempts: [attempt],
-    result: result === null ? null : resultOf(result),
+    result: result === null ? null : unpackResult(result),
   };
 }
 
 function anyTask(
   spec: TaskSpec,
-  [submittedAt, submittedRevision, queuedSeq, revision, life, attempts, result]: AnyTask,
+  [submittedAt, submittedRevision, queuedSeq, revision, status, attempts, result]: AnyTask,
 ): Task {
   return {
     ...untouchedTask(spec, [submittedAt, submittedRevision, queuedSeq]),
-    ...(life === 0 ? null : life),
+    ...(status === 0 ? null : status),
     revision,
     attempts:
       attempts.length === 0
         ? NO_ATTEMPTS
-        : attempts.map((attempt) => fieldsOf(NEW_ATTEMPT, attempt === 0 ? NEW_ATTEMPT : attempt)),
-    result: result === null ? null : resultOf(result),
+        : attempts.map((attempt) => pickFields(NEW_ATTEMPT, attempt === 0 ? NEW_ATTEMPT : attempt)),
+    result: result === null ? null : unpackResult(result),
   };
 }
 
 /** Reads the task on the line at from <= offset < end. Throws CodecError. */
-export function taskFrom(value: Uint8Array, from: number, end: number): Task {
+export function decodeTask(value: Uint8Array, from: number, end: number): Task {
   const line = asBuffer(value).subarray(from, end);
   const tab = line.indexOf(TAB);
   try {
-    return taskAt(
+    return unpackTask(
       JSON.parse(line.toString('utf8', 0, tab < 0 ? line.length : tab)) as readonly unknown[],
       () => {
         const last = line.length - 1;

@@ -2,13 +2,13 @@ import { type CertificateAuthority, type JoinToken, type Token, MAX_TOKENS } fro
 import type { Outcome } from '../../model/command.js';
 import type { WallTime } from '../../model/time.js';
 import { toWallTime } from '../../model/dates.js';
-import type { Turn } from '../state/state.js';
+import type { ApplyContext } from '../state/state.js';
 import { releaseName, revocableTokens } from './node-owners.js';
 
 /** Adds a token, unless it exists already. Deletes expired ones. */
-export function putToken({ state, index }: Turn, token: Token): Outcome {
+export function putToken({ state, index }: ApplyContext, token: Token): Outcome {
   const { tokens } = state.access;
-  const date = toWallTime(state.stretches, state.nowMs);
+  const date = toWallTime(state.clockSegments, state.nowMs);
   for (const { id, expiresAt } of tokens.values())
     if (expiresAt !== null && expiresAt <= date) tokens.delete(id);
   if (!tokens.has(token.id)) {
@@ -16,9 +16,9 @@ export function putToken({ state, index }: Turn, token: Token): Outcome {
       if (name === token.name) return { code: 'tokenNameConflict', name };
     if (tokens.size >= MAX_TOKENS) return { code: 'tooManyTokens' };
     tokens.set(token.id, token);
-    state.history.other('token', token.name, null, token.role);
+    state.recorder.record('token', token.name, null, token.role);
   }
-  state.changes.access = true;
+  state.dirty.access = true;
   return { code: 'ok', revision: index };
 }
 
@@ -29,53 +29,53 @@ export function putToken({ state, index }: Turn, token: Token): Outcome {
 const ADMIN_MARGIN_MS = 86_400_000;
 
 /** Refuses to remove the last admin token, because nobody could create new tokens without it. */
-export function removeToken({ state, index }: Turn, id: string): Outcome {
+export function removeToken({ state, index }: ApplyContext, id: string): Outcome {
   const { tokens, nodeOwners } = state.access;
   const token = revocableTokens(state).get(id);
   if (token === undefined) return { code: 'tokenNotFound', id };
-  if (isLastAdmin(token, tokens.values(), toWallTime(state.stretches, state.nowMs)))
+  if (isLastAdmin(token, tokens.values(), toWallTime(state.clockSegments, state.nowMs)))
     return { code: 'lastAdmin', name: token.name };
   tokens.delete(id);
-  state.history.other('token', token.name, token.role, null);
+  state.recorder.record('token', token.name, token.role, null);
   for (const owner of nodeOwners.values())
     if (owner.token.id === id) releaseName(state, owner.nodeId);
-  state.changes.access = true;
+  state.dirty.access = true;
   return { code: 'ok', revision: index };
 }
 
 function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: WallTime): boolean {
-  const endOf = ({ expiresAt }: JoinToken): number => expiresAt ?? Number.POSITIVE_INFINITY;
-  if (token.role !== 'admin' || endOf(token) <= date) return false;
-  const wanted = Math.min(endOf(token), date + ADMIN_MARGIN_MS);
+  const getExpiry = ({ expiresAt }: JoinToken): number => expiresAt ?? Number.POSITIVE_INFINITY;
+  if (token.role !== 'admin' || getExpiry(token) <= date) return false;
+  const minExpiry = Math.min(getExpiry(token), date + ADMIN_MARGIN_MS);
   for (const other of tokens)
-    if (other.id !== token.id && other.role === 'admin' && endOf(other) >= wanted) return false;
+    if (other.id !== token.id && other.role === 'admin' && getExpiry(other) >= minExpiry) return false;
   return true;
 }
 
 export function addCa(
-  { state, index }: Turn,
-  authority: CertificateAuthority,
+  { state, index }: ApplyContext,
+  ca: CertificateAuthority,
   after: string | null,
 ): Outcome {
   const { cas } = state.access;
   const newest = cas.at(-1)?.certificate ?? null;
-  if (newest === authority.certificate) return { code: 'ok', revision: index };
+  if (newest === ca.certificate) return { code: 'ok', revision: index };
   if (newest !== after) return { code: 'stale', reason: 'another authority signs meanwhile' };
-  cas.push(authority);
-  state.changes.access = true;
+  cas.push(ca);
+  state.dirty.access = true;
   return { code: 'ok', revision: index };
 }
 
-export function pruneCas({ state, index }: Turn): Outcome {
+export function pruneCas({ state, index }: ApplyContext): Outcome {
   const { cas } = state.access;
   const newest = cas.splice(0).at(-1);
   if (newest !== undefined) cas.push({ ...newest, crossSigned: null });
-  state.changes.access = true;
+  state.dirty.access = true;
   return { code: 'ok', revision: index };
 }
 
-export function setRecoveryKey({ state, index }: Turn, publicKey: string): Outcome {
+export function setRecoveryKey({ state, index }: ApplyContext, publicKey: string): Outcome {
   state.access.recoveryKey = publicKey;
-  state.changes.access = true;
+  state.dirty.access = true;
   return { code: 'ok', revision: index };
 }

@@ -1,5 +1,5 @@
 import { pruneCas, addCa, putToken, removeToken, setRecoveryKey } from './access.js';
-import { endOverdue } from './deadlines.js';
+import { failOverdueTasks } from './deadlines.js';
 import type { CommandBatch, Command, Outcome } from '../../model/command.js';
 import { epoch, type Revision, session } from '../../model/ids.js';
 import { invariant, unreachable } from '../../model/invariant.js';
@@ -19,117 +19,117 @@ import { retryTask } from './retry.js';
 import { pause } from './pause.js';
 import { addLogin, removeLogin } from './logins.js';
 import { rejectUnlessHandler } from './permissions.js';
-import type { Applied, ClusterState, FinishedLookup, Turn } from '../state/state.js';
+import type { ApplyResult, ClusterState, RecordLookup, ApplyContext } from '../state/state.js';
 import { submit } from './submit.js';
-import { assign, cancel, forgetTasks, timeoutAttempt } from './tasks.js';
+import { assign, cancel, purgeTasks, timeoutAttempt } from './tasks.js';
 import { planVersion, setVersion } from './versions.js';
 
-export type { Applied, ClusterEvent, FinishedLookup } from '../state/state.js';
+export type { ApplyResult, ClusterEvent, RecordLookup } from '../state/state.js';
 
 /**
  * Applies the commands of one log entry. It is pure and deterministic, and gives every command an
  * outcome. It throws only if the state itself is broken. `index` is the log index of the block and
  * becomes the revision.
  */
-export function applyBlock(
+export function applyBatch(
   state: ClusterState,
-  block: CommandBatch,
+  batch: CommandBatch,
   index: Revision,
-  lookup: FinishedLookup,
-): Applied {
+  lookup: RecordLookup,
+): ApplyResult {
   invariant(index > state.revision, 'a block is applied once, and in order', index, state.revision);
   state.tasks.compact();
   state.revision = index;
-  if (block.at > state.nowMs) state.nowMs = block.at;
-  const turn: Turn = { state, index, lookup, events: [], placeable: false };
-  const { history } = state;
-  history.begin(index, state.nowMs, state.queuedSeq, lookup);
-  endOverdue(turn);
-  state.uniques.forgetOver(state.nowMs, KEYS_PER_BLOCK_MAX);
-  if (releaseDue(state.queues, state.nowMs)) turn.placeable = true;
+  if (batch.at > state.nowMs) state.nowMs = batch.at;
+  const context: ApplyContext = { state, index, lookup, events: [], placeable: false };
+  const { recorder } = state;
+  recorder.begin(index, state.nowMs, state.queuedSeq, lookup);
+  failOverdueTasks(context);
+  state.uniqueKeys.purgeExpired(state.nowMs, MAX_EXPIRED_KEYS_PER_BATCH);
+  if (releaseDue(state.queues, state.nowMs)) context.placeable = true;
   const outcomes: Outcome[] = [];
-  for (const command of block.commands) {
-    history.by(command);
-    const outcome = applyCommand(turn, command);
-    if ('revision' in outcome) history.done(command);
+  for (const command of batch.commands) {
+    recorder.beginCommand(command);
+    const outcome = applyCommand(context, command);
+    if ('revision' in outcome) recorder.endCommand(command);
     outcomes.push(outcome);
   }
-  if (turn.placeable && anyPlaceable(state.queues)) turn.events.push({ type: 'placeable' });
-  return { outcomes, events: turn.events };
+  if (context.placeable && anyPlaceable(state.queues)) context.events.push({ type: 'placeable' });
+  return { outcomes, events: context.events };
 }
 
 /** How many expired unique keys one block deletes, which limits the size of the next write. */
-const KEYS_PER_BLOCK_MAX = 2000;
+const MAX_EXPIRED_KEYS_PER_BATCH = 2000;
 
-function applyCommand(turn: Turn, command: Command): Outcome {
-  const { state, index } = turn;
-  const rejection = command.handlersOnly === true ? rejectUnlessHandler(turn, command) : null;
+function applyCommand(context: ApplyContext, command: Command): Outcome {
+  const { state, index } = context;
+  const rejection = command.handlersOnly === true ? rejectUnlessHandler(context, command) : null;
   if (rejection !== null) return rejection;
   switch (command.type) {
     case 'submit':
-      return submit(turn, command.task);
+      return submit(context, command.task);
     case 'cancel':
-      return cancel(turn, command.taskId, command.reason);
+      return cancel(context, command.taskId, command.reason);
     case 'retry':
-      return retryTask(turn, command.taskId);
+      return retryTask(context, command.taskId);
     case 'pause':
     case 'resume':
-      return pause(turn, command.handler, command.type === 'pause');
+      return pause(context, command.handler, command.type === 'pause');
     case 'registerNode':
-      return registerNode(turn, command);
+      return registerNode(context, command);
     case 'report':
-      return report(turn, command.nodeId, command.session, command.items);
+      return report(context, command.nodeId, command.session, command.items);
     case 'assign':
-      return assign(turn, command.pairs);
+      return assign(context, command.pairs);
     case 'setDraining':
-      return setDraining(turn, command.nodeId, command.draining);
+      return setDraining(context, command.nodeId, command.draining);
     case 'loseNode':
-      return loseNode(turn, command.nodeId, command.session, command.reason);
+      return loseNode(context, command.nodeId, command.session, command.reason);
     case 'removeNode':
-      return removeNode(turn, command.nodeId, command.session ?? null);
+      return removeNode(context, command.nodeId, command.session ?? null);
     case 'timeoutAttempt':
-      return timeoutAttempt(turn, command.taskId, command.epoch);
+      return timeoutAttempt(context, command.taskId, command.epoch);
     case 'purge':
-      return forgetTasks(turn, command.upTo);
+      return purgeTasks(context, command.upTo);
     case 'putSchedule':
-      return putSchedule(turn, command);
+      return putSchedule(context, command);
     case 'removeSchedule':
-      return removeSchedule(turn, command);
+      return removeSchedule(context, command);
     case 'pauseSchedule':
-      return pauseSchedule(turn, command);
+      return pauseSchedule(context, command);
     case 'resumeSchedule':
-      return resumeSchedule(turn, command);
+      return resumeSchedule(context, command);
     case 'runSchedule':
-      return runSchedule(turn, command);
+      return runSchedule(context, command);
     case 'login':
-      return addLogin(turn, command.tokenId, command.login);
+      return addLogin(context, command.tokenId, command.login);
     case 'logout':
-      return removeLogin(turn, command.tokenId, command.hash);
+      return removeLogin(context, command.tokenId, command.hash);
     case 'putToken':
-      return putToken(turn, command.token);
+      return putToken(context, command.token);
     case 'removeToken':
-      return removeToken(turn, command.id);
+      return removeToken(context, command.id);
     case 'issueCertificate':
-      return issueCertificate(turn, command);
+      return issueCertificate(context, command);
     case 'addCa':
-      return addCa(turn, command.ca, command.after);
+      return addCa(context, command.ca, command.after);
     case 'pruneCas':
-      return pruneCas(turn);
+      return pruneCas(context);
     case 'setRecoveryKey':
-      return setRecoveryKey(turn, command.publicKey);
+      return setRecoveryKey(context, command.publicKey);
     case 'beginTimeline':
-      return beginTimeline(turn);
+      return beginTimeline(context);
     case 'setClock':
-      return setClock(turn, command.downtimeMs, command.aheadMs);
+      return setClock(context, command.downtimeMs, command.aheadMs);
     case 'planVersion':
-      return planVersion(turn, command.next);
+      return planVersion(context, command.next);
     case 'setVersion':
-      return setVersion(turn, command.number, command.release);
+      return setVersion(context, command.number, command.release);
     case 'updateSettings':
       state.settings = { ...state.settings, ...command.settings };
       return { code: 'ok', revision: index };
     case 'note':
-      state.history.other(command.kind, command.id, null, null);
+      state.recorder.record(command.kind, command.id, null, null);
       return { code: 'ok', revision: index };
     case 'tick':
       return { code: 'ok', revision: index };
@@ -139,11 +139,11 @@ function applyCommand(turn: Turn, command: Command): Outcome {
 }
 
 /** Skips all epochs and sessions that may have been used after the state was saved. */
-const ERA_STEP = 2 ** 40;
+const TIMELINE_STEP = 2 ** 40;
 
-function beginTimeline({ state, index }: Turn): Outcome {
-  state.epoch = epoch(state.epoch + ERA_STEP);
-  state.session = session(state.session + ERA_STEP);
-  state.history.eraBegan = index;
+function beginTimeline({ state, index }: ApplyContext): Outcome {
+  state.epoch = epoch(state.epoch + TIMELINE_STEP);
+  state.session = session(state.session + TIMELINE_STEP);
+  state.recorder.timelineStart = index;
   return { code: 'ok', revision: index };
 }

@@ -1,4 +1,4 @@
-import type { ClusterState, Turn } from '../state/state.js';
+import type { ClusterState, ApplyContext } from '../state/state.js';
 import {
   type JoinToken,
   MAX_NODE_OWNERS,
@@ -88,7 +88,7 @@ function evictOwner(state: ClusterState, tokenId: string): void {
  * revokes the certificates of other keys.
  */
 export function issueCertificate(
-  { state, index }: Turn,
+  { state, index }: ApplyContext,
   { id, worker }: Extract<Command, { type: 'issueCertificate' }>,
 ): Outcome {
   if (worker !== undefined) {
@@ -100,7 +100,7 @@ export function issueCertificate(
       putOwner(state, { ...(state.access.nodeOwners.get(nodeId) as NodeOwner), key });
     else return { code: 'credentialRevoked', nodeId };
   }
-  state.history.other('certificate', id, null, 'issued');
+  state.recorder.record('certificate', id, null, 'issued');
   return { code: 'ok', revision: index };
 }
 
@@ -121,15 +121,15 @@ export function admitWorker(
   return null;
 }
 
-function putOwner({ access, changes }: ClusterState, owner: NodeOwner): void {
+function putOwner({ access, dirty }: ClusterState, owner: NodeOwner): void {
   access.nodeOwners.set(owner.nodeId, owner);
-  changes.nodeOwners.set(owner.nodeId, owner);
+  dirty.nodeOwners.set(owner.nodeId, owner);
 }
 
 /** Frees the name, and so revokes its certificates. Returns whether it had an owner. */
-export function releaseName({ access, changes }: ClusterState, nodeId: NodeId): boolean {
+export function releaseName({ access, dirty }: ClusterState, nodeId: NodeId): boolean {
   const hadOwner = access.nodeOwners.delete(nodeId);
-  if (hadOwner) changes.nodeOwners.set(nodeId, null);
+  if (hadOwner) dirty.nodeOwners.set(nodeId, null);
   return hadOwner;
 }
 

@@ -1,19 +1,19 @@
 import { markNode, markNodeRemoved } from '../state/dirty-set.js';
 import type { Command, HeldAttempt, Outcome } from '../../model/command.js';
 import { type NodeId, type Session, session, parseWorkerId } from '../../model/ids.js';
-import { fieldsOf } from '../codec/fields.js';
+import { pickFields } from '../codec/fields.js';
 import { sortedKeys, sortedStrings } from '../codec/json.js';
-import { newNode } from '../state/entries.js';
+import { createNodeEntry } from '../state/entries.js';
 import { addLabels, removeLabels } from '../state/labels.js';
 import { NODE_SPEC, type NodeSpec } from '../../model/model.js';
-import type { NodeEntry, Turn } from '../state/state.js';
+import type { NodeEntry, ApplyContext } from '../state/state.js';
 import { admitWorker, releaseName } from './node-owners.js';
 import { loseTasks, type LossCause } from './quarantine.js';
 import { endAttempt } from './tasks.js';
 import { nodeBytes } from '../state/sizes.js';
 import { checkNodeSpace } from '../state/usage.js';
 
-type Register = Extract<Command, { type: 'registerNode' }>;
+type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 
 /**
  * Registers a worker for a node, with the attempts that it holds. Every registration gets a new
@@ -22,25 +22,25 @@ type Register = Extract<Command, { type: 'registerNode' }>;
  * worker that reconnects (`session` is set) does not take it back from a newer one, or two workers
  * with the same node id would take it from each other for ever.
  */
-export function registerNode(turn: Turn, command: Register): Outcome {
-  const { state, index } = turn;
-  const known = state.nodes.get(command.nodeId);
+export function registerNode(context: ApplyContext, command: RegisterCommand): Outcome {
+  const { state, index } = context;
+  const existing = state.nodes.get(command.nodeId);
   if (
     command.session !== undefined &&
-    known !== undefined &&
-    known.incarnation !== command.incarnation
+    existing !== undefined &&
+    existing.incarnation !== command.incarnation
   )
     return { code: 'sessionSuperseded', nodeId: command.nodeId };
   const spec = normalizeSpec(command);
-  const knownBytes = known === undefined ? 0 : nodeBytes(known);
+  const existingBytes = existing === undefined ? 0 : nodeBytes(existing);
   const applyFixedLabels = (): void => {
     spec.labels = sortedStrings(
       state.access.nodeOwners.get(command.nodeId)?.token.labels ?? command.labels,
     );
   };
   applyFixedLabels();
-  const full = checkNodeSpace(state, nodeBytes(spec) - knownBytes);
-  if (full !== null) return full;
+  const spaceError = checkNodeSpace(state, nodeBytes(spec) - existingBytes);
+  if (spaceError !== null) return spaceError;
   const rejection =
     command.credential === undefined
       ? null
@@ -48,23 +48,23 @@ export function registerNode(turn: Turn, command: Register): Outcome {
   if (rejection !== null) return rejection;
   // The owner may have changed.
   applyFixedLabels();
-  state.usage.nodeBytes += nodeBytes(spec) - knownBytes;
+  state.usage.nodeBytes += nodeBytes(spec) - existingBytes;
   state.session = session(state.session + 1);
-  const keep = known === undefined ? [] : endMissingAttempts(turn, known, command);
-  const node = known ?? addNode(turn, command);
+  const keep = existing === undefined ? [] : endMissingAttempts(context, existing, command);
+  const node = existing ?? addNode(context, command);
   removeLabels(state.labels, node);
   Object.assign(node, spec);
   addLabels(state.labels, node);
   node.state = node.draining ? 'draining' : 'ready';
   node.incarnation = command.incarnation;
   node.session = state.session;
-  markChanged(turn, node);
-  turn.placeable = true;
+  markChanged(context, node);
+  context.placeable = true;
   return { code: 'registered', session: node.session, keep, revision: index };
 }
 
-function normalizeSpec(command: Register): NodeSpec {
-  const node = fieldsOf(NODE_SPEC, command);
+function normalizeSpec(command: RegisterCommand): NodeSpec {
+  const node = pickFields(NODE_SPEC, command);
   if (node.capabilities !== null)
     node.capabilities = { ...node.capabilities, handlers: [...new Set(node.capabilities.handlers)].sort() };
   // Duplicates count once.
@@ -77,8 +77,8 @@ function normalizeSpec(command: Register): NodeSpec {
   return node;
 }
 
-function addNode({ state, index }: Turn, { nodeId, incarnation }: Register): NodeEntry {
-  const node = newNode(
+function addNode({ state, index }: ApplyContext, { nodeId, incarnation }: RegisterCommand): NodeEntry {
+  const node = createNodeEntry(
     {
       ...NODE_SPEC,
       id: nodeId,
@@ -101,9 +101,9 @@ function addNode({ state, index }: Turn, { nodeId, incarnation }: Register): Nod
  * not hold any more.
  */
 function endMissingAttempts(
-  turn: Turn,
+  context: ApplyContext,
   node: NodeEntry,
-  { incarnation, held }: Register,
+  { incarnation, held }: RegisterCommand,
 ): HeldAttempt[] {
   const keep: HeldAttempt[] = [];
   const kept = new Set<string>();
@@ -117,70 +117,70 @@ function endMissingAttempts(
   const lost = [...node.assigned.values()].filter(
     (task) => !kept.has(task.spec.id) && !(same && task.state === 'assigned'),
   );
-  const how: LossCause =
+  const cause: LossCause =
     parseWorkerId(incarnation) !== null && parseWorkerId(incarnation) === parseWorkerId(node.incarnation)
       ? 'restarted'
       : 'replaced';
-  if (!same) loseTasks(turn, lost, how, 'the worker was restarted');
+  if (!same) loseTasks(context, lost, cause, 'the worker was restarted');
   else
     for (const task of lost)
-      endAttempt(turn, task, 'lost', 'the worker does not have it any more', null);
+      endAttempt(context, task, 'lost', 'the worker does not have it any more', null);
   return keep;
 }
 
-export function setDraining(turn: Turn, id: NodeId, draining: boolean): Outcome {
-  const node = turn.state.nodes.get(id);
+export function setDraining(context: ApplyContext, id: NodeId, draining: boolean): Outcome {
+  const node = context.state.nodes.get(id);
   if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
   if (node.draining !== draining) {
     node.draining = draining;
     if (node.state !== 'lost') node.state = draining ? 'draining' : 'ready';
-    markChanged(turn, node);
-    if (!draining) turn.placeable = true;
+    markChanged(context, node);
+    if (!draining) context.placeable = true;
   }
-  return { code: 'ok', revision: turn.index };
+  return { code: 'ok', revision: context.index };
 }
 
 /** Marks a node as lost, unless it has registered again since the leader decided it. */
-export function loseNode(turn: Turn, id: NodeId, ofSession: Session, reason: string): Outcome {
-  const node = turn.state.nodes.get(id);
+export function loseNode(context: ApplyContext, id: NodeId, expectedSession: Session, reason: string): Outcome {
+  const node = context.state.nodes.get(id);
   if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
-  if (node.session !== ofSession)
+  if (node.session !== expectedSession)
     return {
       code: 'stale',
-      reason: `node ${id} registered again: session ${node.session}, not ${ofSession}`,
+      reason: `node ${id} registered again: session ${node.session}, not ${expectedSession}`,
     };
   if (node.state === 'lost') return { code: 'stale', reason: `node ${id} is lost already` };
   node.state = 'lost';
-  loseTasks(turn, [...node.assigned.values()], 'silent', `node ${id} was lost: ${reason}`);
-  markChanged(turn, node);
-  return { code: 'ok', revision: turn.index };
+  loseTasks(context, [...node.assigned.values()], 'silent', `node ${id} was lost: ${reason}`);
+  markChanged(context, node);
+  return { code: 'ok', revision: context.index };
 }
 
 /**
- * Removes a node. If `lostUnder` is not null, only if the node is still lost under that session;
+ * Removes a node. If `lostSession` is not null, only if the node is still lost under that session;
  * its name then keeps its owner.
  */
-export function removeNode(turn: Turn, id: NodeId, lostUnder: Session | null): Outcome {
-  const { state } = turn;
+export function removeNode(context: ApplyContext, id: NodeId, lostSession: Session | null): Outcome {
+  const { state } = context;
   const node = state.nodes.get(id);
-  const wasReleased = lostUnder === null && releaseName(state, id);
+  const wasReleased = lostSession === null && releaseName(state, id);
   if (node === undefined)
     return wasReleased
-      ? { code: 'ok', revision: turn.index }
+      ? { code: 'ok', revision: context.index }
       : { code: 'nodeNotFound', nodeId: id };
-  if (lostUnder !== null && (node.session !== lostUnder || node.state !== 'lost'))
-    return { code: 'stale', reason: `node ${id} is not lost under session ${lostUnder} any more` };
+  if (lostSession !== null && (node.session !== lostSession || node.state !== 'lost'))
+    return { code: 'stale', reason: `node ${id} is not lost under session ${lostSession} any more` };
   for (const task of [...node.assigned.values()])
-    endAttempt(turn, task, 'lost', `node ${id} was removed`, null);
+    endAttempt(context, task, 'lost', `node ${id} was removed`, null);
   removeLabels(state.labels, node);
   state.nodes.delete(id);
   state.usage.nodeBytes -= nodeBytes(node);
   markNodeRemoved(state, node);
-  turn.events.push({ type: 'nodeRemoved', nodeId: id });
-  return { code: 'ok', revision: turn.index };
+  context.events.push({ type: 'nodeRemoved', nodeId: id });
+  return { code: 'ok', revision: context.index };
 }
 
-function markChanged({ state, index, events }: Turn, node: NodeEntry): void {
+function markChanged({ state, index, events }: ApplyContext, node: NodeEntry): void {
   node.updatedAt = state.nowMs;
   node.revision = index;
   markNode(state, node);

@@ -1,4 +1,4 @@
-import type { Turn } from '../state/state.js';
+import type { ApplyContext } from '../state/state.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { TaskSpec } from '../../model/model.js';
 import { findTask } from '../queries/views.js';
@@ -8,7 +8,7 @@ import { findTask } from '../queries/views.js';
  * for any other command. The API cannot decide this, because an earlier command in the log may
  * still create or replace the target.
  */
-export function rejectUnlessHandler({ state, lookup }: Turn, command: Command): Outcome | null {
+export function rejectUnlessHandler({ state, lookup }: ApplyContext, command: Command): Outcome | null {
   switch (command.type) {
     case 'cancel':
     case 'retry':

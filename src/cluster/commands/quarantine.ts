@@ -1,15 +1,15 @@
 import { NO_RESULT } from '../../model/model.js';
-import type { TaskEntry, Turn } from '../state/state.js';
+import type { TaskEntry, ApplyContext } from '../state/state.js';
 import { endAttempt, lastAttempt } from './tasks.js';
 
 /**
  * Suspects run alone for this time plus twice the time that they had run, so that each can get as
  * far again.
  */
-const ALONE_MS = 60_000;
-const ALONE_MS_MAX = 600_000;
+const MIN_QUARANTINE_MS = 60_000;
+const MAX_QUARANTINE_MS = 600_000;
 
-const POISONOUS =
+const POISON_TASK_ERROR =
   'poisonous: the worker process ended while this task ran, and again when it ran there alone. It is not tried any more. If something else ended the worker, submit it again';
 
 /**
@@ -28,35 +28,35 @@ export type LossCause = 'restarted' | 'replaced' | 'silent';
  * a row, and fails when it is lost for the third time, alone.
  */
 export function loseTasks(
-  turn: Turn,
+  context: ApplyContext,
   tasks: readonly TaskEntry[],
-  how: LossCause,
+  cause: LossCause,
   reason: string,
 ): void {
-  const { nowMs } = turn.state;
-  const suspects = how === 'silent' ? tasks.filter((task) => lostBefore(task, 1)) : tasks;
+  const { nowMs } = context.state;
+  const toQuarantine = cause === 'silent' ? tasks.filter((task) => wasLostBefore(task, 1)) : tasks;
   let ranMs = 0;
-  for (const task of suspects) ranMs += nowMs - lastAttempt(task).assignedAt;
-  const convicted = new Set(
-    suspects.filter(
-      (task) => task.quarantinedUntil > nowMs && (how === 'restarted' || lostBefore(task, 2)),
+  for (const task of toQuarantine) ranMs += nowMs - lastAttempt(task).assignedAt;
+  const poisonTasks = new Set(
+    toQuarantine.filter(
+      (task) => task.quarantinedUntil > nowMs && (cause === 'restarted' || wasLostBefore(task, 2)),
     ),
   );
-  for (const task of suspects)
-    task.quarantinedUntil = nowMs + Math.min(ALONE_MS + 2 * ranMs, ALONE_MS_MAX);
+  for (const task of toQuarantine)
+    task.quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
   for (const task of tasks) {
-    if (convicted.has(task))
-      endAttempt(turn, task, 'lost', POISONOUS, { ...NO_RESULT, error: POISONOUS }, true);
-    else endAttempt(turn, task, 'lost', reason, null);
+    if (poisonTasks.has(task))
+      endAttempt(context, task, 'lost', POISON_TASK_ERROR, { ...NO_RESULT, error: POISON_TASK_ERROR }, true);
+    else endAttempt(context, task, 'lost', reason, null);
   }
 }
 
 /**
- * Whether the `times` attempts before this one were lost as well. Attempts before a retry on
+ * Whether the `count` attempts before this one were lost as well. Attempts before a retry on
  * request do not count.
  */
-function lostBefore({ attempts, retriedAt }: TaskEntry, times: number): boolean {
-  for (let back = 2; back < 2 + times; back++) {
+function wasLostBefore({ attempts, retriedAt }: TaskEntry, count: number): boolean {
+  for (let back = 2; back < 2 + count; back++) {
     const before = attempts.at(-back);
     if (before?.outcome !== 'lost' || before.assignedAt < retriedAt) return false;
   }

@@ -4,7 +4,7 @@ import { findFinished } from '../state/finished.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import { unreachable } from '../../model/invariant.js';
 import type { AttemptResult, Progress, Task } from '../../model/model.js';
-import { ATTEMPTS_KEPT, type NodeEntry, type TaskEntry, type Turn } from '../state/state.js';
+import { MAX_RETAINED_ATTEMPTS, type NodeEntry, type TaskEntry, type ApplyContext } from '../state/state.js';
 import { endAttempt, lastAttempt } from './tasks.js';
 
 /**
@@ -12,53 +12,53 @@ import { endAttempt, lastAttempt } from './tasks.js';
  * refused: the worker must register again.
  */
 export function report(
-  turn: Turn,
+  context: ApplyContext,
   nodeId: NodeId,
   session: Session,
   items: readonly ReportItem[],
 ): Outcome {
-  const node = turn.state.nodes.get(nodeId);
+  const node = context.state.nodes.get(nodeId);
   if (node === undefined) return { code: 'nodeNotFound', nodeId };
   if (node.session !== session || node.state === 'lost')
     return { code: 'sessionSuperseded', nodeId };
   const verdicts: ReportVerdict[] = [];
-  for (const item of items) verdicts.push(reportItem(turn, node, item));
-  return { code: 'reported', verdicts, revision: turn.index };
+  for (const item of items) verdicts.push(reportItem(context, node, item));
+  return { code: 'reported', verdicts, revision: context.index };
 }
 
-function reportItem(turn: Turn, node: NodeEntry, item: ReportItem): ReportVerdict {
+function reportItem(context: ApplyContext, node: NodeEntry, item: ReportItem): ReportVerdict {
   const task = node.assigned.get(item.taskId);
   if (task !== undefined && task.epoch === item.epoch) {
-    applyToCurrent(turn, task, item);
+    applyToCurrent(context, task, item);
     return 'accepted';
   }
-  const known =
-    turn.state.tasks.get(item.taskId) ??
-    findFinished(turn.state.finished, item.taskId, turn.lookup);
-  return known === null ? 'unknown' : verdictOnEnded(known, node.id, item);
+  const existing =
+    context.state.tasks.get(item.taskId) ??
+    findFinished(context.state.finished, item.taskId, context.lookup);
+  return existing === null ? 'unknown' : checkLateReport(existing, node.id, item);
 }
 
-function applyToCurrent(turn: Turn, task: TaskEntry, item: ReportItem): void {
+function applyToCurrent(context: ApplyContext, task: TaskEntry, item: ReportItem): void {
   switch (item.state) {
     case 'running':
-      markRunning(turn, task, item.progress);
+      markRunning(context, task, item.progress);
       break;
     case 'succeeded':
-      endAttempt(turn, task, 'succeeded', null, item.result);
+      endAttempt(context, task, 'succeeded', null, item.result);
       break;
     case 'failed':
     case 'timedOut':
     case 'cancelled':
     case 'released':
-      endAttempt(turn, task, item.state, reasonOf(item.result), item.result, item.result.nonRetryable);
+      endAttempt(context, task, item.state, formatReason(item.result), item.result, item.result.nonRetryable);
       break;
     default:
       unreachable(item);
   }
 }
 
-function markRunning(turn: Turn, task: TaskEntry, progress: Progress | null): void {
-  const { state, index, events } = turn;
+function markRunning(context: ApplyContext, task: TaskEntry, progress: Progress | null): void {
+  const { state, index, events } = context;
   if (task.state === 'assigned') {
     task.state = 'running';
     state.counts.assigned--;
@@ -84,7 +84,7 @@ function markRunning(turn: Turn, task: TaskEntry, progress: Progress | null): vo
   markTask(state, task);
 }
 
-function reasonOf({ error, exitCode, signal }: AttemptResult): string | null {
+function formatReason({ error, exitCode, signal }: AttemptResult): string | null {
   if (error !== null) return error;
   if (signal !== null) return `signal ${signal}`;
   return exitCode === null ? null : `exit code ${exitCode}`;
@@ -95,14 +95,14 @@ function reasonOf({ error, exitCode, signal }: AttemptResult): string | null {
  * get the answer, so a report that was accepted is accepted again, without effect. A task keeps
  * only its last attempts; older ones have a smaller epoch than those.
  */
-function verdictOnEnded(task: Task, nodeId: NodeId, item: ReportItem): ReportVerdict {
+function checkLateReport(task: Task, nodeId: NodeId, item: ReportItem): ReportVerdict {
   for (const attempt of task.attempts) {
     if (attempt.epoch !== item.epoch) continue;
     if (attempt.nodeId !== nodeId) return 'unknown';
     return attempt.outcome === item.state ? 'accepted' : 'superseded';
   }
   const oldest = task.attempts[0];
-  return oldest !== undefined && task.attempts.length === ATTEMPTS_KEPT && item.epoch < oldest.epoch
+  return oldest !== undefined && task.attempts.length === MAX_RETAINED_ATTEMPTS && item.epoch < oldest.epoch
     ? 'superseded'
     : 'unknown';
 }

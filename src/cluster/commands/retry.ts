@@ -2,7 +2,7 @@ import { markTask } from '../state/dirty-set.js';
 import { isOverdue, nextDeadline } from '../state/deadlines.js';
 import { findFinished } from '../state/finished.js';
 import { dequeue, enqueue } from '../state/queue.js';
-import type { TaskEntry, Turn } from '../state/state.js';
+import type { TaskEntry, ApplyContext } from '../state/state.js';
 import type { Deadline, Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
@@ -16,48 +16,48 @@ import { checkSpace } from '../state/usage.js';
  * its last attempts and the time of its submit. Its finished record stays until it is forgotten;
  * the newer task counts (state/finished.ts).
  */
-export function retryTask(turn: Turn, id: TaskId): Outcome {
-  const { state, index } = turn;
+export function retryTask(context: ApplyContext, id: TaskId): Outcome {
+  const { state, index } = context;
   if (state.tasks.get(id) !== undefined) {
-    endBackoff(turn, state.tasks.getForUpdate(id) as TaskEntry);
+    endBackoff(context, state.tasks.getForUpdate(id) as TaskEntry);
     return { code: 'ok', revision: index };
   }
-  const finished = findFinished(state.finished, id, turn.lookup);
+  const finished = findFinished(state.finished, id, context.lookup);
   if (finished === null) return { code: 'taskNotFound', taskId: id };
   if (finished.state === 'succeeded')
     return { code: 'taskFinished', taskId: id, state: finished.state };
   const { submittedAt, submittedRevision, epoch, attempts } = finished;
-  const again: Task = { ...finished, state: 'pending', finishedAt: null, result: null };
-  if (isOverdue(again, state.nowMs))
+  const retried: Task = { ...finished, state: 'pending', finishedAt: null, result: null };
+  if (isOverdue(retried, state.nowMs))
     return {
       code: 'deadlinePassed',
       taskId: id,
-      deadline: nextDeadline(again)?.deadline as Deadline,
+      deadline: nextDeadline(retried)?.deadline as Deadline,
     };
   const { unique } = finished.spec;
-  const holder = unique === null ? null : state.uniques.holderOf(unique.key, state.nowMs);
+  const holder = unique === null ? null : state.uniqueKeys.getHolder(unique.key, state.nowMs);
   if (unique !== null && holder !== null && holder.taskId !== id)
     return { code: 'uniqueTaken', taskId: id, key: unique.key, holder: holder.taskId };
-  const full = checkSpace(state, taskBytes(finished));
-  if (full !== null) return full;
+  const spaceError = checkSpace(state, taskBytes(finished));
+  if (spaceError !== null) return spaceError;
   state.counts[finished.state]--;
-  addTask(turn, finished.spec, {
+  addTask(context, finished.spec, {
     submittedAt,
     submittedRevision,
     epoch,
     attempts,
     retriedAt: state.nowMs,
-    noted: finished.state,
+    recordedState: finished.state,
   });
   return { code: 'ok', revision: index };
 }
 
-function endBackoff(turn: Turn, task: TaskEntry): void {
-  const { state, index } = turn;
+function endBackoff(context: ApplyContext, task: TaskEntry): void {
+  const { state, index } = context;
   if (task.state !== 'pending' || task.backoffUntil <= state.nowMs) return;
   dequeue(state.queues, task);
   task.backoffUntil = 0;
   task.revision = index;
   markTask(state, task);
-  if (enqueue(state.queues, task, state.nowMs)) turn.placeable = true;
+  if (enqueue(state.queues, task, state.nowMs)) context.placeable = true;
 }

@@ -1,5 +1,5 @@
 import { sameJson } from '../codec/json.js';
-import type { ClusterState, Turn } from '../state/state.js';
+import type { ClusterState, ApplyContext } from '../state/state.js';
 import type { Command, Outcome } from '../../model/command.js';
 import { type ScheduleId, taskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
@@ -17,7 +17,7 @@ import { toWallTime, toClusterTime } from '../../model/dates.js';
 import { scheduleBytes } from '../state/sizes.js';
 import { checkRunSpace, checkSpace } from '../state/usage.js';
 
-type Of<Type extends Command['type']> = Extract<Command, { type: Type }>;
+type CommandOf<Type extends Command['type']> = Extract<Command, { type: Type }>;
 
 /**
  * Creates or changes a schedule. If the trigger is unchanged, so is the next due time; so a
@@ -25,74 +25,74 @@ type Of<Type extends Command['type']> = Extract<Command, { type: Type }>;
  * no longer count.
  */
 export function putSchedule(
-  { state, index }: Turn,
-  { schedule: given, dueAt }: Of<'putSchedule'>,
+  { state, index }: ApplyContext,
+  { schedule: requested, dueAt }: CommandOf<'putSchedule'>,
 ): Outcome {
-  const spec = completeSchedule(given);
-  const known = state.schedules.get(spec.id);
-  if (known !== undefined && sameSchedule(known, spec))
-    return { code: 'ok', revision: known.revision };
-  const full = checkSpace(
+  const spec = completeSchedule(requested);
+  const existing = state.schedules.get(spec.id);
+  if (existing !== undefined && sameSchedule(existing, spec))
+    return { code: 'ok', revision: existing.revision };
+  const spaceError = checkSpace(
     state,
-    scheduleBytes(spec) - (known === undefined ? 0 : scheduleBytes(known)),
+    scheduleBytes(spec) - (existing === undefined ? 0 : scheduleBytes(existing)),
   );
-  if (full !== null) return full;
-  if (known !== undefined && sameJson(known.trigger, spec.trigger)) {
-    state.schedules.put({ ...known, ...spec, revision: index });
-    note(state, spec.id, known, known);
+  if (spaceError !== null) return spaceError;
+  if (existing !== undefined && sameJson(existing.trigger, spec.trigger)) {
+    state.schedules.put({ ...existing, ...spec, revision: index });
+    recordEvent(state, spec.id, existing, existing);
     return { code: 'ok', revision: index };
   }
   if (dueAt === null)
     return { code: 'stale', reason: `schedule ${spec.id} was removed meanwhile` };
-  const before = known ?? { ...NEW_SCHEDULE, createdAt: state.nowMs };
+  const before = existing ?? { ...NEW_SCHEDULE, createdAt: state.nowMs };
   let { lastDueAt } = before;
   // Intervals are due by the cluster time, all other triggers by the date.
   const isInterval = spec.trigger.type === 'every';
-  if (lastDueAt !== null && isInterval !== (known?.trigger.type === 'every'))
-    lastDueAt = (isInterval ? toClusterTime : toWallTime)(state.stretches, lastDueAt);
+  if (lastDueAt !== null && isInterval !== (existing?.trigger.type === 'every'))
+    lastDueAt = (isInterval ? toClusterTime : toWallTime)(state.clockSegments, lastDueAt);
   state.schedules.put({ ...before, ...spec, dueAt, lastDueAt, exhaustedAt: null, revision: index });
-  note(state, spec.id, known, before);
+  recordEvent(state, spec.id, existing, before);
   return { code: 'ok', revision: index };
 }
 
 export function removeSchedule(
-  { state, index }: Turn,
-  { id, revision }: Of<'removeSchedule'>,
+  { state, index }: ApplyContext,
+  { id, revision }: CommandOf<'removeSchedule'>,
 ): Outcome {
-  const known = state.schedules.get(id);
-  if (known === undefined) return notFound(id);
-  if (revision !== undefined && known.revision !== revision) return changed(id);
+  const existing = state.schedules.get(id);
+  if (existing === undefined) return notFound(id);
+  if (revision !== undefined && existing.revision !== revision) return changed(id);
   state.schedules.remove(id);
-  note(state, id, known, undefined);
+  recordEvent(state, id, existing, undefined);
   return { code: 'ok', revision: index };
 }
 
-export function pauseSchedule({ state, index }: Turn, { id }: Of<'pauseSchedule'>): Outcome {
-  const known = state.schedules.get(id);
-  if (known === undefined) return notFound(id);
-  if (known.paused) return { code: 'ok', revision: index };
-  state.schedules.put({ ...known, paused: true, revision: index });
-  note(state, id, known, { paused: true });
+export function pauseSchedule({ state, index }: ApplyContext, { id }: CommandOf<'pauseSchedule'>): Outcome {
+  const existing = state.schedules.get(id);
+  if (existing === undefined) return notFound(id);
+  if (existing.paused) return { code: 'ok', revision: index };
+  state.schedules.put({ ...existing, paused: true, revision: index });
+  recordEvent(state, id, existing, { paused: true });
   return { code: 'ok', revision: index };
 }
 
 /** Due times during the pause do not count as missed. */
 export function resumeSchedule(
-  { state, index }: Turn,
-  { id, revision, dueAt }: Of<'resumeSchedule'>,
+  { state, index }: ApplyContext,
+  { id, revision, dueAt }: CommandOf<'resumeSchedule'>,
 ): Outcome {
-  const known = state.schedules.get(id);
-  if (known === undefined) return notFound(id);
-  if (!known.paused) return { code: 'ok', revision: index };
-  if (known.revision !== revision) return changed(id);
+  const existing = state.schedules.get(id);
+  if (existing === undefined) return notFound(id);
+  if (!existing.paused) return { code: 'ok', revision: index };
+  if (existing.revision !== revision) return changed(id);
   state.schedules.put({
-    ...known,
+    ...existing,
     paused: false,
     dueAt,
     exhaustedAt: dueAt === null ? state.nowMs : null,
     revision: index,
   });
-  note(state, id, known, { paused: false });
+  recordEvent(state, id, existing, { paused: false });
   return { code: 'ok', revision: index };
 }
 
@@ -102,47 +102,47 @@ export function resumeSchedule(
  * current schedule.
  */
 export function runSchedule(
-  turn: Turn,
-  { id, revision, runs, missedRuns, nextDueAt }: Of<'runSchedule'>,
+  context: ApplyContext,
+  { id, revision, runs, missedRuns, nextDueAt }: CommandOf<'runSchedule'>,
 ): Outcome {
-  const { state, index } = turn;
-  const known = state.schedules.get(id);
-  if (known === undefined) return notFound(id);
-  if (known.revision !== revision || known.paused || known.dueAt === null) return changed(id);
-  if (known.dueAt > toTriggerTime(known.trigger, state.stretches, state.nowMs))
+  const { state, index } = context;
+  const existing = state.schedules.get(id);
+  if (existing === undefined) return notFound(id);
+  if (existing.revision !== revision || existing.paused || existing.dueAt === null) return changed(id);
+  if (existing.dueAt > toTriggerTime(existing.trigger, state.clockSegments, state.nowMs))
     return { code: 'stale', reason: `schedule ${id} is not due yet` };
   const submitted: TaskSpec[] = [];
   let done = 0;
   for (const run of runs) {
-    const full = checkRunSpace(state, known);
-    if (full !== null && done === 0) return full;
-    if (full !== null) break;
-    const spec = submitRun(turn, known.task, run);
+    const spaceError = checkRunSpace(state, existing);
+    if (spaceError !== null && done === 0) return spaceError;
+    if (spaceError !== null) break;
+    const spec = submitRun(context, existing.task, run);
     if (spec !== null) submitted.push(spec);
     done++;
   }
   // Runs that did not fit stay due.
   const dueAt = runs[done]?.dueAt ?? nextDueAt;
   state.schedules.put({
-    ...known,
+    ...existing,
     dueAt,
     exhaustedAt: dueAt === null ? state.nowMs : null,
-    lastDueAt: runs[done - 1]?.dueAt ?? known.lastDueAt,
-    lastTaskId: submitted.at(-1)?.id ?? known.lastTaskId,
-    submitted: known.submitted + submitted.length,
-    skipped: known.skipped + done - submitted.length,
-    missedRuns: known.missedRuns + (done === runs.length ? missedRuns : 0),
+    lastDueAt: runs[done - 1]?.dueAt ?? existing.lastDueAt,
+    lastTaskId: submitted.at(-1)?.id ?? existing.lastTaskId,
+    submitted: existing.submitted + submitted.length,
+    skipped: existing.skipped + done - submitted.length,
+    missedRuns: existing.missedRuns + (done === runs.length ? missedRuns : 0),
     revision: index,
   });
   return { code: 'scheduleRun', submitted, revision: index };
 }
 
 /** Returns null if the task is skipped because the one before is still alive. */
-function submitRun(turn: Turn, task: TaskSpec, run: ScheduledRun): TaskSpec | null {
+function submitRun(context: ApplyContext, task: TaskSpec, run: ScheduledRun): TaskSpec | null {
   for (let count = 1; ; count++) {
     // If another task already has this id, the next free one is used.
     const spec = { ...task, id: count === 1 ? run.taskId : taskId(`${run.taskId}.${count}`) };
-    const outcome = submit(turn, spec);
+    const outcome = submit(context, spec);
     if (outcome.code === 'submitted') return spec;
     if (
       outcome.code !== 'taskConflict' &&
@@ -158,9 +158,9 @@ type Pausable = Pick<Schedule, 'paused'> | undefined;
  * Adds a change to the record; undefined means that the schedule does not exist. Runs are not
  * recorded, only their tasks.
  */
-const note = ({ history }: ClusterState, id: ScheduleId, before: Pausable, after: Pausable): void =>
-  history.other('schedule', id, stateOf(before), stateOf(after));
-const stateOf = (schedule: Pausable): string | null =>
+const recordEvent = ({ recorder }: ClusterState, id: ScheduleId, before: Pausable, after: Pausable): void =>
+  recorder.record('schedule', id, getState(before), getState(after));
+const getState = (schedule: Pausable): string | null =>
   schedule === undefined ? null : schedule.paused ? 'paused' : 'active';
 
 const notFound = (id: ScheduleId): Outcome => ({ code: 'scheduleNotFound', id });

@@ -1,8 +1,8 @@
 import type { TaskId } from '../../model/ids.js';
 import { CodecError } from '../codec/bytes.js';
-import { assignFields, fieldsOf, nonDefaultFields, sameFields } from '../codec/fields.js';
+import { assignFields, pickFields, nonDefaultFields, sameFields } from '../codec/fields.js';
 import {
-  jsonProblem,
+  validateJson,
   NO_STRINGS,
   sameJson,
   sameStrings,
@@ -67,7 +67,7 @@ export function specFromRequest(request: SpecRequest, id: TaskId, submittedBy = 
     request as Partial<TaskOptions>,
   );
   if (submittedBy !== '') spec.submittedBy = submittedBy;
-  if (resources !== undefined) spec.resources = fieldsOf(TASK_OPTIONS.resources, resources);
+  if (resources !== undefined) spec.resources = pickFields(TASK_OPTIONS.resources, resources);
   if (constraints !== undefined)
     spec.constraints = constraints.map(({ label, operator, values }) => ({
       label,
@@ -85,10 +85,10 @@ type Mutable<T> = { -readonly [Name in keyof T]: T[Name] };
 
 function runFromRequest(run: SpecRequest['run']): StoredRun {
   if (run.type === 'handler')
-    return { type: 'handler', name: run.name, inputText: inputTextOf(run.input) };
+    return { type: 'handler', name: run.name, inputText: serializeInput(run.input) };
   if (run.type === 'container') {
     const { env = CONTAINER_OPTIONS.env, mounts = CONTAINER_OPTIONS.mounts } = run;
-    const given = {
+    const requested = {
       ...run,
       env: sortedStrings(env),
       mounts: mounts.map(({ source, target, readOnly = false }) => ({ source, target, readOnly })),
@@ -96,7 +96,7 @@ function runFromRequest(run: SpecRequest['run']): StoredRun {
     return {
       type: 'container',
       image: run.image,
-      ...nonDefaultFields<ContainerOptions>(CONTAINER_OPTIONS, given),
+      ...nonDefaultFields<ContainerOptions>(CONTAINER_OPTIONS, requested),
     };
   }
   return {
@@ -108,9 +108,9 @@ function runFromRequest(run: SpecRequest['run']): StoredRun {
   };
 }
 
-function inputTextOf(input: unknown): string {
+function serializeInput(input: unknown): string {
   if (input === undefined) return 'null';
-  const problem = jsonProblem(input);
+  const problem = validateJson(input);
   if (problem !== null)
     throw new CodecError('unwritable', `An input cannot be written to the log: ${problem}`);
   return JSON.stringify(input);
@@ -121,8 +121,8 @@ const sameInput = (a: string, b: string): boolean =>
   a === b || sameJson(JSON.parse(a) as Json, JSON.parse(b) as Json);
 
 /** Whether two submits are the same task. The sender does not matter. */
-export function sameSpec(a: TaskSpec, given: TaskSpec): boolean {
-  const b = given.submittedBy === a.submittedBy ? given : { ...given, submittedBy: a.submittedBy };
+export function sameSpec(a: TaskSpec, requested: TaskSpec): boolean {
+  const b = requested.submittedBy === a.submittedBy ? requested : { ...requested, submittedBy: a.submittedBy };
   return a.id === b.id && sameFields<TaskOptions>(TASK_OPTIONS, a, b) && sameRun(a.run, b.run);
 }
 

@@ -1,9 +1,9 @@
 import { markTask } from '../state/dirty-set.js';
 import type { Outcome } from '../../model/command.js';
 import { isOverdue } from '../state/deadlines.js';
-import { newTask, withShared } from '../state/entries.js';
-import { addFinished, findFinished, forgetFinished } from '../state/finished.js';
-import { mayJoin, mayRun, addUsage } from '../state/fit.js';
+import { createTaskEntry, shareOptions } from '../state/entries.js';
+import { addFinished, findFinished, purgeFinished } from '../state/finished.js';
+import { canColocate, canPlace, addUsage } from '../state/fit.js';
 import { idHash } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';
@@ -19,58 +19,58 @@ import {
 import {
   dequeue,
   dueAt,
-  joinRequirement,
-  leaveRequirement,
+  joinClass,
+  leaveClass,
   waitsSinceMs,
 } from '../state/queue.js';
 import { isPaused } from '../state/paused.js';
 import { enqueueUnlessBlocked } from '../state/unique-keys.js';
-import { ATTEMPTS_KEPT, type NodeEntry, type TaskEntry, type Turn } from '../state/state.js';
+import { MAX_RETAINED_ATTEMPTS, type NodeEntry, type TaskEntry, type ApplyContext } from '../state/state.js';
 import { attemptBytes, taskBytes } from '../state/sizes.js';
 import { checkSpace } from '../state/usage.js';
 
 /**
- * Adds a task at the end of the queue. No alive task may have its id. `past` has the fields that a
+ * Adds a task at the end of the queue. No alive task may have its id. `carriedOver` has the fields that a
  * retried task keeps, or is null.
  */
 export function addTask(
-  turn: Turn,
+  context: ApplyContext,
   spec: TaskSpec,
-  past: Partial<TaskEntry> | null,
+  carriedOver: Partial<TaskEntry> | null,
   hash: number = idHash(spec.id),
 ): void {
-  const { state, index } = turn;
-  const requirement = joinRequirement(state.queues, spec);
-  const task = newTask(
-    withShared(spec, requirement),
+  const { state, index } = context;
+  const schedulingClass = joinClass(state.queues, spec);
+  const task = createTaskEntry(
+    shareOptions(spec, schedulingClass),
     hash,
-    requirement,
+    schedulingClass,
     ++state.queuedSeq,
     state.nowMs,
     index,
   );
-  if (past !== null) Object.assign(task, past);
+  if (carriedOver !== null) Object.assign(task, carriedOver);
   state.counts.pending++;
   state.tasks.add(task);
-  state.history.task(task);
-  state.deadlines.follow(task);
-  state.uniques.take(task);
+  state.recorder.recordTask(task);
+  state.deadlines.update(task);
+  state.uniqueKeys.acquire(task);
   state.usage.taskBytes += taskBytes(task);
-  if (enqueueUnlessBlocked(state, task)) turn.placeable = true;
+  if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }
 
-export function cancel(turn: Turn, id: TaskId, reason: string): Outcome {
-  const { state, index } = turn;
+export function cancel(context: ApplyContext, id: TaskId, reason: string): Outcome {
+  const { state, index } = context;
   const task = state.tasks.getForUpdate(id);
   if (task === undefined) {
-    const finished = findFinished(state.finished, id, turn.lookup);
+    const finished = findFinished(state.finished, id, context.lookup);
     return finished === null
       ? { code: 'taskNotFound', taskId: id }
       : { code: 'taskFinished', taskId: id, state: finished.state };
   }
   if (task.state === 'pending') {
     finishTask(
-      turn,
+      context,
       task,
       'cancelled',
       null,
@@ -81,7 +81,7 @@ export function cancel(turn: Turn, id: TaskId, reason: string): Outcome {
     lastAttempt(task).reason = reason === '' ? 'a cancel was asked for' : reason;
     task.revision = index;
     markTask(state, task);
-    turn.events.push({
+    context.events.push({
       type: 'stop',
       nodeId: task.nodeId as NodeId,
       taskId: id,
@@ -97,10 +97,10 @@ export function cancel(turn: Turn, id: TaskId, reason: string): Outcome {
  * changed since the plan was made.
  */
 export function assign(
-  turn: Turn,
+  context: ApplyContext,
   pairs: readonly { readonly taskId: TaskId; readonly nodeId: NodeId }[],
 ): Outcome {
-  const { state } = turn;
+  const { state } = context;
   const epochs: Epoch[] = [];
   for (const pair of pairs) {
     const task = state.tasks.getForUpdate(pair.taskId);
@@ -110,13 +110,13 @@ export function assign(
       node !== undefined &&
       task.state === 'pending' &&
       isDue(task, state.nowMs) &&
-      mayRun(node, task.requirement);
+      canPlace(node, task.schedulingClass);
     const mayStart =
       fits &&
-      mayJoin(node, task, state.nowMs) &&
+      canColocate(node, task, state.nowMs) &&
       !isOverdue(task, state.nowMs) &&
-      !isPaused(state.paused, task.requirement.run);
-    epochs.push(mayStart ? assignOne(turn, task, node) : epoch(0));
+      !isPaused(state.paused, task.schedulingClass.run);
+    epochs.push(mayStart ? assignOne(context, task, node) : epoch(0));
   }
   return { code: 'assigned', epochs };
 }
@@ -128,8 +128,8 @@ export function assign(
 const isDue = (task: TaskEntry, nowMs: ClusterTime): boolean =>
   task.queued !== 'blocked' && dueAt(task) <= nowMs;
 
-function assignOne(turn: Turn, task: TaskEntry, node: NodeEntry): Epoch {
-  const { state } = turn;
+function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epoch {
+  const { state } = context;
   const waitedMs = state.nowMs - waitsSinceMs(task);
   dequeue(state.queues, task);
   state.epoch = epoch(state.epoch + 1);
@@ -141,7 +141,7 @@ function assignOne(turn: Turn, task: TaskEntry, node: NodeEntry): Epoch {
   task.nodeId = node.id;
   task.backoffUntil = 0;
   task.progress = null;
-  task.revision = turn.index;
+  task.revision = context.index;
   const attempt: Attempt = {
     ...NEW_ATTEMPT,
     attempt: task.attempt,
@@ -150,15 +150,15 @@ function assignOne(turn: Turn, task: TaskEntry, node: NodeEntry): Epoch {
     assignedAt: state.nowMs,
   };
   if (task.attempts.length === 0) task.attempts = [attempt];
-  else if (task.attempts.push(attempt) > ATTEMPTS_KEPT)
+  else if (task.attempts.push(attempt) > MAX_RETAINED_ATTEMPTS)
     state.usage.taskBytes -= attemptBytes(task.attempts.shift() as Attempt);
   // PERF: state/transient-map.ts gives the reason.
   if (node.assigned.size === 0) node.assigned = new Map();
   node.assigned.set(task.spec.id, task);
-  addUsage(node, task.requirement, 1);
-  state.deadlines.follow(task);
+  addUsage(node, task.schedulingClass, 1);
+  state.deadlines.update(task);
   markTask(state, task);
-  turn.events.push({
+  context.events.push({
     type: 'assigned',
     nodeId: node.id,
     taskId: task.spec.id,
@@ -168,20 +168,20 @@ function assignOne(turn: Turn, task: TaskEntry, node: NodeEntry): Epoch {
   return state.epoch;
 }
 
-export function timeoutAttempt(turn: Turn, id: TaskId, ofEpoch: Epoch): Outcome {
-  const { state, index } = turn;
+export function timeoutAttempt(context: ApplyContext, id: TaskId, expectedEpoch: Epoch): Outcome {
+  const { state, index } = context;
   const task = state.tasks.getForUpdate(id);
-  if (task === undefined || task.epoch !== ofEpoch || task.state === 'pending')
-    return { code: 'stale', reason: `task ${id} is not under epoch ${ofEpoch} any more` };
+  if (task === undefined || task.epoch !== expectedEpoch || task.state === 'pending')
+    return { code: 'stale', reason: `task ${id} is not under epoch ${expectedEpoch} any more` };
   if (task.spec.timeout === 0) return { code: 'stale', reason: `task ${id} has no timeout` };
-  turn.events.push({
+  context.events.push({
     type: 'stop',
     nodeId: task.nodeId as NodeId,
     taskId: id,
-    epoch: ofEpoch,
+    epoch: expectedEpoch,
     reason: 'superseded',
   });
-  endAttempt(turn, task, 'timedOut', `ran longer than ${task.spec.timeout} ms`, null);
+  endAttempt(context, task, 'timedOut', `ran longer than ${task.spec.timeout} ms`, null);
   return { code: 'ok', revision: index };
 }
 
@@ -194,59 +194,59 @@ export function timeoutAttempt(turn: Turn, id: TaskId, ofEpoch: Epoch): Outcome 
  * from each other, or the task may kill its workers, and would use up its attempts at once.
  */
 export function endAttempt(
-  turn: Turn,
+  context: ApplyContext,
   task: TaskEntry,
-  end: AttemptOutcome,
+  outcome: AttemptOutcome,
   reason: string | null,
   result: AttemptResult | null,
   last = false,
 ): void {
-  const { state } = turn;
+  const { state } = context;
   const attempt = lastAttempt(task);
   attempt.finishedAt = state.nowMs;
-  attempt.outcome = end;
+  attempt.outcome = outcome;
   attempt.reason ??= reason;
   state.usage.taskBytes += attemptBytes(attempt);
   // The worker has survived the attempt, so the task is no suspect any more.
-  if (end !== 'lost' && end !== 'released') task.quarantinedUntil = 0;
-  const why = attempt.reason ?? end;
-  if (end === 'succeeded') finishTask(turn, task, 'succeeded', result, why);
-  else if (task.cancelRequested) finishTask(turn, task, 'cancelled', result, why);
-  else if (end === 'released') {
+  if (outcome !== 'lost' && outcome !== 'released') task.quarantinedUntil = 0;
+  const why = attempt.reason ?? outcome;
+  if (outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
+  else if (task.cancelRequested) finishTask(context, task, 'cancelled', result, why);
+  else if (outcome === 'released') {
     task.attempt--;
-    retry(turn, task, 0);
-  } else if (last || task.attempt >= task.spec.maxAttempts || isFinal(task.spec, end, result))
-    finishTask(turn, task, 'failed', result, why);
+    retry(context, task, 0);
+  } else if (last || task.attempt >= task.spec.maxAttempts || hasNonRetryableExit(task.spec, outcome, result))
+    finishTask(context, task, 'failed', result, why);
   else
-    retry(turn, task, end === 'lost' && task.attempts.at(-2)?.outcome !== 'lost' ? 0 : backoffOf(task));
+    retry(context, task, outcome === 'lost' && task.attempts.at(-2)?.outcome !== 'lost' ? 0 : computeBackoff(task));
 }
 
-const isFinal = (
+const hasNonRetryableExit = (
   { nonRetryableExitCodes }: TaskSpec,
-  end: AttemptOutcome,
+  outcome: AttemptOutcome,
   result: AttemptResult | null,
 ): boolean =>
   nonRetryableExitCodes.length > 0 &&
-  end === 'failed' &&
+  outcome === 'failed' &&
   result !== null &&
   result.exitCode !== null &&
   nonRetryableExitCodes.includes(result.exitCode);
 
 /** The delay in milliseconds before the next attempt. */
-function backoffOf({ spec, attempt, idHash: hash, epoch: of }: TaskEntry): number {
+function computeBackoff({ spec, attempt, idHash: hash, epoch: seed }: TaskEntry): number {
   const { backoffMs, backoffMaxMs, backoffJitter } = spec;
-  const pauseMs = Math.min(backoffMs * 2 ** (attempt - 1), Math.max(backoffMs, backoffMaxMs));
+  const delayMs = Math.min(backoffMs * 2 ** (attempt - 1), Math.max(backoffMs, backoffMaxMs));
   return backoffJitter === 0
-    ? pauseMs
-    : Math.round(pauseMs * (1 - backoffJitter * fractionFrom(hash, of)));
+    ? delayMs
+    : Math.round(delayMs * (1 - backoffJitter * seededRandom(hash, seed)));
 }
 
 /**
  * A pseudo-random number 0 <= n < 1 that is the same on every replica, so that tasks that failed
  * together are not retried together.
  */
-function fractionFrom(hash: number, of: Epoch): number {
-  let mixed = Math.imul(hash ^ of, 0x9e3779b1);
+function seededRandom(hash: number, seed: Epoch): number {
+  let mixed = Math.imul(hash ^ seed, 0x9e3779b1);
   mixed = Math.imul(mixed ^ (mixed >>> 15), 0x85ebca6b);
   return ((mixed ^ (mixed >>> 13)) >>> 0) / 2 ** 32;
 }
@@ -257,7 +257,7 @@ const SHORT_REASON_BYTES = 100;
  * Reports are never rejected. So in a full state, a task that returns to the queue keeps only its
  * last attempt, with the start of its reason.
  */
-function shortenAttempts({ state }: Turn, task: TaskEntry): void {
+function shortenAttempts({ state }: ApplyContext, task: TaskEntry): void {
   const last = task.attempts.at(-1) as Attempt;
   state.usage.taskBytes -= taskBytes(task);
   // Copied, because a slice would keep the whole text in memory.
@@ -270,98 +270,98 @@ function shortenAttempts({ state }: Turn, task: TaskEntry): void {
   state.usage.taskBytes += taskBytes(task);
 }
 
-function retry(turn: Turn, task: TaskEntry, waitMs: number): void {
-  const { state } = turn;
-  if (checkSpace(state, 1) !== null) shortenAttempts(turn, task);
-  leaveNode(turn, task);
+function retry(context: ApplyContext, task: TaskEntry, waitMs: number): void {
+  const { state } = context;
+  if (checkSpace(state, 1) !== null) shortenAttempts(context, task);
+  leaveNode(context, task);
   state.counts[task.state]--;
   state.counts.pending++;
   task.state = 'pending';
   task.nodeId = null;
   task.backoffUntil = waitMs === 0 ? 0 : state.nowMs + waitMs;
   task.progress = null;
-  task.revision = turn.index;
+  task.revision = context.index;
   markTask(state, task);
-  state.deadlines.follow(task);
-  if (enqueueUnlessBlocked(state, task)) turn.placeable = true;
+  state.deadlines.update(task);
+  if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }
 
-/** Finishes a task. `why` becomes its error if it did not succeed and the result has none. */
+/** Finishes a task. `reason` becomes its error if it did not succeed and the result has none. */
 export function finishTask(
-  turn: Turn,
+  context: ApplyContext,
   task: TaskEntry,
-  as: 'succeeded' | 'failed' | 'cancelled',
+  finalState: 'succeeded' | 'failed' | 'cancelled',
   result: AttemptResult | null,
-  why: string,
+  reason: string,
 ): void {
-  const { state } = turn;
-  const { run } = task.requirement;
+  const { state } = context;
+  const { run } = task.schedulingClass;
   const ranMs =
     task.state === 'pending'
       ? null
-      : ranFor(task.attempts[task.attempts.length - 1] as Attempt, state.nowMs);
-  invariant(task.finishedSeq === 0, 'a task finishes once', task.spec.id, task.state, as);
+      : runDuration(task.attempts[task.attempts.length - 1] as Attempt, state.nowMs);
+  invariant(task.finishedSeq === 0, 'a task finishes once', task.spec.id, task.state, finalState);
   if (task.state === 'pending') dequeue(state.queues, task);
-  else leaveNode(turn, task);
-  leaveRequirement(state.queues, task.requirement);
+  else leaveNode(context, task);
+  leaveClass(state.queues, task.schedulingClass);
   state.usage.taskBytes -= taskBytes(task);
   state.counts[task.state]--;
-  state.counts[as]++;
-  task.state = as;
+  state.counts[finalState]++;
+  task.state = finalState;
   task.backoffUntil = 0;
   task.quarantinedUntil = 0;
   task.finishedAt = state.nowMs;
   task.finishedSeq = ++state.finishedSeq;
   task.result =
-    as === 'succeeded' || (result !== null && result.error !== null)
+    finalState === 'succeeded' || (result !== null && result.error !== null)
       ? result
-      : { ...(result ?? NO_RESULT), error: why };
-  task.revision = turn.index;
+      : { ...(result ?? NO_RESULT), error: reason };
+  task.revision = context.index;
   state.tasks.delete(task);
-  state.deadlines.leave(task);
-  state.history.task(task);
+  state.deadlines.remove(task);
+  state.recorder.recordTask(task);
   addFinished(state.finished, task);
-  const next = state.uniques.leave(task, state.nowMs);
+  const next = state.uniqueKeys.release(task, state.nowMs);
   if (next !== null && enqueueUnlessBlocked(state, state.tasks.getForUpdate(next) as TaskEntry))
-    turn.placeable = true;
-  turn.events.push({
+    context.placeable = true;
+  context.events.push({
     type: 'finished',
     taskId: task.spec.id,
-    outcome: as,
+    outcome: finalState,
     handler: run.type === 'handler' ? run.name : null,
     ranMs,
   });
 }
 
-const ranFor = ({ startedAt, assignedAt }: Attempt, untilMs: ClusterTime): number =>
+const runDuration = ({ startedAt, assignedAt }: Attempt, untilMs: ClusterTime): number =>
   untilMs - (startedAt ?? assignedAt);
 
-function leaveNode(turn: Turn, task: TaskEntry): void {
-  const node = turn.state.nodes.get(task.nodeId as NodeId);
+function leaveNode(context: ApplyContext, task: TaskEntry): void {
+  const node = context.state.nodes.get(task.nodeId as NodeId);
   invariant(
     node?.assigned.delete(task.spec.id) === true,
     'an assigned task is on its node',
     task.spec.id,
     task.nodeId,
   );
-  addUsage(node, task.requirement, -1);
-  turn.placeable = true;
+  addUsage(node, task.schedulingClass, -1);
+  context.placeable = true;
 }
 
 /** Forgets tasks that finished up to finishedSeq `upTo`. */
-export function forgetTasks(turn: Turn, upTo: number): Outcome {
-  const { state, index } = turn;
+export function purgeTasks(context: ApplyContext, upTo: number): Outcome {
+  const { state, index } = context;
   const last = Math.min(upTo, state.finishedSeq);
-  if (last > state.finished.forgottenSeq) {
-    const dropped = forgetFinished(state.finished, last, turn.lookup, (id, as) => {
+  if (last > state.finished.purgedSeq) {
+    const dropped = purgeFinished(state.finished, last, context.lookup, (id, finalState) => {
       // A task that was retried is counted in its newer state.
       if (
         state.tasks.get(id) === undefined &&
-        findFinished(state.finished, id, turn.lookup) === null
+        findFinished(state.finished, id, context.lookup) === null
       )
-        state.counts[as]--;
+        state.counts[finalState]--;
     });
-    state.changes.dropped.push(...dropped);
+    state.dirty.dropped.push(...dropped);
   }
   return { code: 'ok', revision: index };
 }

@@ -1,31 +1,31 @@
 import { sameJson } from '../codec/json.js';
-import type { Turn } from '../state/state.js';
+import type { ApplyContext } from '../state/state.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Command, Outcome } from '../../model/command.js';
 import { type Json, TASK_OPTIONS, type TaskOptions } from '../../model/model.js';
 import type { ClusterVersion, Versions } from '../../model/versions.js';
 
 /** Sets or cancels the next version. */
-export function planVersion({ state, index }: Turn, next: ClusterVersion['next']): Outcome {
+export function planVersion({ state, index }: ApplyContext, next: ClusterVersion['next']): Outcome {
   if (next === null || next.number > state.version.number)
     state.version = { ...state.version, next };
   return { code: 'ok', revision: index };
 }
 
 /** Raises the version, starting with the next command. */
-export function setVersion({ state, index }: Turn, number: number, release: string): Outcome {
+export function setVersion({ state, index }: ApplyContext, number: number, release: string): Outcome {
   if (number > state.version.number) {
-    state.history.other('version', String(number), null, null);
+    state.recorder.record('version', String(number), null, null);
     state.version = { number, release, next: null };
   }
   return { code: 'ok', revision: index };
 }
 
 /** What the leader knows about one manager. */
-export interface Known {
+export interface VersionReport {
   /** The newest version that its build knows, or null before the first handshake. */
   readonly version: number | null;
-  readonly isHere: boolean;
+  readonly isConnected: boolean;
 }
 
 /**
@@ -33,9 +33,9 @@ export interface Known {
  * `afterMs` after all managers know it, if all are connected: a disconnected one could return with
  * the previous release. `nowMs` is the cluster time.
  */
-export function versionDue(
+export function nextVersionCommand(
   version: ClusterVersion,
-  managers: readonly Known[],
+  managers: readonly VersionReport[],
   versions: Versions,
   nowMs: ClusterTime,
   afterMs: number,
@@ -48,29 +48,29 @@ export function versionDue(
       ? { type: 'planVersion', next: { number: common, at: nowMs + afterMs } }
       : null;
   if (common < next.number) return { type: 'planVersion', next: null };
-  return nowMs >= next.at && managers.every(({ isHere }) => isHere)
-    ? raise(next.number, versions)
+  return nowMs >= next.at && managers.every(({ isConnected }) => isConnected)
+    ? raiseVersion(next.number, versions)
     : null;
 }
 
-export const raise = (number: number, { releases }: Versions): Command => ({
+export const raiseVersion = (number: number, { releases }: Versions): Command => ({
   type: 'setVersion',
   number,
   release: releases[number - 1] as string,
 });
 
 /** An option that the current cluster version does not allow yet, and the version that it needs. */
-export interface TooEarly {
+export interface GatedOption {
   readonly option: string;
   readonly version: number;
 }
 
 /** Returns null if the task may be written. */
-export function tooEarly(
+export function findGatedOption(
   task: { readonly [Name in keyof TaskOptions]?: unknown },
   number: number,
   { options }: Versions,
-): TooEarly | null {
+): GatedOption | null {
   for (const option in options) {
     const name = option as keyof TaskOptions;
     const version = options[name] as number;
@@ -88,7 +88,7 @@ export function tooEarly(
  * Resets the fields of a newer worker's message that the cluster version does not allow yet.
  * `since` has the version of each newer field.
  */
-export function allowed<Table extends object>(
+export function resetGatedFields<Table extends object>(
   table: Table,
   value: Table,
   since: { readonly [Name in keyof Table]?: number },

@@ -1,12 +1,12 @@
 import { asBuffer } from '../codec/bytes.js';
-import { ChangeReader, type ChangesHead, headOfChanges } from '../codec/event-reader.js';
+import { EventReader, type EventPackHeader, readEventPackHeader } from '../codec/event-reader.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { ChangeLog } from '../state/event-log.js';
-import type { FinishedLookup } from '../state/finished.js';
+import type { EventLog } from '../state/event-log.js';
+import type { RecordLookup } from '../state/finished.js';
 import { type Event, type EventPosition, isBefore, getEventType } from '../../model/event.js';
 
 /** Selects changes of the record. Undefined fields match everything. */
-export interface ChangeFilter {
+export interface EventLogFilter {
   /** `-` selects changes by the managers themselves. */
   readonly actor?: string | undefined;
   readonly action?: string | undefined;
@@ -20,17 +20,17 @@ export interface ChangeFilter {
 
 export const BY_MANAGERS = '-';
 
-export function fits(
-  change: Event,
-  { actor, action, task, node, handler, types }: ChangeFilter,
+export function matchesEvent(
+  event: Event,
+  { actor: actor, action: action, task, node, handler, types }: EventLogFilter,
 ): boolean {
-  const { kind, id } = change;
-  if (actor !== undefined && (change.actor ?? BY_MANAGERS) !== actor) return false;
-  if (action !== undefined && change.action !== action) return false;
+  const { kind, id } = event;
+  if (actor !== undefined && (event.actor ?? BY_MANAGERS) !== actor) return false;
+  if (action !== undefined && event.action !== action) return false;
   if (task !== undefined && (kind !== 'task' || id !== task)) return false;
-  if (node !== undefined && change.node !== node && (kind !== 'node' || id !== node)) return false;
-  if (handler !== undefined && change.handler !== handler) return false;
-  return types === undefined || types.includes(kind) || types.includes(getEventType(change));
+  if (node !== undefined && event.node !== node && (kind !== 'node' || id !== node)) return false;
+  if (handler !== undefined && event.handler !== handler) return false;
+  return types === undefined || types.includes(kind) || types.includes(getEventType(event));
 }
 
 /**
@@ -39,70 +39,70 @@ export function fits(
  */
 export function packMayMatch(
   pack: Uint8Array,
-  { actor, action, task, node, handler }: ChangeFilter,
+  { actor: actor, action: action, task, node, handler }: EventLogFilter,
 ): boolean {
   const bytes = asBuffer(pack);
-  const person = actor === undefined || actor === BY_MANAGERS || actor.includes(' ') ? undefined : actor;
-  for (const text of [person, action, task, node, handler])
+  const user = actor === undefined || actor === BY_MANAGERS || actor.includes(' ') ? undefined : actor;
+  for (const text of [user, action, task, node, handler])
     if (text !== undefined && !bytes.includes(text)) return false;
   return true;
 }
 
 /** The number of the pack that has the changes of a revision, if there are any. */
-export const changePackAt = (log: ChangeLog, revision: number, lookup: FinishedLookup): number =>
+export const findEventPack = (log: EventLog, revision: number, lookup: RecordLookup): number =>
   lastPackWhere(log, lookup, (head) => head.revision <= revision);
 
 /** A position before all changes since `at`, and after most older ones. */
 export function positionSince(
-  log: ChangeLog,
+  log: EventLog,
   atMs: ClusterTime,
-  lookup: FinishedLookup,
+  lookup: RecordLookup,
 ): EventPosition {
   const pack = log.pack(
     lastPackWhere(log, lookup, (head) => head.at < atMs),
     lookup,
   );
-  return pack === null ? log.begin : headOfChanges(pack).end;
+  return pack === null ? log.begin : readEventPackHeader(pack).end;
 }
 
 /**
- * Binary search for the last pack whose head satisfies `isSo`, or else the first pack. `isSo` must
+ * Binary search for the last pack whose head satisfies `predicate`, or else the first pack. `predicate` must
  * hold for a prefix of the packs.
  */
 function lastPackWhere(
-  log: ChangeLog,
-  lookup: FinishedLookup,
-  isSo: (head: ChangesHead) => boolean,
+  log: EventLog,
+  lookup: RecordLookup,
+  predicate: (head: EventPackHeader) => boolean,
 ): number {
   let low = log.first;
   let high = log.last;
   while (low < high) {
     const middle = (low + high + 1) >> 1;
     const pack = log.pack(middle, lookup);
-    if (pack !== null && isSo(headOfChanges(pack))) low = middle;
+    if (pack !== null && predicate(readEventPackHeader(pack))) low = middle;
     else high = middle - 1;
   }
   return low;
 }
 
 /** Reads a log of changes from a position on, and continues with changes that are added later. */
-export class ChangeTail {
-  readonly log: ChangeLog;
-  readonly #lookup: FinishedLookup;
-  readonly #filter: ChangeFilter;
+export class EventTail {
+  readonly log: EventLog;
+  readonly #lookup: RecordLookup;
+  readonly #filter: EventLogFilter;
   #position: EventPosition;
   #pack: number;
   /** Decodes packs that the log does not share. */
-  #reader = new ChangeReader();
+  #reader = new EventReader();
   /** How many changes of a shared pack were read. */
   #read = 0;
 
-  constructor(log: ChangeLog, from: EventPosition, filter: ChangeFilter, lookup: FinishedLookup) {
+  constructor(log: EventLog, from: EventPosition, filter: EventLogFilter, lookup: RecordLookup) {
     this.log = log;
     this.#lookup = lookup;
     this.#filter = filter;
     this.#position = from;
-    this.#pack = changePackAt(log, from.revision, lookup);
+    this.#pack = findEventPack(log, from.revision, lookup);
   }
 
   /** The position of the next change to read. */
@@ -111,7 +111,7 @@ export class ChangeTail {
   }
 
   /** Whether the next changes were deleted. The remaining ones begin at `log.begin`. */
-  get isLost(): boolean {
+  get isTruncated(): boolean {
     return isBefore(this.#position, this.log.begin);
   }
 
@@ -125,7 +125,7 @@ export class ChangeTail {
     const { log } = this;
     // The current pack was read and has been deleted since.
     if (this.#pack < log.first)
-      this.#enter(changePackAt(log, this.#position.revision, this.#lookup));
+      this.#enter(findEventPack(log, this.#position.revision, this.#lookup));
     const isComplete = this.#pack < log.last;
     const pack = log.pack(this.#pack, this.#lookup);
     if (pack === null) return [];
@@ -135,7 +135,7 @@ export class ChangeTail {
       (isComplete && !packMayMatch(pack, this.#filter) ? [] : this.#reader.read(pack, max));
     this.#read += read.length;
     const found = read.filter(
-      (change) => !isBefore(change, this.#position) && fits(change, this.#filter),
+      (event) => !isBefore(event, this.#position) && matchesEvent(event, this.#filter),
     );
     const last = read.at(-1);
     if (last !== undefined && !isBefore(last, this.#position))
@@ -144,7 +144,7 @@ export class ChangeTail {
       this.#enter(this.#pack + 1);
       // Needed if the pack was skipped.
       const next = log.pack(this.#pack, this.#lookup);
-      const { end } = next === null ? log : headOfChanges(next);
+      const { end } = next === null ? log : readEventPackHeader(next);
       if (isBefore(this.#position, end)) this.#position = end;
     }
     return found;
@@ -152,7 +152,7 @@ export class ChangeTail {
 
   #enter(pack: number): void {
     this.#pack = pack;
-    this.#reader = new ChangeReader();
+    this.#reader = new EventReader();
     this.#read = 0;
   }
 }

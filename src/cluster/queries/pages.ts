@@ -1,10 +1,10 @@
 import {
-  handlerMark,
-  holdsMark,
-  holdsState,
-  keyMark,
-  labelMark,
-  type PackHead,
+  handlerHash,
+  hasHash,
+  hasState,
+  uniqueKeyHash,
+  labelHash,
+  type PackSummary,
 } from '../state/pack-header.js';
 import type { TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -36,7 +36,7 @@ export const ANY_TASK: TaskFilter = {
   text: null,
 };
 
-export const timeOfTask = ({ finishedAt, submittedAt }: Task): ClusterTime =>
+export const getTaskTime = ({ finishedAt, submittedAt }: Task): ClusterTime =>
   finishedAt ?? submittedAt;
 
 export function matches(filter: TaskFilter, task: Task): boolean {
@@ -48,13 +48,13 @@ export function matches(filter: TaskFilter, task: Task): boolean {
   if (key !== null && unique?.key !== key) return false;
   if (label !== null && !(Object.hasOwn(labels, label.name) && labels[label.name] === label.value))
     return false;
-  const timeMs = timeOfTask(task);
+  const timeMs = getTaskTime(task);
   if (timeMs < filter.sinceMs || timeMs > filter.untilMs) return false;
-  return text === null || mentions(task, text);
+  return text === null || containsText(task, text);
 }
 
 /** Does not search the environment, which may hold secrets that the caller may not read. */
-function mentions({ spec, attempts, result }: Task, text: string): boolean {
+function containsText({ spec, attempts, result }: Task, text: string): boolean {
   const { id, run, unique, labels } = spec;
   const has = (part: string | null | undefined): boolean => part?.includes(text) === true;
   if (has(id) || has(unique?.key) || Object.values(labels).some(has)) return true;
@@ -74,27 +74,27 @@ function mentions({ spec, attempts, result }: Task, text: string): boolean {
   );
 }
 
-/** Whether a pack of finished tasks may have one that matches. `marks` is marksOf(filter). */
+/** Whether a pack of finished tasks may have one that matches. `hashes` is filterHashes(filter). */
 export function packMayMatch(
-  head: PackHead,
+  head: PackSummary,
   { state, sinceMs, untilMs }: TaskFilter,
-  marks: readonly number[],
+  hashes: readonly number[],
 ): boolean {
   if (
     head.untilMs < sinceMs ||
     head.fromMs > untilMs ||
-    (state !== null && !holdsState(head, state))
+    (state !== null && !hasState(head, state))
   )
     return false;
-  return marks.every((mark) => holdsMark(head, mark));
+  return hashes.every((hash) => hasHash(head, hash));
 }
 
-export function marksOf({ handler, key, label }: TaskFilter): number[] {
-  const marks: number[] = [];
-  if (handler !== null) marks.push(handlerMark(handler));
-  if (key !== null) marks.push(keyMark(key));
-  if (label !== null) marks.push(labelMark(label.name, label.value));
-  return marks;
+export function filterHashes({ handler, key, label }: TaskFilter): number[] {
+  const hashes: number[] = [];
+  if (handler !== null) hashes.push(handlerHash(handler));
+  if (key !== null) hashes.push(uniqueKeyHash(key));
+  if (label !== null) hashes.push(labelHash(label.name, label.value));
+  return hashes;
 }
 
 /**
@@ -103,7 +103,7 @@ export function marksOf({ handler, key, label }: TaskFilter): number[] {
  * or, with `newestFirst`, in reverse. Returns null if the filter matches other tasks, too. Those
  * are listed from the records (src/manager/api/handlers/list-tasks.ts).
  */
-export function pageOfKnown(
+export function listFromIndex(
   state: ClusterState,
   filter: TaskFilter,
   from: number,
@@ -125,7 +125,7 @@ export function pageOfKnown(
     if (page.length > limit) page.pop();
   };
   if (filter.key !== null) {
-    for (const id of state.uniques.aliveOf(filter.key)) add(state.tasks.get(id as TaskId) as Task);
+    for (const id of state.uniqueKeys.getUnfinished(filter.key)) add(state.tasks.get(id as TaskId) as Task);
     return page;
   }
   if (filter.handler !== null && !hasHandler(state, filter.handler)) return page;
@@ -138,7 +138,7 @@ export function pageOfKnown(
 }
 
 function hasHandler({ queues }: ClusterState, name: string): boolean {
-  for (const { run } of queues.requirements.values())
+  for (const { run } of queues.classes.values())
     if (run.type === 'handler' && run.name === name) return true;
   return false;
 }

@@ -1,5 +1,5 @@
 import { findFinished } from '../state/finished.js';
-import { fieldsOf } from '../codec/fields.js';
+import { pickFields } from '../codec/fields.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
 import {
@@ -23,19 +23,19 @@ import {
   type TaskSpec,
   type TimeOption,
 } from '../../model/model.js';
-import type { ClusterState, FinishedLookup, NodeEntry } from '../state/state.js';
+import type { ClusterState, RecordLookup, NodeEntry } from '../state/state.js';
 import { isLargeRun } from '../codec/json.js';
 
 export { specFromRequest } from '../commands/spec.js';
 
 /**
  * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes
- * of TaskView, NodeView and Assignment in src/protocol, which this folder may not import; a test
+ * of TaskSnapshot, NodeSnapshot and Assignment in src/protocol, which this folder may not import; a test
  * compares them.
  */
 
 /** The alive or finished task with this id, or null. Possibly a copy. */
-export function findTask(state: ClusterState, id: TaskId, lookup: FinishedLookup): Task | null {
+export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup): Task | null {
   return state.tasks.get(id) ?? findFinished(state.finished, id, lookup);
 }
 
@@ -79,8 +79,8 @@ export class LazyHandlerRun {
   }
 }
 
-type LifeView = Omit<TaskStatus, 'finishedSeq'>;
-export interface TaskView extends TaskOptions, LifeView {
+type StatusView = Omit<TaskStatus, 'finishedSeq'>;
+export interface TaskSnapshot extends TaskOptions, StatusView {
   id: string;
   run: Run;
   submittedAt: ClusterTime;
@@ -88,15 +88,15 @@ export interface TaskView extends TaskOptions, LifeView {
   submittedRevision: number;
 }
 
-const { finishedSeq: _, ...SHOWN } = NEW_TASK;
+const { finishedSeq: _, ...VIEW_FIELDS } = NEW_TASK;
 
-export function taskView(task: Task): TaskView {
+export function taskView(task: Task): TaskSnapshot {
   const { spec, submittedAt, revision, submittedRevision } = task;
   return {
     id: spec.id,
     run: runView(spec.run),
-    ...fieldsOf<TaskOptions>(TASK_OPTIONS, spec),
-    ...fieldsOf<LifeView>(SHOWN, task),
+    ...pickFields<TaskOptions>(TASK_OPTIONS, spec),
+    ...pickFields<StatusView>(VIEW_FIELDS, task),
     attempts: task.attempts.map((attempt) => ({ ...attempt })),
     submittedAt,
     revision,
@@ -106,16 +106,16 @@ export function taskView(task: Task): TaskView {
 
 /** The task of a schedule, without id and dates. */
 export function scheduledTaskView(spec: TaskSpec): { run: Run } & Omit<TaskOptions, TimeOption> {
-  return { run: runView(spec.run), ...omitTimeOptions(fieldsOf<TaskOptions>(TASK_OPTIONS, spec)) };
+  return { run: runView(spec.run), ...omitTimeOptions(pickFields<TaskOptions>(TASK_OPTIONS, spec)) };
 }
 
-export interface NodeView extends Omit<Node, 'draining'> {
+export interface NodeSnapshot extends Omit<Node, 'draining'> {
   used: Resources;
   usedDevices: DeviceCounts;
   tasks: number;
 }
 
-export function nodeView(node: NodeEntry): NodeView {
+export function nodeView(node: NodeEntry): NodeSnapshot {
   const {
     id,
     state,
@@ -128,11 +128,11 @@ export function nodeView(node: NodeEntry): NodeView {
     updatedAt,
     revision,
   } = node;
-  const offer = fieldsOf(NODE_SPEC, node);
+  const spec = pickFields(NODE_SPEC, node);
   return {
     id,
     state,
-    ...offer,
+    ...spec,
     used: { ...used },
     usedDevices: Object.fromEntries(usedDevices),
     tasks: assigned.size,
@@ -155,7 +155,7 @@ export interface AssignmentView extends RunOptions {
 }
 
 /** What a worker needs to run the current attempt. The task must be assigned or running. */
-export function assignmentOf(task: Task): AssignmentView {
+export function toAssignment(task: Task): AssignmentView {
   const { spec } = task;
   const run =
     spec.run.type === 'handler' ? new LazyHandlerRun(spec.run.name, spec.run.inputText) : spec.run;
@@ -164,7 +164,7 @@ export function assignmentOf(task: Task): AssignmentView {
     epoch: task.epoch,
     attempt: task.attempt,
     run,
-    ...fieldsOf<RunOptions>(RUN_OPTIONS, spec),
+    ...pickFields<RunOptions>(RUN_OPTIONS, spec),
   };
   const { resources, devices, secrets } = spec;
   // Handlers share one process, so they cannot be limited separately.

@@ -4,14 +4,14 @@ import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Attempt, Task } from '../../model/model.js';
 
-interface Due {
+interface DeadlineEntry {
   readonly at: ClusterTime;
   readonly queuedSeq: number;
   readonly id: TaskId;
   index: number;
 }
 
-const soonerFirst = (a: Due, b: Due): boolean =>
+const soonerFirst = (a: DeadlineEntry, b: DeadlineEntry): boolean =>
   a.at < b.at || (a.at === b.at && a.queuedSeq < b.queuedSeq);
 
 /**
@@ -19,10 +19,10 @@ const soonerFirst = (a: Due, b: Due): boolean =>
  * because TaskStore may replace the objects.
  */
 export class Deadlines {
-  readonly #heap = new Heap<Due>(soonerFirst, (due, index) => {
+  readonly #heap = new Heap<DeadlineEntry>(soonerFirst, (due, index) => {
     due.index = index;
   });
-  readonly #byId = new Map<TaskId, Due>();
+  readonly #byId = new Map<TaskId, DeadlineEntry>();
 
   get size(): number {
     return this.#byId.size;
@@ -32,7 +32,7 @@ export class Deadlines {
     return this.#heap.first;
   }
 
-  atMsOf(id: TaskId): ClusterTime | null {
+  get(id: TaskId): ClusterTime | null {
     return this.#byId.get(id)?.at ?? null;
   }
 
@@ -40,28 +40,28 @@ export class Deadlines {
    * Updates the deadline after each change of an alive task's state. PERF: most tasks have none and
    * take two comparisons.
    */
-  follow(task: Task): void {
+  update(task: Task): void {
     if (task.spec.startDeadline === 0 && task.spec.deadline === 0) return;
     const { spec, queuedSeq } = task;
     const next = nextDeadline(task);
-    const known = this.#byId.get(spec.id);
-    if (known?.at === next?.at) return;
-    if (known !== undefined) this.#heap.remove(known.index);
+    const existing = this.#byId.get(spec.id);
+    if (existing?.at === next?.at) return;
+    if (existing !== undefined) this.#heap.remove(existing.index);
     if (next === null) {
       this.#byId.delete(spec.id);
       return;
     }
-    const due: Due = { at: next.at, queuedSeq, id: spec.id, index: -1 };
+    const due: DeadlineEntry = { at: next.at, queuedSeq, id: spec.id, index: -1 };
     this.#byId.set(spec.id, due);
     this.#heap.push(due);
   }
 
   /** Removes a task that has finished. */
-  leave({ spec }: Task): void {
+  remove({ spec }: Task): void {
     if (spec.startDeadline === 0 && spec.deadline === 0) return;
-    const known = this.#byId.get(spec.id);
-    if (known === undefined) return;
-    this.#heap.remove(known.index);
+    const existing = this.#byId.get(spec.id);
+    if (existing === undefined) return;
+    this.#heap.remove(existing.index);
     this.#byId.delete(spec.id);
   }
 }

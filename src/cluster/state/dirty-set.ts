@@ -11,59 +11,59 @@ import { ENTITY_KINDS } from './entities.js';
 
 // Called by apply.
 
-export function markTask({ tasks, history }: ClusterState, task: TaskEntry): void {
-  history.task(task);
+export function markTask({ tasks, recorder }: ClusterState, task: TaskEntry): void {
+  recorder.recordTask(task);
   tasks.markDirty(task);
 }
 
-export function markNode({ changes, history }: ClusterState, node: NodeEntry): void {
-  history.node(node);
-  changes.nodes.set(node.id, node);
+export function markNode({ dirty, recorder }: ClusterState, node: NodeEntry): void {
+  recorder.recordNode(node);
+  dirty.nodes.set(node.id, node);
 }
 
 export function markNodeRemoved(
-  { changes, history }: ClusterState,
+  { dirty, recorder }: ClusterState,
   { id, state }: NodeEntry,
 ): void {
-  history.other('node', id, state, null);
-  changes.nodes.set(id, null);
+  recorder.record('node', id, state, null);
+  dirty.nodes.set(id, null);
 }
 
 /** The number of finished tasks that are not forgotten. */
 export const finishedCount = ({ finishedSeq, finished }: ClusterState): number =>
-  finishedSeq - finished.forgottenSeq;
+  finishedSeq - finished.purgedSeq;
 
 // Called by the state writer.
 
 /**
  * How many things the next take writes. Alive tasks are encoded then; finished ones already are.
  */
-export function dirtyCount({ tasks, changes, finishedSeq, finished }: ClusterState): {
-  readonly alive: number;
+export function dirtyCount({ tasks, dirty, finishedSeq, finished }: ClusterState): {
+  readonly unfinished: number;
   readonly finished: number;
   readonly nodes: number;
 } {
   const first = finished.unwritten[0]?.first;
   return {
-    alive: tasks.dirtyCount,
+    unfinished: tasks.dirtyCount,
     finished: first === undefined ? 0 : finishedSeq - first + 1,
-    nodes: changes.nodes.size,
+    nodes: dirty.nodes.size,
   };
 }
 
 /**
  * Returns the records that changed since the last take, with the meta record; none if no block was
- * applied. `mark` identifies the take for changesDurable.
+ * applied. `writeSeq` identifies the take for markDurable.
  */
-export function takeChanges(state: ClusterState): { changes: StateChange[]; mark: number } {
-  const mark = ++state.changes.mark;
-  return { changes: ENTITY_KINDS.flatMap((kind) => kind.takeDirty(state)), mark };
+export function takeChanges(state: ClusterState): { changes: StateChange[]; writeSeq: number } {
+  const writeSeq = ++state.dirty.writeSeq;
+  return { changes: ENTITY_KINDS.flatMap((kind) => kind.takeDirty(state)), writeSeq };
 }
 
-/** Called when the take with this mark and all before it can be read through FinishedLookup. */
-export function changesDurable(state: ClusterState, mark: number): void {
-  finishedDurable(state.finished, mark);
-  state.history.durable(mark);
+/** Called when the take with this mark and all before it can be read through RecordLookup. */
+export function markDurable(state: ClusterState, writeSeq: number): void {
+  finishedDurable(state.finished, writeSeq);
+  state.recorder.markDurable(writeSeq);
 }
 
 /**

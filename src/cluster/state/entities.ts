@@ -1,14 +1,14 @@
-import { fieldsOf } from '../codec/fields.js';
+import { pickFields } from '../codec/fields.js';
 import * as codec from '../codec/records.js';
 import type { KeyRange, StateChange } from '../codec/records.js';
 import { invariant } from '../../model/invariant.js';
 import { NEW_TASK, type Task, type TaskStatus } from '../../model/model.js';
 import { completeSchedule } from '../../model/schedule.js';
-import { entryOf, newNode } from './entries.js';
+import { toTaskEntry, createNodeEntry } from './entries.js';
 import { restoreFinished, takeFinished } from './finished.js';
 import { addUsage } from './fit.js';
 import { addLabels } from './labels.js';
-import { joinRequirement } from './queue.js';
+import { joinClass } from './queue.js';
 import type { ClusterState, TaskEntry } from './state.js';
 import { enqueueUnlessBlocked } from './unique-keys.js';
 import { nodeBytes, taskBytes } from './sizes.js';
@@ -50,49 +50,49 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     },
   }),
   {
-    range: onlyKey(codec.HISTORY_KEY),
-    takeDirty: ({ history, changes }) => history.take(changes.mark),
+    range: onlyKey(codec.EVENT_LOG_KEY),
+    takeDirty: ({ recorder, dirty }) => recorder.take(dirty.writeSeq),
     records: () => [],
-    loader: ({ history }) => ({ add: (value) => history.restore(codec.decodeHistory(value)) }),
+    loader: ({ recorder }) => ({ add: (value) => recorder.restore(codec.decodeEventLog(value)) }),
   },
   {
     range: onlyKey(codec.META_KEY),
     takeDirty(state) {
-      if (state.changes.takenRevision === state.revision) return [];
-      state.changes.takenRevision = state.revision;
+      if (state.dirty.takenRevision === state.revision) return [];
+      state.dirty.takenRevision = state.revision;
       return this.records(state);
     },
     records: (state) => [
       {
         key: codec.META_KEY,
-        value: codec.encodeMeta({ ...state, forgottenSeq: state.finished.forgottenSeq }),
+        value: codec.encodeMeta({ ...state, purgedSeq: state.finished.purgedSeq }),
       },
     ],
     loader: (state) => ({
       add(value) {
-        const { forgottenSeq, ...fields } = codec.decodeMeta(value);
+        const { purgedSeq, ...fields } = codec.decodeMeta(value);
         Object.assign(state, fields);
-        state.finished.forgottenSeq = forgottenSeq;
-        state.changes.takenRevision = state.revision;
+        state.finished.purgedSeq = purgedSeq;
+        state.dirty.takenRevision = state.revision;
         // No event was recorded yet.
-        if (state.history.all.last === 1)
-          state.history.all.beginAt({ revision: state.revision + 1, index: 0 });
+        if (state.recorder.all.last === 1)
+          state.recorder.all.beginAt({ revision: state.revision + 1, index: 0 });
       },
     }),
   },
   collection(codec.NODE_RANGE, codec.nodeKey, codec.encodeNode, {
-    dirty: ({ changes }) => changes.nodes,
+    dirty: ({ dirty }) => dirty.nodes,
     entries: ({ nodes }) => nodes,
     load({ nodes, labels, usage }, value) {
       const stored = codec.decodeNode(value);
-      const node = newNode(stored, stored.state);
+      const node = createNodeEntry(stored, stored.state);
       nodes.set(node.id, node);
       addLabels(labels, node);
       usage.nodeBytes += nodeBytes(node);
     },
   }),
   collection(codec.NODE_OWNER_RANGE, codec.nodeOwnerKey, codec.encodeNodeOwner, {
-    dirty: ({ changes }) => changes.nodeOwners,
+    dirty: ({ dirty }) => dirty.nodeOwners,
     entries: ({ access }) => access.nodeOwners,
     load({ access }, value) {
       const owner = codec.decodeNodeOwner(value);
@@ -106,35 +106,35 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     },
   }),
   collection({ gte: 's/', lt: 's0' }, codec.scheduleKey, codec.encodeSchedule, {
-    dirty: ({ schedules }) => schedules.changes,
+    dirty: ({ schedules }) => schedules.dirty,
     entries: ({ schedules }) =>
       Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
     load: ({ schedules }, value) => schedules.put(completeSchedule(codec.decodeSchedule(value))),
   }),
   {
-    range: codec.ALIVE_RANGE,
+    range: codec.UNFINISHED_RANGE,
     takeDirty: ({ tasks }) => tasks.takeDirty(),
     records: ({ tasks }) => tasks.records(),
     loader: taskLoader,
   },
   {
     range: codec.FINISHED_RANGE,
-    takeDirty: ({ changes, finished }) => [
-      ...changes.dropped.splice(0).map((first) => ({ key: codec.finishedKey(first), value: null })),
-      ...takeFinished(finished, changes.mark).map((pack) => ({
+    takeDirty: ({ dirty, finished }) => [
+      ...dirty.dropped.splice(0).map((first) => ({ key: codec.finishedKey(first), value: null })),
+      ...takeFinished(finished, dirty.writeSeq).map((pack) => ({
         key: codec.finishedKey(pack.first),
         value: pack.encode(),
       })),
     ],
     records: () => [],
     loader: ({ finished }) => ({
-      add: (value) => restoreFinished(finished, codec.finishedHeader(value)),
+      add: (value) => restoreFinished(finished, codec.decodeFinishedHeader(value)),
     }),
   },
-  collection({ gte: 'u/', lt: 'u0' }, codec.keptKey, codec.encodeKept, {
-    dirty: ({ uniques }) => uniques.changes,
-    entries: ({ uniques }) => uniques.kept.map((kept) => [kept.queuedSeq, kept]),
-    load: ({ uniques }, value) => uniques.keep(codec.decodeKept(value)),
+  collection({ gte: 'u/', lt: 'u0' }, codec.retainedKeyKey, codec.encodeRetainedKey, {
+    dirty: ({ uniqueKeys }) => uniqueKeys.dirty,
+    entries: ({ uniqueKeys }) => uniqueKeys.retained.map((retained) => [retained.queuedSeq, retained]),
+    load: ({ uniqueKeys }, value) => uniqueKeys.retain(codec.decodeRetainedKey(value)),
   }),
 ];
 
@@ -152,8 +152,8 @@ function singleton(
   return {
     range: onlyKey(key),
     takeDirty(state) {
-      if (!state.changes[flag]) return [];
-      state.changes[flag] = false;
+      if (!state.dirty[flag]) return [];
+      state.dirty[flag] = false;
       return [{ key, value: encode(state) }];
     },
     records: (state) => [{ key, value: encode(state) }].filter(({ value }) => value !== null),
@@ -171,12 +171,12 @@ interface Collection<Id, Entity> {
 /** A kind with one record for each entity. */
 function collection<Id, Entity>(
   range: KeyRange,
-  keyOf: (id: Id) => string,
+  toKey: (id: Id) => string,
   encode: (entity: Entity) => Uint8Array,
   kind: Collection<Id, Entity>,
 ): EntityKind {
   const toRecord = ([id, entity]: [Id, Entity | null]): StateChange => ({
-    key: keyOf(id),
+    key: toKey(id),
     value: entity === null ? null : encode(entity),
   });
   return {
@@ -210,33 +210,33 @@ function taskLoader(state: ClusterState): Loader {
   };
   return {
     add(record, key) {
-      const next = codec.groupOf(codec.packFirst(key));
+      const next = codec.groupStart(codec.parsePackKey(key));
       if (next !== group) finishGroup();
       group = next;
-      const tasks = codec.tasksInPack(record).map((stored) => loadTask(state, stored));
+      const tasks = codec.decodePack(record).map((stored) => loadTask(state, stored));
       for (const task of tasks) (task.state === 'pending' ? pending : placed).push(task);
       packs.push({ tasks, record });
     },
     finish() {
       finishGroup();
       // `assigned` of a node is in order of epoch.
-      for (const task of placed.splice(0).sort((a, b) => a.epoch - b.epoch)) place(state, task);
+      for (const task of placed.splice(0).sort((a, b) => a.epoch - b.epoch)) attachToNode(state, task);
     },
   };
 }
 
 function loadTask(state: ClusterState, stored: Task): TaskEntry {
-  const task = entryOf(stored, joinRequirement(state.queues, stored.spec));
-  Object.assign(task, fieldsOf<TaskStatus>(NEW_TASK, stored));
+  const task = toTaskEntry(stored, joinClass(state.queues, stored.spec));
+  Object.assign(task, pickFields<TaskStatus>(NEW_TASK, stored));
   task.revision = stored.revision;
   state.tasks.restore(task);
-  state.deadlines.follow(task);
-  state.uniques.take(task);
+  state.deadlines.update(task);
+  state.uniqueKeys.acquire(task);
   state.usage.taskBytes += taskBytes(task);
   return task;
 }
 
-function place(state: ClusterState, task: TaskEntry): void {
+function attachToNode(state: ClusterState, task: TaskEntry): void {
   const node = task.nodeId === null ? undefined : state.nodes.get(task.nodeId);
   invariant(
     node !== undefined,
@@ -246,5 +246,5 @@ function place(state: ClusterState, task: TaskEntry): void {
   );
   task.nodeId = node.id;
   node.assigned.set(task.spec.id, task);
-  addUsage(node, task.requirement, 1);
+  addUsage(node, task.schedulingClass, 1);
 }

@@ -23,19 +23,19 @@ import { assignFields, compileComparison } from '../codec/fields.js';
 export interface TaskEntry extends Task {
   /** The hash of its id (id-hash.ts). */
   readonly idHash: number;
-  readonly requirement: Requirement;
+  readonly schedulingClass: SchedulingClass;
   /**
    * The structure that holds it while it is pending: the list or the heap of its level, or a heap
    * of Queues. blocked: none, see unique-keys.ts.
    */
-  queued: 'no' | 'listed' | 'returned' | 'delayed' | 'alone' | 'blocked';
-  previous: Queued | null;
-  next: Queued | null;
+  queued: 'no' | 'listed' | 'requeued' | 'delayed' | 'quarantined' | 'blocked';
+  previous: QueueItem | null;
+  next: QueueItem | null;
   heapIndex: number;
   /** Private to TaskStore. */
   pack: unknown;
   /** Its state in its last entry of the record of changes (event-recorder.ts); null if it has none. */
-  noted: TaskState | null;
+  recordedState: TaskState | null;
 }
 
 export interface NodeEntry extends Node {
@@ -49,7 +49,7 @@ export interface NodeEntry extends Node {
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
   /** Its state in its last entry of the record of changes (event-recorder.ts); null if it has none. */
-  noted: NodeState | null;
+  recordedState: NodeState | null;
 }
 
 /** label -> value -> nodes. */
@@ -63,20 +63,20 @@ export type LabelIndex = Map<string, Map<string, Set<NodeEntry>>>;
  * whole cluster, and so are tasks that must run alone.
  */
 export interface Queues {
-  readonly requirements: Map<string, Requirement>;
+  readonly classes: Map<string, SchedulingClass>;
   /** The requirement of the last submitted task. PERF: the next one usually has the same. */
-  latest: Requirement | null;
+  latest: SchedulingClass | null;
   /** Requirements with a task that may be placed now. */
-  readonly active: Set<Requirement>;
+  readonly active: Set<SchedulingClass>;
   /** Tasks with a delay or in backoff, the earliest end first. */
   readonly delayed: TaskHeap;
   /** Whether some delayed tasks are already due, because one block moves only a limited number. */
-  behind: boolean;
+  hasDueBacklog: boolean;
   /**
    * Tasks that may be placed now, but only on a node without other tasks, because their worker died
    * (commands/quarantine.ts).
    */
-  readonly alone: TaskHeap;
+  readonly quarantined: TaskHeap;
 }
 
 /** The part of a task's `run` that matters for placement. */
@@ -86,41 +86,41 @@ export type RunKind =
   | { readonly type: 'handler'; readonly name: string };
 
 /** What a task needs of its node. */
-export interface Needs extends PlacementOptions {
+export interface Requirements extends PlacementOptions {
   readonly run: RunKind;
 }
 
-export interface Requirement extends Needs {
+export interface SchedulingClass extends Requirements {
   readonly key: string;
   /** The number of alive tasks with this requirement. It is deleted with the last one. */
   tasks: number;
-  /** The number of tasks in `levels`. */
+  /** The number of tasks in `priorityQueues`. */
   placeable: number;
   /** The highest priority first. A level is empty only if it is the only one. */
-  readonly levels: Level[];
+  readonly priorityQueues: PriorityQueue[];
 }
 
-export interface Level {
+export interface PriorityQueue {
   priority: number;
-  first: Queued | null;
-  last: Queued | null;
-  readonly returned: TaskHeap;
+  first: QueueItem | null;
+  last: QueueItem | null;
+  readonly requeued: TaskHeap;
 }
 
 /** An element in the list of a level. */
-export type Queued = TaskEntry | TaskRange;
+export type QueueItem = TaskEntry | TaskRange;
 
 /** Consecutive tasks of a level, as one element. Only TaskStore links and unlinks these. */
 export interface TaskRange {
   readonly queued: 'range';
-  readonly requirement: Requirement;
+  readonly schedulingClass: SchedulingClass;
   /** Returns copies. */
   tasks(): Task[];
   count: number;
   /** The queuedSeq of the last of them. */
   queuedSeq: number;
-  previous: Queued | null;
-  next: Queued | null;
+  previous: QueueItem | null;
+  next: QueueItem | null;
 }
 
 /** Keeps `heapIndex` of its tasks up to date. */
@@ -129,15 +129,15 @@ export type TaskHeap = Heap<TaskEntry>;
 const sharePlacementOptions = compileComparison(PLACEMENT_OPTIONS);
 
 /** The spec with the requirement's own objects as its placement options, to save memory. */
-export const withShared = (spec: TaskSpec, requirement: Requirement): TaskSpec =>
-  sharePlacementOptions(spec, requirement)
+export const shareOptions = (spec: TaskSpec, schedulingClass: SchedulingClass): TaskSpec =>
+  sharePlacementOptions(spec, schedulingClass)
     ? spec
-    : assignFields<PlacementOptions, TaskSpec>({ ...spec }, PLACEMENT_OPTIONS, requirement);
+    : assignFields<PlacementOptions, TaskSpec>({ ...spec }, PLACEMENT_OPTIONS, schedulingClass);
 
-export function newTask(
+export function createTaskEntry(
   spec: TaskSpec,
   idHash: number,
-  requirement: Requirement,
+  schedulingClass: SchedulingClass,
   queuedSeq: number,
   atMs: ClusterTime,
   index: Revision,
@@ -150,52 +150,52 @@ export function newTask(
     revision: index,
     queuedSeq,
     idHash,
-    requirement,
+    schedulingClass,
   };
 }
 
 /** Makes an entry from a stored task, as it was submitted. It is in no queue or store yet. */
-export function entryOf(stored: Task, requirement: Requirement): TaskEntry {
-  const spec = withShared(stored.spec, requirement);
-  const task = newTask(
+export function toTaskEntry(stored: Task, schedulingClass: SchedulingClass): TaskEntry {
+  const spec = shareOptions(stored.spec, schedulingClass);
+  const task = createTaskEntry(
     spec,
     idHash(spec.id),
-    requirement,
+    schedulingClass,
     stored.queuedSeq,
     stored.submittedAt,
     stored.submittedRevision,
   );
-  task.noted = stored.state;
+  task.recordedState = stored.state;
   return task;
 }
 
-const NO_REQUIREMENT: Requirement = {
+const NO_CLASS: SchedulingClass = {
   key: '',
   ...PLACEMENT_OPTIONS,
   run: { type: 'exec' },
   tasks: 0,
   placeable: 0,
-  levels: [],
+  priorityQueues: [],
 };
 const BLANK_ENTRY: TaskEntry = {
   ...BLANK_TASK,
   idHash: 0,
-  requirement: NO_REQUIREMENT,
+  schedulingClass: NO_CLASS,
   queued: 'no',
   previous: null,
   next: null,
   heapIndex: -1,
   pack: null,
-  noted: null,
+  recordedState: null,
 };
 
-export const newNode = (node: Node, noted: NodeState | null): NodeEntry => ({
+export const createNodeEntry = (node: Node, recordedState: NodeState | null): NodeEntry => ({
   ...BLANK_NODE,
   ...node,
   used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
   usedDevices: new Map(),
   assigned: new Map(),
-  noted,
+  recordedState,
 });
 const BLANK_NODE: NodeEntry = {
   ...NODE_SPEC,
@@ -210,5 +210,5 @@ const BLANK_NODE: NodeEntry = {
   used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
   usedDevices: new Map(),
   assigned: new Map(),
-  noted: null,
+  recordedState: null,
 };

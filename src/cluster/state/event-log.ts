@@ -1,15 +1,15 @@
-import { ChangeReader, headOfChanges } from '../codec/event-reader.js';
-import { ChangeWriter } from '../codec/event-writer.js';
-import { type ChangeLogNumbers, changesKey } from '../codec/records.js';
+import { EventReader, readEventPackHeader } from '../codec/event-reader.js';
+import { EventWriter } from '../codec/event-writer.js';
+import { type EventLogBounds, eventPackKey } from '../codec/records.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Event, EventPosition } from '../../model/event.js';
 import { invariant } from '../../model/invariant.js';
-import type { FinishedLookup } from './finished.js';
+import type { RecordLookup } from './finished.js';
 
 /** Limits of a log. The oldest packs are deleted when one is exceeded. */
 export interface Retention {
   readonly ageMs: number;
-  readonly bytesMax: number;
+  readonly maxBytes: number;
 }
 
 /**
@@ -26,22 +26,22 @@ const SMALL_BYTES = 4 << 10;
 /** The changes of a pack, decoded once for all readers. */
 interface SharedPack {
   readonly pack: number;
-  readonly reader: ChangeReader;
-  readonly changes: Event[];
+  readonly reader: EventReader;
+  readonly events: Event[];
 }
 
-interface Unread {
+interface UnflushedPack {
   readonly bytes: Uint8Array;
   /** The take that wrote it; 0 if none has. */
-  mark: number;
+  writeSeq: number;
 }
 
 /**
  * A log of changes, stored in numbered packs. Managers may differ in where a pack ends
  * and in how much they keep, because no outcome of a command depends on the log.
  */
-export class ChangeLog {
-  readonly writer = new ChangeWriter();
+export class EventLog {
+  readonly writer = new EventWriter();
   readonly #prefix: string;
   readonly #retention: Retention;
   #first = 1;
@@ -55,7 +55,7 @@ export class ChangeLog {
   /** How much of the open pack the last take wrote. */
   #takenBytes = 0;
   /** Closed packs that may not be readable on disk yet. */
-  readonly #unread = new Map<number, Unread>();
+  readonly #unflushed = new Map<number, UnflushedPack>();
   #dropped: number[] = [];
   /** The open pack and the one before it; null if nobody has read them while they were open. */
   #openShared: SharedPack | null = null;
@@ -63,13 +63,13 @@ export class ChangeLog {
   /** A pack was closed since the last call of forget(). */
   #checkRetention = true;
 
-  constructor(prefix: string, kept: Retention) {
+  constructor(prefix: string, retention: Retention) {
     this.#prefix = prefix;
-    this.#retention = kept;
+    this.#retention = retention;
   }
 
   /** Continues the stored log. */
-  restore({ first, next, bytes, begin, end }: ChangeLogNumbers): void {
+  restore({ first, next, bytes, begin, end }: EventLogBounds): void {
     this.#first = first;
     this.#open = next;
     this.#bytes = bytes;
@@ -112,24 +112,24 @@ export class ChangeLog {
    * Sets the position of the next change. `nextSeq` is the queuedSeq that the next submitted task
    * gets.
    */
-  position(revision: number, atMs: ClusterTime, place: number, nextSeq: number): void {
+  position(revision: number, atMs: ClusterTime, index: number, nextSeq: number): void {
     const { writer } = this;
     if (writer.length === 0) writer.begin(this.#end, nextSeq);
     else if (writer.length >= PACK_BYTES && revision !== writer.revision) {
       this.#close();
       writer.begin(this.#end, nextSeq);
     }
-    writer.position(revision, atMs, place);
+    writer.position(revision, atMs, index);
   }
 
   /**
    * The bytes of a pack, or null if it was deleted or is empty. For the open pack it is a view,
    * valid until the next change.
    */
-  pack(number: number, lookup: FinishedLookup): Uint8Array | null {
+  pack(number: number, lookup: RecordLookup): Uint8Array | null {
     if (number === this.#open) return this.writer.length === 0 ? null : this.writer.written;
     if (number < this.#first || number > this.#open) return null;
-    const record = this.#unread.get(number)?.bytes ?? lookup(changesKey(this.#prefix, number));
+    const record = this.#unflushed.get(number)?.bytes ?? lookup(eventPackKey(this.#prefix, number));
     invariant(
       record !== undefined,
       'a pack of changes that is not forgotten has a record',
@@ -146,55 +146,55 @@ export class ChangeLog {
    */
   shared(number: number): readonly Event[] | null {
     if (number !== this.#open)
-      return this.#previousShared?.pack === number ? this.#previousShared.changes : null;
-    this.#openShared ??= { pack: number, reader: new ChangeReader(), changes: [] };
+      return this.#previousShared?.pack === number ? this.#previousShared.events : null;
+    this.#openShared ??= { pack: number, reader: new EventReader(), events: [] };
     this.#readNew(this.#openShared);
-    return this.#openShared.changes;
+    return this.#openShared.events;
   }
 
-  #readNew({ reader, changes }: SharedPack): void {
+  #readNew({ reader, events }: SharedPack): void {
     if (this.writer.length > 0)
-      for (const change of reader.read(this.writer.written)) changes.push(change);
+      for (const event of reader.read(this.writer.written)) events.push(event);
   }
 
   /**
    * Deletes the oldest packs beyond the limits. PERF: reads records only if a pack was closed since
    * the last call.
    */
-  forget(nowMs: ClusterTime, lookup: FinishedLookup): void {
+  purge(nowMs: ClusterTime, lookup: RecordLookup): void {
     if (!this.#checkRetention) return;
     this.#checkRetention = false;
     // The oldest pack ends where the next one begins.
     while (this.#first + 1 < this.#open) {
-      const next = headOfChanges(this.pack(this.#first + 1, lookup) as Uint8Array);
-      if (this.#bytes <= this.#retention.bytesMax && next.at + this.#retention.ageMs > nowMs)
+      const next = readEventPackHeader(this.pack(this.#first + 1, lookup) as Uint8Array);
+      if (this.#bytes <= this.#retention.maxBytes && next.at + this.#retention.ageMs > nowMs)
         return;
       this.#bytes -= (this.pack(this.#first, lookup) as Uint8Array).length;
       this.#begin = next.end;
-      this.#unread.delete(this.#first);
+      this.#unflushed.delete(this.#first);
       this.#dropped.push(this.#first++);
     }
   }
 
   /**
-   * The records to write or, with a null value, to delete. `mark` identifies the take for
+   * The records to write or, with a null value, to delete. `writeSeq` identifies the take for
    * durable().
    */
-  take(mark: number): { readonly key: string; readonly value: Uint8Array | null }[] {
+  take(writeSeq: number): { readonly key: string; readonly value: Uint8Array | null }[] {
     const taken: { readonly key: string; readonly value: Uint8Array | null }[] = [];
     for (const number of this.#dropped)
-      taken.push({ key: changesKey(this.#prefix, number), value: null });
+      taken.push({ key: eventPackKey(this.#prefix, number), value: null });
     this.#dropped = [];
     const { writer } = this;
     if (writer.length >= SMALL_BYTES) this.#close();
-    for (const [number, pack] of this.#unread) {
-      if (pack.mark !== 0) continue;
-      pack.mark = mark;
-      taken.push({ key: changesKey(this.#prefix, number), value: pack.bytes });
+    for (const [number, pack] of this.#unflushed) {
+      if (pack.writeSeq !== 0) continue;
+      pack.writeSeq = writeSeq;
+      taken.push({ key: eventPackKey(this.#prefix, number), value: pack.bytes });
     }
     if (writer.length > this.#takenBytes)
       taken.push({
-        key: changesKey(this.#prefix, this.#open),
+        key: eventPackKey(this.#prefix, this.#open),
         value: new Uint8Array(writer.written),
       });
     this.#takenBytes = writer.length;
@@ -202,7 +202,7 @@ export class ChangeLog {
   }
 
   /** The bounds as of the last take. */
-  get numbers(): ChangeLogNumbers {
+  get bounds(): EventLogBounds {
     const next = this.#takenBytes > 0 ? this.#open + 1 : this.#open;
     return {
       first: this.#first,
@@ -214,10 +214,10 @@ export class ChangeLog {
   }
 
   /** Called when the take with this mark and all before it can be read on disk. */
-  durable(mark: number): void {
-    for (const [number, pack] of this.#unread) {
-      if (pack.mark === 0 || pack.mark > mark) return;
-      this.#unread.delete(number);
+  markDurable(writeSeq: number): void {
+    for (const [number, pack] of this.#unflushed) {
+      if (pack.writeSeq === 0 || pack.writeSeq > writeSeq) return;
+      this.#unflushed.delete(number);
     }
   }
 
@@ -226,7 +226,7 @@ export class ChangeLog {
     this.#previousShared = this.#openShared;
     this.#openShared = null;
     const bytes = new Uint8Array(this.writer.written);
-    this.#unread.set(this.#open++, { bytes, mark: 0 });
+    this.#unflushed.set(this.#open++, { bytes, writeSeq: 0 });
     this.#bytes += bytes.length;
     this.#end = this.writer.end;
     this.#takenBytes = 0;

@@ -1,130 +1,130 @@
 import { WORKER_OF_NODE } from '../codec/event-writer.js';
 import {
-  encodeHistory,
-  HISTORY_KEY,
-  type HistoryRecord,
-  PEOPLE_PREFIX,
-  RECORD_PREFIX,
+  encodeEventLog,
+  EVENT_LOG_KEY,
+  type EventLogRecord,
+  USER_EVENTS_PREFIX,
+  ALL_EVENTS_PREFIX,
 } from '../codec/records.js';
 import { ANONYMOUS_ACTOR, isUserActor } from '../../model/event.js';
 import type { Command } from '../../model/command.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Revision } from '../../model/ids.js';
 import type { TaskState } from '../../model/model.js';
-import { ChangeLog, type Retention } from './event-log.js';
+import { EventLog, type Retention } from './event-log.js';
 import type { NodeEntry, TaskEntry } from './entries.js';
-import type { FinishedLookup } from './finished.js';
+import type { RecordLookup } from './finished.js';
 
-export const CHANGES_KEPT: Retention = { ageMs: 7 * 86_400_000, bytesMax: 1 << 30 };
+export const DEFAULT_EVENT_RETENTION: Retention = { ageMs: 7 * 86_400_000, maxBytes: 1 << 30 };
 /** Changes by people are few, so they are kept longer. */
-const PEOPLE_RETENTION: Retention = { ageMs: 400 * 86_400_000, bytesMax: 64 << 20 };
+const USER_RETENTION: Retention = { ageMs: 400 * 86_400_000, maxBytes: 64 << 20 };
 
 /**
  * The record of changes: who did what to which task, node or other thing. dirty-set.ts reports
  * everything that it marks as changed, so new commands need no code here. The record is stored with
  * the state, but no outcome depends on it.
  */
-export class History {
-  readonly all: ChangeLog;
+export class EventRecorder {
+  readonly all: EventLog;
   /** A second copy of the changes that people made, which is kept longer. */
-  readonly people: ChangeLog;
+  readonly users: EventLog;
   /** The revision that began this era of the cluster; 0 in the first era. */
-  eraBegan = 0;
+  timelineStart = 0;
   /** null while changes are caused by time, not by a command. */
   #command: Command | null = null;
   /** The command of the last change. */
   #lastCommand: Command | null | undefined;
-  #by: string | null = null;
-  #verb = '';
-  #byPerson = false;
+  #actor: string | null = null;
+  #action = '';
+  #byUser = false;
   #revision = 0;
   #atMs: ClusterTime = 0;
-  #place = 0;
+  #index = 0;
   #nextSeq = 0;
 
-  constructor(kept: Retention = CHANGES_KEPT) {
-    this.all = new ChangeLog(RECORD_PREFIX, kept);
-    this.people = new ChangeLog(PEOPLE_PREFIX, {
-      ageMs: Math.max(kept.ageMs, PEOPLE_RETENTION.ageMs),
-      bytesMax: PEOPLE_RETENTION.bytesMax,
+  constructor(retention: Retention = DEFAULT_EVENT_RETENTION) {
+    this.all = new EventLog(ALL_EVENTS_PREFIX, retention);
+    this.users = new EventLog(USER_EVENTS_PREFIX, {
+      ageMs: Math.max(retention.ageMs, USER_RETENTION.ageMs),
+      maxBytes: USER_RETENTION.maxBytes,
     });
   }
 
   /** Called before a block is applied. */
-  begin(revision: Revision, atMs: ClusterTime, queuedSeq: number, lookup: FinishedLookup): void {
+  begin(revision: Revision, atMs: ClusterTime, queuedSeq: number, lookup: RecordLookup): void {
     this.#command = null;
     this.#revision = revision;
     this.#atMs = atMs;
-    this.#place = 0;
+    this.#index = 0;
     this.#nextSeq = queuedSeq + 1;
-    this.all.forget(atMs, lookup);
-    this.people.forget(atMs, lookup);
+    this.all.purge(atMs, lookup);
+    this.users.purge(atMs, lookup);
   }
 
   /** Attributes the following changes to this command. */
-  by(command: Command): void {
+  beginCommand(command: Command): void {
     this.#command = command;
   }
 
   /**
    * Called after a command. Records it if a person sent it and it changed nothing that has a state.
    */
-  done(command: Command): void {
+  endCommand(command: Command): void {
     if (command.actor === undefined || this.#lastCommand === command) return;
-    const { kind, id } = subjectOf(command);
-    this.other(kind, id, null, null);
+    const { kind, id } = getSubject(command);
+    this.record(kind, id, null, null);
   }
 
-  task(task: TaskEntry): void {
-    const { state, noted: before, spec, requirement } = task;
+  recordTask(task: TaskEntry): void {
+    const { state, recordedState: before, spec, schedulingClass } = task;
     // A report of progress does not change the state.
     if (before === state && this.#command?.type === 'report') return;
-    task.noted = state;
+    task.recordedState = state;
     this.#begin();
-    const handler = requirement.run.type === 'handler' ? requirement.run.name : null;
-    const node = nodeOf(task, before);
+    const handler = schedulingClass.run.type === 'handler' ? schedulingClass.run.name : null;
+    const node = getNodeId(task, before);
     this.all.writer.task(spec.id, task.queuedSeq, handler, node, before, state);
-    if (this.#byPerson)
-      this.people.writer.task(spec.id, task.queuedSeq, handler, node, before, state);
+    if (this.#byUser)
+      this.users.writer.task(spec.id, task.queuedSeq, handler, node, before, state);
   }
 
-  node(node: NodeEntry): void {
-    const before = node.noted;
-    node.noted = node.state;
-    this.other('node', node.id, before, node.state);
+  recordNode(node: NodeEntry): void {
+    const before = node.recordedState;
+    node.recordedState = node.state;
+    this.record('node', node.id, before, node.state);
   }
 
   /** Records a change of any other thing, such as a token, a schedule or a manager. */
-  other(kind: string, id: string, before: string | null, after: string | null): void {
+  record(kind: string, id: string, before: string | null, after: string | null): void {
     this.#begin();
     this.all.writer.other(kind, id, before, after);
-    if (this.#byPerson) this.people.writer.other(kind, id, before, after);
+    if (this.#byUser) this.users.writer.other(kind, id, before, after);
   }
 
   /** The records to write. */
-  take(mark: number): { readonly key: string; readonly value: Uint8Array | null }[] {
-    const taken = [...this.all.take(mark), ...this.people.take(mark)];
+  take(writeSeq: number): { readonly key: string; readonly value: Uint8Array | null }[] {
+    const taken = [...this.all.take(writeSeq), ...this.users.take(writeSeq)];
     if (taken.length > 0)
       taken.push({
-        key: HISTORY_KEY,
-        value: encodeHistory({
-          all: this.all.numbers,
-          people: this.people.numbers,
-          eraBegan: this.eraBegan,
+        key: EVENT_LOG_KEY,
+        value: encodeEventLog({
+          all: this.all.bounds,
+          users: this.users.bounds,
+          timelineStart: this.timelineStart,
         }),
       });
     return taken;
   }
 
-  durable(mark: number): void {
-    this.all.durable(mark);
-    this.people.durable(mark);
+  markDurable(writeSeq: number): void {
+    this.all.markDurable(writeSeq);
+    this.users.markDurable(writeSeq);
   }
 
-  restore({ all, people, eraBegan }: HistoryRecord): void {
+  restore({ all, users, timelineStart }: EventLogRecord): void {
     this.all.restore(all);
-    this.people.restore(people);
-    this.eraBegan = eraBegan;
+    this.users.restore(users);
+    this.timelineStart = timelineStart;
   }
 
   /** Writes position and author of the next change if they differ from those of the last one. */
@@ -132,19 +132,19 @@ export class History {
     const command = this.#command;
     if (command !== this.#lastCommand) {
       this.#lastCommand = command;
-      this.#by = command === null ? null : byOf(command);
-      this.#verb =
+      this.#actor = command === null ? null : getActor(command);
+      this.#action =
         command === null ? DEADLINE : command.type === 'note' ? command.action : command.type;
-      this.#byPerson = command?.actor !== undefined && isUserActor(command.actor);
+      this.#byUser = command?.actor !== undefined && isUserActor(command.actor);
     }
-    const place = this.#place++;
-    this.#writeHead(this.all, place);
-    if (this.#byPerson) this.#writeHead(this.people, place);
+    const index = this.#index++;
+    this.#writeHead(this.all, index);
+    if (this.#byUser) this.#writeHead(this.users, index);
   }
 
-  #writeHead(log: ChangeLog, place: number): void {
-    log.position(this.#revision, this.#atMs, place, this.#nextSeq);
-    log.writer.actor(this.#by, this.#verb);
+  #writeHead(log: EventLog, index: number): void {
+    log.position(this.#revision, this.#atMs, index, this.#nextSeq);
+    log.writer.actor(this.#actor, this.#action);
   }
 }
 
@@ -152,13 +152,13 @@ export class History {
 const DEADLINE = 'deadline';
 
 /** The node of the current attempt, or of the one that has just ended. */
-function nodeOf({ state, attempts }: TaskEntry, before: TaskState | null): string | null {
+function getNodeId({ state, attempts }: TaskEntry, before: TaskState | null): string | null {
   return state === 'assigned' || before === 'assigned' || before === 'running'
     ? (attempts[attempts.length - 1]?.nodeId ?? null)
     : null;
 }
 
-function byOf(command: Command): string | null {
+function getActor(command: Command): string | null {
   if (command.actor !== undefined) return command.actor;
   switch (command.type) {
     case 'submit':
@@ -175,7 +175,7 @@ function byOf(command: Command): string | null {
  * Derives the thing from the fields of a command and its type: `pauseSchedule` with an id changes
  * that schedule.
  */
-function subjectOf(command: Command): { readonly kind: string; readonly id: string } {
+function getSubject(command: Command): { readonly kind: string; readonly id: string } {
   const { type, taskId, nodeId, id, name } = command as { readonly type: string } & {
     readonly [name: string]: unknown;
   };

@@ -1,9 +1,9 @@
-import { hashOf, partOf, PARTS } from './id-hash.js';
+import { hashString, shardIndex, SHARDS } from './id-hash.js';
 import type { TaskId } from '../../model/ids.js';
 
-const SLOTS_MIN = 16;
+const MIN_SLOTS = 16;
 /** The load at which a part doubles. */
-const LOAD_MAX = 0.6;
+const MAX_LOAD = 0.6;
 
 /**
  * Maps the hash of a finished task's id to the first finishedSeq of its pack. Ids may share a hash,
@@ -12,7 +12,7 @@ const LOAD_MAX = 0.6;
  * does not have to scan.
  */
 export class FinishedIndex {
-  readonly #parts: Part[] = Array.from({ length: PARTS }, () => new Part());
+  readonly #shards: Shard[] = Array.from({ length: SHARDS }, () => new Shard());
   #size = 0;
 
   get size(): number {
@@ -20,15 +20,15 @@ export class FinishedIndex {
   }
 
   add(id: TaskId, first: number): void {
-    const hash = hashOf(id);
-    this.#partOf(hash).add(hash, first);
+    const hash = hashString(id);
+    this.#getShard(hash).add(hash, first);
     this.#size++;
   }
 
   /** Returns false if there is no such entry. */
   remove(id: TaskId, first: number): boolean {
-    const hash = hashOf(id);
-    if (!this.#partOf(hash).remove(hash, first)) return false;
+    const hash = hashString(id);
+    if (!this.#getShard(hash).remove(hash, first)) return false;
     this.#size--;
     return true;
   }
@@ -39,53 +39,53 @@ export class FinishedIndex {
   }
 
   /**
-   * Calls `holds` with the packs that may hold the task, the newest first, until it returns a
+   * Calls `search` with the packs that may hold the task, the newest first, until it returns a
    * result. Returns that result or null.
    */
-  find<Found>(id: TaskId, holds: (first: number) => Found | null): Found | null {
-    const hash = hashOf(id);
-    return this.#partOf(hash).find(hash, holds);
+  find<Found>(id: TaskId, search: (first: number) => Found | null): Found | null {
+    const hash = hashString(id);
+    return this.#getShard(hash).find(hash, search);
   }
 
-  #partOf(hash: number): Part {
-    return this.#parts[partOf(hash)] as Part;
+  #getShard(hash: number): Shard {
+    return this.#shards[shardIndex(hash)] as Shard;
   }
 }
 
-class Part {
-  #hashes = new Uint32Array(SLOTS_MIN);
+class Shard {
+  #hashes = new Uint32Array(MIN_SLOTS);
   /** 0 marks an empty slot: finishedSeq begins at 1. */
-  #firsts = new Float64Array(SLOTS_MIN);
+  #firsts = new Float64Array(MIN_SLOTS);
   #size = 0;
 
   add(hash: number, first: number): void {
-    if (this.#size >= this.#hashes.length * LOAD_MAX) this.#grow();
+    if (this.#size >= this.#hashes.length * MAX_LOAD) this.#grow();
     this.#insert(hash, first);
     this.#size++;
   }
 
   remove(hash: number, first: number): boolean {
     const mask = this.#hashes.length - 1;
-    for (let at = hash & mask; this.#firsts[at] !== 0; at = (at + 1) & mask) {
-      if (this.#hashes[at] !== hash || this.#firsts[at] !== first) continue;
-      this.#close(at, mask);
+    for (let slot = hash & mask; this.#firsts[slot] !== 0; slot = (slot + 1) & mask) {
+      if (this.#hashes[slot] !== hash || this.#firsts[slot] !== first) continue;
+      this.#close(slot, mask);
       this.#size--;
       return true;
     }
     return false;
   }
 
-  find<Found>(hash: number, holds: (first: number) => Found | null): Found | null {
+  find<Found>(hash: number, search: (first: number) => Found | null): Found | null {
     const mask = this.#hashes.length - 1;
     // PERF: each round finds the next older entry. Usually the first one is right.
     for (let before = Number.POSITIVE_INFINITY; ; ) {
       let newest = 0;
-      for (let at = hash & mask; this.#firsts[at] !== 0; at = (at + 1) & mask) {
-        const first = this.#firsts[at] as number;
-        if (this.#hashes[at] === hash && first > newest && first < before) newest = first;
+      for (let slot = hash & mask; this.#firsts[slot] !== 0; slot = (slot + 1) & mask) {
+        const first = this.#firsts[slot] as number;
+        if (this.#hashes[slot] === hash && first > newest && first < before) newest = first;
       }
       if (newest === 0) return null;
-      const found = holds(newest);
+      const found = search(newest);
       if (found !== null) return found;
       before = newest;
     }
@@ -93,21 +93,21 @@ class Part {
 
   #insert(hash: number, first: number): void {
     const mask = this.#hashes.length - 1;
-    let at = hash & mask;
-    while (this.#firsts[at] !== 0) at = (at + 1) & mask;
-    this.#hashes[at] = hash;
-    this.#firsts[at] = first;
+    let slot = hash & mask;
+    while (this.#firsts[slot] !== 0) slot = (slot + 1) & mask;
+    this.#hashes[slot] = hash;
+    this.#firsts[slot] = first;
   }
 
   /** Moves later entries into the hole, so that no search ends at it too early. */
   #close(hole: number, mask: number): void {
-    for (let at = (hole + 1) & mask; this.#firsts[at] !== 0; at = (at + 1) & mask) {
-      const home = (this.#hashes[at] as number) & mask;
+    for (let slot = (hole + 1) & mask; this.#firsts[slot] !== 0; slot = (slot + 1) & mask) {
+      const home = (this.#hashes[slot] as number) & mask;
       // An entry may not move to a slot before its home.
-      if (((at - home) & mask) < ((at - hole) & mask)) continue;
-      this.#hashes[hole] = this.#hashes[at] as number;
-      this.#firsts[hole] = this.#firsts[at] as number;
-      hole = at;
+      if (((slot - home) & mask) < ((slot - hole) & mask)) continue;
+      this.#hashes[hole] = this.#hashes[slot] as number;
+      this.#firsts[hole] = this.#firsts[slot] as number;
+      hole = slot;
     }
     this.#firsts[hole] = 0;
   }
@@ -117,7 +117,7 @@ class Part {
     const firsts = this.#firsts;
     this.#hashes = new Uint32Array(hashes.length * 2);
     this.#firsts = new Float64Array(hashes.length * 2);
-    for (let at = 0; at < hashes.length; at++)
-      if (firsts[at] !== 0) this.#insert(hashes[at] as number, firsts[at] as number);
+    for (let slot = 0; slot < hashes.length; slot++)
+      if (firsts[slot] !== 0) this.#insert(hashes[slot] as number, firsts[slot] as number);
   }
 }

@@ -1,6 +1,6 @@
 import { encodeFinishedPack, type FinishedHeader, taskInLines } from '../codec/records.js';
-import { taskLine } from '../codec/task-record.js';
-import { addToHead, type PackHead } from './pack-header.js';
+import { encodeTask } from '../codec/task-record.js';
+import { addToSummary, type PackSummary } from './pack-header.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Task, TaskState } from '../../model/model.js';
@@ -10,9 +10,9 @@ const FINISHED_PACK_TASKS = 64;
 const PACK_BYTES = 32 << 10;
 
 /** A pack of finished tasks that is not on disk yet. Tasks are encoded as they are added. */
-export class NewPack implements FinishedHeader {
+export class FinishedPackBuilder implements FinishedHeader {
   readonly first: number;
-  readonly head: PackHead;
+  readonly head: PackSummary;
   readonly ids: TaskId[] = [];
   readonly states: TaskState[] = [];
   readonly finishedAt: ClusterTime[] = [];
@@ -20,13 +20,13 @@ export class NewPack implements FinishedHeader {
   #bytes = Buffer.allocUnsafeSlow(PACK_BYTES + (4 << 10));
   #length = 0;
 
-  constructor(head: PackHead) {
+  constructor(head: PackSummary) {
     this.first = head.first;
     this.head = head;
   }
 
-  get marks(): readonly number[] | null {
-    return this.head.marks;
+  get hashes(): readonly number[] | null {
+    return this.head.hashes;
   }
 
   get full(): boolean {
@@ -34,7 +34,7 @@ export class NewPack implements FinishedHeader {
   }
 
   add(task: Task): void {
-    const line = `${taskLine(task)}\n`;
+    const line = `${encodeTask(task)}\n`;
     // A UTF-16 unit takes three bytes at most.
     if (this.#length + 3 * line.length > this.#bytes.length) {
       const needed = this.#length + Buffer.byteLength(line);
@@ -44,7 +44,7 @@ export class NewPack implements FinishedHeader {
     this.ids.push(task.spec.id);
     this.states.push(task.state);
     this.finishedAt.push(task.finishedAt as ClusterTime);
-    addToHead(this.head, task);
+    addToSummary(this.head, task);
   }
 
   /** The newest task with this id, or null. */

@@ -1,8 +1,8 @@
-import { type FinishedHeader, finishedHeader, finishedKey, taskInPack } from '../codec/records.js';
+import { type FinishedHeader, decodeFinishedHeader, finishedKey, taskInPack } from '../codec/records.js';
 import { FinishedIndex } from './finished-index.js';
-import { NewPack } from './finished-pack.js';
+import { FinishedPackBuilder } from './finished-pack.js';
 import type { ClusterTime } from '../../model/time.js';
-import { headBytes, headOf, newHead, type PackHead } from './pack-header.js';
+import { headBytes, toPackSummary, createPackSummary, type PackSummary } from './pack-header.js';
 import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 import type { Task, TaskState } from '../../model/model.js';
@@ -12,45 +12,45 @@ import type { Task, TaskState } from '../../model/model.js';
  * They are forgotten in the same order. A task that was retried is stored each time that it
  * finishes, and the newest one counts.
  */
-export interface Finished {
+export interface FinishedTasks {
   readonly index: FinishedIndex;
-  /** One for each pack, oldest first. The first `forgottenHeads` belong to forgotten packs. */
-  heads: PackHead[];
-  forgottenHeads: number;
+  /** One for each pack, oldest first. The first `purgedHeads` belong to forgotten packs. */
+  heads: PackSummary[];
+  purgedHeads: number;
   /** The heap size of the heads that are not purged. Replicas may differ in it. */
   headBytes: number;
   /** Packs that no take has written yet, in order. New tasks join the last one. */
-  unwritten: NewPack[];
+  unwritten: FinishedPackBuilder[];
   /** Packs that were taken and may not be readable on disk yet. */
-  readonly taken: { readonly mark: number; readonly packs: readonly NewPack[] }[];
+  readonly taken: { readonly writeSeq: number; readonly packs: readonly FinishedPackBuilder[] }[];
   /** The packs of `unwritten` and `taken` by their first finishedSeq. */
-  readonly unread: Map<number, NewPack>;
+  readonly unflushed: Map<number, FinishedPackBuilder>;
   /** Finished tasks up to this finishedSeq are forgotten. */
-  forgottenSeq: number;
+  purgedSeq: number;
 }
 
 /** Reads a stored record by its key. It need not know records that are not written yet. */
-export type FinishedLookup = (key: string) => Uint8Array | undefined;
+export type RecordLookup = (key: string) => Uint8Array | undefined;
 
-export const newFinished = (): Finished => ({
+export const createFinishedTasks = (): FinishedTasks => ({
   index: new FinishedIndex(),
   heads: [],
-  forgottenHeads: 0,
+  purgedHeads: 0,
   headBytes: 0,
   unwritten: [],
   taken: [],
-  unread: new Map(),
-  forgottenSeq: 0,
+  unflushed: new Map(),
+  purgedSeq: 0,
 });
 
 /** PERF: encodes the task at once, so that its objects are freed while they are young. */
-export function addFinished(finished: Finished, task: Task): void {
+export function addFinished(finished: FinishedTasks, task: Task): void {
   let pack = finished.unwritten.at(-1);
   if (pack === undefined || pack.full) {
-    pack = new NewPack(newHead(task.finishedSeq, task.finishedAt as ClusterTime));
+    pack = new FinishedPackBuilder(createPackSummary(task.finishedSeq, task.finishedAt as ClusterTime));
     finished.unwritten.push(pack);
     finished.heads.push(pack.head);
-    finished.unread.set(pack.first, pack);
+    finished.unflushed.set(pack.first, pack);
   } else finished.headBytes -= headBytes(pack.head);
   pack.add(task);
   finished.headBytes += headBytes(pack.head);
@@ -58,41 +58,41 @@ export function addFinished(finished: Finished, task: Task): void {
 }
 
 /** The newest finished task with this id, or null. */
-export function findFinished(finished: Finished, id: TaskId, lookup: FinishedLookup): Task | null {
+export function findFinished(finished: FinishedTasks, id: TaskId, lookup: RecordLookup): Task | null {
   if (finished.index.size === 0) return null;
   return finished.index.find(id, (first) => {
-    const pack = finished.unread.get(first);
+    const pack = finished.unflushed.get(first);
     const task = pack === undefined ? taskInPack(recordAt(first, lookup), id) : pack.find(id);
-    return task !== null && task.finishedSeq > finished.forgottenSeq ? task : null;
+    return task !== null && task.finishedSeq > finished.purgedSeq ? task : null;
   });
 }
 
-/** Whether the task at `place` of a pack is the newest one with its id. */
+/** Whether the task at `offset` of a pack is the newest one with its id. */
 export function isNewest(
-  finished: Finished,
+  finished: FinishedTasks,
   { first, ids }: FinishedHeader,
-  place: number,
-  lookup: FinishedLookup,
+  offset: number,
+  lookup: RecordLookup,
 ): boolean {
-  const id = ids[place] as TaskId;
+  const id = ids[offset] as TaskId;
   // PERF: this is nearly always the case, and saves reading the pack.
-  if (finished.index.newest(id) === first) return ids.lastIndexOf(id) === place;
-  return findFinished(finished, id, lookup)?.finishedSeq === first + place;
+  if (finished.index.newest(id) === first) return ids.lastIndexOf(id) === offset;
+  return findFinished(finished, id, lookup)?.finishedSeq === first + offset;
 }
 
 /** The index in `heads` of the pack with this finishedSeq, which must not be forgotten. */
-export function packAt({ heads, forgottenHeads }: Finished, finishedSeq: number): number {
-  let low = forgottenHeads;
+export function packAt({ heads, purgedHeads }: FinishedTasks, finishedSeq: number): number {
+  let low = purgedHeads;
   let high = heads.length;
   while (high - low > 1) {
     const middle = (low + high) >> 1;
-    if ((heads[middle] as PackHead).first <= finishedSeq) low = middle;
+    if ((heads[middle] as PackSummary).first <= finishedSeq) low = middle;
     else high = middle;
   }
   return low;
 }
 
-function recordAt(first: number, lookup: FinishedLookup): Uint8Array {
+function recordAt(first: number, lookup: RecordLookup): Uint8Array {
   const record = lookup(finishedKey(first));
   invariant(
     record !== undefined,
@@ -103,92 +103,92 @@ function recordAt(first: number, lookup: FinishedLookup): Uint8Array {
 }
 
 /** Returns the packs to write. Tasks that finish later go into a new pack. */
-export function takeFinished(finished: Finished, mark: number): readonly NewPack[] {
+export function takeFinished(finished: FinishedTasks, writeSeq: number): readonly FinishedPackBuilder[] {
   const packs = finished.unwritten;
   if (packs.length > 0) {
-    finished.taken.push({ mark, packs });
+    finished.taken.push({ writeSeq, packs });
     finished.unwritten = [];
   }
   return packs;
 }
 
-/** Called when the takes up to `mark` can be read on disk. */
-export function finishedDurable({ taken, unread }: Finished, mark: number): void {
+/** Called when the takes up to `writeSeq` can be read on disk. */
+export function finishedDurable({ taken, unflushed }: FinishedTasks, writeSeq: number): void {
   let done = 0;
   for (const take of taken) {
-    if (take.mark > mark) break;
+    if (take.writeSeq > writeSeq) break;
     done++;
-    for (const { first } of take.packs) unread.delete(first);
+    for (const { first } of take.packs) unflushed.delete(first);
   }
   if (done > 0) taken.splice(0, done);
 }
 
 /**
- * Forgets all tasks up to finishedSeq `upTo`, and calls `each` for every one after it
+ * Forgets all tasks up to finishedSeq `upTo`, and calls `onPurged` for every one after it
  * was removed. Returns the first finishedSeq of each pack whose record must be deleted.
  */
-export function forgetFinished(
-  finished: Finished,
+export function purgeFinished(
+  finished: FinishedTasks,
   upTo: number,
-  lookup: FinishedLookup,
-  each: (id: TaskId, state: TaskState) => void,
+  lookup: RecordLookup,
+  onPurged: (id: TaskId, state: TaskState) => void,
 ): number[] {
-  const { index, heads, forgottenSeq } = finished;
+  const { index, heads, purgedSeq } = finished;
   const dropped: number[] = [];
-  let at = finished.forgottenHeads;
-  for (; at < heads.length && (heads[at] as PackHead).first <= upTo; at++) {
-    const { first, ids, states } = headerOf(finished, (heads[at] as PackHead).first, lookup);
-    for (let place = 0; place < ids.length; place++) {
-      const seq = first + place;
-      if (seq <= forgottenSeq || seq > upTo) continue;
-      const id = ids[place] as TaskId;
+  let headIndex = finished.purgedHeads;
+  for (; headIndex < heads.length && (heads[headIndex] as PackSummary).first <= upTo; headIndex++) {
+    const { first, ids, states } = readPackHeader(finished, (heads[headIndex] as PackSummary).first, lookup);
+    for (let offset = 0; offset < ids.length; offset++) {
+      const seq = first + offset;
+      if (seq <= purgedSeq || seq > upTo) continue;
+      const id = ids[offset] as TaskId;
       invariant(
         index.remove(id, first),
         'a finished task that is not forgotten is in the index',
         id,
         seq,
       );
-      each(id, states[place] as TaskState);
+      onPurged(id, states[offset] as TaskState);
     }
     if (first + ids.length - 1 > upTo) break;
-    finished.headBytes -= headBytes(heads[at] as PackHead);
+    finished.headBytes -= headBytes(heads[headIndex] as PackSummary);
     if (finished.unwritten[0]?.first !== first) dropped.push(first);
     else {
       // This pack has no record yet.
       finished.unwritten.shift();
-      finished.unread.delete(first);
+      finished.unflushed.delete(first);
     }
   }
-  finished.forgottenHeads = at;
-  if (finished.forgottenHeads * 8 > heads.length) {
-    finished.heads = heads.slice(finished.forgottenHeads);
-    finished.forgottenHeads = 0;
+  finished.purgedHeads = headIndex;
+  if (finished.purgedHeads * 8 > heads.length) {
+    finished.heads = heads.slice(finished.purgedHeads);
+    finished.purgedHeads = 0;
   }
-  finished.forgottenSeq = upTo;
+  finished.purgedSeq = upTo;
   return dropped;
 }
 
 /** The header of a pack that is not completely forgotten. */
-export const headerOf = (
-  finished: Finished,
+export const readPackHeader = (
+  finished: FinishedTasks,
   first: number,
-  lookup: FinishedLookup,
-): FinishedHeader => finished.unread.get(first) ?? finishedHeader(recordAt(first, lookup));
+  lookup: RecordLookup,
+): FinishedHeader => finished.unflushed.get(first) ?? decodeFinishedHeader(recordAt(first, lookup));
 
-/** Adds a stored pack at a restart. Packs must come in order, after forgottenSeq was set. */
-export function restoreFinished(finished: Finished, header: FinishedHeader): void {
-  const { forgottenSeq } = finished;
+/** Adds a stored pack at a restart. Packs must come in order, after purgedSeq was set. */
+export function restoreFinished(finished: FinishedTasks, header: FinishedHeader): void {
+  const { purgedSeq } = finished;
   const { first, ids } = header;
-  // Deletes are written in the same batch as forgottenSeq.
+  // Deletes are written in the same batch as purgedSeq.
   invariant(
-    first + ids.length - 1 > forgottenSeq,
+    first + ids.length - 1 > purgedSeq,
     'a pack that is forgotten has no record: first, forgotten',
     first,
-    forgottenSeq,
+    purgedSeq,
   );
-  const head = headOf(header);
+  const head = toPackSummary(header);
   finished.heads.push(head);
   finished.headBytes += headBytes(head);
-  for (let place = 0; place < ids.length; place++)
-    if (first + place > forgottenSeq) finished.index.add(ids[place] as TaskId, first);
+  for (let offset = 0; offset < ids.length; offset++)
+    if (first + offset > purgedSeq) finished.index.add(ids[offset] as TaskId, first);
 }

@@ -1,4 +1,4 @@
-import type { RunKind, Needs, NodeEntry, TaskEntry } from './entries.js';
+import type { RunKind, Requirements, NodeEntry, TaskEntry } from './entries.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
   type Constraint,
@@ -39,7 +39,7 @@ export function satisfiesAll(
 /**
  * Whether the node has enough free resources. A need of 0 fits even if the node is overcommitted.
  */
-export function hasRoom({ capacity, used }: NodeEntry, needed: Resources): boolean {
+export function hasCapacity({ capacity, used }: NodeEntry, needed: Resources): boolean {
   return (
     (needed.cpuMillis === 0 || needed.cpuMillis <= capacity.cpuMillis - used.cpuMillis) &&
     (needed.memoryMiB === 0 || needed.memoryMiB <= capacity.memoryMiB - used.memoryMiB) &&
@@ -48,14 +48,14 @@ export function hasRoom({ capacity, used }: NodeEntry, needed: Resources): boole
 }
 
 /** How many devices of this kind the node offers. A kind may be called `constructor`. */
-export const devicesOf = ({ devices }: Pick<NodeEntry, 'devices'>, kind: string): number =>
+export const countDevices = ({ devices }: Pick<NodeEntry, 'devices'>, kind: string): number =>
   Object.hasOwn(devices, kind) ? (devices[kind] as readonly string[]).length : 0;
 
 /** Whether the node has enough free devices. PERF: most tasks need none. */
 export function hasDevices(node: NodeEntry, needed: DeviceCounts): boolean {
   if (needed === NO_DEVICES) return true;
   for (const kind in needed)
-    if ((needed[kind] as number) > devicesOf(node, kind) - (node.usedDevices.get(kind) ?? 0))
+    if ((needed[kind] as number) > countDevices(node, kind) - (node.usedDevices.get(kind) ?? 0))
       return false;
   return true;
 }
@@ -69,23 +69,23 @@ export function hasSecrets({ secrets }: NodeEntry, needed: readonly string[]): b
 /** Adds the needs of a task to the node's usage, or subtracts them. */
 export function addUsage(
   { used, usedDevices }: NodeEntry,
-  { resources, devices }: Needs,
-  times: 1 | -1,
+  { resources, devices }: Requirements,
+  sign: 1 | -1,
 ): void {
-  used.cpuMillis += times * resources.cpuMillis;
-  used.memoryMiB += times * resources.memoryMiB;
-  used.slots += times * resources.slots;
-  if (devices !== NO_DEVICES) addDevices(usedDevices, devices, times);
+  used.cpuMillis += sign * resources.cpuMillis;
+  used.memoryMiB += sign * resources.memoryMiB;
+  used.slots += sign * resources.slots;
+  if (devices !== NO_DEVICES) addDevices(usedDevices, devices, sign);
 }
 
 /** Deletes kinds whose count becomes 0. */
 export function addDevices(
   counts: Map<string, number>,
   devices: DeviceCounts,
-  times: 1 | -1,
+  sign: 1 | -1,
 ): void {
   for (const kind in devices) {
-    const count = (counts.get(kind) ?? 0) + times * (devices[kind] as number);
+    const count = (counts.get(kind) ?? 0) + sign * (devices[kind] as number);
     if (count === 0) counts.delete(kind);
     else counts.set(kind, count);
   }
@@ -95,7 +95,7 @@ export function addDevices(
  * Whether the node's worker can run this. A worker that did not declare its abilities is assumed to
  * run everything.
  */
-export function canRun({ capabilities }: NodeEntry, run: RunKind): boolean {
+export function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolean {
   if (capabilities === null) return true;
   switch (run.type) {
     case 'exec':
@@ -108,29 +108,29 @@ export function canRun({ capabilities }: NodeEntry, run: RunKind): boolean {
 }
 
 /** The part of the condition that does not depend on other tasks: labels, abilities and secrets. */
-export const isSuitable = (node: NodeEntry, { constraints, run, secrets }: Needs): boolean =>
-  satisfiesAll(node.labels, constraints) && canRun(node, run) && hasSecrets(node, secrets);
+export const isSuitable = (node: NodeEntry, { constraints, run, secrets }: Requirements): boolean =>
+  satisfiesAll(node.labels, constraints) && hasCapability(node, run) && hasSecrets(node, secrets);
 
 /**
- * The whole condition except mayJoin. The plan has checked it, but on an older state, so `assign`
+ * The whole condition except canColocate. The plan has checked it, but on an older state, so `assign`
  * checks it again.
  */
-export function mayRun(node: NodeEntry, needs: Needs): boolean {
+export function canPlace(node: NodeEntry, requirements: Requirements): boolean {
   return (
     node.state === 'ready' &&
-    hasRoom(node, needs.resources) &&
-    hasDevices(node, needs.devices) &&
-    isSuitable(node, needs)
+    hasCapacity(node, requirements.resources) &&
+    hasDevices(node, requirements.devices) &&
+    isSuitable(node, requirements)
   );
 }
 
 /** The task that must run alone on the node at this time of the cluster, or null. */
-export function aloneOn({ assigned }: NodeEntry, nowMs: ClusterTime): TaskEntry | null {
+export function findQuarantinedTask({ assigned }: NodeEntry, nowMs: ClusterTime): TaskEntry | null {
   if (assigned.size !== 1) return null;
   const task = assigned.values().next().value as TaskEntry;
   return task.quarantinedUntil > nowMs ? task : null;
 }
 
 /** Whether the task may run beside the tasks of the node. */
-export const mayJoin = (node: NodeEntry, { quarantinedUntil }: Task, nowMs: ClusterTime): boolean =>
-  quarantinedUntil > nowMs ? node.assigned.size === 0 : aloneOn(node, nowMs) === null;
+export const canColocate = (node: NodeEntry, { quarantinedUntil }: Task, nowMs: ClusterTime): boolean =>
+  quarantinedUntil > nowMs ? node.assigned.size === 0 : findQuarantinedTask(node, nowMs) === null;

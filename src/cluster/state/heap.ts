@@ -23,7 +23,7 @@ export class Heap<Item> {
 
   push(item: Item): void {
     this.items.push(item);
-    this.#raise(item, this.items.length - 1);
+    this.#siftUp(item, this.items.length - 1);
   }
 
   /** Removes the item at `index`, by default the first. */
@@ -33,16 +33,16 @@ export class Heap<Item> {
     const last = items.pop();
     if (removed === undefined || last === undefined) return undefined;
     this.#moved?.(removed, -1);
-    if (last !== removed && this.#raise(last, index) === index) this.#sink(last, index);
+    if (last !== removed && this.#siftUp(last, index) === index) this.#siftDown(last, index);
     return removed;
   }
 
   /** Restores the order after the first item has changed so that it belongs further back. */
   firstChanged(): void {
-    if (this.items.length > 1) this.#sink(this.items[0] as Item, 0);
+    if (this.items.length > 1) this.#siftDown(this.items[0] as Item, 0);
   }
 
-  #raise(item: Item, from: number): number {
+  #siftUp(item: Item, from: number): number {
     const { items, before } = this;
     let index = from;
     while (index > 0) {
@@ -56,7 +56,7 @@ export class Heap<Item> {
     return index;
   }
 
-  #sink(item: Item, from: number): void {
+  #siftDown(item: Item, from: number): void {
     const { items, before } = this;
     let index = from;
     for (let child = 2 * index + 1; child < items.length; child = 2 * index + 1) {

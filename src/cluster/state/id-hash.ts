@@ -1,19 +1,19 @@
 /** 32-bit FNV-1a with a final mix. Ids are ASCII. */
-export function hashOf(id: string): number {
+export function hashString(id: string): number {
   let hash = 0x811c9dc5;
-  for (let at = 0; at < id.length; at++) hash = Math.imul(hash ^ id.charCodeAt(at), 0x01000193);
+  for (let index = 0; index < id.length; index++) hash = Math.imul(hash ^ id.charCodeAt(index), 0x01000193);
   hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
   return (hash ^ (hash >>> 13)) >>> 0;
 }
 
 /** The same bits as a signed integer, which V8 stores without allocating. */
-export const idHash = (id: string): number => hashOf(id) | 0;
+export const idHash = (id: string): number => hashString(id) | 0;
 
 /**
  * Tables of ids are split into parts that grow separately, because doubling a table of a million
  * ids would take 0.1 s.
  */
-export const PARTS = 64;
+export const SHARDS = 64;
 
 /** The part is selected by the highest six bits; the lowest bits select the slot. */
-export const partOf = (hash: number): number => hash >>> 26;
+export const shardIndex = (hash: number): number => hash >>> 26;

@@ -26,9 +26,9 @@ const ANY_HANDLER = '\0any';
 
 /** The pairs of label and value that the index has for a node. */
 export function indexedPairs({ labels, capabilities }: NodeEntry): [label: string, value: string][] {
-  const places: [string, string][] = Object.entries(labels);
-  for (const name of capabilities === null ? [ANY_HANDLER] : capabilities.handlers) places.push([HANDLER, name]);
-  return places;
+  const pairs: [string, string][] = Object.entries(labels);
+  for (const name of capabilities === null ? [ANY_HANDLER] : capabilities.handlers) pairs.push([HANDLER, name]);
+  return pairs;
 }
 
 /** Nodes that have the handler, or did not declare their handlers. */

@@ -1,13 +1,13 @@
 import type { FinishedHeader } from '../codec/records.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hashOf } from './id-hash.js';
+import { hashString } from './id-hash.js';
 import type { Task, TaskState } from '../../model/model.js';
 
 /**
  * Summarizes a pack of finished tasks, so that lists read only packs that may match. The header of
  * the record has the same data.
  */
-export interface PackHead {
+export interface PackSummary {
   readonly first: number;
   readonly fromMs: ClusterTime;
   untilMs: ClusterTime;
@@ -17,31 +17,31 @@ export interface PackHead {
    * Hashes of the handlers, unique keys and labels that occur; null if an older build wrote the
    * record without them.
    */
-  readonly marks: number[] | null;
+  readonly hashes: number[] | null;
 }
 
 const BITS: { readonly [State in TaskState]?: number } = { succeeded: 1, failed: 2, cancelled: 4 };
-export const holdsState = ({ states }: PackHead, state: TaskState): boolean =>
+export const hasState = ({ states }: PackSummary, state: TaskState): boolean =>
   (states & (BITS[state] ?? 0)) !== 0;
-export const holdsMark = ({ marks }: PackHead, mark: number): boolean =>
-  marks === null || marks.includes(mark);
+export const hasHash = ({ hashes }: PackSummary, hash: number): boolean =>
+  hashes === null || hashes.includes(hash);
 
-export const handlerMark = (name: string): number => hashOf(`h ${name}`);
-export const keyMark = (key: string): number => hashOf(`u ${key}`);
-export const labelMark = (label: string, value: string): number => hashOf(`l ${label} ${value}`);
+export const handlerHash = (name: string): number => hashString(`h ${name}`);
+export const uniqueKeyHash = (key: string): number => hashString(`u ${key}`);
+export const labelHash = (label: string, value: string): number => hashString(`l ${label} ${value}`);
 
 /** The approximate heap size of a head. */
-export const headBytes = ({ marks }: PackHead): number => 256 + 12 * (marks?.length ?? 0);
+export const headBytes = ({ hashes }: PackSummary): number => 256 + 12 * (hashes?.length ?? 0);
 
-export const newHead = (first: number, fromMs: ClusterTime): PackHead => ({
+export const createPackSummary = (first: number, fromMs: ClusterTime): PackSummary => ({
   first,
   fromMs,
   untilMs: fromMs,
   states: 0,
-  marks: [],
+  hashes: [],
 });
 
-export function headOf({ first, states, finishedAt, marks }: FinishedHeader): PackHead {
+export function toPackSummary({ first, states, finishedAt, hashes }: FinishedHeader): PackSummary {
   let bits = 0;
   for (const state of states) bits |= BITS[state] ?? 0;
   return {
@@ -49,25 +49,25 @@ export function headOf({ first, states, finishedAt, marks }: FinishedHeader): Pa
     fromMs: finishedAt[0] ?? 0,
     untilMs: finishedAt.at(-1) ?? 0,
     states: bits,
-    marks: marks === null ? null : [...marks],
+    hashes: hashes === null ? null : [...hashes],
   };
 }
 
 /** PERF: consecutive tasks usually have the same handler, so its hash is cached. */
-let cached = { name: '', mark: handlerMark('') };
+let cached = { name: '', hash: handlerHash('') };
 
-export function addToHead(head: PackHead, { state, finishedAt, spec }: Task): void {
+export function addToSummary(summary: PackSummary, { state, finishedAt, spec }: Task): void {
   const { run, unique, labels } = spec;
-  head.untilMs = finishedAt as ClusterTime;
-  head.states |= BITS[state] ?? 0;
+  summary.untilMs = finishedAt as ClusterTime;
+  summary.states |= BITS[state] ?? 0;
   if (run.type === 'handler') {
-    if (cached.name !== run.name) cached = { name: run.name, mark: handlerMark(run.name) };
-    addMark(head, cached.mark);
+    if (cached.name !== run.name) cached = { name: run.name, hash: handlerHash(run.name) };
+    addHash(summary, cached.hash);
   }
-  if (unique !== null) addMark(head, keyMark(unique.key));
-  for (const label in labels) addMark(head, labelMark(label, labels[label] as string));
+  if (unique !== null) addHash(summary, uniqueKeyHash(unique.key));
+  for (const label in labels) addHash(summary, labelHash(label, labels[label] as string));
 }
 
-function addMark({ marks }: PackHead, mark: number): void {
-  if (marks !== null && !marks.includes(mark)) marks.push(mark);
+function addHash({ hashes }: PackSummary, hash: number): void {
+  if (hashes !== null && !hashes.includes(hash)) hashes.push(hash);
 }

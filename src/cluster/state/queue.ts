@@ -1,10 +1,10 @@
 import type {
   RunKind,
-  Level,
-  Needs,
-  Queued,
+  PriorityQueue,
+  Requirements,
+  QueueItem,
   Queues,
-  Requirement,
+  SchedulingClass,
   TaskEntry,
   TaskHeap,
 } from './entries.js';
@@ -17,7 +17,7 @@ export const olderFirst = (a: Task, b: Task): boolean => a.queuedSeq < b.queuedS
 const dueFirst = (a: TaskEntry, b: TaskEntry): boolean =>
   dueAt(a) < dueAt(b) || (dueAt(a) === dueAt(b) && a.queuedSeq < b.queuedSeq);
 
-const trustedFirst = (a: TaskEntry, b: TaskEntry): boolean =>
+const quarantineEndsFirst = (a: TaskEntry, b: TaskEntry): boolean =>
   a.quarantinedUntil < b.quarantinedUntil || (a.quarantinedUntil === b.quarantinedUntil && olderFirst(a, b));
 
 /** The time of the cluster before which a pending task is not placed. */
@@ -39,22 +39,22 @@ const newTaskHeap = (before: TaskHeap['before']): TaskHeap =>
     task.heapIndex = index;
   });
 
-export const newQueues = (): Queues => ({
-  requirements: new Map(),
+export const createQueues = (): Queues => ({
+  classes: new Map(),
   latest: null,
   active: new Set(),
   delayed: newTaskHeap(dueFirst),
-  behind: false,
-  alone: newTaskHeap(trustedFirst),
+  hasDueBacklog: false,
+  quarantined: newTaskHeap(quarantineEndsFirst),
 });
 
 /** Whether any task waits for a node. */
-export const anyPlaceable = ({ active, alone }: Queues): boolean =>
-  active.size > 0 || alone.first !== undefined;
+export const anyPlaceable = ({ active, quarantined }: Queues): boolean =>
+  active.size > 0 || quarantined.first !== undefined;
 
 const KINDS = { exec: { type: 'exec' }, container: { type: 'container' } } as const;
 const PREFIXES = { exec: '', container: '#' } as const;
-const kindText = (run: RunKind): string =>
+const formatKind = (run: RunKind): string =>
   run.type === 'handler' ? `@${run.name}` : PREFIXES[run.type];
 export const sameKind = (a: RunKind, b: RunKind): boolean =>
   a.type === b.type && (a.type !== 'handler' || a.name === (b as typeof a).name);
@@ -63,45 +63,45 @@ export const sameKind = (a: RunKind, b: RunKind): boolean =>
  * A key that is equal if and only if the needs are equal. Relies on specFromRequest for the order
  * of keys within an option.
  */
-export const needsKey = (needs: Needs): string =>
-  JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, needs)) + kindText(needs.run);
+export const requirementsKey = (requirements: Requirements): string =>
+  JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements)) + formatKind(requirements.run);
 
 /** PERF: cheaper than comparing keys. */
-export const sameNeeds = (a: Needs, b: Needs): boolean =>
+export const sameRequirements = (a: Requirements, b: Requirements): boolean =>
   sameKind(a.run, b.run) && sameFields<PlacementOptions>(PLACEMENT_OPTIONS, a, b);
 
 /** Returns the requirement for these needs, and counts one more task in it. */
-export function joinRequirement(queues: Queues, needs: Needs): Requirement {
+export function joinClass(queues: Queues, requirements: Requirements): SchedulingClass {
   const { latest } = queues;
   // PERF: most tasks have the same needs as the one before them.
-  if (latest !== null && latest.tasks > 0 && sameNeeds(latest, needs)) {
+  if (latest !== null && latest.tasks > 0 && sameRequirements(latest, requirements)) {
     latest.tasks++;
     return latest;
   }
-  const { run } = needs;
-  const key = needsKey(needs);
-  let requirement = queues.requirements.get(key);
-  if (requirement === undefined) {
-    requirement = {
+  const { run } = requirements;
+  const key = requirementsKey(requirements);
+  let schedulingClass = queues.classes.get(key);
+  if (schedulingClass === undefined) {
+    schedulingClass = {
       key,
       // Defaults stay the shared objects, which placement compares by identity.
       ...PLACEMENT_OPTIONS,
-      ...nonDefaultFields(PLACEMENT_OPTIONS, needs),
+      ...nonDefaultFields(PLACEMENT_OPTIONS, requirements),
       run: run.type === 'handler' ? { type: run.type, name: run.name } : KINDS[run.type],
       tasks: 0,
       placeable: 0,
-      levels: [],
+      priorityQueues: [],
     };
-    queues.requirements.set(key, requirement);
+    queues.classes.set(key, schedulingClass);
   }
-  requirement.tasks++;
-  queues.latest = requirement;
-  return requirement;
+  schedulingClass.tasks++;
+  queues.latest = schedulingClass;
+  return schedulingClass;
 }
 
-export function leaveRequirement(queues: Queues, requirement: Requirement): void {
-  requirement.tasks--;
-  if (requirement.tasks === 0) queues.requirements.delete(requirement.key);
+export function leaveClass(queues: Queues, schedulingClass: SchedulingClass): void {
+  schedulingClass.tasks--;
+  if (schedulingClass.tasks === 0) queues.classes.delete(schedulingClass.key);
 }
 
 /**
@@ -115,23 +115,23 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
     return false;
   }
   if (task.quarantinedUntil > nowMs) {
-    task.queued = 'alone';
-    queues.alone.push(task);
+    task.queued = 'quarantined';
+    queues.quarantined.push(task);
     return true;
   }
-  const { requirement } = task;
-  const level = levelOf(requirement, task.spec.priority);
-  if (requirement.placeable++ === 0) queues.active.add(requirement);
-  const { last } = level;
+  const { schedulingClass } = task;
+  const queue = getOrCreateQueue(schedulingClass, task.spec.priority);
+  if (schedulingClass.placeable++ === 0) queues.active.add(schedulingClass);
+  const { last } = queue;
   if (last !== null && last.queuedSeq > task.queuedSeq) {
-    task.queued = 'returned';
-    level.returned.push(task);
+    task.queued = 'requeued';
+    queue.requeued.push(task);
   } else {
     task.queued = 'listed';
     task.previous = last;
-    if (last === null) level.first = task;
+    if (last === null) queue.first = task;
     else last.next = task;
-    level.last = task;
+    queue.last = task;
   }
   return true;
 }
@@ -142,17 +142,17 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     // It is in no queue (unique-keys.ts).
   } else if (task.queued === 'delayed') {
     queues.delayed.remove(task.heapIndex);
-  } else if (task.queued === 'alone') {
-    queues.alone.remove(task.heapIndex);
+  } else if (task.queued === 'quarantined') {
+    queues.quarantined.remove(task.heapIndex);
   } else {
-    const { requirement } = task;
-    const index = levelIndex(requirement.levels, task.spec.priority);
-    const level = requirement.levels[index] as Level;
-    if (task.queued === 'returned') level.returned.remove(task.heapIndex);
-    else unlink(level, task);
-    if (--requirement.placeable === 0) queues.active.delete(requirement);
-    if (level.first === null && level.returned.items.length === 0 && requirement.levels.length > 1)
-      requirement.levels.splice(index, 1);
+    const { schedulingClass } = task;
+    const index = findQueueIndex(schedulingClass.priorityQueues, task.spec.priority);
+    const queue = schedulingClass.priorityQueues[index] as PriorityQueue;
+    if (task.queued === 'requeued') queue.requeued.remove(task.heapIndex);
+    else unlink(queue, task);
+    if (--schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
+    if (queue.first === null && queue.requeued.items.length === 0 && schedulingClass.priorityQueues.length > 1)
+      schedulingClass.priorityQueues.splice(index, 1);
   }
   task.queued = 'no';
 }
@@ -161,7 +161,7 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
  * How many delayed tasks one block releases. A million tasks due at midnight would otherwise block
  * every manager, and its heartbeats, for seconds.
  */
-export const RELEASED_PER_BLOCK_MAX = 10_000;
+export const MAX_RELEASED_PER_BATCH = 10_000;
 
 /**
  * Enqueues tasks whose delay has ended, and suspects that need no longer run alone. Returns whether
@@ -171,69 +171,69 @@ export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
   let any = false;
   const isDue = (task: TaskEntry | undefined): task is TaskEntry =>
     task !== undefined && dueAt(task) <= nowMs;
-  let left = RELEASED_PER_BLOCK_MAX;
+  let remaining = MAX_RELEASED_PER_BATCH;
   for (
     let task = queues.delayed.first;
-    left > 0 && isDue(task);
-    task = queues.delayed.first, left--
+    remaining > 0 && isDue(task);
+    task = queues.delayed.first, remaining--
   ) {
     queues.delayed.remove(task.heapIndex);
     enqueue(queues, task, nowMs);
     any = true;
   }
-  queues.behind = isDue(queues.delayed.first);
+  queues.hasDueBacklog = isDue(queues.delayed.first);
   for (
-    let task = queues.alone.first;
+    let task = queues.quarantined.first;
     task !== undefined && task.quarantinedUntil <= nowMs;
-    task = queues.alone.first
+    task = queues.quarantined.first
   ) {
-    queues.alone.remove(task.heapIndex);
+    queues.quarantined.remove(task.heapIndex);
     enqueue(queues, task, nowMs);
     any = true;
   }
   return any;
 }
 
-export function unlink(level: Level, queued: Queued): void {
-  if (queued.previous === null) level.first = queued.next;
+export function unlink(queue: PriorityQueue, queued: QueueItem): void {
+  if (queued.previous === null) queue.first = queued.next;
   else queued.previous.next = queued.next;
-  if (queued.next === null) level.last = queued.previous;
+  if (queued.next === null) queue.last = queued.previous;
   else queued.next.previous = queued.previous;
   queued.previous = null;
   queued.next = null;
 }
 
-export function linkBefore(level: Level, next: Queued, queued: Queued): void {
+export function linkBefore(queue: PriorityQueue, next: QueueItem, queued: QueueItem): void {
   queued.previous = next.previous;
   queued.next = next;
-  if (next.previous === null) level.first = queued;
+  if (next.previous === null) queue.first = queued;
   else next.previous.next = queued;
   next.previous = queued;
 }
 
 /** The index of the level with this priority, or where it belongs. */
-export function levelIndex(levels: readonly Level[], priority: number): number {
+export function findQueueIndex(priorityQueues: readonly PriorityQueue[], priority: number): number {
   let low = 0;
-  let high = levels.length;
+  let high = priorityQueues.length;
   while (low < high) {
     const middle = (low + high) >> 1;
-    if ((levels[middle] as Level).priority > priority) low = middle + 1;
+    if ((priorityQueues[middle] as PriorityQueue).priority > priority) low = middle + 1;
     else high = middle;
   }
   return low;
 }
 
-function levelOf(requirement: Requirement, priority: number): Level {
-  const { levels } = requirement;
-  const index = levelIndex(levels, priority);
-  const level = levels[index];
-  if (level !== undefined && level.priority === priority) return level;
-  if (requirement.placeable === 0 && levels.length === 1) {
-    const sole = levels[0] as Level;
+function getOrCreateQueue(schedulingClass: SchedulingClass, priority: number): PriorityQueue {
+  const { priorityQueues } = schedulingClass;
+  const index = findQueueIndex(priorityQueues, priority);
+  const queue = priorityQueues[index];
+  if (queue !== undefined && queue.priority === priority) return queue;
+  if (schedulingClass.placeable === 0 && priorityQueues.length === 1) {
+    const sole = priorityQueues[0] as PriorityQueue;
     sole.priority = priority;
     return sole;
   }
-  const added: Level = { priority, first: null, last: null, returned: newTaskHeap(olderFirst) };
-  levels.splice(index, 0, added);
+  const added: PriorityQueue = { priority, first: null, last: null, requeued: newTaskHeap(olderFirst) };
+  priorityQueues.splice(index, 0, added);
   return added;
 }

@@ -1,16 +1,16 @@
 import { invariant } from '../../model/invariant.js';
 import { ENTITY_KINDS, type Loader } from './entities.js';
-import { type ClusterState, newState } from './state.js';
+import { type ClusterState, createState } from './state.js';
 
 /** The records that a restart reads, in this order. */
 export const RESTORE_RANGES = ENTITY_KINDS.map(({ range }) => range);
 
 /** Rebuilds the state from the records of RESTORE_RANGES, which must be added in that order. */
-export class Restore {
+export class StateRestorer {
   readonly #state: ClusterState;
   readonly #loaders: readonly Loader[];
 
-  constructor(state: ClusterState = newState()) {
+  constructor(state: ClusterState = createState()) {
     this.#state = state;
     this.#loaders = ENTITY_KINDS.map((kind) => kind.loader(state));
   }

@@ -12,14 +12,14 @@ interface Entry {
 }
 
 /** A schedule that will never be due again is kept for a day, so that people can look at it. */
-const OVER_KEPT_MS = 86_400_000;
+const FINISHED_RETENTION_MS = 86_400_000;
 
 const soonerFirst = (a: Entry, b: Entry): boolean =>
   a.wakeMs < b.wakeMs || (a.wakeMs === b.wakeMs && a.schedule.id < b.schedule.id);
 
 /** When the leader must next act on a schedule. */
-const wakeMsOf = ({ paused, dueAt, exhaustedAt }: Schedule): number => {
-  if (exhaustedAt !== null) return exhaustedAt + OVER_KEPT_MS;
+const getWakeTime = ({ paused, dueAt, exhaustedAt }: Schedule): number => {
+  if (exhaustedAt !== null) return exhaustedAt + FINISHED_RETENTION_MS;
   return paused || dueAt === null ? Number.POSITIVE_INFINITY : dueAt;
 };
 
@@ -35,7 +35,7 @@ export class Schedules {
   readonly #byTime = newHeap();
   readonly #byDate = newHeap();
   /** Records to write or, with null, to delete. */
-  readonly changes = new Map<ScheduleId, Schedule | null>();
+  readonly dirty = new Map<ScheduleId, Schedule | null>();
   /** The size of all schedules. */
   bytes = 0;
 
@@ -53,17 +53,17 @@ export class Schedules {
 
   put(schedule: Schedule): void {
     this.#drop(schedule.id);
-    const entry: Entry = { schedule, wakeMs: wakeMsOf(schedule), index: -1 };
+    const entry: Entry = { schedule, wakeMs: getWakeTime(schedule), index: -1 };
     this.#byId.set(schedule.id, entry);
     this.bytes += scheduleBytes(schedule);
-    this.#heapOf(schedule).push(entry);
-    this.changes.set(schedule.id, schedule);
+    this.#getHeap(schedule).push(entry);
+    this.dirty.set(schedule.id, schedule);
   }
 
   remove(id: ScheduleId): void {
     this.#drop(id);
     this.#byId.delete(id);
-    this.changes.set(id, null);
+    this.dirty.set(id, null);
   }
 
   /**
@@ -75,24 +75,24 @@ export class Schedules {
     yield* dueIn(this.#byDate, dateMs);
   }
 
-  #heapOf({ trigger, exhaustedAt }: Schedule): Heap<Entry> {
+  #getHeap({ trigger, exhaustedAt }: Schedule): Heap<Entry> {
     return trigger.type === 'every' || exhaustedAt !== null ? this.#byTime : this.#byDate;
   }
 
   #drop(id: ScheduleId): void {
-    const known = this.#byId.get(id);
-    if (known === undefined) return;
-    this.bytes -= scheduleBytes(known.schedule);
-    this.#heapOf(known.schedule).remove(known.index);
+    const existing = this.#byId.get(id);
+    if (existing === undefined) return;
+    this.bytes -= scheduleBytes(existing.schedule);
+    this.#getHeap(existing.schedule).remove(existing.index);
   }
 }
 
 function* dueIn({ items }: Heap<Entry>, atMs: number): Generator<Schedule, void, undefined> {
-  const places = [0];
-  for (let place = places.pop(); place !== undefined; place = places.pop()) {
-    const entry = items[place];
+  const indexes = [0];
+  for (let index = indexes.pop(); index !== undefined; index = indexes.pop()) {
+    const entry = items[index];
     if (entry === undefined || entry.wakeMs > atMs) continue;
     yield entry.schedule;
-    places.push(2 * place + 2, 2 * place + 1);
+    indexes.push(2 * index + 2, 2 * index + 1);
   }
 }

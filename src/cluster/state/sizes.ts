@@ -75,7 +75,7 @@ export function taskBytes({ spec, attempts }: Task): number {
 }
 
 /** Less than the task that held the key, so finishing a task always frees space. */
-export const keptKeyBytes = ({ key, taskId }: RetainedKey): number =>
+export const retainedKeyBytes = ({ key, taskId }: RetainedKey): number =>
   2 * ENTRY_BYTES + taskId.length + textBytes(key);
 
 export const scheduleBytes = ({ id, trigger, task }: ScheduleSpec): number =>

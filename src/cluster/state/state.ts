@@ -4,7 +4,7 @@ import type { Retention } from './event-log.js';
 import { Deadlines } from './deadlines.js';
 import type { ClockSegment } from '../../model/dates.js';
 import type { LabelIndex, NodeEntry, Queues } from './entries.js';
-import { type Finished, type FinishedLookup, newFinished } from './finished.js';
+import { type FinishedTasks, type RecordLookup, createFinishedTasks } from './finished.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
   epoch,
@@ -17,16 +17,16 @@ import {
   type TaskId,
 } from '../../model/ids.js';
 import type { TaskState } from '../../model/model.js';
-import { History } from './event-recorder.js';
-import { newQueues } from './queue.js';
+import { EventRecorder } from './event-recorder.js';
+import { createQueues } from './queue.js';
 import { TaskStore } from './task-store.js';
 import { Schedules } from './schedules.js';
-import { Uniques } from './unique-keys.js';
+import { UniqueKeys } from './unique-keys.js';
 import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 
 export type { NodeEntry, TaskEntry } from './entries.js';
-export type { FinishedLookup } from './finished.js';
+export type { RecordLookup } from './finished.js';
 
 /**
  * The replicated state. Finished tasks are on disk; memory has their counts, an index, and those
@@ -37,7 +37,7 @@ export interface ClusterState {
   /** The cluster's time: the `at` of the last block. Never decreases. */
   nowMs: ClusterTime;
   /** Converts times of the state to dates (model/dates.ts). */
-  readonly stretches: ClockSegment[];
+  readonly clockSegments: ClockSegment[];
   /** Limits what may be written to the log (model/versions.ts). */
   version: ClusterVersion;
   settings: ClusterSettings;
@@ -51,22 +51,22 @@ export interface ClusterState {
   readonly tasks: TaskStore;
   readonly nodes: Map<NodeId, NodeEntry>;
   readonly labels: LabelIndex;
-  readonly access: Access;
+  readonly access: AccessState;
   /** Alive tasks, and finished ones that are not forgotten. */
-  readonly counts: Counts;
+  readonly counts: TaskCounts;
   readonly queues: Queues;
   readonly deadlines: Deadlines;
-  readonly uniques: Uniques;
+  readonly uniqueKeys: UniqueKeys;
   readonly schedules: Schedules;
   /** Paused handlers, and since when. EVERYTHING stands for all tasks. */
   readonly paused: Map<string, ClusterTime>;
-  readonly finished: Finished;
-  readonly changes: Changes;
-  readonly history: History;
+  readonly finished: FinishedTasks;
+  readonly dirty: DirtySet;
+  readonly recorder: EventRecorder;
 }
 
 /** Tokens and authorities. */
-export interface Access {
+export interface AccessState {
   readonly tokens: Map<string, Token>;
   /** A worker's certificate is valid only while its key is here. */
   readonly nodeOwners: Map<NodeId, NodeOwner>;
@@ -82,10 +82,10 @@ export interface Access {
   recoveryKey: string | null;
 }
 
-export type Counts = { [State in TaskState]: number };
+export type TaskCounts = { [State in TaskState]: number };
 
 /** Changes since the last write (dirty-set.ts). */
-export interface Changes {
+export interface DirtySet {
   /** null deletes the record. */
   readonly nodes: Map<NodeId, NodeEntry | null>;
   readonly nodeOwners: Map<NodeId, NodeOwner | null>;
@@ -94,7 +94,7 @@ export interface Changes {
   /** Packs of finished tasks whose records must be deleted. */
   dropped: number[];
   /** The number of the last take. */
-  mark: number;
+  writeSeq: number;
   takenRevision: Revision;
 }
 
@@ -141,28 +141,28 @@ export type ClusterEvent =
   | { readonly type: 'nodeRemoved'; readonly nodeId: NodeId };
 
 /** `outcomes[i]` answers `commands[i]`. */
-export interface Applied {
+export interface ApplyResult {
   readonly outcomes: Outcome[];
   readonly events: ClusterEvent[];
 }
 
 /** The context in which the commands of one block are applied. */
-export interface Turn {
+export interface ApplyContext {
   readonly state: ClusterState;
   readonly index: Revision;
-  readonly lookup: FinishedLookup;
+  readonly lookup: RecordLookup;
   readonly events: ClusterEvent[];
   placeable: boolean;
 }
 
-export const ATTEMPTS_KEPT = 10;
+export const MAX_RETAINED_ATTEMPTS = 10;
 
-/** `hotTasks` is passed to TaskStore. `kept` limits the record of changes. */
-export function newState(hotTasks?: number, kept?: Retention): ClusterState {
+/** `hotTasks` is passed to TaskStore. `retention` limits the record of changes. */
+export function createState(hotTasks?: number, retention?: Retention): ClusterState {
   const state: ClusterState = {
     revision: revision(0),
     nowMs: 0,
-    stretches: [],
+    clockSegments: [],
     version: FIRST_VERSION,
     settings: DEFAULT_SETTINGS,
     usage: { taskBytes: 0, nodeBytes: 0 },
@@ -175,22 +175,22 @@ export function newState(hotTasks?: number, kept?: Retention): ClusterState {
     labels: new Map(),
     access: { tokens: new Map(), nodeOwners: new Map(), cas: [], recoveryKey: null },
     counts: { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 },
-    queues: newQueues(),
+    queues: createQueues(),
     deadlines: new Deadlines(),
-    uniques: new Uniques(),
+    uniqueKeys: new UniqueKeys(),
     schedules: new Schedules(),
     paused: new Map(),
-    finished: newFinished(),
-    changes: {
+    finished: createFinishedTasks(),
+    dirty: {
       nodes: new Map(),
       nodeOwners: new Map(),
       access: false,
       paused: false,
       dropped: [],
-      mark: 0,
+      writeSeq: 0,
       takenRevision: revision(0),
     },
-    history: new History(kept),
+    recorder: new EventRecorder(retention),
   };
   return state;
 }

@@ -1,24 +1,24 @@
 import { isLargeRun } from '../codec/json.js';
 import {
-  aliveIds,
-  encodeAlivePack,
-  groupOf,
+  decodeTaskIds,
+  encodeUnfinishedPack,
+  groupStart,
   packKey,
   type StateChange,
-  tasksInPack,
+  decodePack,
 } from '../codec/records.js';
 import { isUntouched } from '../codec/task-record.js';
 import type { TaskId } from '../../model/ids.js';
 import { TASKS_PER_UNFINISHED_PACK, type Task } from '../../model/model.js';
 import {
-  entryOf,
-  type Level,
-  type Queued,
-  type Requirement,
+  toTaskEntry,
+  type PriorityQueue,
+  type QueueItem,
+  type SchedulingClass,
   type TaskEntry,
   type TaskRange,
 } from './entries.js';
-import { levelIndex, linkBefore, unlink } from './queue.js';
+import { findQueueIndex, linkBefore, unlink } from './queue.js';
 import { TaskTable } from './task-table.js';
 
 /**
@@ -52,14 +52,14 @@ interface Dehydrated {
 
 export interface PackRange extends TaskRange {
   readonly pack: TaskPack;
-  readonly level: Level;
+  readonly queue: PriorityQueue;
   /** A bit mask of indexes in the pack. */
   members: number;
 }
 
 /** The position of an unfinished task in its queue. */
 export interface QueuePosition {
-  readonly requirement: Requirement;
+  readonly schedulingClass: SchedulingClass;
   readonly queued: TaskEntry['queued'];
   /** How many tasks of its level are before it. */
   readonly ahead: number;
@@ -106,17 +106,17 @@ export class TaskStore {
    * caller knows it.
    */
   get(id: TaskId, hash?: number): Task | undefined {
-    const held = this.#table.get(id, hash);
-    return held !== undefined && isPack(held)
-      ? decode(held).find(({ spec }) => spec.id === id)
-      : held;
+    const entry = this.#table.get(id, hash);
+    return entry !== undefined && isPack(entry)
+      ? decode(entry).find(({ spec }) => spec.id === id)
+      : entry;
   }
 
   /** The task as the object in the state. */
   getForUpdate(id: TaskId): TaskEntry | undefined {
-    const held = this.#table.get(id);
-    if (held === undefined || !isPack(held)) return held;
-    this.#hydrate(held);
+    const entry = this.#table.get(id);
+    if (entry === undefined || !isPack(entry)) return entry;
+    this.#hydrate(entry);
     return this.#table.get(id) as TaskEntry;
   }
 
@@ -130,15 +130,15 @@ export class TaskStore {
   }
 
   /** Counts the tasks ahead up to about `max`. */
-  positionOf(id: TaskId, max: number): QueuePosition | undefined {
-    const held = this.#table.get(id);
-    if (held === undefined) return undefined;
-    if (!isPack(held))
-      return { requirement: held.requirement, queued: held.queued, ahead: countAhead(held, max) };
+  getPosition(id: TaskId, max: number): QueuePosition | undefined {
+    const entry = this.#table.get(id);
+    if (entry === undefined) return undefined;
+    if (!isPack(entry))
+      return { schedulingClass: entry.schedulingClass, queued: entry.queued, ahead: countAhead(entry, max) };
     const isWanted = ({ spec }: Task): boolean => spec.id === id;
-    const range = rangeAt(held, decode(held).findIndex(isWanted));
+    const range = rangeAt(entry, decode(entry).findIndex(isWanted));
     return {
-      requirement: range.requirement,
+      schedulingClass: range.schedulingClass,
       queued: 'listed',
       ahead: range.tasks().findIndex(isWanted) + countAhead(range, max),
     };
@@ -147,12 +147,12 @@ export class TaskStore {
   /** Adds a task with a new id and the highest queuedSeq. */
   add(task: TaskEntry): void {
     this.restore(task);
-    const pack = packOf(task);
+    const pack = getPack(task);
     if (pack.dirty) this.dirtyCount++;
     else this.markDirty(task);
     if (pack.large) this.#closed.push(pack);
     if (task.queuedSeq % TASKS_PER_UNFINISHED_PACK !== TASKS_PER_UNFINISHED_PACK - 1) return;
-    const group = this.#packs.get(groupOf(task.queuedSeq));
+    const group = this.#packs.get(groupStart(task.queuedSeq));
     if (group !== undefined) this.#closed.push(group);
   }
 
@@ -162,7 +162,7 @@ export class TaskStore {
    */
   restore(task: TaskEntry): void {
     const large = isLargeRun(task.spec.run);
-    const first = large ? task.queuedSeq : groupOf(task.queuedSeq);
+    const first = large ? task.queuedSeq : groupStart(task.queuedSeq);
     let pack = large ? undefined : this.#packs.get(first);
     if (pack === undefined) {
       pack = { first, large, tasks: [], dehydrated: null, dirty: false, stored: false };
@@ -179,7 +179,7 @@ export class TaskStore {
    */
   restored([task]: readonly TaskEntry[], record: Uint8Array): void {
     if (task === undefined) return;
-    const pack = packOf(task);
+    const pack = getPack(task);
     pack.stored = true;
     // A small part of a larger buffer is copied, or the whole buffer would stay in memory.
     if (this.#isCold(pack))
@@ -190,7 +190,7 @@ export class TaskStore {
   }
 
   markDirty(task: TaskEntry): void {
-    const pack = packOf(task);
+    const pack = getPack(task);
     if (pack.dirty) return;
     pack.dirty = true;
     this.#dirty.push(pack);
@@ -201,7 +201,7 @@ export class TaskStore {
   delete(task: TaskEntry): void {
     this.#table.delete(task.spec.id, task.idHash);
     this.markDirty(task);
-    const { tasks } = packOf(task);
+    const { tasks } = getPack(task);
     tasks.splice(tasks.indexOf(task), 1);
     this.dirtyCount--;
   }
@@ -251,7 +251,7 @@ export class TaskStore {
 
   #usedPacks(): Set<TaskPack> {
     const packs = new Set<TaskPack>();
-    for (const held of this.#table.values()) packs.add(isPack(held) ? held : packOf(held));
+    for (const entry of this.#table.values()) packs.add(isPack(entry) ? entry : getPack(entry));
     return packs;
   }
 
@@ -265,7 +265,7 @@ export class TaskStore {
     for (const task of tasks)
       if (
         task.queued !== 'listed' ||
-        task.requirement.placeable <= this.#hotTasks ||
+        task.schedulingClass.placeable <= this.#hotTasks ||
         !isUntouched(task)
       )
         return false;
@@ -276,16 +276,16 @@ export class TaskStore {
   #dehydrate(pack: TaskPack, record: Uint8Array): void {
     const ranges: PackRange[] = [];
     pack.tasks.forEach((task, index) => {
-      const { requirement, spec, queuedSeq } = task;
+      const { schedulingClass, spec, queuedSeq } = task;
       const previous = task.previous as TaskEntry | PackRange | null;
       let range = previous?.queued === 'range' && previous.pack === pack ? previous : null;
       if (range === null) {
-        const level = requirement.levels[levelIndex(requirement.levels, spec.priority)] as Level;
+        const queue = schedulingClass.priorityQueues[findQueueIndex(schedulingClass.priorityQueues, spec.priority)] as PriorityQueue;
         range = {
           queued: 'range',
           pack,
-          requirement,
-          level,
+          schedulingClass,
+          queue,
           members: 0,
           count: 0,
           queuedSeq,
@@ -293,13 +293,13 @@ export class TaskStore {
           next: null,
           tasks: tasksInRange,
         };
-        linkBefore(level, task, range);
+        linkBefore(queue, task, range);
         ranges.push(range);
       }
       range.members |= 1 << index;
       range.count++;
       range.queuedSeq = queuedSeq;
-      unlink(range.level, task);
+      unlink(range.queue, task);
       this.#table.replace(task, pack, task.idHash);
     });
     // PERF: the array is emptied, not replaced. V8 allocates these arrays among old objects, where
@@ -312,25 +312,25 @@ export class TaskStore {
   #hydrate(pack: TaskPack): void {
     pack.tasks = decode(pack).map((stored, index) => {
       const range = rangeAt(pack, index);
-      const task = entryOf(stored, range.requirement);
+      const task = toTaskEntry(stored, range.schedulingClass);
       task.pack = pack;
       task.queued = 'listed';
-      linkBefore(range.level, range, task);
+      linkBefore(range.queue, range, task);
       this.#table.replace(pack, task, task.idHash);
       return task;
     });
-    for (const range of (pack.dehydrated as Dehydrated).ranges) unlink(range.level, range);
+    for (const range of (pack.dehydrated as Dehydrated).ranges) unlink(range.queue, range);
     pack.dehydrated = null;
   }
 }
 
-const packOf = (task: TaskEntry): TaskPack => task.pack as TaskPack;
-const isPack = (held: TaskEntry | TaskPack): held is TaskPack =>
-  (held as TaskPack).first !== undefined;
-const hasId = (held: TaskEntry | TaskPack, id: TaskId): boolean =>
-  isPack(held) ? aliveIds(encode(held)).includes(id) : held.spec.id === id;
+const getPack = (task: TaskEntry): TaskPack => task.pack as TaskPack;
+const isPack = (entry: TaskEntry | TaskPack): entry is TaskPack =>
+  (entry as TaskPack).first !== undefined;
+const hasId = (entry: TaskEntry | TaskPack, id: TaskId): boolean =>
+  isPack(entry) ? decodeTaskIds(encode(entry)).includes(id) : entry.spec.id === id;
 const encode = (pack: TaskPack): Uint8Array =>
-  pack.dehydrated?.record ?? encodeAlivePack(pack.tasks);
+  pack.dehydrated?.record ?? encodeUnfinishedPack(pack.tasks);
 const rangeAt = (pack: TaskPack, index: number): PackRange =>
   pack.dehydrated?.ranges.find(({ members }) => (members & (1 << index)) !== 0) as PackRange;
 
@@ -340,7 +340,7 @@ const rangeAt = (pack: TaskPack, index: number): PackRange =>
  */
 function decode(pack: TaskPack): readonly Task[] {
   const { record } = pack.dehydrated as Dehydrated;
-  if (record !== cached?.record) cached = { record, tasks: tasksInPack(record) };
+  if (record !== cached?.record) cached = { record, tasks: decodePack(record) };
   return cached.tasks;
 }
 let cached: { readonly record: Uint8Array; readonly tasks: readonly Task[] } | undefined;
@@ -349,7 +349,7 @@ function tasksInRange(this: PackRange): Task[] {
   return decode(this.pack).filter((_, index) => (this.members & (1 << index)) !== 0);
 }
 
-function countAhead({ previous }: Queued, max: number): number {
+function countAhead({ previous }: QueueItem, max: number): number {
   let ahead = 0;
   for (let other = previous; other !== null && ahead < max; other = other.previous)
     ahead += other.queued === 'range' ? other.count : 1;

@@ -1,8 +1,8 @@
-import { idHash, partOf, PARTS } from './id-hash.js';
+import { idHash, shardIndex, SHARDS } from './id-hash.js';
 import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 
-const SLOTS_MIN = 16;
+const MIN_SLOTS = 16;
 
 /** Whether a value belongs to an id. PERF: called only if the whole hash matches. */
 type HasId<Value> = (value: Value, id: TaskId) => boolean;
@@ -13,7 +13,7 @@ type HasId<Value> = (value: Value, id: TaskId) => boolean;
  * collector does not scan the slots.
  */
 export class TaskTable<Value> {
-  readonly #parts = Array.from({ length: PARTS }, () => new Part<Value>());
+  readonly #shards = Array.from({ length: SHARDS }, () => new Shard<Value>());
   readonly #hasId: HasId<Value>;
   #size = 0;
 
@@ -27,23 +27,23 @@ export class TaskTable<Value> {
 
   /** Here and below, `hash` is idHash(id); callers that know it can pass it. */
   get(id: TaskId, hash = idHash(id)): Value | undefined {
-    return this.#partOf(hash).get(id, hash, this.#hasId);
+    return this.#getShard(hash).get(id, hash, this.#hasId);
   }
 
   /** The table must not have a task with this id yet. */
   add(task: Value, hash: number): void {
-    this.#partOf(hash).add(task, hash);
+    this.#getShard(hash).add(task, hash);
     this.#size++;
   }
 
-  /** Replaces the entry `was` of a task with this hash by `now`. */
-  replace(was: Value, now: Value, hash: number): void {
-    this.#partOf(hash).replace(hash, was, now);
+  /** Replaces the entry `previous` of a task with this hash by `replacement`. */
+  replace(previous: Value, replacement: Value, hash: number): void {
+    this.#getShard(hash).replace(hash, previous, replacement);
   }
 
   /** Returns false if the task was not in the table. */
   delete(id: TaskId, hash = idHash(id)): boolean {
-    if (!this.#partOf(hash).delete(id, hash, this.#hasId)) return false;
+    if (!this.#getShard(hash).delete(id, hash, this.#hasId)) return false;
     this.#size--;
     return true;
   }
@@ -52,40 +52,40 @@ export class TaskTable<Value> {
    * One value for each id, in no particular order. The table must not change during the iteration.
    */
   *values(): Generator<Value, void, undefined> {
-    for (const { held } of this.#parts) for (const one of held) if (one !== null) yield one;
+    for (const { values } of this.#shards) for (const item of values) if (item !== null) yield item;
   }
 
-  #partOf(hash: number): Part<Value> {
-    return this.#parts[partOf(hash)] as Part<Value>;
+  #getShard(hash: number): Shard<Value> {
+    return this.#shards[shardIndex(hash)] as Shard<Value>;
   }
 }
 
 /**
- * A hash table with open addressing. A slot is two numbers: a hash, and the index in `held` plus 1,
+ * A hash table with open addressing. A slot is two numbers: a hash, and the index in `values` plus 1,
  * or 0 if the slot is empty.
  */
-class Part<Value> {
-  #slots = new Int32Array(2 * SLOTS_MIN);
-  held: (Value | null)[] = [];
-  /** Free indexes of `held`. */
+class Shard<Value> {
+  #slots = new Int32Array(2 * MIN_SLOTS);
+  values: (Value | null)[] = [];
+  /** Free indexes of `values`. */
   #free: number[] = [];
   #size = 0;
 
   get(id: TaskId, hash: number, hasId: HasId<Value>): Value | undefined {
-    const at = this.#find(id, hash, hasId);
-    return at < 0 ? undefined : (this.held[(this.#slots[at + 1] as number) - 1] as Value);
+    const slot = this.#find(id, hash, hasId);
+    return slot < 0 ? undefined : (this.values[(this.#slots[slot + 1] as number) - 1] as Value);
   }
 
-  replace(hash: number, was: Value, now: Value): void {
+  replace(hash: number, previous: Value, replacement: Value): void {
     const slots = this.#slots;
     const mask = slots.length - 1;
-    for (let at = (hash << 1) & mask; ; at = (at + 2) & mask) {
-      const place = slots[at + 1] as number;
-      invariant(place !== 0, 'what is replaced is in the table');
+    for (let slot = (hash << 1) & mask; ; slot = (slot + 2) & mask) {
+      const index = slots[slot + 1] as number;
+      invariant(index !== 0, 'what is replaced is in the table');
       // PERF: ids are not compared. If two ids share a value and a hash, their entries are
       // interchangeable.
-      if (slots[at] !== hash || this.held[place - 1] !== was) continue;
-      this.held[place - 1] = now;
+      if (slots[slot] !== hash || this.values[index - 1] !== previous) continue;
+      this.values[index - 1] = replacement;
       return;
     }
   }
@@ -93,22 +93,22 @@ class Part<Value> {
   add(task: Value, hash: number): void {
     // At most half full, so that a search takes one or two slots.
     if (this.#size * 4 >= this.#slots.length) this.#grow();
-    let place = this.#free.pop();
-    if (place === undefined) place = this.held.push(task) - 1;
-    else this.held[place] = task;
-    insert(this.#slots, hash, place + 1);
+    let index = this.#free.pop();
+    if (index === undefined) index = this.values.push(task) - 1;
+    else this.values[index] = task;
+    insert(this.#slots, hash, index + 1);
     this.#size++;
   }
 
   delete(id: TaskId, hash: number, hasId: HasId<Value>): boolean {
-    const at = this.#find(id, hash, hasId);
-    if (at < 0) return false;
-    const place = (this.#slots[at + 1] as number) - 1;
-    close(this.#slots, at);
-    this.held[place] = null;
-    this.#free.push(place);
+    const slot = this.#find(id, hash, hasId);
+    if (slot < 0) return false;
+    const index = (this.#slots[slot + 1] as number) - 1;
+    close(this.#slots, slot);
+    this.values[index] = null;
+    this.#free.push(index);
     this.#size--;
-    if (this.#slots.length > 2 * SLOTS_MIN && this.#size * 16 < this.#slots.length) this.#shrink();
+    if (this.#slots.length > 2 * MIN_SLOTS && this.#size * 16 < this.#slots.length) this.#shrink();
     return true;
   }
 
@@ -116,54 +116,54 @@ class Part<Value> {
   #find(id: TaskId, hash: number, hasId: HasId<Value>): number {
     const slots = this.#slots;
     const mask = slots.length - 1;
-    for (let at = (hash << 1) & mask; ; at = (at + 2) & mask) {
-      const place = slots[at + 1] as number;
-      if (place === 0) return -1;
-      if (slots[at] === hash && hasId(this.held[place - 1] as Value, id)) return at;
+    for (let slot = (hash << 1) & mask; ; slot = (slot + 2) & mask) {
+      const index = slots[slot + 1] as number;
+      if (index === 0) return -1;
+      if (slots[slot] === hash && hasId(this.values[index - 1] as Value, id)) return slot;
     }
   }
 
   #grow(): void {
     const old = this.#slots;
     this.#slots = new Int32Array(old.length * 2);
-    for (let at = 0; at < old.length; at += 2)
-      if (old[at + 1] !== 0) insert(this.#slots, old[at] as number, old[at + 1] as number);
+    for (let slot = 0; slot < old.length; slot += 2)
+      if (old[slot + 1] !== 0) insert(this.#slots, old[slot] as number, old[slot + 1] as number);
   }
 
   /** Frees memory after most tasks have left. */
   #shrink(): void {
     const old = this.#slots;
-    const held: Value[] = [];
+    const values: Value[] = [];
     this.#slots = new Int32Array(old.length / 4);
-    for (let at = 0; at < old.length; at += 2) {
-      const place = old[at + 1] as number;
-      if (place !== 0)
-        insert(this.#slots, old[at] as number, held.push(this.held[place - 1] as Value));
+    for (let slot = 0; slot < old.length; slot += 2) {
+      const index = old[slot + 1] as number;
+      if (index !== 0)
+        insert(this.#slots, old[slot] as number, values.push(this.values[index - 1] as Value));
     }
-    this.held = held;
+    this.values = values;
     this.#free = [];
   }
 }
 
-function insert(slots: Int32Array, hash: number, place: number): void {
+function insert(slots: Int32Array, hash: number, index: number): void {
   const mask = slots.length - 1;
-  let at = (hash << 1) & mask;
-  while (slots[at + 1] !== 0) at = (at + 2) & mask;
-  slots[at] = hash;
-  slots[at + 1] = place;
+  let slot = (hash << 1) & mask;
+  while (slots[slot + 1] !== 0) slot = (slot + 2) & mask;
+  slots[slot] = hash;
+  slots[slot + 1] = index;
 }
 
 /** Moves later entries into the hole, so that no search ends at it too early. */
 function close(slots: Int32Array, hole: number): void {
   const mask = slots.length - 1;
   let to = hole;
-  for (let at = (to + 2) & mask; slots[at + 1] !== 0; at = (at + 2) & mask) {
-    const home = ((slots[at] as number) << 1) & mask;
+  for (let slot = (to + 2) & mask; slots[slot + 1] !== 0; slot = (slot + 2) & mask) {
+    const home = ((slots[slot] as number) << 1) & mask;
     // An entry may not move to a slot before its home.
-    if (((at - home) & mask) < ((at - to) & mask)) continue;
-    slots[to] = slots[at] as number;
-    slots[to + 1] = slots[at + 1] as number;
-    to = at;
+    if (((slot - home) & mask) < ((slot - to) & mask)) continue;
+    slots[to] = slots[slot] as number;
+    slots[to + 1] = slots[slot + 1] as number;
+    to = slot;
   }
   slots[to + 1] = 0;
 }

@@ -5,18 +5,18 @@ import type { ClusterTime } from '../../model/time.js';
 import { invariant } from '../../model/invariant.js';
 import { FINISHED, type RetainedKey, type Task } from '../../model/model.js';
 import { enqueue } from './queue.js';
-import { keptKeyBytes } from './sizes.js';
+import { retainedKeyBytes } from './sizes.js';
 
 interface Holder {
   readonly taskId: TaskId;
   readonly queuedSeq: number;
   /** Set if its task has ended. */
-  readonly kept: Kept | null;
+  readonly retained: RetainedEntry | null;
   /** The task that gets the key when this one, which is being stopped, has ended. */
   readonly next: { readonly taskId: TaskId; readonly queuedSeq: number } | null;
 }
 
-interface Kept extends RetainedKey {
+interface RetainedEntry extends RetainedKey {
   index: number;
 }
 
@@ -30,89 +30,89 @@ const soonerFirst = (a: RetainedKey, b: RetainedKey): boolean =>
 export function enqueueUnlessBlocked(
   {
     queues,
-    uniques,
+    uniqueKeys,
     nowMs,
-  }: { readonly queues: Queues; readonly uniques: Uniques; readonly nowMs: ClusterTime },
+  }: { readonly queues: Queues; readonly uniqueKeys: UniqueKeys; readonly nowMs: ClusterTime },
   task: TaskEntry,
 ): boolean {
-  if (uniques.blockerOf(task) === null) return enqueue(queues, task, nowMs);
+  if (uniqueKeys.getBlocker(task) === null) return enqueue(queues, task, nowMs);
   task.queued = 'blocked';
   return false;
 }
 
 /** The unique keys and the tasks that have them. */
-export class Uniques {
+export class UniqueKeys {
   readonly #holders = new Map<string, Holder>();
-  readonly #kept = new Heap<Kept>(soonerFirst, (kept, index) => {
-    kept.index = index;
+  readonly #retained = new Heap<RetainedEntry>(soonerFirst, (retained, index) => {
+    retained.index = index;
   });
   /** Records of kept keys to write or, with null, to delete, by queuedSeq. */
-  readonly changes = new Map<number, RetainedKey | null>();
+  readonly dirty = new Map<number, RetainedKey | null>();
   /** The size of all kept keys. */
-  keptBytes = 0;
+  retainedBytes = 0;
 
   get size(): number {
     return this.#holders.size;
   }
 
-  get kept(): readonly RetainedKey[] {
-    return this.#kept.items;
+  get retained(): readonly RetainedKey[] {
+    return this.#retained.items;
   }
 
   /** The task that has the key at this time, or null. */
-  holderOf(
+  getHolder(
     key: string,
     nowMs: ClusterTime,
-  ): { readonly taskId: TaskId; readonly kept: RetainedKey | null } | null {
+  ): { readonly taskId: TaskId; readonly retained: RetainedKey | null } | null {
     const holder = this.#holders.get(key);
-    return holder === undefined || (holder.kept !== null && holder.kept.expiresAt <= nowMs)
+    return holder === undefined || (holder.retained !== null && holder.retained.expiresAt <= nowMs)
       ? null
       : holder;
   }
 
   /** The task that must end before this one may run, or null. */
-  blockerOf({ spec }: Task): TaskId | null {
+  getBlocker({ spec }: Task): TaskId | null {
     if (spec.unique === null) return null;
     const holder = this.#holders.get(spec.unique.key);
     return holder?.next?.taskId === spec.id ? holder.taskId : null;
   }
 
   /** The task that waits for the key, or null. */
-  nextOf(key: string): TaskId | null {
+  getWaiter(key: string): TaskId | null {
     return this.#holders.get(key)?.next?.taskId ?? null;
   }
 
   /** The alive tasks with this key, in order of submission. */
-  aliveOf(key: string): readonly TaskId[] {
+  getUnfinished(key: string): readonly TaskId[] {
     const holder = this.#holders.get(key);
-    if (holder === undefined || holder.kept !== null) return [];
+    if (holder === undefined || holder.retained !== null) return [];
     return holder.next === null ? [holder.taskId] : [holder.taskId, holder.next.taskId];
   }
 
   /** Gives an alive task its key, or lets it wait for the task that has it. */
-  take({ spec, queuedSeq }: Task): void {
+  acquire({ spec, queuedSeq }: Task): void {
     if (spec.unique === null) return;
     const { key } = spec.unique;
-    const me = { taskId: spec.id, queuedSeq };
+    const claim = { taskId: spec.id, queuedSeq };
     const holder = this.#holders.get(key);
-    if (holder === undefined || holder.kept !== null) {
+    if (holder === undefined || holder.retained !== null) {
       if (holder !== undefined) this.#free(key, holder);
-      this.#holders.set(key, { ...me, kept: null, next: null });
+      this.#holders.set(key, { ...claim, retained: null, next: null });
       return;
     }
     invariant(holder.next === null, 'one task at most waits for a unique key', key, spec.id);
     // A restart may add the two tasks in either order.
-    if (holder.queuedSeq < queuedSeq) this.#holders.set(key, { ...holder, next: me });
+    if (holder.queuedSeq < queuedSeq) this.#holders.set(key, { ...holder, next: claim });
     else
       this.#holders.set(key, {
-        ...me,
-        kept: null,
+        ...claim,
+        retained: null,
         next: { taskId: holder.taskId, queuedSeq: holder.queuedSeq },
       });
   }
 
   /** Called when a task has ended. Returns the task that has waited for its key, or null. */
-  leave(
+  release(
     { spec, submittedAt, state, submittedRevision, queuedSeq }: Task,
     nowMs: ClusterTime,
   ): TaskId | null {
@@ -132,45 +132,45 @@ export class Uniques {
     }
     const { next } = holder;
     if (next !== null) {
-      this.#holders.set(key, { ...next, kept: null, next: null });
+      this.#holders.set(key, { ...next, retained: null, next: null });
       return next.taskId;
     }
     const expiresAt = submittedAt + unique.ttl;
     if (expiresAt > nowMs)
-      this.keep({ key, expiresAt, taskId: id, queuedSeq, state, submittedRevision });
+      this.retain({ key, expiresAt, taskId: id, queuedSeq, state, submittedRevision });
     else this.#holders.delete(key);
     return null;
   }
 
-  keep(kept: RetainedKey): void {
-    const item: Kept = { ...kept, index: -1 };
-    this.#holders.set(kept.key, {
-      taskId: kept.taskId,
-      queuedSeq: kept.queuedSeq,
-      kept: item,
+  retain(retained: RetainedKey): void {
+    const item: RetainedEntry = { ...retained, index: -1 };
+    this.#holders.set(retained.key, {
+      taskId: retained.taskId,
+      queuedSeq: retained.queuedSeq,
+      retained: item,
       next: null,
     });
-    this.#kept.push(item);
-    this.keptBytes += keptKeyBytes(kept);
-    this.changes.set(kept.queuedSeq, kept);
+    this.#retained.push(item);
+    this.retainedBytes += retainedKeyBytes(retained);
+    this.dirty.set(retained.queuedSeq, retained);
   }
 
-  /** Deletes up to `most` kept keys that have expired. */
-  forgetOver(nowMs: ClusterTime, most: number): void {
+  /** Deletes up to `max` kept keys that have expired. */
+  purgeExpired(nowMs: ClusterTime, max: number): void {
     for (
-      let left = most, first = this.#kept.first;
-      left > 0 && first !== undefined && first.expiresAt <= nowMs;
-      left--, first = this.#kept.first
+      let remaining = max, first = this.#retained.first;
+      remaining > 0 && first !== undefined && first.expiresAt <= nowMs;
+      remaining--, first = this.#retained.first
     ) {
       this.#free(first.key, this.#holders.get(first.key) as Holder);
       this.#holders.delete(first.key);
     }
   }
 
-  #free(key: string, { kept }: Holder): void {
-    invariant(kept !== null, 'only a key whose task has ended is taken away', key);
-    this.#kept.remove(kept.index);
-    this.keptBytes -= keptKeyBytes(kept);
-    this.changes.set(kept.queuedSeq, null);
+  #free(key: string, { retained }: Holder): void {
+    invariant(retained !== null, 'only a key whose task has ended is taken away', key);
+    this.#retained.remove(retained.index);
+    this.retainedBytes -= retainedKeyBytes(retained);
+    this.dirty.set(retained.queuedSeq, null);
   }
 }

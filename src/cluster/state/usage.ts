@@ -11,11 +11,11 @@ const MIN_NODE_LIMIT_BYTES = 8 << 20;
 const RUN_ID_BYTES = 256;
 
 /** The size of the unfinished tasks, the schedules and the unique keys of finished tasks. */
-export const stateBytes = ({ usage, queues, schedules, uniques }: ClusterState): number =>
+export const stateBytes = ({ usage, queues, schedules, uniqueKeys }: ClusterState): number =>
   usage.taskBytes +
-  queues.requirements.size * SCHEDULING_CLASS_BYTES +
+  queues.classes.size * SCHEDULING_CLASS_BYTES +
   schedules.bytes +
-  uniques.keptBytes;
+  uniqueKeys.retainedBytes;
 
 /**
  * Roughly the bytes that are written to disk if all unfinished tasks finish, without their results.
@@ -24,7 +24,7 @@ export const backlogBytes = ({ usage, tasks }: ClusterState): number =>
   usage.taskBytes - (tasks.size * TASK_BYTES * 3) / 4;
 
 /** Nodes have a limit of their own, so that workers can join a full cluster to drain it. */
-export const nodeLimitOf = ({ settings }: ClusterState): number =>
+export const getNodeLimit = ({ settings }: ClusterState): number =>
   Math.max(MIN_NODE_LIMIT_BYTES, Math.floor(getStateLimit(settings) / 4));
 
 const check = (
@@ -47,4 +47,4 @@ export const checkRunSpace = (state: ClusterState, { task }: ScheduleSpec): Stat
 
 /** Returns null if the nodes may grow by `bytes`. */
 export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | null =>
-  check('nodes', state.usage.nodeBytes, bytes, nodeLimitOf(state));
+  check('nodes', state.usage.nodeBytes, bytes, getNodeLimit(state));

@@ -9,7 +9,7 @@ import {
   type Meta,
   RECORD_VERSION,
 } from '../../cluster/codec/records.js';
-import { newState } from '../../cluster/state/state.js';
+import { createState } from '../../cluster/state/state.js';
 import { eraText } from '../../protocol/timeline.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { sealFor } from '../keys/recovery-key.js';
@@ -72,9 +72,9 @@ function headOf(
   const counters = snapshot.get(META_KEY);
   const record = snapshot.get(ACCESS_KEY);
   const { counts, version }: Pick<Meta, 'counts' | 'version'> =
-    counters === undefined ? { counts: newState().counts } : decodeMeta(counters);
+    counters === undefined ? { counts: createState().counts } : decodeMeta(counters);
   const { cas, recoveryKey } =
-    record === undefined ? newState().access : decodeAccess(record);
+    record === undefined ? createState().access : decodeAccess(record);
   return {
     format: BACKUP_FORMAT,
     recordVersion: RECORD_VERSION,

@@ -5,7 +5,7 @@ import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
 import { PeerStore } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
-import { newState } from '../../cluster/state/state.js';
+import { createState } from '../../cluster/state/state.js';
 import { eraText } from '../../protocol/timeline.js';
 import type { Random } from '../../random.js';
 import { hasJoined, type ManagerEntry } from '../members/address-book.js';
@@ -70,7 +70,7 @@ export class Recovery {
         );
       const { configuration, book, self } = inspected;
       await requireNoQuorum(clusterId, configuration);
-      const { tasks, nodes, counts } = await restoreState(storage, newState());
+      const { tasks, nodes, counts } = await restoreState(storage, createState());
       return new Recovery(directory, storage, {
         clusterId,
         name: self.name,

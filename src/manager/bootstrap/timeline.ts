@@ -10,7 +10,7 @@ import {
 } from '../../../raft/ids.js';
 import { plainConfiguration } from '../../../raft/membership.js';
 import type { Storage } from '../../../storage/storage.js';
-import { encodeBlock } from '../../cluster/codec/command-batch.js';
+import { encodeBatch } from '../../cluster/codec/command-batch.js';
 import type { Command } from '../../model/command.js';
 import type { Era } from '../../protocol/timeline.js';
 import { type Random, wordOf } from '../../random.js';
@@ -115,7 +115,7 @@ export function createTimelineEntries(
       plus(after, 2),
       entryTerm,
       'command',
-      encodeBlock({ at: 0, commands: [{ type: 'beginTimeline', actor: CONSOLE }, ...commands] }),
+      encodeBatch({ at: 0, commands: [{ type: 'beginTimeline', actor: CONSOLE }, ...commands] }),
     ),
   ];
 }

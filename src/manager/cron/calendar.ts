@@ -1,14 +1,14 @@
 import type { Schedule } from '../../model/schedule.js';
-import { nextDue } from './trigger.js';
+import { nextOccurrence } from './trigger.js';
 
 export const HOUR_MS = 3_600_000;
 
 /**
  * The number of runs of a schedule in each hour from `fromMs` on, which must be the begin of an
- * hour. Throws TimetableError. PERF: a cron pattern runs equally often in each hour in which it
+ * hour. Throws TriggerError. PERF: a cron pattern runs equally often in each hour in which it
  * runs at all, so only the first is counted. The hour of a clock change may be wrong by that.
  */
-export function duesByHour(
+export function countRunsByHour(
   { trigger, dueAt }: Pick<Schedule, 'trigger' | 'dueAt'>,
   fromMs: number,
   hours: number,
@@ -16,8 +16,8 @@ export function duesByHour(
   const counts = Array.from({ length: hours }, () => 0);
   const untilMs = fromMs + hours * HOUR_MS;
   const first =
-    dueAt === null ? null : dueAt >= fromMs ? dueAt : nextDue(trigger, fromMs - 1, dueAt);
-  let anHour: number | null = null;
+    dueAt === null ? null : dueAt >= fromMs ? dueAt : nextOccurrence(trigger, fromMs - 1, dueAt);
+  let runsPerHour: number | null = null;
   for (let next = first; next !== null && next < untilMs; ) {
     const hour = Math.floor((next - fromMs) / HOUR_MS);
     const beginMs = fromMs + hour * HOUR_MS;
@@ -27,18 +27,18 @@ export function duesByHour(
       next += (counts[hour] as number) * trigger.everyMs;
       continue;
     }
-    if (anHour === null || hour === 0) {
+    if (runsPerHour === null || hour === 0) {
       let runs = 0;
       for (
-        let each: number | null = next;
-        each !== null && each < endMs;
-        each = nextDue(trigger, each, each)
+        let time: number | null = next;
+        time !== null && time < endMs;
+        time = nextOccurrence(trigger, time, time)
       )
         runs++;
       counts[hour] = runs;
-      if (hour > 0) anHour = runs;
-    } else counts[hour] = anHour;
-    next = nextDue(trigger, endMs - 1, next);
+      if (hour > 0) runsPerHour = runs;
+    } else counts[hour] = runsPerHour;
+    next = nextOccurrence(trigger, endMs - 1, next);
   }
   return counts;
 }

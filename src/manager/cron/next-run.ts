@@ -16,11 +16,11 @@ interface Period {
 }
 
 /** A cron pattern or time zone is invalid. `field` is `cron` or `timeZone`. */
-export class TimetableError extends Error {
+export class TriggerError extends Error {
   readonly field: string;
   constructor(field: string, message: string) {
     super(message);
-    this.name = 'TimetableError';
+    this.name = 'TriggerError';
     this.field = field;
   }
 }
@@ -29,55 +29,55 @@ export class TimetableError extends Error {
  * PERF: parsing a pattern takes 0.1 ms, finding a clock change 10 ms. Cleared when it is full,
  * because a cluster has few of each.
  */
-class Memory<Value> {
+class Cache<Value> {
   readonly #values = new Map<string, Value>();
 
-  get(key: string, make: () => Value): Value {
-    const known = this.#values.get(key);
-    if (known !== undefined) return known;
-    const value = make();
-    if (this.#values.size >= REMEMBERED) this.#values.clear();
+  get(key: string, create: () => Value): Value {
+    const existing = this.#values.get(key);
+    if (existing !== undefined) return existing;
+    const value = create();
+    if (this.#values.size >= MAX_CACHE_ENTRIES) this.#values.clear();
     this.#values.set(key, value);
     return value;
   }
 }
-const REMEMBERED = 1000;
+const MAX_CACHE_ENTRIES = 1000;
 
-const patterns = new Memory<{ readonly fixed: boolean; readonly wallClock: Cron }>();
-const zones = new Memory<Period[]>();
+const patterns = new Cache<{ readonly fixed: boolean; readonly wallClock: Cron }>();
+const zones = new Cache<Period[]>();
 /** PERF: many schedules have the same pattern, and are due together. */
-const answers = new Memory<{ readonly nextMs: number | null }>();
+const results = new Cache<{ readonly nextMs: number | null }>();
 
 /**
  * The first run of a cron pattern with five fields after `afterMs`, or null if there is none.
- * Throws TimetableError.
+ * Throws TriggerError.
  *
  * Clock changes are handled as in Debian's cron, but each moment runs only once. A fixed time that
  * the clock skips runs at the first moment after the change. A fixed time that comes twice runs the
  * first time. Patterns with `*` in the minute or hour follow the clock.
  */
 export function nextRun(pattern: string, timeZone: string, afterMs: number): number | null {
-  return answers.get(`${pattern} ${timeZone} ${afterMs}`, () => ({
+  return results.get(`${pattern} ${timeZone} ${afterMs}`, () => ({
     nextMs: find(pattern, timeZone, afterMs),
   })).nextMs;
 }
 
 function find(pattern: string, timeZone: string, afterMs: number): number | null {
-  const { fixed, wallClock } = patterns.get(pattern, () => read(pattern));
-  let here = periodAt(timeZone, afterMs);
+  const { fixed, wallClock } = patterns.get(pattern, () => parsePattern(pattern));
+  let current = periodAt(timeZone, afterMs);
   // croner computes wall-clock times as if they were UTC. Within a period, the actual time is that
   // minus the zone's offset.
-  let from = afterMs + here.offsetMs;
+  let from = afterMs + current.offsetMs;
   // Times that come a second time, because the clock was set back, have already run.
-  if (fixed && here.since !== null)
-    from = Math.max(from, here.since.at + here.since.offsetMs - 1);
+  if (fixed && current.since !== null)
+    from = Math.max(from, current.since.at + current.since.offsetMs - 1);
   for (;;) {
     const wall = wallClock.nextRun(new Date(from))?.getTime();
     if (wall === undefined) return null;
-    const { untilMs, offsetMs } = here;
+    const { untilMs, offsetMs } = current;
     if (wall - offsetMs < untilMs) return wall - offsetMs;
-    here = periodAt(timeZone, untilMs);
-    const set = untilMs + here.offsetMs;
+    current = periodAt(timeZone, untilMs);
+    const set = untilMs + current.offsetMs;
     // The clock skips this time.
     if (fixed && wall < set) return untilMs;
     from = (fixed ? Math.max(untilMs + offsetMs, set) : set) - 1;
@@ -86,23 +86,23 @@ function find(pattern: string, timeZone: string, afterMs: number): number | null
 
 const FIELDS = 5;
 
-function read(pattern: string): { readonly fixed: boolean; readonly wallClock: Cron } {
+function parsePattern(pattern: string): { readonly fixed: boolean; readonly wallClock: Cron } {
   const fields = pattern.trim().split(/\s+/);
   if (fields.length !== FIELDS)
-    throw new TimetableError(
+    throw new TriggerError(
       'cron',
       `${JSON.stringify(pattern)} has ${fields.length} fields; expected five: minute, hour, day of the month, month, day of the week`,
     );
   const [minute, hour, day, , weekday] = fields as [string, string, string, string, string];
-  const starred = (...some: readonly string[]): boolean =>
-    some.some((field) => field.startsWith('*'));
+  const starred = (...values: readonly string[]): boolean =>
+    values.some((field) => field.startsWith('*'));
   try {
     return {
       fixed: !starred(minute, hour),
       wallClock: new Cron(fields.join(' '), { timezone: 'UTC', domAndDow: starred(day, weekday) }),
     };
   } catch (error) {
-    throw new TimetableError(
+    throw new TriggerError(
       'cron',
       `${JSON.stringify(pattern)} is not a cron pattern: ${(error as Error).message.replace(/^CronPattern: /, '')}`,
     );
@@ -110,33 +110,33 @@ function read(pattern: string): { readonly fixed: boolean; readonly wallClock: C
 }
 
 function periodAt(timeZone: string, atMs: number): Period {
-  const known = zones.get(timeZone, () => []);
-  let found = known.find(
+  const existing = zones.get(timeZone, () => []);
+  let found = existing.find(
     ({ since, untilMs }) => (since === null || since.at <= atMs) && atMs < untilMs,
   );
   if (found === undefined) {
     found = readPeriod(timeZone, atMs);
-    known.push(found);
+    existing.push(found);
     // Few are needed: the current one, and those of the next runs.
-    if (known.length > PERIODS) known.shift();
+    if (existing.length > MAX_CACHED_PERIODS) existing.shift();
   }
   return found;
 }
-const PERIODS = 20;
+const MAX_CACHED_PERIODS = 20;
 
 function readPeriod(timeZone: string, atMs: number): Period {
-  let here: Temporal.ZonedDateTime;
+  let current: Temporal.ZonedDateTime;
   try {
-    here = Temporal.Instant.fromEpochMilliseconds(atMs).toZonedDateTimeISO(timeZone);
+    current = Temporal.Instant.fromEpochMilliseconds(atMs).toZonedDateTimeISO(timeZone);
   } catch {
-    throw new TimetableError(
+    throw new TriggerError(
       'timeZone',
       `${JSON.stringify(timeZone)} is not a time zone that this manager knows; use a name such as Europe/Berlin or UTC`,
     );
   }
-  const offsetAt = (at: Temporal.ZonedDateTime): number => at.offsetNanoseconds / 1e6;
-  const since = here.add({ milliseconds: 1 }).getTimeZoneTransition('previous');
-  const until = here.getTimeZoneTransition('next');
+  const offsetAt = (index: Temporal.ZonedDateTime): number => index.offsetNanoseconds / 1e6;
+  const since = current.add({ milliseconds: 1 }).getTimeZoneTransition('previous');
+  const until = current.getTimeZoneTransition('next');
   return {
     since:
       since === null
@@ -146,6 +146,6 @@ function readPeriod(timeZone: string, atMs: number): Period {
             offsetMs: offsetAt(since.subtract({ milliseconds: 1 })),
           },
     untilMs: until?.epochMilliseconds ?? Number.POSITIVE_INFINITY,
-    offsetMs: offsetAt(here),
+    offsetMs: offsetAt(current),
   };
 }

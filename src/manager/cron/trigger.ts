@@ -1,18 +1,18 @@
 import type { Schedule, Trigger } from '../../model/schedule.js';
-import { nextRun, TimetableError } from './next-run.js';
+import { nextRun, TriggerError } from './next-run.js';
 
 /** A schedule that makes up for one missed run does so for this long after its due time. */
-const MISSED_MS = 3_600_000;
+const CATCH_UP_WINDOW_MS = 3_600_000;
 /** The maximum number of missed runs that a schedule makes up for. */
-export const RUNS_MAX = 100;
+export const MAX_CATCH_UP_RUNS = 100;
 /** Skipped runs are counted only up to this number, because each takes 0.1 ms. */
-const COUNTED_MAX = 1000;
+const MAX_COUNTED_RUNS = 1000;
 
 /**
  * The first due time after `afterMs`, or null if there is none. `lastMs` is any due time, from
- * which intervals are counted. Throws TimetableError.
+ * which intervals are counted. Throws TriggerError.
  */
-export function nextDue(trigger: Trigger, afterMs: number, lastMs: number): number | null {
+export function nextOccurrence(trigger: Trigger, afterMs: number, lastMs: number): number | null {
   switch (trigger.type) {
     case 'cron':
       return nextRun(trigger.pattern, trigger.timeZone, afterMs);
@@ -25,7 +25,7 @@ export function nextDue(trigger: Trigger, afterMs: number, lastMs: number): numb
   }
 }
 
-export interface Dues {
+export interface Occurrences {
   /** The due times of the tasks to submit now, the oldest first. */
   readonly runs: readonly number[];
   /** The number of missed runs that are skipped. */
@@ -33,53 +33,53 @@ export interface Dues {
   readonly nextDueAt: number | null;
 }
 
-/** The runs of a schedule that are due at `at`. Throws TimetableError. */
-export function duesOf(
+/** The runs of a schedule that are due at `at`. Throws TriggerError. */
+export function getDueOccurrences(
   { trigger, catchUp, dueAt }: Pick<Schedule, 'trigger' | 'catchUp' | 'dueAt'>,
   atMs: number,
-): Dues {
+): Occurrences {
   if (dueAt === null || dueAt > atMs) return { runs: [], missedRuns: 0, nextDueAt: dueAt };
   // Its only run is never skipped, however late it is.
   if (trigger.type === 'once') return { runs: [dueAt], missedRuns: 0, nextDueAt: null };
-  return catchUp === 'latest' ? newest(trigger, dueAt, atMs) : oldest(trigger, dueAt, atMs);
+  return catchUp === 'latest' ? catchUpLatest(trigger, dueAt, atMs) : catchUpAll(trigger, dueAt, atMs);
 }
 
-function newest(trigger: Trigger, dueAt: number, atMs: number): Dues {
-  const sinceMs = atMs - MISSED_MS;
+function catchUpLatest(trigger: Trigger, dueAt: number, atMs: number): Occurrences {
+  const sinceMs = atMs - CATCH_UP_WINDOW_MS;
   let nextDueAt: number | null =
-    dueAt >= sinceMs ? dueAt : nextDue(trigger, sinceMs - 1, dueAt);
+    dueAt >= sinceMs ? dueAt : nextOccurrence(trigger, sinceMs - 1, dueAt);
   let run: number | null = null;
   while (nextDueAt !== null && nextDueAt <= atMs) {
     run = nextDueAt;
     // PERF: computes the last interval directly instead of iterating over all of them.
     nextDueAt =
       trigger.type === 'every'
-        ? nextDue(trigger, atMs, dueAt)
-        : nextDue(trigger, nextDueAt, dueAt);
+        ? nextOccurrence(trigger, atMs, dueAt)
+        : nextOccurrence(trigger, nextDueAt, dueAt);
     if (trigger.type === 'every' && nextDueAt !== null) run = nextDueAt - trigger.everyMs;
   }
   return { runs: run === null ? [] : [run], missedRuns: 0, nextDueAt };
 }
 
-function oldest(trigger: Trigger, dueAt: number, atMs: number): Dues {
+function catchUpAll(trigger: Trigger, dueAt: number, atMs: number): Occurrences {
   const runs: number[] = [];
   let nextDueAt: number | null = dueAt;
   for (
     ;
-    nextDueAt !== null && nextDueAt <= atMs && runs.length < RUNS_MAX;
-    nextDueAt = nextDue(trigger, nextDueAt, dueAt)
+    nextDueAt !== null && nextDueAt <= atMs && runs.length < MAX_CATCH_UP_RUNS;
+    nextDueAt = nextOccurrence(trigger, nextDueAt, dueAt)
   )
     runs.push(nextDueAt);
   if (nextDueAt === null || nextDueAt > atMs) return { runs, missedRuns: 0, nextDueAt };
   const firstMs = nextDueAt;
-  nextDueAt = nextDue(trigger, atMs, dueAt);
+  nextDueAt = nextOccurrence(trigger, atMs, dueAt);
   if (trigger.type === 'every')
     return { runs, missedRuns: Math.floor((atMs - firstMs) / trigger.everyMs) + 1, nextDueAt };
   let missedRuns = 0;
   for (
-    let each: number | null = firstMs;
-    each !== null && each <= atMs && missedRuns < COUNTED_MAX;
-    each = nextDue(trigger, each, dueAt)
+    let time: number | null = firstMs;
+    time !== null && time <= atMs && missedRuns < MAX_COUNTED_RUNS;
+    time = nextOccurrence(trigger, time, dueAt)
   )
     missedRuns++;
   return { runs, missedRuns, nextDueAt };
@@ -93,11 +93,11 @@ export function upcoming({ trigger, dueAt, paused }: Schedule, count: number): n
     for (
       let next = dueAt;
       next !== null && times.length < count;
-      next = nextDue(trigger, next, next)
+      next = nextOccurrence(trigger, next, next)
     )
       times.push(next);
   } catch (error) {
-    if (!(error instanceof TimetableError)) throw error;
+    if (!(error instanceof TriggerError)) throw error;
   }
   return times;
 }

@@ -7,39 +7,39 @@ import { measureJson } from '../shared/json-size.js';
  * The JSON of a line, without a line feed. PERF: copies the text of an input from the state,
  * instead of parsing and serialising it.
  */
-export function lineText(line: AssignmentUpdate): string {
-  switch (line.type) {
+export function serializeUpdate(update: AssignmentUpdate): string {
+  switch (update.type) {
     case 'set':
-      return `{"type":"set","term":${line.term},"revision":${line.revision},"assignments":${listText(line.assignments)},"stop":${JSON.stringify(line.stop)}${
-        line.later === undefined ? '' : `,"later":${JSON.stringify(line.later)}`
+      return `{"type":"set","term":${update.term},"revision":${update.revision},"assignments":${serializeAssignments(update.assignments)},"stop":${JSON.stringify(update.stop)}${
+        update.later === undefined ? '' : `,"later":${JSON.stringify(update.later)}`
       }}`;
     case 'change':
-      return `{"type":"change","term":${line.term},"revision":${line.revision},"start":${listText(line.start)},"stop":${JSON.stringify(line.stop)}}`;
+      return `{"type":"change","term":${update.term},"revision":${update.revision},"start":${serializeAssignments(update.start)},"stop":${JSON.stringify(update.stop)}}`;
     default:
-      return JSON.stringify(line);
+      return JSON.stringify(update);
   }
 }
 
 /** The approximate size of an assignment as JSON. */
 export function assignmentBytes({ run }: Assignment): number {
   return (
-    AROUND_BYTES +
+    OVERHEAD_BYTES +
     (run instanceof LazyHandlerRun ? run.inputText.length : measureJson(run, MAX_JSON_DEPTH))
   );
 }
 
-const AROUND_BYTES = 200;
+const OVERHEAD_BYTES = 200;
 
-function listText(assignments: readonly Assignment[]): string {
+function serializeAssignments(assignments: readonly Assignment[]): string {
   let text = '[';
   for (const assignment of assignments) {
     if (text.length > 1) text += ',';
-    text += assignmentText(assignment);
+    text += serializeAssignment(assignment);
   }
   return `${text}]`;
 }
 
-function assignmentText(assignment: Assignment): string {
+function serializeAssignment(assignment: Assignment): string {
   const { run, ...rest } = assignment;
   if (!(run instanceof LazyHandlerRun)) return JSON.stringify(assignment);
   return `{"run":{"type":"handler","name":${JSON.stringify(run.name)},"input":${run.inputText}},${JSON.stringify(rest).slice(1)}`;

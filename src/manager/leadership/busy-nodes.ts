@@ -1,7 +1,7 @@
 import type { NodeId, Session } from '../../model/ids.js';
 import type { MonotonicTime } from '../../model/time.js';
 
-interface Busy {
+interface BusyNode {
   readonly session: Session;
   readonly sinceMs: MonotonicTime;
 }
@@ -11,10 +11,10 @@ interface Busy {
  * on the leader's monotonic clock.
  */
 export class BusyNodes {
-  readonly #nodes = new Map<NodeId, Busy>();
+  readonly #nodes = new Map<NodeId, BusyNode>();
 
   /** Records a heartbeat. The worker's main loop has been blocked for `blockedMs`. */
-  heard(nodeId: NodeId, session: Session, blockedMs: number, nowMs: MonotonicTime): void {
+  recordHeartbeat(nodeId: NodeId, session: Session, blockedMs: number, nowMs: MonotonicTime): void {
     if (blockedMs > 0) this.#nodes.set(nodeId, { session, sinceMs: nowMs - blockedMs });
     else if (this.#nodes.size > 0) this.#nodes.delete(nodeId);
   }
@@ -25,7 +25,7 @@ export class BusyNodes {
     return busy === undefined || busy.session !== session ? 0 : Math.round(nowMs - busy.sinceMs);
   }
 
-  dismiss(nodeId: NodeId): void {
+  remove(nodeId: NodeId): void {
     this.#nodes.delete(nodeId);
   }
 }

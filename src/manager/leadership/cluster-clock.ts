@@ -2,7 +2,7 @@ import type { Clock } from '../../clock.js';
 import type { Command } from '../../model/command.js';
 import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
 import type { ClockSegment } from '../../model/dates.js';
-import { AGREE_MS } from './wall-clocks.js';
+import { MAX_CLOCK_SKEW_MS } from './wall-clocks.js';
 
 /**
  * How much faster or slower than the monotonic clock the cluster's time may run, to approach the
@@ -22,20 +22,20 @@ export class ClusterClock {
   #readMs: MonotonicTime;
   #timeMs: ClusterTime;
   /** The difference that is left to slew. */
-  #leftMs = 0;
+  #remainingSlewMs = 0;
   /** All managers were off, and it is not known yet for how long. */
-  #waking: boolean;
+  #coldStart: boolean;
 
   /**
    * `stateMs` is the last time in the log, or 0 in a new cluster, which begins with the wall clock.
-   * `inheritedMs` is the current time by the last leader's briefings, or null if this manager has
+   * `handoffMs` is the current time by the last leader's briefings, or null if this manager has
    * got none since it started.
    */
-  constructor(clock: Clock, stateMs: ClusterTime, inheritedMs: ClusterTime | null) {
+  constructor(clock: Clock, stateMs: ClusterTime, handoffMs: ClusterTime | null) {
     this.#clock = clock;
     this.#readMs = clock.nowMs();
-    this.#waking = stateMs !== 0 && inheritedMs === null;
-    this.#timeMs = stateMs === 0 ? (clock.wallMs() as number) : Math.max(stateMs, inheritedMs ?? 0);
+    this.#coldStart = stateMs !== 0 && handoffMs === null;
+    this.#timeMs = stateMs === 0 ? (clock.wallMs() as number) : Math.max(stateMs, handoffMs ?? 0);
   }
 
   /** Whole milliseconds, never less than before. */
@@ -48,17 +48,17 @@ export class ClusterClock {
    * Compares the time with the date that the managers agree on. Returns a command that corrects the
    * offset in the log, or null if the difference is small.
    */
-  follow(dateMs: WallTime, { aheadMs }: ClockSegment): SetClock | null {
+  synchronize(dateMs: WallTime, { aheadMs }: ClockSegment): SetClock | null {
     this.#read();
     const errorMs = (dateMs as number) - aheadMs - this.#timeMs;
-    const waking = this.#waking;
-    this.#waking = false;
-    this.#leftMs = 0;
-    if (Math.abs(errorMs) <= AGREE_MS) {
-      this.#leftMs = errorMs;
+    const coldStart = this.#coldStart;
+    this.#coldStart = false;
+    this.#remainingSlewMs = 0;
+    if (Math.abs(errorMs) <= MAX_CLOCK_SKEW_MS) {
+      this.#remainingSlewMs = errorMs;
       return null;
     }
-    if (!waking || errorMs < 0)
+    if (!coldStart || errorMs < 0)
       return { type: 'setClock', downtimeMs: 0, aheadMs: Math.round(aheadMs + errorMs) };
     this.#timeMs += errorMs;
     return { type: 'setClock', downtimeMs: Math.round(errorMs), aheadMs };
@@ -68,9 +68,9 @@ export class ClusterClock {
     const nowMs = this.#clock.nowMs();
     const passedMs = Math.max(0, nowMs - this.#readMs);
     this.#readMs = nowMs;
-    const slewMaxMs = passedMs * SLEW;
-    const slewedMs = Math.min(slewMaxMs, Math.max(-slewMaxMs, this.#leftMs));
-    this.#leftMs -= slewedMs;
+    const maxSlewMs = passedMs * SLEW;
+    const slewedMs = Math.min(maxSlewMs, Math.max(-maxSlewMs, this.#remainingSlewMs));
+    this.#remainingSlewMs -= slewedMs;
     this.#timeMs += passedMs + slewedMs;
   }
 }

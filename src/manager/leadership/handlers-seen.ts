@@ -2,30 +2,30 @@ import type { NodeEntry } from '../../cluster/state/state.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { NodeId } from '../../model/ids.js';
 
-interface Gone {
+interface FormerWorkers {
   readonly nodes: Set<NodeId>;
   /** Milliseconds since 1970, in the cluster's time. */
   untilMs: ClusterTime;
 }
 
 /** Limits of what is remembered, for people who look for a worker that has just left. */
-const NAMES_MAX = 1000;
-const NODES_MAX = 1000;
-const REMEMBERED_MS = 86_400_000;
+const MAX_NAMES = 1000;
+const MAX_NODES = 1000;
+const RETENTION_MS = 86_400_000;
 
 /** The handlers of workers that have left during this leadership. */
-export class HandlersSeen {
+export class HandlerHistory {
   readonly #byNode = new Map<NodeId, readonly string[]>();
   /** In the order in which the last worker left. */
-  readonly #gone = new Map<string, Gone>();
+  readonly #gone = new Map<string, FormerWorkers>();
 
   /** Records the current state of a node, or undefined if it was removed. */
-  changed(nodeId: NodeId, node: NodeEntry | undefined, nowMs: ClusterTime): void {
+  update(nodeId: NodeId, node: NodeEntry | undefined, nowMs: ClusterTime): void {
     const has = node === undefined || node.state === 'lost' ? [] : (node.capabilities?.handlers ?? []);
     const had = this.#byNode.get(nodeId) ?? [];
     if (has.length === 0) this.#byNode.delete(nodeId);
     else this.#byNode.set(nodeId, has);
-    for (const name of had) if (!has.includes(name)) this.#left(name, nodeId, nowMs);
+    for (const name of had) if (!has.includes(name)) this.#recordDeparture(name, nodeId, nowMs);
   }
 
   /**
@@ -37,22 +37,22 @@ export class HandlersSeen {
     nowMs: ClusterTime,
   ): { readonly workers: number; readonly untilMs: ClusterTime } | null {
     const gone = this.#gone.get(name);
-    return gone === undefined || nowMs - gone.untilMs > REMEMBERED_MS
+    return gone === undefined || nowMs - gone.untilMs > RETENTION_MS
       ? null
       : { workers: gone.nodes.size, untilMs: gone.untilMs };
   }
 
-  #left(name: string, nodeId: NodeId, nowMs: ClusterTime): void {
-    const known = this.#gone.get(name);
+  #recordDeparture(name: string, nodeId: NodeId, nowMs: ClusterTime): void {
+    const existing = this.#gone.get(name);
     const gone =
-      known === undefined || nowMs - known.untilMs > REMEMBERED_MS
+      existing === undefined || nowMs - existing.untilMs > RETENTION_MS
         ? { nodes: new Set<NodeId>(), untilMs: nowMs }
-        : known;
+        : existing;
     gone.untilMs = nowMs;
-    if (gone.nodes.size < NODES_MAX) gone.nodes.add(nodeId);
+    if (gone.nodes.size < MAX_NODES) gone.nodes.add(nodeId);
     this.#gone.delete(name);
     this.#gone.set(name, gone);
-    if (this.#gone.size > NAMES_MAX)
+    if (this.#gone.size > MAX_NAMES)
       for (const oldest of [...this.#gone.keys()].slice(0, 1)) this.#gone.delete(oldest);
   }
 }

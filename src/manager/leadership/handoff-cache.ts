@@ -8,14 +8,14 @@ const NONE: ReadonlySet<Session> = new Set();
  * The last leader's briefing, which may be this manager's own, for when this manager leads next.
  * Times are milliseconds on this manager's monotonic clock, unless stated otherwise.
  */
-export class Inheritance {
+export class HandoffCache {
   #last: HandoffState | null = null;
   #receivedMs: MonotonicTime = 0;
 
   /** A briefing of an older term than the last one is ignored. */
-  receive(briefing: HandoffState, nowMs: MonotonicTime): void {
-    if (this.#last !== null && briefing.term < this.#last.term) return;
-    this.#last = briefing;
+  receive(handoff: HandoffState, nowMs: MonotonicTime): void {
+    if (this.#last !== null && handoff.term < this.#last.term) return;
+    this.#last = handoff;
     this.#receivedMs = nowMs;
   }
 

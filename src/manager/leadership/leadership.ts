@@ -8,8 +8,8 @@ import type { MonotonicTime } from '../../model/time.js';
 import { BusyNodes } from './busy-nodes.js';
 import { ClusterClock } from './cluster-clock.js';
 import type { DiskLevel } from '../shared/disk-space.js';
-import { HandlersSeen } from './handlers-seen.js';
-import type { Inheritance } from './handoff-cache.js';
+import { HandlerHistory } from './handlers-seen.js';
+import type { HandoffCache } from './handoff-cache.js';
 import { Liveness, livenessOptions } from './liveness.js';
 import { nodeRetentionController, taskRetentionController } from './controllers/retention.js';
 import { timeoutController } from './controllers/timeouts.js';
@@ -52,7 +52,7 @@ export class Leadership implements ControllerContext {
   readonly liveness: Liveness;
   readonly watches: Watches;
   readonly busy = new BusyNodes();
-  readonly handlersSeen = new HandlersSeen();
+  readonly handlerHistory = new HandlerHistory();
   readonly time: ClusterClock;
   readonly stats = { planned: 0, ticks: 0 };
   readonly host: LeadershipHost;
@@ -63,12 +63,12 @@ export class Leadership implements ControllerContext {
   readonly #listeners: readonly Controller[];
   readonly #runner: ControllerRunner;
 
-  constructor(host: LeadershipHost, term: Term, inheritance: Inheritance) {
+  constructor(host: LeadershipHost, term: Term, handoffCache: HandoffCache) {
     this.host = host;
     this.term = term;
     const { config, clock, state } = host;
     const nowMs = clock.nowMs();
-    this.time = new ClusterClock(clock, state.nowMs, inheritance.clusterMs(nowMs));
+    this.time = new ClusterClock(clock, state.nowMs, handoffCache.clusterMs(nowMs));
     this.liveness = new Liveness(livenessOptions(config.timing.leaseMs));
     this.watches = new Watches(
       {
@@ -80,15 +80,15 @@ export class Leadership implements ControllerContext {
       config.timing.workerHeartbeatMs,
     );
     const alive = [...state.nodes.values()].filter((node) => node.state !== 'lost');
-    this.liveness.begin(alive, inheritance.silent(nowMs, config.timing.leaseMs), nowMs);
-    for (const node of alive) this.handlersSeen.changed(node.id, node, state.nowMs);
+    this.liveness.begin(alive, handoffCache.silent(nowMs, config.timing.leaseMs), nowMs);
+    for (const node of alive) this.handlerHistory.update(node.id, node, state.nowMs);
     this.#controllers = [...CONTROLLERS.map((create) => create(this)), this.placement];
     this.#listeners = this.#controllers.filter(({ onEvent }) => onEvent !== undefined);
     this.#runner = new ControllerRunner(this, this.#controllers);
   }
 
   /** Handles an event of a block that was just applied. */
-  event(event: ClusterEvent): void {
+  onEvent(event: ClusterEvent): void {
     const nowMs = this.host.clock.nowMs();
     for (const controller of this.#listeners) controller.onEvent?.(event, nowMs);
     switch (event.type) {
@@ -113,10 +113,10 @@ export class Leadership implements ControllerContext {
         this.#nodeChanged(event.nodeId, event.session, nowMs);
         return;
       case 'nodeRemoved':
-        this.liveness.dismiss(event.nodeId);
-        this.watches.forget(event.nodeId);
-        this.busy.dismiss(event.nodeId);
-        this.handlersSeen.changed(event.nodeId, undefined, this.host.state.nowMs);
+        this.liveness.remove(event.nodeId);
+        this.watches.clearUnconfirmed(event.nodeId);
+        this.busy.remove(event.nodeId);
+        this.handlerHistory.update(event.nodeId, undefined, this.host.state.nowMs);
         this.watches.endNode(event.nodeId, { type: 'end', reason: 'nodeRemoved', leader: null });
         return;
       default:
@@ -126,11 +126,11 @@ export class Leadership implements ControllerContext {
 
   #nodeChanged(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const node = this.host.state.nodes.get(nodeId);
-    this.handlersSeen.changed(nodeId, node, this.host.state.nowMs);
+    this.handlerHistory.update(nodeId, node, this.host.state.nowMs);
     if (node === undefined || node.state === 'lost') {
-      this.liveness.dismiss(nodeId);
-      this.watches.forget(nodeId);
-      this.busy.dismiss(nodeId);
+      this.liveness.remove(nodeId);
+      this.watches.clearUnconfirmed(nodeId);
+      this.busy.remove(nodeId);
     } else this.liveness.admit(nodeId, node.session, nowMs);
     const watch = this.watches.get(nodeId);
     if (
@@ -153,13 +153,13 @@ export class Leadership implements ControllerContext {
   }
 
   /** The event loop was blocked for the last `ms`, so no heartbeat could be read. */
-  stalled(ms: number, nowMs: MonotonicTime): void {
+  onStall(ms: number, nowMs: MonotonicTime): void {
     for (const controller of this.#controllers) controller.onStall?.(ms, nowMs);
   }
 
   watch(nodeId: NodeId, session: Session): Watch {
     const nowMs = this.host.clock.nowMs();
-    this.liveness.heard(nodeId, session, nowMs);
+    this.liveness.recordHeartbeat(nodeId, session, nowMs);
     const watch = this.watches.open(nodeId, session, nowMs);
     // Its worker can get assignments now.
     this.placement.wake();
@@ -172,11 +172,11 @@ export class Leadership implements ControllerContext {
    * of their tasks. Must be proposed before the node loses its attempts. Those that an earlier
    * leader assigned count as sent.
    */
-  returnUnsent(nodeId: NodeId): Command[] {
+  releaseUnsent(nodeId: NodeId): Command[] {
     const node = this.host.state.nodes.get(nodeId);
     if (node === undefined || node.state === 'lost') return [];
     const items: ReportItem[] = [];
-    for (const [epoch, taskId] of this.watches.unconfirmedOf(nodeId)) {
+    for (const [epoch, taskId] of this.watches.getUnconfirmed(nodeId)) {
       const task = node.assigned.get(taskId);
       if (task?.epoch === epoch && task.state === 'assigned')
         items.push({ taskId, epoch, state: 'released', result: NEVER_SENT });
@@ -185,21 +185,21 @@ export class Leadership implements ControllerContext {
   }
 
   /** Called for each request of the node's worker. */
-  heard(nodeId: NodeId, session: Session): void {
-    this.liveness.heard(nodeId, session, this.host.clock.nowMs());
+  recordHeartbeat(nodeId: NodeId, session: Session): void {
+    this.liveness.recordHeartbeat(nodeId, session, this.host.clock.nowMs());
   }
 
   /** The node's worker is connected, and waits for its turn to register. */
-  waits(nodeId: NodeId): void {
-    this.liveness.waits(nodeId, this.host.clock.nowMs());
+  deferLease(nodeId: NodeId): void {
+    this.liveness.deferLease(nodeId, this.host.clock.nowMs());
   }
 
   warnings(): string[] {
     return this.#controllers.flatMap((controller) => controller.warnings?.() ?? []);
   }
 
-  end(line: AssignmentUpdate & { readonly type: 'end' }): void {
+  end(update: AssignmentUpdate & { readonly type: 'end' }): void {
     this.#runner.stopped = true;
-    this.watches.endAll(line);
+    this.watches.endAll(update);
   }
 }

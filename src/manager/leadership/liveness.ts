@@ -5,21 +5,21 @@ export interface LivenessOptions {
   /** A node is lost if it is silent for this long. */
   readonly leaseMs: number;
   /** The maximum duration of the brake. */
-  readonly brakeMs: number;
+  readonly outageGraceMs: number;
 }
 
 interface Lease {
   readonly session: Session;
   /** When the node was last heard, in hearing time. */
-  heardMs: number;
+  lastSeenAt: number;
   /** False until this leader has heard the node: it may still be looking for its new leader. */
-  heardHere: boolean;
+  seenByLeader: boolean;
 }
 
 /** A node that was declared lost, until that is committed. */
 interface Declaration {
   readonly session: Session;
-  heardSince: boolean;
+  seenSince: boolean;
   /** In hearing time; infinite while the declaration is being proposed. */
   retryAtMs: number;
 }
@@ -28,22 +28,22 @@ interface Declaration {
 const RETRY_MS = 1000;
 
 /** The brake needs at least this many silent nodes, because two machines often fail together. */
-const BRAKE_NODES_MIN = 3;
-const BRAKE_MS_MAX = 15_000;
+const MIN_OUTAGE_NODES = 3;
+const MAX_OUTAGE_GRACE_MS = 15_000;
 /** The share of its lease after which a node counts as silent for the brake. */
-const BRAKE_SILENCE = 1 / 2;
+const OUTAGE_SILENCE = 1 / 2;
 /**
  * The share of its lease after which a node is called silent in briefings. The default lease is
  * four heartbeats, so it has missed one.
  */
-const BRIEFED_SILENCE = 1 / 3;
+const HANDOFF_SILENCE = 1 / 3;
 /** The share of a lease that a silent node has left under a new leader. */
 const LEASE_LEFT = 1 / 2;
 
 /** The brake may last as long as a lease, but at most 15 s. */
 export const livenessOptions = (leaseMs: number): LivenessOptions => ({
   leaseMs,
-  brakeMs: Math.min(leaseMs, BRAKE_MS_MAX),
+  outageGraceMs: Math.min(leaseMs, MAX_OUTAGE_GRACE_MS),
 });
 
 /**
@@ -59,16 +59,16 @@ export const livenessOptions = (leaseMs: number): LivenessOptions => ({
  *
  * The brake: if a lease expires while more than half of all nodes (and at least 3) have been silent
  * for half a lease, the cause is probably the network near this leader. Then no node is declared
- * lost for up to `brakeMs`, and nodes that are heard again keep their tasks.
+ * lost for up to `outageGraceMs`, and nodes that are heard again keep their tasks.
  */
 export class Liveness {
   readonly #options: LivenessOptions;
   readonly #leases = new Map<NodeId, Lease>();
   readonly #declared = new Map<NodeId, Declaration>();
   #stalledMs = 0;
-  #brakeSinceMs: number | null = null;
+  #graceStartedAt: number | null = null;
   /** The brake has lasted its time. It cannot be used again until no lease is expired. */
-  #brakeSpent = false;
+  #graceExpired = false;
   #silentCount = 0;
 
   constructor(options: LivenessOptions) {
@@ -94,10 +94,10 @@ export class Liveness {
       if (silent.has(session))
         this.#leases.set(id, {
           session,
-          heardMs: nowMs - this.#options.leaseMs * (1 - LEASE_LEFT),
-          heardHere: true,
+          lastSeenAt: nowMs - this.#options.leaseMs * (1 - LEASE_LEFT),
+          seenByLeader: true,
         });
-      else others.push([id, { session, heardMs: nowMs, heardHere: false }]);
+      else others.push([id, { session, lastSeenAt: nowMs, seenByLeader: false }]);
     }
     for (const [id, lease] of others) this.#leases.set(id, lease);
   }
@@ -107,26 +107,26 @@ export class Liveness {
     this.#declared.delete(nodeId);
     if (this.#leases.get(nodeId)?.session === session) return;
     this.#leases.delete(nodeId);
-    this.#leases.set(nodeId, { session, heardMs: nowMs - this.#stalledMs, heardHere: true });
+    this.#leases.set(nodeId, { session, lastSeenAt: nowMs - this.#stalledMs, seenByLeader: true });
   }
 
   /** Removes the lease of a node that is lost or removed. */
-  dismiss(nodeId: NodeId): void {
+  remove(nodeId: NodeId): void {
     this.#leases.delete(nodeId);
     this.#declared.delete(nodeId);
   }
 
   /** Renews the lease of a node that was heard. PERF: two map operations. */
-  heard(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
+  recordHeartbeat(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const lease = this.#leases.get(nodeId);
     if (lease === undefined) {
       const declaration = this.#declared.get(nodeId);
-      if (declaration?.session === session) declaration.heardSince = true;
+      if (declaration?.session === session) declaration.seenSince = true;
       return;
     }
     if (lease.session !== session) return;
-    lease.heardMs = nowMs - this.#stalledMs;
-    lease.heardHere = true;
+    lease.lastSeenAt = nowMs - this.#stalledMs;
+    lease.seenByLeader = true;
     this.#leases.delete(nodeId);
     this.#leases.set(nodeId, lease);
   }
@@ -136,23 +136,23 @@ export class Liveness {
    * lease begins only now. Nodes that were silent under the last leader keep the rest of their
    * lease.
    */
-  waits(nodeId: NodeId, nowMs: MonotonicTime): void {
+  deferLease(nodeId: NodeId, nowMs: MonotonicTime): void {
     const lease = this.#leases.get(nodeId);
-    if (lease === undefined || lease.heardHere) return;
-    lease.heardMs = nowMs - this.#stalledMs;
+    if (lease === undefined || lease.seenByLeader) return;
+    lease.lastSeenAt = nowMs - this.#stalledMs;
     this.#leases.delete(nodeId);
     this.#leases.set(nodeId, lease);
   }
 
   /** The leader could not receive anything for the last `ms`. */
-  stalled(ms: number, nowMs: MonotonicTime): void {
+  onStall(ms: number, nowMs: MonotonicTime): void {
     if (ms <= 0) return;
     this.#stalledMs += ms;
     // Heartbeats that were read after the stall, but before it was noticed, would otherwise lie in
     // the future.
-    const hearingMs = nowMs - this.#stalledMs;
+    const leaseTime = nowMs - this.#stalledMs;
     for (const lease of this.#leases.values())
-      if (lease.heardMs > hearingMs) lease.heardMs = hearingMs;
+      if (lease.lastSeenAt > leaseTime) lease.lastSeenAt = leaseTime;
   }
 
   /**
@@ -160,34 +160,34 @@ export class Liveness {
    * `admit`.
    */
   due(nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
-    const hearingMs = nowMs - this.#stalledMs;
-    const lost = this.#newlyLost(hearingMs);
+    const leaseTime = nowMs - this.#stalledMs;
+    const lost = this.#newlyLost(leaseTime);
     for (const [nodeId, declaration] of this.#declared)
-      if (declaration.retryAtMs <= hearingMs) lost.push({ nodeId, session: declaration.session });
+      if (declaration.retryAtMs <= leaseTime) lost.push({ nodeId, session: declaration.session });
     for (const { nodeId, session } of lost) {
       this.#leases.delete(nodeId);
       this.#declared.set(nodeId, {
         session,
-        heardSince: false,
+        seenSince: false,
         retryAtMs: Number.POSITIVE_INFINITY,
       });
     }
     return lost;
   }
 
-  #newlyLost(hearingMs: number): { nodeId: NodeId; session: Session }[] {
-    const first = firstOf(this.#leases);
-    if (first === null || hearingMs - first.heardMs < this.#options.leaseMs) {
-      this.#brakeSinceMs = null;
+  #newlyLost(leaseTime: number): { nodeId: NodeId; session: Session }[] {
+    const first = oldestLease(this.#leases);
+    if (first === null || leaseTime - first.lastSeenAt < this.#options.leaseMs) {
+      this.#graceStartedAt = null;
       this.#silentCount = 0;
 
-      this.#brakeSpent = false;
+      this.#graceExpired = false;
       return [];
     }
-    if (this.#brakes(hearingMs)) return [];
+    if (this.#updateOutageGrace(leaseTime)) return [];
     const lost: { nodeId: NodeId; session: Session }[] = [];
     for (const [nodeId, lease] of this.#leases) {
-      if (hearingMs - lease.heardMs < this.#options.leaseMs) break;
+      if (leaseTime - lease.lastSeenAt < this.#options.leaseMs) break;
       lost.push({ nodeId, session: lease.session });
     }
     return lost;
@@ -200,7 +200,7 @@ export class Liveness {
   declarationFailed(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const declaration = this.#declared.get(nodeId);
     if (declaration?.session !== session) return;
-    if (declaration.heardSince) this.admit(nodeId, session, nowMs);
+    if (declaration.seenSince) this.admit(nodeId, session, nowMs);
     else declaration.retryAtMs = nowMs - this.#stalledMs + RETRY_MS;
   }
 
@@ -210,60 +210,60 @@ export class Liveness {
    * iterates over silent nodes only.
    */
   silent(nowMs: MonotonicTime): Session[] {
-    const hearingMs = nowMs - this.#stalledMs;
-    const silentSinceMs = hearingMs - this.#options.leaseMs * BRIEFED_SILENCE;
-    if (this.#isMany(this.#countSilent(silentSinceMs))) return [];
+    const leaseTime = nowMs - this.#stalledMs;
+    const silentSinceMs = leaseTime - this.#options.leaseMs * HANDOFF_SILENCE;
+    if (this.#isMassOutage(this.#countSilent(silentSinceMs))) return [];
     const sessions: Session[] = [];
     for (const lease of this.#leases.values()) {
-      if (lease.heardMs > silentSinceMs) break;
-      if (lease.heardHere) sessions.push(lease.session);
+      if (lease.lastSeenAt > silentSinceMs) break;
+      if (lease.seenByLeader) sessions.push(lease.session);
     }
     for (const declaration of this.#declared.values())
-      if (!declaration.heardSince) sessions.push(declaration.session);
+      if (!declaration.seenSince) sessions.push(declaration.session);
     return sessions;
   }
 
   /** Whether no node is declared lost for now, because many are silent. */
-  get braking(): boolean {
-    return this.#brakeSinceMs !== null;
+  get inOutageGrace(): boolean {
+    return this.#graceStartedAt !== null;
   }
 
   /** A text for people while the brake is on, else null. */
-  notice(): string | null {
-    if (this.#brakeSinceMs === null) return null;
-    return `${this.#silentCount} of ${this.#leases.size} nodes fell silent at once, probably because of the network near this manager: none is declared lost for up to ${this.#options.brakeMs} ms`;
+  warning(): string | null {
+    if (this.#graceStartedAt === null) return null;
+    return `${this.#silentCount} of ${this.#leases.size} nodes fell silent at once, probably because of the network near this manager: none is declared lost for up to ${this.#options.outageGraceMs} ms`;
   }
 
   #countSilent(sinceMs: number): number {
     let count = 0;
     for (const lease of this.#leases.values()) {
-      if (lease.heardMs > sinceMs) break;
+      if (lease.lastSeenAt > sinceMs) break;
       count += 1;
     }
     return count;
   }
 
-  #isMany(silent: number): boolean {
-    return silent >= BRAKE_NODES_MIN && silent * 2 > this.#leases.size + this.#declared.size;
+  #isMassOutage(silent: number): boolean {
+    return silent >= MIN_OUTAGE_NODES && silent * 2 > this.#leases.size + this.#declared.size;
   }
 
-  #brakes(hearingMs: number): boolean {
-    const silent = this.#countSilent(hearingMs - this.#options.leaseMs * BRAKE_SILENCE);
+  #updateOutageGrace(leaseTime: number): boolean {
+    const silent = this.#countSilent(leaseTime - this.#options.leaseMs * OUTAGE_SILENCE);
     this.#silentCount = silent;
-    if (!this.#isMany(silent)) {
-      this.#brakeSinceMs = null;
+    if (!this.#isMassOutage(silent)) {
+      this.#graceStartedAt = null;
       return false;
     }
-    if (this.#brakeSpent) return false;
-    this.#brakeSinceMs ??= hearingMs;
-    if (hearingMs - this.#brakeSinceMs < this.#options.brakeMs) return true;
-    this.#brakeSinceMs = null;
-    this.#brakeSpent = true;
+    if (this.#graceExpired) return false;
+    this.#graceStartedAt ??= leaseTime;
+    if (leaseTime - this.#graceStartedAt < this.#options.outageGraceMs) return true;
+    this.#graceStartedAt = null;
+    this.#graceExpired = true;
     return false;
   }
 }
 
-function firstOf(leases: ReadonlyMap<NodeId, Lease>): Lease | null {
+function oldestLease(leases: ReadonlyMap<NodeId, Lease>): Lease | null {
   for (const lease of leases.values()) return lease;
   return null;
 }

@@ -11,7 +11,7 @@ import {
 import { WallClocks } from './wall-clocks.js';
 
 /** A disk that was not reported for this long counts as having enough space. */
-const KNOWN_MS = 10_000;
+const REPORT_TTL_MS = 10_000;
 
 /** The clocks and disks that the managers report, this one included. */
 export class Machines {
@@ -21,7 +21,7 @@ export class Machines {
   readonly #readyIndexes = new Map<ServerId, number>();
   readonly #disks = new Map<
     ServerId,
-    { readonly room: DiskRoom; readonly heardMs: MonotonicTime }
+    { readonly space: DiskRoom; readonly lastSeenAt: MonotonicTime }
   >();
 
   /** `nowMs` is this manager's monotonic clock. */
@@ -34,16 +34,16 @@ export class Machines {
     this.clocks.record(server, wallMs, nowMs);
     this.heapCapacities.set(server, heapCapacityBytes ?? Number.POSITIVE_INFINITY);
     if (disk === null) this.#disks.delete(server);
-    else this.#disks.set(server, { room: disk, heardMs: nowMs });
+    else this.#disks.set(server, { space: disk, lastSeenAt: nowMs });
   }
 
-  readyIndexOf(server: ServerId): number {
+  getReadyIndex(server: ServerId): number {
     return this.#readyIndexes.get(server) ?? 0;
   }
 
-  diskOf(server: ServerId, nowMs: MonotonicTime): DiskRoom | null {
+  getDisk(server: ServerId, nowMs: MonotonicTime): DiskRoom | null {
     const disk = this.#disks.get(server);
-    return disk === undefined || nowMs - disk.heardMs > KNOWN_MS ? null : disk.room;
+    return disk === undefined || nowMs - disk.lastSeenAt > REPORT_TTL_MS ? null : disk.space;
   }
 
   /**
@@ -52,7 +52,7 @@ export class Machines {
    */
   writeRate(voters: readonly ServerId[], nowMs: MonotonicTime): number {
     const rates = voters
-      .map((server) => safeWriteRate(this.diskOf(server, nowMs)))
+      .map((server) => safeWriteRate(this.getDisk(server, nowMs)))
       .sort((a, b) => a - b);
     // One full disk must not slow down the cluster. If most are filling up, the fullest sets the
     // pace.
@@ -66,8 +66,8 @@ export class Machines {
   diskLevel(voters: readonly ServerId[], nowMs: MonotonicTime): DiskLevel {
     return majorityLevel(
       voters.map((server) => {
-        const room = this.diskOf(server, nowMs);
-        return room === null ? 'ample' : levelOf(room);
+        const space = this.getDisk(server, nowMs);
+        return space === null ? 'ample' : levelOf(space);
       }),
     );
   }

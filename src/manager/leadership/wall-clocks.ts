@@ -2,24 +2,24 @@ import type { ServerId } from '../../../raft/ids.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 
 /** The maximum difference between clocks that agree on the date. */
-export const AGREE_MS = 2000;
+export const MAX_CLOCK_SKEW_MS = 2000;
 /**
  * The number of reports to keep for each clock. The one with the least delay is the most accurate.
  */
 const SAMPLES = 5;
 /** A clock that was not reported for this long is unknown. */
-const KNOWN_MS = 10_000;
+const REPORT_TTL_MS = 10_000;
 
-export interface WrongClock {
+export interface SkewedClock {
   readonly server: ServerId;
   /** Positive if the clock is ahead of the date. */
-  readonly byMs: number;
+  readonly skewMs: number;
 }
 
 interface Samples {
   /** For each report, how far that wall clock is ahead of this manager's monotonic clock. */
   readonly aheadMs: number[];
-  heardMs: MonotonicTime;
+  lastSeenAt: MonotonicTime;
 }
 
 /** The wall clocks that the managers report. */
@@ -28,19 +28,19 @@ export class WallClocks {
 
   /** `nowMs` is this manager's monotonic clock. */
   record(server: ServerId, wallMs: WallTime, nowMs: MonotonicTime): void {
-    const heard: Samples = this.#samples.get(server) ?? { aheadMs: [], heardMs: 0 };
-    heard.aheadMs.push((wallMs as number) - nowMs);
-    if (heard.aheadMs.length > SAMPLES) heard.aheadMs.shift();
-    heard.heardMs = nowMs;
-    this.#samples.set(server, heard);
+    const samples: Samples = this.#samples.get(server) ?? { aheadMs: [], lastSeenAt: 0 };
+    samples.aheadMs.push((wallMs as number) - nowMs);
+    if (samples.aheadMs.length > SAMPLES) samples.aheadMs.shift();
+    samples.lastSeenAt = nowMs;
+    this.#samples.set(server, samples);
   }
 
   /** The current time of that manager's clock, or null if it is not known. */
   wallMs(server: ServerId, nowMs: MonotonicTime): WallTime | null {
-    const heard = this.#samples.get(server);
-    return heard === undefined || nowMs - heard.heardMs > KNOWN_MS
+    const samples = this.#samples.get(server);
+    return samples === undefined || nowMs - samples.lastSeenAt > REPORT_TTL_MS
       ? null
-      : Math.max(...heard.aheadMs) + (nowMs as number);
+      : Math.max(...samples.aheadMs) + (nowMs as number);
   }
 
   /**
@@ -48,26 +48,26 @@ export class WallClocks {
    * a majority are known and agree.
    */
   date(managers: readonly ServerId[], nowMs: MonotonicTime): WallTime | null {
-    const known = managers
+    const times = managers
       .map((server) => this.wallMs(server, nowMs))
       .filter((wallMs) => wallMs !== null)
       .sort((a, b) => a - b);
     const majority = Math.floor(managers.length / 2) + 1;
-    const agree = known.some(
-      (wallMs, at) => (known[at + majority - 1] ?? Number.POSITIVE_INFINITY) - wallMs <= AGREE_MS,
+    const agree = times.some(
+      (wallMs, index) => (times[index + majority - 1] ?? Number.POSITIVE_INFINITY) - wallMs <= MAX_CLOCK_SKEW_MS,
     );
     // The median is within the majority that agrees.
     return agree
-      ? ((known[(known.length - 1) >> 1] as number) + (known[known.length >> 1] as number)) / 2
+      ? ((times[(times.length - 1) >> 1] as number) + (times[times.length >> 1] as number)) / 2
       : null;
   }
 
   /** The clocks that differ from the date that a majority agrees on. */
-  wrong(managers: readonly ServerId[], nowMs: MonotonicTime): WrongClock[] {
+  findSkewed(managers: readonly ServerId[], nowMs: MonotonicTime): SkewedClock[] {
     const date = this.date(managers, nowMs);
     if (date === null) return [];
     return managers
-      .map((server) => ({ server, byMs: (this.wallMs(server, nowMs) ?? date) - date }))
-      .filter(({ byMs }) => Math.abs(byMs) > AGREE_MS);
+      .map((server) => ({ server, skewMs: (this.wallMs(server, nowMs) ?? date) - date }))
+      .filter(({ skewMs }) => Math.abs(skewMs) > MAX_CLOCK_SKEW_MS);
   }
 }

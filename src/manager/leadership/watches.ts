@@ -2,7 +2,7 @@ import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { Epoch, NodeId, Session, TaskId } from '../../model/ids.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { MonotonicTime } from '../../model/time.js';
-import { assignmentOf } from '../../cluster/queries/views.js';
+import { toAssignment } from '../../cluster/queries/views.js';
 import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/worker-schemas.js';
 import { assignmentBytes } from './assignment-update.js';
 
@@ -12,18 +12,18 @@ export interface WatchSource {
 }
 
 /** If more starts and stops wait for a slow reader, it gets the whole set instead. */
-const PENDING_MAX = 4096;
+const MAX_PENDING = 4096;
 /**
  * A line ends with the assignment that reaches this size, and the rest follows in the next line,
  * because workers refuse longer lines.
  */
-const LINE_BYTES_MAX = 4 << 20;
+const MAX_UPDATE_BYTES = 4 << 20;
 
 /**
  * At most this many watches get a line in one pass of the event loop. Commits proceed in between,
  * and the other watches gather more assignments per line.
  */
-const FLUSHED_AT_ONCE = 64;
+const MAX_FLUSHED_WATCHES = 64;
 
 /**
  * The stream of assignments for one node. Lines are built only when the reader asks for them: a
@@ -41,14 +41,14 @@ export class Watch
    */
   confirms = false;
   /** When the next heartbeat line is due, on the monotonic clock. */
-  beatAtMs = 0;
+  nextHeartbeatAt = 0;
   readonly #source: WatchSource;
   readonly #onClosed: (watch: Watch) => void;
   readonly #onConfirmed: (watch: Watch, epochs: readonly number[]) => void;
   readonly #starts = new TransientMap<TaskId, Epoch>();
   readonly #stops: StopRequest[] = [];
   #setDue = true;
-  #beatDue = false;
+  #heartbeatDue = false;
   #last: AssignmentUpdate | null = null;
   #ended = false;
   /**
@@ -84,8 +84,8 @@ export class Watch
 
   next(): Promise<IteratorResult<AssignmentUpdate, undefined>> {
     if (!this.confirms) while (this.#sent.length > 0) this.received();
-    const line = this.#take();
-    if (line !== null) return Promise.resolve({ done: false, value: line });
+    const update = this.#take();
+    if (update !== null) return Promise.resolve({ done: false, value: update });
     if (this.#ended) return Promise.resolve({ done: true, value: undefined });
     return new Promise((resolve) => {
       this.#pendingRead = resolve;
@@ -107,17 +107,17 @@ export class Watch
     while (this.#sent.length > 0) this.received();
     this.#ended = true;
     this.#last = null;
-    this.#forget();
+    this.#clearPending();
     this.#onClosed(this);
     this.flush();
   }
 
   /** Ends with a last line. */
-  end(line: AssignmentUpdate & { readonly type: 'end' }): void {
+  end(update: AssignmentUpdate & { readonly type: 'end' }): void {
     if (this.#ended) return;
     this.#ended = true;
-    this.#last = line;
-    this.#forget();
+    this.#last = update;
+    this.#clearPending();
     this.#onClosed(this);
     this.flush();
   }
@@ -125,25 +125,25 @@ export class Watch
   start(taskId: TaskId, epoch: Epoch): void {
     if (this.#setDue) return;
     this.#starts.set(taskId, epoch);
-    this.#bound();
+    this.#enforceLimit();
   }
 
-  stop(order: StopRequest): void {
+  stop(request: StopRequest): void {
     if (this.#setDue) return;
-    if (order.reason === 'superseded' && this.#starts.get(order.taskId as TaskId) === order.epoch)
-      this.#starts.delete(order.taskId as TaskId);
-    else this.#stops.push(order);
-    this.#bound();
+    if (request.reason === 'superseded' && this.#starts.get(request.taskId as TaskId) === request.epoch)
+      this.#starts.delete(request.taskId as TaskId);
+    else this.#stops.push(request);
+    this.#enforceLimit();
   }
 
   /** Makes the next line a whole set, because changes were dropped. */
   restart(): void {
-    this.#forget();
+    this.#clearPending();
     this.#setDue = true;
   }
 
-  beat(): void {
-    this.#beatDue = true;
+  heartbeat(): void {
+    this.#heartbeatDue = true;
   }
 
   /**
@@ -151,40 +151,40 @@ export class Watch
    */
   flush(): boolean {
     if (this.#pendingRead === null) return false;
-    const line = this.#take();
-    if (line === null && !this.#ended) return false;
-    const answer = this.#pendingRead;
+    const update = this.#take();
+    if (update === null && !this.#ended) return false;
+    const resolve = this.#pendingRead;
     this.#pendingRead = null;
-    answer(line === null ? { done: true, value: undefined } : { done: false, value: line });
+    resolve(update === null ? { done: true, value: undefined } : { done: false, value: update });
     return true;
   }
 
-  #bound(): void {
-    if (this.#starts.size + this.#stops.length > PENDING_MAX) this.restart();
+  #enforceLimit(): void {
+    if (this.#starts.size + this.#stops.length > MAX_PENDING) this.restart();
   }
 
-  #forget(): void {
+  #clearPending(): void {
     this.#starts.clear();
     this.#stops.length = 0;
     this.#setDue = false;
-    this.#beatDue = false;
+    this.#heartbeatDue = false;
   }
 
   #take(): AssignmentUpdate | null {
-    const line = this.#build();
-    if (line !== null) this.#sent.push(assignmentsOf(line).map(({ epoch }) => epoch));
-    return line;
+    const update = this.#build();
+    if (update !== null) this.#sent.push(getAssignments(update).map(({ epoch }) => epoch));
+    return update;
   }
 
   #build(): AssignmentUpdate | null {
     if (this.#ended) {
-      const line = this.#last;
+      const update = this.#last;
       this.#last = null;
-      return line;
+      return update;
     }
     const { term, state } = this.#source;
     if (this.#setDue) {
-      this.#forget();
+      this.#clearPending();
       return {
         type: 'set',
         term,
@@ -196,7 +196,7 @@ export class Watch
       const start: Assignment[] = [];
       let bytes = 0;
       for (const [taskId, epoch] of this.#starts) {
-        if (bytes >= LINE_BYTES_MAX) break;
+        if (bytes >= MAX_UPDATE_BYTES) break;
         this.#starts.delete(taskId);
         const task = state.tasks.get(taskId);
         if (
@@ -206,18 +206,18 @@ export class Watch
           task.state !== 'assigned'
         )
           continue;
-        const assignment = assignmentOf(task);
+        const assignment = toAssignment(task);
         bytes += assignmentBytes(assignment);
         start.push(assignment);
       }
       const stop = this.#stops.slice();
       this.#stops.length = 0;
-      this.#beatDue = false;
+      this.#heartbeatDue = false;
       if (start.length > 0 || stop.length > 0)
         return { type: 'change', term, revision: state.revision, start, stop };
     }
-    if (!this.#beatDue) return null;
-    this.#beatDue = false;
+    if (!this.#heartbeatDue) return null;
+    this.#heartbeatDue = false;
     return { type: 'beat', term, revision: state.revision };
   }
 
@@ -234,8 +234,8 @@ export class Watch
     for (const task of node?.assigned.values() ?? []) {
       if (task.cancelRequested)
         stop.push({ taskId: task.spec.id, epoch: task.epoch, reason: 'cancelled' });
-      if (bytes < LINE_BYTES_MAX) {
-        const assignment = assignmentOf(task);
+      if (bytes < MAX_UPDATE_BYTES) {
+        const assignment = toAssignment(task);
         bytes += assignmentBytes(assignment);
         assignments.push(assignment);
       } else {
@@ -248,8 +248,8 @@ export class Watch
   }
 }
 
-const assignmentsOf = (line: AssignmentUpdate): readonly Assignment[] =>
-  line.type === 'set' ? line.assignments : line.type === 'change' ? line.start : [];
+const getAssignments = (update: AssignmentUpdate): readonly Assignment[] =>
+  update.type === 'set' ? update.assignments : update.type === 'change' ? update.start : [];
 
 /**
  * The watches of one leadership, at most one for each node. PERF: a turn touches only watches with
@@ -263,14 +263,14 @@ export class Watches {
    * has a watch.
    */
   readonly #unconfirmed = new Map<NodeId, Map<Epoch, TaskId>>();
-  /** In order of `beatAtMs`, because all intervals are equal. */
-  readonly #beats = new Set<Watch>();
+  /** In order of `nextHeartbeatAt`, because all intervals are equal. */
+  readonly #heartbeats = new Set<Watch>();
   readonly #source: WatchSource;
-  readonly #beatMs: number;
+  readonly #heartbeatMs: number;
 
-  constructor(source: WatchSource, beatMs: number) {
+  constructor(source: WatchSource, heartbeatMs: number) {
     this.#source = source;
-    this.#beatMs = beatMs;
+    this.#heartbeatMs = heartbeatMs;
   }
 
   get size(): number {
@@ -306,12 +306,12 @@ export class Watches {
     this.#dirty.add(watch);
   }
 
-  stop(nodeId: NodeId, order: StopRequest): void {
+  stop(nodeId: NodeId, request: StopRequest): void {
     // The attempt is over, and may never be sent.
-    if (order.reason === 'superseded') this.#unconfirmed.get(nodeId)?.delete(order.epoch as Epoch);
+    if (request.reason === 'superseded') this.#unconfirmed.get(nodeId)?.delete(request.epoch as Epoch);
     const watch = this.#byNode.get(nodeId);
     if (watch === undefined) return;
-    watch.stop(order);
+    watch.stop(request);
     this.#dirty.add(watch);
   }
 
@@ -322,7 +322,7 @@ export class Watches {
   flush(nowMs: MonotonicTime): boolean {
     let flushed = 0;
     for (const watch of this.#dirty) {
-      if (flushed++ >= FLUSHED_AT_ONCE) return true;
+      if (flushed++ >= MAX_FLUSHED_WATCHES) return true;
       this.#dirty.delete(watch);
       // Any line shows that the leader is alive.
       if (watch.flush()) this.#scheduleHeartbeat(watch, nowMs);
@@ -331,34 +331,34 @@ export class Watches {
   }
 
   tick(nowMs: MonotonicTime): void {
-    for (const watch of this.#beats) {
-      if (watch.beatAtMs > nowMs) break;
+    for (const watch of this.#heartbeats) {
+      if (watch.nextHeartbeatAt > nowMs) break;
       this.#scheduleHeartbeat(watch, nowMs);
-      watch.beat();
+      watch.heartbeat();
       watch.flush();
     }
   }
 
   #scheduleHeartbeat(watch: Watch, nowMs: MonotonicTime): void {
-    this.#beats.delete(watch);
-    watch.beatAtMs = nowMs + this.#beatMs;
-    this.#beats.add(watch);
+    this.#heartbeats.delete(watch);
+    watch.nextHeartbeatAt = nowMs + this.#heartbeatMs;
+    this.#heartbeats.add(watch);
   }
 
-  endNode(nodeId: NodeId, line: AssignmentUpdate & { readonly type: 'end' }): void {
-    this.#byNode.get(nodeId)?.end(line);
+  endNode(nodeId: NodeId, update: AssignmentUpdate & { readonly type: 'end' }): void {
+    this.#byNode.get(nodeId)?.end(update);
   }
 
-  endAll(line: AssignmentUpdate & { readonly type: 'end' }): void {
-    for (const watch of [...this.#byNode.values()]) watch.end(line);
+  endAll(update: AssignmentUpdate & { readonly type: 'end' }): void {
+    for (const watch of [...this.#byNode.values()]) watch.end(update);
   }
 
   /** Attempts that the node's worker has not received, as far as this leader knows. */
-  unconfirmedOf(nodeId: NodeId): Iterable<[Epoch, TaskId]> {
+  getUnconfirmed(nodeId: NodeId): Iterable<[Epoch, TaskId]> {
     return this.#unconfirmed.get(nodeId) ?? [];
   }
 
-  forget(nodeId: NodeId): void {
+  clearUnconfirmed(nodeId: NodeId): void {
     this.#unconfirmed.delete(nodeId);
   }
 
@@ -369,7 +369,7 @@ export class Watches {
 
   #remove(watch: Watch): void {
     if (this.#byNode.get(watch.nodeId) === watch) this.#byNode.delete(watch.nodeId);
-    this.#beats.delete(watch);
+    this.#heartbeats.delete(watch);
     this.#dirty.delete(watch);
   }
 }

@@ -1,5 +1,5 @@
 import type { ServerId } from '../../../raft/ids.js';
-import type { Known } from '../../cluster/commands/versions.js';
+import type { VersionReport } from '../../cluster/commands/versions.js';
 import {
   type ClusterVersion,
   FIRST_VERSION,
@@ -9,7 +9,7 @@ import {
 } from '../../model/versions.js';
 import { hasJoined, type ManagerEntry } from './address-book.js';
 
-export interface ManagerVersion extends Known {
+export interface ManagerVersion extends VersionReport {
   readonly name: string;
 }
 
@@ -39,8 +39,8 @@ export class KnownVersions {
       .filter(hasJoined)
       .map(({ id, name }) =>
         id === self
-          ? { name, version: getNewestVersion(this.own), isHere: true }
-          : { name, version: this.#newest.get(id) ?? null, isHere: silentMs(id) === 0 },
+          ? { name, version: getNewestVersion(this.own), isConnected: true }
+          : { name, version: this.#newest.get(id) ?? null, isConnected: silentMs(id) === 0 },
       );
   }
 

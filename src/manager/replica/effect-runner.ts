@@ -139,7 +139,7 @@ export class EffectRunner {
     }
     for (const event of events) {
       waiters.event(event);
-      leadership?.event(event);
+      leadership?.onEvent(event);
     }
     // An entry of the leader's own term proves that all entries before it are applied.
     if (leadership === null && entry.term === raft.term && raft.isLeader && isRunning())

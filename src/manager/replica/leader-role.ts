@@ -5,7 +5,7 @@ import type { Clock } from '../../clock.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { Logger } from '../../logger.js';
-import { Inheritance } from '../leadership/handoff-cache.js';
+import { HandoffCache } from '../leadership/handoff-cache.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
 import { LeaderCounts } from '../leadership/leader-counts.js';
 import { Leadership } from '../leadership/leadership.js';
@@ -38,7 +38,7 @@ export class LeaderRole {
   /** Null unless this manager leads and has applied all entries of earlier terms. */
   leadership: Leadership | null = null;
   readonly counts = new LeaderCounts();
-  readonly #handoffCache = new Inheritance();
+  readonly #handoffCache = new HandoffCache();
   readonly #options: LeaderRoleOptions;
   readonly #host: LeadershipHost;
   #steppedAside = false;

@@ -6,7 +6,7 @@ import type { InstallSnapshot } from '../../../raft/message.js';
 import { DEFAULT_OPTIONS, createEffects, Raft, type RaftOptions } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
-import { encodeBlock } from '../../cluster/codec/command-batch.js';
+import { encodeBatch } from '../../cluster/codec/command-batch.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { Logger } from '../../logger.js';
 import type { QuorateError } from '../../protocol/errors.js';
@@ -443,7 +443,7 @@ export class Loop {
   #proposeQueued(raft: Raft, leadership: Leadership): boolean {
     return this.proposals.pack(
       () => leadership.time.nowMs(),
-      encodeBlock,
+      encodeBatch,
       (data): AppendResult => {
         const outcome = raft.step({ type: 'propose', commands: [data] });
         if (outcome.code === 'proposed') return { index: outcome.first, term: outcome.term };
@@ -522,7 +522,7 @@ export class Loop {
       this.counters.stalls += 1;
       this.counters.stallMs += stalledMs;
       if (stalledMs > STALL_MS) {
-        this.role.leadership?.stalled(stalledMs, nowMs);
+        this.role.leadership?.onStall(stalledMs, nowMs);
         this.#logger.log('warn', 'the event loop was blocked, so this manager could not react', {
           elapsedMs: Math.round(stalledMs),
         });

@@ -3,7 +3,7 @@ import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import { Machines } from '../leadership/machines.js';
-import { AGREE_MS } from '../leadership/wall-clocks.js';
+import { MAX_CLOCK_SKEW_MS } from '../leadership/wall-clocks.js';
 import type { MachineStatus } from '../peers/transport.js';
 import {
   type DiskLevel,
@@ -75,7 +75,7 @@ export class MachineMonitor {
   }
 
   get #clockIsWrong(): boolean {
-    return Math.abs(this.clockOffsetMs ?? 0) > AGREE_MS;
+    return Math.abs(this.clockOffsetMs ?? 0) > MAX_CLOCK_SKEW_MS;
   }
 
   #compareClock(date: WallTime | null, wallMs: WallTime): void {

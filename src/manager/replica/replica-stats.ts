@@ -83,7 +83,7 @@ export function collectStats(
     commandsApplied: machine.commandsApplied,
     appliedIndex: machine.index,
     durableAppliedIndex: machine.writer.durable.index,
-    dirtyRecords: dirty.alive + dirty.finished + dirty.nodes,
+    dirtyRecords: dirty.unfinished + dirty.finished + dirty.nodes,
     waiters: parts.waiters,
     watches: leadership === null ? 0 : leadership.watches.size,
     leases: leadership === null ? 0 : leadership.liveness.size,

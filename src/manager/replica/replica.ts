@@ -3,7 +3,7 @@ import type { RaftStatus } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
 import { type Clock, sleep } from '../../clock.js';
 import type { Command, Outcome } from '../../model/command.js';
-import type { ClusterState, FinishedLookup } from '../../cluster/state/state.js';
+import type { ClusterState, RecordLookup } from '../../cluster/state/state.js';
 import type { QuorateError } from '../../protocol/errors.js';
 import type { ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
@@ -76,7 +76,7 @@ export class Replica {
   }
 
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
-  get finished(): FinishedLookup {
+  get finished(): RecordLookup {
     return this.#loop.machine.finished;
   }
 
@@ -235,7 +235,7 @@ export class Replica {
   getReadyIndex(server: ServerId): number {
     return server === this.config.serverId
       ? this.#loop.readyIndex
-      : this.#loop.monitor.machines.readyIndexOf(server);
+      : this.#loop.monitor.machines.getReadyIndex(server);
   }
 
   /** Proposes an entry without commands. `getReadyIndex` shows whether it arrived. */

@@ -8,7 +8,7 @@ import {
   StorageError,
 } from '../../../storage/storage.js';
 import type { Clock, Timer } from '../../clock.js';
-import { Restore, RESTORE_RANGES } from '../../cluster/state/restore.js';
+import { StateRestorer, RESTORE_RANGES } from '../../cluster/state/restore.js';
 import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { Logger } from '../../logger.js';
@@ -354,7 +354,7 @@ export async function restoreState(
   state: ClusterState,
   versions: Versions = VERSIONS,
 ): Promise<ClusterState> {
-  const restore = new Restore(state);
+  const restore = new StateRestorer(state);
   try {
     for (const { gte, lt } of RESTORE_RANGES) {
       for await (const [key, value] of storage.scanState({

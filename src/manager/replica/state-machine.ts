@@ -3,16 +3,16 @@ import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
 import type { Retention } from '../../cluster/state/event-log.js';
-import { applyBlock } from '../../cluster/commands/apply.js';
-import { decodeBlock } from '../../cluster/codec/command-batch.js';
+import { applyBatch } from '../../cluster/commands/apply.js';
+import { decodeBatch } from '../../cluster/codec/command-batch.js';
 import type { CommandBatch } from '../../model/command.js';
 import { VERSIONS, type Versions } from '../../model/versions.js';
 import { revision } from '../../model/ids.js';
 import {
-  type Applied,
+  type ApplyResult,
   type ClusterState,
-  type FinishedLookup,
-  newState,
+  type RecordLookup,
+  createState,
 } from '../../cluster/state/state.js';
 import type { Random } from '../../random.js';
 import type { StateWrite } from './group-commit.js';
@@ -20,7 +20,7 @@ import { asTooOld } from '../shared/too-old.js';
 import { requireSupportedVersion, restoreState } from './snapshots.js';
 import { StateWriter } from './state-writer.js';
 
-const NOTHING: Applied = { outcomes: [], events: [] };
+const NOTHING: ApplyResult = { outcomes: [], events: [] };
 
 /** The cluster's state in memory, and its position in the log. */
 export class StateMachine {
@@ -33,7 +33,7 @@ export class StateMachine {
   replacing: SnapshotMeta | null = null;
   readonly writer: StateWriter;
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
-  readonly finished: FinishedLookup;
+  readonly finished: RecordLookup;
   readonly #storage: Storage;
   readonly #empty: () => ClusterState;
   readonly #versions: Versions;
@@ -58,7 +58,7 @@ export class StateMachine {
     const { applied } = storage.recovered;
     this.#storage = storage;
     this.#versions = versions;
-    this.#empty = () => newState(hotTasks, changesKept);
+    this.#empty = () => createState(hotTasks, changesKept);
     this.state = this.#empty();
     this.index = applied.index;
     this.term = applied.term;
@@ -76,7 +76,7 @@ export class StateMachine {
    * outcomes and events unless it has commands. Throws TooOldError if a newer build wrote the
    * entry.
    */
-  apply(entry: Entry, batch: CommandBatch | null): Applied {
+  apply(entry: Entry, batch: CommandBatch | null): ApplyResult {
     if (entry.index !== this.index + 1)
       throw new Error(`entries are applied in order: applied ${this.index}, got ${entry.index}`);
     this.index = entry.index;
@@ -87,7 +87,7 @@ export class StateMachine {
     this.entriesApplied += 1;
     this.commandsApplied += commands.commands.length;
     const { version } = this.state;
-    const applied = applyBlock(this.state, commands, revision(entry.index), this.finished);
+    const applied = applyBatch(this.state, commands, revision(entry.index), this.finished);
     if (this.state.version !== version) requireSupportedVersion(this.state, this.#versions);
     return applied;
   }
@@ -120,7 +120,7 @@ export class StateMachine {
 
 function readBatch(data: Uint8Array): CommandBatch {
   try {
-    return decodeBlock(data);
+    return decodeBatch(data);
   } catch (error) {
     throw asTooOld(error);
   }

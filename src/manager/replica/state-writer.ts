@@ -2,7 +2,7 @@ import { decodeConfiguration } from '../../../raft/codec.js';
 import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Clock } from '../../clock.js';
-import { changesDurable, dirtyCount, takeChanges } from '../../cluster/state/dirty-set.js';
+import { markDurable, dirtyCount, takeChanges } from '../../cluster/state/dirty-set.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { fraction, type Random } from '../../random.js';
 import type { StateWrite } from './group-commit.js';
@@ -92,19 +92,19 @@ export class StateWriter {
       this.#clock.nowMs() - this.#firstUnwrittenAt >= this.#flushMs * this.#share ||
       this.#overBudget(state);
     if (!due) return null;
-    const { changes, mark } = takeChanges(state);
+    const { changes, writeSeq: mark } = takeChanges(state);
     this.#firstUnwrittenAt = null;
     this.#urgent = false;
     this.#share = randomShare(this.#random);
     return {
       changes,
       applied: { index, term, configuration: this.#configuration },
-      durable: () => changesDurable(state, mark),
+      durable: () => markDurable(state, mark),
     };
   }
 
   #overBudget(state: ClusterState): boolean {
-    const { alive: unfinished, finished } = dirtyCount(state);
+    const { unfinished, finished } = dirtyCount(state);
     return (
       unfinished + finished > MAX_DIRTY * this.#share ||
       (unfinished > MAX_BACKLOG * this.#share && finished * 2 < unfinished)

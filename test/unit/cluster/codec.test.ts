@@ -1,21 +1,21 @@
 /** Encoding and decoding of log entries and state records. */
 import t from 'tap';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import { decodeBlock, encodeBlock } from '../../../src/cluster/codec/command-batch.js';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
 import type { CodecError } from '../../../src/cluster/codec/bytes.js';
 import {
-  aliveIds,
+  decodeTaskIds,
   decodeMeta,
   decodeNode,
-  encodeAlivePack,
-  finishedHeader,
-  tasksInPack,
+  encodeUnfinishedPack,
+  decodeFinishedHeader,
+  decodePack,
 } from '../../../src/cluster/codec/records.js';
 import type { CommandBatch, Command } from '../../../src/model/command.js';
 import { epoch, nodeId, revision, session, taskId } from '../../../src/model/ids.js';
-import { jsonProblem } from '../../../src/cluster/codec/json.js';
+import { validateJson } from '../../../src/cluster/codec/json.js';
 import { type Attempt, type Json, NO_RESULT, type Task } from '../../../src/model/model.js';
-import { Restore } from '../../../src/cluster/state/restore.js';
+import { StateRestorer } from '../../../src/cluster/state/restore.js';
 import { findTask, taskView } from '../../../src/cluster/queries/views.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { bare, handler, item, register, submit } from './helpers.js';
@@ -131,15 +131,15 @@ t.test('a block round-trips, including unusual strings', async (t) => {
     { type: 'purge', upTo: 7 },
     { type: 'tick' },
   ];
-  const block: CommandBatch = { at: 1_700_000_000_123, commands };
-  const bytes = encodeBlock(block);
+  const batch: CommandBatch = { at: 1_700_000_000_123, commands };
+  const bytes = encodeBatch(batch);
   t.equal(bytes[0], 11);
   t.strictSame(
-    JSON.stringify(decodeBlock(bytes)),
-    JSON.stringify(block),
+    JSON.stringify(decodeBatch(bytes)),
+    JSON.stringify(batch),
     'including the order of keys',
   );
-  t.same(decodeBlock(encodeBlock({ at: 0, commands: [] })), { at: 0, commands: [] });
+  t.same(decodeBatch(encodeBatch({ at: 0, commands: [] })), { at: 0, commands: [] });
 
   const { state, apply } = bare();
   apply(...commands.slice(0, 4), register('n', { labels: { zone: NASTY.join('') } }), {
@@ -155,7 +155,7 @@ t.test('a block round-trips, including unusual strings', async (t) => {
   const checked: string[] = [];
   for (const { key, value } of takeChanges(state).changes) {
     if (/^[tf]/.test(key)) {
-      for (const task of tasksInPack(value as Uint8Array)) {
+      for (const task of decodePack(value as Uint8Array)) {
         const known = findTask(state, task.spec.id, () => undefined);
         t.equal(
           JSON.stringify(taskView(task)),
@@ -233,9 +233,9 @@ t.test('default options are encoded in one character, and other options by name'
       result: { ...plain, ...one },
     })),
   };
-  const block: CommandBatch = { at: 5, commands: [...submits, reports] };
-  t.equal(JSON.stringify(decodeBlock(encodeBlock(block))), JSON.stringify(block));
-  const sizeOf = (command: Command) => encodeBlock({ at: 5, commands: [command] }).length;
+  const batch: CommandBatch = { at: 5, commands: [...submits, reports] };
+  t.equal(JSON.stringify(decodeBatch(encodeBatch(batch))), JSON.stringify(batch));
+  const sizeOf = (command: Command) => encodeBatch({ at: 5, commands: [command] }).length;
   t.ok(
     submits.slice(1).every((command) => sizeOf(command) > sizeOf(submits[0] as Command) + 8),
     'only the first has all the defaults',
@@ -263,7 +263,7 @@ t.test('default options are encoded in one character, and other options by name'
   let seen = 0;
   for (const { key, value } of takeChanges(state).changes) {
     if (!/^[tf]/.test(key)) continue;
-    for (const task of tasksInPack(value as Uint8Array)) {
+    for (const task of decodePack(value as Uint8Array)) {
       t.equal(JSON.stringify(taskView(task)), views.get(task.spec.id), task.spec.id);
       seen += 1;
     }
@@ -278,7 +278,7 @@ t.test('a field that an untyped caller omits is written to the log as null', asy
     session: 1,
     items: [{ taskId: 'a', epoch: 1, state: 'failed', result: {} }],
   } as unknown as Command;
-  t.same(decodeBlock(encodeBlock({ at: 1, commands: [loose] })).commands[0], {
+  t.same(decodeBatch(encodeBatch({ at: 1, commands: [loose] })).commands[0], {
     type: 'report',
     nodeId: 'n',
     session: 1,
@@ -308,24 +308,24 @@ t.test('a field that an untyped caller omits is written to the log as null', asy
 t.test('a value that could not be encoded again is kept out of the log', async (t) => {
   let deep: Json = null;
   for (let i = 0; i < 200_000; i++) deep = [deep];
-  t.match(jsonProblem(deep), /nests deeper than 128 levels/);
-  t.match(jsonProblem({ a: [1, JSON.parse('1e999')] }), /too large for JSON/);
-  t.equal(jsonProblem({ a: [{ b: 1 }, null, 'x', true] }), null);
+  t.match(validateJson(deep), /nests deeper than 128 levels/);
+  t.match(validateJson({ a: [1, JSON.parse('1e999')] }), /too large for JSON/);
+  t.equal(validateJson({ a: [{ b: 1 }, null, 'x', true] }), null);
   const code = 'unwritable';
-  const block = (command: Command): CommandBatch => ({ at: 1, commands: [command] });
+  const batch = (command: Command): CommandBatch => ({ at: 1, commands: [command] });
   const run = { type: 'handler', name: 'x', input: deep } as const;
-  t.throws(() => encodeBlock(block(submit('a', { run }))), { code });
-  t.throws(() => encodeBlock(block(submit('a', { priority: Number.NaN }))), { code });
-  t.throws(() => encodeBlock(block(submit('a', { resources: { slots: Infinity } }))), { code });
+  t.throws(() => encodeBatch(batch(submit('a', { run }))), { code });
+  t.throws(() => encodeBatch(batch(submit('a', { priority: Number.NaN }))), { code });
+  t.throws(() => encodeBatch(batch(submit('a', { resources: { slots: Infinity } }))), { code });
   const report = (result: object): Command => ({
     type: 'report',
     nodeId: nodeId('n'),
     session: session(1),
     items: [item('a', 1, 'failed', result)],
   });
-  t.throws(() => encodeBlock(block(report({ value: deep }))), { code });
-  t.throws(() => encodeBlock(block(report({ value: { x: JSON.parse('-1e999') } }))), { code });
-  t.throws(() => encodeBlock(block(report({ exitCode: Number.NaN }))), { code });
+  t.throws(() => encodeBatch(batch(report({ value: deep }))), { code });
+  t.throws(() => encodeBatch(batch(report({ value: { x: JSON.parse('-1e999') } }))), { code });
+  t.throws(() => encodeBatch(batch(report({ exitCode: Number.NaN }))), { code });
 });
 
 t.test(
@@ -339,33 +339,33 @@ t.test(
         return (error as CodecError).code;
       }
     };
-    const good = encodeBlock({ at: 1, commands: [submit('a')] });
+    const good = encodeBatch({ at: 1, commands: [submit('a')] });
     const newer = Uint8Array.from(good);
     newer[0] = 12;
     const text = (json: string) => Buffer.from(`${String.fromCharCode(good[0] as number)}${json}`);
     t.equal(
-      codeOf(() => decodeBlock(newer)),
+      codeOf(() => decodeBatch(newer)),
       'unknownVersion',
     );
     t.equal(
-      codeOf(() => decodeBlock(new Uint8Array())),
+      codeOf(() => decodeBatch(new Uint8Array())),
       'unknownVersion',
     );
     t.equal(
-      codeOf(() => finishedHeader(newer.fill(12, 0, 1))),
+      codeOf(() => decodeFinishedHeader(newer.fill(12, 0, 1))),
       'unknownVersion',
     );
     t.equal(
-      codeOf(() => tasksInPack(newer)),
+      codeOf(() => decodePack(newer)),
       'unknownVersion',
     );
     t.equal(
-      codeOf(() => decodeBlock(good.subarray(0, good.length - 1))),
+      codeOf(() => decodeBatch(good.subarray(0, good.length - 1))),
       'damaged',
     );
     for (const json of ['null', '{}', '[1]', '["1",[]]', '[1,{}]'])
       t.equal(
-        codeOf(() => decodeBlock(text(json))),
+        codeOf(() => decodeBatch(text(json))),
         'damaged',
         json,
       );
@@ -378,16 +378,16 @@ t.test(
       '[1,[{"type":"submit"}]]',
     ])
       t.equal(
-        codeOf(() => decodeBlock(text(json))),
+        codeOf(() => decodeBatch(text(json))),
         'unknownCommand',
         json,
       );
-    t.throws(() => new Restore().add('x/a', good), { code: 'invariant' });
+    t.throws(() => new StateRestorer().add('x/a', good), { code: 'invariant' });
   },
 );
 
 /** Without the fields that the state adds, in record order. */
-const taskOf = (entry: Task): Task => tasksInPack(encodeAlivePack([entry]))[0] as Task;
+const taskOf = (entry: Task): Task => decodePack(encodeUnfinishedPack([entry]))[0] as Task;
 
 t.test(
   'inputs are stored verbatim after the JSON, for any text and order, and mixed with tasks without input',
@@ -407,16 +407,16 @@ t.test(
       submit(`h${at}`, { run: { type: 'handler', name: `n\t${at}`, input } }),
       submit(`e${at}`, { run: { type: 'exec', argv: ['echo', 'a\tb'] } }),
     ]);
-    const block: CommandBatch = { at: 7, commands };
-    t.equal(JSON.stringify(decodeBlock(encodeBlock(block))), JSON.stringify(block));
+    const batch: CommandBatch = { at: 7, commands };
+    t.equal(JSON.stringify(decodeBatch(encodeBatch(batch))), JSON.stringify(batch));
     const without: CommandBatch = { at: 7, commands: commands.filter((_, at) => at % 2 === 1) };
-    t.equal(JSON.stringify(decodeBlock(encodeBlock(without))), JSON.stringify(without));
+    t.equal(JSON.stringify(decodeBatch(encodeBatch(without))), JSON.stringify(without));
 
     const { state, apply } = bare();
     apply(...commands);
     const tasks = [...state.tasks.values()] as Task[];
     t.same(
-      JSON.stringify(tasksInPack(encodeAlivePack(tasks)).map(({ spec }) => spec)),
+      JSON.stringify(decodePack(encodeUnfinishedPack(tasks)).map(({ spec }) => spec)),
       JSON.stringify(tasks.map(({ spec }) => spec)),
     );
   },
@@ -428,14 +428,14 @@ t.test('a truncated or overlong block or record is never decoded as a valid one'
     submit('b', { run: { type: 'exec', argv: ['true'] } }),
     submit('c', { run: { type: 'handler', name: 'n', input: 123 } }),
   ];
-  const bytes = encodeBlock({ at: 1, commands });
+  const bytes = encodeBatch({ at: 1, commands });
   for (let length = 1; length < bytes.length; length++)
     t.throws(
-      () => decodeBlock(bytes.subarray(0, length)),
+      () => decodeBatch(bytes.subarray(0, length)),
       { code: 'damaged' },
       `${length} of ${bytes.length}`,
     );
-  t.throws(() => decodeBlock(Buffer.concat([bytes, Buffer.from('1\t')])), {
+  t.throws(() => decodeBatch(Buffer.concat([bytes, Buffer.from('1\t')])), {
     code: 'damaged',
     message: /more inputs than tasks/,
   });
@@ -443,23 +443,23 @@ t.test('a truncated or overlong block or record is never decoded as a valid one'
   const { state, apply } = bare();
   apply(commands[2] as Command);
   const fresh = [...state.tasks.values()] as Task[];
-  const pack = encodeAlivePack(fresh);
+  const pack = encodeUnfinishedPack(fresh);
   for (let length = 1; length < pack.length; length++)
     t.throws(
-      () => tasksInPack(pack.subarray(0, length)),
+      () => decodePack(pack.subarray(0, length)),
       { code: 'damaged' },
       `${length} of ${pack.length}`,
     );
-  t.throws(() => tasksInPack(Buffer.concat([pack, Buffer.from('1\t')])), {
+  t.throws(() => decodePack(Buffer.concat([pack, Buffer.from('1\t')])), {
     code: 'damaged',
     message: /more texts than tasks/,
   });
 
-  const lines = encodeAlivePack(fresh.map((task) => ({ ...task, attempt: 1 })));
+  const lines = encodeUnfinishedPack(fresh.map((task) => ({ ...task, attempt: 1 })));
   const line = lines.indexOf(10) + 1;
   for (let length = line + 1; length < lines.length; length++)
     t.throws(
-      () => tasksInPack(lines.subarray(0, length)),
+      () => decodePack(lines.subarray(0, length)),
       { code: 'damaged' },
       `${length} of ${lines.length}`,
     );
@@ -473,8 +473,8 @@ t.test('submits round-trip in a block, with any options and any neighbours', asy
   ];
   const blockOf = (commands: Command[]): CommandBatch => ({ at: 7, commands });
   const comesBack = (commands: Command[], what: string) => {
-    const bytes = encodeBlock(blockOf(commands));
-    t.equal(JSON.stringify(decodeBlock(bytes)), JSON.stringify(blockOf(commands)), what);
+    const bytes = encodeBatch(blockOf(commands));
+    t.equal(JSON.stringify(decodeBatch(bytes)), JSON.stringify(blockOf(commands)), what);
   };
   for (const one of odd) {
     const differs = submit('x', { run: handler, ...one });
@@ -500,7 +500,7 @@ t.test('submits round-trip in a block, with any options and any neighbours', asy
     ],
     'two groups',
   );
-  const grouped = encodeBlock(
+  const grouped = encodeBatch(
     blockOf([
       submit('a', { run: handler }),
       submit('b', { run: handler }),
@@ -509,7 +509,7 @@ t.test('submits round-trip in a block, with any options and any neighbours', asy
   );
   for (let length = 1; length < grouped.length; length++)
     t.throws(
-      () => decodeBlock(grouped.subarray(0, length)),
+      () => decodeBatch(grouped.subarray(0, length)),
       { code: 'damaged' },
       `${length} of ${grouped.length}`,
     );
@@ -528,18 +528,18 @@ t.test(
     apply(submit('f', { run: handler }));
     const tasks = [...state.tasks.values()].sort((a, b) => a.queuedSeq - b.queuedSeq) as Task[];
     const runsIn = (of: readonly Task[]): unknown[] => {
-      const bytes = Buffer.from(encodeAlivePack(of));
+      const bytes = Buffer.from(encodeUnfinishedPack(of));
       const text = bytes.toString('utf8', 1, bytes.indexOf(9));
       return (JSON.parse(text) as [number, ...unknown[]][]).map(([count]) => count);
     };
     const back = (of: readonly Task[]) =>
-      JSON.stringify(tasksInPack(encodeAlivePack(of)).map((task) => taskView(task)));
+      JSON.stringify(decodePack(encodeUnfinishedPack(of)).map((task) => taskView(task)));
     const views = (of: readonly Task[]) => JSON.stringify(of.map((task) => taskView(task)));
     t.same(runsIn(tasks), [2, 1, 2, 1]);
     t.equal(back(tasks), views(tasks));
-    t.same(aliveIds(encodeAlivePack(tasks)), ['a', 'b', 'c', 'd', 'e', 'f']);
+    t.same(decodeTaskIds(encodeUnfinishedPack(tasks)), ['a', 'b', 'c', 'd', 'e', 'f']);
     t.equal(
-      tasksInPack(encodeAlivePack(tasks)).find(({ spec }) => spec.id === 'd')?.submittedRevision,
+      decodePack(encodeUnfinishedPack(tasks)).find(({ spec }) => spec.id === 'd')?.submittedRevision,
       2,
     );
     const gap = tasks.filter(({ spec }) => spec.id !== 'd' && spec.id !== 'c');
@@ -565,10 +565,10 @@ t.test(
           : task,
       ),
     ]) {
-      t.equal(encodeAlivePack(mixed).indexOf(10) > 0, true, 'a mixed pack is encoded as lines');
+      t.equal(encodeUnfinishedPack(mixed).indexOf(10) > 0, true, 'a mixed pack is encoded as lines');
       t.equal(back(mixed), views(mixed));
       t.same(
-        aliveIds(encodeAlivePack(mixed)),
+        decodeTaskIds(encodeUnfinishedPack(mixed)),
         mixed.map(({ spec }) => spec.id),
       );
     }
@@ -638,7 +638,7 @@ t.test(
         .map((one) => ({ attempts: [{ ...first, ...one }] })),
     ];
     const tasks = [fresh, done].flatMap((one) => [one, ...odd.map((but) => ({ ...one, ...but }))]);
-    const read = tasksInPack(encodeAlivePack(tasks));
+    const read = decodePack(encodeUnfinishedPack(tasks));
     t.equal(read.length, tasks.length);
     for (let at = 0; at < tasks.length; at++)
       t.equal(
@@ -646,7 +646,7 @@ t.test(
         JSON.stringify(tasks[at]),
         JSON.stringify(odd[(at % (odd.length + 1)) - 1] ?? 'as usual'),
       );
-    const sizeOf = (task: Task): number => encodeAlivePack([task]).length;
+    const sizeOf = (task: Task): number => encodeUnfinishedPack([task]).length;
     t.ok(sizeOf(fresh) + 30 < sizeOf({ ...fresh, cancelRequested: true }), 'short');
     t.ok(sizeOf(done) + 30 < sizeOf({ ...done, cancelRequested: true }), 'short');
   },

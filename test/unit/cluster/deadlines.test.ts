@@ -5,7 +5,7 @@
 import t from 'tap';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { checkInvariants } from '../../invariants.js';
-import { RELEASED_PER_BLOCK_MAX } from '../../../src/cluster/state/queue.js';
+import { MAX_RELEASED_PER_BATCH } from '../../../src/cluster/state/queue.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { bare, Cluster, register, submit } from './helpers.js';
 
@@ -156,13 +156,13 @@ t.test(
 
 t.test('when more tasks become due than one block handles, the next block continues', async (t) => {
   const { state, apply } = bare();
-  const many = 2 * RELEASED_PER_BLOCK_MAX + 5;
+  const many = 2 * MAX_RELEASED_PER_BATCH + 5;
   apply(
     ...Array.from({ length: many }, (_, at) => submit(`t${at}`, { delay: 1 })),
     register('n', {}),
   );
   apply(tick);
-  t.equal(state.queues.delayed.items.length, RELEASED_PER_BLOCK_MAX + 5);
+  t.equal(state.queues.delayed.items.length, MAX_RELEASED_PER_BATCH + 5);
   checkInvariants(state);
   t.equal(nextDueMs(state), 2, 'a tick is due at once');
   const last = taskId(`t${many - 1}`);

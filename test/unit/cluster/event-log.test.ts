@@ -1,14 +1,14 @@
 /** The record of changes: what it contains, what it never contains, and how much of it is kept. */
 import t from 'tap';
-import { ChangeReader } from '../../../src/cluster/codec/event-reader.js';
-import { changesKey, PEOPLE_PREFIX, RECORD_PREFIX } from '../../../src/cluster/codec/records.js';
-import { Restore } from '../../../src/cluster/state/restore.js';
-import { newState } from '../../../src/cluster/state/state.js';
+import { EventReader } from '../../../src/cluster/codec/event-reader.js';
+import { eventPackKey, USER_EVENTS_PREFIX, ALL_EVENTS_PREFIX } from '../../../src/cluster/codec/records.js';
+import { StateRestorer } from '../../../src/cluster/state/restore.js';
+import { createState } from '../../../src/cluster/state/state.js';
 import { type Event, getEventType } from '../../../src/model/event.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, taskId } from '../../../src/model/ids.js';
-import { applyBlock } from '../../../src/cluster/commands/apply.js';
-import { ChangeTail } from '../../../src/cluster/queries/events.js';
+import { applyBatch } from '../../../src/cluster/commands/apply.js';
+import { EventTail } from '../../../src/cluster/queries/events.js';
 import { changesIn, Cluster, handler, Replica, submit } from './helpers.js';
 
 const lineOf = (change: Event): string =>
@@ -23,7 +23,7 @@ const lineOf = (change: Event): string =>
     change.node ?? '-',
   ].join(' ');
 const recordOf = ({ leader }: Cluster): string[] =>
-  changesIn(leader.state.history.all, leader.finished).map(lineOf);
+  changesIn(leader.state.recorder.all, leader.finished).map(lineOf);
 
 const token = {
   id: 'k1',
@@ -93,9 +93,9 @@ t.test(
       '13 2 root pruneCas authorities.changed  - -',
       '14 0 root removeManager manager.changed m3 - -',
     ]);
-    const { history } = cluster.leader.state;
+    const { recorder: history } = cluster.leader.state;
     t.same(
-      changesIn(history.people, cluster.leader.finished).map(lineOf),
+      changesIn(history.users, cluster.leader.finished).map(lineOf),
       recordOf(cluster).filter((line) => /alice|root/.test(line)),
       'changes by people are also in a separate record, at the same positions',
     );
@@ -148,7 +148,7 @@ t.test('the record contains no inputs, outputs or env values', async (t) => {
   cluster.leader.take();
   cluster.leader.durable();
   const packs = [...cluster.leader.records].filter(
-    ([key]) => key.startsWith(RECORD_PREFIX) || key.startsWith(PEOPLE_PREFIX),
+    ([key]) => key.startsWith(ALL_EVENTS_PREFIX) || key.startsWith(USER_EVENTS_PREFIX),
   );
   t.ok(packs.length > 0);
   for (const [key, value] of packs)
@@ -158,18 +158,18 @@ t.test('the record contains no inputs, outputs or env values', async (t) => {
 /** Produces about 200 bytes of changes per call. PERF: it does not scan the alive tasks. */
 const busy = (replica: Replica, index: number, atMs: number): void => {
   const commands: Command[] = Array.from({ length: 8 }, (_, at) => submit(`task-${index}-${at}`));
-  applyBlock(replica.state, { at: atMs, commands }, revision(index), replica.finished);
+  applyBatch(replica.state, { at: atMs, commands }, revision(index), replica.finished);
 };
 
 t.test(
   'changes beyond the age or size limit are dropped pack by pack, but changes by people are kept',
   async (t) => {
     for (const kept of [
-      { ageMs: 1e12, bytesMax: 20_000 },
-      { ageMs: 500, bytesMax: 1e12 },
+      { ageMs: 1e12, maxBytes: 20_000 },
+      { ageMs: 500, maxBytes: 1e12 },
     ]) {
       const replica = new Replica();
-      replica.state = newState(undefined, kept);
+      replica.state = createState(undefined, kept);
       replica.apply(
         {
           at: 1,
@@ -186,8 +186,8 @@ t.test(
           replica.durable();
         }
       }
-      const { all, people } = replica.state.history;
-      const packs = [...replica.records.keys()].filter((key) => key.startsWith(RECORD_PREFIX));
+      const { all, users: people } = replica.state.recorder;
+      const packs = [...replica.records.keys()].filter((key) => key.startsWith(ALL_EVENTS_PREFIX));
       t.ok(
         packs.length > 3 && packs.length <= all.last - all.first + 1,
         `dropped packs are deleted: ${packs.length} packs`,
@@ -202,7 +202,7 @@ t.test(
       const first = changes[0] as Event;
       t.ok(all.begin.revision < first.revision, 'the record begins after the dropped changes');
       t.equal(changes.length, (1500 - first.revision) * 8, 'and has no gap');
-      if (kept.bytesMax < 1e12) t.ok(all.bytes < kept.bytesMax + 20_000, `${all.bytes}`);
+      if (kept.maxBytes < 1e12) t.ok(all.bytes < kept.maxBytes + 20_000, `${all.bytes}`);
       else
         t.ok(
           first.at > 1500 - kept.ageMs - 400 && first.at <= 1500 - kept.ageMs,
@@ -217,12 +217,12 @@ t.test(
   'a reader in the dropped part of the record is told so, and a reader after it continues',
   async (t) => {
     const replica = new Replica();
-    replica.state = newState(undefined, { ageMs: 1e12, bytesMax: 10_000 });
-    const { all } = replica.state.history;
+    replica.state = createState(undefined, { ageMs: 1e12, maxBytes: 10_000 });
+    const { all } = replica.state.recorder;
     busy(replica, 1, 1);
-    const lost = new ChangeTail(all, { revision: 1, index: 3 }, {}, replica.finished);
+    const lost = new EventTail(all, { revision: 1, index: 3 }, {}, replica.finished);
     t.equal(lost.next(5).length, 2);
-    const early = new ChangeTail(all, { revision: 1, index: 0 }, {}, replica.finished);
+    const early = new EventTail(all, { revision: 1, index: 0 }, {}, replica.finished);
     t.equal(early.next(100).length, 8);
     t.ok(early.atEnd);
     let next = 2;
@@ -236,9 +236,9 @@ t.test(
       }
     };
     go(() => all.first > 1);
-    t.ok(lost.isLost);
-    const edge = new ChangeTail(all, all.begin, {}, replica.finished);
-    t.notOk(edge.isLost, 'a reader at the new beginning has missed nothing');
+    t.ok(lost.isTruncated);
+    const edge = new EventTail(all, all.begin, {}, replica.finished);
+    t.notOk(edge.isTruncated, 'a reader at the new beginning has missed nothing');
     const [change] = edge.next(1);
     t.equal(change?.revision, all.begin.revision + 1);
   },
@@ -248,11 +248,11 @@ t.test(
   'readers at the end share the same objects, and one that stops inside a pack can resume there later',
   async (t) => {
     const replica = new Replica();
-    const { all } = replica.state.history;
+    const { all } = replica.state.recorder;
     const begin = { revision: 0, index: 0 };
     const [one, other, slow] = [0, 1, 2].map(
-      () => new ChangeTail(all, begin, {}, replica.finished),
-    ) as [ChangeTail, ChangeTail, ChangeTail];
+      () => new EventTail(all, begin, {}, replica.finished),
+    ) as [EventTail, EventTail, EventTail];
     const read: Event[] = [];
     const late: Event[] = [];
     for (let index = 1; index <= 200; index++) {
@@ -282,7 +282,7 @@ t.test('a search skips packs that do not mention the search term', async (t) => 
       replica.durable();
     }
   }
-  const { all } = replica.state.history;
+  const { all } = replica.state.recorder;
   const found = changesIn(all, replica.finished, { task: 'task-250-3' });
   t.same(found.map(lineOf), ['250 3 anybody submit task.pending task-250-3 - -']);
   t.same(changesIn(all, replica.finished, { task: 'task-999-3' }), []);
@@ -297,10 +297,10 @@ t.test(
     busy(replica, 7, 7);
     replica.take();
     replica.durable();
-    const restore = new Restore();
+    const restore = new StateRestorer();
     for (const key of ['m', ...[...replica.records.keys()].filter((each) => each.startsWith('t/'))])
       restore.add(key, replica.records.get(key) as Uint8Array);
-    t.same(restore.finish().history.all.begin, { revision: 8, index: 0 });
+    t.same(restore.finish().recorder.all.begin, { revision: 8, index: 0 });
   },
 );
 
@@ -309,7 +309,7 @@ t.test('reading a damaged pack throws', async (t) => {
   busy(replica, 1, 1);
   replica.take();
   replica.durable();
-  const pack = replica.records.get(changesKey(RECORD_PREFIX, 1)) as Uint8Array;
-  t.throws(() => new ChangeReader().read(pack.subarray(0, pack.length - 1)), { code: 'damaged' });
-  t.throws(() => new ChangeReader().read(Uint8Array.from([9, 0, 0])), { code: 'unknownVersion' });
+  const pack = replica.records.get(eventPackKey(ALL_EVENTS_PREFIX, 1)) as Uint8Array;
+  t.throws(() => new EventReader().read(pack.subarray(0, pack.length - 1)), { code: 'damaged' });
+  t.throws(() => new EventReader().read(Uint8Array.from([9, 0, 0])), { code: 'unknownVersion' });
 });

@@ -41,7 +41,7 @@ const { taskWithDates } = await import('../../../src/cluster/queries/dates.js');
 const { givenOptions } = await import('../../../src/manager/api/handlers/task-options.js');
 const { markTask } = await import('../../../src/cluster/state/dirty-set.js');
 const { nodeId, taskId } = await import('../../../src/model/ids.js');
-const { assignmentOf, findTask, nodeView, taskView } = await import(
+const { toAssignment, findTask, nodeView, taskView } = await import(
   '../../../src/cluster/queries/views.js'
 );
 
@@ -92,8 +92,8 @@ t.test('a field added only to its table reaches every replica, record and view',
   everywhere(task('a'), { ...OWN, attempts: [OWN], spec: OWN });
   everywhere(task('b'), { ...USUAL, attempts: [USUAL], spec: OWN });
   t.match(taskView(c.task('a')), { ...OWN, attempts: [OWN] });
-  t.match(assignmentOf(c.task('a')), OWN);
-  t.match(assignmentOf(c.task('usual')), USUAL);
+  t.match(toAssignment(c.task('a')), OWN);
+  t.match(toAssignment(c.task('usual')), USUAL);
 
   // Result fields: one attempt finishes with the defaults, and one with another value.
   for (const id of ['a', 'b', 'usual']) c.report(id, 'running');
@@ -131,7 +131,7 @@ t.test('an added placement option separates queues', async (t) => {
   const c = new Cluster();
   c.apply(submit('a'), submit('b', { rack: 'r1' } as object), submit('c'));
   t.match(
-    [...c.state.queues.requirements.values()],
+    [...c.state.queues.classes.values()],
     [
       { rack: 'any', tasks: 2 },
       { rack: 'r1', tasks: 1 },
@@ -145,12 +145,12 @@ t.test(
     const c = new Cluster();
     const request = { remindAt: 2e12 };
     const submitNow = () =>
-      submit('a', givenOptions(request as never, c.state.stretches) as object);
+      submit('a', givenOptions(request as never, c.state.clockSegments) as object);
     c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });
     c.one(submitNow(), 'submitted');
     const task = c.state.tasks.get(taskId('a')) as TaskEntry;
     t.match(task.spec, { remindAt: 2e12 - 5000 });
-    t.match(taskWithDates(taskView(task), c.state.stretches), request);
+    t.match(taskWithDates(taskView(task), c.state.clockSegments), request);
     c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 9000 });
     c.one(submitNow(), 'existing');
   },

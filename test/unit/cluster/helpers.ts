@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
-import { applyBlock } from '../../../src/cluster/commands/apply.js';
-import { changesDurable, liveRecords, takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import { decodeBlock, encodeBlock } from '../../../src/cluster/codec/command-batch.js';
-import { FINISHED_RANGE, tasksInPack } from '../../../src/cluster/codec/records.js';
+import { applyBatch } from '../../../src/cluster/commands/apply.js';
+import { markDurable, liveRecords, takeChanges } from '../../../src/cluster/state/dirty-set.js';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import { FINISHED_RANGE, decodePack } from '../../../src/cluster/codec/records.js';
 import type {
   CommandBatch,
   Command,
@@ -19,17 +19,17 @@ import type {
   Resources,
   Task,
 } from '../../../src/model/model.js';
-import { Restore, RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
-import type { ChangeLog } from '../../../src/cluster/state/event-log.js';
-import { type ChangeFilter, ChangeTail } from '../../../src/cluster/queries/events.js';
+import { StateRestorer, RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
+import type { EventLog } from '../../../src/cluster/state/event-log.js';
+import { type EventLogFilter, EventTail } from '../../../src/cluster/queries/events.js';
 import type { Event } from '../../../src/model/event.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import {
-  type Applied,
+  type ApplyResult,
   type ClusterEvent,
   type ClusterState,
-  type FinishedLookup,
-  newState,
+  type RecordLookup,
+  createState,
 } from '../../../src/cluster/state/state.js';
 import { findTask, specFromRequest } from '../../../src/cluster/queries/views.js';
 import { plan } from '../../../src/scheduler/plan.js';
@@ -40,19 +40,19 @@ export class Replica {
   state: ClusterState;
   readonly records = new Map<string, Uint8Array>();
   #writes: {
-    readonly mark: number;
+    readonly writeSeq: number;
     readonly changes: ReturnType<typeof takeChanges>['changes'];
   }[] = [];
 
   constructor(hotTasks?: number) {
     this.#hotTasks = hotTasks;
-    this.state = newState(hotTasks);
+    this.state = createState(hotTasks);
   }
 
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
 
-  apply(block: CommandBatch, index: number): Applied {
-    const applied = applyBlock(this.state, block, revision(index), this.finished);
+  apply(batch: CommandBatch, index: number): ApplyResult {
+    const applied = applyBatch(this.state, batch, revision(index), this.finished);
     this.state.tasks.compact();
     checkInvariants(this.state);
     return applied;
@@ -71,14 +71,14 @@ export class Replica {
       if (value === null) this.records.delete(key);
       else this.records.set(key, value);
     }
-    changesDurable(this.state, write.mark);
+    markDurable(this.state, write.writeSeq);
   }
 
   /** Writes everything, then restores the state from the records. */
   restart(): void {
     this.take();
     while (this.#writes.length > 0) this.durable();
-    const restore = new Restore(newState(this.#hotTasks));
+    const restore = new StateRestorer(createState(this.#hotTasks));
     const keys = [...this.records.keys()].sort();
     for (const { gte, lt } of RESTORE_RANGES) {
       for (const key of keys)
@@ -94,11 +94,11 @@ export class Replica {
       ({ key, value }) => `${key} ${Buffer.from(value as Uint8Array).toString('utf8', 1)}`,
     );
     const ids = new Set<TaskId>(
-      [...this.state.finished.unread.values()].flatMap((pack) => pack.ids),
+      [...this.state.finished.unflushed.values()].flatMap((pack) => pack.ids),
     );
     for (const [key, value] of this.records)
       if (key >= FINISHED_RANGE.gte && key < FINISHED_RANGE.lt)
-        for (const task of tasksInPack(value)) ids.add(task.spec.id);
+        for (const task of decodePack(value)) ids.add(task.spec.id);
     for (const id of [...ids].sort()) {
       if (this.state.tasks.has(id)) continue;
       const task = findTask(this.state, id, this.finished);
@@ -110,11 +110,11 @@ export class Replica {
 
 /** Reads a whole record of changes, in small steps. */
 export function changesIn(
-  log: ChangeLog,
-  lookup: FinishedLookup,
-  filter: ChangeFilter = {},
+  log: EventLog,
+  lookup: RecordLookup,
+  filter: EventLogFilter = {},
 ): Event[] {
-  const tail = new ChangeTail(log, log.begin, filter, lookup);
+  const tail = new EventTail(log, log.begin, filter, lookup);
   const changes: Event[] = [];
   for (let steps = 0; !tail.atEnd; steps++) {
     assert.ok(steps < 100_000, 'a tail comes to the end');
@@ -125,11 +125,11 @@ export function changesIn(
 
 /** A single state, with records that only the caller fills. */
 export const bare = (hotTasks?: number) => {
-  const state = newState(hotTasks);
+  const state = createState(hotTasks);
   let index = 0;
   const records = new Map<string, Uint8Array>();
-  const apply = (...commands: Command[]): Applied => {
-    const applied = applyBlock(state, { at: ++index, commands }, revision(index), (key) =>
+  const apply = (...commands: Command[]): ApplyResult => {
+    const applied = applyBatch(state, { at: ++index, commands }, revision(index), (key) =>
       records.get(key),
     );
     state.tasks.compact();
@@ -140,10 +140,10 @@ export const bare = (hotTasks?: number) => {
 
 /** A single state, for which the caller gives the time of each block. */
 export const bareAt = () => {
-  const state = newState();
+  const state = createState();
   let index = 0;
-  const apply = (at: number, ...commands: Command[]): Applied => {
-    const applied = applyBlock(state, { at, commands }, revision(++index), () => undefined);
+  const apply = (at: number, ...commands: Command[]): ApplyResult => {
+    const applied = applyBatch(state, { at, commands }, revision(++index), () => undefined);
     state.tasks.compact();
     return applied;
   };
@@ -170,12 +170,12 @@ export class Cluster {
 
   apply(...commands: Command[]): Outcome[] {
     this.index++;
-    const block: CommandBatch = { at: this.at, commands };
-    const { outcomes, events } = this.leader.apply(block, this.index);
-    const bytes = encodeBlock(block);
+    const batch: CommandBatch = { at: this.at, commands };
+    const { outcomes, events } = this.leader.apply(batch, this.index);
+    const bytes = encodeBatch(batch);
     for (const replica of [this.follower, this.restarted]) {
       assert.deepEqual(
-        replica.apply(decodeBlock(bytes), this.index),
+        replica.apply(decodeBatch(bytes), this.index),
         { outcomes, events },
         'every replica comes to the same outcomes and events',
       );

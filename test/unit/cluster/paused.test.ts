@@ -2,7 +2,7 @@
 import t from 'tap';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import { PAUSES_MAX } from '../../../src/cluster/commands/pause.js';
+import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { bare, Cluster } from './helpers.js';
@@ -78,7 +78,7 @@ t.test('a paused suspect is not retried', async (t) => {
 
 t.test('at most 1000 handlers can be paused', async (t) => {
   const { apply } = bare();
-  apply(...Array.from({ length: PAUSES_MAX }, (_, at) => pause(`h${at}`)));
+  apply(...Array.from({ length: MAX_PAUSES }, (_, at) => pause(`h${at}`)));
   t.match(apply(pause('one more'), pause('h0'), resume('h1'), pause('one more')).outcomes, [
     { code: 'tooManyPauses' },
     { code: 'ok' },

@@ -45,11 +45,11 @@ t.test(
     t.same(c.place(), { a: 'n' }, 'alone, and before any new task');
     t.same(c.place(), {});
     t.match(why(c, 'new').nodes, [
-      { fits: false, reasons: [{ code: 'keptForOne', detail: /^task a runs there alone/ }] },
+      { fits: false, reasons: [{ code: 'nodeReserved', detail: /^task a runs there alone/ }] },
     ]);
     t.match(why(c, 'b'), {
       summary: /must now run alone.*when other tasks end/,
-      nodes: [{ reasons: [{ code: 'othersRunThere' }] }],
+      nodes: [{ reasons: [{ code: 'nodeNotEmpty' }] }],
     });
     c.report('a', 'succeeded');
 
@@ -180,7 +180,7 @@ t.test('if every node is busy, one is reserved for suspects', async (t) => {
   t.same(c.place(), {}, 'm has a free slot, and gets nothing');
   t.match(
     why(c, 'new').nodes.find((node) => node.nodeId === 'm'),
-    { reasons: [{ code: 'keptForOne', detail: /so that task a can run there alone/ }] },
+    { reasons: [{ code: 'nodeReserved', detail: /so that task a can run there alone/ }] },
   );
   c.report('l1', 'succeeded');
   t.same(c.place(), { new: 'l' }, 'other nodes still get tasks');

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
-import { decodeBlock, encodeBlock } from '../../../src/cluster/codec/command-batch.js';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
 import { type Event, isBefore } from '../../../src/model/event.js';
 import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import {
@@ -150,15 +150,15 @@ function commandOf(replica: Replica, what: Step): Command {
       const at = state.nodes.get(
         what.stale === 1 ? node(what.pick % 3) : (current?.nodeId ?? node(what.pick % 3)),
       );
-      const said = ENDS[what.outcome] ?? 'running';
+      const text = ENDS[what.outcome] ?? 'running';
       const given = (current?.epoch ?? 1) - (what.stale === 2 ? 1 : 0) + (what.stale === 3 ? 1 : 0);
       return {
         type: 'report',
         nodeId: at?.id ?? node(0),
         session: session((at?.session ?? 1) - (what.stale === 0 ? 1 : 0)),
         items: [
-          item(of, given, said),
-          ...(what.stale === 4 ? [item(of, given, said), item(of, given, 'succeeded')] : []),
+          item(of, given, text),
+          ...(what.stale === 4 ? [item(of, given, text), item(of, given, 'succeeded')] : []),
         ],
       };
     }
@@ -212,7 +212,7 @@ function commandOf(replica: Replica, what: Step): Command {
         ),
       };
     case 'purge':
-      return { type: 'purge', upTo: state.finished.forgottenSeq + what.task };
+      return { type: 'purge', upTo: state.finished.purgedSeq + what.task };
     case 'tick':
       return { type: 'tick' };
   }
@@ -228,10 +228,10 @@ class Promises {
   #hurried = new Set<TaskId>();
   readonly seen = new Map<string, number>();
 
-  check(block: CommandBatch, outcomes: readonly Outcome[], replica: Replica): void {
-    assert.equal(outcomes.length, block.commands.length, 'each command has an outcome');
+  check(batch: CommandBatch, outcomes: readonly Outcome[], replica: Replica): void {
+    assert.equal(outcomes.length, batch.commands.length, 'each command has an outcome');
     outcomes.forEach((outcome, i) => {
-      const command = block.commands[i] as Command;
+      const command = batch.commands[i] as Command;
       this.#count(`${command.type} ${outcome.code}`);
       if (command.type === 'retry' && outcome.code === 'ok') {
         this.#done.delete(command.taskId);
@@ -245,15 +245,15 @@ class Promises {
       if (outcome.code === 'reported')
         for (const verdict of outcome.verdicts) this.#count(`report ${verdict}`);
     });
-    const forgotten = Math.max(
+    const purged = Math.max(
       0,
-      ...block.commands.map((command) => (command.type === 'purge' ? command.upTo : 0)),
+      ...batch.commands.map((command) => (command.type === 'purge' ? command.upTo : 0)),
     );
     for (const name of TASKS) {
       const id = taskId(name);
       const task = findTask(replica.state, id, replica.finished);
       const before = this.#done.get(id);
-      if (before !== undefined && before.seq > forgotten)
+      if (before !== undefined && before.seq > purged)
         assert.equal(
           task === null ? null : wordOf(task),
           before.word,
@@ -372,23 +372,23 @@ function run(turns: readonly Turn[]): void {
     at = Math.max(0, at + now.waitMs);
     // Commands are built from the same state and applied as one block, so the later ones meet a
     // state that has changed.
-    const block: CommandBatch = { at, commands: now.steps.map((what) => commandOf(leader, what)) };
-    const applied = leader.apply(block, i + 1);
-    const bytes = encodeBlock(block);
+    const batch: CommandBatch = { at, commands: now.steps.map((what) => commandOf(leader, what)) };
+    const applied = leader.apply(batch, i + 1);
+    const bytes = encodeBatch(batch);
     assert.deepEqual(
-      follower.apply(decodeBlock(bytes), i + 1),
+      follower.apply(decodeBatch(bytes), i + 1),
       applied,
       'a follower comes to the same outcomes and events',
     );
     assert.deepEqual(
-      restarted.apply(decodeBlock(bytes), i + 1),
+      restarted.apply(decodeBatch(bytes), i + 1),
       applied,
       'a restarted replica comes to the same outcomes and events',
     );
     if (now.leader === 'take') leader.take();
     if (now.leader === 'durable') leader.durable();
     if (now.restart === 0) restarted.restart();
-    promises.check(block, applied.outcomes, leader);
+    promises.check(batch, applied.outcomes, leader);
     assert.equal(follower.dump(), leader.dump(), 'a follower has the same state');
     assert.equal(restarted.dump(), leader.dump(), 'a restarted replica has the same state');
     assert.deepEqual(
@@ -397,10 +397,10 @@ function run(turns: readonly Turn[]): void {
       'a restarted leader would place the same',
     );
   });
-  const record = changesIn(leader.state.history.all, leader.finished);
+  const record = changesIn(leader.state.recorder.all, leader.finished);
   for (const [what, replica] of Object.entries({ follower, restarted }))
     assert.deepEqual(
-      changesIn(replica.state.history.all, replica.finished),
+      changesIn(replica.state.recorder.all, replica.finished),
       record,
       `the record of changes of a ${what} replica is the same`,
     );
@@ -413,7 +413,7 @@ t.test('random histories keep every guarantee, with and without restarts', async
     seed: 20_240_611,
     numRuns: 200,
   });
-  const wanted = [
+  const expected = [
     'submit submitted',
     'submit existing',
     'submit taskConflict',
@@ -456,7 +456,7 @@ t.test('random histories keep every guarantee, with and without restarts', async
     'poisonous',
     'cancelled',
   ];
-  for (const what of wanted)
+  for (const what of expected)
     t.ok((seen.get(what) ?? 0) >= 20, `${what}: occurred ${seen.get(what) ?? 0} times`);
 });
 
@@ -582,16 +582,16 @@ t.test('any command that decodes gets an outcome', async (t) => {
         maxLength: 20,
         size: 'max',
       }),
-      (blocks) => {
+      (batches) => {
         const one = new Replica();
         const other = new Replica(0);
-        blocks.forEach(([commands, at], i) => {
-          const block = decodeBlock(
-            encodeBlock({ at, commands: commands as unknown as Command[] }),
+        batches.forEach(([commands, at], i) => {
+          const batch = decodeBatch(
+            encodeBatch({ at, commands: commands as unknown as Command[] }),
           );
-          const applied = one.apply(block, i + 1);
+          const applied = one.apply(batch, i + 1);
           outcomes += applied.outcomes.length;
-          assert.deepEqual(other.apply(decodeBlock(encodeBlock(block)), i + 1), applied);
+          assert.deepEqual(other.apply(decodeBatch(encodeBatch(batch)), i + 1), applied);
           other.restart();
           assert.equal(other.dump(), one.dump());
         });

@@ -1,34 +1,34 @@
 /** Which state records are written, when, and how they are read back. */
 import t from 'tap';
-import { applyBlock } from '../../../src/cluster/commands/apply.js';
-import { changesDurable, dirtyCount, takeChanges } from '../../../src/cluster/state/dirty-set.js';
+import { applyBatch } from '../../../src/cluster/commands/apply.js';
+import { markDurable, dirtyCount, takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import {
-  finishedHeader,
+  decodeFinishedHeader,
   finishedKey,
   packKey,
-  tasksInPack,
+  decodePack,
 } from '../../../src/cluster/codec/records.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import { TASK_OPTIONS } from '../../../src/model/model.js';
-import { handlerMark } from '../../../src/cluster/state/pack-header.js';
-import { ANY_TASK, pageOfKnown, type TaskFilter } from '../../../src/cluster/queries/pages.js';
+import { handlerHash } from '../../../src/cluster/state/pack-header.js';
+import { ANY_TASK, listFromIndex, type TaskFilter } from '../../../src/cluster/queries/pages.js';
 import { FinishedIndex } from '../../../src/cluster/state/finished-index.js';
-import { hashOf } from '../../../src/cluster/state/id-hash.js';
-import type { newState } from '../../../src/cluster/state/state.js';
+import { hashString } from '../../../src/cluster/state/id-hash.js';
+import type { createState } from '../../../src/cluster/state/state.js';
 import { findTask, specFromRequest, taskView } from '../../../src/cluster/queries/views.js';
 import type {
   NodeView as ProtocolNodeView,
   TaskView as ProtocolTaskView,
 } from '../../../src/protocol/schemas.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
-import { assignmentOf, nodeView } from '../../../src/cluster/queries/views.js';
+import { toAssignment, nodeView } from '../../../src/cluster/queries/views.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { bare, Cluster, item, register, submit } from './helpers.js';
 import type { TaskPack } from '../../../src/cluster/state/task-store.js';
 
 /** Without the record of changes, which has tests of its own. */
-const keys = (state: ReturnType<typeof newState>) =>
+const keys = (state: ReturnType<typeof createState>) =>
   // The write never becomes durable, so the changes stay in memory.
   takeChanges(state)
     .changes.filter(({ key }) => !/^[hp]/.test(key))
@@ -48,7 +48,7 @@ t.test(
     takeChanges(state);
     t.same(dirtyCount(state), { alive: 0, finished: 0, nodes: 0 });
     apply({ type: 'assign', pairs: [{ taskId: taskId('b'), nodeId: nodeId('n') }] });
-    t.equal(dirtyCount(state).alive, 3, 'they share one pack');
+    t.equal(dirtyCount(state).unfinished, 3, 'they share one pack');
     apply(cancel('a'));
     t.match(dirtyCount(state), { alive: 2, finished: 1 });
     apply(submit('d'));
@@ -187,7 +187,7 @@ t.test(
     apply(cancel('b'));
     const second = takeChanges(state);
     t.equal(found(), 'cancelled', 'while it is written');
-    changesDurable(state, first.mark);
+    markDurable(state, first.writeSeq);
     t.throws(
       () => found(),
       { code: 'invariant' },
@@ -197,13 +197,13 @@ t.test(
     t.equal(found(), 'cancelled');
     t.equal(found('b'), 'cancelled');
     t.equal(found('c'), null);
-    t.equal(state.finished.unread.size, 1);
+    t.equal(state.finished.unflushed.size, 1);
     apply(forget(2));
     t.equal(found('b'), null, 'forgotten while its record was being written');
-    changesDurable(state, second.mark);
+    markDurable(state, second.writeSeq);
     t.same(keys(state), [`-${F(1)}`, `-${F(2)}`, 'm']);
     t.equal(
-      state.finished.unread.size + state.finished.taken.length + state.finished.index.size,
+      state.finished.unflushed.size + state.finished.taken.length + state.finished.index.size,
       0,
     );
   },
@@ -213,13 +213,13 @@ t.test('of two writes in flight, each makes only its own records readable', asyn
   const { state, apply } = bare();
   const marks = ['a', 'b'].map((id) => {
     apply(submit(id), cancel(id));
-    return takeChanges(state).mark;
+    return takeChanges(state).writeSeq;
   });
-  t.same([...state.finished.unread.keys()], [1, 2]);
-  changesDurable(state, marks[0] as number);
-  t.same([...state.finished.unread.keys()], [2]);
-  changesDurable(state, marks[1] as number);
-  t.same([...state.finished.unread.keys()], []);
+  t.same([...state.finished.unflushed.keys()], [1, 2]);
+  markDurable(state, marks[0] as number);
+  t.same([...state.finished.unflushed.keys()], [2]);
+  markDurable(state, marks[1] as number);
+  t.same([...state.finished.unflushed.keys()], []);
 });
 
 t.test(
@@ -236,7 +236,7 @@ t.test(
       packs.map(({ key }) => key),
       [F(1), F(65), F(129)],
     );
-    const headers = packs.map(({ value }) => finishedHeader(value as Uint8Array));
+    const headers = packs.map(({ value }) => decodeFinishedHeader(value as Uint8Array));
     t.same(
       headers.flatMap((header) => header.ids),
       [...ids].reverse(),
@@ -246,10 +246,10 @@ t.test(
       ids: ids.slice(0, 22).reverse(),
       states: Array(22).fill('cancelled'),
       finishedAt: Array(22).fill(2),
-      marks: [handlerMark('work')],
+      marks: [handlerHash('work')],
     });
     for (const { value } of packs)
-      for (const task of tasksInPack(value as Uint8Array))
+      for (const task of decodePack(value as Uint8Array))
         t.equal(task.spec.id, ids[150 - task.finishedSeq]);
 
     apply(...ids.map((id) => submit(`large-${id}`)), register('n', { capacity: { slots: 1000 } }));
@@ -263,7 +263,7 @@ t.test(
     );
     apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items });
     const sizes = takeChanges(state).changes.flatMap(({ key, value }) =>
-      key.startsWith('f/') && value !== null ? [tasksInPack(value).length] : [],
+      key.startsWith('f/') && value !== null ? [decodePack(value).length] : [],
     );
     t.equal(sizes[0], 4, 'a very large one ends its pack');
     t.ok(
@@ -292,17 +292,17 @@ t.test(
     for (let at = 0; at < size; at++) if (at % 3 !== 0) index.remove(taskId(`id-${at}`), first(at));
     t.equal(index.size, 0);
     for (let at = 0; at < size; at++) if (held(at) !== null) t.fail(`id-${at} is still found`);
-    t.not(hashOf('a'), hashOf('b'));
+    t.not(hashString('a'), hashString('b'));
   },
 );
 
 t.test('a block is applied once, in order', async (t) => {
   const { state, apply } = bare();
   apply({ type: 'tick' });
-  t.throws(() => applyBlock(state, { at: 9, commands: [] }, revision(1), () => undefined), {
+  t.throws(() => applyBatch(state, { at: 9, commands: [] }, revision(1), () => undefined), {
     code: 'invariant',
   });
-  applyBlock(state, { at: 9, commands: [] }, revision(5), () => undefined);
+  applyBatch(state, { at: 9, commands: [] }, revision(5), () => undefined);
   t.equal(state.revision, 5, 'other log entries may lie between blocks');
 });
 
@@ -345,7 +345,7 @@ t.test('views match the protocol schemas, and do not change with the state', asy
   c.place();
   const task: ProtocolTaskView = taskView(c.task('a'));
   const node: Omit<ProtocolNodeView, 'busyMs' | 'joinToken'> = nodeView(c.node('n'));
-  const assignment: Assignment = assignmentOf(c.task('a'));
+  const assignment: Assignment = toAssignment(c.task('a'));
   const before = JSON.stringify([task, node, assignment]);
   c.report('a', 'running');
   c.report('a', 'failed', { error: 'x' });
@@ -372,7 +372,7 @@ t.test(
     const walk = (filter: Partial<TaskFilter>, limit: number, newestFirst = false) => {
       const seen: string[] = [];
       for (let from = newestFirst ? Number.MAX_SAFE_INTEGER : 0; seen.length <= ids.length; ) {
-        const page = pageOfKnown(state, { ...ANY_TASK, ...filter }, from, limit, newestFirst);
+        const page = listFromIndex(state, { ...ANY_TASK, ...filter }, from, limit, newestFirst);
         if (page === null) return null;
         t.ok(page.length <= limit);
         seen.push(...page.map((task) => task.spec.id));
@@ -392,6 +392,6 @@ t.test(
       t.equal(walk({}, limit), null, 'the backlog is listed from the records');
       t.equal(walk({ state: 'pending' }, limit), null);
     }
-    t.same(pageOfKnown(state, { ...ANY_TASK, state: 'assigned' }, 0, 0), []);
+    t.same(listFromIndex(state, { ...ANY_TASK, state: 'assigned' }, 0, 0), []);
   },
 );

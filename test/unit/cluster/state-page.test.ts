@@ -2,11 +2,11 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { encodeBlock } from '../../../src/cluster/codec/command-batch.js';
-import { applyBlock } from '../../../src/cluster/commands/apply.js';
+import { encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import { newState } from '../../../src/cluster/state/state.js';
+import { createState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { revision, taskId } from '../../../src/model/ids.js';
 import { packageRoot } from '../../package-root.js';
@@ -23,16 +23,16 @@ t.test('the log entry and the records in docs/state.md match what is written', a
     { run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } }, priority: 5 },
     id,
   );
-  const state = newState();
+  const state = createState();
   const write = (index: number, at: number, command: Command): string => {
-    applyBlock(state, { at, commands: [command] }, revision(index), () => undefined);
+    applyBatch(state, { at, commands: [command] }, revision(index), () => undefined);
     return takeChanges(state)
       .changes.filter(({ key, value }) => /^[tf]\//.test(key) && value !== null)
       .map(({ key, value }) => `${key} ${textOf(value as Uint8Array)}\n`)
       .join('');
   };
   const submit: Command = { type: 'submit', task };
-  const entry = `${textOf(encodeBlock({ at: 1_767_000_000_000, commands: [submit] }))}\n`;
+  const entry = `${textOf(encodeBatch({ at: 1_767_000_000_000, commands: [submit] }))}\n`;
   const records =
     write(7, 1_767_000_000_000, submit) +
     write(8, 1_767_000_001_000, { type: 'cancel', taskId: id, reason: 'x' });

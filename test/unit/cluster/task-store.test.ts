@@ -6,13 +6,13 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
 import type { Command } from '../../../src/model/command.js';
-import { hashOf } from '../../../src/cluster/state/id-hash.js';
+import { hashString } from '../../../src/cluster/state/id-hash.js';
 import { type TaskId, taskId } from '../../../src/model/ids.js';
 import { checkInvariants } from '../../invariants.js';
 import type { Task } from '../../../src/model/model.js';
 import { TASKS_PER_UNFINISHED_PACK } from '../../../src/model/model.js';
-import { Restore } from '../../../src/cluster/state/restore.js';
-import { type ClusterState, newState } from '../../../src/cluster/state/state.js';
+import { StateRestorer } from '../../../src/cluster/state/restore.js';
+import { type ClusterState, createState } from '../../../src/cluster/state/state.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
 import { findTask, taskView } from '../../../src/cluster/queries/views.js';
 import { explain } from '../../../src/scheduler/explain.js';
@@ -154,8 +154,8 @@ t.test('tasks loaded at startup are dehydrated at once, and retain no larger buf
   source.apply({ at: 1, commands: many(0, 64) }, 1);
   source.take();
   source.durable();
-  const state = newState(0);
-  const restore = new Restore(state);
+  const state = createState(0);
+  const restore = new StateRestorer(state);
   for (const [key, value] of [...source.records]
     .filter(([key]) => /^[mt]/.test(key))
     .sort(([a], [b]) => (a < b ? -1 : 1))) {
@@ -174,8 +174,8 @@ t.test('tasks loaded at startup are dehydrated at once, and retain no larger buf
 t.test('explain counts the tasks ahead of a dehydrated task', async (t) => {
   const { state, apply } = bare(0);
   apply(...many(0, 100));
-  const said = explain(state, state.tasks.get(taskId('t70')) as Task);
-  t.match(said.summary, '100 tasks wait with the same needs, 70 of its priority before it.');
+  const text = explain(state, state.tasks.get(taskId('t70')) as Task);
+  t.match(text.summary, '100 tasks wait with the same needs, 70 of its priority before it.');
   t.match(
     explain(state, state.tasks.get(taskId('t99')) as Task).summary,
     '99 of its priority before it',
@@ -224,9 +224,9 @@ t.test('two tasks with the same hash are both found, in one pack or in two', asy
   const alike: TaskId[] = [];
   for (let at = 0; alike.length < 4; at++) {
     const id = taskId(`c${at}`);
-    const other = seen.get(hashOf(id));
+    const other = seen.get(hashString(id));
     if (other !== undefined) alike.push(other, id);
-    seen.set(hashOf(id), id);
+    seen.set(hashString(id), id);
   }
   const [a, b, c, d] = alike as [TaskId, TaskId, TaskId, TaskId];
   const { state, apply } = bare(0);
@@ -358,13 +358,13 @@ t.test(
           );
         else if (now.do === 'explain') {
           const id = taskId(`t${now.pick % Math.max(1, next)}`);
-          const said = replicas.map(({ state, finished }) => {
+          const text = replicas.map(({ state, finished }) => {
             const task = findTask(state, id, finished);
             // The summary is not compared: it describes the position of a requeued task differently
             // after a restart.
             return task === null ? null : { ...explain(state, task), summary: '' };
           });
-          for (const other of said) assert.deepEqual(other, said[0], 'the same explanation');
+          for (const other of text) assert.deepEqual(other, text[0], 'the same explanation');
         } else {
           const replica = replicas[now.who] as Replica;
           if (now.do === 'restart') replica.restart();
@@ -401,5 +401,5 @@ t.test('the queue stays intact when its dehydrated head is removed, from either 
     checkInvariants(state);
   }
   t.equal(state.tasks.size, 0);
-  t.equal(state.queues.requirements.size, 0);
+  t.equal(state.queues.classes.size, 0);
 });

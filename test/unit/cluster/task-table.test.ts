@@ -1,7 +1,7 @@
 /** The table of alive tasks finds exactly the tasks that it holds, by id. */
 import t from 'tap';
-import { newTask, type Requirement, type TaskEntry } from '../../../src/cluster/state/entries.js';
-import { hashOf, idHash } from '../../../src/cluster/state/id-hash.js';
+import { createTaskEntry, type SchedulingClass, type TaskEntry } from '../../../src/cluster/state/entries.js';
+import { hashString, idHash } from '../../../src/cluster/state/id-hash.js';
 import { revision, type TaskId, taskId } from '../../../src/model/ids.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { TaskTable } from '../../../src/cluster/state/task-table.js';
@@ -9,7 +9,7 @@ import { SimRandom } from '../../sim/random.js';
 
 const run = { type: 'handler', name: 'x' } as const;
 const task = (id: TaskId): TaskEntry =>
-  newTask(specFromRequest({ run }, id), idHash(id), {} as Requirement, 1, 0, revision(1));
+  createTaskEntry(specFromRequest({ run }, id), idHash(id), {} as SchedulingClass, 1, 0, revision(1));
 
 /** Pairs of ids with the same 32-bit hash. */
 function collisions(pairs: number): TaskId[] {
@@ -17,7 +17,7 @@ function collisions(pairs: number): TaskId[] {
   const found: TaskId[] = [];
   for (let at = 0; found.length < 2 * pairs; at++) {
     const id = taskId(`c${at}`);
-    const hash = hashOf(id);
+    const hash = hashString(id);
     const other = seen.get(hash);
     if (other !== undefined) found.push(other, id);
     else seen.set(hash, id);
@@ -65,7 +65,7 @@ t.test(
 
 t.test('ids with the same hash coexist, and can be deleted separately', async (t) => {
   const [a, b] = alike as [TaskId, TaskId];
-  t.equal(hashOf(a), hashOf(b));
+  t.equal(hashString(a), hashString(b));
   const table = new TaskTable<TaskEntry>(({ spec }, id) => spec.id === id);
   const [first, second] = [task(a), task(b)];
   table.add(first, first.idHash);

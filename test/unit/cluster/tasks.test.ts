@@ -7,8 +7,8 @@ import { type Token, MAX_TOKENS } from '../../../src/model/access.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
 import { BLANK_SPEC, TASK_OPTIONS } from '../../../src/model/model.js';
-import { PAUSES_MAX } from '../../../src/cluster/commands/pause.js';
-import { assignmentOf, taskView } from '../../../src/cluster/queries/views.js';
+import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
+import { toAssignment, taskView } from '../../../src/cluster/queries/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { Cluster, item, submit } from './helpers.js';
 
@@ -30,7 +30,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
   t.same(c.place(), { a: 'n' });
   t.same(c.events, [{ type: 'assigned', nodeId: 'n', taskId: 'a', epoch: 1, waitedMs: 5 }]);
   t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 1 });
-  t.same(JSON.parse(JSON.stringify(assignmentOf(c.task('a')))), {
+  t.same(JSON.parse(JSON.stringify(toAssignment(c.task('a')))), {
     taskId: 'a',
     epoch: 1,
     attempt: 1,
@@ -199,7 +199,7 @@ t.test(
     c.leader.take();
     again('cancelled', 'finished, being written');
     c.leader.durable();
-    t.equal(c.state.finished.unread.size, 0);
+    t.equal(c.state.finished.unflushed.size, 0);
     again('cancelled', 'finished, found in its record');
   },
 );
@@ -853,7 +853,7 @@ t.test('a taken unique key and too many pauses have their own outcomes', async (
   c.submit('a', { unique });
   c.one(submit('b', { unique }), 'uniqueTaken');
   const pauses = Array.from(
-    { length: PAUSES_MAX + 1 },
+    { length: MAX_PAUSES + 1 },
     (_, at): Command => ({ type: 'pause', handler: `h${at}` }),
   );
   t.equal(c.apply(...pauses).at(-1)?.code, 'tooManyPauses');

@@ -116,7 +116,7 @@ t.test(
       'a finished task is not replaced, but its key is taken over',
     );
     c.one(cancel('c'), 'ok');
-    t.equal(c.state.uniques.size, 0);
+    t.equal(c.state.uniqueKeys.size, 0);
   },
 );
 

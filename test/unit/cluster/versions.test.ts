@@ -1,12 +1,12 @@
 import t from 'tap';
 import { encodeMeta } from '../../../src/cluster/codec/records.js';
 import {
-  allowed,
-  type Known,
-  tooEarly,
-  versionDue,
+  resetGatedFields,
+  type VersionReport,
+  findGatedOption,
+  nextVersionCommand,
 } from '../../../src/cluster/commands/versions.js';
-import { newState } from '../../../src/cluster/state/state.js';
+import { createState } from '../../../src/cluster/state/state.js';
 import { NODE_SPEC } from '../../../src/model/model.js';
 import { FIRST_VERSION, VERSIONS, type Versions } from '../../../src/model/versions.js';
 import { packageVersion } from '../../../src/package.js';
@@ -19,9 +19,9 @@ const NEXT: Versions = {
   results: {},
 };
 const DAY = 86_400_000;
-const managers = (...known: (number | null | 'away')[]): Known[] =>
+const managers = (...known: (number | null | 'away')[]): VersionReport[] =>
   known.map((each) =>
-    each === 'away' ? { version: 2, isHere: false } : { version: each, isHere: true },
+    each === 'away' ? { version: 2, isConnected: false } : { version: each, isConnected: true },
   );
 
 t.test(
@@ -31,7 +31,7 @@ t.test(
       version: typeof FIRST_VERSION,
       nowMs: number,
       ...known: (number | null | 'away')[]
-    ) => versionDue(version, managers(...known), NEXT, nowMs, DAY);
+    ) => nextVersionCommand(version, managers(...known), NEXT, nowMs, DAY);
     const planned = { ...FIRST_VERSION, next: { number: 2, at: DAY + 5 } };
     t.equal(due(FIRST_VERSION, 5, 2, 2, 1), null, 'one manager does not support it');
     t.equal(due(FIRST_VERSION, 5, 2, 2, null), null, 'one manager has not reported yet');
@@ -61,17 +61,17 @@ t.test(
 );
 
 t.test('newer features are not written before their version takes effect', async (t) => {
-  t.same(tooEarly({ logRetention: 5 }, 1, NEXT), { option: 'logRetention', version: 2 });
+  t.same(findGatedOption({ logRetention: 5 }, 1, NEXT), { option: 'logRetention', version: 2 });
   t.equal(
-    tooEarly({ logRetention: 0 }, 1, NEXT),
+    findGatedOption({ logRetention: 0 }, 1, NEXT),
     null,
     'a default value is not written, so it is allowed',
   );
-  t.equal(tooEarly({ priority: 5 }, 1, NEXT), null);
-  t.equal(tooEarly({ logRetention: 5 }, 2, NEXT), null);
+  t.equal(findGatedOption({ priority: 5 }, 1, NEXT), null);
+  t.equal(findGatedOption({ logRetention: 5 }, 2, NEXT), null);
   const offer = { ...NODE_SPEC, metrics: 'a:1', limits: true };
-  t.same(allowed(NODE_SPEC, offer, NEXT.nodeSpecs, 1), { ...offer, metrics: null });
-  t.equal(allowed(NODE_SPEC, offer, NEXT.nodeSpecs, 2), offer);
+  t.same(resetGatedFields(NODE_SPEC, offer, NEXT.nodeSpecs, 1), { ...offer, metrics: null });
+  t.equal(resetGatedFields(NODE_SPEC, offer, NEXT.nodeSpecs, 2), offer);
 });
 
 t.test(
@@ -91,8 +91,8 @@ t.test(
 t.test(
   'records of the first version are the same as those of builds without versions',
   async (t) => {
-    const state = newState();
-    t.notMatch(Buffer.from(encodeMeta({ ...state, forgottenSeq: 0 })).toString(), /version/);
+    const state = createState();
+    t.notMatch(Buffer.from(encodeMeta({ ...state, purgedSeq: 0 })).toString(), /version/);
   },
 );
 

@@ -1,7 +1,7 @@
 import { generateKeyPairSync } from 'node:crypto';
 import { setImmediate as nextPass } from 'node:timers/promises';
 import t from 'tap';
-import { newState } from '../../../src/cluster/state/state.js';
+import { createState } from '../../../src/cluster/state/state.js';
 import { ANYBODY } from '../../../src/manager/api/access/roles.js';
 import { certificateHandlers } from '../../../src/manager/api/handlers/certificates.js';
 import { makeAuthority } from '../../../src/manager/keys/certificates.js';
@@ -13,7 +13,7 @@ t.test(
   'a burst of requests for certificates is signed one per pass of the event loop, and its excess is rejected',
   async (t) => {
     const clock = new ManualClock();
-    const state = newState();
+    const state = createState();
     state.access.cas.push(makeAuthority(random, 'c', clock.wallMs(), null));
     state.access.tokens.set('t', {
       id: 't',

@@ -28,7 +28,7 @@ t.test('the date is the median of the clocks when most of them agree', async (t)
   t.equal(date(10_000, 20_000, 30_000), null);
   t.equal(date(10_000, null, null), null, 'only one of three clocks is known');
   t.equal(clocksAt(10_000, 10_000, 10_000).date(SERVERS, 20_000), null, 'the readings are too old');
-  t.same(clocksAt(10_000, 10_100, 10_000 - DAY_MS).wrong(SERVERS, 1000), [
+  t.same(clocksAt(10_000, 10_100, 10_000 - DAY_MS).findSkewed(SERVERS, 1000), [
     { server: 3, byMs: -DAY_MS },
   ]);
   const late = clocksAt(10_000);
@@ -135,7 +135,7 @@ t.test(
     );
     // The rest of its one-minute retention.
     await sim.until(
-      () => sim.leader.replica.state.finished.forgottenSeq > 0,
+      () => sim.leader.replica.state.finished.purgedSeq > 0,
       'it is forgotten when its time is over',
       60_000,
     );

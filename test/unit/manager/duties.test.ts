@@ -5,7 +5,7 @@
 import t from 'tap';
 import type { Command } from '../../../src/model/command.js';
 import { VERSIONS } from '../../../src/model/versions.js';
-import { Inheritance } from '../../../src/manager/leadership/handoff-cache.js';
+import { HandoffCache } from '../../../src/manager/leadership/handoff-cache.js';
 import { LeaderCounts } from '../../../src/manager/leadership/leader-counts.js';
 import { Machines } from '../../../src/manager/leadership/machines.js';
 import { Leadership } from '../../../src/manager/leadership/leadership.js';
@@ -79,7 +79,7 @@ t.test(
         counts: new LeaderCounts(),
       },
       9 as never,
-      new Inheritance(),
+      new HandoffCache(),
     );
     // A node gets tasks only while its worker is watching.
     leadership.watch('n1' as never, session as never);
@@ -185,7 +185,7 @@ for (const [name, hours] of [
       const backoffMs = sim.scheduler.nowMs - endedMs;
       t.ok(Math.abs(backoffMs - 60_000) < 1500, `the backoff of 60 s took ${backoffMs} ms`);
       await sim.until(
-        () => leader.replica.state.finished.forgottenSeq > 0,
+        () => leader.replica.state.finished.purgedSeq > 0,
         'the finished task is forgotten',
         200_000,
       );

@@ -1,7 +1,7 @@
 /** Filtered task lists match a full scan, in both orders, and skip packs that cannot match. */
 import t from 'tap';
 import type { Task } from '../../../src/model/model.js';
-import { ANY_TASK, timeOfTask } from '../../../src/cluster/queries/pages.js';
+import { ANY_TASK, getTaskTime } from '../../../src/cluster/queries/pages.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import {
   type ListSource,
@@ -68,8 +68,8 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
   const { sim, leader, tasks } = await filled();
   const ofHandler = (name: string) => (task: Task) =>
     task.spec.run.type === 'handler' && task.spec.run.name === name;
-  const since = timeOfTask(tasks[65] as Task);
-  const until = timeOfTask(tasks[130] as Task);
+  const since = getTaskTime(tasks[65] as Task);
+  const until = getTaskTime(tasks[130] as Task);
   const cases: [Record<string, unknown>, (task: Task) => boolean][] = [
     [{}, () => true],
     [{ state: 'failed' }, ({ state }) => state === 'failed'],
@@ -88,8 +88,8 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
     [{ key: 'key 40' }, ({ spec }) => spec.id === 't40'],
     [{ key: 'key 290' }, ({ spec }) => spec.id === 't290'],
     [{ label: 'only one=a "quoted" \u00e9' }, ({ spec }) => spec.id === 't7'],
-    [{ since, until }, (task) => timeOfTask(task) >= since && timeOfTask(task) <= until],
-    [{ since: new Date(since).toISOString(), nodeId: 'n1' }, (task) => timeOfTask(task) >= since],
+    [{ since, until }, (task) => getTaskTime(task) >= since && getTaskTime(task) <= until],
+    [{ since: new Date(since).toISOString(), nodeId: 'n1' }, (task) => getTaskTime(task) >= since],
     [{ text: 'photo 12' }, ({ spec }) => /^t12\d?$/.test(spec.id)],
     [{ text: 't150 went\n"wrong"' }, () => false],
     [{ text: 't160 went\n"wrong"' }, ({ spec }) => spec.id === 't160'],
@@ -174,7 +174,7 @@ t.test(
     t.equal(await readFor({}), packs);
     t.equal(await readFor({ handler: 'rare' }), 1);
     t.equal(await readFor({ handler: 'none' }), 0);
-    t.equal(await readFor({ sinceMs: timeOfTask(tasks[199] as Task) + 5000 }), 0);
+    t.equal(await readFor({ sinceMs: getTaskTime(tasks[199] as Task) + 5000 }), 0);
 
     stepMs = 15;
     const seen: TaskView[] = [];

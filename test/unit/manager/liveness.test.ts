@@ -6,11 +6,11 @@ import { Liveness } from '../../../src/manager/leadership/liveness.js';
 const names = (lost: readonly { nodeId: NodeId }[]): string[] => lost.map((each) => each.nodeId);
 
 t.test('liveness: the lease counts from the last message in the current session', async (t) => {
-  const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+  const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
   liveness.admit(nodeId('a'), session(1), 0);
   liveness.admit(nodeId('b'), session(2), 0);
-  liveness.heard(nodeId('a'), session(1), 5000);
-  liveness.heard(nodeId('b'), session(1), 5000);
+  liveness.recordHeartbeat(nodeId('a'), session(1), 5000);
+  liveness.recordHeartbeat(nodeId('b'), session(1), 5000);
   t.same(names(liveness.due(5999)), []);
   t.same(
     liveness.due(6000),
@@ -26,7 +26,7 @@ t.test('liveness: the lease counts from the last message in the current session'
     'a verdict that could not be written is repeated a second later',
   );
   t.same(names(liveness.due(9000)), [], 'and is returned once');
-  liveness.heard(nodeId('b'), session(2), 9000);
+  liveness.recordHeartbeat(nodeId('b'), session(2), 9000);
   liveness.declarationFailed(nodeId('b'), session(2), 9100);
   t.same(names(liveness.due(11_100)), ['a']);
   liveness.admit(nodeId('a'), session(1), 11_200);
@@ -43,7 +43,7 @@ t.test('liveness: the lease counts from the last message in the current session'
     'admitting the same session again does not renew the lease',
   );
   liveness.declarationFailed(nodeId('a'), session(9), 17_300);
-  liveness.dismiss(nodeId('a'));
+  liveness.remove(nodeId('a'));
   liveness.declarationFailed(nodeId('a'), session(1), 17_300);
   t.equal(liveness.size, 0, 'a removed node stays removed');
 });
@@ -51,14 +51,14 @@ t.test('liveness: the lease counts from the last message in the current session'
 t.test(
   'liveness: a node waiting for its turn to register with a new leader does not count as silent',
   async (t) => {
-    const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+    const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
     const node = (id: string, at: number) => ({ id: nodeId(id), session: session(at) });
     liveness.begin(
       [node('waiting', 1), node('gone', 2), node('silent', 3)],
       new Set([session(3)]),
       0,
     );
-    for (const id of ['waiting', 'silent', 'unknown']) liveness.waits(nodeId(id), 2000);
+    for (const id of ['waiting', 'silent', 'unknown']) liveness.deferLease(nodeId(id), 2000);
     t.same(
       names(liveness.due(3000)),
       ['silent'],
@@ -69,15 +69,15 @@ t.test(
     t.same(names(liveness.due(8000)), ['waiting'], 'the lease begins with its turn');
 
     liveness.admit(nodeId('known'), session(4), 8000);
-    liveness.waits(nodeId('known'), 9000);
+    liveness.deferLease(nodeId('known'), 9000);
     t.same(names(liveness.due(14_000)), ['known'], 'a registered node must renew its own lease');
   },
 );
 
 t.test('liveness: a stall of the leader does not count against leases', async (t) => {
-  const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+  const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
   liveness.admit(nodeId('a'), session(1), 0);
-  liveness.stalled(60_000, 60_000);
+  liveness.onStall(60_000, 60_000);
   t.same(names(liveness.due(65_999)), []);
   liveness.admit(nodeId('b'), session(2), 65_999);
   t.same(names(liveness.due(66_000)), ['a']);
@@ -93,16 +93,16 @@ t.test(
   'liveness: a node that dies after a stall of the leader is lost in the usual time',
   async (t) => {
     for (const stalls of [1, 5]) {
-      const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+      const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
       liveness.admit(nodeId('a'), session(1), 0);
       let nowMs = 0;
       for (let stall = 0; stall < stalls; stall += 1) {
         nowMs += 1000;
-        liveness.heard(nodeId('a'), session(1), nowMs);
+        liveness.recordHeartbeat(nodeId('a'), session(1), nowMs);
         nowMs += 30_000;
         // The event loop reads incoming messages before its timers detect the stall.
-        liveness.heard(nodeId('a'), session(1), nowMs);
-        liveness.stalled(30_000, nowMs);
+        liveness.recordHeartbeat(nodeId('a'), session(1), nowMs);
+        liveness.onStall(30_000, nowMs);
       }
       t.same(names(liveness.due(nowMs + 5999)), [], `${stalls} stalls`);
       t.same(names(liveness.due(nowMs + 6000)), ['a'], `${stalls} stalls`);
@@ -113,34 +113,34 @@ t.test(
 t.test(
   'liveness: a new leader grants a full lease, and half a lease to nodes that were already silent',
   async (t) => {
-    const old = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+    const old = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
     const nodes = ['a', 'b', 'c', 'd', 'e'].map((id, at) => ({
       id: nodeId(id),
       session: session(at + 1),
     }));
     old.begin(nodes, new Set(), 0);
-    for (const { id, session } of nodes.slice(2)) old.heard(id, session, 2000);
+    for (const { id, session } of nodes.slice(2)) old.recordHeartbeat(id, session, 2000);
     t.same(
       old.silent(3000),
       [],
       'nodes that never reached this leader are not silent: they may still be looking for it',
     );
-    for (const { id, session } of nodes) old.heard(id, session, 3000);
-    for (const { id, session } of nodes.slice(2)) old.heard(id, session, 4000);
+    for (const { id, session } of nodes) old.recordHeartbeat(id, session, 3000);
+    for (const { id, session } of nodes.slice(2)) old.recordHeartbeat(id, session, 4000);
     t.same([old.silent(4999), old.silent(5000)], [[], [1, 2]], 'after a third of a lease');
-    for (const { id, session } of nodes.slice(2)) old.heard(id, session, 8000);
+    for (const { id, session } of nodes.slice(2)) old.recordHeartbeat(id, session, 8000);
     t.same(names(old.due(9000)), ['a', 'b']);
     t.same(old.silent(9000), [1, 2], 'also while their verdict is being written');
     t.same(old.silent(12_000), [], 'all five are silent, which suggests a network fault');
 
-    const next = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+    const next = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
     next.begin(nodes, new Set([session(1), session(2)]), 20_000);
     t.same(next.silent(20_000), [1, 2], 'passed on at once');
     for (const { id, session } of nodes)
-      if (id !== 'b' && id !== 'c') next.heard(id, session, 22_000);
+      if (id !== 'b' && id !== 'c') next.recordHeartbeat(id, session, 22_000);
     t.same(names(next.due(22_999)), []);
     t.same(names(next.due(23_000)), ['b'], 'half a lease');
-    for (const { id, session } of nodes) if (id !== 'c') next.heard(id, session, 25_000);
+    for (const { id, session } of nodes) if (id !== 'c') next.recordHeartbeat(id, session, 25_000);
     t.same(names(next.due(25_999)), []);
     t.same(names(next.due(26_000)), ['c'], 'a full lease');
   },
@@ -148,12 +148,12 @@ t.test(
 
 t.test('liveness: the brake delays the loss of nodes when most are silent at once', async (t) => {
   const make = (count: number): Liveness => {
-    const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+    const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
     for (let at = 0; at < count; at += 1) liveness.admit(nodeId(`n${at}`), session(at + 1), 0);
     return liveness;
   };
   const say = (liveness: Liveness, from: number, to: number, nowMs: number): void => {
-    for (let at = from; at < to; at += 1) liveness.heard(nodeId(`n${at}`), session(at + 1), nowMs);
+    for (let at = from; at < to; at += 1) liveness.recordHeartbeat(nodeId(`n${at}`), session(at + 1), nowMs);
   };
   const two = make(2);
   t.equal(two.due(6000).length, 2, 'the brake needs at least three silent nodes');
@@ -163,11 +163,11 @@ t.test('liveness: the brake delays the loss of nodes when most are silent at onc
   const most = make(7);
   say(most, 0, 3, 5000);
   t.equal(most.due(6000).length, 0);
-  t.match(most.notice(), /4 of 7 nodes fell silent at once/);
+  t.match(most.warning(), /4 of 7 nodes fell silent at once/);
   say(most, 0, 3, 11_000);
   t.equal(most.due(11_999).length, 0);
   t.equal(most.due(12_000).length, 4, 'after one more lease they are lost anyway');
-  t.equal(most.notice(), null);
+  t.equal(most.warning(), null);
   const staggered = make(10);
   // They fell silent within one heartbeat interval. The brake must also protect the first whose
   // lease expires.
@@ -180,7 +180,7 @@ t.test('liveness: the brake delays the loss of nodes when most are silent at onc
   t.equal(back.due(6000).length, 0);
   say(back, 0, 5, 6500);
   t.equal(back.due(7000).length, 0);
-  t.equal(back.notice(), null, 'all nodes returned');
+  t.equal(back.warning(), null, 'all nodes returned');
 });
 
 /** Counts the entries that Map iterators yield during `run`. */
@@ -211,7 +211,7 @@ function entriesRead(run: () => void): number {
 }
 
 t.test('liveness: checking 10,000 healthy nodes reads only one of them', async (t) => {
-  const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+  const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
   for (let at = 0; at < 10_000; at += 1) liveness.admit(nodeId(`n${at}`), session(at + 1), 0);
   let lost = 0;
   const read = entriesRead(() => {

@@ -3,14 +3,14 @@
  */
 import t from 'tap';
 import { LazyHandlerRun } from '../../../src/cluster/queries/views.js';
-import { lineText } from '../../../src/manager/leadership/assignment-update.js';
+import { serializeUpdate } from '../../../src/manager/leadership/assignment-update.js';
 import type {
   Assignment,
   AssignmentUpdate,
   StopRequest,
 } from '../../../src/protocol/worker-schemas.js';
 import { logIndex, term } from '../../../raft/ids.js';
-import { newState } from '../../../src/cluster/state/state.js';
+import { createState } from '../../../src/cluster/state/state.js';
 import { ClusterClock } from '../../../src/manager/leadership/cluster-clock.js';
 import {
   largerThan,
@@ -32,7 +32,7 @@ import { BLANK_SPEC } from '../../../src/model/model.js';
 t.test(
   'an unread watch omits assignments that were withdrawn again, but keeps the stop of an earlier one',
   async (t) => {
-    const state = newState();
+    const state = createState();
     const watches = new Watches({ term: 3, state }, 1000);
     const node = { assigned: new Map() };
     state.nodes.set('n' as never, node as never);
@@ -83,7 +83,7 @@ t.test(
 t.test(
   'a watch splits large inputs into lines of a few megabytes, announces the rest in the set, and repeats nothing',
   async (t) => {
-    const state = newState();
+    const state = createState();
     const watches = new Watches({ term: 3, state }, 1000);
     const node = { assigned: new Map() };
     state.nodes.set('n' as never, node as never);
@@ -138,7 +138,7 @@ t.test(
 );
 
 t.test('thousands of watches are served in batches, and each gets its line once', async (t) => {
-  const state = newState();
+  const state = createState();
   const watches = new Watches({ term: 3, state }, 1000);
   const actual: string[] = [];
   for (let at = 0; at < 1000; at += 1) {
@@ -164,7 +164,7 @@ t.test('thousands of watches are served in batches, and each gets its line once'
 });
 
 t.test('a watch gets a heartbeat only after a whole interval without a line', async (t) => {
-  const watches = new Watches({ term: 3, state: newState() }, 1000);
+  const watches = new Watches({ term: 3, state: createState() }, 1000);
   const watch = watches.open('n' as never, 1 as never, 0);
   await watch.next();
   const change = watch.next();
@@ -176,7 +176,7 @@ t.test('a watch gets a heartbeat only after a whole interval without a line', as
   watches.assigned('n' as never, 'b' as never, 2 as never);
   watches.stop('n' as never, { taskId: 'b', epoch: 2, reason: 'superseded' });
   watches.flush(900);
-  t.same([...watches.unconfirmedOf('n' as never)], []);
+  t.same([...watches.getUnconfirmed('n' as never)], []);
   watches.tick(1599);
   await tick();
   t.equal(heartbeat.text, 'waiting');
@@ -188,7 +188,7 @@ t.test('a watch gets a heartbeat only after a whole interval without a line', as
 t.test(
   'timeouts fire in order, once, and only for running attempts; memory is proportional to those attempts',
   async (t) => {
-    const state = newState();
+    const state = createState();
     const finish = (id: string): void => {
       const task = state.tasks.getForUpdate(id as never);
       if (task !== undefined) state.tasks.delete(task);
@@ -247,7 +247,7 @@ t.test(
       clock.set(0);
       const inherited = new ClusterClock(clock, 60_000, 70_000);
       t.equal(inherited.nowMs(), 70_000, "the previous leader's time overrides the wall clock");
-      t.equal(inherited.follow(70_000 + byMs, none), null);
+      t.equal(inherited.synchronize(70_000 + byMs, none), null);
       clock.set(1_000_000);
       t.equal(
         inherited.nowMs(),
@@ -260,18 +260,18 @@ t.test(
     clock.set(0);
     const other = new ClusterClock(clock, 60_000, 70_000);
     t.same(
-      other.follow(10_000, none),
+      other.synchronize(10_000, none),
       { type: 'setClock', downtimeMs: 0, aheadMs: -60_000 },
       'the date changes, and cluster time continues',
     );
-    t.equal(other.follow(10_000, { ...none, aheadMs: -60_000 }), null);
+    t.equal(other.synchronize(10_000, { ...none, aheadMs: -60_000 }), null);
     t.equal(other.nowMs(), 70_000);
     const woken = new ClusterClock(clock, 60_000, null);
     t.equal(woken.nowMs(), 60_000, 'the downtime is not known yet');
-    t.same(woken.follow(99_000, none), { type: 'setClock', downtimeMs: 39_000, aheadMs: 0 });
+    t.same(woken.synchronize(99_000, none), { type: 'setClock', downtimeMs: 39_000, aheadMs: 0 });
     t.equal(woken.nowMs(), 99_000);
     t.same(
-      new ClusterClock(clock, 60_000, null).follow(10_000, none),
+      new ClusterClock(clock, 60_000, null).synchronize(10_000, none),
       { type: 'setClock', downtimeMs: 0, aheadMs: -50_000 },
       'time never runs backwards',
     );
@@ -393,7 +393,7 @@ t.test('an assignment line built from parts equals the JSON of the whole', async
     { type: 'beat', term: 3, revision: 11 },
     { type: 'end', reason: 'leadershipMoved', leader: null },
   ] satisfies AssignmentUpdate[]) {
-    const text = lineText(line);
+    const text = serializeUpdate(line);
     t.same(JSON.parse(text), JSON.parse(JSON.stringify(line)));
     t.notOk(text.includes('\n'), 'one line');
   }

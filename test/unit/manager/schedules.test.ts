@@ -2,9 +2,9 @@
 import t from 'tap';
 import { silentLogger } from '../../../src/logger.js';
 import { nextRun } from '../../../src/manager/cron/next-run.js';
-import { duesByHour } from '../../../src/manager/cron/calendar.js';
+import { countRunsByHour } from '../../../src/manager/cron/calendar.js';
 import { DueSchedules } from '../../../src/manager/leadership/controllers/schedules.js';
-import { duesOf, nextDue } from '../../../src/manager/cron/trigger.js';
+import { getDueOccurrences, nextOccurrence } from '../../../src/manager/cron/trigger.js';
 import type { ScheduleBody, ScheduleView } from '../../../src/protocol/schedule-schemas.js';
 import { VirtualCluster, type VirtualClusterOptions } from './helpers.js';
 
@@ -37,7 +37,7 @@ t.test(
       trigger: typeof minutely | typeof hourly,
       catchUp: 'latest' | 'all',
       dueAt: number,
-    ) => duesOf({ trigger, catchUp, dueAt }, at);
+    ) => getDueOccurrences({ trigger, catchUp, dueAt }, at);
     t.same(occurrences(minutely, 'latest', due), { runs: [due], missedRuns: 0, nextDueAt: due + MINUTE });
     t.same(occurrences(minutely, 'latest', due - 5 * MINUTE), {
       runs: [due],
@@ -60,17 +60,17 @@ t.test(
       nextDueAt: at + 30 * MINUTE,
     });
     t.equal(
-      nextDue(hourly, at, due + 2 * HOUR),
+      nextOccurrence(hourly, at, due + 2 * HOUR),
       due + 2 * HOUR,
       'a pause that ends before the due time changes nothing',
     );
     const daily = { type: 'cron', pattern: '0 3 * * *', timeZone: 'UTC' } as const;
     t.same(
-      duesOf({ trigger: daily, catchUp: 'latest', dueAt: due - 9 * HOUR }, at),
+      getDueOccurrences({ trigger: daily, catchUp: 'latest', dueAt: due - 9 * HOUR }, at),
       { runs: [], missedRuns: 0, nextDueAt: due + 15 * HOUR },
       'more than an hour ago',
     );
-    t.same(duesOf({ trigger: daily, catchUp: 'all', dueAt: due - 33 * HOUR }, at), {
+    t.same(getDueOccurrences({ trigger: daily, catchUp: 'all', dueAt: due - 33 * HOUR }, at), {
       runs: [due - 33 * HOUR, due - 9 * HOUR],
       missedRuns: 0,
       nextDueAt: due + 15 * HOUR,
@@ -84,7 +84,7 @@ t.test(
     const intervals = occurrences(hourly, 'all', at - 1000 * HOUR);
     t.same([intervals.runs.length, intervals.missedRuns, intervals.nextDueAt], [100, 901, at + HOUR]);
     t.same(
-      duesOf({ trigger: { type: 'once', at: 5 }, catchUp: 'latest', dueAt: 5 }, at),
+      getDueOccurrences({ trigger: { type: 'once', at: 5 }, catchUp: 'latest', dueAt: 5 }, at),
       { runs: [5], missedRuns: 0, nextDueAt: null },
       'a one-off run is never too late',
     );
@@ -241,28 +241,28 @@ t.test('the calendar counts the due times in each hour', async (t) => {
     const trigger = { type: 'cron', pattern, timeZone: 'Europe/Berlin' } as const;
     const expected = Array.from({ length: HOURS }, () => 0);
     for (
-      let next = nextDue(trigger, from - 1, 0);
+      let next = nextOccurrence(trigger, from - 1, 0);
       next !== null && next < from + HOURS * HOUR;
-      next = nextDue(trigger, next, 0)
+      next = nextOccurrence(trigger, next, 0)
     )
       expected[Math.floor((next - from) / HOUR)] =
         (expected[Math.floor((next - from) / HOUR)] as number) + 1;
     t.same(
-      duesByHour({ trigger, dueAt: nextDue(trigger, from - 1, 0) }, from, HOURS),
+      countRunsByHour({ trigger, dueAt: nextOccurrence(trigger, from - 1, 0) }, from, HOURS),
       expected,
       pattern,
     );
   }
   const every = { type: 'every', everyMs: 25 * MINUTE } as const;
-  t.same(duesByHour({ trigger: every, dueAt: from + 10 * MINUTE }, from, 4), [2, 3, 2, 3]);
+  t.same(countRunsByHour({ trigger: every, dueAt: from + 10 * MINUTE }, from, 4), [2, 3, 2, 3]);
   t.same(
-    duesByHour({ trigger: every, dueAt: from - 15 * MINUTE }, from, 4),
+    countRunsByHour({ trigger: every, dueAt: from - 15 * MINUTE }, from, 4),
     [2, 3, 2, 3],
     'starting from a due time in the past',
   );
   t.same(
-    duesByHour({ trigger: { type: 'once', at: from + HOUR }, dueAt: from + HOUR }, from, 3),
+    countRunsByHour({ trigger: { type: 'once', at: from + HOUR }, dueAt: from + HOUR }, from, 3),
     [0, 1, 0],
   );
-  t.same(duesByHour({ trigger: every, dueAt: null }, from, 2), [0, 0]);
+  t.same(countRunsByHour({ trigger: every, dueAt: null }, from, 2), [0, 0]);
 });

@@ -1,7 +1,7 @@
 import t from 'tap';
 import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
-import { encodeBlock } from '../../../src/cluster/codec/command-batch.js';
+import { encodeBatch } from '../../../src/cluster/codec/command-batch.js';
 import { StateMachine } from '../../../src/manager/replica/state-machine.js';
 import type { Storage } from '../../../storage/storage.js';
 import { deferred } from '../../sim/deferred.js';
@@ -17,7 +17,7 @@ const tick = (index: number): Entry => ({
   index: index as LogIndex,
   term: 1 as Term,
   kind: 'command',
-  data: encodeBlock({ at: 1000 + index, commands: [{ type: 'tick' }] }),
+  data: encodeBatch({ at: 1000 + index, commands: [{ type: 'tick' }] }),
 });
 
 t.test('the old state is not written during or after the installation of a snapshot', async (t) => {

@@ -4,7 +4,7 @@ import { encodeConfiguration } from '../../../raft/codec.js';
 import type { EntryKind } from '../../../raft/entry.js';
 import { logIndex, serverId, term } from '../../../raft/ids.js';
 import { plainConfiguration } from '../../../raft/membership.js';
-import { newState } from '../../../src/cluster/state/state.js';
+import { createState } from '../../../src/cluster/state/state.js';
 import { StateWriter } from '../../../src/manager/replica/state-writer.js';
 import { ManualClock } from '../../manual-clock.js';
 import { seededRandom } from '../../seeded-random.js';
@@ -26,7 +26,7 @@ t.test(
     };
     const write = (index: number) => {
       writer.writeSoon();
-      const taken = writer.take(newState(), logIndex(index), term(1));
+      const taken = writer.take(createState(), logIndex(index), term(1));
       if (taken !== null) writer.written(taken);
       return taken?.applied;
     };
@@ -79,7 +79,7 @@ t.test(
         kind: 'command',
         data: new Uint8Array(1),
       });
-      const state = newState();
+      const state = createState();
       state.tasks.dirtyCount = alive;
       state.finishedSeq = finished;
       if (finished > 0)
@@ -113,7 +113,7 @@ t.test(
         });
         const sinceMs = clock.nowMs();
         for (;;) {
-          const taken = writer.take(newState(), logIndex(index), term(1));
+          const taken = writer.take(createState(), logIndex(index), term(1));
           if (taken !== null) {
             writer.written(taken);
             break;

@@ -9,12 +9,12 @@ import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Resources } from '../../../src/model/model.js';
 import type { TaskEntry } from '../../../src/cluster/state/state.js';
 import {
-  STARTS_MIN,
+  MIN_STARTS,
   type Estimate,
   estimateStart,
   similarityKey,
-  type Run,
-  startText,
+  type RunSample,
+  formatEstimate,
 } from '../../../src/scheduler/estimate.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { bareAt, item, register, submit } from '../cluster/helpers.js';
@@ -90,7 +90,7 @@ class Cluster {
   made = 0;
   nowMs = BEGAN;
   readonly #bare = bareAt();
-  readonly #runs = new Map<string, Run[]>();
+  readonly #runs = new Map<string, RunSample[]>();
   readonly #meanMs = new Map<string, number>();
   readonly #events = new Heap<{ readonly at: number; readonly act: () => void }>(
     (a, b) => a.at < b.at,
@@ -151,10 +151,10 @@ class Cluster {
   ask(number: number): void {
     const { state } = this.#bare;
     const id = taskId(`t${number}`);
-    const standing = state.tasks.positionOf(id, 1);
+    const standing = state.tasks.getPosition(id, 1);
     const task = state.tasks.get(id) as TaskEntry | undefined;
     if (standing === undefined || task?.state !== 'pending') return;
-    const estimate = estimateStart(state, task, standing.requirement, this.#runs, this.nowMs);
+    const estimate = estimateStart(state, task, standing.schedulingClass, this.#runs, this.nowMs);
     if (estimate === null) this.silent++;
     else this.#asked.set(id, [...(this.#asked.get(id) ?? []), { ...estimate, at: this.nowMs }]);
   }
@@ -172,7 +172,7 @@ class Cluster {
       this.#asked.delete(id);
       const meanMs = this.#meanMs.get((task.spec.run as { name: string }).name) as number;
       const { epoch } = task;
-      const like = similarityKey(task.requirement);
+      const like = similarityKey(task.schedulingClass);
       const run = {
         waitedFromMs: waited[at] as number,
         startedMs: this.nowMs,
@@ -244,15 +244,15 @@ t.test(
   'four of five starts fall in the estimated range, on a day with varying load, three kinds of task, a backlog and a lost node',
   async (t) => {
     for (const seed of [1, 2, 3]) {
-      const { judged: said } = simulateDay(seed);
-      t.ok(said.length > 300, `${said.length} estimates`);
-      const right = said.filter(isRight);
+      const { judged: text } = simulateDay(seed);
+      t.ok(text.length > 300, `${text.length} estimates`);
+      const right = text.filter(isRight);
       t.ok(
-        right.length / said.length >= 0.8,
-        `seed ${seed}: ${right.length} of ${said.length} lie in the range`,
+        right.length / text.length >= 0.8,
+        `seed ${seed}: ${right.length} of ${text.length} lie in the range`,
       );
       t.ok(
-        said.every(({ fromMs, toMs }) => fromMs > 0 && toMs / fromMs <= 4),
+        text.every(({ fromMs, toMs }) => fromMs > 0 && toMs / fromMs <= 4),
         'no range is wider than a factor of four',
       );
     }
@@ -280,7 +280,7 @@ t.test('idle time before a burst does not lower the estimated speed of the queue
     cluster.runUntil(DAY);
     t.equal(cluster.judged.length, 12);
     t.same(
-      cluster.judged.filter((said) => !isRight(said)),
+      cluster.judged.filter((text) => !isRight(text)),
       [],
     );
   }
@@ -296,7 +296,7 @@ t.test(
     const runs = (many: number) =>
       new Map([
         [
-          similarityKey(task.requirement),
+          similarityKey(task.schedulingClass),
           Array.from({ length: many }, (_, at) => ({
             waitedFromMs: 0,
             startedMs: 39_000 - 1000 * at,
@@ -304,14 +304,14 @@ t.test(
           })),
         ],
       ]);
-    t.equal(estimateStart(state, task, task.requirement, runs(STARTS_MIN - 1), 40_000), null);
+    t.equal(estimateStart(state, task, task.schedulingClass, runs(MIN_STARTS - 1), 40_000), null);
     // 20 starts in 20 s, and two tasks ahead of this one.
-    t.same(estimateStart(state, task, task.requirement, runs(STARTS_MIN), 40_000), {
+    t.same(estimateStart(state, task, task.schedulingClass, runs(MIN_STARTS), 40_000), {
       fromMs: 1500,
       toMs: 6000,
     });
     const words = (from: number, to: number): string =>
-      startText({ fromMs: from * 1000, toMs: to * 1000 });
+      formatEstimate({ fromMs: from * 1000, toMs: to * 1000 });
     t.same(
       [words(2, 8), words(20, 80), words(40, 160), words(240, 540), words(3000, 12_000)],
       [

@@ -2,18 +2,18 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
-import { applyBlock } from '../../../src/cluster/commands/apply.js';
+import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command, Outcome } from '../../../src/model/command.js';
 import { nodeId, revision, session } from '../../../src/model/ids.js';
 import { checkInvariants } from '../../invariants.js';
 import {
   type ClusterState,
-  newState,
+  createState,
   type NodeEntry,
   type TaskEntry,
 } from '../../../src/cluster/state/state.js';
 import { InFlight } from '../../../src/scheduler/in-flight.js';
-import { newTasksOf } from '../../../src/scheduler/new-tasks.js';
+import { getNewTasks } from '../../../src/scheduler/new-tasks.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { item, register, submit } from '../cluster/helpers.js';
 
@@ -21,7 +21,7 @@ const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as con
 
 /** A leader's state, and the blocks that it has proposed but not yet applied. */
 class Leader {
-  readonly state: ClusterState = newState();
+  readonly state: ClusterState = createState();
   readonly ahead = new InFlight();
   readonly flight: Command[][] = [];
   index = 0;
@@ -29,7 +29,7 @@ class Leader {
   /** Applies commands directly, bypassing the log. */
   apply(...commands: Command[]): Outcome[] {
     this.index++;
-    const { outcomes } = applyBlock(
+    const { outcomes } = applyBatch(
       this.state,
       { at: this.index, commands },
       revision(this.index),
@@ -45,7 +45,7 @@ class Leader {
    */
   propose(...commands: Command[]): string[] {
     const room = this.ahead.add(this.state, commands);
-    const coming = newTasksOf(commands, this.state.nowMs);
+    const coming = getNewTasks(commands, this.state.nowMs);
     const pairs =
       room || coming.length > 0
         ? plan(this.state, 100, this.ahead, undefined, undefined, coming)
@@ -87,7 +87,7 @@ class Leader {
   }
 }
 
-const refused = (outcomes: readonly Outcome[]): number =>
+const rejected = (outcomes: readonly Outcome[]): number =>
   outcomes.reduce(
     (sum, outcome) =>
       sum +
@@ -125,7 +125,7 @@ t.test(
       ['b,c', 0],
       ['c,d', 0],
     ] as const) {
-      t.equal(refused(leader.commit()), 0);
+      t.equal(rejected(leader.commit()), 0);
       t.equal([...(leader.state.nodes.get(nodeId('n'))?.assigned.keys() ?? [])].join(), tasks);
       t.equal(plan(leader.state, 100, leader.ahead).length, free);
     }
@@ -150,7 +150,7 @@ t.test(
     );
     t.same(leader.propose(submit('d'), submit('e')), ['d:n'], 'slots in flight count as used');
     t.equal(leader.state.counts.assigned, 0, 'a plan changes nothing');
-    t.equal(refused([...leader.commit(), ...leader.commit()]), 0);
+    t.equal(rejected([...leader.commit(), ...leader.commit()]), 0);
     t.same(
       [...leader.state.tasks.values()].map(({ spec, state }) => `${spec.id} ${state}`).sort(),
       ['a assigned', 'b pending', 'c assigned', 'd assigned', 'e pending', 'waits assigned'],
@@ -179,7 +179,7 @@ t.test('a task that may not start yet is not assigned in its block', async (t) =
   t.same(leader.propose(submit('known')), [], 'a repeated submit is not assigned again');
   t.same(leader.propose(submit('twice'), submit('twice')), ['twice:n', 'twice:n']);
   const outcomes = [...leader.commit(), ...leader.commit(), ...leader.commit(), ...leader.commit()];
-  t.equal(refused(outcomes), 1, 'and starts once');
+  t.equal(rejected(outcomes), 1, 'and starts once');
   t.ok(leader.empty());
 });
 
@@ -190,11 +190,11 @@ t.test('a wrong prediction costs only one refused pair', async (t) => {
     ...['a', 'b', 'c'].map((id) => submit(id)),
   );
   leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
-  const said = leader.report('n', [['a', 'succeeded']]);
-  t.same(leader.propose(said), ['b:n']);
-  t.same(leader.propose(said), ['c:n'], 'the planner cannot tell that a report is a duplicate');
-  t.equal(refused(leader.commit()), 0);
-  t.equal(refused(leader.commit()), 1);
+  const text = leader.report('n', [['a', 'succeeded']]);
+  t.same(leader.propose(text), ['b:n']);
+  t.same(leader.propose(text), ['c:n'], 'the planner cannot tell that a report is a duplicate');
+  t.equal(rejected(leader.commit()), 0);
+  t.equal(rejected(leader.commit()), 1);
   t.same([...leader.state.tasks.values()].map(({ spec, state }) => `${spec.id} ${state}`).sort(), [
     'b assigned',
     'c pending',
@@ -245,7 +245,7 @@ t.test(
       ['d:n'],
       'the task can be assigned again',
     );
-    t.equal(refused([...leader.commit(), ...leader.commit()]), 0);
+    t.equal(rejected([...leader.commit(), ...leader.commit()]), 0);
     t.ok(leader.empty());
   },
 );
@@ -280,16 +280,16 @@ t.test(
         );
         leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
         /** Reported already, not applied yet. */
-        const said = new Set<string>();
+        const text = new Set<string>();
         for (const { node, ends, depth, noise, more: added } of moves) {
           const name = `n${node}`;
           const on = [...(leader.state.nodes.get(nodeId(name))?.assigned.keys() ?? [])].filter(
-            (id) => noisy || !said.has(id),
+            (id) => noisy || !text.has(id),
           );
           const picked = [
             ...new Set(ends.flatMap((pick) => on[pick % Math.max(1, on.length)] ?? [])),
           ];
-          for (const id of picked) said.add(id);
+          for (const id of picked) text.add(id);
           const commands: Command[] = [
             leader.report(
               name,
@@ -311,7 +311,7 @@ t.test(
           if (noisy && noise === 5) commands.push({ type: 'assign', pairs: plan(leader.state, 2) });
           pairs += leader.propose(...commands, ...more(added)).length;
           while (leader.flight.length > depth) {
-            const lost = refused(leader.commit());
+            const lost = rejected(leader.commit());
             if (noisy) wrong += lost;
             else assert.equal(lost, 0, 'each pair fits');
           }

@@ -4,15 +4,15 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import fc from 'fast-check';
 import t from 'tap';
-import { applyBlock } from '../../../src/cluster/commands/apply.js';
+import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command } from '../../../src/model/command.js';
 import { checkInvariants } from '../../invariants.js';
-import type { Needs } from '../../../src/cluster/state/entries.js';
+import type { Requirements } from '../../../src/cluster/state/entries.js';
 import {
-  hasRoom,
+  hasCapacity,
   satisfies,
   satisfiesAll,
-  mayRun,
+  canPlace,
   addUsage,
 } from '../../../src/cluster/state/fit.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
@@ -23,10 +23,10 @@ import {
   NO_SECRETS,
   type Resources,
 } from '../../../src/model/model.js';
-import { type ClusterState, newState, type TaskEntry } from '../../../src/cluster/state/state.js';
+import { type ClusterState, createState, type TaskEntry } from '../../../src/cluster/state/state.js';
 import { explain } from '../../../src/scheduler/explain.js';
-import { whyNot } from '../../../src/scheduler/filters.js';
-import { hasPlaceable, type Pair, plan } from '../../../src/scheduler/plan.js';
+import { findObstacles } from '../../../src/scheduler/filters.js';
+import { hasPlaceable, type Placement, plan } from '../../../src/scheduler/plan.js';
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { Cluster, register, submit } from '../cluster/helpers.js';
@@ -102,10 +102,10 @@ t.test('a task that fits nowhere does not block others', async (t) => {
 t.test(
   'the oldest task still goes first after hundreds are requeued from many nodes and some are removed',
   async (t) => {
-    const state = newState();
+    const state = createState();
     let index = 0;
     const apply = (...commands: Command[]) => {
-      applyBlock(state, { at: ++index, commands }, revision(index), () => undefined);
+      applyBatch(state, { at: ++index, commands }, revision(index), () => undefined);
       checkInvariants(state);
     };
     const ids = Array.from({ length: 400 }, (_, i) => `t${i}`);
@@ -234,7 +234,7 @@ t.test('tasks bound to hosts find them through the index of labels', async (t) =
 });
 
 /** A naive reference scheduler that tries every task on every node. */
-function plainPlan(state: ClusterState, pairsMax: number): Pair[] {
+function plainPlan(state: ClusterState, pairsMax: number): Placement[] {
   const left = new Map(
     [...state.nodes.values()].map((node) => [
       node,
@@ -252,11 +252,11 @@ function plainPlan(state: ClusterState, pairsMax: number): Pair[] {
         .filter((name) => capacity[name] > 0)
         .map((name) => (capacity[name] - used[name]) / capacity[name]),
     );
-  const pairs: Pair[] = [];
+  const pairs: Placement[] = [];
   for (const task of pending) {
     if (pairs.length >= pairsMax) break;
     const [best] = [...left.values()]
-      .filter((node) => mayRun(node, task.spec))
+      .filter((node) => canPlace(node, task.spec))
       .sort((a, b) => share(b) - share(a) || a.session - b.session);
     if (best === undefined) continue;
     addUsage(best, task.spec, 1);
@@ -301,10 +301,10 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
       fc.infiniteStream(fc.nat(3)),
       (kinds, picks, nodes, pairsMax, chance) => {
         const tasks = picks.map((pick) => kinds[pick % kinds.length] as (typeof kinds)[number]);
-        const state = newState();
+        const state = createState();
         let index = 0;
         const apply = (...commands: Command[]) =>
-          applyBlock(state, { at: ++index, commands }, revision(index), () => undefined);
+          applyBatch(state, { at: ++index, commands }, revision(index), () => undefined);
         const zoneOf = (zone: string): Constraint[] => {
           if (zone === '') return [];
           return zone.startsWith('!')
@@ -374,7 +374,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
         { programs: true, handlers: ['a'] },
         { programs: false, handlers: ['a', 'b'] },
       ),
-      fc.constantFrom<Needs['run']>({ type: 'exec' }, { type: 'handler', name: 'b' }),
+      fc.constantFrom<Requirements['run']>({ type: 'exec' }, { type: 'handler', name: 'b' }),
       fc.nat(2),
       (task, { capacity, zone, devices, secrets }, used, state, capabilities, run, gpus) => {
         const constraints: Constraint[] =
@@ -390,19 +390,19 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
           secrets,
           usedDevices: new Map([['gpu', gpus]]),
         };
-        const node = offer as unknown as Parameters<typeof mayRun>[0];
-        const needs: Needs = { ...task, constraints, run };
-        const reasons = whyNot(node, needs);
+        const node = offer as unknown as Parameters<typeof canPlace>[0];
+        const requirements: Requirements = { ...task, constraints, run };
+        const reasons = findObstacles(node, requirements);
         for (const { code, detail } of reasons) {
           codes.add(code);
           assert.ok(detail.length > 10);
         }
-        assert.equal(reasons.length === 0, mayRun(node, needs));
+        assert.equal(reasons.length === 0, canPlace(node, requirements));
         const room = !reasons.some(({ code }) =>
           /(cpu|memory|slots)(Busy|Insufficient)|OffersNothing/.test(code),
         );
         if (state !== 'lost' || capacity.slots > 0)
-          assert.equal(hasRoom(node, task.resources), room);
+          assert.equal(hasCapacity(node, task.resources), room);
       },
     ),
     { seed: 12, numRuns: 2000 },
@@ -418,7 +418,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
     'memoryInsufficient',
     'nodeDraining',
     'nodeLost',
-    'nodeOffersNothing',
+    'noCapacity',
     'programsNotAllowed',
     'secretMissing',
     'slotsBusy',
@@ -515,7 +515,7 @@ t.test('explain says why a task waits, and what would help', async (t) => {
       {
         reasons: [
           {
-            code: 'nodeOffersNothing',
+            code: 'noCapacity',
             detail: /offers nothing at the moment: its worker is being stopped/,
           },
         ],
@@ -631,14 +631,14 @@ t.test(
 );
 
 t.test('explain lists at most 100 nodes, closest fit first, and gives the total', async (t) => {
-  const state = newState();
+  const state = createState();
   const nodes = Array.from({ length: 150 }, (_, i) =>
     register(`n${i}`, {
       labels: i === 149 ? { zone: 'a' } : {},
       capacity: { slots: i === 149 ? 1 : 0 },
     }),
   );
-  applyBlock(
+  applyBatch(
     state,
     {
       at: 1,
@@ -647,10 +647,10 @@ t.test('explain lists at most 100 nodes, closest fit first, and gives the total'
     revision(1),
     () => undefined,
   );
-  const said = explain(state, state.tasks.getForUpdate(taskId('a')) as TaskEntry);
-  t.equal(said.nodes.length, 100);
-  t.match(said.nodes[0], { nodeId: 'n149', fits: true });
-  t.match(said.summary, /1 node of 150 could run it now.*100 of 150 nodes are listed/);
+  const text = explain(state, state.tasks.getForUpdate(taskId('a')) as TaskEntry);
+  t.equal(text.nodes.length, 100);
+  t.match(text.nodes[0], { nodeId: 'n149', fits: true });
+  t.match(text.summary, /1 node of 150 could run it now.*100 of 150 nodes are listed/);
 });
 
 t.test(
@@ -660,10 +660,10 @@ t.test(
     const gc = runInNewContext('gc') as () => void;
     gc();
     const before = process.memoryUsage().heapUsed;
-    const state = newState();
+    const state = createState();
     let index = 0;
     const apply = (...commands: Command[]) =>
-      applyBlock(
+      applyBatch(
         state,
         { at: 1_700_000_000_000 + ++index, commands },
         revision(index),
@@ -681,7 +681,7 @@ t.test(
     gc();
     const each = (process.memoryUsage().heapUsed - before) / 200_000;
     t.ok(each < 150, `${Math.round(each)} bytes of heap per task`);
-    t.equal(state.queues.requirements.size, 1);
+    t.equal(state.queues.classes.size, 1);
     apply(...Array.from({ length: 200 }, (_, i) => register(`n${i}`, { capacity: { slots: 10 } })));
     // A plan that walked the backlog would hydrate it.
     const dehydrated = () =>

@@ -3,7 +3,7 @@ import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import { TasksRefusedError } from '../../../client/errors.js';
-import { fieldsOf } from '../../../cluster/codec/fields.js';
+import { pickFields } from '../../../cluster/codec/fields.js';
 import { HIDDEN } from '../../../model/access.js';
 import {
   type ExecRun,
@@ -291,7 +291,7 @@ export function taskOfLine(
 
 /** Turns a line of `quorate tasks --json` back into the request, without the results. */
 function requestFrom(view: TaskView): TaskRequest {
-  const { submittedBy: _, ...options } = fieldsOf<TaskOptions>(TASK_OPTIONS, view as TaskOptions);
+  const { submittedBy: _, ...options } = pickFields<TaskOptions>(TASK_OPTIONS, view as TaskOptions);
   const { cwd, ...run } = view.run as ExecRun;
   if (Object.values(run.env ?? {}).includes(HIDDEN))
     throw new UsageError(

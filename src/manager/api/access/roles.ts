@@ -1,4 +1,4 @@
-import type { TaskView } from '../../../cluster/queries/views.js';
+import type { TaskSnapshot } from '../../../cluster/queries/views.js';
 import { HIDDEN, type Role } from '../../../model/access.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Need } from '../../../protocol/routes.js';
@@ -75,7 +75,7 @@ export const roleMissing = ({ name, role }: Caller, need: Need): QuorateError =>
   );
 
 /** Values of `env` are often secrets, so only the submitter and admins see them. */
-export function shownTo<View extends Pick<TaskView, 'run' | 'submittedBy'>>(
+export function shownTo<View extends Pick<TaskSnapshot, 'run' | 'submittedBy'>>(
   caller: Caller | null | undefined,
   task: View,
 ): View {

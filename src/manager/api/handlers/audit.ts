@@ -1,9 +1,9 @@
-import { ChangeReader, headOfChanges } from '../../../cluster/codec/event-reader.js';
+import { EventReader, readEventPackHeader } from '../../../cluster/codec/event-reader.js';
 import {
-  type ChangeFilter,
-  fits,
+  type EventLogFilter,
+  matchesEvent,
   packMayMatch,
-  changePackAt,
+  findEventPack,
 } from '../../../cluster/queries/events.js';
 import { type Event, isBefore, type EventPosition, getEventType } from '../../../model/event.js';
 import { EVENT_TYPES, EVENT_ACTIONS, type EventType } from '../../../model/event-types.js';
@@ -65,9 +65,9 @@ function pageOfChanges(
   caller: Caller | null,
   before: EventPosition,
 ): Page {
-  const { all, people } = state.history;
+  const { all, users: people } = state.recorder;
   const { limit = PAGE_DEFAULT, of } = query;
-  const sinceMs = toClusterTime(state.stretches, query.since ?? 0);
+  const sinceMs = toClusterTime(state.clockSegments, query.since ?? 0);
   const filter = filterOf(query);
   const events: Event[] = [];
   let position = before;
@@ -76,24 +76,24 @@ function pageOfChanges(
     // Skip changes that are in both records, because they were returned from the first.
     if (log === people && of !== 'people' && isBefore(all.begin, position)) position = all.begin;
     for (
-      let number = changePackAt(log, position.revision, finished);
+      let number = findEventPack(log, position.revision, finished);
       number >= log.first;
       number--
     ) {
       const pack = log.pack(number, finished);
       if (pack === null) continue;
       if (cost >= COST_MAX) return { events, next: placeText(position) };
-      const found = packMayMatch(pack, filter) ? new ChangeReader().read(pack) : [];
+      const found = packMayMatch(pack, filter) ? new EventReader().read(pack) : [];
       cost += 1 + found.length / 1000;
       for (let at = found.length - 1; at >= 0; at--) {
         const change = found[at] as Event;
         if (!isBefore(change, position)) continue;
         if (change.at < sinceMs) return { events, next: null };
-        if (!fits(change, filter) || !mayRead(caller, change)) continue;
+        if (!matchesEvent(change, filter) || !mayRead(caller, change)) continue;
         events.push(change);
         if (events.length >= limit) return { events, next: placeText(change) };
       }
-      const head = headOfChanges(pack);
+      const head = readEventPackHeader(pack);
       if (head.at < sinceMs) return { events, next: null };
       if (isBefore({ revision: head.revision, index: 0 }, position))
         position = { revision: head.revision, index: 0 };
@@ -105,7 +105,7 @@ function pageOfChanges(
 type Asked = Pick<QueryOf<'listChanges'>, 'actor' | 'action' | 'task' | 'node' | 'handler' | 'type'>;
 
 /** Throws QuorateError invalidRequest for an unknown type or verb. */
-export function filterOf({ actor, action, task, node, handler, type }: Asked): ChangeFilter {
+export function filterOf({ actor, action, task, node, handler, type }: Asked): EventLogFilter {
   const types = type?.split(',');
   for (const each of types ?? []) known('type', each, EVENT_TYPES);
   if (action !== undefined) known('action', action, EVENT_ACTIONS);
@@ -122,7 +122,7 @@ function known(what: 'type' | 'action', word: string, all: readonly string[]): v
   );
 }
 
-export const changeView = ({ stretches }: ClusterState, change: Event): AuditEvent => ({
+export const changeView = ({ clockSegments: stretches }: ClusterState, change: Event): AuditEvent => ({
   type: getEventType(change) as EventType,
   ...change,
   at: toWallTime(stretches, change.at),

@@ -1,7 +1,7 @@
 import { toWallTime } from '../../../model/dates.js';
 import type { Schedule } from '../../../model/schedule.js';
-import { duesByHour, HOUR_MS } from '../../cron/calendar.js';
-import { TimetableError } from '../../cron/next-run.js';
+import { countRunsByHour, HOUR_MS } from '../../cron/calendar.js';
+import { TriggerError } from '../../cron/next-run.js';
 import type { Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent } from './reads.js';
@@ -19,7 +19,7 @@ export function calendarHandlers({
   return {
     getCalendar: async ({ query }) => {
       await untilConsistent(replica, query.consistency);
-      const { schedules, stretches } = replica.state;
+      const { schedules, clockSegments: stretches } = replica.state;
       const startAt = Math.floor(replica.dateMs() / HOUR_MS) * HOUR_MS;
       const occurrences = Array.from({ length: HOURS }, () => 0);
       // Many schedules have the same pattern.
@@ -28,10 +28,10 @@ export function calendarHandlers({
         if (trigger.type !== 'cron') {
           const date =
             dueAt !== null && trigger.type === 'every' ? toWallTime(stretches, dueAt) : dueAt;
-          return duesByHour({ trigger, dueAt: date }, startAt, HOURS);
+          return countRunsByHour({ trigger, dueAt: date }, startAt, HOURS);
         }
         const key = `${trigger.pattern} ${trigger.timeZone}`;
-        const counts = known.get(key) ?? duesByHour({ trigger, dueAt }, startAt, HOURS);
+        const counts = known.get(key) ?? countRunsByHour({ trigger, dueAt }, startAt, HOURS);
         known.set(key, counts);
         return counts;
       };
@@ -47,7 +47,7 @@ export function calendarHandlers({
             occurrences[hour] = (occurrences[hour] ?? 0) + runs;
         } catch (error) {
           // This manager does not know the time zone.
-          if (!(error instanceof TimetableError)) throw error;
+          if (!(error instanceof TriggerError)) throw error;
         }
         if (clock.nowMs() - turnMs < TURN_MS) continue;
         await new Promise<void>((resolve) => clock.soon(resolve));

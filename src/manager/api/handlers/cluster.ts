@@ -1,6 +1,6 @@
 import { isWitness } from '../../../../raft/membership.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
-import { raise } from '../../../cluster/commands/versions.js';
+import { raiseVersion } from '../../../cluster/commands/versions.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
@@ -63,10 +63,10 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
     finishUpgrade: async (_input, { caller }) => {
       const known = replica.versionsKnown;
       const newest = Math.max(...known.map(({ version }) => version ?? 0));
-      for (const { name, version, isHere } of known) {
-        if (version !== null && isHere && version >= newest) continue;
+      for (const { name, version, isConnected: isConnected } of known) {
+        if (version !== null && isConnected && version >= newest) continue;
         const why =
-          isHere && version !== null
+          isConnected && version !== null
             ? `runs a release that knows version ${version}, and others know ${newest}: upgrade it`
             : 'cannot be reached: start it';
         throw new QuorateError(
@@ -85,7 +85,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
       };
       const outcome = await proposeOne(
         replica,
-        number < newest ? raise(newest, replica.members.versions.own) : asked,
+        number < newest ? raiseVersion(newest, replica.members.versions.own) : asked,
         caller,
       );
       if (outcome.code !== 'ok') throw unexpected(outcome);
@@ -102,7 +102,7 @@ const settingsView = (state: ClusterState): SettingsView => ({
 
 const versionView = ({
   version: { number, release, next },
-  stretches,
+  clockSegments: stretches,
 }: ClusterState): ClusterVersionView => ({
   number,
   release,

@@ -2,7 +2,7 @@ import type { Outcome } from '../../../model/command.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { TooEarly } from '../../../cluster/commands/versions.js';
+import type { GatedOption } from '../../../cluster/commands/versions.js';
 import type { ClusterVersion } from '../../../model/versions.js';
 import type { StateFull } from '../../../cluster/state/usage.js';
 import { formatMiB } from '../../shared/heap-capacity.js';
@@ -67,5 +67,5 @@ export function superseded(id: string, session: number, node: NodeEntry | undefi
 }
 
 /** Managers of the previous release could not read the option. */
-export const tooEarlyText = ({ option, version }: TooEarly, { number }: ClusterVersion): string =>
+export const tooEarlyText = ({ option, version }: GatedOption, { number }: ClusterVersion): string =>
   `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when, quorate upgrade finish finishes it now`;

@@ -1,4 +1,4 @@
-import { type ChangeFilter, ChangeTail, positionSince } from '../../../cluster/queries/events.js';
+import { type EventLogFilter, EventTail, positionSince } from '../../../cluster/queries/events.js';
 import { type Event, isBefore, type EventPosition } from '../../../model/event.js';
 import { toClusterTime } from '../../../model/dates.js';
 import type { EventLine, EventsEnd, EventView } from '../../../protocol/events.js';
@@ -38,29 +38,29 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
 
   async function* lines(
     from: EventPosition,
-    filter: ChangeFilter,
+    filter: EventLogFilter,
     query: QueryOf<'watchEvents'>,
     caller: Caller | null,
     signal: AbortSignal,
   ): AsyncGenerator<EventLine[]> {
     const { follow = 'yes' } = query;
-    const sinceMs = toClusterTime(replica.state.stretches, query.since ?? 0);
+    const sinceMs = toClusterTime(replica.state.clockSegments, query.since ?? 0);
     const end = (reason: EventsEnd, at: EventPosition): EventLine[] => [
       { type: 'end', reason, cursor: cursor(at) },
     ];
-    let tail = new ChangeTail(replica.state.history.all, from, filter, replica.finished);
+    let tail = new EventTail(replica.state.recorder.all, from, filter, replica.finished);
     yield [{ type: 'beat', cursor: cursor(from) }];
     let beatAtMs = clock.nowMs() + BEAT_MS;
     while (!signal.aborted) {
-      const { all } = replica.state.history;
+      const { all } = replica.state.recorder;
       // A snapshot of the leader has replaced the state.
-      if (tail.log !== all) tail = new ChangeTail(all, tail.position, filter, replica.finished);
+      if (tail.log !== all) tail = new EventTail(all, tail.position, filter, replica.finished);
       if (replica.isStopping) {
         yield end('shuttingDown', tail.position);
         return;
       }
       if (!replica.isReplacing) {
-        if (tail.isLost) {
+        if (tail.isTruncated) {
           yield end('compacted', all.begin);
           return;
         }
@@ -107,14 +107,14 @@ function beginOf(
   { after, since }: QueryOf<'watchEvents'>,
   cursor: (at: EventPosition) => string,
 ): EventPosition {
-  const { revision, history, stretches } = replica.state;
+  const { revision, recorder: history, clockSegments: stretches } = replica.state;
   const { begin } = history.all;
   if (after === undefined)
     return since === undefined
       ? { revision: revision + 1, index: 0 }
       : positionSince(history.all, toClusterTime(stretches, since), replica.finished);
   const place = placeOf(replica, after, (era, ours, theirs) => {
-    const [seen, began] = [positionOf(theirs), { revision: history.eraBegan, index: 0 }];
+    const [seen, began] = [positionOf(theirs), { revision: history.timelineStart, index: 0 }];
     const text = `the cursor belongs to era ${era}, and this is era ${ours}: the cluster continued from an older state, so some events that this reader has seen may be undone`;
     return new CompactedError(
       `${text}. Continue after ${cursor(isBefore(seen, began) ? seen : began)}`,

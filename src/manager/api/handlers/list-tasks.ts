@@ -1,28 +1,28 @@
 import type { Storage } from '../../../../storage/storage.js';
 import {
-  ALIVE_RANGE,
-  aliveIds,
+  UNFINISHED_RANGE,
+  decodeTaskIds,
   finishedKey,
-  groupOf,
-  packFirst,
+  groupStart,
+  parsePackKey,
   packKey,
-  tasksInPack,
+  decodePack,
 } from '../../../cluster/codec/records.js';
-import { findFinished, headerOf, isNewest, packAt } from '../../../cluster/state/finished.js';
-import type { PackHead } from '../../../cluster/state/pack-header.js';
+import { findFinished, readPackHeader, isNewest, packAt } from '../../../cluster/state/finished.js';
+import type { PackSummary } from '../../../cluster/state/pack-header.js';
 import type { TaskId } from '../../../model/ids.js';
 import { TASKS_PER_UNFINISHED_PACK, FINISHED, type Task } from '../../../model/model.js';
 import {
-  marksOf,
+  filterHashes,
   matches,
   packMayMatch,
-  pageOfKnown,
+  listFromIndex,
   type TaskFilter,
-  timeOfTask,
+  getTaskTime,
 } from '../../../cluster/queries/pages.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { type TaskView, taskView } from '../../../cluster/queries/views.js';
+import { type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
 import type { Clock } from '../../../clock.js';
 import { MAX_JSON_DEPTH } from '../../../protocol/schemas.js';
 import type { Replica } from '../../replica/replica.js';
@@ -30,7 +30,7 @@ import { measureJson } from '../../shared/json-size.js';
 import { madeUp } from './cursors.js';
 
 export interface TaskPage {
-  readonly tasks: TaskView[];
+  readonly tasks: TaskSnapshot[];
   /** The beginning of the next page, or null after the last one. */
   readonly next: string | null;
   /** The time of the last task that was checked, or null. */
@@ -119,7 +119,7 @@ export async function pageOfTasks(
 }
 
 class Page {
-  readonly tasks: TaskView[] = [];
+  readonly tasks: TaskSnapshot[] = [];
   readonly wanted: Wanted;
   checked = 0;
   lastScannedAt: ClusterTime | null = null;
@@ -158,7 +158,7 @@ class Page {
 
   add(task: Task): void {
     this.checked += 1;
-    this.lastScannedAt = timeOfTask(task);
+    this.lastScannedAt = getTaskTime(task);
     if (!matches(this.wanted.filter, task)) return;
     const view = taskView(task);
     this.tasks.push(view);
@@ -183,7 +183,7 @@ async function alivePart(
   const newest = order === 'newest';
   const after = newest && position.seq === 0 ? Number.MAX_SAFE_INTEGER : position.seq;
   const aliveFrom = (seq: number): ListCursor => ({ ...position, seq });
-  const known = pageOfKnown(live(), filter, after, limit, newest);
+  const known = listFromIndex(live(), filter, after, limit, newest);
   if (known !== null) {
     let last = after;
     for (const task of known) {
@@ -224,22 +224,22 @@ async function alivePart(
   };
   const range = newest
     ? {
-        gte: ALIVE_RANGE.gte,
+        gte: UNFINISHED_RANGE.gte,
         lt:
           after === Number.MAX_SAFE_INTEGER
-            ? ALIVE_RANGE.lt
-            : packKey(groupOf(after) + TASKS_PER_UNFINISHED_PACK, false),
+            ? UNFINISHED_RANGE.lt
+            : packKey(groupStart(after) + TASKS_PER_UNFINISHED_PACK, false),
       }
-    : { gte: packKey(groupOf(after + 1), false), lt: ALIVE_RANGE.lt };
+    : { gte: packKey(groupStart(after + 1), false), lt: UNFINISHED_RANGE.lt };
   for await (const [key, value] of storage.scanState({
     ...range,
     limit: NO_LIMIT,
     reverse: newest,
   })) {
-    const of = groupOf(packFirst(key));
+    const of = groupStart(parsePackKey(key));
     if (of !== group && (show() || (group >= 0 && (await page.pause())))) return aliveFrom(last);
     group = of;
-    ids.push(...aliveIds(value));
+    ids.push(...decodeTaskIds(value));
   }
   return show() ? aliveFrom(last) : null;
 }
@@ -253,7 +253,7 @@ async function finishedPart(
   const { storage, live } = source;
   const { filter, order } = page.wanted;
   const newest = order !== 'oldest';
-  const marks = marksOf(filter);
+  const marks = filterHashes(filter);
   const texts = textsOf(filter.text);
   const lookup = (key: string): Uint8Array | undefined => storage.getState(key);
   let { seq } = position;
@@ -263,22 +263,22 @@ async function finishedPart(
     const { finished } = state;
     const next = newest
       ? Math.min(seq === 0 ? state.finishedSeq : seq - 1, state.finishedSeq)
-      : Math.max(seq, finished.forgottenSeq) + 1;
-    if (next <= finished.forgottenSeq || next > state.finishedSeq) return null;
+      : Math.max(seq, finished.purgedSeq) + 1;
+    if (next <= finished.purgedSeq || next > state.finishedSeq) return null;
     const at = packAt(finished, next);
-    const head = finished.heads[at] as PackHead;
+    const head = finished.heads[at] as PackSummary;
     if (newest ? head.untilMs < filter.sinceMs : head.fromMs > filter.untilMs) return null;
     const last = (finished.heads[at + 1]?.first ?? state.finishedSeq + 1) - 1;
     if (packMayMatch(head, filter, marks)) {
-      const record = finished.unread.get(head.first)?.encode() ?? lookup(finishedKey(head.first));
-      const header = headerOf(finished, head.first, lookup);
+      const record = finished.unflushed.get(head.first)?.encode() ?? lookup(finishedKey(head.first));
+      const header = readPackHeader(finished, head.first, lookup);
       const tasks =
         record !== undefined && texts.every((either) => either.some((text) => holds(record, text)))
-          ? tasksInPack(record)
+          ? decodePack(record)
           : null;
       for (
         let of = next;
-        newest ? of >= Math.max(head.first, finished.forgottenSeq + 1) : of <= last;
+        newest ? of >= Math.max(head.first, finished.purgedSeq + 1) : of <= last;
         of += newest ? -1 : 1
       ) {
         if (page.full) return { ...position, seq };

@@ -22,7 +22,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
     const { leadership } = replica;
     const token = replica.state.access.nodeOwners.get(node.id)?.token;
     return {
-      ...nodeWithDates(nodeView(node), replica.state.stretches),
+      ...nodeWithDates(nodeView(node), replica.state.clockSegments),
       joinToken: token === undefined ? null : { id: token.id, name: token.name },
       busyMs:
         leadership === null ? null : leadership.busy.busyMs(node.id, node.session, clock.nowMs()),
@@ -74,7 +74,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
       const outcome = (
         await replica.propose(
           [
-            ...leadershipOf(replica).returnUnsent(nodeId),
+            ...leadershipOf(replica).releaseUnsent(nodeId),
             { type: 'removeNode', nodeId, actor: nameOf(caller) },
           ],
           256,

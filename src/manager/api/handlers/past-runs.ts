@@ -1,10 +1,10 @@
-import { finishedKey, tasksInPack } from '../../../cluster/codec/records.js';
-import type { Requirement } from '../../../cluster/state/entries.js';
+import { finishedKey, decodePack } from '../../../cluster/codec/records.js';
+import type { SchedulingClass } from '../../../cluster/state/entries.js';
 import { dueAt } from '../../../cluster/state/queue.js';
-import { handlerMark, holdsMark, type PackHead } from '../../../cluster/state/pack-header.js';
-import type { ClusterState, FinishedLookup } from '../../../cluster/state/state.js';
+import { handlerHash, hasHash, type PackSummary } from '../../../cluster/state/pack-header.js';
+import type { ClusterState, RecordLookup } from '../../../cluster/state/state.js';
 import type { Task } from '../../../model/model.js';
-import { STARTS_MIN, similarityKey, type Run, type Runs } from '../../../scheduler/estimate.js';
+import { MIN_STARTS, similarityKey, type RunSample, type RunSamples } from '../../../scheduler/estimate.js';
 
 /**
  * How many packs are read for all waiting tasks, and at most again for the task in question. PERF:
@@ -19,10 +19,10 @@ const PACKS_READ = 20;
  */
 export function runsOf(
   { finished, nodes }: ClusterState,
-  lookup: FinishedLookup,
+  lookup: RecordLookup,
   wanted: Task,
-): Runs {
-  const runs = new Map<string, Run[]>();
+): RunSamples {
+  const runs = new Map<string, RunSample[]>();
   const add = (like: string, task: Task): void => {
     let known = runs.get(like);
     if (known === undefined) {
@@ -40,34 +40,34 @@ export function runsOf(
     }
   };
   // PERF: thousands of tasks run, with few different requirements.
-  const likes = new Map<Requirement, string>();
+  const likes = new Map<SchedulingClass, string>();
   for (const { assigned } of nodes.values())
     for (const task of assigned.values()) {
-      const like = likes.get(task.requirement) ?? similarityKey(task.requirement);
-      likes.set(task.requirement, like);
+      const like = likes.get(task.schedulingClass) ?? similarityKey(task.schedulingClass);
+      likes.set(task.schedulingClass, like);
       add(like, task);
     }
-  const read = ({ first }: PackHead, only: string | null): void => {
-    const record = finished.unread.get(first)?.encode() ?? lookup(finishedKey(first));
-    for (const task of record === undefined ? [] : tasksInPack(record)) {
+  const read = ({ first }: PackSummary, only: string | null): void => {
+    const record = finished.unflushed.get(first)?.encode() ?? lookup(finishedKey(first));
+    for (const task of record === undefined ? [] : decodePack(record)) {
       const like = similarityKey(task.spec);
       if (only === null || only === like) add(like, task);
     }
   };
-  const { heads, forgottenHeads } = finished;
+  const { heads, purgedHeads } = finished;
   let at = heads.length - 1;
-  const sinceOf = (): number => (at < forgottenHeads ? 0 : (heads[at] as PackHead).untilMs);
-  for (let packs = 0; at >= forgottenHeads && packs < PACKS_READ; at--, packs++)
-    read(heads[at] as PackHead, null);
+  const sinceOf = (): number => (at < purgedHeads ? 0 : (heads[at] as PackSummary).untilMs);
+  for (let packs = 0; at >= purgedHeads && packs < PACKS_READ; at--, packs++)
+    read(heads[at] as PackSummary, null);
   const sinceMs = sinceOf();
   const { run } = wanted.spec;
-  const mark = run.type === 'handler' ? handlerMark(run.name) : null;
+  const mark = run.type === 'handler' ? handlerHash(run.name) : null;
   const ours = similarityKey(wanted.spec);
   const enough = (): boolean =>
-    (runs.get(ours) ?? []).filter(({ startedMs }) => startedMs >= sinceOf()).length >= STARTS_MIN;
-  for (let packs = 0; at >= forgottenHeads && packs < PACKS_READ && !enough(); at--) {
-    const head = heads[at] as PackHead;
-    if (mark !== null && !holdsMark(head, mark)) continue;
+    (runs.get(ours) ?? []).filter(({ startedMs }) => startedMs >= sinceOf()).length >= MIN_STARTS;
+  for (let packs = 0; at >= purgedHeads && packs < PACKS_READ && !enough(); at--) {
+    const head = heads[at] as PackSummary;
+    if (mark !== null && !hasHash(head, mark)) continue;
     read(head, ours);
     packs++;
   }

@@ -1,5 +1,5 @@
 import { toWallTime } from '../../../model/dates.js';
-import { EVERYTHING } from '../../../cluster/state/paused.js';
+import { ALL_TASKS } from '../../../cluster/state/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { PausesResponse } from '../../../protocol/schemas.js';
@@ -7,9 +7,9 @@ import type { CallContext, Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 
-export const pausesOf = ({ paused, stretches }: ClusterState): PausesResponse['paused'] =>
+export const pausesOf = ({ paused, clockSegments: stretches }: ClusterState): PausesResponse['paused'] =>
   [...paused].map(([name, sinceMs]) => ({
-    handler: name === EVERYTHING ? null : name,
+    handler: name === ALL_TASKS ? null : name,
     pausedAt: toWallTime(stretches, sinceMs),
   }));
 

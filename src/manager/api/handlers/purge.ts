@@ -14,7 +14,7 @@ export function forgetHandlers({ replica, clock }: HandlersOptions): Pick<Handle
       while (true) {
         const { leadership, state } = replica;
         if (leadership === null) throw replica.noLeader();
-        const { forgottenSeq } = state.finished;
+        const { purgedSeq } = state.finished;
         const most = purgeStepEnd(state);
         const upTo = expiredUpTo(
           state,
@@ -23,11 +23,11 @@ export function forgetHandlers({ replica, clock }: HandlersOptions): Pick<Handle
           leadership.time.nowMs(),
           most,
         );
-        if (upTo <= forgottenSeq) return { purged, more: false };
+        if (upTo <= purgedSeq) return { purged, more: false };
         if (clock.nowMs() > untilMs) return { purged, more: true };
         const outcome = await proposeOne(replica, { type: 'purge', upTo }, caller);
         if (outcome.code !== 'ok') throw unexpected(outcome);
-        purged += upTo - forgottenSeq;
+        purged += upTo - purgedSeq;
       }
     },
   };

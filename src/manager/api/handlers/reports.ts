@@ -1,7 +1,7 @@
 import type { ReportItem } from '../../../model/command.js';
 import { epoch, taskId as toTaskId } from '../../../model/ids.js';
 import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
-import { fieldsOf } from '../../../cluster/codec/fields.js';
+import { pickFields } from '../../../cluster/codec/fields.js';
 import type { CallInput } from '../../../protocol/http.js';
 import { MAX_JSON_DEPTH } from '../../../protocol/schemas.js';
 import { largerThan, measureJson } from '../../shared/json-size.js';
@@ -59,7 +59,7 @@ function wholeResult(
   valueBytes: number,
   valueBytesMax: number,
 ): AttemptResult {
-  const result: AttemptResult = fieldsOf<AttemptResult>(NO_RESULT, said as Partial<AttemptResult>);
+  const result: AttemptResult = pickFields<AttemptResult>(NO_RESULT, said as Partial<AttemptResult>);
   if (valueBytes >= 0 && !largerThan(result.value, valueBytes, valueBytesMax)) return result;
   const why =
     valueBytes < 0

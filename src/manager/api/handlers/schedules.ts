@@ -7,8 +7,8 @@ import { toTriggerTime, type Schedule, type Trigger } from '../../../model/sched
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ScheduleBody, ScheduleView } from '../../../protocol/schedule-schemas.js';
 import type { TaskRequest } from '../../../protocol/schemas.js';
-import { TimetableError } from '../../cron/next-run.js';
-import { nextDue, upcoming } from '../../cron/trigger.js';
+import { TriggerError } from '../../cron/next-run.js';
+import { nextOccurrence, upcoming } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';
 import { type Caller, shownTo } from '../access/roles.js';
 import type { Handlers } from '../api.js';
@@ -73,7 +73,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       const schedules = found.slice(0, limit);
       return {
         schedules: schedules.map((schedule) =>
-          viewOf(replica.state.stretches, schedule, 1, caller),
+          viewOf(replica.state.clockSegments, schedule, 1, caller),
         ),
         cursor: cursorAt(replica, found.length > limit ? `${PLACE}${schedules.at(-1)?.id}` : null),
         revision: replica.state.revision,
@@ -82,7 +82,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
 
     getSchedule: async ({ params, query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
-      return viewOf(replica.state.stretches, scheduleOf(params.id), NEXT_SHOWN, caller);
+      return viewOf(replica.state.clockSegments, scheduleOf(params.id), NEXT_SHOWN, caller);
     },
 
     putSchedule: async ({ body }, { caller = null }) => {
@@ -103,7 +103,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
         schedule: { id, trigger, overlap, catchUp, task },
         dueAt: firstDue(replica, id, trigger),
       }));
-      return viewOf(replica.state.stretches, scheduleOf(id), NEXT_SHOWN, caller);
+      return viewOf(replica.state.clockSegments, scheduleOf(id), NEXT_SHOWN, caller);
     },
 
     removeSchedule: async ({ params }, { caller }) => {
@@ -119,7 +119,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
         type: 'pauseSchedule',
         id: scheduleId(params.id),
       }));
-      return viewOf(replica.state.stretches, scheduleOf(params.id), NEXT_SHOWN, caller);
+      return viewOf(replica.state.clockSegments, scheduleOf(params.id), NEXT_SHOWN, caller);
     },
 
     resumeSchedule: async ({ params }, { caller = null }) => {
@@ -128,17 +128,17 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
         // The clock may have been set back, but the last due time must not repeat.
         const nowMs = Math.max(
           lastDueAt ?? 0,
-          toTriggerTime(trigger, replica.state.stretches, leadershipOf(replica).time.nowMs()),
+          toTriggerTime(trigger, replica.state.clockSegments, leadershipOf(replica).time.nowMs()),
         );
         return {
           type: 'resumeSchedule',
           id,
           revision,
           dueAt:
-            dueAt === null ? null : checkTimetable(() => nextDue(trigger, nowMs, dueAt)),
+            dueAt === null ? null : checkTimetable(() => nextOccurrence(trigger, nowMs, dueAt)),
         };
       });
-      return viewOf(replica.state.stretches, scheduleOf(params.id), NEXT_SHOWN, caller);
+      return viewOf(replica.state.clockSegments, scheduleOf(params.id), NEXT_SHOWN, caller);
     },
   };
 }
@@ -146,12 +146,12 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
 const wrong = (field: string, text: string): QuorateError =>
   new QuorateError('invalidRequest', `schedule.${field}: ${text}`);
 
-/** Turns a TimetableError into an error for the caller. */
+/** Turns a TriggerError into an error for the caller. */
 function checkTimetable<Value>(work: () => Value): Value {
   try {
     return work();
   } catch (error) {
-    throw error instanceof TimetableError ? wrong(error.field, error.message) : error;
+    throw error instanceof TriggerError ? wrong(error.field, error.message) : error;
   }
 }
 
@@ -187,8 +187,8 @@ function timetableOf({ cron, timeZone, every, at }: ScheduleBody): Trigger {
 function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | null {
   const known = replica.state.schedules.get(id);
   if (known !== undefined && sameJson(known.trigger, trigger)) return null;
-  const nowMs = toTriggerTime(trigger, replica.state.stretches, leadershipOf(replica).time.nowMs());
-  const first = checkTimetable(() => nextDue(trigger, nowMs, nowMs));
+  const nowMs = toTriggerTime(trigger, replica.state.clockSegments, leadershipOf(replica).time.nowMs());
+  const first = checkTimetable(() => nextOccurrence(trigger, nowMs, nowMs));
   if (first !== null) return first;
   if (trigger.type === 'cron')
     throw wrong(

@@ -1,6 +1,6 @@
 import type { Command, Outcome } from '../../../model/command.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
-import { tooEarly } from '../../../cluster/commands/versions.js';
+import { findGatedOption } from '../../../cluster/commands/versions.js';
 import type { SpecRequest } from '../../../cluster/commands/spec.js';
 import { specFromRequest } from '../../../cluster/queries/views.js';
 import type { TaskSpec } from '../../../model/model.js';
@@ -141,7 +141,7 @@ export const specOf = (
   id: TaskId,
   caller: Caller | null,
 ): TaskSpec => {
-  const given = givenOptions(request, state.stretches);
+  const given = givenOptions(request, state.clockSegments);
   return specFromRequest(
     (given === null ? request : { ...request, ...given }) as SpecRequest,
     id,
@@ -162,7 +162,7 @@ export function checked(
   const refusal = refusalOf(request.run, caller);
   if (refusal !== null) return { code: 'roleMissing', detail: `task ${id}: ${refusal}` };
   const { state, members } = deps.replica;
-  const early = tooEarly(request, state.version.number, members.versions.own);
+  const early = findGatedOption(request, state.version.number, members.versions.own);
   if (early !== null)
     return {
       code: 'upgradeUnfinished',

@@ -2,7 +2,7 @@ import { taskId as toTaskId } from '../../../model/ids.js';
 import { FINISHED } from '../../../model/model.js';
 import { toWallTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
-import { type TaskView as View, taskView } from '../../../cluster/queries/views.js';
+import { type TaskSnapshot as View, taskView } from '../../../cluster/queries/views.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskView } from '../../../protocol/schemas.js';
 import { explain } from '../../../scheduler/explain.js';
@@ -37,9 +37,9 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     taskBytesMax: config.limits.taskBytesMax,
   };
   const listSource = listSourceOf(replica, clock);
-  const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.stretches, timeMs);
+  const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
   const shown = (caller: Caller | null | undefined, view: View): TaskView =>
-    taskWithDates(shownTo(caller, view), replica.state.stretches) as TaskView;
+    taskWithDates(shownTo(caller, view), replica.state.clockSegments) as TaskView;
   return {
     submitTasks: async ({ body }, { caller = null }) =>
       Array.isArray(body)
@@ -53,7 +53,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       // miss the newest tasks.
       if (query.consistency !== 'stale') await replica.flush();
       const wanted = {
-        filter: taskFilter(query, replica.state.stretches),
+        filter: taskFilter(query, replica.state.clockSegments),
         limit: query.limit ?? PAGE_DEFAULT,
         order: query.order ?? null,
       };
@@ -142,9 +142,9 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       return explain(replica.state, task, {
         nowMs: replica.clusterMs(),
         runs: task.state === 'pending' ? runsOf(replica.state, replica.finished, task) : new Map(),
-        reaches: (node) => leading === null || leading.watches.get(node) !== undefined,
-        hadHandler: (name) => {
-          const last = leading?.handlersSeen.last(name, leading.time.nowMs()) ?? null;
+        isConnected: (node) => leading === null || leading.watches.get(node) !== undefined,
+        describeFormerWorkers: (name) => {
+          const last = leading?.handlerHistory.last(name, leading.time.nowMs()) ?? null;
           return last === null
             ? ''
             : `${last.workers} had it until ${timeText(date(last.untilMs)).slice(0, 16)} UTC`;

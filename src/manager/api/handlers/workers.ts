@@ -9,8 +9,8 @@ import {
 } from '../../../model/ids.js';
 import { type AttemptResult, NO_RESULT, NODE_SPEC } from '../../../model/model.js';
 import { checkClaim, ownsNode } from '../../../cluster/commands/node-owners.js';
-import { allowed } from '../../../cluster/commands/versions.js';
-import { fieldsOf } from '../../../cluster/codec/fields.js';
+import { resetGatedFields } from '../../../cluster/commands/versions.js';
+import { pickFields } from '../../../cluster/codec/fields.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { AnswerOf } from '../../../protocol/http.js';
@@ -37,7 +37,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
   const { replica, config, clock } = options;
   const versions = replica.members.versions.own;
   const allowedResult = (result: AttemptResult): AttemptResult =>
-    allowed(NO_RESULT, result, versions.results, replica.state.version.number);
+    resetGatedFields(NO_RESULT, result, versions.results, replica.state.version.number);
   return {
     registerNode: async ({ body }, { caller }) => {
       refuseOtherNode(caller, body.id);
@@ -50,9 +50,9 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       const command: Command = {
         type: 'registerNode',
         nodeId: toNodeId(body.id),
-        ...allowed(
+        ...resetGatedFields(
           NODE_SPEC,
-          fieldsOf(NODE_SPEC, body),
+          pickFields(NODE_SPEC, body),
           versions.nodeSpecs,
           replica.state.version.number,
         ),
@@ -86,7 +86,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         holder.incarnation === body.incarnation ||
         body.session !== undefined
           ? []
-          : leadershipOf(replica).returnUnsent(holder.id);
+          : leadershipOf(replica).releaseUnsent(holder.id);
       const outcome = (
         await replica.propose([...back, command], measureJson(body, 4), 'worker')
       ).at(-1);
@@ -113,7 +113,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       if (!replica.leadershipConfirmed) await replica.read();
       const leading = leadershipOf(replica);
       const node = sessionOf(replica, params.id, body.session, caller);
-      leading.heard(node.id, node.session);
+      leading.recordHeartbeat(node.id, node.session);
       if (body.items.length === 0) return { verdicts: [], revision: replica.state.revision };
       const outcomes = await Promise.all(
         reportPieces(body.items, config.limits.taskBytesMax, allowedResult).map(
@@ -149,7 +149,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         reason: 'its worker was stopped',
         actor,
       };
-      const commands: Command[] = [...leadershipOf(replica).returnUnsent(nodeId), lost];
+      const commands: Command[] = [...leadershipOf(replica).releaseUnsent(nodeId), lost];
       if (!draining) commands.push({ type: 'removeNode', nodeId, session, actor });
       const outcome = (await replica.propose(commands, 256, 'worker')).at(-1);
       if (outcome?.code !== 'ok')
@@ -162,8 +162,8 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       const leading = leadershipOf(replica);
       const nowMs = clock.nowMs();
       for (const { nodeId, session, blockedMs } of body.heartbeats) {
-        leading.heard(toNodeId(nodeId), toSession(session));
-        leading.busy.heard(toNodeId(nodeId), toSession(session), blockedMs, nowMs);
+        leading.recordHeartbeat(toNodeId(nodeId), toSession(session));
+        leading.busy.recordHeartbeat(toNodeId(nodeId), toSession(session), blockedMs, nowMs);
       }
       return { revision: replica.state.revision };
     },

@@ -2,7 +2,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { CallInput } from '../../../protocol/http.js';
 import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
-import { lineText } from '../../leadership/assignment-update.js';
+import { serializeUpdate } from '../../leadership/assignment-update.js';
 import type { Handlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
 import type { Replies } from './replies.js';
@@ -61,7 +61,7 @@ export class AssignmentStreams {
       this.#stops.add(stop);
       for await (const line of stream) {
         if (ended) break;
-        if (!raw.write(`${lineText(line)}\n`) && !(await drained(raw))) break;
+        if (!raw.write(`${serializeUpdate(line)}\n`) && !(await drained(raw))) break;
       }
       if (!raw.writableEnded) raw.end();
     } catch (error) {

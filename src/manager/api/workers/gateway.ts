@@ -12,7 +12,7 @@ import {
   type Socket,
 } from '../../../protocol/worker-messages.js';
 import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
-import { lineText } from '../../leadership/assignment-update.js';
+import { serializeUpdate } from '../../leadership/assignment-update.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import { type Caller, refuseOtherNode } from '../access/roles.js';
@@ -422,7 +422,7 @@ export class LineServer {
         // A slow reader gets the next line when it has taken this one: what happens meanwhile is
         // one change.
         await new Promise<void>((resolve) => {
-          line.wire.send(`{"id":${id},"update":${lineText(each)}}`, resolve);
+          line.wire.send(`{"id":${id},"update":${serializeUpdate(each)}}`, resolve);
           // PERF: a task waits for it. An answer that comes out of the same block shares the system
           // call.
           if (line.calls === 0) line.wire.flush?.();

@@ -41,7 +41,7 @@ export function lineSource(
         ready: replica.isLeader && replica.leadership !== null && !replica.isStopping,
       };
     },
-    waits: (nodeId) => replica.leadership?.waits(toNodeId(nodeId)),
+    waits: (nodeId) => replica.leadership?.deferLease(toNodeId(nodeId)),
     relay: async (input, signal, caller) => {
       const { leader } = replica;
       if (leader === null || leader.id === replica.config.serverId) throw replica.noLeader();

@@ -1,6 +1,6 @@
 import { lastClockSegment } from '../../../model/dates.js';
 import { nextDueMs } from '../../../scheduler/timers.js';
-import type { WrongClock } from '../wall-clocks.js';
+import type { SkewedClock } from '../wall-clocks.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /**
@@ -8,27 +8,27 @@ import type { Controller, ControllerContext } from './controller.js';
  * differ from it.
  */
 export function dateController({ host, time }: ControllerContext): Controller {
-  let wrongClocks: readonly WrongClock[] = [];
-  const describe = ({ server, byMs }: WrongClock): string =>
-    `The clock of manager ${host.nameOf(server)} is ${Math.round(Math.abs(byMs) / 1000)} s ${byMs > 0 ? 'ahead of' : 'behind'} those of the others: set it (NTP).`;
+  let skewedClocks: readonly SkewedClock[] = [];
+  const describe = ({ server, skewMs }: SkewedClock): string =>
+    `The clock of manager ${host.nameOf(server)} is ${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'} those of the others: set it (NTP).`;
   return {
     intervalMs: 1000,
-    warnings: () => wrongClocks.map(describe),
-    *reconcile({ stretches }, now) {
+    warnings: () => skewedClocks.map(describe),
+    *reconcile({ clockSegments }, now) {
       const voters = host.voters();
       const date = host.machines.clocks.date(voters, now.monotonic);
       if (date === null) return;
-      const before = new Set(wrongClocks.map(({ server }) => server));
-      wrongClocks = host.machines.clocks.wrong(voters, now.monotonic);
-      for (const wrong of wrongClocks) {
-        if (!before.has(wrong.server))
-          host.logger.log('warn', describe(wrong), {
-            manager: host.nameOf(wrong.server),
-            byMs: Math.round(wrong.byMs),
+      const before = new Set(skewedClocks.map(({ server }) => server));
+      skewedClocks = host.machines.clocks.findSkewed(voters, now.monotonic);
+      for (const skewed of skewedClocks) {
+        if (!before.has(skewed.server))
+          host.logger.log('warn', describe(skewed), {
+            manager: host.nameOf(skewed.server),
+            skewMs: Math.round(skewed.skewMs),
           });
-        if (wrong.server === host.config.serverId) host.stepAside('its clock is wrong');
+        if (skewed.server === host.config.serverId) host.stepAside('its clock is wrong');
       }
-      const command = time.follow(date, lastClockSegment(stretches));
+      const command = time.synchronize(date, lastClockSegment(clockSegments));
       if (command === null) return;
       const { downtimeMs, aheadMs } = command;
       const message =

@@ -1,7 +1,7 @@
 import type { ServerId, Term } from '../../../../raft/ids.js';
 import type { Storage } from '../../../../storage/storage.js';
 import type { Clock } from '../../../clock.js';
-import type { Known } from '../../../cluster/commands/versions.js';
+import type { VersionReport } from '../../../cluster/commands/versions.js';
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
@@ -68,7 +68,7 @@ export interface ControllerContext {
   readonly stats: LeadershipStats;
   /** The level that the disks of most managers have reached. Set by the disk controller. */
   diskLevel: DiskLevel;
-  returnUnsent(nodeId: NodeId): Command[];
+  releaseUnsent(nodeId: NodeId): Command[];
 }
 
 export interface LeadershipStats {
@@ -95,11 +95,11 @@ export interface LeadershipHost {
   voters(): readonly ServerId[];
   nameOf(server: ServerId): string;
   /** Hands leadership over, if another manager can lead. */
-  stepAside(why: string): void;
+  stepAside(reason: string): void;
   /** The cluster versions that this build knows, and those that each manager knows. */
   readonly versions: Versions;
-  versionsKnown(): readonly Known[];
+  versionsKnown(): readonly VersionReport[];
   /** Sends a briefing to all other managers, outside of the log. */
-  sendHandoff(briefing: HandoffState): void;
+  sendHandoff(handoff: HandoffState): void;
   readonly counts: LeaderCounts;
 }

@@ -17,14 +17,14 @@ export function diskController(context: ControllerContext): Controller {
       context.diskLevel = machines.diskLevel(voters, nowMs);
       warnings = [];
       for (const server of voters) {
-        const room = machines.diskOf(server, nowMs);
-        if (room === null || levelOf(room) === 'ample') continue;
+        const space = machines.getDisk(server, nowMs);
+        if (space === null || levelOf(space) === 'ample') continue;
         warnings.push(
-          `The disk of manager ${host.nameOf(server)} has only ${Math.floor(room.freeBytes / 2 ** 20)} MiB of free space.`,
+          `The disk of manager ${host.nameOf(server)} has only ${Math.floor(space.freeBytes / 2 ** 20)} MiB of free space.`,
         );
         if (
           server === config.serverId &&
-          isAtLeast(levelOf(room), 'short') &&
+          isAtLeast(levelOf(space), 'short') &&
           !isAtLeast(context.diskLevel, 'short')
         )
           host.stepAside('its disk is nearly full');

@@ -10,8 +10,8 @@ export function leaseController(context: ControllerContext): Controller {
   return {
     trigger: 'afterIo',
     maxInFlight: Number.POSITIVE_INFINITY,
-    onStall: (ms, nowMs) => liveness.stalled(ms, nowMs),
-    warnings: () => [liveness.notice()].filter((warning) => warning !== null),
+    onStall: (ms, nowMs) => liveness.onStall(ms, nowMs),
+    warnings: () => [liveness.warning()].filter((warning) => warning !== null),
     *reconcile(_, now) {
       for (const { nodeId, session } of liveness.due(now.monotonic)) {
         host.counts.nodesLost += 1;
@@ -22,7 +22,7 @@ export function leaseController(context: ControllerContext): Controller {
         });
         yield {
           commands: [
-            ...context.returnUnsent(nodeId),
+            ...context.releaseUnsent(nodeId),
             { type: 'loseNode', nodeId, session, reason },
           ],
           settled(outcomes) {

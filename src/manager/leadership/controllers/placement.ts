@@ -3,7 +3,7 @@ import type { Command } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import { InFlight } from '../../../scheduler/in-flight.js';
-import { newTasksOf } from '../../../scheduler/new-tasks.js';
+import { getNewTasks } from '../../../scheduler/new-tasks.js';
 import { hasPlaceable, plan } from '../../../scheduler/plan.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
 
@@ -16,7 +16,7 @@ const REPLAN_MS = 1000;
 export class PlacementController implements Controller {
   readonly trigger = 'iteration';
   readonly #context: ControllerContext;
-  readonly #ahead = new InFlight();
+  readonly #inFlight = new InFlight();
   readonly #isWatched = (nodeId: NodeId): boolean =>
     this.#context.watches.get(nodeId) !== undefined;
   #replanAtMs: MonotonicTime = Number.NEGATIVE_INFINITY;
@@ -37,7 +37,7 @@ export class PlacementController implements Controller {
     if (now.monotonic < this.#replanAtMs || this.#context.diskLevel === 'out') return;
     this.#replanAtMs = now.monotonic + REPLAN_MS;
     if (!hasPlaceable(state)) return;
-    const pairs = plan(state, MAX_PAIRS, this.#ahead, this.#isWatched, now.cluster);
+    const pairs = plan(state, MAX_PAIRS, this.#inFlight, this.#isWatched, now.cluster);
     if (pairs.length === 0) return;
     this.#context.stats.planned += pairs.length;
     yield {
@@ -57,30 +57,30 @@ export class PlacementController implements Controller {
    * start, and pending tasks that fit where its reports free capacity. So both wait for one commit
    * instead of two.
    */
-  complete(commands: readonly Command[], bytesMax: number): Command | null {
+  complete(commands: readonly Command[], maxBytes: number): Command | null {
     const { host, time, stats, diskLevel } = this.#context;
     const { state } = host;
-    const room = this.#ahead.add(state, commands);
+    const freesCapacity = this.#inFlight.add(state, commands);
     if (diskLevel === 'out') return null;
     const nowMs = time.nowMs();
-    const coming = newTasksOf(commands, nowMs);
-    if (coming.length === 0 && !(room && hasPlaceable(state))) return null;
+    const newTasks = getNewTasks(commands, nowMs);
+    if (newTasks.length === 0 && !(freesCapacity && hasPlaceable(state))) return null;
     const pairs = plan(
       state,
-      Math.min(MAX_PAIRS, Math.floor(bytesMax / PAIR_BYTES)),
-      this.#ahead,
+      Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES)),
+      this.#inFlight,
       this.#isWatched,
       nowMs,
-      coming,
+      newTasks,
     );
     if (pairs.length === 0) return null;
     stats.planned += pairs.length;
-    this.#ahead.complete(state, pairs, coming);
+    this.#inFlight.complete(state, pairs, newTasks);
     return { type: 'assign', pairs };
   }
 
   /** Called when a block that went through `complete` was applied. */
   applied(commands: readonly Command[]): void {
-    this.#ahead.remove(commands);
+    this.#inFlight.remove(commands);
   }
 }

@@ -1,6 +1,6 @@
 import { finishedCount } from '../../../cluster/state/dirty-set.js';
-import { type FinishedLookup, headerOf } from '../../../cluster/state/finished.js';
-import type { PackHead } from '../../../cluster/state/pack-header.js';
+import { type RecordLookup, readPackHeader } from '../../../cluster/state/finished.js';
+import type { PackSummary } from '../../../cluster/state/pack-header.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import { downtimeSince } from '../../../model/dates.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
@@ -8,20 +8,20 @@ import { DEFAULT_SETTINGS } from '../../../model/settings.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /** The limit for one command, because applying it blocks the event loop. */
-export const FORGET_MAX = 1000;
+export const MAX_PURGED_TASKS = 1000;
 /** A purge reads each pack, and a large task fills one alone. */
 const MAX_PURGED_PACKS = 64;
 /** How often the oldest finished task is checked while there is nothing to forget. */
-const PAUSE_MS = 5000;
+const IDLE_INTERVAL_MS = 5000;
 
 /** The last finishedSeq that the next command may purge. */
 export function purgeStepEnd({
-  finished: { forgottenSeq, heads, forgottenHeads },
+  finished: { purgedSeq, heads, purgedHeads },
   finishedSeq,
 }: ClusterState): number {
   return Math.min(
-    forgottenSeq + FORGET_MAX,
-    (heads[forgottenHeads + MAX_PURGED_PACKS]?.first ?? finishedSeq + 1) - 1,
+    purgedSeq + MAX_PURGED_TASKS,
+    (heads[purgedHeads + MAX_PURGED_PACKS]?.first ?? finishedSeq + 1) - 1,
   );
 }
 
@@ -35,86 +35,86 @@ const isIndexFull = ({ finished, settings }: ClusterState): boolean =>
     2;
 
 /**
- * Finds finished tasks to forget: the oldest beyond `countMax` or beyond what the heap holds, and
+ * Finds finished tasks to forget: the oldest beyond `maxCount` or beyond what the heap holds, and
  * those older than `ageMs`.
  */
 export function taskRetentionController({ host }: ControllerContext): Controller {
-  const { finishedCountMax: countMax, finishedAgeMs: ageMs } = host.config.limits;
-  const lookup: FinishedLookup = (key) => host.storage.getState(key);
+  const { finishedCountMax: maxCount, finishedAgeMs: ageMs } = host.config.limits;
+  const lookup: RecordLookup = (key) => host.storage.getState(key);
   let nextAtMs: MonotonicTime = 0;
   return {
-    // PERF: compares a few numbers. Reads records once in PAUSE_MS, and while there is much to
+    // PERF: compares a few numbers. Reads records once in IDLE_INTERVAL_MS, and while there is much to
     // purge.
     *reconcile(state, { cluster: atMs, monotonic: nowMs }) {
-      const over = isIndexFull(state) ? Number.POSITIVE_INFINITY : finishedCount(state) - countMax;
-      if (nowMs < nextAtMs && over <= FORGET_MAX) return;
-      const { forgottenSeq } = state.finished;
-      const most = purgeStepEnd(state);
+      const excess = isIndexFull(state) ? Number.POSITIVE_INFINITY : finishedCount(state) - maxCount;
+      if (nowMs < nextAtMs && excess <= MAX_PURGED_TASKS) return;
+      const { purgedSeq } = state.finished;
+      const max = purgeStepEnd(state);
       const upTo = Math.min(
-        Math.max(forgottenSeq + over, expiredUpTo(state, lookup, ageMs, atMs, most)),
-        most,
+        Math.max(purgedSeq + excess, expiredUpTo(state, lookup, ageMs, atMs, max)),
+        max,
       );
-      if (upTo < most || upTo === state.finishedSeq) nextAtMs = nowMs + PAUSE_MS;
-      if (upTo > forgottenSeq) yield { commands: [{ type: 'purge', upTo }] };
+      if (upTo < max || upTo === state.finishedSeq) nextAtMs = nowMs + IDLE_INTERVAL_MS;
+      if (upTo > purgedSeq) yield { commands: [{ type: 'purge', upTo }] };
     },
   };
 }
 
 /**
- * The last finishedSeq up to `most` whose task finished more than `ageMs` ago; 0 if there is none.
+ * The last finishedSeq up to `max` whose task finished more than `ageMs` ago; 0 if there is none.
  * `at` is the cluster's time.
  */
 export function expiredUpTo(
-  { finished, stretches }: ClusterState,
-  lookup: FinishedLookup,
+  { finished, clockSegments }: ClusterState,
+  lookup: RecordLookup,
   ageMs: number,
   atMs: ClusterTime,
-  most: number,
+  max: number,
 ): number {
   let last = 0;
-  for (let at = finished.forgottenHeads; at < finished.heads.length && last < most; at++) {
-    const head = finished.heads[at] as PackHead;
+  for (let index = finished.purgedHeads; index < finished.heads.length && last < max; index++) {
+    const head = finished.heads[index] as PackSummary;
     if (head.fromMs + ageMs > atMs) return last;
-    const { first, finishedAt } = headerOf(finished, head.first, lookup);
-    for (let place = 0; place < finishedAt.length; place++) {
-      const endedMs = finishedAt[place] as ClusterTime;
+    const { first, finishedAt } = readPackHeader(finished, head.first, lookup);
+    for (let offset = 0; offset < finishedAt.length; offset++) {
+      const endedMs = finishedAt[offset] as ClusterTime;
       // Time during which all managers were off does not count, because nobody could look at the
       // task.
-      if (endedMs + downtimeSince(stretches, endedMs) + ageMs > atMs) return last;
-      last = first + place;
+      if (endedMs + downtimeSince(clockSegments, endedMs) + ageMs > atMs) return last;
+      last = first + offset;
     }
   }
   return last;
 }
 
 /** The number of nodes that one call checks. */
-const LOOKED_AT = 1000;
+const MAX_NODES_PER_TICK = 1000;
 
 /**
- * Removes nodes that have been lost for too long. PERF: checks all nodes once in PAUSE_MS, a part
+ * Removes nodes that have been lost for too long. PERF: checks all nodes once in IDLE_INTERVAL_MS, a part
  * of them in each tick.
  */
 export function nodeRetentionController({ host, liveness }: ControllerContext): Controller {
   let nextAtMs: MonotonicTime = 0;
-  let round: Iterator<NodeEntry> | null = null;
+  let cursor: Iterator<NodeEntry> | null = null;
   return {
-    *reconcile({ nodes, stretches }, now) {
+    *reconcile({ nodes, clockSegments }, now) {
       // Not while many nodes are silent: operators need the list then, and the cause is probably
       // the network near this manager.
-      if (liveness.braking || now.monotonic < nextAtMs) return;
+      if (liveness.inOutageGrace || now.monotonic < nextAtMs) return;
       const due: NodeEntry[] = [];
-      round ??= nodes.values();
-      for (let looked = 0; looked < LOOKED_AT; looked++) {
-        const { value: node, done } = round.next();
+      cursor ??= nodes.values();
+      for (let checked = 0; checked < MAX_NODES_PER_TICK; checked++) {
+        const { value: node, done } = cursor.next();
         if (done === true) {
-          round = null;
-          nextAtMs = now.monotonic + PAUSE_MS;
+          cursor = null;
+          nextAtMs = now.monotonic + IDLE_INTERVAL_MS;
           break;
         }
         if (
           node.state === 'lost' &&
           node.updatedAt +
-            downtimeSince(stretches, node.updatedAt) +
+            downtimeSince(clockSegments, node.updatedAt) +
             host.config.limits.lostNodeAgeMs <=
             now.cluster
         )

@@ -6,24 +6,24 @@ import type { ClusterTime } from '../../../model/time.js';
 import { toWallTime } from '../../../model/dates.js';
 import { toTriggerTime, type Schedule } from '../../../model/schedule.js';
 import type { Logger } from '../../../logger.js';
-import { TimetableError } from '../../cron/next-run.js';
-import { duesOf } from '../../cron/trigger.js';
+import { TriggerError } from '../../cron/next-run.js';
+import { getDueOccurrences } from '../../cron/trigger.js';
 import { checkRunSpace } from '../../../cluster/state/usage.js';
 import { isAtLeast } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /** The maximum number of tasks in one proposal. */
-const TASKS_MAX = 2000;
+const MAX_TASKS = 2000;
 /**
  * The maximum number of cron due times to find in one call, because each takes 0.1 ms or more.
  * Schedules with the same pattern count once.
  */
-const SEARCHES_MAX = 100;
+const MAX_SEARCHES = 100;
 /** When a schedule is tried again whose trigger this manager cannot evaluate. */
 const RETRY_MS = 60_000;
 
 /** The commands of one proposal, and their schedules. If it is `full`, more may be due. */
-export interface Batch {
+export interface ScheduleBatch {
   readonly commands: Command[];
   readonly schedules: Schedule[];
   full: boolean;
@@ -63,7 +63,7 @@ export class DueSchedules {
   /** Schedules whose trigger this manager cannot evaluate, and when each is tried again. */
   readonly #stuck = new Map<ScheduleId, number>();
   /** Schedules in a proposal. Each change of a schedule creates a new object. */
-  readonly #underWay = new Set<Schedule>();
+  readonly #inFlight = new Set<Schedule>();
 
   constructor(clock: Clock, logger: Logger) {
     this.#clock = clock;
@@ -74,27 +74,27 @@ export class DueSchedules {
    * Returns commands for schedules that are due and not in a proposal yet. `at` is the cluster's
    * time. PERF: one comparison while none is due.
    */
-  take(state: ClusterState, atMs: ClusterTime): Batch {
-    const { schedules, stretches } = state;
-    const batch: Batch = { commands: [], schedules: [], full: false };
+  take(state: ClusterState, atMs: ClusterTime): ScheduleBatch {
+    const { schedules, clockSegments } = state;
+    const batch: ScheduleBatch = { commands: [], schedules: [], full: false };
     const { commands } = batch;
     const patterns = new Set<string>();
     let tasks = 0;
     let searches = 0;
     let waiting = 0;
-    for (const schedule of schedules.due(atMs, toWallTime(stretches, atMs))) {
+    for (const schedule of schedules.due(atMs, toWallTime(clockSegments, atMs))) {
       // It stays due until its task fits.
       if (schedule.exhaustedAt === null && checkRunSpace(state, schedule) !== null) {
-        if (++waiting >= TASKS_MAX) break;
+        if (++waiting >= MAX_TASKS) break;
         continue;
       }
-      const command = this.#underWay.has(schedule)
+      const command = this.#inFlight.has(schedule)
         ? null
-        : this.#commandOf(schedule, toTriggerTime(schedule.trigger, stretches, atMs));
+        : this.#createCommand(schedule, toTriggerTime(schedule.trigger, clockSegments, atMs));
       if (command === null) continue;
       commands.push(command);
       batch.schedules.push(schedule);
-      this.#underWay.add(schedule);
+      this.#inFlight.add(schedule);
       if (command.type === 'runSchedule') tasks += command.runs.length;
       const { trigger } = schedule;
       if (trigger.type === 'cron') {
@@ -103,26 +103,26 @@ export class DueSchedules {
         if (command.type === 'runSchedule' && schedule.catchUp === 'all')
           searches += command.runs.length + command.missedRuns - 1;
       }
-      batch.full = tasks >= TASKS_MAX || commands.length >= TASKS_MAX;
+      batch.full = tasks >= MAX_TASKS || commands.length >= MAX_TASKS;
       if (batch.full) break;
-      if (searches >= SEARCHES_MAX) break;
+      if (searches >= MAX_SEARCHES) break;
     }
     return batch;
   }
 
   /** The proposal has ended, whether or not it succeeded. */
-  done({ schedules }: Batch): void {
-    for (const schedule of schedules) this.#underWay.delete(schedule);
+  done({ schedules }: ScheduleBatch): void {
+    for (const schedule of schedules) this.#inFlight.delete(schedule);
   }
 
-  #commandOf(schedule: Schedule, atMs: number): Command | null {
+  #createCommand(schedule: Schedule, atMs: number): Command | null {
     const { id, revision, exhaustedAt, trigger } = schedule;
     if (exhaustedAt !== null) return { type: 'removeSchedule', id, revision };
     const nowMs = this.#clock.nowMs();
     if ((this.#stuck.get(id) ?? 0) > nowMs) return null;
     this.#stuck.delete(id);
     try {
-      const { runs, missedRuns, nextDueAt } = duesOf(schedule, atMs);
+      const { runs, missedRuns, nextDueAt } = getDueOccurrences(schedule, atMs);
       if (missedRuns > 0)
         this.#logger.log(
           'warn',
@@ -133,12 +133,12 @@ export class DueSchedules {
         type: 'runSchedule',
         id,
         revision,
-        runs: runs.map((dueAt) => ({ dueAt, taskId: taskId(`${id}:${timeText(dueAt)}`) })),
+        runs: runs.map((dueAt) => ({ dueAt, taskId: taskId(`${id}:${formatTime(dueAt)}`) })),
         missedRuns,
         nextDueAt,
       };
     } catch (error) {
-      if (!(error instanceof TimetableError)) throw error;
+      if (!(error instanceof TriggerError)) throw error;
       // Its due time stays in the state. Another leader, or this manager with newer time zone data,
       // can continue.
       this.#stuck.set(id, nowMs + RETRY_MS);
@@ -157,4 +157,4 @@ export class DueSchedules {
 }
 
 /** Such as 2027-03-28T01:00:00Z. */
-const timeText = (ms: number): string => new Date(ms).toISOString().replace('.000Z', 'Z');
+const formatTime = (ms: number): string => new Date(ms).toISOString().replace('.000Z', 'Z');

@@ -18,11 +18,11 @@ export function heapCapacityFor(host: LeadershipHost, maxStateBytes: number): nu
 /** Keeps the replicated limit of the state within the smallest heap of the managers. */
 export const stateLimitController = ({ host }: ControllerContext): Controller => ({
   *reconcile(state, now) {
-    const { settings, uniques } = state;
+    const { settings, uniqueKeys } = state;
     const heapCapacityBytes = heapCapacityFor(host, settings.maxStateBytes);
     // Expired keys are deleted only when an entry is applied, and schedules that wait for their
     // space write none.
-    const expired = (uniques.kept[0]?.expiresAt ?? Number.POSITIVE_INFINITY) <= now.cluster;
+    const expired = (uniqueKeys.retained[0]?.expiresAt ?? Number.POSITIVE_INFINITY) <= now.cluster;
     if (heapCapacityBytes !== settings.heapCapacityBytes)
       yield { commands: [{ type: 'updateSettings', settings: { heapCapacityBytes } }] };
     else if (expired && stateBytes(state) > getStateLimit(settings) / 2)

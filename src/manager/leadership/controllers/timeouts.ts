@@ -4,7 +4,7 @@ import type { Epoch, TaskId } from '../../../model/ids.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Controller, ControllerContext } from './controller.js';
 
-interface Due {
+interface TimeoutEntry {
   at: MonotonicTime;
   readonly taskId: TaskId;
   readonly epoch: Epoch;
@@ -15,7 +15,7 @@ interface Due {
  * attempt, for a worker that does not.
  */
 const MARGIN_MS = 5000;
-const SWEEP_MIN = 1024;
+const MIN_SWEEP_SIZE = 1024;
 const MAX_TIMEOUTS_PER_TICK = 1000;
 
 /** Ends attempts that run longer than their timeout. */
@@ -32,7 +32,7 @@ export function timeoutController({ host }: ControllerContext): Controller {
       if (event.type === 'started')
         timeouts.add(event.taskId, event.epoch, event.timeout, event.stopTimeout, nowMs, host.state);
     },
-    onStall: (ms) => timeouts.stalled(ms),
+    onStall: (ms) => timeouts.onStall(ms),
     *reconcile(state, now) {
       const due = timeouts.due(now.monotonic, MAX_TIMEOUTS_PER_TICK, state);
       if (due.length === 0) return;
@@ -48,7 +48,7 @@ export function timeoutController({ host }: ControllerContext): Controller {
   };
 }
 
-const soonerFirst = (a: Due, b: Due): boolean => a.at < b.at;
+const soonerFirst = (a: TimeoutEntry, b: TimeoutEntry): boolean => a.at < b.at;
 
 /**
  * The deadlines of running attempts on this leader's monotonic clock, counted from when it first
@@ -57,7 +57,7 @@ const soonerFirst = (a: Due, b: Due): boolean => a.at < b.at;
  */
 export class AttemptTimeouts {
   #heap = new Heap(soonerFirst);
-  #sweepAt = SWEEP_MIN;
+  #sweepThreshold = MIN_SWEEP_SIZE;
 
   get size(): number {
     return this.#heap.items.length;
@@ -72,7 +72,7 @@ export class AttemptTimeouts {
     state: ClusterState,
   ): void {
     if (timeoutMs === 0) return;
-    if (this.size >= this.#sweepAt) this.#sweep(state);
+    if (this.size >= this.#sweepThreshold) this.#sweep(state);
     this.#heap.push({ at: nowMs + timeoutMs + graceMs + MARGIN_MS, taskId, epoch });
   }
 
@@ -80,7 +80,7 @@ export class AttemptTimeouts {
    * The leader was stalled for `ms`. The report of an attempt that ended in time may still be
    * unread, so all deadlines move. Their order stays the same.
    */
-  stalled(ms: number): void {
+  onStall(ms: number): void {
     for (const due of this.#heap.items) due.at += ms;
   }
 
@@ -93,7 +93,7 @@ export class AttemptTimeouts {
       due = this.#heap.first
     ) {
       this.#heap.remove();
-      if (runs(due, state)) found.push({ taskId: due.taskId, epoch: due.epoch });
+      if (isRunning(due, state)) found.push({ taskId: due.taskId, epoch: due.epoch });
     }
     return found;
   }
@@ -101,12 +101,12 @@ export class AttemptTimeouts {
   #sweep(state: ClusterState): void {
     const { items } = this.#heap;
     this.#heap = new Heap(soonerFirst);
-    for (const due of items) if (runs(due, state)) this.#heap.push(due);
-    this.#sweepAt = Math.max(SWEEP_MIN, this.size * 2);
+    for (const due of items) if (isRunning(due, state)) this.#heap.push(due);
+    this.#sweepThreshold = Math.max(MIN_SWEEP_SIZE, this.size * 2);
   }
 }
 
-function runs(due: Due, state: ClusterState): boolean {
+function isRunning(due: TimeoutEntry, state: ClusterState): boolean {
   const task = state.tasks.get(due.taskId);
   return task !== undefined && task.epoch === due.epoch && task.state === 'running';
 }

@@ -1,5 +1,5 @@
 import type { ErrorGroupView } from '../../../../protocol/overview-schemas.js';
-import type { TaskView } from '../../../../cluster/queries/views.js';
+import type { TaskSnapshot } from '../../../../cluster/queries/views.js';
 
 const TEXT_MAX = 300;
 
@@ -13,7 +13,7 @@ export const alike = (text: string): string => text.replace(VARIABLE_PARTS, '…
  * What a failed task ran, and why it failed. `how` is not generalized, because exit codes and
  * signals must stay different.
  */
-export function failureOf({ run, result, attempts }: TaskView): {
+export function failureOf({ run, result, attempts }: TaskSnapshot): {
   readonly what: string;
   readonly how: string;
   readonly text: string;
@@ -44,7 +44,7 @@ const lastLine = (output: string): string =>
   output.slice(-4096).trimEnd().split('\n').at(-1)?.trim().slice(0, TEXT_MAX) ?? '';
 
 /** Groups tasks with similar errors. `tasks` must be sorted by their end, newest first. */
-export function familiesOf(tasks: readonly TaskView[]): ErrorGroupView[] {
+export function familiesOf(tasks: readonly TaskSnapshot[]): ErrorGroupView[] {
   const families = new Map<string, ErrorGroupView>();
   for (const task of tasks) {
     const { what, how, text } = failureOf(task);

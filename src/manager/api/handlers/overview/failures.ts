@@ -20,7 +20,7 @@ export function failureHandlers({
     listFailures: async ({ query }) => {
       const { cursor, consistency, ...rest } = query;
       await untilConsistent(replica, consistency);
-      const { queuedSeq, stretches } = replica.state;
+      const { queuedSeq, clockSegments: stretches } = replica.state;
       const wanted = {
         filter: taskFilter({ ...rest, state: 'failed' }, stretches),
         limit: LIMIT,
@@ -32,7 +32,7 @@ export function failureHandlers({
         placeOf(replica, cursor),
         queuedSeq,
       );
-      const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.stretches, timeMs);
+      const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
       const groups = familiesOf(tasks).map((family) => ({
         ...family,
         firstSeenAt: date(family.firstSeenAt),

@@ -1,7 +1,7 @@
-import { headerOf, packAt } from '../../../../cluster/state/finished.js';
-import type { PackHead } from '../../../../cluster/state/pack-header.js';
+import { readPackHeader, packAt } from '../../../../cluster/state/finished.js';
+import type { PackSummary } from '../../../../cluster/state/pack-header.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
-import type { ClusterState, FinishedLookup } from '../../../../cluster/state/state.js';
+import type { ClusterState, RecordLookup } from '../../../../cluster/state/state.js';
 import { toWallTime, lastClockSegment } from '../../../../model/dates.js';
 import type { Overview } from '../../../../protocol/overview-schemas.js';
 
@@ -29,8 +29,8 @@ export class EndedCounts {
   /** The offset of the date under which they were counted. */
   #aheadMs = 0;
 
-  read(state: ClusterState, lookup: FinishedLookup, nowMs: WallTime): Overview['finished'] {
-    const { finished, finishedSeq, stretches } = state;
+  read(state: ClusterState, lookup: RecordLookup, nowMs: WallTime): Overview['finished'] {
+    const { finished, finishedSeq, clockSegments: stretches } = state;
     const now = Math.floor(nowMs / STEP_MS);
     const oldest = now - STEPS + 1;
     const { aheadMs } = lastClockSegment(stretches);
@@ -45,9 +45,9 @@ export class EndedCounts {
       this.#last = finishedSeq;
     }
     const count = (seq: number, to: number, from: number): void => {
-      const { first, states, finishedAt } = headerOf(
+      const { first, states, finishedAt } = readPackHeader(
         finished,
-        (finished.heads[packAt(finished, seq)] as PackHead).first,
+        (finished.heads[packAt(finished, seq)] as PackSummary).first,
         lookup,
       );
       for (let each = from; each <= to; each++) {
@@ -68,7 +68,7 @@ export class EndedCounts {
         finishedSeq,
       );
     while (this.#last < finishedSeq) {
-      const from = Math.max(this.#last, finished.forgottenSeq) + 1;
+      const from = Math.max(this.#last, finished.purgedSeq) + 1;
       const to = endOf(from);
       if (from <= to) count(from, to, from);
       this.#last = Math.max(to, this.#last + 1);
@@ -76,12 +76,12 @@ export class EndedCounts {
     let known = false;
     for (let packs = 0; packs < PACKS_AT_ONCE && !known; packs++) {
       const to = this.#first - 1;
-      known = to <= finished.forgottenSeq;
+      known = to <= finished.purgedSeq;
       if (known) break;
-      const head = finished.heads[packAt(finished, to)] as PackHead;
+      const head = finished.heads[packAt(finished, to)] as PackSummary;
       known = toWallTime(stretches, head.untilMs) < oldest * STEP_MS;
       if (known) break;
-      const from = Math.max(head.first, finished.forgottenSeq + 1);
+      const from = Math.max(head.first, finished.purgedSeq + 1);
       count(to, to, from);
       this.#first = from;
     }

@@ -1,5 +1,5 @@
 import type { Resources } from '../../../../model/model.js';
-import { devicesOf, mayRun } from '../../../../cluster/state/fit.js';
+import { countDevices, canPlace } from '../../../../cluster/state/fit.js';
 import { isPaused } from '../../../../cluster/state/paused.js';
 import { firstWaiting } from '../../../../cluster/state/walk.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
@@ -69,7 +69,7 @@ export function stuckIn(state: ClusterState): {
     .sort((a, b) => b.placeable - a.placeable);
   const stuck = most
     .slice(0, LIKES_MAX)
-    .filter((like) => !empty.some((node) => mayRun(node, like)));
+    .filter((like) => !empty.some((node) => canPlace(node, like)));
   const told = stuck.slice(0, STUCK_TOLD).flatMap((like): Stuck[] => {
     const first = firstWaiting(like);
     return first === null
@@ -107,6 +107,6 @@ export function filledPercent(
   for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const)
     if (capacity[name] > 0) most = Math.max(most, used[name] / capacity[name]);
   for (const [kind, count] of usedDevices)
-    most = Math.max(most, count / Math.max(1, devicesOf(node, kind)));
+    most = Math.max(most, count / Math.max(1, countDevices(node, kind)));
   return Math.min(100, Math.round(most * 100));
 }

@@ -93,7 +93,7 @@ function add(amount: number): void {
   let server = leader();
   for (; server === undefined; server = leader()) tick();
   const outcome = server.raft.step({ type: 'propose', commands: [Uint8Array.of(amount)] });
-  if (outcome.code !== 'proposed') throw new Error(`proposal refused: ${outcome.code}`);
+  if (outcome.code !== 'proposed') throw new Error(`proposal rejected: ${outcome.code}`);
   while (server.raft.commit < outcome.first && server.raft.term === outcome.term) tick();
   if (server.raft.term !== outcome.term)
     throw new Error('the leader changed, so it is unknown whether the amount was added');

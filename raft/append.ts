@@ -8,10 +8,7 @@ import { addPeers } from './peers.js';
 import { settleLeaderReads } from './reads.js';
 import type { Leader, RaftState } from './state.js';
 
-/**
- * Appends an entry as leader (paper section 5.3). The next drain sends it to the disk and to the
- * peers.
- */
+/** Appends an entry (paper section 5.3). The next drain writes and replicates it. */
 export function appendAsLeader(state: RaftState, leader: Leader, kind: EntryKind, data: Uint8Array): void {
   const entry: Entry = { index: plus(state.log.last, 1), term: state.term, kind, data };
   state.log.append(entry);
@@ -19,10 +16,7 @@ export function appendAsLeader(state: RaftState, leader: Leader, kind: EntryKind
   leader.uncommittedBytes += entryCost(entry);
 }
 
-/**
- * Appends a configuration, which is in effect at once for replication and quorums (paper section
- * 6).
- */
+/** Appends a configuration, which takes effect immediately (paper section 6). */
 export function appendConfiguration(
   state: RaftState,
   leader: Leader,
@@ -35,9 +29,7 @@ export function appendConfiguration(
   settleLeaderReads(state, leader);
 }
 
-/**
- * Records that the shell proposed the entries from `first` on, so that their outcome is reported.
- */
+/** Tracks the proposed entries from `first` on, so that their outcome is reported. */
 export function trackProposed(state: RaftState, first: Entry['index']): void {
   const { last } = state.log;
   const range = state.proposed[state.proposed.length - 1];

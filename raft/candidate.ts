@@ -93,9 +93,7 @@ function startElection(state: RaftState): void {
   requestVotes(state, false);
 }
 
-/**
- * Starts an election without a pre-vote, if the request comes from the leader of the current term.
- */
+/** Starts an election without a pre-vote, if the current leader requests it. */
 export function onTimeoutNow(state: RaftState, message: TimeoutNow): StepResult {
   const { role } = state;
   if (message.term !== state.term || role.name !== 'follower' || role.leader !== message.from)
@@ -113,7 +111,7 @@ function startTransferElection(state: RaftState): void {
 }
 
 /**
- * The requests wait until the own term and vote are durable. Otherwise a candidate that crashes and
+ * The requests wait until the server's own term and vote are durable. Otherwise a candidate that crashes and
  * returns with a shorter log in the same term could count votes that were given to its longer log.
  */
 function requestVotes(state: RaftState, transfer: boolean): void {

@@ -56,7 +56,7 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
   if (fixed !== null)
     return reject(
       'roleFixed',
-      `server ${fixed} is ${target.witnesses.includes(fixed) ? 'no witness' : 'a witness'}, for as long as it has this id`,
+      `server ${fixed} is ${target.witnesses.includes(fixed) ? 'not a witness' : 'a witness'}, for as long as it has this id`,
     );
   if (matchesTarget(configuration, target))
     return reject(
@@ -118,9 +118,7 @@ export function advanceCatchUpRounds(state: RaftState, leader: Leader): void {
   for (const peer of leader.peers) advanceCatchUpRound(state, peer);
 }
 
-/**
- * Called when the newest configuration is committed. Removed servers stay peers until they have it.
- */
+/** Runs once the newest configuration is committed. Removed peers stay until they have it. */
 function finishChange(state: RaftState, leader: Leader): void {
   const { configuration } = newestConfiguration(state);
   const all = members(configuration);

@@ -12,7 +12,7 @@ import { type Message, MESSAGE_TYPES } from './message.js';
  *       of message.ts
  *     configuration flags u8 | voters | outgoing (flag 1) | learners | witnesses (flag 2) | next
  *       voters, next learners (flag 4) | book, length u32 (flag 8)
- *                    each list: count u16, ids u32. An older reader refuses flags that it does not
+ *                    each list: count u16, ids u32. An older reader rejects flags that it does not
  *                      know.
  *
  * Booleans are one byte, 0 or 1. There is no checksum, because storage and transport
@@ -42,9 +42,7 @@ const UTF8_ENCODER = new TextEncoder();
 const UTF8_DECODER = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const MAX_HIGH_BITS = 0x1fffff;
 const TWO_32 = 0x1_0000_0000;
-/**
- * PERF: smaller data is copied next to its header, because writev is slow with many small chunks.
- */
+/** PERF: smaller data is copied next to its header: writev is slow with many small chunks. */
 const MAX_COPY_BYTES = 1024;
 /** The approximate limit of a chunk of copied data. */
 const COPY_CHUNK_BYTES = 256 * 1024;
@@ -64,10 +62,7 @@ export function encodeEntryInto(entry: Entry, out: Uint8Array, offset: number): 
   writer.bytes(entry.data);
 }
 
-/**
- * Decodes exactly one entry. Its data is a view of `bytes`, which the caller must not change or
- * reuse (trap A51).
- */
+/** Decodes one entry. Its data aliases `bytes`, which must not be reused (trap A51). */
 export function decodeEntry(bytes: Uint8Array): Entry {
   const reader = new Reader(bytes);
   const entry = reader.entry();
@@ -89,9 +84,7 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration {
   return configuration;
 }
 
-/**
- * Returns the message as chunks for one writev. Large data is not copied, so it must not change.
- */
+/** Returns chunks for one writev. Large data is not copied, so it must not change. */
 export function encodeMessage(message: Message): Uint8Array[] {
   const chunks: Uint8Array[] = [];
   const entries = message.type === 'appendRequest' ? message.entries : [];
@@ -133,7 +126,7 @@ export function decodeMessage(bytes: Uint8Array): Message {
   reader.version();
   const code = reader.u8();
   const type = MESSAGE_TYPES[code];
-  if (type === undefined) throw new DecodeError('type', `a message has no type ${code}`);
+  if (type === undefined) throw new DecodeError('type', `unknown message type ${code}`);
   const from = reader.server();
   const to = reader.server();
   const term = reader.number() as Term;
@@ -551,7 +544,7 @@ class Reader {
   configuration(): Configuration {
     const flags = this.u8();
     if (flags > JOINT + WITNESSES + WAITING + BOOK)
-      throw new DecodeError('range', `a configuration has no flags ${flags}`);
+      throw new DecodeError('range', `unknown configuration flags ${flags}`);
     const voters = this.servers();
     const outgoing = (flags & JOINT) === 0 ? null : this.servers();
     const learners = this.servers();
@@ -585,7 +578,7 @@ class Reader {
     this.version();
     const code = this.u8();
     const kind = ENTRY_KINDS[code];
-    if (kind === undefined) throw new DecodeError('type', `an entry has no kind ${code}`);
+    if (kind === undefined) throw new DecodeError('type', `unknown entry kind ${code}`);
     const index = this.index();
     const term = this.term();
     if (index < 1 || term < 1)

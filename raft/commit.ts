@@ -88,10 +88,7 @@ export function deliverCommitted(state: RaftState, effects: Effects): void {
     state.proposed.shift();
 }
 
-/**
- * Receives old entries to apply. They exist and have not changed, because they are committed and
- * not applied yet.
- */
+/** Receives fetched entries to apply. They must exist: they are committed and not applied. */
 export function onApplyFetched(state: RaftState, entries: readonly Entry[]): StepResult {
   state.applyFetch = 0;
   const head = entries[0];
@@ -119,7 +116,7 @@ export function onApplied(state: RaftState, index: LogIndex): StepResult {
 /**
  * The last entry that a witness may get: it must be committed, or durable on a full voter of each
  * list of voters. Otherwise a witness could end up with the longest log, for example when the
- * leader loses an entry in a crash. It would then refuse its vote to everybody, and cannot lead
+ * leader loses an entry in a crash. It would then deny its vote to everybody, and cannot lead
  * itself.
  */
 export function heldByFullVoter(state: RaftState): LogIndex {
@@ -138,10 +135,7 @@ function highestAmongFull(state: RaftState, voters: readonly ServerId[]): LogInd
   return index;
 }
 
-/**
- * The last durable entry of a voter. The leader's own entries count only when they are durable, too
- * (R2, trap A4).
- */
+/** The last durable index of a voter, including the leader itself (R2, trap A4). */
 export function getMatchIndex(state: RaftState, server: ServerId): LogIndex {
   if (server === state.id) return state.writes.durableIndex;
   return state.role.name === 'leader' ? (findPeer(state.role, server)?.match ?? NO_INDEX) : NO_INDEX;

@@ -2,7 +2,7 @@ import type { Entry, HardState, SnapshotMeta } from './entry.js';
 import type { LogIndex, ServerId, Term, WriteSeq } from './ids.js';
 import type { Message } from './message.js';
 
-/** One write. Orders must become durable in order of `seq`; several may share one synced batch. */
+/** One write. Write requests must become durable in order of `seq`; several may share one synced batch. */
 export interface WriteRequest {
   readonly seq: WriteSeq;
   readonly hardState: HardState | null;
@@ -12,15 +12,12 @@ export interface WriteRequest {
   /**
    * Makes this staged snapshot the live state and deletes the log up to and including
    * snapshot.index. If the rest of the log does not match, `truncateFrom` is snapshot.index + 1.
-   * The parts of an order apply in this sequence: hardState, snapshot, truncateFrom, entries.
+   * The parts of a write request apply in this sequence: hardState, snapshot, truncateFrom, entries.
    */
   readonly snapshot: SnapshotMeta | null;
 }
 
-/**
- * Entries from <= index < to that the shell must read from its storage and return with a `fetched`
- * event.
- */
+/** Asks the shell to read entries from <= index < to, and return them in a `fetched` event. */
 export interface FetchRequest {
   readonly id: number;
   readonly from: LogIndex;
@@ -51,7 +48,7 @@ export interface RejectedProposal {
 
 /**
  * Asks the shell to stream the whole state to a peer (see InstallSnapshot) and to finish with a
- * `snapshotSent` event. The shell ignores an order for a peer that it is already serving. A witness
+ * `snapshotSent` event. The shell ignores a request for a peer that it is already serving. A witness
  * gets only the metadata.
  */
 export interface SendSnapshotRequest {
@@ -68,10 +65,7 @@ export interface SendSnapshotRequest {
 export interface Effects {
   readonly writes: WriteRequest[];
   readonly send: Message[];
-  /**
-   * Entries that are committed and durable here, in order and without gaps. The shell applies them
-   * and reports `applied`.
-   */
+  /** Committed, locally durable entries, in order. Apply them, then report `applied`. */
   readonly apply: Entry[];
   readonly reads: ReadGrant[];
   readonly fetch: FetchRequest[];

@@ -14,26 +14,17 @@ export interface Entry {
   readonly index: LogIndex;
   readonly term: Term;
   readonly kind: EntryKind;
-  /**
-   * The bytes of the command. The entry owns them, so they must not be a view of a pooled or reused
-   * buffer (trap A51).
-   */
+  /** The command. Must not alias a pooled or reused buffer (trap A51). */
   readonly data: Uint8Array;
 }
 
-/**
- * Must be durable before any message that depends on it is sent (paper figure 2, "persistent
- * state").
- */
+/** Must be durable before a message depends on it (paper figure 2, "persistent state"). */
 export interface HardState {
   readonly term: Term;
   readonly vote: ServerId;
   /** At most the real commit index. Lets a restart apply entries without waiting for the leader. */
   readonly commit: LogIndex;
-  /**
-   * Set while acknowledged entries may be missing, because of damage found at open or by the leader
-   * (repair.ts).
-   */
+  /** Set while acknowledged entries may be missing after disk damage (repair.ts). */
   readonly repair?: RepairMark | null;
 }
 
@@ -54,10 +45,7 @@ export interface RepairMark {
 export interface Configuration {
   /** Empty only on a server with an empty disk that waits to be added to a cluster. */
   readonly voters: readonly ServerId[];
-  /**
-   * The previous voters while the configuration is joint, else null. A quorum then needs a majority
-   * of both lists.
-   */
+  /** The previous voters while joint, else null. A quorum needs a majority of both lists. */
   readonly outgoing: readonly ServerId[] | null;
   /**
    * Servers that get the log but do not count for a quorum. In a joint configuration this may
@@ -70,9 +58,7 @@ export interface Configuration {
    * `voters`, and of `outgoing`, has at least one full member.
    */
   readonly witnesses: readonly ServerId[];
-  /**
-   * The membership to reach when its new voters have caught up, or null. Always null while joint.
-   */
+  /** The target membership while its new voters catch up, else null. Null while joint. */
   readonly next: {
     readonly voters: readonly ServerId[];
     readonly learners: readonly ServerId[];

@@ -7,10 +7,7 @@ import type { Message } from './message.js';
  * send a burst of them (trap A50).
  */
 export type RaftEvent =
-  /**
-   * `stalled` means that more time has passed than ticks were sent (trap A50). It ends leases (trap
-   * A46).
-   */
+  /** `stalled`: more time passed than ticks were sent (trap A50). Ends leases (trap A46). */
   | { readonly type: 'tick'; readonly stalled?: boolean }
   | { readonly type: 'message'; readonly message: Message }
   /** Appends one entry for each command. Only a leader accepts it. */
@@ -32,17 +29,14 @@ export type RaftEvent =
    * an election timeout at the latest.
    */
   | { readonly type: 'transferLeadership'; readonly to: ServerId }
-  /** All write orders up to `seq` are durable. Idempotent. */
+  /** All writes up to `seq` are durable. Idempotent. */
   | { readonly type: 'persisted'; readonly seq: WriteSeq }
   /** A write or sync failed. The core halts for good (R4). */
   | { readonly type: 'writeFailed' }
   | { readonly type: 'applied'; readonly index: LogIndex }
-  /** Answers a FetchRequest. Empty if the entries are compacted. */
+  /** Responses a FetchRequest. Empty if the entries are compacted. */
   | { readonly type: 'fetched'; readonly id: number; readonly entries: readonly Entry[] }
-  /**
-   * The shell has durably deleted log entries up to and including `meta.index`, which its stored
-   * state includes.
-   */
+  /** The shell has durably deleted the applied entries up to and including `meta.index`. */
   | { readonly type: 'compacted'; readonly meta: SnapshotMeta }
   | { readonly type: 'snapshotSent'; readonly to: ServerId; readonly ok: boolean }
   /** The transport lost its connection to a peer, so messages may be lost. */
@@ -76,14 +70,9 @@ export type StepResult =
   | { readonly code: 'notLeader'; readonly leader: ServerId }
   /** Too many entries, or bytes, are uncommitted. Try again later. */
   | { readonly code: 'busy' }
-  /**
-   * This leader is handing over to `to` and accepts no proposals meanwhile. Try again there, or
-   * here if the transfer fails.
-   */
+  /** Leadership is moving to `to`. Retry there, or here if the transfer fails. */
   | { readonly code: 'transferring'; readonly to: ServerId }
-  /**
-   * The membership change or transfer is not possible. `reason` is stable; `text` is for people.
-   */
+  /** The change or transfer is not possible. `reason` is stable; `text` is human-readable. */
   | {
       readonly code: 'rejected';
       readonly reason: MembershipErrorReason | TransferErrorReason;

@@ -61,10 +61,7 @@ export function onAppendRequest(state: RaftState, message: AppendRequest): StepR
   return OK;
 }
 
-/**
- * Appends entries that follow an entry on which both logs agree. `last` is the index of the last
- * one.
- */
+/** Appends entries up to index `last`, after an entry on which both logs agree. */
 function appendFromLeader(
   state: RaftState,
   leader: ServerId,
@@ -120,10 +117,7 @@ function contradicts(
   return false;
 }
 
-/**
- * Answers with the last index at which the logs may agree, so that the leader skips whole terms
- * (end of paper section 5.3).
- */
+/** Responds with a hint that lets the leader skip whole terms (end of paper section 5.3). */
 function rejectAppend(state: RaftState, message: AppendRequest): StepResult {
   const hintIndex = maxIndex(
     state.log.lastPossibleMatch(message.prevIndex, message.prevTerm),
@@ -167,10 +161,7 @@ export function onHeartbeat(state: RaftState, message: Heartbeat): StepResult {
   return OK;
 }
 
-/**
- * An old copy of a disk may be too short, or may hold an uncommitted entry that the leader has
- * replaced since.
- */
+/** A stale copy of a disk may lack the entry, or hold one that the leader has replaced. */
 function hasCommittedEntry(
   { log, commit: committed }: RaftState,
   { commit, commitTerm }: Heartbeat,
@@ -181,7 +172,7 @@ function hasCommittedEntry(
   );
 }
 
-/** Paper figure 13. The shell has staged the whole state durably; the order makes it live. */
+/** Paper figure 13. The shell has staged the whole state durably; the write makes it live. */
 export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): StepResult {
   const { log } = state;
   const { snapshot } = message;
@@ -191,7 +182,7 @@ export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): S
     snapshot.index > MAX_TERM_OR_INDEX ||
     validateConfiguration(snapshot.configuration) !== null
   ) {
-    return ignored('this snapshot makes no sense');
+    return ignored('the snapshot is invalid');
   }
   const error = acceptLeader(state, message.from);
   if (error !== null) return ignored(error);
@@ -219,9 +210,7 @@ export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): S
   return OK;
 }
 
-/**
- * Reports proposals that the snapshot covers as rejected, because they will not appear in `apply`.
- */
+/** Rejects proposals that the snapshot covers, because they will not appear in `apply`. */
 function rejectCovered(state: RaftState): void {
   for (const range of state.proposed) {
     for (let index = range.first; index <= range.last; index = plus(index, 1)) {

@@ -3,7 +3,7 @@ import type { Progress } from './progress.js';
 import { type Leader, findPeer, type RaftState } from './state.js';
 
 /**
- * Sends a round of heartbeats to all peers (paper section 5.2). Answers confirm the leadership for
+ * Sends a round of heartbeats to all peers (paper section 5.2). Responses confirm the leadership for
  * reads, and show which peers are active.
  */
 export function startRound(state: RaftState, leader: Leader): void {
@@ -28,7 +28,7 @@ export function sendHeartbeat(state: RaftState, leader: Leader, peer: Progress):
   });
 }
 
-/** The newest round of heartbeats that a voter has answered. */
+/** The newest round of heartbeats that a voter has acknowledged. */
 export function getAckedRound(state: RaftState, server: ServerId): number {
   if (state.role.name !== 'leader') return 0;
   return server === state.id ? state.role.round : (findPeer(state.role, server)?.roundAcked ?? 0);

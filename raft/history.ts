@@ -39,10 +39,7 @@ export function recordConfiguration(
   applyNewest(state);
 }
 
-/**
- * Called when the log was truncated from this index on. The configuration before is in effect
- * again.
- */
+/** Restores the previous configuration after the log was truncated at `from`. */
 export function truncateConfigurations(state: RaftState, from: LogIndex): void {
   const { configurations } = state;
   while (configurations.length > 1 && newestConfiguration(state).index >= from)
@@ -98,10 +95,7 @@ export function isExcluded(state: RaftState, server: ServerId): boolean {
   return false;
 }
 
-/**
- * Only voters campaign. `removedAt` may be set by a message before the own log has the
- * configuration.
- */
+/** Only voters campaign. A message may set `removedAt` before the log shows the removal. */
 export const mayCampaign = (state: RaftState): boolean =>
   state.removedAt === NO_INDEX && isVoter(state.configuration, state.id);
 

@@ -4,13 +4,11 @@ type Brand<Name extends string> = number & { readonly [brand]: Name };
 
 /** A Raft term (paper section 5.1). 0 means "no term yet". */
 export type Term = Brand<'Term'>;
-/**
- * A position in the log (paper section 5.3). The first entry has index 1; 0 means "before the log".
- */
+/** A position in the log (paper section 5.3), starting at 1. 0 means "before the log". */
 export type LogIndex = Brand<'LogIndex'>;
 /** The id of a Raft member: 1 .. 2^31 - 1. 0 means "none". */
 export type ServerId = Brand<'ServerId'>;
-/** The number of a write order: 1, 2, 3, ... within one run of the core. */
+/** The number of a write: 1, 2, 3, ... within one run of the core. */
 export type WriteSeq = Brand<'WriteSeq'>;
 
 function checkNatural(value: number, label: string): number {

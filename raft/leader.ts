@@ -32,16 +32,10 @@ import { settleLeaderReads } from './reads.js';
 import { becomeFollower, becomeLeader } from './roles.js';
 import { fetch, type Leader, getLeader, findPeer, type RaftState } from './state.js';
 
-/**
- * A snapshot that a peer has not received after this many election timeouts counts as lost (trap
- * A30).
- */
+/** A snapshot transfer counts as failed after this many election timeouts (trap A30). */
 export const SNAPSHOT_TIMEOUTS = 20;
 
-/**
- * A new leader appends a noop, because committing it shows what else is committed (paper section
- * 8).
- */
+/** A new leader commits a noop to learn what else is committed (paper section 8). */
 export function takeLeadership(state: RaftState): void {
   const leader = becomeLeader(state);
   appendAsLeader(state, leader, 'noop', NO_DATA);
@@ -55,7 +49,7 @@ export function propose(state: RaftState, commands: readonly Uint8Array[]): Step
   // The successor could not catch up with a growing log.
   if (role.transferTo !== NO_SERVER) return { code: 'transferring', to: role.transferTo };
   // The limits are checked before appending, so that a single large proposal can exceed them
-  // instead of being refused for ever.
+  // instead of being rejected for ever.
   if (
     log.last - state.commit >= options.maxUncommittedCount ||
     role.uncommittedBytes >= options.maxUncommittedBytes
@@ -110,7 +104,7 @@ export function onHeartbeatResponse(state: RaftState, message: HeartbeatResponse
     settleLeaderReads(state, role);
   }
   if (peer.state === 'replicate' && peer.window.count > 0 && peer.match === peer.matchAtHeartbeat) {
-    // No append was acknowledged since the last heartbeat. If they are lost, the peer refuses the
+    // No append was acknowledged since the last heartbeat. If they are lost, the peer rejects the
     // empty append that follows them (trap A29).
     const before = plus(peer.next, -1);
     const beforeTerm = termBefore(state, peer, before);
@@ -263,7 +257,7 @@ export function onSnapshotSent(state: RaftState, to: ServerId, ok: boolean): Ste
   const { role } = state;
   const peer = role.name === 'leader' ? findPeer(role, to) : null;
   if (peer === null || peer.state !== 'snapshot') return ignored('it is not being sent a snapshot');
-  // The peer's next answer shows what it has. Until then probe at the first entry that this log can
+  // The peer's next response shows what it has. Until then probe at the first entry that this log can
   // send.
   becomeProbe(peer, plus(ok ? maxIndex(peer.match, state.log.baseIndex) : peer.match, 1));
   peer.probeSent = true;
@@ -278,10 +272,7 @@ export function onUnreachable(state: RaftState, server: ServerId): StepResult {
   return OK;
 }
 
-/**
- * Whether a peer should learn of a new commit index, and no append is in flight that could be
- * followed by one with it.
- */
+/** Whether a peer lacks the commit index and has no append in flight. */
 const needsCommitIndex = (state: RaftState, peer: Progress): boolean =>
   peer.state === 'replicate' &&
   peer.window.count === 0 &&

@@ -5,7 +5,7 @@ import type { Leader, RaftState } from './state.js';
 
 /**
  * Leases (thesis 6.4.1), off by default. A follower that has heard from its leader does not vote
- * for an election timeout. So for a time after a quorum has answered, the leader can serve reads
+ * for an election timeout. So for a time after a quorum has acknowledged, the leader can serve reads
  * without asking. That time counts from when the heartbeats were sent. Leases rely on clocks of
  * about the same rate, and on the rules for the shell in README.md. They end at a stall (trap A46)
  * and at a transfer (trap A47).
@@ -33,7 +33,7 @@ export function endLease(leader: Leader): void {
   leader.leaseAfter = Number.MAX_SAFE_INTEGER;
 }
 
-/** Whether a quorum has answered a round of heartbeats that was sent within the last leaseTicks. */
+/** Whether a quorum has acknowledged a round of heartbeats that was sent within the last leaseTicks. */
 export function isLeaseValid(state: RaftState, leader: Leader): boolean {
   const { leaseTicks } = state.options;
   if (leaseTicks === 0 || leader.transferTo !== NO_SERVER) return false;

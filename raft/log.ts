@@ -27,10 +27,7 @@ export class RaftLog {
   /** The sum of entryCost over the tail. */
   bytes: number;
   #tail: Entry[];
-  /**
-   * The offset of the first entry in #tail. PERF: the array is copied only when half of it is
-   * unused.
-   */
+  /** The offset of the first entry in #tail. PERF: it is copied only when half is unused. */
   #head: number;
 
   constructor(
@@ -66,7 +63,7 @@ export class RaftLog {
     const entry = this.#tail[this.#head + index - this.first];
     invariant(
       entry !== undefined && entry.index === index,
-      'an entry asked of the tail is in it: index, first, last',
+      'the requested entry is in the tail: index, first, last',
       index,
       this.first,
       this.last,
@@ -97,7 +94,7 @@ export class RaftLog {
     );
     invariant(
       entry.term >= this.lastTerm,
-      'terms never fall along the log: term, last term',
+      'terms never decrease along the log: term, last term',
       entry.term,
       this.lastTerm,
     );
@@ -111,13 +108,13 @@ export class RaftLog {
   truncate(from: LogIndex): void {
     invariant(
       from >= this.first && from <= this.last,
-      'only what is in the tail is cut: from, first, last',
+      'only the tail is truncated: from, first, last',
       from,
       this.first,
       this.last,
     );
     const before = this.termAt(plus(from, -1));
-    invariant(before !== null, 'the term before a cut is known: from', from);
+    invariant(before !== null, 'the term before a truncation is known: from', from);
     for (let index = from; index <= this.last; index = plus(index, 1))
       this.bytes -= entryCost(this.entryAt(index));
     this.#tail.length = this.#head + from - this.first;
@@ -146,10 +143,7 @@ export class RaftLog {
     this.#head = 0;
   }
 
-  /**
-   * Frees entries up to `upTo`, which are durable and handed out, until the tail is within
-   * `maxBytes`.
-   */
+  /** Frees durable, delivered entries up to `upTo` until the tail fits in `maxBytes`. */
   trim(upTo: LogIndex, maxBytes: number): void {
     if (this.bytes <= maxBytes) return;
     let bytes = this.bytes;
@@ -166,7 +160,7 @@ export class RaftLog {
     const head = entries[0];
     invariant(
       head !== undefined && head.index + entries.length === this.first,
-      'entries brought back end where the tail begins: first',
+      'prepended entries end where the tail begins: first',
       this.first,
     );
     for (const entry of entries) this.bytes += entryCost(entry);
@@ -176,10 +170,7 @@ export class RaftLog {
     this.beforeTerm = this.first - 1 === this.baseIndex ? this.baseTerm : null;
   }
 
-  /**
-   * The last index up to `index` whose term is not above `term`, where two logs may still agree
-   * (end of paper section 5.3).
-   */
+  /** The last index up to `index` with at most this `term` (end of paper section 5.3). */
   lastPossibleMatch(index: LogIndex, term: Term): LogIndex {
     let i = index < this.last ? index : this.last;
     while (i >= this.first && this.entryAt(i).term > term) i = plus(i, -1);
@@ -209,10 +200,7 @@ export const withoutData = (entry: Entry): Entry =>
     : entry;
 export const NO_DATA = new Uint8Array(0);
 
-/**
- * Whether the entries follow (index, term) without a gap, their terms never decrease, and none is
- * above `maxTerm`.
- */
+/** Whether the entries directly follow (index, term), with non-decreasing terms <= `maxTerm`. */
 export function areConsecutive(
   entries: readonly Entry[],
   index: LogIndex,

@@ -18,9 +18,7 @@ export const plainConfiguration = (voters: readonly ServerId[]): Configuration =
   book: '',
 });
 
-/**
- * The initial configuration of a server that waits to be added to a cluster. It never campaigns.
- */
+/** The initial configuration of a server that waits to be added. It never campaigns. */
 export const UNKNOWN_CLUSTER: Configuration = Object.freeze(plainConfiguration([]));
 
 /** Adds fields that an older version did not write as JSON. The keys are in a fixed order. */
@@ -103,10 +101,7 @@ export function validateTarget({ voters, learners, witnesses }: TargetMembership
   return validateConfiguration({ voters, outgoing: null, learners, witnesses, next: null, book: '' });
 }
 
-/**
- * A server that would change between witness and full member, or null. That is impossible, because
- * a witness has no data.
- */
+/** A server that would switch between witness and full member, which is not allowed; or null. */
 export function serverChangingRole(current: Configuration, target: TargetMembership): ServerId | null {
   const stay = union(target.voters, target.learners).filter((server) =>
     members(current).includes(server),

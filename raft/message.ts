@@ -69,7 +69,7 @@ export interface HeartbeatResponse extends Envelope {
  * Tells a follower's core that a snapshot is staged durably. This message never crosses the
  * network: the leader's core names the peer in `effects.snapshots`, the leader's shell streams the
  * state, and the follower's shell passes this message to its own core, with `from` and `term` of
- * the leader. The core then orders the write that makes the snapshot live, and answers with an
+ * the leader. The core then requests the write that makes the snapshot live, and responds with an
  * AppendResponse when that is durable.
  */
 export interface InstallSnapshot extends Envelope {
@@ -121,10 +121,7 @@ export interface RemovalNotice extends Envelope {
   readonly indexTerm: Term;
 }
 
-/**
- * A server under repair asks where the leader's log ends. `context` ties the response to the
- * sender's current run.
- */
+/** Asks where the leader's log ends. `context` ties the response to the sender's current run. */
 export interface RepairRequest extends Envelope {
   readonly type: 'repairRequest';
   readonly context: number;

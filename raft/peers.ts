@@ -37,10 +37,7 @@ function updateCatchUp(state: RaftState, peer: Progress): void {
   }
 }
 
-/**
- * Called with each tick. Starts the next round when the peer has all entries that the log had when
- * the current one began.
- */
+/** Called on each tick. Starts the next round once the peer has reached `catchUpIndex`. */
 export function advanceCatchUpRound(state: RaftState, peer: Progress): void {
   if (peer.catchUpIndex === 0 || peer.match < peer.catchUpIndex) return;
   peer.roundTicks = state.tick - peer.catchUpStartedAt;

@@ -7,25 +7,22 @@ export type ProgressState = 'probe' | 'replicate' | 'snapshot';
  * The leader's view of one peer (nextIndex and matchIndex in paper figure 2), with 0 <= match <
  * next. The state says how it sends entries:
  * probe: one append at a time until one is accepted. replicate: appends without waiting
- * for answers, within the window. snapshot: none, while the peer gets a snapshot.
+ * for responses, within the window. snapshot: none, while the peer gets a snapshot.
  */
 export interface Progress {
   readonly server: ServerId;
   state: ProgressState;
   match: LogIndex;
   next: LogIndex;
-  /**
-   * In state probe: an append was sent, and the next one waits for an answer to it or to a
-   * heartbeat.
-   */
+  /** In state probe: the next append waits for a response to the last one or to a heartbeat. */
   probeSent: boolean;
   /** The last commit index that was sent to this peer. */
   commitSent: LogIndex;
-  /** The tick of its last answer in this term. */
+  /** The tick of its last response in this term. */
   lastContactAt: number;
-  /** The newest round of heartbeats that it has answered. */
+  /** The newest round of heartbeats that it has acknowledged. */
   roundAcked: number;
-  /** `match` at its last heartbeat answer. If it has not advanced since, appends may be lost. */
+  /** `match` at its last heartbeat response. If it has not advanced since, appends may be lost. */
   matchAtHeartbeat: LogIndex;
   /** The tick at which it entered state snapshot. */
   snapshotAt: number;
@@ -47,10 +44,7 @@ export interface Progress {
   readonly window: InflightWindow;
 }
 
-/**
- * Appends in flight to one peer, as a ring buffer. `bytes` is always the sum of their costs (trap
- * A28).
- */
+/** A ring buffer of appends in flight to a peer. `bytes` sums their costs (trap A28). */
 export interface InflightWindow {
   readonly last: LogIndex[];
   readonly cost: number[];

@@ -10,7 +10,7 @@ export interface RaftOptions {
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   /**
-   * For this many ticks after heartbeats that a quorum has answered were sent, the leader grants
+   * For this many ticks after heartbeats that a quorum has acknowledged were sent, the leader grants
    * reads without asking; 0 turns leases off. At most electionTicks - 2. The difference is the
    * margin for clocks of different rates. Must be the same on every server (README.md).
    */
@@ -25,7 +25,7 @@ export interface RaftOptions {
   readonly maxInflightBytes: number;
   /** The most bytes of entries in one AppendRequest, but at least one entry. */
   readonly maxAppendBytes: number;
-  /** With this many uncommitted entries, or bytes, a leader answers proposals with `busy`. */
+  /** With this many uncommitted entries, or bytes, a leader rejects proposals with `busy`. */
   readonly maxUncommittedCount: number;
   readonly maxUncommittedBytes: number;
   /** How many bytes of committed entries stay in memory. Older ones are read by `fetch`. */
@@ -51,16 +51,13 @@ export const DEFAULT_OPTIONS: RaftOptions = {
 /**
  * The recovered state from which a core starts. On first boot there are no entries, and the
  * snapshot has index 0, term 0 and the bootstrap configuration. That is the same on all servers
- * that found the cluster, and UNKNOWN_CLUSTER on a server that is added later.
+ * that bootstrap the cluster, and UNKNOWN_CLUSTER on a server that is added later.
  */
 export interface RaftInit {
   readonly id: ServerId;
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta;
-  /**
-   * Storage has the entries snapshot.index + 1 .. lastIndex. `tail` has the newest of them, up to
-   * lastIndex.
-   */
+  /** Storage has the entries snapshot.index + 1 .. lastIndex; `tail` has the newest of them. */
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
   readonly tail: readonly Entry[];
@@ -91,10 +88,7 @@ export interface RaftStatus {
   readonly firstIndex: LogIndex;
   readonly lastIndex: LogIndex;
   readonly durableIndex: LogIndex;
-  /**
-   * The configuration in effect, and the index of its entry or snapshot. It is committed if that
-   * index is.
-   */
+  /** The configuration in effect, committed or not, and the index of its entry or snapshot. */
   readonly configuration: Configuration;
   readonly configurationIndex: LogIndex;
   /**

@@ -66,10 +66,7 @@ export class Raft {
   /** True during a call, and for good after a call has thrown. */
   #entered = false;
 
-  /**
-   * Throws a RangeError if an option is missing or invalid, or if the recovered state is incomplete
-   * or inconsistent.
-   */
+  /** Throws a RangeError for invalid options, or incomplete or inconsistent recovered state. */
   constructor(init: RaftInit, options: RaftOptions);
   constructor(init: RaftInit | RaftState, options: RaftOptions) {
     // The model checker copies a core by its state (test/model/clone.ts).
@@ -90,9 +87,7 @@ export class Raft {
     return outcome;
   }
 
-  /**
-   * Clears `effects` and fills it. Returns false if there is nothing to do until the next event.
-   */
+  /** Refills `effects`. Returns false if there is nothing to do until the next event. */
   drain(effects: Effects): boolean {
     this.#enter();
     const filled = fill(this.#state, effects);
@@ -100,10 +95,7 @@ export class Raft {
     return filled;
   }
 
-  /**
-   * The whole state, for the model checker (test/model). Read it between calls only, and never
-   * change it.
-   */
+  /** For the model checker (test/model). Read it only between calls, and never change it. */
   get state(): RaftState {
     return this.#state;
   }
@@ -117,10 +109,7 @@ export class Raft {
     return this.#state.log.termAt(index);
   }
 
-  /**
-   * The configuration in effect at `index`, which a snapshot there must have; null if the log is
-   * compacted beyond it.
-   */
+  /** The configuration at `index`, which a snapshot there must have; null if compacted. */
   configurationAt(index: LogIndex): Configuration | null {
     return configurationAt(this.#state, index);
   }
@@ -149,28 +138,23 @@ export class Raft {
   get lastIndex(): LogIndex {
     return this.#state.log.last;
   }
-  /**
-   * Whether it leads and has committed an entry of its own term. Only then does it know everything
-   * that was committed before.
-   */
+  /** Whether it leads and has committed in its own term, so that its commit index is current. */
   get hasCommitInTerm(): boolean {
     const { role, commit } = this.#state;
     return role.name === 'leader' && commit >= role.first;
   }
 
-  /** Not 0 if this server was removed from the cluster (see Status). */
+  /** Not 0 if this server was removed from the cluster (see RaftStatus). */
   get removedAt(): LogIndex {
     return this.#state.removedAt;
   }
 
-  /**
-   * Whether acknowledged entries may be missing that its peers have not restored yet (repair.ts).
-   */
+  /** Whether acknowledged entries may still be missing (repair.ts). */
   get isRepairing(): boolean {
     return this.#state.repair !== null;
   }
 
-  /** Refuses calls from within a call (trap A52). */
+  /** Rejects calls from within a call (trap A52). */
   #enter(): void {
     if (this.#entered)
       throw new Error(
@@ -232,10 +216,7 @@ function onTick(state: RaftState, stalled: boolean): StepResult {
     : campaign(state);
 }
 
-/**
- * Compares the terms first (paper section 5.1 and figure 2, rules for all servers), then handles
- * the message.
- */
+/** Compares terms (paper section 5.1; figure 2, rules for all servers), then dispatches. */
 function onMessage(state: RaftState, message: Message): StepResult {
   const error = validateMessage(message);
   if (error !== null) return ignored(`it is malformed: ${error}`);
@@ -294,7 +275,7 @@ function onMessage(state: RaftState, message: Message): StepResult {
 }
 
 /**
- * Answers from a server that is no member must not depose a leader by their term (trap A21).
+ * Responses from a server that is no member must not depose a leader by their term (trap A21).
  * Requests may, because they can come from a newer leader.
  */
 const isResponse = (type: Message['type']): boolean =>
@@ -304,10 +285,7 @@ const isResponse = (type: Message['type']): boolean =>
   type === 'preVoteResponse' ||
   type === 'readIndexResponse';
 
-/**
- * Refuses a request with an old term (paper section 5.1). The term of the answer makes the sender
- * step down (trap A16).
- */
+/** Rejects an old term, which makes the sender step down (paper section 5.1, trap A16). */
 function onStale(state: RaftState, message: Message): StepResult {
   const { id, term } = state;
   const to = message.from;

@@ -14,7 +14,7 @@ import type { ForwardedRead, Leader, LeaderRead, RaftState } from './state.js';
  * granted or not.
  */
 
-/** The most pending reads. Further ones are answered with `busy`, or not granted. */
+/** The most pending reads. Further ones get `busy`, or not granted. */
 const MAX_PENDING_READS = 65536;
 
 export function onRead(state: RaftState, context: number): StepResult {
@@ -39,7 +39,7 @@ export function onReadIndexRequest(state: RaftState, message: ReadIndexRequest):
   const { role } = state;
   if (role.name !== 'leader' || role.reads.length >= MAX_PENDING_READS) {
     respond(state, message.from, message.context, false, NO_INDEX);
-    return ignored(role.name === 'leader' ? 'too many reads wait' : 'it does not lead');
+    return ignored(role.name === 'leader' ? 'too many reads are pending' : 'it does not lead');
   }
   role.reads.push({
     context: message.context,
@@ -74,10 +74,7 @@ export function onReadIndexResponse(state: RaftState, message: ReadIndexResponse
   return resolved === 0 ? ignored('no read waits for this') : OK;
 }
 
-/**
- * Called once per drain. A leader starts one round for all new reads; a follower sends one request
- * for all of its own.
- */
+/** Once per drain: all new reads share one round (leader) or one request (follower). */
 export function startReads(state: RaftState): void {
   const { role } = state;
   if (role.name === 'leader') startLeaderReads(state, role);
@@ -128,7 +125,7 @@ function grantByLease(state: RaftState, reads: LeaderRead[]): void {
   reads.length = kept;
 }
 
-/** Grants reads whose round a quorum has answered. */
+/** Grants reads whose round a quorum has acknowledged. */
 export function settleLeaderReads(state: RaftState, leader: Leader): void {
   const { reads } = leader;
   if (reads.length === 0) return;

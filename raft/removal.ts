@@ -10,7 +10,7 @@ import type { RaftState } from './state.js';
 /**
  * How a removed server learns of its removal. Usually the leader sends it the committed
  * configuration without it (change.ts). A server that missed this hears from no leader any more.
- * After each election timeout it asks all members that it knows, until one answers with `removed`.
+ * After each election timeout it asks all members that it knows, until one responds with `removed`.
  */
 
 /** Called when the election timer of a server expires that may not campaign. */
@@ -30,7 +30,7 @@ export function onMembershipRequest(state: RaftState, message: MembershipRequest
 }
 
 /**
- * Names the committed index on which the answer is based, because the other server may have a later
+ * Names the committed index on which the response is based, because the other server may have a later
  * configuration that includes it again.
  */
 export function notifyIfRemoved(state: RaftState, server: ServerId): void {

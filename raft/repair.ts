@@ -40,10 +40,7 @@ export function beginRepair(state: RaftState): void {
   writeHardState(state.writes);
 }
 
-/**
- * Makes the leader forget earlier acknowledgements of this server. Sent when the start of the
- * repair is durable.
- */
+/** Makes the leader discard earlier acknowledgements. Sent once the repair mark is durable. */
 export function sendTailLost(state: RaftState, leader: ServerId, lastIndex: LogIndex): void {
   sendWhenDurable(state, {
     type: 'tailLost',
@@ -54,10 +51,7 @@ export function sendTailLost(state: RaftState, leader: ServerId, lastIndex: LogI
   });
 }
 
-/**
- * Called for each heartbeat. A mark may lie beyond every entry that exists, and an idle cluster
- * would never reach it.
- */
+/** Called on each heartbeat: an idle cluster would never reach a mark beyond its last entry. */
 export function requestRepairBound(state: RaftState, leader: ServerId): void {
   if (state.repair !== null)
     state.outbox.push({

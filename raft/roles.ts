@@ -18,10 +18,7 @@ import { randomElectionTimeout, type Leader, NO_ROUND, type RoleState, type Raft
 /** Transitions between roles (paper figure 4). Only this file assigns role, term and vote. */
 type Mutable = { term: Term; vote: ServerId; role: RoleState };
 
-/**
- * Becomes a follower in `term`. `leader` may be NO_SERVER. Ends the reads and, of a leader, the
- * uncommitted proposals.
- */
+/** `leader` may be NO_SERVER. Fails pending reads and a leader's uncommitted proposals. */
 export function becomeFollower(state: RaftState, term: Term, leader: ServerId): void {
   leaveRole(state);
   raiseTerm(state, term);
@@ -125,7 +122,7 @@ export function restartTimer(state: RaftState): void {
 }
 
 function raiseTerm(state: RaftState, term: Term): void {
-  invariant(term >= state.term, 'terms never fall: term, asked', state.term, term);
+  invariant(term >= state.term, 'terms never decrease: term, asked', state.term, term);
   if (term === state.term) return;
   (state as Mutable).term = term;
   (state as Mutable).vote = NO_SERVER;
@@ -142,10 +139,7 @@ function leaveRole(state: RaftState): void {
   if (state.role.name === 'leader') rejectUncommitted(state);
 }
 
-/**
- * Reports proposals above the commit index as `leadershipLost`, because a later leader may still
- * commit them.
- */
+/** Reports uncommitted proposals as `leadershipLost`: a later leader may still commit them. */
 function rejectUncommitted(state: RaftState): void {
   const { proposed, commit } = state;
   let kept = 0;

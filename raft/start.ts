@@ -134,12 +134,12 @@ function validateOptions(options: RaftOptions): string | null {
   for (const name of Object.keys(options))
     if (!(name in DEFAULT_OPTIONS)) return `there is no option ${name}`;
   if (options.leaseTicks > Math.max(0, options.electionTicks - 2)) {
-    return `option leaseTicks (${options.leaseTicks}) must be 2 or more below electionTicks (${options.electionTicks}), or a leader trusts longer than its followers promise`;
+    return `option leaseTicks (${options.leaseTicks}) must be 2 or more below electionTicks (${options.electionTicks}), or a lease could outlast the election timeout`;
   }
   if (options.electionTicks < 2)
     return `option electionTicks must be 2 or more, got ${options.electionTicks}`;
   if (options.heartbeatTicks >= options.electionTicks) {
-    return `option heartbeatTicks (${options.heartbeatTicks}) must be below electionTicks (${options.electionTicks}), or followers give up a leader that is well`;
+    return `option heartbeatTicks (${options.heartbeatTicks}) must be below electionTicks (${options.electionTicks}), or followers would time out on a healthy leader`;
   }
   return null;
 }
@@ -168,7 +168,7 @@ function validateInit(init: RaftInit): string | null {
   for (const entry of tail) {
     index += 1;
     if (entry.index !== index) return `the tail holds entry ${entry.index} where ${index} belongs`;
-    if (entry.term < newest) return `the term falls at entry ${index}`;
+    if (entry.term < newest) return `the term decreases at entry ${index}`;
     newest = entry.term;
   }
   if (tail.length > 0 && newest !== lastTerm)

@@ -12,10 +12,7 @@ export const MAX_TERM_OR_INDEX = 2 ** 52;
 /** Below all numbers of rounds, which begin at 0. */
 export const NO_ROUND = -1;
 
-/**
- * A read on a follower. `forward` is the number of its request to the leader, or 0 if the next
- * drain sends it.
- */
+/** A read on a follower. `forward` numbers its request to the leader; 0 until it is sent. */
 export interface ForwardedRead {
   readonly context: number;
   forward: number;
@@ -45,7 +42,7 @@ export interface PreCandidate {
   readonly yes: ServerId[];
   readonly no: ServerId[];
 }
-/** `yes` has the votes of others. The own vote counts when it is durable (R3). */
+/** `yes` has the votes of others. The server's own vote counts when it is durable (R3). */
 export interface Candidate {
   readonly name: 'candidate';
   readonly yes: ServerId[];
@@ -55,10 +52,7 @@ export interface Leader {
   readonly name: 'leader';
   /** Sorted by id. */
   readonly peers: Progress[];
-  /**
-   * The index of its noop. Only entries from here on are committed by counting (paper section
-   * 5.4.2).
-   */
+  /** The index of its noop. Earlier entries are not committed by counting (paper 5.4.2). */
   readonly first: LogIndex;
   /** The sum of entryCost over uncommitted entries. */
   uncommittedBytes: number;
@@ -69,10 +63,7 @@ export interface Leader {
   /** Whether a membership change is in progress (change.ts). */
   changing: boolean;
   readonly reads: LeaderRead[];
-  /**
-   * The server to which leadership is being transferred, until the tick `transferDeadline`; or
-   * NO_SERVER.
-   */
+  /** The target of a leadership transfer until the tick `transferDeadline`, or NO_SERVER. */
   transferTo: ServerId;
   transferDeadline: number;
   /** The newest round when TimeoutNow was last sent, or NO_ROUND. */
@@ -95,13 +86,13 @@ export interface ProposedRange {
 
 /** Pending writes, and messages that wait for them (write-queue.ts). */
 export interface WriteQueue {
-  /** The number of the next order. */
+  /** The number of the next write. */
   nextSeq: WriteSeq;
-  /** All orders up to this one are durable. */
+  /** All write requests up to this one are durable. */
   persistedSeq: WriteSeq;
-  /** The order that holds the newest (term, vote). */
+  /** The write that holds the newest (term, vote). */
   hardSeq: WriteSeq;
-  /** Whether the next order has content. The fields up to `snapshot` are that content. */
+  /** Whether the next write has content. The fields up to `snapshot` are that content. */
   dirty: boolean;
   hardDirty: boolean;
   truncateFrom: LogIndex | null;
@@ -111,12 +102,9 @@ export interface WriteQueue {
   commitWritten: LogIndex;
   /** The current log is durable up to here. */
   durableIndex: LogIndex;
-  /**
-   * Issued orders that are not durable yet, oldest first. Each makes the current log durable up to
-   * `last`.
-   */
+  /** Writes in flight, oldest first. Each makes the current log durable up to `last`. */
   readonly issued: { readonly seq: WriteSeq; last: LogIndex; readonly tick: number }[];
-  /** Messages that wait for an order to be durable, in order of seq. */
+  /** Messages that wait for a write request to be durable, in order of seq. */
   readonly held: { readonly seq: WriteSeq; message: Message }[];
 }
 
@@ -138,7 +126,7 @@ export interface RaftState {
   /** The last entry that the shell has applied, and the last one that it was given to apply. */
   applied: LogIndex;
   delivered: LogIndex;
-  /** A snapshot that is being made live. Nothing is applied until its order is durable. */
+  /** A snapshot that is being made live. Nothing is applied until its write is durable. */
   installing: { readonly seq: WriteSeq; readonly index: LogIndex } | null;
   /** Set while acknowledged entries may be missing (repair.ts). */
   repair: RepairMark | null;
@@ -159,7 +147,7 @@ export interface RaftState {
   /** The fetch of uncommitted entries after a start, or 0. Appends are ignored until it ends. */
   gapFetch: number;
   /**
-   * The number of the last forwarded request. Starts at random, so that answers to the run before a
+   * The number of the last forwarded request. Starts at random, so that responses to the run before a
    * crash do not match (trap A45).
    */
   forward: number;
@@ -182,10 +170,7 @@ export const getLeader = (state: RaftState): ServerId =>
       ? state.role.leader
       : NO_SERVER;
 
-/**
- * Requests entries from <= index < to from storage. They must be durable. Returns the id of the
- * request.
- */
+/** Requests the durable entries from <= index < to from storage. Returns the request id. */
 export function fetch(state: RaftState, from: LogIndex, to: LogIndex, maxBytes: number): number {
   const id = state.nextFetchId;
   state.nextFetchId += 1;
@@ -210,5 +195,5 @@ export function findPeer(leader: Leader, server: ServerId): Progress | null {
   return null;
 }
 
-/** In each run, `State.forward` starts at a random multiple of this. */
+/** In each run, `RaftState.forward` starts at a random multiple of this. */
 export const CONTEXT_SPACING = 2 ** 20;

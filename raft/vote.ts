@@ -26,10 +26,7 @@ export const hasRecentLeader = (state: RaftState): boolean =>
     state.role.leader !== NO_SERVER &&
     state.tick - state.timerAt < state.options.electionTicks);
 
-/**
- * Changes no state. The answer has the own term, so that a candidate with an old term can catch up
- * (trap A16).
- */
+/** Changes no state. Responds with its term, so that a stale candidate catches up (trap A16). */
 export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): StepResult {
   const granted =
     state.repair === null &&
@@ -47,9 +44,7 @@ export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): Ste
   return OK;
 }
 
-/**
- * The caller has already adopted the term. The answer waits until the vote is durable (trap A1).
- */
+/** The caller has adopted the term. The response waits until the vote is durable (trap A1). */
 export function onVoteRequest(state: RaftState, message: VoteRequest): StepResult {
   // During a repair acknowledged entries may be missing, so a comparison with the candidate's log
   // proves nothing.

@@ -14,7 +14,7 @@ import type { AppendResponse, Message } from './message.js';
 import type { RaftState, WriteQueue } from './state.js';
 
 /**
- * The queue of writes (R1 to R4 in README.md). Changes are collected into one order, which the next
+ * The queue of writes (R1 to R4 in README.md). Changes are collected into one write, which the next
  * `drain` issues with the next number. Messages that depend on it wait until `persisted` reports
  * that number. They never wait for a term and index, which may belong to another entry by then
  * (trap A5).
@@ -88,7 +88,7 @@ function limitDurable(writes: WriteQueue, last: LogIndex): void {
   for (const write of writes.issued) write.last = minIndex(write.last, last);
 }
 
-/** Returns the collected changes as an order with the next number, or null if there are none. */
+/** Returns the collected changes as a write request with the next number, or null if there are none. */
 export function issueWrite(state: RaftState): WriteRequest | null {
   const { writes } = state;
   if (!writes.dirty) return null;
@@ -118,14 +118,14 @@ export function issueWrite(state: RaftState): WriteRequest | null {
 }
 
 /**
- * Called when all orders up to `seq` are durable. Releases the messages that waited for them,
+ * Called when all write requests up to `seq` are durable. Releases the messages that waited for them,
  * except those of an older term. Returns false if it was known.
  */
 export function markPersisted(state: RaftState, seq: WriteSeq): boolean {
   const { writes } = state;
   invariant(
     seq < writes.nextSeq,
-    'only orders that were issued can be persisted: seq, next',
+    'only issued writes can be persisted: seq, next',
     seq,
     writes.nextSeq,
   );
@@ -154,7 +154,7 @@ export function markPersisted(state: RaftState, seq: WriteSeq): boolean {
 export const hardStateDurable = (writes: WriteQueue): boolean =>
   writes.hardSeq <= writes.persistedSeq;
 
-/** The order that makes all changes so far durable. */
+/** The write that makes all changes so far durable. */
 const newestSeq = (writes: WriteQueue): WriteSeq =>
   writes.dirty ? writes.nextSeq : ((writes.nextSeq - 1) as WriteSeq);
 
@@ -184,7 +184,7 @@ export function acknowledge(state: RaftState, to: ServerId, match: LogIndex): vo
   }
   const seq = newestSeq(writes);
   const newest = writes.held[writes.held.length - 1];
-  // Appends in the same order are acknowledged together.
+  // Appends in the same write are acknowledged together.
   if (
     newest !== undefined &&
     newest.seq === seq &&
@@ -202,7 +202,7 @@ export function acknowledge(state: RaftState, to: ServerId, match: LogIndex): vo
 function hold(writes: WriteQueue, seq: WriteSeq, message: Message): void {
   invariant(
     seq > writes.persistedSeq,
-    'what waits, waits for a write that is not done: seq, persisted',
+    'a held message waits for a pending write: seq, persisted',
     seq,
     writes.persistedSeq,
   );
@@ -212,7 +212,7 @@ function hold(writes: WriteQueue, seq: WriteSeq, message: Message): void {
   else writes.held.splice(i, 0, { seq, message });
 }
 
-/** Ticks since the oldest pending order was issued, or 0 (trap A22). */
+/** Ticks since the oldest pending write was issued, or 0 (trap A22). */
 export const oldestWriteTicks = (state: RaftState): number =>
   state.writes.issued.length === 0
     ? 0

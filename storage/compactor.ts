@@ -51,9 +51,7 @@ export class Compactor {
     else if (key.compare(range.first) < 0) range.first = key;
   }
 
-  /**
-   * The free space that the next compaction of new data needs: it rewrites levels 0 and 1 together.
-   */
+  /** The free space that the next compaction needs: it rewrites levels 0 and 1 together. */
   pendingBytes(): number {
     return this.#levelBytes(0) + this.#levelBytes(1);
   }
@@ -65,10 +63,7 @@ export class Compactor {
     return bytes;
   }
 
-  /**
-   * Compacts the ranges in which records were deleted. One call at a time. Ends early if the
-   * database is closed.
-   */
+  /** Compacts ranges with deletions. One call at a time. Stops when the database is closed. */
   async run(): Promise<void> {
     for (const [kind, range] of [...this.#deleted]) {
       this.#deleted.delete(kind);
@@ -107,9 +102,7 @@ export class Compactor {
     return [...inside.filter((_, index) => (index + 1) % TABLES_PER_STEP === 0), last];
   }
 
-  /**
-   * The statistics have a row for each level in use: its number, its files, and its size in MiB.
-   */
+  /** The statistics have a row for each level in use: number, files, size in MiB. */
   #levelBytes(level: number): number {
     return (
       Number(

@@ -4,10 +4,7 @@
  * (level-storage.ts) and by the simulator's disk (test/sim/disk.ts).
  */
 export interface Device {
-  /**
-   * The identity that `initialize` was given, as read at open; null if first boot was never
-   * finished.
-   */
+  /** The identity passed to `initialize`, as read at open; null if first boot is unfinished. */
   readonly identityBytes: Uint8Array | null;
   /** As read at open; null for a slot that was never written. */
   readonly slots: readonly [Uint8Array | null, Uint8Array | null];
@@ -15,10 +12,7 @@ export interface Device {
   readonly note: Uint8Array | null;
   /** Identifies this boot of the machine, because a note may be lost at a reboot. 0 if unknown. */
   readonly boot: number;
-  /**
-   * Why the database was set aside as damaged, or null. After damage only stamp, slots and note are
-   * left.
-   */
+  /** Why the database was quarantined, or null. Only identity, slots and note survive that. */
   readonly damage: string | null;
   /** Records durably that the damage was repaired. */
   repaired(): Promise<void>;
@@ -27,10 +21,7 @@ export interface Device {
   /** Records durably that first boot is complete. From then on missing records are damage. */
   initialized(): Promise<void>;
   batch(): DeviceBatch;
-  /**
-   * Resolves when the slot is durable. One call at a time. A crash may tear this slot, but not the
-   * other one.
-   */
+  /** Resolves when durable. One call at a time. A crash may tear this slot, but not the other. */
   writeSlot(slotIndex: 0 | 1, bytes: Uint8Array): Promise<void>;
   /**
    * Resolves when the operating system has the note: it survives this process, but not a crash of
@@ -39,15 +30,9 @@ export interface Device {
   writeNote(bytes: Uint8Array): Promise<void>;
   /** The caller owns the bytes. Reads the current content if `view` is null. */
   get(key: Uint8Array, view: ReadView | null): Uint8Array | undefined;
-  /**
-   * Records in key order, by pages. Reads the content as of the call if `view` is null. The caller
-   * owns the bytes.
-   */
+  /** Pages in key order, as of the call if `view` is null. The caller owns the bytes. */
   pages(range: ScanRange, view: ReadView | null): AsyncIterable<readonly DeviceRecord[]>;
-  /**
-   * A consistent view of the current content. Deleted data keeps its space until the view is
-   * closed.
-   */
+  /** A consistent view of the content. Deleted data keeps its space until it is closed. */
   readView(): ReadView;
   close(): Promise<void>;
 }

@@ -10,7 +10,7 @@ import { StorageError } from './storage.js';
  *   position   term, vote and last batch of this server (position-file.ts)
  *   peers      addresses and last known starts of the other managers (peer-book.ts)
  *   start      the history of this disk's starts (peer-book.ts)
- *   joining how this disk gets a place in a cluster; exists until it has one
+ *   joining how this disk joins a cluster; exists until it has joined
  *     (src/manager/bootstrap/)
  *   reserve    space that is freed when the disk is full (src/manager/disk-watch.ts)
  *   retired.N  the data of this disk as server N, before it joined again
@@ -34,10 +34,7 @@ export const RESERVE = 'reserve';
 /** A folder with private keys. */
 export const KEYS = 'keys';
 export const RETIRED = 'retired.';
-/**
- * Entries that say nothing about whether the directory is in use. `lost+found` comes with the file
- * system.
- */
+/** Entries that do not show whether the directory is in use. */
 const IGNORED: readonly string[] = [
   'lost+found',
   KEYS,
@@ -171,7 +168,7 @@ export async function finishCreation(directory: DataDirectory): Promise<void> {
 
 /**
  * Creates the directory and its missing parents durably. It does not use Node's recursive mkdir,
- * which never returns on a file system that answers ENOENT although the parent exists, as /proc
+ * which never returns on a file system that returns ENOENT although the parent exists, as /proc
  * does.
  */
 export async function createDirectory(path: string): Promise<void> {

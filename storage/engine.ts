@@ -31,10 +31,7 @@ import { Sweeper } from './sweeper.js';
 
 const PAGE_BYTES = 256 << 10;
 
-/**
- * Opens the storage port on any device. Rejects with a StorageError if the content of the device
- * cannot be trusted.
- */
+/** Opens the storage on any device. Rejects with a StorageError if it cannot be trusted. */
 export async function openStorage(device: Device, options: EngineOptions): Promise<Storage> {
   const opened = await openDevice(device, options);
   const storage = new Engine(device, opened);

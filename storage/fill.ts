@@ -10,7 +10,7 @@ import { type SnapshotSource, StorageError } from './storage.js';
 const UNFINISHED = 'filling';
 
 /**
- * Fills an empty directory from the chunks of a snapshot and the order that makes it live; `createWrite`
+ * Fills an empty directory from the chunks of a snapshot and the write that makes it live; `createWrite`
  * is called after the last chunk. If it rejects or is interrupted, the directory still counts as
  * empty.
  */

@@ -24,20 +24,14 @@ export interface Head {
   readonly applied: SnapshotMeta;
   /** The generation of the live state records. */
   readonly generation: number;
-  /**
-   * The damage that the current repair (hardState.repair) began with; null or absent if there is
-   * none.
-   */
+  /** The damage that caused the current repair (hardState.repair), if any. */
   readonly damage?: string | null;
 }
 
 /** JSON, because it is small and people can read it in a hex dump. */
 export const encodeHead = (head: Head): Buffer => encodeRecord(HEAD_KEY, Buffer.from(serializeHead(head)));
 
-/**
- * PERF: the same text as from JSON.stringify, with cached texts for `base` and `applied`, which
- * seldom change.
- */
+/** PERF: equals JSON.stringify, but caches `base` and `applied`, which seldom change. */
 export function serializeHead(head: Head): string {
   const {
     sequence,
@@ -83,7 +77,7 @@ export function decodeHead(value: Uint8Array): Head {
     ) as Head;
     return { ...head, base: completeMeta(head.base), applied: completeMeta(head.applied) };
   } catch (error) {
-    throw damaged('The head record cannot be read, though its checksum holds', error);
+    throw damaged('The head record cannot be read, although its checksum is valid', error);
   }
 }
 
@@ -95,10 +89,7 @@ const completeMeta = (meta: SnapshotMeta): SnapshotMeta => ({
 
 export const headHash = readChecksum;
 
-/**
- * Takes the place of the previous record's checksum where the log begins after a base without a
- * record.
- */
+/** Stands in for the previous record's checksum if the base of the log has no record. */
 export function hashMeta(meta: SnapshotMeta): number {
   const bytes = Buffer.allocUnsafe(16);
   writeUint53(bytes, meta.index, 0);
@@ -106,10 +97,7 @@ export function hashMeta(meta: SnapshotMeta): number {
   return crc32(bytes);
 }
 
-/**
- * The newest term and vote that this server may have given, and the last entry that it may have
- * acknowledged.
- */
+/** Upper bounds for the term, the vote and the last entry that this server acknowledged. */
 export function repairBoundsFromHead({ hardState, lastIndex, lastTerm }: Head): {
   readonly hardState: HardState;
   readonly lost: RepairMark;

@@ -160,10 +160,7 @@ async function replaceDatabase(
   }
 }
 
-/**
- * Deletes a database that an interrupted first boot left unreadable: nothing in it was
- * acknowledged.
- */
+/** Replaces a database that an interrupted first boot left corrupt; it acknowledged nothing. */
 async function createDatabase(directory: DataDirectory, server: ServerId): Promise<Database> {
   try {
     return await openDatabase(directory, server, true);

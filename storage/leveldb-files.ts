@@ -10,10 +10,7 @@ import { uncompress } from 'snappyjs';
  * decompressed.
  */
 
-/**
- * Describes the first damage in a live table or the manifest, with the name of the file; null if
- * there is none.
- */
+/** Describes the first damage in a live table or the manifest, or returns null. */
 export async function findTableDamage(databasePath: string): Promise<string | null> {
   const manifest = (await fsp.readFile(join(databasePath, 'CURRENT'), 'latin1')).trimEnd();
   if (!/^MANIFEST-\d+$/.test(manifest))
@@ -21,7 +18,7 @@ export async function findTableDamage(databasePath: string): Promise<string | nu
   const records = readLog(await fsp.readFile(join(databasePath, manifest)));
   if (records === null) return `${manifest} does not match its checksums`;
   const live = liveTables(records);
-  if (live === null) return `${manifest} cannot be read, though its checksums hold`;
+  if (live === null) return `${manifest} cannot be read, although its checksums are valid`;
   for (const [number, bytes] of live) {
     const name = `${String(number).padStart(6, '0')}.ldb`;
     const file = await fsp
@@ -244,10 +241,7 @@ function unmask(masked: number): number {
   return ((rotated >>> 17) | (rotated << 15)) >>> 0;
 }
 
-/**
- * CRC-32C (Castagnoli), eight bytes a step. PERF: about 1 GB/s; Node's zlib has only the other
- * CRC-32.
- */
+/** CRC-32C (Castagnoli), which zlib lacks. PERF: eight bytes a step, about 1 GB/s. */
 const TABLES = createTables();
 
 function createTables(): Int32Array {

@@ -3,15 +3,12 @@ import type { LogIndex, ServerId } from '../raft/ids.js';
 import { PEERS, START } from './directory.js';
 import { readChecksummed, writeChecksummed } from './checksummed-file.js';
 
-/** One start of a disk, with the history that led to it (src/manager/peers/starts.ts). */
+/** One boot of a disk, with the history that led to it (src/manager/peers/starts.ts). */
 export interface BootRecord {
   readonly number: number;
-  /** Random, so that two copies of a disk never make the same start. */
+  /** Random, so that two copies of a disk never make the same boot record. */
   readonly nonce: string;
-  /**
-   * The words of a bounded selection of the disk's earlier starts, by number. Absent at its first
-   * start.
-   */
+  /** The nonces of a bounded selection of earlier boots, by number. Absent at first boot. */
   readonly earlier?: { readonly [number: number]: string };
 }
 
@@ -28,7 +25,7 @@ interface Content {
 }
 
 /**
- * The file `peers` of a data directory: the last start that was seen of each other manager, and the
+ * The file `peers` of a data directory: the last boot that was seen of each other manager, and the
  * newest committed address book. It is written when another manager has restarted, or when the
  * membership changes.
  */
@@ -82,10 +79,7 @@ export class PeerStore {
     this.#write({ ...this.#content, rejection });
   }
 
-  /**
-   * Keeps nothing but `book`. After a recovery this disk defines the cluster, whatever its former
-   * peers knew about it.
-   */
+  /** Keeps only `book`: after a recovery this disk defines the cluster. */
   reset(book: Content['book']): void {
     this.#write({ seen: {}, book });
   }
@@ -97,8 +91,8 @@ export class PeerStore {
 }
 
 /**
- * Returns the next start of this disk, which is durable by then. If the file cannot be read, the
- * count starts again at 1, and the other managers refuse this disk with advice for the operator.
+ * Returns the next boot of this disk, which is durable by then. If the file cannot be read, the
+ * count starts again at 1, and the other managers reject this disk with advice for the operator.
  */
 export function recordBoot(directory: string, after: (previous: BootRecord | null) => BootRecord): BootRecord {
   const path = join(directory, START);

@@ -5,8 +5,8 @@ import { hashMeta, type Head } from './head.js';
 import type { StorageBatch } from './storage.js';
 
 /**
- * The changes on disk that a batch needs, computed from the head and the batch. All orders become
- * one truncation and one run of new entries, so an entry that a later order of the same batch
+ * The changes on disk that a batch needs, computed from the head and the batch. All write requests become
+ * one truncation and one run of new entries, so an entry that a later write of the same batch
  * truncates is never written.
  */
 export interface WritePlan {
@@ -20,10 +20,7 @@ export interface WritePlan {
   readonly hashBeforeNew: number;
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
-  /**
-   * Truncated records to delete in this batch: deleteFrom <= index < deleteTo. None of them is
-   * overwritten by a new entry.
-   */
+  /** Truncated records that no new entry overwrites: deleteFrom <= index < deleteTo. */
   readonly deleteFrom: number;
   readonly deleteTo: number;
   /** Compacted records to delete later, in small batches: sweepFrom <= index < sweepTo. */
@@ -48,10 +45,7 @@ function checkHardState(current: HardState, before: HardState): void {
   assert(keepsVote, 'a vote never changes within its term', current.term, current.vote, before.vote);
 }
 
-/**
- * Returns null if nothing changes. Throws an Error (not a StorageError) if the caller broke the
- * rules of the port.
- */
+/** Returns null if nothing changes. Throws a plain Error if the batch breaks the contract. */
 export function planWrite(head: Head, batch: StorageBatch, recordAt: RecordAt): WritePlan | null {
   const log = new LogModel(head, recordAt);
   let hardState = head.hardState;
@@ -204,10 +198,7 @@ class LogModel {
     this.#entries.push(entry);
   }
 
-  /**
-   * Starts the log after `meta`. Later entries stay only if the log has the same entry at that
-   * index.
-   */
+  /** Starts the log after `meta`. Later entries stay only if the entry at that index matches. */
   restart(meta: SnapshotMeta): void {
     assert(
       meta.index > this.base.index,
@@ -247,9 +238,7 @@ class LogModel {
     this.#baseHash = hash;
   }
 
-  /**
-   * PERF: one literal with all fields is 400 times as fast as a spread with four more (Node 20).
-   */
+  /** PERF: one literal is 400 times as fast as a spread with four more fields (Node 20). */
   plan(
     hardState: HardState,
     snapshot: SnapshotMeta | null,

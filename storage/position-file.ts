@@ -10,17 +10,12 @@ const BLOCK_BYTES = 4096;
 const MAGIC = Buffer.from('QUORATE1');
 /** Header, two slots, note. */
 const BLOCKS = 4;
-/**
- * Older formats had no note. Their header is still read, so that the error can name the version.
- */
+/** Older formats had no note. Their header is read, so that the error can name the version. */
 const MIN_BLOCKS = 3;
 const NOTE = 3;
 const BOOT_ID = '/proc/sys/kernel/random/boot_id';
 
-/**
- * The file `position`: a header with the identity, two slots and the note, each in a block of 4
- * KiB.
- */
+/** The file `position`: identity header, two synced slots and an unsynced note; 4 KiB each. */
 export class PositionFile {
   readonly identityBytes: Uint8Array;
   readonly slots: readonly [Uint8Array, Uint8Array];
@@ -92,10 +87,7 @@ export class PositionFile {
     return write(this.#syncedFile, slotIndex + 1, bytes);
   }
 
-  /**
-   * PERF: synchronous, because a write to the page cache takes a tenth of a trip to the thread
-   * pool.
-   */
+  /** PERF: synchronous; a write to the page cache takes a tenth of a trip to the thread pool. */
   async writeNote(bytes: Uint8Array): Promise<void> {
     const error = shortWrite(
       fs.writeSync(this.#bufferedFile, bytes, 0, bytes.byteLength, NOTE * BLOCK_BYTES),

@@ -30,10 +30,7 @@ export interface Position {
   readonly lastIndex: number;
   readonly lastTerm: number;
   readonly lastHash: number;
-  /**
-   * The last batch and log index that may be written with notes only. A note repeats the reach of
-   * its slot.
-   */
+  /** The last batch and index that may be written without a synced slot. Notes repeat it. */
   readonly reach: { readonly sequence: number; readonly index: number };
   /** The boot of the machine that wrote it (Device.boot). */
   readonly boot: number;
@@ -113,10 +110,7 @@ export function slotToOverwrite({ slots }: Pick<Slots, 'slots'>): 0 | 1 {
   return a === null || (b !== null && a.slotSequence < b.slotSequence) ? 0 : 1;
 }
 
-/**
- * The position when no write is pending: `acknowledged` and `next` are the same head, and no note
- * may follow.
- */
+/** The position with no write pending: `next` equals `acknowledged`, and no note may follow. */
 export function settledPosition(
   head: Head,
   hash: number,
@@ -155,20 +149,14 @@ export const withReach = (position: Position): Position => ({
   },
 });
 
-/**
- * Whether no newer note can have been lost: the machine has not rebooted since, or no note could
- * follow.
- */
+/** Whether no newer note can be lost: there was no reboot since, or no note could follow. */
 function isExact(newest: Position, { note, boot }: Slots): boolean {
   const damagedNote = note?.some((byte) => byte !== 0) === true && decodePosition(note) === null;
   if (!damagedNote && boot !== 0 && newest.boot === boot) return true;
   return newest.reach.sequence === newest.next.sequence && newest.reach.index === newest.lastIndex;
 }
 
-/**
- * The newest term and vote that this server may have given, and the last entry that it may have
- * acknowledged.
- */
+/** Upper bounds for the term, the vote and the last entry that this server acknowledged. */
 export function repairBoundsFromPosition(
   newest: Position,
   slots: Slots,

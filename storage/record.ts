@@ -24,10 +24,7 @@ const RESET_ADVICE =
 const createDamageError = (text: string, cause?: unknown): StorageError =>
   new StorageError('storageDamaged', text, cause === undefined ? undefined : { cause });
 
-/**
- * Damage that was found while reading. openDevice catches this error and repairs the directory if
- * it can.
- */
+/** Damage found while reading. openDevice catches it and repairs the directory if it can. */
 export const damaged = (description: string, cause?: unknown): StorageError =>
   createDamageError(`${description}. ${RESTART_ADVICE}`, cause);
 
@@ -62,7 +59,7 @@ export function decodeRecord(key: Uint8Array, value: Uint8Array): Uint8Array {
   return body;
 }
 
-/** The checksum of a sealed value, by which the next log record or head refers to it. */
+/** The checksum of a checksummed value, by which the next log record or head refers to it. */
 export const readChecksum = (value: Uint8Array): number =>
   new DataView(value.buffer, value.byteOffset, value.byteLength).getUint32(0);
 
@@ -165,7 +162,7 @@ export function toEntry(record: LogRecord): Entry {
   try {
     entry = decodeEntry(record.encoded);
   } catch (error) {
-    throw damaged(`Log entry ${record.index} cannot be decoded, though its checksum holds`, error);
+    throw damaged(`Log entry ${record.index} cannot be decoded, although its checksum is valid`, error);
   }
   if (
     entry.index !== record.index ||

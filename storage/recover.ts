@@ -48,10 +48,7 @@ export interface OpenResult {
   readonly configurations: readonly IndexedConfiguration[];
   /** The next generation that was never used on this device. */
   readonly nextGeneration: number;
-  /**
-   * The first log record on disk. It may lie before the base, because compacted records are deleted
-   * later.
-   */
+  /** The first log record on disk. It may precede the base, because deletion is deferred. */
   readonly oldestRecord: number;
   /** The damage found at this open, or at the open that began the current repair. */
   readonly damage: string | null;
@@ -164,7 +161,7 @@ export function decodeIdentity(bytes: Uint8Array): StorageIdentity {
       Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString(),
     ) as StoredIdentity;
   } catch (error) {
-    throw damaged('The identity cannot be read, though its checksum holds', error);
+    throw damaged('The identity cannot be read, although its checksum is valid', error);
   }
   if (identityBytes.formatVersion !== FORMAT_VERSION) {
     throw new StorageError(
@@ -227,9 +224,9 @@ function checkHead(device: Device): {
         ? 'older than'
         : head.sequence > newest.next.sequence + 1
           ? 'newer than'
-          : 'another one than';
+          : 'different from';
     throw damaged(
-      `The database stands at batch ${head.sequence} (last log entry ${head.lastIndex}), ${relation} what the position file remembers: batch ${newest.acknowledged.sequence} was ` +
+      `The database is at batch ${head.sequence} (last log entry ${head.lastIndex}), ${relation} what the position file records: batch ${newest.acknowledged.sequence} was ` +
         `acknowledged, and batch ${newest.next.sequence} led to log entry ${newest.lastIndex} in term ${newest.term}. Acknowledged writes were lost, or an old copy was put in place`,
     );
   }
@@ -241,10 +238,7 @@ function checkHead(device: Device): {
   return { head, hash, slotSequence: newest.slotSequence };
 }
 
-/**
- * Verifies the chain from the base to the last entry. PERF: decodes only the tail, because a log
- * can have hundreds of MB.
- */
+/** Verifies the hash chain. PERF: decodes only the tail, as a log can have hundreds of MB. */
 async function checkLog(
   device: Device,
   head: Head,
@@ -311,7 +305,7 @@ function toConfiguration(record: LogRecord): IndexedConfiguration {
     return { index, configuration: decodeConfiguration(data) };
   } catch (error) {
     throw damaged(
-      `Log entry ${index} holds a configuration that cannot be decoded, though its checksum holds`,
+      `Log entry ${index} holds a configuration that cannot be decoded, although its checksum is valid`,
       error,
     );
   }

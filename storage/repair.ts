@@ -102,10 +102,7 @@ export async function repairDevice(
   await device.repaired();
 }
 
-/**
- * Why the whole database cannot be rebuilt from the slots, or null if it can. Called before the
- * database is moved.
- */
+/** Why the database cannot be rebuilt from the slots, or null. Called before it is moved. */
 export function checkCanRebuild(
   device: Pick<Slots, 'slots' | 'note'>,
   cause: StorageError,
@@ -116,10 +113,7 @@ export function checkCanRebuild(
   return problem === null ? null : unrepairable(cause, problem);
 }
 
-/**
- * Why the slots do not give the newest term and vote, or null if they do. A slot that cannot be
- * read may hold a newer vote.
- */
+/** Why the newest term and vote are unknown, or null. A corrupt slot may hold a newer vote. */
 function validateSlots({ slots, note }: Pick<Slots, 'slots' | 'note'>): string | null {
   const unread = slots.filter(
     (slot) => slot?.some((byte) => byte !== 0) && decodePosition(slot) === null,

@@ -29,10 +29,7 @@ export interface SnapshotHeader {
   readonly format: number;
   readonly clusterId: string;
   readonly meta: SnapshotMeta;
-  /**
-   * Identifies the state and the disk. Equal first chunks mean equal streams, so a new stream can
-   * resume an interrupted one.
-   */
+  /** Identifies state and disk. A stream can resume another one with the same first chunk. */
   readonly id: string;
   /** No records follow. Only for witnesses. */
   readonly bare?: true;
@@ -49,7 +46,7 @@ interface Checkpoint {
 }
 
 /**
- * Makes the chunks of a state, starting at any number. `pages` reads sealed state records from a
+ * Makes the chunks of a state, starting at any number. `pages` reads checksummed state records from a
  * key on, always from the same view.
  */
 export class ChunkSource {
@@ -182,10 +179,7 @@ export class ChunkReader {
     return this.#number;
   }
 
-  /**
-   * Returns the records of the next chunk, as views of it. Throws `snapshotDamaged`, and leaves the
-   * stream where it was.
-   */
+  /** Returns views of the next chunk's records. Throws `snapshotDamaged` without advancing. */
   read(bytes: Uint8Array): (readonly [key: string, value: Uint8Array])[] {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     const label = `Snapshot chunk ${this.#number}`;

@@ -13,10 +13,7 @@ export interface StageWork {
   drop(): void;
 }
 
-/**
- * Writes an incoming snapshot to a generation of its own. It becomes live when the head names that
- * generation.
- */
+/** Writes an incoming snapshot to a new generation, which is live once the head names it. */
 export class Stage implements SnapshotStage {
   readonly meta: SnapshotMeta;
   readonly generation: number;

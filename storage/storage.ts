@@ -8,10 +8,7 @@ import type { LogIndex, ServerId, Term } from '../raft/ids.js';
  * both. Only one `write` may be pending at a time.
  */
 
-/**
- * Sets or, with a null value, deletes one record of the state machine.
- * src/cluster/codec/records.ts has the keys.
- */
+/** Sets a state record, or deletes it if the value is null (src/cluster/codec/records.ts). */
 export interface StateChange {
   readonly key: string;
   readonly value: Uint8Array | null;
@@ -19,10 +16,7 @@ export interface StateChange {
 
 /** Written to disk atomically: after a crash either all of it is there or nothing. */
 export interface StorageBatch {
-  /**
-   * In order of seq. An order with a `snapshot` makes the staged snapshot of that index and term
-   * live.
-   */
+  /** Sorted by seq. One with a `snapshot` makes the matching staged snapshot live. */
   readonly writes: readonly WriteRequest[];
   /** Changes of the state machine. Empty if `applied` is null. */
   readonly state: readonly StateChange[];
@@ -50,10 +44,7 @@ export interface RecoveredState {
   readonly base: SnapshotMeta;
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
-  /**
-   * The newest entries up to lastIndex: at most `maxTailBytes` of data, but at least one entry if
-   * there is any.
-   */
+  /** The newest entries: at most `maxTailBytes` of data, but at least one if there is any. */
   readonly tail: readonly Entry[];
   /** All configuration entries after the base, in order of index, also those before the tail. */
   readonly configurations: readonly IndexedConfiguration[];
@@ -67,16 +58,10 @@ export interface RecoveredState {
   readonly damage: string | null;
 }
 
-/**
- * The state at `meta`, in chunks of about 256 KiB with checksums. The caller must close it, or
- * LevelDB keeps old files.
- */
+/** The state at `meta` in checksummed chunks of about 256 KiB. Close it to release old files. */
 export interface SnapshotReader {
   readonly meta: SnapshotMeta;
-  /**
-   * The chunks from number `from` on; 0, the default, is the first. Repeated calls give the same
-   * chunks.
-   */
+  /** The chunks from number `from` (default 0) on. Repeated calls yield the same chunks. */
   chunks(from?: number): AsyncIterable<Uint8Array>;
   close(): Promise<void>;
 }
@@ -94,27 +79,15 @@ export interface LocalSnapshot extends SnapshotReader {
   get(key: string): Uint8Array | undefined;
 }
 
-/**
- * Receives a snapshot beside the live state. Only a `write` with the matching snapshot order makes
- * it live.
- */
+/** Receives a snapshot beside the live state. A `write` that names it makes it live. */
 export interface SnapshotStage {
   /** The number of the chunk that `add` expects next. */
   readonly next: number;
-  /**
-   * Whether the snapshot has no records, because it was made for a witness. Valid after the first
-   * chunk.
-   */
+  /** Whether it has no records, as for a witness. Valid after the first chunk. */
   readonly bare: boolean;
-  /**
-   * Resolves when the chunk is on disk. Rejects with `snapshotDamaged` for a damaged chunk or one
-   * of another snapshot.
-   */
+  /** Resolves when on disk. Rejects with `snapshotDamaged` for a corrupt or foreign chunk. */
   add(chunk: Uint8Array): Promise<void>;
-  /**
-   * Resolves when all chunks are durable. Rejects with `snapshotDamaged` if the last one is
-   * missing.
-   */
+  /** Resolves when all is durable. Rejects with `snapshotDamaged` without the last chunk. */
   finish(): Promise<void>;
   abort(): Promise<void>;
 }
@@ -131,10 +104,7 @@ export interface Storage {
    * compacted or after the end.
    */
   readEntries(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]>;
-  /**
-   * Reads the stored state, without pending writes. Synchronous, because apply looks up finished
-   * tasks.
-   */
+  /** Reads the stored state without pending writes. Synchronous, because apply calls it. */
   getState(key: string): Uint8Array | undefined;
   /** At most `limit` records with gte <= key < lt, in byte order of UTF-8, as of the call. */
   scanState(range: {
@@ -144,10 +114,7 @@ export interface Storage {
     readonly reverse: boolean;
   }): AsyncIterable<readonly [string, Uint8Array]>;
   openSnapshot(options?: SnapshotOptions): Promise<LocalSnapshot>;
-  /**
-   * `source` is for restoring a backup. By default the chunks must come from this cluster, and
-   * every record is kept.
-   */
+  /** `source` is for backups. By default only this cluster's chunks are accepted, unfiltered. */
   stageSnapshot(meta: SnapshotMeta, source?: SnapshotSource): Promise<SnapshotStage>;
   /** Waits for the pending write, then closes. */
   close(): Promise<void>;

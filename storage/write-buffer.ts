@@ -5,10 +5,7 @@ const MIB = 1 << 20;
 const MIN_BUFFER_MIB = 36;
 const MAX_BUFFER_MIB = 64;
 const LARGE_DISK_BYTES = 40 * 1024 * MIB;
-/**
- * The fractional parts of its multiples are spread evenly, however many there are (three-distance
- * theorem, Sós 1958).
- */
+/** Its multiples modulo 1 are always evenly spread (three-distance theorem, Sós 1958). */
 const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
 
 /**

@@ -107,8 +107,8 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
     // With the term of that entry the follower would notice.
     {
       file: 'heartbeat.js',
-      find: 'commit, commitTerm, round',
-      replace: 'commit, commitTerm: 0, round',
+      find: 'commitTerm,',
+      replace: 'commitTerm: 0,',
     },
   ],
   // Trap A44: a read before the first commit of the leader's term.
@@ -145,9 +145,9 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
     },
     {
       file: 'vote.js',
-      find: 'message.term > state.term && isUpToDate(state, message.lastIndex, message.lastTerm)',
+      find: 'isUpToDate(state, message.lastIndex, message.lastTerm);',
       replace:
-        'message.term > state.term && (state.witness || isUpToDate(state, message.lastIndex, message.lastTerm))',
+        '(state.witness || isUpToDate(state, message.lastIndex, message.lastTerm));',
     },
   ],
   // raft/lease.ts: the leader's lease is longer than its followers guarantee.
@@ -198,8 +198,8 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
     },
     {
       file: 'membership.js',
-      find: 'majorityAmong(configuration.voters, yes) && (',
-      replace: 'majorityAmong(configuration.voters, yes) && (true || ',
+      find: 'majorityAmong(configuration.voters, yes) &&',
+      replace: 'majorityAmong(configuration.voters, yes) || false &&',
     },
   ],
   // Trap A35: a configuration is in effect when it is committed, not when it is appended.
@@ -255,7 +255,7 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
     },
     {
       file: 'vote.js',
-      find: 'const granted = state.repair === null && ',
+      find: 'const granted = state.repair === null &&',
       replace: 'const granted = ',
     },
   ],

@@ -59,7 +59,7 @@ const BOOK = { index: 0, text: founded(3).bootstrap.book };
 const HISTORY = ['a', 'b', 'd', 'four', 'five', 'six'];
 const startOf = (number: number, nonce: string) => ({
   number,
-  word: nonce,
+  nonce,
   earlier: Object.fromEntries(HISTORY.slice(0, number - 1).map((each, at) => [at + 1, each])),
 });
 const HANDSHAKE = {

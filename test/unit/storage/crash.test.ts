@@ -468,7 +468,7 @@ t.test(
     });
     t.match(back.recovered, {
       lastIndex: 3,
-      damage: /older than what the position file remembers/,
+      damage: /older than what the position file records/,
     });
     disk.crash('process');
     // The mark survives a second damage, because it is in the slots too.
@@ -484,7 +484,7 @@ t.test(
     await t.rejects(through(clock, disk.open(OPTIONS)), {
       code: 'storageDamaged',
       message:
-        /newer than what the position file remembers.* It cannot be repaired: .*contradict each other.*\. Once the other managers have/,
+        /newer than what the position file records.* It cannot be repaired: .*contradict each other.*\. Once the other managers have/,
     });
     disk.restore(now);
     t.equal((await through(clock, disk.open(OPTIONS))).recovered.lastIndex, 5);
@@ -585,7 +585,7 @@ t.test(
       disk.restore(copies.at(-3), 'position');
       await t.rejects(through(clock, disk.open(OPTIONS)), {
         code: 'storageDamaged',
-        message: /newer than what the position file remembers/,
+        message: /newer than what the position file records/,
       });
     }
   },

@@ -308,7 +308,7 @@ t.test(
         t.match(
           back.recovered,
           {
-            damage: /older than what the position file remembers/,
+            damage: /older than what the position file records/,
             hardState: { term: 6, repair: { term: 5 } },
           },
           `${what}${time}`,

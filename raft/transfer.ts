@@ -3,11 +3,12 @@ import { NO_SERVER, type ServerId } from './ids.js';
 import { mayLead } from './membership.js';
 import { endLease } from './lease.js';
 import { OK } from './outcome.js';
+import { isActive } from './peers.js';
 import type { Progress } from './progress.js';
 import { type Leader, getLeader, NO_ROUND, findPeer, type RaftState } from './state.js';
 
 /**
- * Transfers leadership (thesis 3.10): the leader refuses new proposals, brings its successor up to
+ * Transfers leadership (thesis 3.10): the leader rejects new proposals, brings its successor up to
  * date, and tells it to campaign at once. The transfer ends when the successor leads, or after an
  * election timeout, which nothing prolongs (trap A48).
  */
@@ -35,10 +36,7 @@ export function onTransferLeadership(state: RaftState, to: ServerId): StepResult
   return OK;
 }
 
-/**
- * Called once per drain, after the appends. Tells the successor to campaign as soon as it has the
- * whole log.
- */
+/** Once per drain, after the appends: sends TimeoutNow when the successor has the whole log. */
 export function advanceTransfer(state: RaftState, leader: Leader): void {
   if (leader.transferTo === NO_SERVER) return;
   const peer = findPeer(leader, leader.transferTo);
@@ -50,7 +48,7 @@ export function advanceTransfer(state: RaftState, leader: Leader): void {
   // Everything must be committed, too, so that the outcome of all proposals is known before this
   // leader steps down.
   if (peer.match !== state.log.last || state.commit !== state.log.last) return;
-  // TimeoutNow was sent. If the successor has answered a later heartbeat in this term, the message
+  // TimeoutNow was sent. If the successor has acknowledged a later heartbeat in this term, the message
   // was lost, and is sent again.
   if (leader.transferRound !== NO_ROUND && peer.roundAcked <= leader.transferRound) return;
   leader.transferRound = leader.round;
@@ -72,11 +70,8 @@ function validateSuccessor(state: RaftState, leader: Leader, to: ServerId): stri
   const peer = findPeer(leader, to);
   if (peer === null || !mayLead(state.configuration, to))
     return `server ${to} is a witness, or does not stay a voter`;
-  return isRecentlyActive(state, peer) ? null : `server ${to} has not answered for an election timeout`;
+  return isActive(state, peer) ? null : `server ${to} has not responded for an election timeout`;
 }
-
-const isRecentlyActive = (state: RaftState, peer: Progress): boolean =>
-  state.tick - peer.lastContactAt < state.options.electionTicks;
 
 /** The active voter with the longest log; among equals the one that was heard last. */
 function pickSuccessor(state: RaftState, leader: Leader): ServerId {
@@ -85,7 +80,7 @@ function pickSuccessor(state: RaftState, leader: Leader): ServerId {
     if (
       peer.state !== 'replicate' ||
       !mayLead(state.configuration, peer.server) ||
-      !isRecentlyActive(state, peer)
+      !isActive(state, peer)
     )
       continue;
     if (

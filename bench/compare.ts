@@ -10,7 +10,7 @@ import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/package-root.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { type Contestant, compare, LOADS, script } from './support/sides.js';
+import { type BenchTarget, compare, LOADS, script } from './support/sides.js';
 
 const { values } = parseArgs({
   options: {
@@ -38,7 +38,7 @@ if (!existsSync(script(base, 'client-load.js')))
 const bin = (root: string): string =>
   (JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { bin: { quorate: string } }).bin
     .quorate;
-const build = (name: string, root: string): Contestant => ({
+const build = (name: string, root: string): BenchTarget => ({
   name,
   root,
   start: () => QuorateProcesses.start({ managers: 3, main: join(root, bin(root)) }),

@@ -6,7 +6,7 @@
 import { parseArgs } from 'node:util';
 import { cpuMs } from './support/cpu-time.js';
 import type { LoadCommand } from './support/connection-load.js';
-import type { Look, ServerCommand, Transport } from './support/connection-server.js';
+import type { ServerStats, ServerCommand, Transport } from './support/connection-server.js';
 import { Remote, waitFor } from './support/processes.js';
 import { printTable, progress, series, spread, writeResult } from './support/report.js';
 
@@ -31,7 +31,7 @@ interface Sample {
 }
 
 async function measure(transport: Transport): Promise<Sample> {
-  const server = new Remote<ServerCommand, Look>(process.execPath, [
+  const server = new Remote<ServerCommand, ServerStats>(process.execPath, [
     `${import.meta.dirname}/support/line-server.js`,
   ]);
   const load = new Remote<LoadCommand, number>(process.execPath, [
@@ -59,7 +59,7 @@ async function measure(transport: Transport): Promise<Sample> {
     let backSeconds: number;
     let next = server;
     if (transport === 'http') {
-      next = new Remote<ServerCommand, Look>(process.execPath, [
+      next = new Remote<ServerCommand, ServerStats>(process.execPath, [
         `${import.meta.dirname}/support/line-server.js`,
       ]);
       const { port } = await next.ask({ type: 'listen', transport });

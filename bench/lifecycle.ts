@@ -48,7 +48,7 @@ if ((rounds + warm) * tasks > DEFAULT_LIMITS.finishedCountMax) {
 /** BullMQ is slower, so it gets fewer jobs to keep the windows similar in length. */
 const peerTasks = Math.ceil(tasks / 3);
 
-interface Took {
+interface Timing {
   readonly tasks: number;
   readonly seconds: number;
 }
@@ -57,10 +57,10 @@ type Row = { quorate: Series; bullmq: Series | null; ratio: Series | null };
 async function compare(name: string, workers: number, batch: number): Promise<Row> {
   const quorate = await QuorateProcesses.start({ managers: 3 });
   const redis = await startRedis();
-  const fleet = new Remote<Fleet, Took>(process.execPath, [
+  const fleet = new Remote<Fleet, Timing>(process.execPath, [
     `${import.meta.dirname}/support/worker-fleet.js`,
   ]);
-  const bullmq = redis === null ? null : peer<object, Took>('bullmq.mjs');
+  const bullmq = redis === null ? null : peer<object, Timing>('bullmq.mjs');
   if (bullmq === null)
     process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
   const ours: number[] = [];

@@ -281,7 +281,7 @@ t.test('pure folders are pure: one seed must replay a whole cluster', async (t) 
 
 t.test('time, randomness and stderr are each accessed through one file in src/', async (t) => {
   const broken: string[] = [];
-  const doors: readonly [RegExp, string, readonly string[]][] = [
+  const entryPoints: readonly [RegExp, string, readonly string[]][] = [
     [
       /\bDate\.now\b|\bperformance\.now\b|(?<!response\.)\bset(?:Timeout|Interval|Immediate)\(/,
       'src/clock.ts',
@@ -290,10 +290,10 @@ t.test('time, randomness and stderr are each accessed through one file in src/',
     [/\bMath\.random\b|\brandomBytes\b|\brandomUUID\b/, 'src/random.ts', []],
   ];
   for (const source of sources.filter((each) => each.path.startsWith('src/'))) {
-    for (const [pattern, door, excepted] of doors) {
-      if (source.path === door || excepted.some((path) => source.path.startsWith(path))) continue;
+    for (const [pattern, entryPoint, excepted] of entryPoints) {
+      if (source.path === entryPoint || excepted.some((path) => source.path.startsWith(path))) continue;
       const found = pattern.exec(source.code);
-      if (found !== null) broken.push(`${source.path} has "${found[0]}": only ${door} may`);
+      if (found !== null) broken.push(`${source.path} has "${found[0]}": only ${entryPoint} may`);
     }
   }
   t.same(broken, []);
@@ -314,7 +314,7 @@ t.test('a package behind a port has one importer', async (t) => {
 
 t.test('every file is imported somewhere: unused files must be deleted', async (t) => {
   const broken: string[] = [];
-  const doors = [
+  const entryPoints = [
     'raft/index.ts',
     'src/index.ts',
     'src/client/index.ts',
@@ -333,7 +333,7 @@ t.test('every file is imported somewhere: unused files must be deleted', async (
       .flatMap((source) => source.imports.map((each) => target(source, each.from))),
   );
   for (const source of sources)
-    if (!read.has(source.path) && !doors.includes(source.path))
+    if (!read.has(source.path) && !entryPoints.includes(source.path))
       broken.push(`${source.path} is imported by nothing`);
   t.same(broken, []);
 });

@@ -21,7 +21,7 @@ export type ServerCommand =
    */
   | { readonly type: 'lead'; readonly invited: number }
   | { readonly type: 'look' };
-export interface Look {
+export interface ServerStats {
   readonly port: number;
   readonly lines: number;
   readonly registered: number;
@@ -31,17 +31,17 @@ export interface Look {
   readonly blockedMs: number;
 }
 
-interface Line {
+interface Connection {
   send(text: string): void;
 }
 
 const delay = monitorEventLoopDelay({ resolution: 5 });
 delay.enable();
-const lines = new Set<Line>();
+const lines = new Set<Connection>();
 let port = 0;
 let registered = 0;
 let heartbeats = 0;
-let waiting: Line[] = [];
+let waiting: Connection[] = [];
 
 /** Handles a message, independent of the transport. */
 function received(text: string): string | null {
@@ -62,7 +62,7 @@ function received(text: string): string | null {
   });
 }
 
-function onLine(line: Line, text: string): void {
+function onLine(line: Connection, text: string): void {
   const response = received(text);
   if (response === null) return;
   line.send(response);
@@ -76,7 +76,7 @@ function invite(count: number): void {
 
 const SET = JSON.stringify({ type: 'set', term: 7, revision: 123_456, assignments: [], stop: [] });
 
-function open(line: Line, socket: Duplex): void {
+function open(line: Connection, socket: Duplex): void {
   lines.add(line);
   socket.on('close', () => lines.delete(line));
   socket.on('error', () => socket.destroy());
@@ -105,7 +105,7 @@ function websocket(): Server {
   const server = createServer();
   const sockets = new WebSocketServer({ server, perMessageDeflate: false, clientTracking: false });
   sockets.on('connection', (socket, request) => {
-    const line: Line = { send: (text) => socket.send(text) };
+    const line: Connection = { send: (text) => socket.send(text) };
     open(line, request.socket);
     socket.on('message', (data) => onLine(line, (data as Buffer).toString('utf8')));
   });
@@ -119,7 +119,7 @@ function frames(): Server {
       'HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: quorate\r\n\r\n',
     );
     socket.setNoDelay(true);
-    const line: Line = { send: (text) => socket.write(frame(text)) };
+    const line: Connection = { send: (text) => socket.write(frame(text)) };
     open(line, socket);
     const reader = new FrameReader((text) => onLine(line, text));
     socket.on('data', (chunk: Buffer) => reader.push(chunk));
@@ -139,7 +139,7 @@ setInterval(() => {
   }
 }, 50);
 
-serve<ServerCommand, Look>(async (order) => {
+serve<ServerCommand, ServerStats>(async (order) => {
   if (order.type === 'listen') {
     const server =
       order.transport === 'http'

@@ -14,7 +14,7 @@ import { atRest } from './stolen.js';
 import type { Fleet } from './worker-fleet.js';
 
 /** One side of the comparison. */
-export interface Contestant {
+export interface BenchTarget {
   readonly name: string;
   /** The folder of its build, whose client and workers make the load. */
   readonly root: string;
@@ -177,7 +177,7 @@ class Side {
   }
 
   static async start(
-    { name, root, start }: Contestant,
+    { name, root, start }: BenchTarget,
     load: (typeof LOADS)[string],
     seconds: number,
   ): Promise<Side> {
@@ -196,14 +196,14 @@ class Side {
     const measured = await this.#load.windows[window]?.(tag);
     const after = used();
     if (!counts || measured === undefined) return;
-    const usOf = (at: 0 | 1): number => ((after[at] - before[at]) * 1000) / measured.operations;
+    const microsPerOperation = (at: 0 | 1): number => ((after[at] - before[at]) * 1000) / measured.operations;
     const { p50Ms, p99Ms } = measured;
     this.#samples[window]?.push({
       rate: measured.operations / measured.seconds,
       p50Ms,
       p99Ms,
-      managersUs: usOf(0),
-      loadUs: usOf(1),
+      managersUs: microsPerOperation(0),
+      loadUs: microsPerOperation(1),
     });
   }
 
@@ -222,7 +222,7 @@ class Side {
  * times for `pickup`, otherwise of rates.
  */
 export async function compare(
-  contestants: readonly [Contestant, Contestant],
+  contestants: readonly [BenchTarget, BenchTarget],
   { load, rounds, warm, seconds }: Rounds,
 ): Promise<Record<string, number>> {
   const loadOf = LOADS[load] as (typeof LOADS)[string];

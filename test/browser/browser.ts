@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core';
 import type { Test } from 'tap';
 
-const PLACES = [
+const BROWSER_PATHS = [
   process.env['CHROMIUM'] ?? '',
   '/usr/bin/chromium',
   '/usr/bin/chromium-browser',
@@ -11,7 +11,7 @@ const PLACES = [
 
 /** Returns null, and reports it in the test, if this machine has no browser. */
 export async function openBrowser(t: Test): Promise<Browser | null> {
-  const executablePath = PLACES.find((path) => path !== '' && existsSync(path));
+  const executablePath = BROWSER_PATHS.find((path) => path !== '' && existsSync(path));
   if (executablePath === undefined) {
     t.pass('in a browser', {
       skip: 'Chromium is not installed: apt-get install chromium, or set CHROMIUM',

@@ -8,14 +8,14 @@ import type { Random } from '../../src/random.js';
  * part is reached.
  */
 
-export interface Dice {
+export interface RandomSource {
   /** 0 <= value < bound */
   below(bound: number): number;
   chance(share: number): boolean;
   one<T>(of: readonly T[]): T;
 }
 
-export const getDice = (random: Random): Dice => {
+export const createRandomSource = (random: Random): RandomSource => {
   const below = (bound: number): number => Math.floor((random.uint32() / 2 ** 32) * bound);
   return {
     below,
@@ -67,7 +67,7 @@ function deep(levels: number): unknown {
 }
 
 /** A value that matches the schema, on a best-effort basis. */
-export function fitting(dice: Dice, schema: TSchema): unknown {
+export function fitting(dice: RandomSource, schema: TSchema): unknown {
   const {
     const: only,
     enum: names,
@@ -131,7 +131,7 @@ interface Rules {
 }
 
 /** Returns `value` with one part replaced. */
-export function corrupted(dice: Dice, value: unknown): unknown {
+export function corrupted(dice: RandomSource, value: unknown): unknown {
   if (
     typeof value !== 'object' ||
     value === null ||
@@ -201,7 +201,7 @@ const HEADERS = [
   'content-length: -1',
 ];
 
-function getPath(dice: Dice, { path }: Route, contract: Contract): string {
+function getPath(dice: RandomSource, { path }: Route, contract: Contract): string {
   const text = (): string => (dice.chance(0.75) ? dice.one(IDS) : dice.one(JUNK_TEXT));
   const filled = path.replace(/:\w+/g, () => encoded(text()));
   const query = fitting(dice, contract.query) as Record<string, unknown>;
@@ -225,7 +225,7 @@ function encoded(text: string): string {
 const NAMES = Object.keys(routes) as (keyof typeof routes)[];
 
 /** The bytes of one request. Some are truncated or too long. */
-export function hostileRequest(dice: Dice, host: string): Buffer {
+export function hostileRequest(dice: RandomSource, host: string): Buffer {
   const name = dice.one(NAMES);
   const route: Route = routes[name];
   const contract: Contract = contracts[name];
@@ -262,7 +262,7 @@ export function hostileRequest(dice: Dice, host: string): Buffer {
   return Buffer.concat([Buffer.from(`${head.join('\r\n')}\r\n\r\n`, 'latin1'), sent]);
 }
 
-function getBody(dice: Dice, schema: TSchema | null): unknown {
+function getBody(dice: RandomSource, schema: TSchema | null): unknown {
   const value = schema === null ? dice.one(JUNK) : fitting(dice, schema);
   return dice.chance(0.5) ? value : corrupted(dice, value);
 }

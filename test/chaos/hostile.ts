@@ -11,7 +11,7 @@ import type { Child } from '../../src/cli/lib/local/children.js';
 import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import { FRAME_TYPES, encodeFrameHeader, PREAMBLE } from '../../src/manager/peers/frames.js';
 import { seededRandom } from '../seeded-random.js';
-import { type Dice, getDice, hostileRequest, corrupted } from './hostile-requests.js';
+import { type RandomSource, createRandomSource, hostileRequest, corrupted } from './hostile-requests.js';
 
 export interface HostileReport {
   /** Answers by status. */
@@ -59,9 +59,9 @@ export async function runHostile(
     const [{ apiPort, peerPort, address }] = cluster.places as [(typeof cluster.places)[0]];
     const { clusterId, serverId, name } = (await (
       await fetch(`${address}/v1/manager`)
-    ).json()) as Card;
+    ).json()) as PeerIdentity;
     const responses: Record<string, number> = {};
-    const request = async (dice: Dice): Promise<void> => {
+    const request = async (dice: RandomSource): Promise<void> => {
       const sent = Array.from({ length: 1 + dice.below(3) }, () =>
         hostileRequest(dice, `127.0.0.1:${apiPort}`),
       );
@@ -71,17 +71,17 @@ export async function runHostile(
       if (/HTTP\/1\.1 50[^3] /.test(text))
         faults.push(`${sent.join('\n---\n').slice(0, 2000)}\n=> ${text.slice(0, 2000)}`);
     };
-    const knock = async (dice: Dice): Promise<void> =>
+    const knock = async (dice: RandomSource): Promise<void> =>
       void (await visit(dice, peerPort, hostileFrames(dice, { clusterId, serverId, name })));
     const round = async (
       what: string,
       share: number,
-      act: (dice: Dice) => Promise<void>,
+      act: (dice: RandomSource) => Promise<void>,
     ): Promise<void> => {
       const each = Math.ceil((count * share) / VISITORS);
       await Promise.all(
         Array.from({ length: VISITORS }, async (_, visitor) => {
-          const dice = getDice(seededRandom(seed * 1000 + visitor + (act === knock ? 500 : 0)));
+          const dice = createRandomSource(seededRandom(seed * 1000 + visitor + (act === knock ? 500 : 0)));
           for (let at = 0; at < each; at += 1) await act(dice);
         }),
       );
@@ -114,7 +114,7 @@ export async function runHostile(
   }
 }
 
-interface Card {
+interface PeerIdentity {
   readonly clusterId: string;
   readonly serverId: number;
   readonly name: string;
@@ -143,7 +143,7 @@ async function heapMiB(address: string, pid: number): Promise<number> {
  * Sends the bytes in one or two pieces. Disconnects after the response, during it, or after a
  * half-close.
  */
-function visit(dice: Dice, port: number, bytes: Buffer): Promise<Buffer> {
+function visit(dice: RandomSource, port: number, bytes: Buffer): Promise<Buffer> {
   const cut = dice.chance(0.2) ? dice.below(bytes.length) : bytes.length;
   const manner = dice.one(['half', 'half', 'wait', 'abrupt'] as const);
   return new Promise((resolve) => {
@@ -166,7 +166,7 @@ function visit(dice: Dice, port: number, bytes: Buffer): Promise<Buffer> {
   });
 }
 
-function hostileFrames(dice: Dice, { clusterId, serverId, name }: Card): Buffer {
+function hostileFrames(dice: RandomSource, { clusterId, serverId, name }: PeerIdentity): Buffer {
   const noise = (): Buffer =>
     Buffer.from(Array.from({ length: dice.below(200) }, () => dice.below(256)));
   const hello = {

@@ -35,7 +35,7 @@ const LEFTOVERS = [
 ] as const;
 
 /** The possible positions of the working process in the process tree. */
-const PLACES = [
+const PROCESS_POSITIONS = [
   'eval "$WORK"',
   'bash -c "$WORK"; true',
   'bash -c "$WORK" | cat',
@@ -61,7 +61,7 @@ interface Plan {
   readonly description: string;
 }
 
-export interface Campaign {
+export interface ProgramsReport {
   readonly programs: number;
   readonly ends: Readonly<Record<End, number>>;
 }
@@ -71,7 +71,7 @@ export async function runPrograms(
   programs: number,
   seed: number,
   note: (line: string) => void,
-): Promise<Campaign> {
+): Promise<ProgramsReport> {
   const random = new SimRandom(seed, 'programs');
   const directory = mkdtempSync(join(tmpdir(), 'quorate-programs-'));
   const cluster = await LocalCluster.start({
@@ -133,7 +133,7 @@ function draw(random: SimRandom, id: string, at: number, workerEnd: End, directo
   const body =
     outcome === 'itself'
       ? `${last}${random.fraction() < 0.5 ? ' >&2' : ''}; ${signal === 0 ? `exit ${code}` : `kill -${signal} $$; sleep ${mark}`}`
-      : pick(random, PLACES);
+      : pick(random, PROCESS_POSITIONS);
   const script = [`: ${mark}`, ...leftovers, body]
     .map((part) => part.replaceAll('SLEEP', `sleep ${mark}`))
     .join('\n');

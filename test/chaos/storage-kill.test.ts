@@ -8,17 +8,17 @@ t.setTimeout(120_000 + cycles * 10_000);
 
 t.test('kill -9 at any moment loses no acknowledged batch', async (t) => {
   t.comment(`SEED=${seed} CYCLES=${cycles}`);
-  const campaign = await runStorageKill(cycles, seed, (line) => t.comment(line));
-  t.equal(campaign.cycles, cycles);
-  t.ok(campaign.writes > cycles, `${campaign.writes} batches`);
+  const report = await runStorageKill(cycles, seed, (line) => t.comment(line));
+  t.equal(report.cycles, cycles);
+  t.ok(report.writes > cycles, `${report.writes} batches`);
 });
 
 t.test(
   'a process that is killed before it has made its directory has written nothing',
   async (t) => {
     // This seed first kills the process while it opens, then reads a copy.
-    const campaign = await runStorageKill(1, 586961, (line) => t.comment(line), true);
-    t.equal(campaign.writes, 0);
-    t.equal(campaign.killedWhileOpening, 1);
+    const report = await runStorageKill(1, 586961, (line) => t.comment(line), true);
+    t.equal(report.writes, 0);
+    t.equal(report.killedWhileOpening, 1);
   },
 );

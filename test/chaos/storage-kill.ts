@@ -16,7 +16,7 @@ import { draw, Model, modelOf, picture } from '../unit/storage/model.js';
  *
  *   node storage-kill.js [cycles] [seed]      (or CYCLES, SEED)
  */
-export interface Campaign {
+export interface CrashReport {
   readonly cycles: number;
   readonly writes: number;
   /** Batches found on disk that were never acknowledged. At most one per cycle is allowed. */
@@ -42,7 +42,7 @@ export async function runStorageKill(
   seed: number,
   progress: (line: string) => void,
   neverOpens = false,
-): Promise<Campaign> {
+): Promise<CrashReport> {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-kill-'));
   const random = seeded(seed);
   const from = performance.now();

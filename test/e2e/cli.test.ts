@@ -12,7 +12,7 @@ import {
   TestCluster,
   waitFor,
 } from './cluster.js';
-import { openDoor } from './proxy.js';
+import { startProxy } from './proxy.js';
 
 t.setTimeout(0);
 
@@ -281,12 +281,12 @@ t.test('the CLI commands', async (t) => {
   );
 
   await t.test('run: a pending task is cancelled without an error message', async (t) => {
-    const door = await openDoor(t, cluster.local.addresses[0] as string, cluster.local.credentials);
-    door.holdAnswers(/cancel$/);
+    const proxy = await startProxy(t, cluster.local.addresses[0] as string, cluster.local.credentials);
+    proxy.holdAnswers(/cancel$/);
     const call = startCli(
       t,
       ['run', '--id', 'waiting', '--constraint', 'zone=nope', '--', 'true'],
-      { managers: [door.address] },
+      { managers: [proxy.address] },
     );
     await waitFor('the task to wait', () => /waiting pending/.test(call.stderr()), call.stderr);
     call.process.kill('SIGINT');
@@ -298,14 +298,14 @@ t.test('the CLI commands', async (t) => {
   await t.test(
     'run: Ctrl-C during the submit cancels the resulting task; a second Ctrl-C prints its id',
     async (t) => {
-      const door = await openDoor(
+      const proxy = await startProxy(
         t,
         cluster.local.addresses[0] as string,
         cluster.local.credentials,
       );
-      door.hold(/^POST \/v1\/tasks$/);
-      const submitting = (): boolean => door.came.includes('POST /v1/tasks');
-      const first = startCli(t, ['run', '--', 'sleep', '600'], { managers: [door.address] });
+      proxy.hold(/^POST \/v1\/tasks$/);
+      const submitting = (): boolean => proxy.came.includes('POST /v1/tasks');
+      const first = startCli(t, ['run', '--', 'sleep', '600'], { managers: [proxy.address] });
       await waitFor('the submit', submitting);
       first.process.kill('SIGINT');
       await waitFor(
@@ -314,16 +314,16 @@ t.test('the CLI commands', async (t) => {
         first.stderr,
       );
       const taskId = /cancelling (\S+)/.exec(first.stderr())?.[1] as string;
-      door.release();
+      proxy.release();
       t.match(await within('run to exit', first), {
         code: 130,
         stderr: new RegExp(`${taskId} cancelled after`),
       });
       t.match(await cluster.client.getTask(taskId), { state: 'cancelled' });
 
-      (door.came as string[]).length = 0;
-      door.hold(/^POST \/v1\/tasks$/);
-      const second = startCli(t, ['run', '--quiet', '--', 'true'], { managers: [door.address] });
+      (proxy.came as string[]).length = 0;
+      proxy.hold(/^POST \/v1\/tasks$/);
+      const second = startCli(t, ['run', '--quiet', '--', 'true'], { managers: [proxy.address] });
       await waitFor('the submit', submitting);
       second.process.kill('SIGINT');
       second.process.kill('SIGTERM');

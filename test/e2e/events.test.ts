@@ -57,7 +57,7 @@ class Reader {
   }
 }
 
-const placeOf = ({ revision, index }: AuditEvent): string => `${revision}.${index}`;
+const formatPosition = ({ revision, index }: AuditEvent): string => `${revision}.${index}`;
 
 t.test(
   'readers on every manager miss no event and get none twice while leaders are killed',
@@ -106,8 +106,8 @@ t.test(
       );
       await reader.stop();
       t.strictSame(
-        reader.events.slice(0, record.length).map(placeOf),
-        record.map(placeOf),
+        reader.events.slice(0, record.length).map(formatPosition),
+        record.map(formatPosition),
         `reader ${at}: none is missing, and none came twice`,
       );
       t.strictSame(
@@ -121,8 +121,8 @@ t.test(
       one.stdout
         .trim()
         .split('\n')
-        .map((line) => placeOf(JSON.parse(line) as AuditEvent)),
-      record.filter(({ id }) => id === 'round-1-7').map(placeOf),
+        .map((line) => formatPosition(JSON.parse(line) as AuditEvent)),
+      record.filter(({ id }) => id === 'round-1-7').map(formatPosition),
     );
     t.notMatch((await cluster.cli('audit')).stdout, /round-/, 'submits are not listed');
     t.match(await cluster.cli('nodes', 'drain', 'w1'), { code: 0 });

@@ -110,7 +110,7 @@ class Load {
   }
 }
 
-async function campaign(
+async function killLeaders(
   t: Test,
   cluster: TestCluster,
   load: Load,
@@ -153,7 +153,7 @@ t.test(
     const load = new Load(cluster);
     const broken = load.start();
     broken.catch(() => {});
-    const { pauses, before } = await Promise.race([campaign(t, cluster, load), broken]);
+    const { pauses, before } = await Promise.race([killLeaders(t, cluster, load), broken]);
     await load.stop();
     await cluster.settle();
     const verdict = await cluster.verdict(before);

@@ -4,19 +4,19 @@ import { join } from 'node:path';
 import t from 'tap';
 import { QuorateClient } from '../../src/client/index.js';
 import { cli, startCli, TestCluster, temporary, waitFor } from './cluster.js';
-import { openDoor } from './proxy.js';
+import { startProxy } from './proxy.js';
 import { fetchWith } from './http.js';
 
 t.setTimeout(0);
 
 const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
-const door = await openDoor(t, local.addressOf(1), local.credentials);
-const options = { managers: [door.address], env: { XDG_CONFIG_HOME: temporary(t) } };
+const proxy = await startProxy(t, local.addressOf(1), local.credentials);
+const options = { managers: [proxy.address], env: { XDG_CONFIG_HOME: temporary(t) } };
 const isValid = async (text: string): Promise<boolean> =>
   (await fetchWith({ token: text.trim() }, `${local.addressOf(1)}/v1/tasks`)).ok;
 
 await t.test('a token is created once, and revoked without an error', async (t) => {
-  door.dropResponse(/^POST \/v1\/tokens$/);
+  proxy.dropResponse(/^POST \/v1\/tokens$/);
   const created = await cli(t, ['tokens', 'make', 'a', '--role', 'read'], options);
   t.equal(created.code, 0, created.stderr);
   t.ok(await isValid(created.stdout));
@@ -25,21 +25,21 @@ await t.test('a token is created once, and revoked without an error', async (t) 
     { code: 'nameTaken' },
     'another caller does not get it',
   );
-  door.dropResponse(/^DELETE/);
+  proxy.dropResponse(/^DELETE/);
   t.match(await cli(t, ['tokens', 'revoke', 'a'], options), { code: 0, stdout: /a is revoked/ });
   t.notOk(await isValid(created.stdout));
 });
 
 await t.test('a command that was killed gets its token when it is repeated', async (t) => {
   const args = ['tokens', 'make', 'b', '--role', 'read', '--ends-in', '1h'];
-  door.holdAnswers(/^POST/);
+  proxy.holdAnswers(/^POST/);
   const first = startCli(t, args, options);
   await waitFor('the token', async () =>
     (await client.listTokens()).tokens.some(({ name }) => name === 'b'),
   );
   first.process.kill('SIGKILL');
   await first.done;
-  door.release();
+  proxy.release();
   const second = await cli(t, args, options);
   t.equal(second.code, 0, second.stderr);
   t.ok(await isValid(second.stdout));
@@ -53,21 +53,21 @@ await t.test('a command that was killed gets its token when it is repeated', asy
 await t.test(
   'the SDK gets its token, and a retried task that has succeeded meanwhile',
   async (t) => {
-    const unlucky = new QuorateClient({ managers: [door.address] });
+    const unlucky = new QuorateClient({ managers: [proxy.address] });
     t.teardown(() => unlucky.close());
-    door.dropResponse(/^POST/);
+    proxy.dropResponse(/^POST/);
     t.ok(await isValid((await unlucky.makeToken({ name: 'c', role: 'read' })).token));
     await client.pause();
     const { id } = await client.submit('digest', { text: 'a' });
     await client.cancel(id);
     await client.resume();
-    door.dropResponse(/retry$/, () => client.waitFor(id));
+    proxy.dropResponse(/retry$/, () => client.waitFor(id));
     t.match(await unlucky.retry(id), { state: 'succeeded' });
   },
 );
 
 await t.test('a recovery key that may be in use is shown', async (t) => {
-  door.holdAnswers(/^POST/);
+  proxy.holdAnswers(/^POST/);
   t.match(await cli(t, ['backup', 'key', '--within', '5s', '--json'], options), {
     code: 3,
     stdout: /"recoveryKey":"\w+/,

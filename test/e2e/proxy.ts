@@ -7,7 +7,7 @@ import { type Credentials, fetchWith } from './http.js';
  * A proxy to one manager that can hold back requests or responses. Its clients learn no other
  * address, and need no token or TLS: the proxy adds both.
  */
-export interface Door {
+export interface FaultProxy {
   readonly address: string;
   /** The requests received so far, such as `POST /v1/tasks`. */
   readonly came: readonly string[];
@@ -23,11 +23,11 @@ export interface Door {
   release(): void;
 }
 
-export async function openDoor(
+export async function startProxy(
   t: Test,
   manager: string,
   credentials: Credentials = {},
-): Promise<Door> {
+): Promise<FaultProxy> {
   const came: string[] = [];
   let held: { readonly call: RegExp | null; readonly answer: RegExp | null } = {
     call: null,
@@ -55,7 +55,7 @@ export async function openDoor(
         headers,
         body,
       });
-      const text = (await response.text()).replaceAll(manager, door.address);
+      const text = (await response.text()).replaceAll(manager, proxy.address);
       if (drop?.call.test(call) === true) {
         const { meanwhile } = drop;
         drop = null;
@@ -79,7 +79,7 @@ export async function openDoor(
     server.closeAllConnections();
     server.close();
   });
-  const door: Door = {
+  const proxy: FaultProxy = {
     address: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     came,
     hold: (call) => hold({ call, answer: null }),
@@ -89,7 +89,7 @@ export async function openDoor(
     },
     release: () => open(),
   };
-  return door;
+  return proxy;
 }
 
 async function getText(message: IncomingMessage): Promise<string> {

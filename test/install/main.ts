@@ -63,8 +63,8 @@ async function expect(
 }
 
 async function useWith(bin: string, project: string): Promise<void> {
-  const doors = "import 'quorate/client'; import 'quorate/worker'; import 'quorate/raft';";
-  await expect('imports', start(bin, project, 'node', '--input-type=module', '-e', doors), /^$/);
+  const entryPoints = "import 'quorate/client'; import 'quorate/worker'; import 'quorate/raft';";
+  await expect('imports', start(bin, project, 'node', '--input-type=module', '-e', entryPoints), /^$/);
   const quorate = join(project, 'node_modules/.bin/quorate');
   const dev = start(
     bin,

@@ -10,7 +10,7 @@ import type {
 } from '../../raft/index.js';
 import type { Core } from './core.js';
 import type { Numbers } from './numbers.js';
-import { honestShell, type Order, type Shell, writeOrder } from './server.js';
+import { correctShell, type PendingWrite, type Shell, applyWrite } from './server.js';
 
 /** Known bugs, wrapped around the correct core. The model check must find each of them. */
 
@@ -93,9 +93,9 @@ class ReadsWithoutQuorum extends Wrapper {
 }
 
 const around = (name: string, make: (inner: Core) => Core): Shell => ({
-  ...honestShell,
+  ...correctShell,
   name,
-  make: (init: RaftInit, options: RaftOptions) => make(honestShell.make(init, options)),
+  make: (init: RaftInit, options: RaftOptions) => make(correctShell.make(init, options)),
 });
 
 export const BUGS: readonly Shell[] = [
@@ -103,25 +103,25 @@ export const BUGS: readonly Shell[] = [
   around('counts-refusals', (inner) => new CountsRejections(inner)),
   around('reads-alone', (inner) => new ReadsWithoutQuorum(inner)),
   {
-    ...honestShell,
+    ...correctShell,
     name: 'forgets-votes',
     // Persists the term but not a vote for another server (trap A3), so the server can vote again
     // after a crash.
-    write: (disk, { order, state }: Order, server) => {
+    write: (disk, { order, state }: PendingWrite, server) => {
       const { hardState } = order;
       const forgotten =
         hardState !== null && hardState.vote !== server
           ? { ...hardState, vote: 0 as ServerId }
           : hardState;
-      return writeOrder(disk, { order: { ...order, hardState: forgotten }, state });
+      return applyWrite(disk, { order: { ...order, hardState: forgotten }, state });
     },
   },
   {
-    ...honestShell,
+    ...correctShell,
     name: 'loses-entries',
     // The truncation and the entries after it are two writes, and only the first is synced. The
     // last appended entry is lost.
-    write: (disk, { order, state }: Order) =>
-      writeOrder(disk, { order: { ...order, entries: order.entries.slice(0, -1) }, state }),
+    write: (disk, { order, state }: PendingWrite) =>
+      applyWrite(disk, { order: { ...order, entries: order.entries.slice(0, -1) }, state }),
   },
 ];

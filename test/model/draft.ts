@@ -14,18 +14,18 @@ import {
   type Grant,
   getKey,
   newestConfiguration,
-  type Order,
-  type Parcel,
+  type PendingWrite,
+  type Packet,
   type Server,
   getTerm,
 } from './server.js';
-import type { Workshop } from './workshop.js';
+import type { TransitionCache } from './workshop.js';
 
 /** A mutable server, used while an action is applied to it. */
 export class Draft {
   core: Core | null;
   disk: Disk | null;
-  orders: Order[];
+  orders: PendingWrite[];
   log: readonly number[];
   machine: readonly number[];
   restarts: number;
@@ -33,14 +33,14 @@ export class Draft {
   fault: string | null = null;
   /** While true, the network drops everything that this server sends. */
   muted = false;
-  readonly sent: Parcel[] = [];
+  readonly sent: Packet[] = [];
   readonly grants: Grant[] = [];
-  readonly #workshop: Workshop;
+  readonly #cache: TransitionCache;
   readonly #effects: Effects;
   #staged: readonly number[] | null = null;
 
-  constructor(workshop: Workshop, server: Server | null, effects: Effects) {
-    this.#workshop = workshop;
+  constructor(cache: TransitionCache, server: Server | null, effects: Effects) {
+    this.#cache = cache;
     this.#effects = effects;
     this.core = server === null ? null : server.core.clone();
     this.disk = server === null ? null : server.disk;
@@ -63,28 +63,28 @@ export class Draft {
       this.event({ type: 'tick' });
       // A round of heartbeats goes to every peer at once.
       if (this.sent.length === before + 1 && this.sent[before]?.message.type === 'heartbeat')
-        this.#workshop.marks.add('a commit was announced on a tick');
+        this.#cache.marks.add('a commit was announced on a tick');
     }
   }
 
-  deliver(parcel: Parcel): void {
-    const { message, kind, ok } = parcel;
+  deliver(packet: Packet): void {
+    const { message, kind, ok } = packet;
     if (kind === 'sent') {
       this.event({ type: 'snapshotSent', to: message.from, ok });
       return;
     }
     this.lapsed = false;
-    this.#staged = parcel.state;
+    this.#staged = packet.state;
     const outcome = this.event({ type: 'message', message });
     this.#staged = null;
     if (message.type === 'tailLost' && outcome.code === 'ok')
-      this.#workshop.marks.add('a leader was told of a lost tail');
+      this.#cache.marks.add('a leader was told of a lost tail');
     if (message.type === 'timeoutNow' && outcome.code === 'ok')
-      this.#workshop.marks.add('a successor was told to campaign');
+      this.#cache.marks.add('a successor was told to campaign');
     if (kind !== 'state') return;
-    if (outcome.code === 'ok') this.#workshop.marks.add('a snapshot was installed');
+    if (outcome.code === 'ok') this.#cache.marks.add('a snapshot was installed');
     this.#send(
-      this.#workshop.wrap(
+      this.#cache.wrap(
         'sent',
         { ...message, from: message.to, to: message.from } as Message,
         null,
@@ -97,14 +97,14 @@ export class Draft {
   persist(count: number): void {
     const done = this.orders.splice(0, count);
     for (const order of done) {
-      this.disk = this.#workshop.shell.write(
+      this.disk = this.#cache.shell.write(
         this.disk as Disk,
         order,
         (this.core as Core).status().id,
       );
       if (order.state !== null) this.machine = order.state;
     }
-    this.event({ type: 'persisted', seq: (done[done.length - 1] as Order).order.seq });
+    this.event({ type: 'persisted', seq: (done[done.length - 1] as PendingWrite).order.seq });
   }
 
   /** Compacts the log up to the applied index. */
@@ -128,8 +128,8 @@ export class Draft {
     this.event({ type: 'compacted', meta });
   }
 
-  #send(parcel: Parcel): void {
-    if (!this.muted) this.sent.push(parcel);
+  #send(packet: Packet): void {
+    if (!this.muted) this.sent.push(packet);
   }
 
   turn(): void {
@@ -138,7 +138,7 @@ export class Draft {
     while (core.drain(effects)) {
       for (const order of effects.writes) this.#order(order);
       for (const message of effects.send)
-        this.#send(this.#workshop.wrap('message', message, null, false));
+        this.#send(this.#cache.wrap('message', message, null, false));
       const { apply } = effects;
       const last = apply[apply.length - 1]?.index;
       for (const entry of apply) {
@@ -158,11 +158,11 @@ export class Draft {
           term: peer.term,
           snapshot: base,
         };
-        this.#send(this.#workshop.wrap('state', message, keys.slice(0, base.index), true));
+        this.#send(this.#cache.wrap('state', message, keys.slice(0, base.index), true));
       }
       if (last !== undefined) core.step({ type: 'applied', index: last });
       for (const order of fetches) {
-        this.#workshop.marks.add('entries were fetched');
+        this.#cache.marks.add('entries were fetched');
         const entries = (this.disk as Disk).entries.filter(
           (entry) => entry.index >= order.from && entry.index < order.to,
         );
@@ -173,7 +173,7 @@ export class Draft {
         });
       }
     }
-    if (this.#workshop.promptDisk && this.orders.length > 0) this.persist(this.orders.length);
+    if (this.#cache.promptDisk && this.orders.length > 0) this.persist(this.orders.length);
   }
 
   #order(order: WriteRequest): void {

@@ -89,14 +89,14 @@ export class Stage {
     this.#take((action) => action.type === type && action.server === server);
     for (let steps = 0; steps < 1000; steps += 1) {
       if (this.#take((action) => action.type === 'persist')) continue;
-      const [parcel] = this.model.look(this.row).wire;
-      if (parcel === undefined) return;
-      const { message } = parcel;
+      const [packet] = this.model.look(this.row).wire;
+      if (packet === undefined) return;
+      const { message } = packet;
       const lost =
         typeof without === 'number'
           ? message.to === without || message.from === without
           : without(message);
-      if (!lost && this.#take((action) => action.type === 'deliver' && action.parcel === parcel))
+      if (!lost && this.#take((action) => action.type === 'deliver' && action.parcel === packet))
         continue;
       const { bare } = this.model;
       this.row = Int32Array.from([...this.row.subarray(0, bare), ...this.row.subarray(bare + 1)]);

@@ -2,7 +2,7 @@ import type { Configuration } from '../../raft/index.js';
 import type { Hasher } from './canonical.js';
 import { getConfiguration, newestConfiguration, showKey, standsFor, getTerm } from './server.js';
 import { Column, PairMap } from './tables.js';
-import type { Workshop } from './workshop.js';
+import type { TransitionCache } from './workshop.js';
 
 /**
  * A world's ledger holds the remaining budget and the history that the safety rules refer to.
@@ -72,7 +72,7 @@ const TICK = 6;
 const SHIFT = 27;
 
 export class Ledgers {
-  readonly #workshop: Workshop;
+  readonly #cache: TransitionCache;
   readonly #all: Ledger[] = [];
   readonly #numbers = new Map<string, number>();
   readonly #changes = new PairMap();
@@ -104,8 +104,8 @@ export class Ledgers {
     readonly all: number;
   }[] = [];
 
-  constructor(workshop: Workshop) {
-    this.#workshop = workshop;
+  constructor(cache: TransitionCache) {
+    this.#cache = cache;
   }
 
   at(number: number): Ledger {
@@ -119,7 +119,7 @@ export class Ledgers {
     const number = this.#all.push(ledger) - 1;
     this.#numbers.set(name, number);
     for (const choice of CHOICES) this.left.push(ledger.budget[choice]);
-    this.committed.push(this.#workshop.list(ledger.committed));
+    this.committed.push(this.#cache.list(ledger.committed));
     this.committedCount.push(ledger.committed.length);
     const history = `${ledger.committed.join(' ')}|${ledger.committedIn.join(' ')}`;
     const historyNumber = this.#histories.get(history) ?? this.#histories.size;
@@ -131,7 +131,7 @@ export class Ledgers {
       ledger.clocks.reduce((bits, ahead, at) => (ahead === 0 ? bits | (1 << at) : bits), 0),
     );
     this.leadersOf.push(ledger.leaders);
-    for (const word of this.#workshop.hashes(3, (hasher) => put(hasher, ledger)))
+    for (const word of this.#cache.hashes(3, (hasher) => put(hasher, ledger)))
       this.hash.push(word);
     return number;
   }
@@ -193,17 +193,17 @@ export class Ledgers {
   settle(number: number, grants: number, server: number, leads: boolean): number {
     return this.#change(number, SETTLE, grants * 16 + server * 2 + (leads ? 1 : 0), (ledger) => {
       const left = [...ledger.reads];
-      for (const grant of this.#workshop.grants[grants] ?? []) {
+      for (const grant of this.#cache.grants[grants] ?? []) {
         const at = left.findIndex((read) => read.context === grant.context);
         const read = left[at];
         if (read === undefined)
           throw new Violation(`a read ends once: read ${grant.context} was ended twice`);
         left.splice(at, 1);
         if (!grant.granted) {
-          this.#workshop.marks.add('a read was not granted');
+          this.#cache.marks.add('a read was not granted');
           continue;
         }
-        this.#workshop.marks.add(
+        this.#cache.marks.add(
           leads ? 'a read was granted on the leader' : 'a read was granted on a follower',
         );
         if (grant.index < read.floor) {
@@ -245,7 +245,7 @@ export class Ledgers {
   }
 
   #list(number: number): readonly number[] {
-    return this.#workshop.lists[number] as readonly number[];
+    return this.#cache.lists[number] as readonly number[];
   }
 
   /**
@@ -315,7 +315,7 @@ export class Ledgers {
   onQuorum(number: number, disks: readonly number[]): boolean {
     const committed = this.committed.words[number] as number;
     const quorum =
-      this.#quorums[committed] ?? getQuorum(this.#list(committed), this.#workshop.bootstrap);
+      this.#quorums[committed] ?? getQuorum(this.#list(committed), this.#cache.bootstrap);
     this.#quorums[committed] = quorum;
     const holds = (disk: number): number => (disk < 0 ? quorum.all : this.#holds(disk, committed));
     if (held(disks, holds, quorum.voters) !== quorum.all) return false;

@@ -188,10 +188,10 @@ function progressWords(
 }
 
 function printResult(model: Model, result: Result, seconds: number): void {
-  const { workshop } = model;
+  const { workshop: cache } = model;
   process.stdout.write(
     `  ${count(result.states)} states, ${count(result.steps)} steps, depth ${result.depth}, ${count(result.states / seconds)} states a second (${count(perCpuSecond(result))} per CPU second)\n` +
-      `  ${count(workshop.servers.length)} states of one server, ${count(workshop.transitionCount)} steps of the core, at most ${result.maxInFlight} messages in flight; ` +
+      `  ${count(cache.servers.length)} states of one server, ${count(cache.transitionCount)} steps of the core, at most ${result.maxInFlight} messages in flight; ` +
       `probability of a hash collision: ${collision(model, result.states).toExponential(1)}\n` +
       `  ${result.left === 0 && result.found === null ? 'exhausted' : `${count(result.left)} states reached but not explored`}\n`,
   );

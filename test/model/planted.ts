@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { Raft } from '../../raft/index.js';
 import { CheckedRaft } from './core.js';
-import { honestShell, type Shell } from './server.js';
+import { correctShell, type Shell } from './server.js';
 
 /** A text replacement in the compiled core. */
 export interface Edit {
@@ -35,7 +35,7 @@ export async function plant(name: string, edits: readonly Edit[]): Promise<Shell
       Raft: typeof Raft;
     };
     return {
-      ...honestShell,
+      ...correctShell,
       name,
       make: (init, options) => new CheckedRaft(new module.Raft(init, options)),
     };

@@ -29,8 +29,8 @@ export const OPTIONS: RaftOptions = { ...DEFAULT_OPTIONS, electionTicks: 512, he
  * Encodes an entry's term and content as one number. Content 0 is a noop, 1 to 62 a command, 63 a
  * command without data, 64 and up a configuration.
  */
-export const getKey = (entry: Entry): number => entry.term * 256 + whatOf(entry);
-function whatOf({ kind, data }: Entry): number {
+export const getKey = (entry: Entry): number => entry.term * 256 + getContentCode(entry);
+function getContentCode({ kind, data }: Entry): number {
   if (kind === 'command') return data[0] as number;
   if (kind === 'omitted') return OMITTED;
   return kind === 'configuration' ? 64 + configurationNumber(data) : 0;
@@ -92,7 +92,7 @@ export const showConfiguration = ({
 export interface Shell {
   readonly name: string;
   make(init: RaftInit, options: RaftOptions): Core;
-  write(disk: Disk, order: Order, server: number): Disk;
+  write(disk: Disk, order: PendingWrite, server: number): Disk;
 }
 
 export interface Disk {
@@ -107,7 +107,7 @@ export interface Disk {
 }
 
 /** `state` is the state machine of the snapshot that this order installs. */
-export interface Order {
+export interface PendingWrite {
   readonly order: WriteRequest;
   readonly state: readonly number[] | null;
 }
@@ -118,7 +118,7 @@ export interface Server {
   readonly core: Core;
   readonly disk: Disk;
   /** Write orders issued by the core but not yet durable, oldest first. */
-  readonly orders: readonly Order[];
+  readonly orders: readonly PendingWrite[];
   /** The log as the core sees it, which the disk will hold once all orders complete. */
   readonly log: readonly number[];
   /** The keys of the applied entries. */
@@ -138,7 +138,7 @@ export interface Server {
  * An item in transit. Kind `state` is a snapshot stream, and kind `sent` reports the stream's
  * outcome to its sender.
  */
-export interface Parcel {
+export interface Packet {
   readonly number: number;
   readonly kind: 'message' | 'state' | 'sent';
   readonly message: Message;
@@ -152,14 +152,14 @@ export interface Grant {
   readonly index: number;
 }
 
-export const honestShell: Shell = {
+export const correctShell: Shell = {
   name: 'honest',
   make: (init, options) => new CheckedRaft(new Raft(init, options)),
-  write: writeOrder,
+  write: applyWrite,
 };
 
 /** Applies one order atomically: hard state, snapshot, truncation, entries. */
-export function writeOrder(disk: Disk, { order, state }: Order): Disk {
+export function applyWrite(disk: Disk, { order, state }: PendingWrite): Disk {
   const hardState = order.hardState ?? disk.hardState;
   let { base, keys, entries } = disk;
   if (order.snapshot !== null) {

@@ -1,5 +1,5 @@
-import { getKey, type Parcel, type Server, showKey, standsFor } from './server.js';
-import type { Workshop } from './workshop.js';
+import { getKey, type Packet, type Server, showKey, standsFor } from './server.js';
+import type { TransitionCache } from './workshop.js';
 
 /**
  * Rules about witnesses that span all servers of a world. `servers` holds their numbers, server 1
@@ -12,22 +12,22 @@ import type { Workshop } from './workshop.js';
  * the witness, whose vote no server could then win. Returns the violation, or null.
  */
 export function sentAhead(
-  workshop: Workshop,
+  cache: TransitionCache,
   servers: Int32Array,
   transition: number,
   committedCount: number,
 ): string | null {
-  const from = workshop.transition.sentAt.words[transition] as number;
-  const end = from + (workshop.transition.sentCount.words[transition] as number);
+  const from = cache.transition.sentAt.words[transition] as number;
+  const end = from + (cache.transition.sentCount.words[transition] as number);
   for (let at = from; at < end; at += 1) {
-    const { message } = workshop.parcels[workshop.sent.words[at] as number] as Parcel;
-    if (message.type !== 'appendRequest' || !workshop.isWitness(message.to)) continue;
+    const { message } = cache.parcels[cache.sent.words[at] as number] as Packet;
+    if (message.type !== 'appendRequest' || !cache.isWitness(message.to)) continue;
     for (const entry of message.entries) {
       const key = getKey(entry);
       if (
         entry.index > committedCount &&
         !servers.some(
-          (number) => isFull(workshop, number) && mayHold(workshop, number, entry.index, key),
+          (number) => isFull(cache, number) && mayHold(cache, number, entry.index, key),
         )
       )
         return `a witness holds nothing that no full voter holds: entry ${entry.index}, ${showKey(key)}, is sent to server ${message.to}`;
@@ -41,23 +41,23 @@ export function sentAhead(
  * one other.
  */
 export function witnessCounts(
-  workshop: Workshop,
+  cache: TransitionCache,
   servers: Int32Array,
   committed: readonly number[],
 ): boolean {
   const holders = servers.filter((number) => {
-    const key = (workshop.servers[number] as Server).disk.keys[committed.length - 1];
+    const key = (cache.servers[number] as Server).disk.keys[committed.length - 1];
     return key !== undefined && standsFor(key, committed[committed.length - 1] as number);
   });
-  return holders.length === 2 && holders.some((number) => !isFull(workshop, number));
+  return holders.length === 2 && holders.some((number) => !isFull(cache, number));
 }
 
-const isFull = (workshop: Workshop, number: number): boolean =>
-  !workshop.isWitness((workshop.servers[number] as Server).id);
+const isFull = (cache: TransitionCache, number: number): boolean =>
+  !cache.isWitness((cache.servers[number] as Server).id);
 
-function mayHold(workshop: Workshop, number: number, index: number, key: number): boolean {
-  const held = (workshop.servers[number] as Server).disk.keys[index - 1];
+function mayHold(cache: TransitionCache, number: number, index: number, key: number): boolean {
+  const held = (cache.servers[number] as Server).disk.keys[index - 1];
   return (
-    workshop.server.repairing.words[number] === 1 || (held !== undefined && standsFor(key, held))
+    cache.server.repairing.words[number] === 1 || (held !== undefined && standsFor(key, held))
   );
 }

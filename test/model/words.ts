@@ -1,6 +1,6 @@
 import type { Message } from '../../raft/index.js';
 import type { Found } from './explore.js';
-import { getKey, type Parcel, type Server, showKey } from './server.js';
+import { getKey, type Packet, type Server, showKey } from './server.js';
 import type { Action, World } from './world.js';
 
 /** Formats a violation as a trace, with one line per action and one per changed server. */
@@ -72,11 +72,11 @@ function actionLine(action: Action, world: World): string {
   }
 }
 
-function parcelWords(parcel: Parcel): string {
-  const { message } = parcel;
+function parcelWords(packet: Packet): string {
+  const { message } = packet;
   const way = `${message.from} -> ${message.to}`;
-  if (parcel.kind === 'sent')
-    return `${way} the snapshot ${parcel.ok ? 'arrived' : 'did not arrive'}`;
+  if (packet.kind === 'sent')
+    return `${way} the snapshot ${packet.ok ? 'arrived' : 'did not arrive'}`;
   return `${way} ${messageWords(message)}`;
 }
 

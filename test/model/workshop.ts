@@ -23,10 +23,10 @@ import {
   getConfiguration,
   type Disk,
   type Grant,
-  honestShell,
+  correctShell,
   getKey,
   OPTIONS,
-  type Parcel,
+  type Packet,
   type Server,
   type Shell,
   getTerm,
@@ -83,7 +83,7 @@ export const WITNESSED = 512; // it sent entries to a witness
 export const REMOVED = 1024; // it learned that it was removed
 
 export const ROLES: readonly RoleName[] = ['follower', 'preCandidate', 'candidate', 'leader'];
-export const KINDS: readonly Parcel['kind'][] = ['message', 'state', 'sent'];
+export const KINDS: readonly Packet['kind'][] = ['message', 'state', 'sent'];
 const columns = <Name extends string>(...names: Name[]): Record<Name, Column> =>
   Object.fromEntries(names.map((name) => [name, new Column()])) as Record<Name, Column>;
 
@@ -92,14 +92,14 @@ const columns = <Name extends string>(...names: Name[]): Record<Name, Column> =>
  * computes each transition once, and the result is cached. The columns hold the fields that an
  * exploration reads most often.
  */
-export class Workshop {
+export class TransitionCache {
   readonly shell: Shell;
   readonly marks = new Set<string>();
   readonly permutations: readonly Uint8Array[];
   readonly promptDisk: boolean;
   readonly bootstrap: Configuration;
   readonly servers: Server[] = [];
-  readonly parcels: Parcel[] = [];
+  readonly parcels: Packet[] = [];
   /** Lists of keys. */
   readonly lists: (readonly number[])[] = [];
   readonly grants: (readonly Grant[])[] = [];
@@ -137,7 +137,7 @@ export class Workshop {
   readonly #numbers = new Numbers();
 
   constructor(setting: Setting) {
-    this.shell = setting.shell ?? honestShell;
+    this.shell = setting.shell ?? correctShell;
     this.permutations = setting.symmetric ? PERMUTATIONS : PERMUTATIONS.slice(0, 1);
     this.promptDisk = setting.promptDisk;
     this.bootstrap = setting.bootstrap;
@@ -303,7 +303,7 @@ export class Workshop {
     transition.flags.push(flags);
     transition.sentAt.push(this.sent.length);
     transition.sentCount.push(draft.sent.length);
-    for (const parcel of draft.sent) this.sent.push(parcel.number);
+    for (const packet of draft.sent) this.sent.push(packet.number);
     transition.grants.push(draft.grants.length === 0 ? -1 : this.grants.push(draft.grants) - 1);
     transition.fault.push(fault === null ? -1 : this.faults.push(fault) - 1);
     this.#transitions.set(number, code, created);
@@ -383,8 +383,8 @@ export class Workshop {
     const name = `${hashes[0]}:${hashes[1]}`;
     const known = this.#serverNumbers.get(name);
     if (known !== undefined) {
-      const one = picture(status);
-      const other = picture((this.servers[known] as Server).core.status());
+      const one = summarizeStatus(status);
+      const other = summarizeStatus((this.servers[known] as Server).core.status());
       if (one !== other)
         draft.fault ??= `equal encodings mean equal states: server ${status.id} is both ${one} and ${other}`;
       return known;
@@ -429,11 +429,11 @@ export class Workshop {
   }
 
   wrap(
-    kind: Parcel['kind'],
+    kind: Packet['kind'],
     message: Message,
     state: readonly number[] | null,
     ok: boolean,
-  ): Parcel {
+  ): Packet {
     const numbers = this.#numbers;
     numbers.clear();
     encodeMessageTo(message, numbers);
@@ -445,17 +445,17 @@ export class Workshop {
     });
     const name = `${hashes[0]}:${hashes[1]}`;
     const known = this.#parcelNumbers.get(name);
-    if (known !== undefined) return this.parcels[known] as Parcel;
-    const created: Parcel = { number: this.parcels.length, kind, message, state, ok };
+    if (known !== undefined) return this.parcels[known] as Packet;
+    const created: Packet = { number: this.parcels.length, kind, message, state, ok };
     this.parcels.push(created);
     this.#parcelNumbers.set(name, created.number);
-    const { parcel } = this;
-    parcel.kind.push(KINDS.indexOf(kind));
-    parcel.type.push(MESSAGE_TYPES.indexOf(message.type));
-    parcel.from.push(message.from);
-    parcel.to.push(message.to);
-    parcel.term.push(message.term);
-    for (const word of hashes) parcel.hash.push(word);
+    const { parcel: packet } = this;
+    packet.kind.push(KINDS.indexOf(kind));
+    packet.type.push(MESSAGE_TYPES.indexOf(message.type));
+    packet.from.push(message.from);
+    packet.to.push(message.to);
+    packet.term.push(message.term);
+    for (const word of hashes) packet.hash.push(word);
     return created;
   }
 
@@ -478,7 +478,7 @@ function mix(word: number): number {
   return mixed ^ (mixed >>> 15);
 }
 /** The core's status, without the details that a model omits (see canonical.ts). */
-function picture({
+function summarizeStatus({
   id,
   role,
   term,

@@ -1,7 +1,7 @@
 import { MESSAGE_TYPES, type ServerId, type TargetMembership } from '../../raft/index.js';
 import type { Draft } from './draft.js';
 import { CHOICES, type Choice, keys, type Ledger, Ledgers, Violation } from './ledger.js';
-import { newestConfiguration, OPTIONS, type Parcel, type Server } from './server.js';
+import { newestConfiguration, OPTIONS, type Packet, type Server } from './server.js';
 import {
   COMMIT,
   CRASH_CODE,
@@ -18,7 +18,7 @@ import {
   type Setting,
   TOOK_LEAD,
   WITNESSED,
-  Workshop,
+  TransitionCache,
 } from './workshop.js';
 import { sentAhead, witnessCounts } from './witness-rules.js';
 
@@ -48,11 +48,11 @@ export type Action =
   | {
       readonly type: 'deliver';
       readonly server: number;
-      readonly parcel: Parcel;
+      readonly parcel: Packet;
       readonly keep: boolean;
     }
   /** The stream of a snapshot breaks: its sender learns of it. */
-  | { readonly type: 'break'; readonly server: number; readonly parcel: Parcel }
+  | { readonly type: 'break'; readonly server: number; readonly parcel: Packet }
   /**
    * `argument` is the next leader, the index of the membership target, or the number of entries
    * that the disk keeps.
@@ -62,7 +62,7 @@ export type Action =
 /** A decoded world, for inspection. */
 export interface World {
   readonly servers: readonly Server[];
-  readonly wire: readonly Parcel[];
+  readonly wire: readonly Packet[];
   readonly ledger: Ledger;
 }
 
@@ -92,7 +92,7 @@ const READ_INDEX_RESPONSE = MESSAGE_TYPES.indexOf('readIndexResponse');
 const TIMEOUT_NOW = MESSAGE_TYPES.indexOf('timeoutNow');
 
 export class Model {
-  readonly workshop: Workshop;
+  readonly workshop: TransitionCache;
   readonly ledgers: Ledgers;
   /** The possible targets of a membership change. */
   readonly targets: readonly TargetMembership[];
@@ -121,7 +121,7 @@ export class Model {
   #witnessCounted: boolean;
 
   constructor(setting: Setting) {
-    this.workshop = new Workshop(setting);
+    this.workshop = new TransitionCache(setting);
     this.ledgers = new Ledgers(this.workshop);
     this.#witnessCounted = setting.bootstrap.witnesses.length === 0;
     this.targets = setting.targets ?? [];
@@ -173,15 +173,15 @@ export class Model {
   }
 
   look(world: Int32Array): World {
-    const { workshop } = this;
+    const { workshop: cache } = this;
     return {
       servers: Array.from(
         world.subarray(0, this.#count),
-        (number) => workshop.servers[number] as Server,
+        (number) => cache.servers[number] as Server,
       ),
       wire: Array.from(
         world.subarray(this.#count + 1),
-        (number) => workshop.parcels[number] as Parcel,
+        (number) => cache.parcels[number] as Packet,
       ),
       ledger: this.ledgers.at(world[this.#count] as number),
     };
@@ -189,20 +189,20 @@ export class Model {
 
   /** Loads the world that begins at offset `at`. */
   open(row: Int32Array, at: number, length: number): void {
-    const { workshop } = this;
+    const { workshop: cache } = this;
     const words = this.#sums.length;
     const sums = this.#sums.fill(0);
     for (let one = 0; one < this.#count; one += 1) {
       const number = row[at + one] as number;
       this.#servers[one] = number;
-      add(sums, workshop.server.hash.words, number * words);
+      add(sums, cache.server.hash.words, number * words);
     }
     this.#ledger = row[at + this.#count] as number;
     this.#wireCount = length - this.#count - 1;
     for (let one = 0; one < this.#wireCount; one += 1) {
       const number = row[at + this.#count + 1 + one] as number;
       this.#wire[one] = number;
-      add(sums, workshop.parcel.hash.words, number * words);
+      add(sums, cache.parcel.hash.words, number * words);
     }
     const hash = this.#hash;
     hash.set(sums);
@@ -212,7 +212,7 @@ export class Model {
 
   /** The number of possible actions. */
   count(): number {
-    const { server: column, parcel } = this.workshop;
+    const { server: column, parcel: packet } = this.workshop;
     const servers = this.#servers;
     this.#waysCount = 0;
     const left = this.ledgers.left.words;
@@ -228,11 +228,11 @@ export class Model {
       const number = this.#wire[at] as number;
       if (number === before) continue;
       before = number;
-      const kind = parcel.kind.words[number];
-      const to = (parcel.to.words[number] as number) - 1;
+      const kind = packet.kind.words[number];
+      const to = (packet.to.words[number] as number) - 1;
       this.#way(DELIVER, to, at);
       if (duplicates && kind === 0) this.#way(DELIVER_KEEP, to, at);
-      if (kind === 1) this.#way(BREAK, (parcel.from.words[number] as number) - 1, at);
+      if (kind === 1) this.#way(BREAK, (packet.from.words[number] as number) - 1, at);
     }
     for (let at = 0; at < this.#count; at += 1) {
       const number = servers[at] as number;
@@ -289,10 +289,10 @@ export class Model {
     if (way === PERSIST) return { type: 'persist', server, count: argument };
     if (way === CRASH) return { type: 'crash', server, kept: argument };
     if (way >= CHOOSE) return { type: CHOICES[way - CHOOSE] as Choice, server, argument };
-    const parcel = this.workshop.parcels[this.#wire[argument] as number] as Parcel;
+    const packet = this.workshop.parcels[this.#wire[argument] as number] as Packet;
     return way === BREAK
-      ? { type: 'break', server, parcel }
-      : { type: 'deliver', server, parcel, keep: way === DELIVER_KEEP };
+      ? { type: 'break', server, parcel: packet }
+      : { type: 'deliver', server, parcel: packet, keep: way === DELIVER_KEEP };
   }
 
   /**
@@ -300,17 +300,17 @@ export class Model {
    * or the budget stays available.
    */
   take(ordinal: number): boolean {
-    const { workshop, ledgers } = this;
+    const { workshop: cache, ledgers } = this;
     const way = this.#ways[ordinal] as number;
     const at = this.#ats[ordinal] as number;
     const argument = this.#arguments[ordinal] as number;
     const from = this.#servers[at] as number;
     const transition = this.#transition(way, from, argument);
-    const flags = workshop.transition.flags.words[transition] as number;
-    const to = workshop.transition.to.words[transition] as number;
+    const flags = cache.transition.flags.words[transition] as number;
+    const to = cache.transition.to.words[transition] as number;
     if ((flags & FAULT) !== 0)
       throw new Violation(
-        workshop.faults[workshop.transition.fault.words[transition] as number] as string,
+        cache.faults[cache.transition.fault.words[transition] as number] as string,
       );
     if ((flags & IDLE) !== 0 && (way !== CRASH || ledgers.readCount.words[this.#ledger] === 0))
       return false;
@@ -320,7 +320,7 @@ export class Model {
     if (way === DELIVER || way === BREAK) gone = argument;
     else if (way === DELIVER_KEEP) {
       ledger = ledgers.spend(ledger, DUPLICATES);
-      workshop.marks.add('a message was delivered twice');
+      cache.marks.add('a message was delivered twice');
     } else if (way === CRASH) {
       ledger = ledgers.spend(ledger, CRASHES);
       if ((ledgers.readCount.words[ledger] as number) > 0) ledger = ledgers.forget(ledger, at + 1);
@@ -334,9 +334,9 @@ export class Model {
     if ((flags & GRANTS) !== 0) {
       ledger = ledgers.settle(
         ledger,
-        workshop.transition.grants.words[transition] as number,
+        cache.transition.grants.words[transition] as number,
         at + 1,
-        workshop.server.role.words[from] === LEADER,
+        cache.server.role.words[from] === LEADER,
       );
     }
     this.#servers[at] = to;
@@ -345,7 +345,7 @@ export class Model {
         ledger = this.#check(ledger, at, to, flags);
       if ((flags & WITNESSED) !== 0) {
         const ahead = sentAhead(
-          workshop,
+          cache,
           this.#servers,
           transition,
           ledgers.committedCount.words[ledger] as number,
@@ -360,7 +360,7 @@ export class Model {
   }
 
   #transition(way: number, from: number, argument: number): number {
-    const { workshop } = this;
+    const { workshop: cache } = this;
     let code: number;
     if (way === DELIVER || way === DELIVER_KEEP)
       code = PARCEL_CODE + (this.#wire[argument] as number);
@@ -374,12 +374,12 @@ export class Model {
       else if (way === CHOOSE + READS)
         code += Math.min((this.ledgers.readCount.words[this.#ledger] as number) + 1, 15);
     }
-    const known = workshop.known(from, code);
+    const known = cache.known(from, code);
     if (known >= 0) return known;
-    if (way === CHOOSE + DAMAGES) return workshop.damage(from, code, argument);
+    if (way === CHOOSE + DAMAGES) return cache.damage(from, code, argument);
     return way === CRASH
-      ? workshop.crash(from, argument)
-      : workshop.make(from, code, (draft) => this.#act(draft, way, argument));
+      ? cache.crash(from, argument)
+      : cache.make(from, code, (draft) => this.#act(draft, way, argument));
   }
 
   #proposal = (): number => (this.ledgers.proposals.words[this.#ledger] as number) + 1;
@@ -389,9 +389,9 @@ export class Model {
     const { parcels } = this.workshop;
     if (way === PERSIST) draft.persist(argument);
     else if (way === DELIVER || way === DELIVER_KEEP)
-      draft.deliver(parcels[this.#wire[argument] as number] as Parcel);
+      draft.deliver(parcels[this.#wire[argument] as number] as Packet);
     else if (way === BREAK)
-      draft.deliver(parcels[this.#breakNoticeOf(this.#wire[argument] as number)] as Parcel);
+      draft.deliver(parcels[this.#breakNoticeOf(this.#wire[argument] as number)] as Packet);
     else {
       const chosen = way - CHOOSE;
       if (chosen === ELECTIONS) draft.event({ type: 'campaign' });
@@ -417,10 +417,10 @@ export class Model {
   #breakNoticeOf(number: number): number {
     const known = this.#breakNotices[number];
     if (known !== undefined) return known;
-    const { message } = this.workshop.parcels[number] as Parcel;
+    const { message } = this.workshop.parcels[number] as Packet;
     const reported = this.workshop.wrap(
       'sent',
-      { ...message, from: message.to, to: message.from } as Parcel['message'],
+      { ...message, from: message.to, to: message.from } as Packet['message'],
       null,
       false,
     ).number;
@@ -433,8 +433,8 @@ export class Model {
    * the updated ledger.
    */
   #check(old: number, at: number, to: number, flags: number): number {
-    const { workshop, ledgers } = this;
-    const { server: column } = workshop;
+    const { workshop: cache, ledgers } = this;
+    const { server: column } = cache;
     const servers = this.#servers;
     let ledger = old;
     const term = column.term.words[to] as number;
@@ -464,7 +464,7 @@ export class Model {
     }
     const committed = ledgers.committed.words[ledger] as number;
     if ((flags & MACHINE) !== 0 && !ledgers.begins(column.machine.words[to] as number, committed)) {
-      const { machine } = workshop.servers[to] as Server;
+      const { machine } = cache.servers[to] as Server;
       throw this.#contradiction('state machine safety', ledger, to, machine);
     }
     if ((flags & REMOVED) !== 0) this.#removed(ledger, to);
@@ -571,12 +571,12 @@ export class Model {
 
   /** Builds the next world's row and hash. The changed server is already in place. */
   #build(ledger: number, transition: number, gone: number, from: number, to: number): void {
-    const { workshop, ledgers } = this;
+    const { workshop: cache, ledgers } = this;
     const { next } = this;
     const hash = this.#hash;
     const words = hash.length;
-    const ofServers = workshop.server.hash.words;
-    const ofParcels = workshop.parcel.hash.words;
+    const ofServers = cache.server.hash.words;
+    const ofParcels = cache.parcel.hash.words;
     hash.set(this.#sums);
     if (from !== to) {
       subtract(hash, ofServers, from * words);
@@ -600,10 +600,10 @@ export class Model {
         length += 1;
       }
     }
-    const sentAt = workshop.transition.sentAt.words[transition] as number;
-    const sentEnd = sentAt + (workshop.transition.sentCount.words[transition] as number);
+    const sentAt = cache.transition.sentAt.words[transition] as number;
+    const sentEnd = sentAt + (cache.transition.sentCount.words[transition] as number);
     for (let at = sentAt; at < sentEnd; at += 1) {
-      const number = workshop.sent.words[at] as number;
+      const number = cache.sent.words[at] as number;
       if (this.#isSpent(number, campaigns)) continue;
       add(hash, ofParcels, number * words);
       let hole = length;
@@ -642,20 +642,20 @@ export class Model {
    * can campaign.
    */
   #isSpent(number: number, campaigns: boolean): boolean {
-    const { parcel, server: column } = this.workshop;
-    if (parcel.kind.words[number] !== 0) return false;
-    const type = parcel.type.words[number] as number;
+    const { parcel: packet, server: column } = this.workshop;
+    if (packet.kind.words[number] !== 0) return false;
+    const type = packet.type.words[number] as number;
     if (type === PRE_VOTE_REQUEST) {
       return (
         !campaigns &&
-        column.role.words[this.#servers[(parcel.from.words[number] as number) - 1] as number] !==
+        column.role.words[this.#servers[(packet.from.words[number] as number) - 1] as number] !==
           PRE_CANDIDATE
       );
     }
-    const server = this.#servers[(parcel.to.words[number] as number) - 1] as number;
+    const server = this.#servers[(packet.to.words[number] as number) - 1] as number;
     const role = column.role.words[server] as number;
     const late =
-      (parcel.term.words[number] as number) - (column.durableTerm.words[server] as number);
+      (packet.term.words[number] as number) - (column.durableTerm.words[server] as number);
     switch (type) {
       case PRE_VOTE_RESPONSE:
         return !campaigns && role !== PRE_CANDIDATE && late <= 0;

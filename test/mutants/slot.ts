@@ -14,7 +14,7 @@ import type { Edit, Mutant } from './mutant.js';
 
 /** The compiled tree this runs from: dist, or another outDir. */
 const COMPILED = join(import.meta.dirname, '../..');
-const ROOMS = ['raft', 'storage', 'src', 'test', 'bench'];
+const FOLDERS = ['raft', 'storage', 'src', 'test', 'bench'];
 
 /** Returns the source with the bug applied. Throws unless the text occurs exactly once. */
 export function mutated(source: string, { file, find, replace }: Edit, id: string): string {
@@ -55,9 +55,9 @@ export class Slot {
     const root = packageRoot();
     cpSync(join(root, 'package.json'), join(directory, 'package.json'));
     // Link the packages and the files that tests read.
-    for (const name of ['node_modules', ...ROOMS])
+    for (const name of ['node_modules', ...FOLDERS])
       symlinkSync(join(root, name), join(directory, name));
-    for (const room of ROOMS) {
+    for (const room of FOLDERS) {
       cpSync(join(COMPILED, room), join(directory, 'dist', room), {
         recursive: true,
         filter: (path) => !/\.d\.ts$|\.map$/.test(path) && !path.includes('node_modules'),

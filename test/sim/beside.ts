@@ -7,7 +7,7 @@ import { type BootRecord, type BootStore, nextBoot } from '../../src/manager/pee
  * The small files next to the database in a data directory: this disk's identity, and the peers it
  * has met.
  */
-export class Beside implements BootStore {
+export class SideFiles implements BootStore {
   /** The `joining` file. Exists only until the disk has joined. */
   intent: BootstrapIntent | null = null;
   /** The `start` file. */
@@ -20,15 +20,15 @@ export class Beside implements BootStore {
     this.known = { index: 0 as LogIndex, text: bookText };
   }
 
-  save(met: ReadonlyMap<ServerId, BootRecord>): void {
-    this.seen = new Map(met);
+  save(seen: ReadonlyMap<ServerId, BootRecord>): void {
+    this.seen = new Map(seen);
   }
 
-  recordStart(self: ServerId, word: string): void {
-    this.start = nextBoot(this.start.number === 0 ? null : this.start, this.seen.get(self), word);
+  recordStart(self: ServerId, nonce: string): void {
+    this.start = nextBoot(this.start.number === 0 ? null : this.start, this.seen.get(self), nonce);
   }
 
-  copy(): Beside {
-    return Object.assign(new Beside(''), this);
+  copy(): SideFiles {
+    return Object.assign(new SideFiles(''), this);
   }
 }

@@ -6,7 +6,7 @@ import type { Replica } from '../../src/manager/replica/replica.js';
 import type { DiskRoom } from '../../src/manager/shared/disk-space.js';
 import type { ManagerConfig } from '../../src/manager/shared/config.js';
 import type { Storage } from '../../storage/storage.js';
-import type { Beside } from './beside.js';
+import type { SideFiles } from './beside.js';
 import type { Server } from './calls.js';
 import type { SimDisk } from './disk.js';
 import type { Process } from './scheduler.js';
@@ -23,7 +23,7 @@ export interface SimManager {
   /** The server id is meaningless until the disk has joined the cluster. */
   config: ManagerConfig;
   readonly server: Server;
-  readonly beside: Beside;
+  readonly beside: SideFiles;
   readonly disk: SimDisk;
   readonly record: DiskRecord;
   /** The configuration for its first start, or null if the disk has not joined the cluster yet. */

@@ -270,7 +270,7 @@ class Connection {
   #lastArrivalMs = 0;
   #stalled = false;
   #answered = false;
-  readonly #forget: (() => void)[] = [];
+  readonly #unsubscribers: (() => void)[] = [];
 
   constructor(
     network: Network,
@@ -293,9 +293,9 @@ class Connection {
       }
       const aborted = (): void => this.breakNow('aborted by the caller');
       signal.addEventListener('abort', aborted, { once: true });
-      this.#forget.push(() => signal.removeEventListener('abort', aborted));
+      this.#unsubscribers.push(() => signal.removeEventListener('abort', aborted));
     }
-    this.#forget.push(caller.onEnd(() => this.#closeServerSide()));
+    this.#unsubscribers.push(caller.onEnd(() => this.#closeServerSide()));
   }
 
   /** Aborted when the server notices that the caller is gone. */
@@ -358,7 +358,7 @@ class Connection {
       );
       return;
     }
-    this.#forget.push(
+    this.#unsubscribers.push(
       server.process.onEnd(() => {
         if (network.isCut(to, this.#from)) return;
         this.#caller.at(network.latencyMs(to, this.#from), 'reset', () =>
@@ -458,7 +458,7 @@ class Connection {
   }
 
   #release(): void {
-    for (const forget of this.#forget.splice(0)) forget();
+    for (const unsubscribe of this.#unsubscribers.splice(0)) unsubscribe();
   }
 }
 

@@ -2,7 +2,7 @@ import type { ProfileName } from './profiles.js';
 import { replayCommand, type RunResult } from './run.js';
 
 /** Sums over many seeds. */
-export class Campaign {
+export class RunTotals {
   readonly results: { readonly seed: number; readonly profile: string }[] = [];
   readonly failures: RunResult[] = [];
   readonly sums: Record<string, number> = {};
@@ -180,7 +180,7 @@ export function failureText(
   ].join('\n');
 }
 
-export function summary(campaign: Campaign): string {
+export function summary(totals: RunTotals): string {
   const rows = [
     [
       'profile',
@@ -194,7 +194,7 @@ export function summary(campaign: Campaign): string {
       'failed',
     ],
   ];
-  for (const [name, profile] of [...campaign.profiles].sort()) {
+  for (const [name, profile] of [...totals.profiles].sort()) {
     rows.push([
       name,
       String(profile.seeds),
@@ -209,14 +209,14 @@ export function summary(campaign: Campaign): string {
   }
   rows.push([
     'all',
-    String(campaign.results.length),
-    (campaign.virtualMs / 3_600_000).toFixed(2),
-    String(campaign.events),
-    Math.round((campaign.events / campaign.cpuMs) * 1000).toString(),
-    String(campaign.sum('raft.elections')),
-    String(campaign.sum('workload.acknowledged')),
-    String(campaign.sum('tasks.completions')),
-    String(campaign.failures.length),
+    String(totals.results.length),
+    (totals.virtualMs / 3_600_000).toFixed(2),
+    String(totals.events),
+    Math.round((totals.events / totals.cpuMs) * 1000).toString(),
+    String(totals.sum('raft.elections')),
+    String(totals.sum('workload.acknowledged')),
+    String(totals.sum('tasks.completions')),
+    String(totals.failures.length),
   ]);
   const widths = (rows[0] as string[]).map((_, column) =>
     Math.max(...rows.map((row) => (row[column] as string).length)),
@@ -230,15 +230,15 @@ export function summary(campaign: Campaign): string {
       )
       .join('  '),
   );
-  const counters = Object.keys(campaign.sums)
+  const counters = Object.keys(totals.sums)
     .sort()
-    .filter((name) => campaign.sum(name) > 0)
-    .map((name) => `${name} ${campaign.sum(name)}`);
+    .filter((name) => totals.sum(name) > 0)
+    .map((name) => `${name} ${totals.sum(name)}`);
   return [
     ...lines,
     '',
     wrap(counters.join(', '), 140),
-    `${(campaign.cpuMs / 1000 / Math.max(1, campaign.results.length)).toFixed(3)} CPU s a seed; longest seed ${campaign.longest.seed}: ${(campaign.longest.cpuMs / 1000).toFixed(1)} s`,
+    `${(totals.cpuMs / 1000 / Math.max(1, totals.results.length)).toFixed(3)} CPU s a seed; longest seed ${totals.longest.seed}: ${(totals.longest.cpuMs / 1000).toFixed(1)} s`,
   ].join('\n');
 }
 

@@ -3,7 +3,7 @@
  * Whole managers and workers, virtual time.
  */
 import t from 'tap';
-import { Story } from './story.js';
+import { Scenario } from './story.js';
 
 t.setTimeout(0);
 
@@ -18,24 +18,24 @@ function msUntilItRunsElsewhere(
   managers: number,
   leadersDieAtMs: readonly number[],
 ): Promise<number> {
-  const story = new Story('dead worker', seed, { managers, workers: 4 });
-  const { world, random } = story;
-  return story.run(async () => {
-    const { nodeId: first } = await story.begin(TASK, { ms: 600_000, fate: 'hang' });
+  const scenario = new Scenario('dead worker', seed, { managers, workers: 4 });
+  const { world, random } = scenario;
+  return scenario.run(async () => {
+    const { nodeId: first } = await scenario.begin(TASK, { ms: 600_000, fate: 'hang' });
     await world.scheduler.sleep(random.real(0, 3000));
     world.workers.find(({ nodeId }) => nodeId === first)?.crash();
     const diedMs = world.scheduler.nowMs;
     const runsElsewhere = (): boolean => {
-      const task = story.task(TASK);
+      const task = scenario.task(TASK);
       return task?.state === 'running' && task.nodeId !== first;
     };
     for (const atMs of leadersDieAtMs) {
-      const leader = await story.until('a leader', () => story.leader);
+      const leader = await scenario.until('a leader', () => scenario.leader);
       await world.scheduler.sleep(atMs);
       // No need to kill a leader that has already reassigned the task.
       if (!runsElsewhere()) world.crashManager(leader);
     }
-    await story.until('the task runs elsewhere', runsElsewhere);
+    await scenario.until('the task runs elsewhere', runsElsewhere);
     return world.scheduler.nowMs - diedMs;
   });
 }

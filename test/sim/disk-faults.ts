@@ -1,6 +1,6 @@
 import type { QuorateClient } from '../../src/client/index.js';
 import { QuorateError } from '../../src/protocol/errors.js';
-import type { Beside } from './beside.js';
+import type { SideFiles } from './beside.js';
 import { incomplete } from './new-disks.js';
 import type { FaultName } from './profiles.js';
 import type { SimRandom } from './random.js';
@@ -16,7 +16,7 @@ export type DiskFault = Extract<
 /** An earlier copy of a data directory. */
 interface OldDisk {
   readonly disk: unknown;
-  readonly beside: Beside;
+  readonly beside: SideFiles;
 }
 
 const RETRY_MS = 500;

@@ -507,7 +507,7 @@ class SimDevice implements Device {
 
   get(key: Uint8Array, picture: ReadView | null): Uint8Array | undefined {
     this.#assertAlive();
-    const value = (picture === null ? this.#image.records : (picture as SimPicture).records).get(
+    const value = (picture === null ? this.#image.records : (picture as SimReadView).records).get(
       getName(key),
     );
     return value === undefined ? undefined : new Uint8Array(value);
@@ -518,12 +518,12 @@ class SimDevice implements Device {
     // Without a picture, read everything at once. Sharing the whole disk for a few records would
     // make the next write copy it.
     if (picture === null) return given([...readPages(this.#image, range)]);
-    return given(readPages(picture as SimPicture, range));
+    return given(readPages(picture as SimReadView, range));
   }
 
   readView(): ReadView {
     this.#assertAlive();
-    return new SimPicture(this.#image.share());
+    return new SimReadView(this.#image.share());
   }
 
   async close(): Promise<void> {
@@ -567,7 +567,7 @@ function tear(after: Uint8Array, before: Uint8Array | null): Uint8Array {
 
 const never = (): Promise<never> => new Promise(() => {});
 
-class SimPicture implements ReadView {
+class SimReadView implements ReadView {
   readonly keys: readonly string[];
   readonly records: ReadonlyMap<string, Uint8Array>;
 

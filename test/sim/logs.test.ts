@@ -5,7 +5,7 @@
 import t from 'tap';
 import { type LogPiece, QuorateClient, type TaskView } from '../../src/client/index.js';
 import { fail } from './failure.js';
-import { Story } from './story.js';
+import { Scenario } from './story.js';
 import { logLine } from './workers.js';
 
 t.setTimeout(0);
@@ -22,8 +22,8 @@ interface Seen {
 }
 
 function follow(seed: number): Promise<Seen> {
-  const story = new Story('followed log', seed, { managers: 3, workers: 2 });
-  const { world, random } = story;
+  const scenario = new Scenario('followed log', seed, { managers: 3, workers: 2 });
+  const { world, random } = scenario;
   const { network, scheduler } = world;
   const process = world.newProcess('reader');
   const client = new QuorateClient({
@@ -63,8 +63,8 @@ function follow(seed: number): Promise<Seen> {
       network.healLink(b, a);
     });
   };
-  return story.run(async () => {
-    await story.begin('told', { ms: 15_000, fate: 'failFirst', lines: LINES });
+  return scenario.run(async () => {
+    await scenario.begin('told', { ms: 15_000, fate: 'failFirst', lines: LINES });
     let over = false;
     let faults = 0;
     const breaking = async (): Promise<void> => {

@@ -1,7 +1,7 @@
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { writeResult } from '../../bench/support/report.js';
-import { Campaign, failureText, summary } from './campaign.js';
+import { RunTotals, failureText, summary } from './campaign.js';
 import { deal, getRunners } from './pool.js';
 import { HASTY_BELOW_MS, PROFILE_NAMES, type ProfileName } from './profiles.js';
 import { DEFAULT_FAULTS_MS } from './run.js';
@@ -52,7 +52,7 @@ async function main(): Promise<number> {
     throw new Error(`--jobs ${values.jobs} is not a number of processes`);
   const jobs = Math.min(asked, seeds.length);
   const rerunEvery = values.twice ? 1 : seeds.length >= RERUN_EVERY ? RERUN_EVERY : 0;
-  const campaign = new Campaign();
+  const totals = new RunTotals();
   const runners = getRunners(jobs, { profile, faultsMs, verbose: values.verbose });
   const startedMs = performance.now();
   let lastMs = 0;
@@ -63,7 +63,7 @@ async function main(): Promise<number> {
       seeds,
       rerunEvery,
       after: (result) => {
-        campaign.add(result);
+        totals.add(result);
         if (result.failure !== null)
           process.stdout.write(
             `\n${failureText(result, profile, faultsMs, values.verbose ? 0 : 25)}\n`,
@@ -72,7 +72,7 @@ async function main(): Promise<number> {
         if (process.stderr.isTTY || now - lastMs > 10_000) {
           lastMs = now;
           process.stderr.write(
-            `${process.stderr.isTTY ? '\r' : ''}${campaign.results.length}/${seeds.length} seeds, ${(campaign.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${campaign.events} events, ${campaign.failures.length} failed${process.stderr.isTTY ? '' : '\n'}`,
+            `${process.stderr.isTTY ? '\r' : ''}${totals.results.length}/${seeds.length} seeds, ${(totals.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${totals.events} events, ${totals.failures.length} failed${process.stderr.isTTY ? '' : '\n'}`,
           );
         }
         return result.failure === null || values['keep-going'];
@@ -95,29 +95,29 @@ async function main(): Promise<number> {
   }
   const seconds = (performance.now() - startedMs) / 1000;
   process.stdout.write(
-    `\n${summary(campaign)}\n${jobs} processes, ${seconds.toFixed(0)} s, ${Math.round(campaign.events / seconds)} events/s; ${reruns} seeds run a second time, ${differing} of them differently\n`,
+    `\n${summary(totals)}\n${jobs} processes, ${seconds.toFixed(0)} s, ${Math.round(totals.events / seconds)} events/s; ${reruns} seeds run a second time, ${differing} of them differently\n`,
   );
   const missing =
-    campaign.virtualMs >= FULL_COVERAGE_MS && profile === null && campaign.failures.length === 0
-      ? campaign.missing(faultsMs < HASTY_BELOW_MS)
+    totals.virtualMs >= FULL_COVERAGE_MS && profile === null && totals.failures.length === 0
+      ? totals.missing(faultsMs < HASTY_BELOW_MS)
       : [];
   if (missing.length > 0)
     process.stdout.write(`never happened in ${seeds.length} seeds: ${missing.join('; ')}\n`);
-  if (campaign.failures.length > 0)
+  if (totals.failures.length > 0)
     process.stdout.write(
-      `failed seeds: ${campaign.failures.map((result) => `${result.seed} (${result.failure?.checker})`).join(', ')}\n`,
+      `failed seeds: ${totals.failures.map((result) => `${result.seed} (${result.failure?.checker})`).join(', ')}\n`,
     );
   if (values.write)
     writeResult('sim', {
       faultsMs,
       jobs,
       seconds: Math.round(seconds),
-      eventsPerSecond: Math.round(campaign.events / seconds),
+      eventsPerSecond: Math.round(totals.events / seconds),
       reruns,
       differing,
-      ...campaign.json(),
+      ...totals.json(),
     });
-  return campaign.failures.length > 0 || missing.length > 0 || differing > 0 ? 1 : 0;
+  return totals.failures.length > 0 || missing.length > 0 || differing > 0 ? 1 : 0;
 }
 
 main().then(

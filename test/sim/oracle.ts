@@ -20,7 +20,7 @@ import { findTask, taskView } from '../../src/cluster/queries/views.js';
 import type { Entry } from '../../raft/entry.js';
 import { revision } from '../../src/model/ids.js';
 import { checkReadable } from './builds.js';
-import { AskedChecker } from './checkers/task-options.js';
+import { TaskOptionsChecker } from './checkers/task-options.js';
 import { EventChecker } from './checkers/events.js';
 import { Ledger } from './checkers/ledger.js';
 import { ReadChecker } from './checkers/reads.js';
@@ -38,7 +38,7 @@ const DIGESTS_KEPT = 4000;
 export class Oracle {
   readonly state: ClusterState = createState();
   readonly ledger = new Ledger();
-  readonly asked = new AskedChecker(this.ledger);
+  readonly asked = new TaskOptionsChecker(this.ledger);
   readonly reads = new ReadChecker();
   readonly schedules = new ScheduleChecker();
   readonly events = new EventChecker();
@@ -112,7 +112,7 @@ export class Oracle {
       for (const change of changes) this.#record(change.key, change.value, touched);
       markDurable(this.state, mark);
       for (; this.#forgotten < this.state.finished.purgedSeq; this.#forgotten++)
-        this.#forget(this.#forgotten + 1, touched);
+        this.#unsubscribers(this.#forgotten + 1, touched);
       for (const id of touched) this.#changed(id as TaskId, entry.index);
       this.asked.settled(entry.index);
     }
@@ -158,7 +158,7 @@ export class Oracle {
     else this.records.set(key, value);
   }
 
-  #forget(seq: number, touched: Set<string>): void {
+  #unsubscribers(seq: number, touched: Set<string>): void {
     const line = this.#lines.get(seq);
     if (line === undefined) return;
     touched.add(idOfLine(getText(line)));

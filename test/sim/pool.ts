@@ -85,7 +85,7 @@ export interface Rerun {
   readonly again: RunResult;
 }
 
-export interface Deal {
+export interface SeedBatch {
   readonly seeds: readonly number[];
   /** Every Nth seed is rerun, by a different runner if possible. 0 disables reruns. */
   readonly rerunEvery: number;
@@ -97,7 +97,7 @@ export interface Deal {
 /** Distributes the seeds among the runners. Resolves when the last one has finished. */
 export async function deal(
   runners: readonly Runner[],
-  { seeds, rerunEvery, after, rerun }: Deal,
+  { seeds, rerunEvery, after, rerun }: SeedBatch,
 ): Promise<void> {
   const reruns: { readonly first: RunResult; readonly by: Runner }[] = [];
   let next = 0;

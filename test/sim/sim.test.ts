@@ -1,6 +1,6 @@
 import t from 'tap';
 import { type SnapshotStage, type Storage, StorageError } from '../../storage/storage.js';
-import { Campaign, failureText, SOMETIMES } from './campaign.js';
+import { RunTotals, failureText, SOMETIMES } from './campaign.js';
 import { RaftChecker } from './checkers/raft.js';
 import { SimFailure } from './failure.js';
 import type { Plan } from './profiles.js';
@@ -21,19 +21,19 @@ t.test(
   'a campaign of seeds passes every checker and covers the common faults (P1, P3, P4)',
   { timeout: 580_000 },
   async (t) => {
-    const campaign = new Campaign();
+    const totals = new RunTotals();
     for (const { what, faultsMs, seeds } of SEEDS) {
       for (const seed of getSeeds(seeds)) {
         const result = await runSeed(seed, { faultsMs });
-        campaign.add(result);
+        totals.add(result);
         if (result.failure !== null) t.fail(failureText(result, null, faultsMs));
-        if (campaign.failures.length >= 3) break;
+        if (totals.failures.length >= 3) break;
       }
-      t.comment(`${seeds} ${what} seeds: ${(campaign.cpuMs / 1000).toFixed(0)} CPU s so far`);
+      t.comment(`${seeds} ${what} seeds: ${(totals.cpuMs / 1000).toFixed(0)} CPU s so far`);
     }
-    t.equal(campaign.failures.length, 0);
+    t.equal(totals.failures.length, 0);
     t.comment(
-      `${campaign.results.length} seeds, ${(campaign.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${campaign.events} events, ${campaign.sum('workload.acknowledged')} acknowledged, ${campaign.sum('tasks.completions')} completions`,
+      `${totals.results.length} seeds, ${(totals.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${totals.events} events, ${totals.sum('workload.acknowledged')} acknowledged, ${totals.sum('tasks.completions')} completions`,
     );
     // Rarer events need more seeds. `make test-long` requires all of them.
     const often = [
@@ -57,7 +57,7 @@ t.test(
         SOMETIMES.some((sometimes) => sometimes.counter === counter) || counter === 'reads.reads',
         `${counter} is a known counter`,
       );
-      t.ok(campaign.sum(counter) > 0, `${counter} happened in ${campaign.results.length} seeds`);
+      t.ok(totals.sum(counter) > 0, `${counter} happened in ${totals.results.length} seeds`);
     }
   },
 );

@@ -61,7 +61,7 @@ class SimSocket implements Socket {
   /** The arrival time of the last message in each direction, used to preserve order. */
   #upMs = 0;
   #downMs = 0;
-  readonly #forget: (() => void)[] = [];
+  readonly #unsubscribers: (() => void)[] = [];
 
   constructor(
     network: Network,
@@ -83,8 +83,8 @@ class SimSocket implements Socket {
     }
     const to = server.endpoint;
     if (network.isCut(from, to) || network.isCut(to, from)) return;
-    this.#forget.push(worker.onEnd(() => this.#hangUp()));
-    this.#forget.push(
+    this.#unsubscribers.push(worker.onEnd(() => this.#hangUp()));
+    this.#unsubscribers.push(
       server.process.onEnd(() => {
         if (!network.isCut(to, from))
           worker.at(network.latencyMs(to, from), 'reset', () =>
@@ -180,7 +180,7 @@ class SimSocket implements Socket {
   #hangUp(): void {
     if (this.#closed) return;
     this.#closed = true;
-    for (const forget of this.#forget.splice(0)) forget();
+    for (const unsubscribe of this.#unsubscribers.splice(0)) unsubscribe();
     const server = this.#server;
     const process = this.#manager;
     if (server === null || process === null || !process.alive) return;

@@ -11,7 +11,7 @@ const CONTEXT = { forwarded: false, signal: new AbortController().signal };
  * A scripted scenario in a cluster without clients. The only faults are those that `play` injects.
  * Each `name` and `seed` gives a different cluster.
  */
-export class Story {
+export class Scenario {
   readonly world: World;
   readonly random: SimRandom;
 

@@ -26,7 +26,7 @@ export const sameContent = (own: Mark, other: { readonly hash: number }): boolea
   own.entry.kind === 'omitted' || own.hash === other.hash;
 
 const marks = new WeakMap<Entry, Mark>();
-export function markOf(entry: Entry): Mark {
+export function getMark(entry: Entry): Mark {
   let mark = marks.get(entry);
   if (mark === undefined) {
     let a = 0x811c9dc5;
@@ -103,7 +103,7 @@ export class DiskView {
             'storage port',
             `a write appends entry ${entry.index}, but the log ends at ${this.lastIndex}`,
           );
-        this.log.push(markOf(entry));
+        this.log.push(getMark(entry));
       }
     }
     if (batch.applied !== null) this.applied = Math.max(this.applied, batch.applied.index);
@@ -133,7 +133,7 @@ export class DiskView {
       return `applied ${recovered.applied.index}, not ${this.applied}`;
     for (const entry of recovered.tail) {
       const own = this.at(entry.index);
-      const mark = markOf(entry);
+      const mark = getMark(entry);
       if (own === undefined || own.term !== mark.term || own.hash !== mark.hash)
         return `a different entry at index ${entry.index}`;
     }
@@ -202,7 +202,7 @@ export class DiskRecord {
         `${name} was damaged and requests repair only up to entry ${repair.index} of term ${repair.term}, but it had entry ${before.lastIndex} of term ${before.lastTerm}`,
       );
     const view = new DiskView(hardState, recovered.base, recovered.applied.index);
-    for (const entry of entries) view.log.push(markOf(entry));
+    for (const entry of entries) view.log.push(getMark(entry));
     this.durable = view;
     this.issued = view.clone();
     this.underWay = null;

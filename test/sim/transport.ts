@@ -26,7 +26,7 @@ export type TransportTable = Map<ServerId, SimTransport>;
  * The peers that a stale copy of a disk reaches: the current managers, except where another stale
  * copy has the same server id.
  */
-export class OldPlaces extends Map<ServerId, SimTransport> {
+export class StalePeers extends Map<ServerId, SimTransport> {
   readonly now: TransportTable;
 
   constructor(now: TransportTable) {
@@ -41,7 +41,7 @@ export class OldPlaces extends Map<ServerId, SimTransport> {
 
 const standing = (table: TransportTable): SimTransport[] => [
   ...table.values(),
-  ...(table instanceof OldPlaces ? table.now.values() : []),
+  ...(table instanceof StalePeers ? table.now.values() : []),
 ];
 
 /** A manager's identity, as its peers see it in the handshake. */
@@ -340,7 +340,7 @@ export class SimTransport implements PeerTransport {
           },
         );
       });
-    const forget = target.process.onEnd(() => {
+    const unsubscribe = target.process.onEnd(() => {
       this.process.at(1, 'snapshotReset', () => {
         waiting?.(false);
         response.resolve(false);
@@ -410,7 +410,7 @@ export class SimTransport implements PeerTransport {
       this.process.at(CHUNK_TIMEOUT_MS, 'snapshotTimeout', () => response.resolve(false));
       return await response.promise;
     } finally {
-      forget();
+      unsubscribe();
       gone();
       target.process.at(network.latencyMs(this.endpoint, target.endpoint), 'snapshotClosed', () =>
         inbox.break('the sender closed the stream'),

@@ -8,7 +8,7 @@ import type { SimManager } from './box.js';
 import { NEXT_BUILD, THIS_BUILD } from './builds.js';
 import { PROFILES } from './profiles.js';
 import { runSeed } from './run.js';
-import { Story } from './story.js';
+import { Scenario } from './story.js';
 
 t.setTimeout(0);
 
@@ -17,8 +17,8 @@ const AFTER_MS = 700;
 t.test(
   'managers are upgraded one by one, rolled back and upgraded again; then the cluster version rises and the old build is refused',
   async (t) => {
-    const story = new Story('upgrade', 1, { managers: 3, workers: 1, profile: PROFILES.upgrades });
-    const { world } = story;
+    const scenario = new Scenario('upgrade', 1, { managers: 3, workers: 1, profile: PROFILES.upgrades });
+    const { world } = scenario;
     for (const box of world.managers) box.build = THIS_BUILD;
     const version = (): ClusterVersion => world.oracle.state.version;
     const change = async (box: SimManager, build: typeof THIS_BUILD): Promise<void> => {
@@ -27,11 +27,11 @@ t.test(
       world.stopManager(box, () => {
         gone = true;
       });
-      await story.until('it stops', () => gone);
+      await scenario.until('it stops', () => gone);
       world.startManager(box);
-      await story.until(
+      await scenario.until(
         'the manager to restart and a leader to be elected',
-        () => box.replica !== null && story.leader,
+        () => box.replica !== null && scenario.leader,
       );
     };
     const news = async (id: string): Promise<string> => {
@@ -40,7 +40,7 @@ t.test(
         run: { type: 'handler', name: 'work', input: { ms: 1, fate: 'ok' } },
         logRetention: 1000,
       };
-      const leader = await story.until('a leader', () => story.leader);
+      const leader = await scenario.until('a leader', () => scenario.leader);
       const response = leader.server.handlers?.submitTasks({ params: {}, query: {}, body } as never, {
         forwarded: false,
         signal: new AbortController().signal,
@@ -50,8 +50,8 @@ t.test(
         (error: { code: string }) => error.code,
       );
     };
-    await story.run(async () => {
-      await story.until('a leader', () => story.leader);
+    await scenario.run(async () => {
+      await scenario.until('a leader', () => scenario.leader);
       const [m1, m2, m3] = world.managers as [SimManager, SimManager, SimManager];
       t.equal(await news('a'), 'invalidRequest', 'the current build does not support the option');
       await change(m1, NEXT_BUILD);
@@ -60,24 +60,24 @@ t.test(
       t.equal(version().next, null, 'one manager does not support the newer version');
       await change(m3, NEXT_BUILD);
       t.equal(await news('b'), 'upgradeUnfinished');
-      await story.until('all managers support the newer version', () => version().next !== null);
+      await scenario.until('all managers support the newer version', () => version().next !== null);
       t.equal(version().number, 1);
 
       await change(m2, THIS_BUILD);
-      await story.until('one manager has been rolled back', () => version().next === null);
+      await scenario.until('one manager has been rolled back', () => version().next === null);
       await world.scheduler.sleep(3 * AFTER_MS);
       t.equal(version().number, 1, 'so nothing changes');
 
       await change(m2, NEXT_BUILD);
-      await story.until('the cluster version has risen', () => version().number === 2);
+      await scenario.until('the cluster version has risen', () => version().number === 2);
       t.equal(await news('c'), 'taken');
 
       t.equal(world.stats.tooOld, 0);
       m3.build = THIS_BUILD;
       world.crashManager(m3);
       world.startManager(m3);
-      await story.until('it is refused', () => world.stats.tooOld === 1);
-      await story.until(
+      await scenario.until('it is refused', () => world.stats.tooOld === 1);
+      await scenario.until(
         'its operator has started the newer build',
         () => m3.replica?.state.version.number === 2,
       );

@@ -1,13 +1,13 @@
 import t from 'tap';
-import { Story } from './story.js';
+import { Scenario } from './story.js';
 
 t.test(
   'a worker that is stopped during a task that would kill its process has stopped once the grace period ends',
   async (t) => {
-    const story = new Story('stopped worker', 1, { managers: 3, workers: 1 });
-    const { world } = story;
-    await story.run(async () => {
-      await story.begin('deadly', { ms: 600_000, fate: 'deadly' });
+    const scenario = new Scenario('stopped worker', 1, { managers: 3, workers: 1 });
+    const { world } = scenario;
+    await scenario.run(async () => {
+      await scenario.begin('deadly', { ms: 600_000, fate: 'deadly' });
       await new Promise<void>((resolve) =>
         world.workers[0]?.stop({ drainMs: 0, graceMs: 100 }, resolve),
       );
@@ -20,19 +20,19 @@ t.test(
 t.test(
   'a task whose node an operator removes twice in a row is not a suspect, so it need not run alone',
   async (t) => {
-    const story = new Story('removed node', 1, { managers: 3, workers: 1 });
-    await story.run(async () => {
-      await story.begin('first', { ms: 600_000, fate: 'hang' });
+    const scenario = new Scenario('removed node', 1, { managers: 3, workers: 1 });
+    await scenario.run(async () => {
+      await scenario.begin('first', { ms: 600_000, fate: 'hang' });
       for (const losses of [1, 2]) {
-        await story.removeNode('w1');
-        await story.until(
+        await scenario.removeNode('w1');
+        await scenario.until(
           'the task runs again',
           () =>
-            story.task('first')?.attempt === losses + 1 && story.task('first')?.state === 'running',
+            scenario.task('first')?.attempt === losses + 1 && scenario.task('first')?.state === 'running',
         );
       }
-      await story.begin('second', { ms: 600_000, fate: 'hang' });
-      t.match(story.task('first'), {
+      await scenario.begin('second', { ms: 600_000, fate: 'hang' });
+      t.match(scenario.task('first'), {
         state: 'running',
         attempt: 3,
         attempts: [{ outcome: 'lost' }, { outcome: 'lost' }, { outcome: null }],
@@ -45,23 +45,23 @@ t.test(
   'when the leader falls silent with its connections open, all workers follow the next one within a second of its election',
   async (t) => {
     for (const seed of [1, 2, 3]) {
-      const story = new Story('silent leader', seed, { managers: 3, workers: 4 });
-      const { world } = story;
-      await story.run(async () => {
-        await story.begin('held', { ms: 600_000, fate: 'hang' });
-        const old = await story.until('a leader', () => story.leader);
+      const scenario = new Scenario('silent leader', seed, { managers: 3, workers: 4 });
+      const { world } = scenario;
+      await scenario.run(async () => {
+        await scenario.begin('held', { ms: 600_000, fate: 'hang' });
+        const old = await scenario.until('a leader', () => scenario.leader);
         for (const other of [
           ...world.managers.map(({ endpoint }) => endpoint),
           ...world.workers.map(({ nodeId }) => nodeId),
         ])
           world.network.cutBoth(old.endpoint, other);
-        const next = await story.until(
+        const next = await scenario.until(
           'the next leader',
-          () => story.leader !== old && story.leader,
+          () => scenario.leader !== old && scenario.leader,
         );
         await world.scheduler.sleep(1000);
         t.equal(next.replica?.leadership?.watches.size, 4);
-        t.match(story.task('held'), { state: 'running', attempt: 1 });
+        t.match(scenario.task('held'), { state: 'running', attempt: 1 });
       });
     }
   },

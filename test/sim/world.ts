@@ -28,7 +28,7 @@ import { RaftChecker } from './checkers/raft.js';
 import { checkDisk, checkState } from './checkers/states.js';
 import { newStats } from './stats.js';
 import { RunChecker } from './checkers/runs.js';
-import { Beside } from './beside.js';
+import { SideFiles } from './beside.js';
 import { NEXT_BUILD, THIS_BUILD, withoutNewFields } from './builds.js';
 import { joinCluster } from './new-disks.js';
 import { beginTimeline } from '../../src/manager/bootstrap/timeline.js';
@@ -45,7 +45,7 @@ import { DiskRecord, TappedStorage } from './tap.js';
 import {
   checkSender,
   type Identity,
-  OldPlaces,
+  StalePeers,
   SimTransport,
   type TransportTable,
 } from './transport.js';
@@ -283,7 +283,7 @@ export class World {
       replaceAfterMs: REPLACE_AFTER_MS,
     };
     const bootstrap = this.plan.founds ? null : this.#founded.bootstrap;
-    const box = this.#newBox(`m${id}`, config, new Beside(bootstrap?.book ?? ''), bootstrap);
+    const box = this.#newBox(`m${id}`, config, new SideFiles(bootstrap?.book ?? ''), bootstrap);
     this.managers.push(box);
   }
 
@@ -302,7 +302,7 @@ export class World {
   newDisk(old: SimManager): SimManager {
     this.crashManager(old);
     old.fate = 'gone';
-    const box = this.#newBox(old.endpoint, old.config, new Beside(''), null);
+    const box = this.#newBox(old.endpoint, old.config, new SideFiles(''), null);
     this.managers[this.managers.indexOf(old)] = box;
     this.stats.newDisks++;
     this.note(`${box.endpoint} has a new disk`);
@@ -313,7 +313,7 @@ export class World {
    * Starts a stale copy of a disk, which the managers must refuse. Copies started with the same
    * `places` can reach each other.
    */
-  startCopy(of: SimManager, disk: unknown, beside: Beside, places = this.oldPlaces()): void {
+  startCopy(of: SimManager, disk: unknown, beside: SideFiles, places = this.oldPlaces()): void {
     const endpoint = `${of.endpoint}-old-${this.copies.length}`;
     const box = this.#newBox(
       endpoint,
@@ -353,8 +353,8 @@ export class World {
     });
   }
 
-  oldPlaces(): OldPlaces {
-    return new OldPlaces(this.#transports);
+  oldPlaces(): StalePeers {
+    return new StalePeers(this.#transports);
   }
 
   /**
@@ -378,7 +378,7 @@ export class World {
   #newBox(
     endpoint: string,
     config: ManagerConfig,
-    beside: Beside,
+    beside: SideFiles,
     bootstrap: Configuration | null,
   ): SimManager {
     const first = this.newProcess(endpoint);

@@ -5,7 +5,7 @@ import { isQuorum, plainConfiguration } from '../../../raft/membership.js';
 import type { Message } from '../../../raft/message.js';
 import type { StorageBatch } from '../../../storage/storage.js';
 import { fail } from '../failure.js';
-import { type DiskRecord, type Mark, markOf, sameContent } from '../tap.js';
+import { type DiskRecord, type Mark, getMark, sameContent } from '../tap.js';
 
 /** The part of a manager's status that the checker needs. */
 export interface Observed {
@@ -154,7 +154,7 @@ export class RaftChecker {
       }
       view.put({ writes: [{ ...order, entries: [] }], state: [], applied: null, compact: null });
       for (const entry of order.entries) {
-        const mark = markOf(entry);
+        const mark = getMark(entry);
         if (mark.term > view.hardState.term)
           fail(
             'term',

@@ -4,7 +4,7 @@ import { fail } from '../failure.js';
 import type { Ledger } from './ledger.js';
 
 /** A task's options and its progress so far. */
-interface Asked {
+interface TrackedTask {
   readonly spec: TaskSpec;
   readonly submittedAt: number;
   /** A worker has reported it as running or finished. */
@@ -19,7 +19,7 @@ interface Asked {
  * Checks delays, deadlines, unique keys, retries of finished tasks, and pauses. Tracks them
  * independently of the cluster state, from the committed blocks and the records they changed.
  */
-export class AskedChecker {
+export class TaskOptionsChecker {
   readonly stats = {
     waited: 0,
     startMissed: 0,
@@ -30,9 +30,9 @@ export class AskedChecker {
     pauses: 0,
   };
   readonly #ledger: Ledger;
-  readonly #tasks = new Map<string, Asked>();
+  readonly #tasks = new Map<string, TrackedTask>();
   /** The unfinished tasks for each unique key. */
-  readonly #alive = new Map<string, Set<Asked>>();
+  readonly #alive = new Map<string, Set<TrackedTask>>();
   /** For each key, the task that finished last and the time until which it holds the key. */
   readonly #heldKeys = new Map<string, { readonly id: string; readonly untilMs: number }>();
   /** The paused handlers. A null member means that all tasks are paused. */
@@ -115,7 +115,7 @@ export class AskedChecker {
 
   #submitted(spec: TaskSpec, index: number): void {
     const { id, unique } = spec;
-    const task: Asked = {
+    const task: TrackedTask = {
       spec,
       submittedAt: this.#atMs,
       begun: false,
@@ -134,7 +134,7 @@ export class AskedChecker {
     this.#join(task, unique.key);
   }
 
-  #join(task: Asked, key: string): void {
+  #join(task: TrackedTask, key: string): void {
     const alive = this.#alive.get(key) ?? new Set();
     this.#alive.set(key, alive.add(task));
     this.#heldKeys.delete(key);
@@ -239,7 +239,7 @@ export class AskedChecker {
   /** Called after all changed records of the block. */
   settled(index: number): void {
     for (const { id, finishedSeq } of this.#retried) {
-      const task = this.#tasks.get(id) as Asked;
+      const task = this.#tasks.get(id) as TrackedTask;
       if (!task.alive && task.finishedSeq === finishedSeq)
         fail('retries', `block ${index} accepts a retry of ${id}, but leaves the task finished`);
       this.stats.retried++;
@@ -249,7 +249,7 @@ export class AskedChecker {
       if (alive.size < 2) continue;
       const [first, second] = [...alive].sort(
         (a, b) => Number(b.cancelRequested) - Number(a.cancelRequested),
-      ) as [Asked, Asked];
+      ) as [TrackedTask, TrackedTask];
       if (alive.size > 2 || !first.cancelRequested || second.spec.unique?.onConflict !== 'replace')
         fail(
           'unique',

@@ -10,7 +10,7 @@ import {
   entry,
   hard,
   meta,
-  order,
+  writeRequest,
   put,
   readAll,
   run,
@@ -161,7 +161,7 @@ function writing(check: Check): void {
     const first = await home.open();
     await first.write(batch({ hardState: hard(1, 1, 0), entries: run(1, 1, 1) }));
     await first.write(batch({}));
-    await first.write(batch({ orders: [order({}), order({ hardState: hard(1, 1, 0) })] }));
+    await first.write(batch({ orders: [writeRequest({}), writeRequest({ hardState: hard(1, 1, 0) })] }));
     await first.close();
     const again = await home.open();
     t.same(again.recovered.hardState, hard(1, 1, 0));
@@ -205,18 +205,18 @@ function writing(check: Check): void {
       await storage.write(
         batch({
           orders: [
-            order({ hardState: hard(1, 2, 0), entries: run(1, 4, 1) }),
-            order({ truncateFrom: 3, entries: run(3, 5, 2), hardState: hard(2, 0, 0) }),
-            order({ truncateFrom: 5 }),
-            order({ entries: run(5, 6, 3), hardState: hard(3, 1, 1) }),
+            writeRequest({ hardState: hard(1, 2, 0), entries: run(1, 4, 1) }),
+            writeRequest({ truncateFrom: 3, entries: run(3, 5, 2), hardState: hard(2, 0, 0) }),
+            writeRequest({ truncateFrom: 5 }),
+            writeRequest({ entries: run(5, 6, 3), hardState: hard(3, 1, 1) }),
           ],
         }),
       );
       await storage.write(
         batch({
           orders: [
-            order({ truncateFrom: 2, entries: run(2, 6, 4), hardState: hard(4, 0, 1) }),
-            order({ truncateFrom: 4 }),
+            writeRequest({ truncateFrom: 2, entries: run(2, 6, 4), hardState: hard(4, 0, 1) }),
+            writeRequest({ truncateFrom: 4 }),
           ],
         }),
       );
@@ -565,8 +565,8 @@ function snapshots(check: Check): void {
       await to.write(
         batch({
           orders: [
-            order({ hardState: hard(4, 0, 40), snapshot: reader.meta }),
-            order({ entries: run(41, 42, 4) }),
+            writeRequest({ hardState: hard(4, 0, 40), snapshot: reader.meta }),
+            writeRequest({ entries: run(41, 42, 4) }),
           ],
         }),
       );
@@ -658,9 +658,9 @@ function snapshots(check: Check): void {
       await to.write(
         batch({
           orders: [
-            order({ hardState: hard(4, 0, 0), entries: run(1, 44, 4) }),
-            order({ snapshot: meta(40, 4) }),
-            order({ entries: run(45, 46, 4) }),
+            writeRequest({ hardState: hard(4, 0, 0), entries: run(1, 44, 4) }),
+            writeRequest({ snapshot: meta(40, 4) }),
+            writeRequest({ entries: run(45, 46, 4) }),
           ],
         }),
       );

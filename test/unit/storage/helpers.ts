@@ -63,7 +63,7 @@ export interface OrderParts {
   readonly entries?: readonly Entry[];
   readonly snapshot?: SnapshotMeta;
 }
-export function order(parts: OrderParts): WriteRequest {
+export function writeRequest(parts: OrderParts): WriteRequest {
   seq += 1;
   return {
     seq: writeSeq(seq),
@@ -88,7 +88,7 @@ export function batch(parts: BatchParts): StorageBatch {
     parts.entries !== undefined ||
     parts.snapshot !== undefined;
   return {
-    writes: parts.orders ?? (single ? [order(parts)] : []),
+    writes: parts.orders ?? (single ? [writeRequest(parts)] : []),
     state: parts.state ?? [],
     applied: parts.applied ?? null,
     compact: parts.compact ?? null,

@@ -25,7 +25,7 @@ import {
   hard,
   meta,
   OPTIONS,
-  order,
+  writeRequest,
   put,
   readAll,
   run,
@@ -235,7 +235,7 @@ t.test('every write is one synced batch, and an empty write does no I/O (trap A9
     storage.write(
       batch({
         orders: Array.from({ length: 20 }, (_, at) =>
-          order({ hardState: hard(1, 0, at), entries: [entry(at + 1, 1)] }),
+          writeRequest({ hardState: hard(1, 0, at), entries: [entry(at + 1, 1)] }),
         ),
         state: [put('a', '1')],
         applied: meta(3, 1),

@@ -1,7 +1,7 @@
 import type { Entry } from '../../../raft/entry.js';
 import type { Random } from '../../../src/random.js';
 import type { StorageBatch, Storage } from '../../../storage/storage.js';
-import { batch, entry, hard, meta, order, put, readAll, show, state } from './helpers.js';
+import { batch, entry, hard, meta, writeRequest, put, readAll, show, state } from './helpers.js';
 
 /** The contents of a storage as plain data, for comparison before and after crashes. */
 export interface Picture {
@@ -105,7 +105,7 @@ export function draw(
     );
     after.log.push(...entries);
     orders.push(
-      order({
+      writeRequest({
         hardState: hard(after.term, after.vote, 0),
         ...(cut === null ? {} : { truncateFrom: cut }),
         entries,

@@ -161,7 +161,7 @@ function writing(check: Check): void {
     const first = await home.open();
     await first.write(batch({ hardState: hard(1, 1, 0), entries: run(1, 1, 1) }));
     await first.write(batch({}));
-    await first.write(batch({ orders: [writeRequest({}), writeRequest({ hardState: hard(1, 1, 0) })] }));
+    await first.write(batch({ writes: [writeRequest({}), writeRequest({ hardState: hard(1, 1, 0) })] }));
     await first.close();
     const again = await home.open();
     t.same(again.recovered.hardState, hard(1, 1, 0));
@@ -199,12 +199,12 @@ function writing(check: Check): void {
   });
 
   check(
-    'the write orders of a batch apply in sequence, and entries that a later one truncates are never written',
+    'the writes of a batch apply in sequence, and entries that a later one truncates are never written',
     async (t, home) => {
       let storage = await home.open();
       await storage.write(
         batch({
-          orders: [
+          writes: [
             writeRequest({ hardState: hard(1, 2, 0), entries: run(1, 4, 1) }),
             writeRequest({ truncateFrom: 3, entries: run(3, 5, 2), hardState: hard(2, 0, 0) }),
             writeRequest({ truncateFrom: 5 }),
@@ -214,7 +214,7 @@ function writing(check: Check): void {
       );
       await storage.write(
         batch({
-          orders: [
+          writes: [
             writeRequest({ truncateFrom: 2, entries: run(2, 6, 4), hardState: hard(4, 0, 1) }),
             writeRequest({ truncateFrom: 4 }),
           ],
@@ -564,7 +564,7 @@ function snapshots(check: Check): void {
       );
       await to.write(
         batch({
-          orders: [
+          writes: [
             writeRequest({ hardState: hard(4, 0, 40), snapshot: reader.meta }),
             writeRequest({ entries: run(41, 42, 4) }),
           ],
@@ -657,7 +657,7 @@ function snapshots(check: Check): void {
       await staged(to);
       await to.write(
         batch({
-          orders: [
+          writes: [
             writeRequest({ hardState: hard(4, 0, 0), entries: run(1, 44, 4) }),
             writeRequest({ snapshot: meta(40, 4) }),
             writeRequest({ entries: run(45, 46, 4) }),

@@ -75,7 +75,7 @@ export function writeRequest(parts: OrderParts): WriteRequest {
 }
 
 export interface BatchParts extends OrderParts {
-  readonly orders?: readonly WriteRequest[];
+  readonly writes?: readonly WriteRequest[];
   readonly state?: readonly StateChange[];
   readonly applied?: SnapshotMeta;
   readonly compact?: SnapshotMeta;
@@ -88,7 +88,7 @@ export function batch(parts: BatchParts): StorageBatch {
     parts.entries !== undefined ||
     parts.snapshot !== undefined;
   return {
-    writes: parts.orders ?? (single ? [writeRequest(parts)] : []),
+    writes: parts.writes ?? (single ? [writeRequest(parts)] : []),
     state: parts.state ?? [],
     applied: parts.applied ?? null,
     compact: parts.compact ?? null,

@@ -231,10 +231,10 @@ t.test('every write is one synced batch, and an empty write does no I/O (trap A9
     await work();
     t.equal(synced - before, expected, what);
   };
-  await counted('entries and hard state, in many orders', 1, () =>
+  await counted('entries and hard state, in many writes', 1, () =>
     storage.write(
       batch({
-        orders: Array.from({ length: 20 }, (_, at) =>
+        writes: Array.from({ length: 20 }, (_, at) =>
           writeRequest({ hardState: hard(1, 0, at), entries: [entry(at + 1, 1)] }),
         ),
         state: [put('a', '1')],

@@ -83,7 +83,7 @@ export function draw(
   random: Random,
 ): { readonly batch: StorageBatch; readonly after: Model } {
   const after = before.clone();
-  const orders = [];
+  const writes = [];
   for (let count = random.uint32() % 3; count >= 0; count -= 1) {
     if (random.uint32() % 4 === 0) {
       after.term += 1;
@@ -104,7 +104,7 @@ export function draw(
       ),
     );
     after.log.push(...entries);
-    orders.push(
+    writes.push(
       writeRequest({
         hardState: hard(after.term, after.vote, 0),
         ...(cut === null ? {} : { truncateFrom: cut }),
@@ -143,7 +143,7 @@ export function draw(
   return {
     after,
     batch: batch({
-      orders,
+      writes,
       state: changes,
       applied: meta(applied, appliedTerm),
       ...(compact === null ? {} : { compact }),

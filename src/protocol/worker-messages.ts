@@ -7,10 +7,10 @@ import type { AssignmentUpdate } from './worker-schemas.js';
 /**
  * The protocol between a worker and a manager, over a WebSocket that stays open
  * (docs/decisions/0012-worker-connections.md). Each message is a JSON object. Calls have the same
- * inputs and answers as in the HTTP API.
+ * inputs and responses as in the HTTP API.
  */
 export const WORKER_CONNECT_PATH = '/v1/workers/connect';
-/** The routes that can be called over a line. */
+/** The routes that can be called over a connection. */
 export const WORKER_ROUTES = [
   'registerNode',
   'reportNode',
@@ -21,30 +21,22 @@ export const WORKER_ROUTES = [
 export type WorkerRoute = (typeof WORKER_ROUTES)[number];
 
 export type FromWorker =
-  /**
-   * Asks for a `leader` message, and keeps a silent line alive. `cluster` and `node` are those of
-   * the worker's registration.
-   */
+  /** Requests a `leader` message; also a keepalive. The other fields are from the registration. */
   | { readonly hello: true; readonly cluster?: ClusterMark; readonly node?: string }
-  /** The worker chooses the `id`, and the answer has the same one. */
+  /** The worker chooses the `id`, and the response has the same one. */
   | { readonly id: number; readonly call: WorkerRoute; readonly input: CallInput<WorkerRoute> }
   /** Ends the stream with this id. */
   | { readonly stop: number }
-  /**
-   * A heartbeat. `updatesReceived` is how many assignment lines have arrived over this connection. If the
-   * worker is lost, it never started assignments in later lines.
-   */
+  /** `ack` counts the assignment updates received here. A lost worker started no later ones. */
   | { readonly heartbeat: Heartbeat; readonly updatesReceived: number }
   | WorkerResponse;
 
-/** The answer to `requestId`. */
+/** The response to a ManagerRequest. */
 export interface WorkerResponse {
   readonly responseTo: number;
   readonly log: LogResponse;
 }
-/**
- * A question to the worker. The manager chooses the number `requestId`, and the answer has the same one.
- */
+/** A request to the worker. The response repeats `requestId` as `responseTo`. */
 export interface ManagerRequest {
   readonly requestId: number;
   readonly log: LogRequest;
@@ -61,21 +53,18 @@ export interface Heartbeat {
 export type FromManager =
   | { readonly id: number; readonly response: unknown }
   | { readonly id: number; readonly problem: Problem }
-  /** A line of watchAssignments. The answer to that call is null, and comes first. */
+  /** An update of watchAssignments. The response to that call is null, and comes first. */
   | { readonly id: number; readonly update: AssignmentUpdate }
   | { readonly id: number; readonly end: true }
   | { readonly leader: LeaderInfo }
   | ManagerRequest;
 
-/** Who leads, as this manager knows it. Sent as the answer to `hello`, and after each change. */
+/** Who leads, as this manager knows it. Sent as the response to `hello`, and after each change. */
 export interface LeaderInfo {
   readonly term: number;
   /** The base URL of the leader's API, or null if this manager knows no leader. */
   readonly address: string | null;
-  /**
-   * This manager leads, and the worker can register now. A new leader invites its workers one after
-   * the other.
-   */
+  /** This manager leads, and invites the worker to register. Workers are invited gradually. */
   readonly ready: boolean;
 }
 
@@ -83,26 +72,23 @@ export interface LeaderInfo {
 export interface Socket {
   /** Calls `onWritten` when the text has left the memory of this process, or the connection broke. */
   send(text: string, onWritten?: () => void): void;
-  /**
-   * Sends buffered messages now, instead of together with the next ones. Missing if nothing is
-   * buffered.
-   */
+  /** Sends buffered messages now. Absent if the socket does not buffer. */
   flush?(): void;
   /** Closes the connection. `onClosed` follows. */
   close(): void;
 }
 
-/** The events of a wire. `onClosed` is called exactly once, and is the last one. */
+/** The events of a socket. `onClosed` is called exactly once, and is the last one. */
 export interface SocketEvents {
   onOpen(): void;
   onText(text: string): void;
-  /** `reason` is a readable text. `permanentError` is set if another try cannot succeed. */
+  /** `reason` is a readable text. `permanentError` is set if a retry cannot succeed. */
   onClosed(reason: string, permanentError?: Problem): void;
 }
 
 /**
- * Opens a wire to the manager with this base URL. `cluster` is the id of the worker's cluster, or
- * null. A manager with an empty disk refuses the connection, but learns from the id that a cluster
- * exists, and does not found another one.
+ * Opens a socket to the manager with this base URL. `cluster` is the id of the worker's cluster, or
+ * null. A manager with an empty disk rejects the connection, but learns from the id that a cluster
+ * exists, and does not bootstrap another one.
  */
 export type Dial = (address: string, events: SocketEvents, cluster: string | null) => Socket;

@@ -6,7 +6,7 @@ import type { ExecutionOutcome } from './executors/executor.js';
 interface AttemptEvent {
   readonly taskId: string;
   readonly epoch: number;
-  /** 1 for the first try. */
+  /** 1 for the first attempt. */
   readonly attempt: number;
   readonly maxAttempts: number;
   /** The name of the handler, or null for a program or container. */
@@ -18,16 +18,14 @@ export interface SucceededEvent extends AttemptEvent {
 }
 export interface FailedEvent extends AttemptEvent {
   readonly state: 'failed' | 'timedOut';
-  /**
-   * The text that the task shows as its error. For an error that a handler threw it has the stack.
-   */
+  /** The task's error message, with the stack if a handler threw. */
   readonly error: string | null;
   readonly exitCode: number | null;
   readonly signal: string | null;
 }
 
 /**
- * Events about attempts that ended on this worker. The cluster may decide otherwise: it may have
+ * Events about attempts that finished on this worker. The cluster may decide otherwise: it may have
  * assigned the task elsewhere meanwhile.
  */
 export interface WorkerEvents {

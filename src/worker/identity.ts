@@ -16,12 +16,9 @@ export interface WorkerIdentity {
   readonly nodeId: string;
   /** The file of its certificate, or null if that is not stored. */
   readonly keysFile: string | null;
-  /** The folder for logs of tasks, or null if they are not stored. */
+  /** The directory for logs of tasks, or null if they are not stored. */
   readonly logsDir: string | null;
-  /**
-   * From now on this worker serves another node, because a worker of the same name has the first
-   * one.
-   */
+  /** Switches to another node id after a name conflict. */
   rename(nodeId: string): void;
   release(): Promise<void>;
 }
@@ -49,7 +46,7 @@ export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
 const generateKey = (random: Random): string => stringify(setUuidVersion(uuidBytes(random)));
 
 /**
- * QUORATE_STATE, or /var/lib/quorate for root, or the state folder of the XDG base directory
+ * QUORATE_STATE, or /var/lib/quorate for root, or the state directory of the XDG base directory
  * specification for other users.
  */
 export function getDefaultDataDir(): string {
@@ -62,7 +59,7 @@ export function getDefaultDataDir(): string {
 /**
  * Opens the identity that is stored under `dataDir` for a worker of this name and these managers.
  * The first copy on a machine serves the node `name`, the second `name-2`, and so on. Each holds a
- * lock until its process ends. Rejects if the folder cannot be used.
+ * lock until its process ends. Rejects if the directory cannot be used.
  */
 export async function openIdentity(
   dataDir: string,

@@ -20,10 +20,7 @@ export interface WorkerMetricsOptions {
 
 export interface MetricsServer {
   readonly port: number;
-  /**
-   * HOST:PORT for other machines. Has the name of this machine if the worker listens on all
-   * addresses.
-   */
+  /** HOST:PORT for other machines. Uses the hostname if listening on all addresses. */
   readonly advertisedAddress: string;
   close(): Promise<void>;
 }
@@ -31,10 +28,7 @@ export interface MetricsServer {
 const MAX_CONNECTIONS = 100;
 const ALL_ADDRESSES = ['0.0.0.0', '::'];
 
-/**
- * Serves `/metrics`, `/healthz` and `/readyz` of a worker. Rejects with the address and the reason
- * if it cannot listen there.
- */
+/** Serves `/metrics`, `/healthz` and `/readyz`. Rejects if it cannot listen on the address. */
 export async function serveMetrics(options: WorkerMetricsOptions): Promise<MetricsServer> {
   const { listen, session } = options;
   const page = createPage(options);

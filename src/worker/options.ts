@@ -31,24 +31,19 @@ export interface WorkerOptions {
    * attempt at a time. Default: the GPUs that `nvidia-smi` lists. `{ gpu: [] }` offers none.
    */
   readonly devices?: { readonly [kind: string]: readonly string[] };
-  /**
-   * A directory with one file for each secret of this worker: docs/worker.md. Default: no secrets.
-   */
+  /** A directory with one file per secret (docs/worker.md). Default: no secrets. */
   readonly secrets?: string;
   /**
    * The functions that tasks can run, by name. Or the file URL of a module whose default export is
    * `defineHandlers({...})`: its functions run in threads.
    */
   readonly handlers?: Handlers | URL;
-  /**
-   * How many threads run the handlers of a module. Each runs one attempt at a time. Default: the
-   * number of cores.
-   */
+  /** Threads for a handler module, each running one attempt at a time. Default: one per core. */
   readonly threads?: number;
   /**
    * How long a handler that does not run in a thread may compute without an `await`. After that the
    * worker ends, and its other tasks run elsewhere. For a task with a timeout, its timeout and
-   * grace count instead. Default: 5 minutes.
+   * grace period count instead. Default: 5 minutes.
    */
   readonly maxBlockMs?: number;
   /**
@@ -73,15 +68,9 @@ export interface WorkerOptions {
    * with any mounts, users and networks.
    */
   readonly containers?: boolean | ContainerPolicy;
-  /**
-   * The unix socket of the container engine. Default: the one in DOCKER_HOST, else that of Docker
-   * or Podman.
-   */
+  /** The path of the engine's unix socket. Default: DOCKER_HOST, else Docker's or Podman's. */
   readonly dockerHost?: string;
-  /**
-   * How the worker finds all processes that a program starts: docs/worker.md. Default: the best way
-   * that works on this machine.
-   */
+  /** How a program's processes are tracked (docs/worker.md). Default: the best available mode. */
   readonly isolation?: Isolation;
   /**
    * Where this worker serves `/metrics`, `/healthz` and `/readyz`. Port 0 takes a free one: see
@@ -95,8 +84,8 @@ export interface WorkerOptions {
   /** `console`, pino or a similar logger. Default: warnings and errors go to stderr. */
   readonly logger?: Logger | ForeignLogger;
   /**
-   * The folder for the worker's identity, which lets it keep its node across restarts. With null,
-   * each start is a new worker. Default: QUORATE_STATE, else /var/lib/quorate for root and
+   * The directory for the worker's identity, which lets it keep its node across restarts. With
+   * null, each start is a new worker. Default: QUORATE_STATE, else /var/lib/quorate for root and
    * ~/.local/state/quorate for other users.
    */
   readonly dataDir?: string | null;

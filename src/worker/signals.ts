@@ -1,7 +1,4 @@
-/**
- * Stops the workers of a process on SIGTERM and SIGINT, if the program does not handle these
- * signals itself. Their tasks get time to end.
- */
+/** Drains and closes all workers on these signals, unless the program handles them itself. */
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 
 interface Closable {
@@ -12,7 +9,7 @@ const workers = new Set<Closable>();
 
 /**
  * Returns a function that undoes it. Does nothing if the program has a listener for the signal:
- * such a program must call stop().
+ * such a program must call close().
  */
 export function closeOnSignals(worker: Closable): () => void {
   if (workers.size === 0)
@@ -25,10 +22,7 @@ export function closeOnSignals(worker: Closable): () => void {
   };
 }
 
-/**
- * Ends the process by the same signal after the workers have stopped. A second signal ends it at
- * once.
- */
+/** Closes the workers, then raises the signal again. A second signal exits immediately. */
 function onSignal(signal: NodeJS.Signals): void {
   for (const item of SIGNALS) process.off(item, onSignal);
   void Promise.allSettled([...workers].map((worker) => worker.close({ drainMs: DRAIN_MS }))).then(

@@ -36,24 +36,21 @@ export type WorkerStats = Readonly<AttemptStats & SessionStats & { readonly runn
 const LAST_ASSIGNMENTS_MS = 2000;
 const LAST_ACKS_MS = 5000;
 const REMOVE_NODE_MS = 2000;
-/** How long a process that ends in a handler waits for the answer to its last report. */
+/** How long a process that ends in a handler waits for the response to its last report. */
 const LAST_REPORT_MS = 2000;
-/** The grace of attempts that do not count any more. */
+/** The grace period of attempts that do not count any more. */
 const ABANDON_GRACE_MS = 5000;
 const DEFAULT_SLOTS = 10;
 
 /** Serves one node: runs the tasks that the leader assigns to it, and reports how they end. */
 export class Worker {
-  /** Resolves with the reason when the worker has stopped by itself. Stays pending after stop(). */
+  /**
+   * Resolves with the reason when the worker has stopped by itself. Stays pending after close().
+   */
   readonly failed: Promise<Error>;
-  /**
-   * How the worker finds all processes of a program, or null if it runs no programs. Rejects if the
-   * requested way does not work here.
-   */
+  /** The isolation mode, or null without programs. Rejects if the requested one is unavailable. */
   readonly isolation: Promise<Isolation | null>;
-  /**
-   * The user that programs run as, or null if that is the worker's own user or it runs no programs.
-   */
+  /** The user that programs run as. null for the worker's own user, or if it runs no programs. */
   readonly execUser: ExecUser | null;
   /** The names of the handlers. Rejects if their module cannot be loaded, and so does start(). */
   readonly handlers: Promise<readonly string[]>;
@@ -217,10 +214,7 @@ export class Worker {
     return this;
   }
 
-  /**
-   * Resolves when the node is registered for the first time. Keeps trying until then, or until
-   * stop().
-   */
+  /** Resolves at the node's first registration. Retries until then, or until close(). */
   start(): Promise<void> {
     this.#running ??= this.#run().catch((error: Error) => this.#fatal(error));
     return this.#registered;
@@ -256,7 +250,7 @@ export class Worker {
       this.#handlerNames = await this.handlers;
     } catch (error) {
       this.#fatal(
-        new Error(`the module of the handlers ${(error as Error).message}`, { cause: error }),
+        new Error(`the handler module ${(error as Error).message}`, { cause: error }),
       );
       return;
     }
@@ -271,7 +265,7 @@ export class Worker {
     if (logsDir !== null && maxLogSize !== 0) this.#logs.storeIn(logsDir, maxLogSize);
   }
 
-  /** Whether tasks may run containers here and the container engine answers. */
+  /** Whether tasks may run containers here and the container engine responds. */
   get runsContainers(): boolean {
     return this.#containers?.available === true;
   }
@@ -303,10 +297,7 @@ export class Worker {
     }
   }
 
-  /**
-   * Finds the devices and secrets of this worker. Returns false if the secrets cannot be read, and
-   * the worker has to end.
-   */
+  /** Returns false, after a fatal error, if the secrets cannot be read. */
   async #findDevicesAndSecrets(): Promise<boolean> {
     const { devices, secrets, connection } = this.#options;
     if (devices?.['gpu'] === undefined && connection === undefined) {
@@ -328,7 +319,7 @@ export class Worker {
     } catch (error) {
       this.#fatal(
         new Error(
-          `the directory of secrets ${secrets} cannot be read: ${(error as Error).message}`,
+          `the secrets directory ${secrets} cannot be read: ${(error as Error).message}`,
           { cause: error },
         ),
       );
@@ -351,12 +342,12 @@ export class Worker {
       const { message } = error as Error;
       if (dataDir !== undefined)
         throw Object.assign(
-          new Error(`the state folder ${dataDir} cannot be used: ${message}`, { cause: error }),
+          new Error(`the data directory ${dataDir} cannot be used: ${message}`, { cause: error }),
           { code: 'invalidConfig' },
         );
       this.#logger.log(
         'info',
-        'the state folder cannot be used: after a restart this is a new worker',
+        'the data directory cannot be used: after a restart this is a new worker',
         { reason: message },
       );
     }
@@ -383,8 +374,9 @@ export class Worker {
 
   /**
    * Stops the worker. It accepts no more tasks, and those that run have `drainMs` to finish
-   * (default 0). Then each is stopped within its own grace, or within `graceMs` if that is less.
-   * Such an attempt is reported as `released`: its task runs elsewhere, at no cost of a try.
+   * (default 0). Then each is stopped within its own grace period, or within `graceMs` if that is
+   * less. Such an attempt is reported as `released`: its task runs elsewhere, without losing an
+   * attempt.
    */
   close(options: { readonly drainMs?: number; readonly graceMs?: number } = {}): Promise<void> {
     this.#stopping ??= this.#shutDown(
@@ -403,9 +395,7 @@ export class Worker {
     return this.#metrics?.port ?? null;
   }
 
-  /**
-   * The longest grace of the tasks that run here. stop() can take this long after its `drainMs`.
-   */
+  /** The longest stop timeout of the running tasks: how long close() can take after draining. */
   get graceMs(): number {
     return this.#attempts.graceMs;
   }
@@ -452,7 +442,7 @@ export class Worker {
   #fatal(error: Error): void {
     this.#logger.log('error', 'the worker cannot continue, and stops', { error: error.message });
     this.#settleRegistered.reject(error);
-    // systemd and its like must see that this was a failure.
+    // The service manager must see that this was a failure.
     if (this.#options.connection === undefined) process.exitCode ??= 1;
     void this.#abandon().then(() => this.#fail(error));
   }

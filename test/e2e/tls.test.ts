@@ -155,7 +155,7 @@ t.test(
         ]);
         t.match(
           [exit, stderr],
-          [1, new RegExp(`\\nerror \\[${code}\\]: the managers refuse this worker`)],
+          [1, new RegExp(`\\nerror \\[${code}\\]: the managers reject this worker`)],
         );
       },
     );
@@ -248,7 +248,7 @@ t.test(
     t.match(await cli(t, ['authority', 'drop'], newer), { code: 0 });
     t.match(
       await worker.done,
-      { code: 1, stderr: /\nerror \[certificateForeign\]: the managers refuse this worker/ },
+      { code: 1, stderr: /\nerror \[certificateForeign\]: the managers reject this worker/ },
       'it trusts only the old certificate authority',
     );
     const leads =

@@ -135,7 +135,7 @@ t.test(
     t.match(await cli(t, ['tokens', 'revoke', 'a-worker'], as(stranger)), { code: 0 });
     t.match(await worker.done, {
       code: 1,
-      stderr: /\nerror \[tokenUnknown\]: the managers refuse this worker: [^\n]*revoked/,
+      stderr: /\nerror \[tokenUnknown\]: the managers reject this worker: [^\n]*revoked/,
     });
     for (const { process } of [manager, more, worker])
       t.notMatch(process.spawnargs.join(' '), /quorate_/, 'no token appears in the process list');

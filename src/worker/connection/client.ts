@@ -24,8 +24,8 @@ type Unreachable = {
 type WatchResult = Awaited<ReturnType<CallPort['watch']>>;
 
 /**
- * The main thread's side of the lines. It matches answers to calls by their ids. Timeouts run in
- * the thread of the lines, because a handler can block this one.
+ * The main thread's side of the connections. It matches responses to calls by their ids. Timeouts
+ * run in the thread of the connections, because a handler can block this one.
  */
 export class ConnectionClient implements ConnectionPort {
   readonly #post: (command: ConnectionCommand) => void;
@@ -46,7 +46,9 @@ export class ConnectionClient implements ConnectionPort {
     readonly clock: Clock;
     readonly post: (command: ConnectionCommand) => void;
     readonly onClose?: () => void;
-    /** Blocks until messages from the lines arrive, or for `timeoutMs`. Needed for callSync. */
+    /**
+     * Blocks until messages from the connections arrive, or for `timeoutMs`. Needed for callSync.
+     */
     readonly receive?: (timeoutMs: number) => readonly ConnectionEvent[];
   }) {
     this.#post = options.post;
@@ -56,7 +58,7 @@ export class ConnectionClient implements ConnectionPort {
     this.addManagers(options.managers);
   }
 
-  /** Handles a message from the lines. */
+  /** Handles a message from the connections. */
   onMessage(event: ConnectionEvent): void {
     switch (event.type) {
       case 'target':
@@ -64,7 +66,7 @@ export class ConnectionClient implements ConnectionPort {
         if (event.address !== null) this.#resolveLeaderWaiters(event.address);
         return;
       case 'text':
-        // PERF: answers are parsed only here.
+        // PERF: responses are parsed only here.
         this.#pending.get(event.id)?.onMessage(JSON.parse(event.text) as ResponseMessage);
         return;
       case 'broken': {
@@ -103,7 +105,7 @@ export class ConnectionClient implements ConnectionPort {
   }
 
   markFailed(address: string, status: string): void {
-    // find() must not return this manager again before the lines have chosen anew.
+    // find() must not return this manager again before the connections have chosen anew.
     if (this.#target === address) this.#target = null;
     this.#post({ type: 'failed', address, status });
   }

@@ -1,4 +1,7 @@
-/** The code of the line thread (thread.ts). It holds the lines of all workers in this process. */
+/**
+ * The code of the connection thread (thread.ts). It holds the connections of all workers in this
+ * process.
+ */
 import { workerData } from 'node:worker_threads';
 import { systemClock } from '../../clock.js';
 import { systemRandom } from '../../random.js';
@@ -15,16 +18,13 @@ const MIN_BLOCKED_MS = 1000;
 let lastTick = -1;
 let lastTickAt = systemClock.nowMs();
 
-/**
- * How long code has blocked the main loop. A pause of the whole process (SIGSTOP) counts as at most
- * MIN_BLOCKED_MS.
- */
+/** How long code has blocked the main loop. A SIGSTOP counts as at most MIN_BLOCKED_MS. */
 let busyMs = 0;
 /** The value of `busyMs` at which the main thread is asked whose code blocks it. */
 let inspectAfterMs = MIN_BLOCKED_MS;
 let lastCheckAt = lastTickAt;
 
-/** Checks whether the main loop has turned since the last check. */
+/** Checks whether the main loop has ticked since the last check. */
 function checkMainLoop(): void {
   const tick = Atomics.load(counts, TICK_COUNT);
   const nowMs = systemClock.nowMs();
@@ -50,7 +50,7 @@ function blockedMs(): number {
   return ms < MIN_BLOCKED_MS ? 0 : ms;
 }
 
-/** PERF: all messages of one pass of the event loop are posted as one. */
+/** PERF: all messages of one iteration of the event loop are posted as one. */
 let events: Envelope<ConnectionEvent>[] = [];
 
 function emit(worker: number, event: ConnectionEvent): void {

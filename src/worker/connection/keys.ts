@@ -24,14 +24,11 @@ interface StoredKeys {
   readonly key: string;
   readonly certificate: string;
   readonly chain: readonly string[];
-  /** The certificate authorities that the worker trusts, newest last. */
+  /** The CAs that the worker trusts, newest last. */
   readonly cas: readonly string[];
 }
 
-/**
- * PERF: parsed once, because parsing keys and certificates costs milliseconds, also for a
- * connection that is refused.
- */
+/** PERF: cached, because parsing costs milliseconds for each connection attempt. */
 interface ParsedKeys {
   readonly cas: readonly string[];
   readonly tls: TlsOptions;
@@ -50,8 +47,8 @@ const MIN_RENEWAL_INTERVAL_MS = 10_000;
 
 /**
  * The certificate of a worker. The worker gets the first one with its token, and renews it in time.
- * It checks the certificate when it opens a line, and every hour. The node's name belongs to the
- * worker's key, so the key stays the same until it is revoked, and a request whose response was
+ * It checks the certificate when it opens a connection, and every hour. The node's name belongs to
+ * the worker's key, so the key stays the same until it is revoked, and a request whose response was
  * lost can be repeated.
  */
 export class WorkerKeys {
@@ -82,16 +79,13 @@ export class WorkerKeys {
 
   #check(): void {
     this.#checkTimer = this.#clock.after(CHECK_INTERVAL_MS, () => this.#check());
-    // After a failure the next check follows in an hour, or when a line is opened.
+    // After a failure the next check follows in an hour, or when a connection is opened.
     this.#followCaRotation().catch(() => {});
   }
 
-  /**
-   * Returns the TLS options for the manager at this address. Rejects if the worker gets no
-   * certificate.
-   */
+  /** Returns the TLS options for this manager. Rejects if no certificate can be obtained. */
   async tls(address: string): Promise<TlsOptions> {
-    // If the token names no authority, the managers have publicly trusted certificates, and the
+    // If the token names no CA, the managers have publicly trusted certificates, and the
     // worker authenticates with its token.
     if (!this.usesCertificate) return {};
     this.#address = address;
@@ -105,10 +99,7 @@ export class WorkerKeys {
     return (this.#current as ParsedKeys).tls;
   }
 
-  /**
-   * A manager rejected a connection with these options. If the certificate is the reason, the next
-   * try replaces it.
-   */
+  /** Records a rejected connection. If the certificate was the cause, the retry replaces it. */
   onRejected(tls: TlsOptions, code: ErrorCode): void {
     if (tls !== this.#current?.tls || !(isLasting(code) || code === 'certificateTime')) return;
     this.#rejection = code;
@@ -125,17 +116,14 @@ export class WorkerKeys {
     return nowMs < validAt || nowMs >= expiresAt || this.#rejection === 'certificateTime';
   }
 
-  /**
-   * Whether the worker has a certificate or can get one. Then it does not send its token with each
-   * connection.
-   */
+  /** Whether the worker authenticates with a certificate instead of its token. */
   get usesCertificate(): boolean {
     return this.#current !== null || this.#hasJoinToken;
   }
 
   /**
-   * Renews the certificate if the cluster has new authorities. A worker that trusts only a removed
-   * authority could not connect any more.
+   * Renews the certificate if the cluster has new CAs. A worker that trusts only a removed CA could
+   * not connect any more.
    */
   async #followCaRotation(): Promise<void> {
     const current = this.#current;
@@ -175,10 +163,7 @@ export class WorkerKeys {
     return this.#renewing;
   }
 
-  /**
-   * Gets a new certificate with the current one, or with the token if there is none or it was
-   * rejected.
-   */
+  /** Authenticates with the current certificate, or the token if that is missing or rejected. */
   async #requestCertificate(address: string): Promise<void> {
     const { token, nodeId, file } = this.#credentials;
     const current = this.#needsToken ? null : this.#current;

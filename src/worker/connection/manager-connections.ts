@@ -14,21 +14,15 @@ import type {
 import { jitter, type Random } from '../../random.js';
 import type { HeartbeatConfig } from './port.js';
 
-/** A message from the worker's main thread to its lines. */
+/** A message from the worker's main thread to its connections. */
 export type ConnectionCommand =
-  /**
-   * More addresses of managers. `cluster` is the one that the worker has registered with, or null
-   * if it did not change.
-   */
+  /** `cluster` is the one that the worker has registered with, or null if unchanged. */
   | {
       readonly type: 'addManagers';
       readonly addresses: readonly string[];
       readonly cluster: ClusterMark | null;
     }
-  /**
-   * `text` is a message with this id. `timeoutMs` limits the time until the first answer. With
-   * `stream`, more answers follow.
-   */
+  /** `timeoutMs` applies to the first response. With `stream`, more responses follow. */
   | {
       readonly type: 'send';
       readonly address: string;
@@ -37,35 +31,30 @@ export type ConnectionCommand =
       readonly timeoutMs: number;
       readonly stream: boolean;
     }
-  /** The answer of this call, or the rest of this stream, is not needed any more. */
+  /** The response of this call, or the rest of this stream, is not needed any more. */
   | { readonly type: 'cancel'; readonly address: string; readonly id: number }
   | { readonly type: 'failed'; readonly address: string; readonly status: string }
   | { readonly type: 'heartbeat'; readonly config: HeartbeatConfig | null }
-  /** Answers an `ask` of this manager. */
+  /** Responds to a request from this manager. */
   | { readonly type: 'response'; readonly address: string; readonly response: WorkerResponse }
   | { readonly type: 'close' };
 
-/** A message from the lines to the worker's main thread. */
+/** A message from the connections to the worker's main thread. */
 export type ConnectionEvent =
   /** The manager with which the worker can register now, or null. */
   | { readonly type: 'target'; readonly address: string | null }
-  /** The unparsed answer of a manager to the call with this id. */
+  /** The unparsed response of a manager to the call with this id. */
   | { readonly type: 'text'; readonly id: number; readonly text: string }
-  /**
-   * No more answers will come for this id. If `sent` is false, the call did not reach the manager.
-   */
+  /** No more responses will come. If `sent` is false, the request never reached the manager. */
   | {
       readonly type: 'broken';
       readonly id: number;
       readonly sent: boolean;
       readonly reason: string;
     }
-  /** A question of a manager. */
+  /** A request of a manager. */
   | { readonly type: 'request'; readonly address: string; readonly request: ManagerRequest }
-  /**
-   * The last status of each manager. `refusal` says why the managers refuse this worker for good,
-   * or is null.
-   */
+  /** The last status of each manager, and why they permanently reject this worker, if they do. */
   | { readonly type: 'summary'; readonly text: string; readonly permanentError: Problem | null };
 
 /** What is known of one manager, and the connection to it. */
@@ -73,64 +62,47 @@ interface Connection {
   readonly address: string;
   socket: Socket | null;
   open: boolean;
-  /**
-   * The leader that this manager named last. null after the line was opened, and after this manager
-   * failed.
-   */
+  /** The leader according to this manager. Reset to null on a reconnect or a failure. */
   leaderInfo: LeaderInfo | null;
   status: string;
-  /** Why this manager refuses this worker for good, or null. */
+  /** Why this manager permanently rejects this worker, or null. */
   permanentError: Problem | null;
   lastMessageAt: number;
-  /** The number of assignment lines that arrived over this connection. */
+  /** The number of assignment updates that arrived over this connection. */
   updatesReceived: number;
   connectTimeoutMs: number;
-  /** The pause before the next try to connect, without jitter. */
+  /** The pause before the next attempt to connect, without jitter. */
   retryMs: number;
-  /** The timer of that pause, or null while there is a wire. */
+  /** The timer of that pause, or null while there is a socket. */
   redial: Timer | null;
-  /** When the line closed, or when this manager became the leader if that was later. */
+  /** When the connection closed, or when this manager became the leader if that was later. */
   unreachableAt: number;
   /** The last term in which this manager was named as the leader, or 0. */
   leaderTerm: number;
-  /** Open streams, and calls without an answer. */
+  /** Open streams, and calls without a response. */
   readonly pending: Map<number, PendingRequest>;
 }
 interface PendingRequest {
   readonly timer: Timer;
   readonly stream: boolean;
-  /**
-   * The term of the leader that the manager forwards this call to, or infinite if it does not
-   * forward it.
-   */
+  /** The term of the leader to which this request is relayed, or Infinity if it is direct. */
   readonly relayTerm: number;
 }
 
-/**
- * The timeout for connecting. It doubles each time it expires, because a manager answers late when
- * thousands of workers connect at once.
- */
+/** Doubles after each timeout: a manager is slow when thousands of workers connect at once. */
 const CONNECT_TIMEOUT_MS = 2000;
 const MAX_CONNECT_TIMEOUT_MS = 16_000;
 const RETRY_MS = 100;
-/**
- * While another line is open, a manager that does not answer is dialled less often: its machine may
- * be gone.
- */
+/** The maximum backoff while another manager is connected. */
 const MAX_RETRY_MS = 8000;
 const MAX_DISCONNECTED_RETRY_MS = 1000;
 const HELLO_DELAY_MS = 100;
-/** A silent line is probed after this long. */
+/** A silent connection is probed after this long. */
 const PROBE_MS = 5000;
-/**
- * Replaces PROBE_MS while the worker is registered, because each manager has thousands of spare
- * lines.
- */
+/** Replaces PROBE_MS once registered: each manager has thousands of standby connections. */
 const STANDBY_PROBE_MS = 15_000;
 const HELLO_TIMEOUT_MS = 4000;
-/**
- * After this long without a connection to the leader, the worker connects through another manager.
- */
+/** How long the leader must be unreachable before another manager is used as a relay. */
 const RELAY_DELAY_MS = 1500;
 const MAX_ADDRESSES = 32;
 
@@ -148,7 +120,7 @@ export class ManagerConnections {
   #heartbeat: { readonly config: HeartbeatConfig; timer: Timer } | null = null;
   #target: string | null = null;
   #cluster: ClusterMark | null = null;
-  /** The node of the worker. Every manager is told, because each can have questions. */
+  /** The node of the worker. Every manager is told, because each can have requests. */
   #node: string | null = null;
   #probeTimer: Timer;
   #relayTimer: Timer | null = null;
@@ -199,7 +171,7 @@ export class ManagerConnections {
     }
   }
 
-  /** Tells every manager, because one that was cut off may still run in an old era. */
+  /** Tells every manager, because one that was cut off may still run in an old timeline. */
   #announceCluster(cluster: ClusterMark | null): void {
     if (cluster === null || (cluster.id === this.#cluster?.id && cluster.timeline === this.#cluster.timeline))
       return;
@@ -278,7 +250,7 @@ export class ManagerConnections {
     connection.socket?.send(JSON.stringify(message));
   }
 
-  /** Asks the manager who leads. Closes the line if there is no answer. */
+  /** Asks the manager who leads. Closes the connection if there is no response. */
   #sendHello(connection: Connection): void {
     const { socket } = connection;
     if (socket === null || !connection.open) return;
@@ -319,8 +291,8 @@ export class ManagerConnections {
   }
 
   /**
-   * While the leader is reached over another line, this one is a spare, and waits up to `standbyDelayMs`
-   * longer: after a failover, registering comes first.
+   * While the leader is reached over another connection, this one is a standby, and waits up to
+   * `standbyDelayMs` longer: after a failover, registering comes first.
    */
   #reconnect(connection: Connection, standbyDelayMs: number): void {
     if (this.#reachesLeader())
@@ -333,7 +305,7 @@ export class ManagerConnections {
     return leaderInfo != null && (leaderInfo.ready || this.#connections.get(leaderInfo.address as string)?.open === true);
   }
 
-  /** PERF: answers for the main thread are not parsed here. */
+  /** PERF: responses for the main thread are not parsed here. */
   #onMessage(connection: Connection, text: string): void {
     const start = RESPONSE_PREFIX.exec(text);
     if (start !== null) {
@@ -379,7 +351,7 @@ export class ManagerConnections {
         type: 'broken',
         id,
         sent: true,
-        reason: `no answer within ${Math.round(timeoutMs)} ms`,
+        reason: `no response within ${Math.round(timeoutMs)} ms`,
       });
     });
     connection.pending.set(id, {
@@ -399,7 +371,7 @@ export class ManagerConnections {
     if (connection.open) this.#write(connection, { stop: id });
   }
 
-  /** Forgets which leader the manager named, and asks it again. */
+  /** Drops which leader the manager named, and asks it again. */
   #markFailed(address: string, status: string): void {
     const connection = this.#connections.get(address);
     if (connection === undefined) return;
@@ -433,7 +405,7 @@ export class ManagerConnections {
     this.#heartbeat = { config, timer: next() };
   }
 
-  /** Checks the lines that have been silent. */
+  /** Checks the connections that have been silent. */
   #probe(): void {
     const nowMs = this.#clock.nowMs();
     const quietMs = (this.#heartbeat === null ? PROBE_MS : STANDBY_PROBE_MS) - PROBE_MS / 2;
@@ -458,7 +430,7 @@ export class ManagerConnections {
 
   /**
    * The leader invites this worker. Ends its calls to an older leader, whose machine may have died
-   * without closing the line, and those that take a detour.
+   * without closing the connection, and those that are relayed.
    */
   #failStaleRequests(term: number, reason: string): void {
     for (const connection of this.#connections.values()) {
@@ -469,8 +441,8 @@ export class ManagerConnections {
   }
 
   /**
-   * A new worker stops when one manager refuses it for good and no other can be reached. A worker
-   * that was registered before stops only when a majority refuses it.
+   * A new worker stops when one manager rejects it for good and no other can be reached. A worker
+   * that was registered before stops only when a majority rejects it.
    */
   get #permanentError(): Problem | null {
     const connections = [...this.#connections.values()];
@@ -479,10 +451,7 @@ export class ManagerConnections {
     return enough && connections.every(({ open }) => !open) ? (rejections[0] ?? null) : null;
   }
 
-  /**
-   * Returns the manager that names the leader of the highest term, or null if none names a leader.
-   * Prefers the leader itself.
-   */
+  /** The manager that knows the newest leader, preferably the leader itself, or null. */
   #bestInformed(): Connection | null {
     let newest: LeaderInfo | null = null;
     let source: Connection | null = null;
@@ -500,10 +469,7 @@ export class ManagerConnections {
     return source;
   }
 
-  /**
-   * Chooses the leader of the highest known term. If it cannot be reached, chooses a manager that
-   * forwards to it.
-   */
+  /** Chooses the leader of the highest known term, or a relay if it is unreachable. */
   #chooseTarget(): string | null {
     this.#relayTimer?.cancel();
     this.#relayTimer = null;
@@ -514,8 +480,8 @@ export class ManagerConnections {
     const leader = this.#connections.get(newest.address as string);
     // The leader itself will say when it is ready.
     if (leader === undefined || leader.open) return null;
-    // Only a recent answer justifies a detour. After the leader's death, thousands of workers would
-    // otherwise take one.
+    // Only a recent response justifies a relay. After the leader's death, thousands of workers would
+    // otherwise use one.
     const relayAt = leader.unreachableAt + RELAY_DELAY_MS;
     if (source.lastMessageAt >= relayAt) return source.address;
     this.#relayTimer = this.#clock.after(Math.max(1, relayAt - this.#clock.nowMs()), () =>
@@ -536,5 +502,5 @@ export class ManagerConnections {
   }
 }
 
-/** The beginning of an answer: the id of its call and its kind. */
+/** The beginning of a response: the id of its call and its kind. */
 const RESPONSE_PREFIX = /^\{"id":(\d+),"(\w+)":/;

@@ -10,30 +10,19 @@ import type { RouteName } from '../../protocol/routes.js';
  * simulation has one with a faulty network. Addresses are base URLs such as http://127.0.0.1:7101.
  */
 export interface ConnectionPort extends CallPort {
-  /**
-   * Resolves to the manager with which the worker can register now, or to null after `timeoutMs` or
-   * when the port is closed.
-   */
+  /** Resolves to the manager to register with, or to null on timeout or close. */
   findLeader(timeoutMs: number): Promise<string | null>;
-  /**
-   * Reports that the manager could not serve this worker, for the reason `status`. `leader` is the
-   * leader that this manager named, or null.
-   */
+  /** Records why a manager could not serve this worker, and the `leader` that it suggested. */
   markFailed(address: string, status: string, leader?: string | null): void;
   /** Adds managers of the same cluster, and after a registration the cluster itself. */
   addManagers(addresses: readonly string[], cluster?: ClusterMark): void;
-  /**
-   * Sends heartbeats to this manager, even while a handler blocks the main loop. null ends them.
-   */
+  /** Starts heartbeats, which continue while the main loop is blocked. null stops them. */
   setHeartbeat(config: HeartbeatConfig | null): void;
-  /**
-   * Sets the function that answers when a manager asks for the output of an attempt. It must not
-   * reject.
-   */
+  /** Sets the handler for log requests from managers. It must not reject. */
   onLog?(readLog: (request: LogRequest) => Promise<LogResponse>): void;
   /**
    * For a process that ends now: blocks until all calls are answered, or for `timeoutMs`. Returns
-   * the answers that arrived. Missing in the simulation.
+   * the responses that arrived. Missing in the simulation.
    */
   callSync?<Name extends RouteName>(
     address: string,
@@ -43,7 +32,7 @@ export interface ConnectionPort extends CallPort {
   ): AnswerOf<Name>[];
   /** The last status of each manager, for a log line. */
   summary(): string;
-  /** Why the managers refuse this worker for good, or null. */
+  /** Why the managers permanently reject this worker, or null. */
   permanentError(): Problem | null;
 }
 
@@ -52,6 +41,6 @@ export interface HeartbeatConfig {
   readonly nodeId: string;
   readonly session: number;
   readonly intervalMs: number;
-  /** The line is closed when nothing was received for this long. */
+  /** The connection is closed when nothing was received for this long. */
   readonly silenceMs: number;
 }

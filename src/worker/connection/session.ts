@@ -26,7 +26,7 @@ export interface SessionOptions {
   readonly labels: { readonly [label: string]: string };
   readonly capacity: Resources;
   readonly devices: { readonly [kind: string]: readonly string[] };
-  /** Programs are held to the memory and processor time that they asked for. */
+  /** Programs are held to the memory and CPU that they asked for. */
   readonly limits: boolean;
   /** The names, never the values. */
   readonly secrets: readonly string[];
@@ -54,7 +54,7 @@ export interface SessionStats extends ReportStats {
 
 /**
  * Why the worker has to register again. removed: an operator removed the node. changed: the worker
- * offers something else than it registered.
+ * has changed its node spec.
  */
 type SessionEnd = ReportsEnd | 'removed' | 'changed';
 
@@ -62,10 +62,7 @@ const REGISTER_TIMEOUT_MS = 5000;
 const GET_NODE_TIMEOUT_MS = 3000;
 const RETRY_MS = 100;
 const REMOVED_PAUSE_MS = 1000;
-/**
- * The first warning that no leader is found comes after this long, and the next ones at the longer
- * interval.
- */
+/** The delay of the first "no leader" warning, and the interval of later ones. */
 const NO_LEADER_MS = 5000;
 const NO_LEADER_AGAIN_MS = 30_000;
 const NO_CAPACITY: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
@@ -86,28 +83,22 @@ export class Session {
   readonly #closing = new AbortController();
   readonly #finishedEpochs = new FinishedEpochs();
   readonly #sender: ReportSender;
-  /** The newest state that an assignment line of this session has shown. */
+  /** The newest state that an assignment update of this session has shown. */
   #latestVersion: StateVersion = { term: 0, revision: 0 };
   #endServing: ((endReason: SessionEnd) => void) | null = null;
   /** The manager that the worker is registered with now, or null. */
   #leaderAddress: string | null = null;
   /** The number of the last registration, or null before the first. */
   #session: number | null = null;
-  /**
-   * The cluster that the worker has registered with, in its newest era. It never registers with
-   * another.
-   */
+  /** The worker's cluster and its latest timeline. The worker never registers with another. */
   #cluster: ClusterMark | null = null;
   /** The worker wants no more assignments. */
   #leaving = false;
-  /** The worker offers something else than it has registered. */
+  /** The worker has changed its node spec. */
   #specChanged = false;
   /** The current registration has no capacity. */
   #withoutCapacity = false;
-  /**
-   * Called when the cluster has taken a registration without capacity, and every earlier assignment
-   * is known here.
-   */
+  /** Called once zero capacity is registered and all earlier assignments have arrived. */
   #onLastAssignments: (() => void) | null = null;
 
   constructor(options: SessionOptions) {
@@ -179,7 +170,7 @@ export class Session {
     sendLastReport(this.#connection, this.#leaderAddress, this.#registration(), this.#outbox, timeoutMs);
   }
 
-  /** Registers again, because the worker offers something else now. Attempts keep running. */
+  /** Registers again, because the node spec has changed. Attempts keep running. */
   reregister(): void {
     this.#specChanged = true;
     this.#endServing?.('changed');
@@ -190,10 +181,7 @@ export class Session {
     this.#endServing?.('lost');
   }
 
-  /**
-   * Removes the node from the registry. Call it when everything is reported. Gives up after
-   * `timeoutMs`.
-   */
+  /** Deregisters the node, within `timeoutMs`. Call it after everything has been reported. */
   async removeNode(timeoutMs: number): Promise<void> {
     const leaderAddress = this.#leaderAddress;
     const session = this.#session;
@@ -208,7 +196,7 @@ export class Session {
     if (result.kind !== 'ok')
       this.#logger.log(
         'info',
-        'the node could not be removed from the registry: it is listed as lost until the cluster forgets it',
+        'the node could not be removed from the registry: it is listed as lost until the cluster purges it',
       );
   }
 
@@ -231,7 +219,7 @@ export class Session {
         continue;
       }
       if (rejection !== null)
-        throw new QuorateError(rejection.code, `the managers refuse this worker: ${rejection.detail}`);
+        throw new QuorateError(rejection.code, `the managers reject this worker: ${rejection.detail}`);
       this.#logger.log(
         'warn',
         'no leader is found: running tasks continue, and no new ones arrive',
@@ -255,7 +243,7 @@ export class Session {
   #registration(): BodyOf<'registerNode'> {
     const { nodeId, labels, capacity, devices, secrets, limits, capabilities, incarnation, metrics } =
       this.#options;
-    // The epoch of an ended attempt must stay valid until its report is answered, so it is held
+    // The epoch of an finished attempt must stay valid until its report is acknowledged, so it is held
     // like one that runs.
     const held = new Map(
       [...this.#attempts.held(), ...this.#outbox.unacknowledged()].map((attempt) => [attempt.epoch, attempt]),
@@ -297,7 +285,7 @@ export class Session {
       const { code, detail, retryAfterMs } = result.problem;
       this.#logger.log(
         code === 'stateFull' ? 'warn' : 'info',
-        'a manager refused the registration',
+        'a manager rejected the registration',
         { leader, code, detail },
       );
       if (code === 'invalidRequest' || code === 'bodyTooLarge')
@@ -331,7 +319,7 @@ export class Session {
       this.#attempts.stop(epoch, 'superseded');
       this.#outbox.drop(epoch);
     }
-    // Only a leader with a quorum can register a node, and lines of earlier sessions are not read
+    // Only a leader with a quorum can register a node, and updates of earlier sessions are not read
     // any more. So any version may follow.
     this.#latestVersion = { term: 0, revision: 0 };
     const message = this.#withoutCapacity
@@ -364,7 +352,7 @@ export class Session {
     };
     this.#endServing = end;
     if (this.#closing.signal.aborted) end('lost');
-    // The offer changed after this registration was sent.
+    // The node spec changed after this registration was sent.
     else if (this.#specChanged || (this.#leaving && !this.#withoutCapacity)) end('changed');
     const { session, heartbeatMs, leaseMs } = registered;
     this.#leaderAddress = leader;
@@ -446,10 +434,7 @@ export class Session {
     }
   }
 
-  /**
-   * A leader whose term is older than the newest one seen was deposed, even if it does not know
-   * that yet.
-   */
+  /** A leader with a stale term has been deposed, even if it does not know yet. */
   #leaveDeposed(leader: string): SessionEnd {
     this.#connection.markFailed(leader, 'its term is older than one already seen');
     return 'lost';
@@ -472,10 +457,10 @@ export class Session {
   }
 
   /**
-   * The node has a newer session. If an earlier try of this worker made it, the worker registers
-   * again. If another worker made it, the node belongs to that one, and this worker must stop. It
-   * has to know before it registers: each registration takes the attempts from the other worker,
-   * and costs their tasks a try.
+   * The node has a newer session. If an earlier attempt of this worker made it, the worker
+   * registers again. If another worker made it, the node belongs to that one, and this worker must
+   * stop. It has to know before it registers: each registration takes the attempts from the other
+   * worker, and costs their tasks an attempt.
    */
   async #checkTakeover(): Promise<void> {
     const { nodeId, incarnation } = this.#options;

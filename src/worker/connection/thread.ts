@@ -13,10 +13,7 @@ import type { ConnectionCommand, ConnectionEvent } from './manager-connections.j
 /** How often the main loop shows that it is not blocked. */
 export const TICK_INTERVAL_MS = 250;
 
-/**
- * Indexes of the counters that both threads share: the turns of the main loop, and the messages of
- * the line thread.
- */
+/** Indexes of the shared counters: main loop ticks, and messages from the connection thread. */
 export const TICK_COUNT = 0;
 export const MESSAGE_COUNT = 1;
 
@@ -24,7 +21,7 @@ export interface ThreadData {
   readonly counts: Int32Array;
   readonly port: MessagePort;
 }
-/** Opens the lines of a worker. */
+/** Opens the connections of a worker. */
 export interface OpenCommand {
   readonly type: 'open';
   readonly credentials: WorkerCredentials;
@@ -32,28 +29,26 @@ export interface OpenCommand {
 /** A message with the number of its worker in this process. */
 export type Envelope<Message> = readonly [worker: number, what: Message];
 
-/**
- * The main thread's view of the line thread, which holds the lines of all workers in this process.
- */
+/** The main thread's handle to the connection thread, which all workers of a process share. */
 interface SharedThread {
   readonly counts: Int32Array;
   readonly thread: Thread;
   readonly port: MessagePort;
   readonly clients: Map<number, ConnectionClient>;
-  /** PERF: all messages of one pass of the event loop are posted as one. */
+  /** PERF: all messages of one iteration of the event loop are posted as one. */
   commands: Envelope<ConnectionCommand | OpenCommand>[];
   readonly ticker: Timer;
 }
 let shared: SharedThread | null = null;
 let lastWorker = 0;
 
-/** How often the main loop has turned, or -1 without a line thread. */
+/** How often the main loop has ticked, or -1 without a connection thread. */
 export const getTickCount = (): number => (shared === null ? -1 : Atomics.load(shared.counts, TICK_COUNT));
 
 /**
- * Opens the lines of one worker in the line thread. That thread answers the managers and sends
- * heartbeats even while a handler blocks the main loop. One thread serves all workers of the
- * process, and ends with the last of them.
+ * Opens the connections of one worker in the connection thread. That thread responds to the
+ * managers and sends heartbeats even while a handler blocks the main loop. One thread serves all
+ * workers of the process, and ends with the last of them.
  */
 export function openConnections(
   managers: readonly string[],
@@ -65,7 +60,7 @@ export function openConnections(
   const worker = ++lastWorker;
   const onError = (error: Error): void =>
     onCrash(
-      new Error(`the thread of the connections to the managers has ended: ${error.message}`, {
+      new Error(`the connection thread crashed: ${error.message}`, {
         cause: error,
       }),
     );
@@ -99,10 +94,7 @@ function dispatch(state: SharedThread, events: readonly Envelope<ConnectionEvent
   for (const [worker, event] of events) state.clients.get(worker)?.onMessage(event);
 }
 
-/**
- * Blocks until the next messages arrive, and returns those for this worker. Messages for other
- * workers are delivered.
- */
+/** Blocks until messages arrive. Returns those for this worker, and dispatches the rest. */
 function receive(state: SharedThread, worker: number, timeoutMs: number): readonly ConnectionEvent[] {
   flush(state);
   const messageCount = Atomics.load(state.counts, MESSAGE_COUNT);

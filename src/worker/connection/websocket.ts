@@ -11,10 +11,7 @@ import {
 import type { WorkerKeys } from './keys.js';
 import { bearer } from '../../protocol/token.js';
 
-/**
- * Assignment lines are split at some megabytes, but a single task with the largest input can be
- * longer.
- */
+/** Assignment updates are split at a few megabytes, but a single task can be larger. */
 const MAX_MESSAGE_BYTES = 64 << 20;
 
 const MAX_ERROR_BODY_CHARS = 4096;
@@ -47,10 +44,7 @@ function reportFailure(events: DialEvents, error: Error, address: string): void 
   else reportRejection(events, permanentError);
 }
 
-/**
- * Returns a function that connects to managers with the worker's certificate, its token, or
- * neither.
- */
+/** Connects to managers with the worker's certificate, its token, or neither. */
 export const createDialer =
   (keys: WorkerKeys, token: string | null): Dial =>
   (address, events, cluster) => {
@@ -78,10 +72,7 @@ export const createDialer =
     };
   };
 
-/**
- * Opens a WebSocket (RFC 6455). Without compression, because messages are small, and compression
- * costs some 100 KiB per connection.
- */
+/** Opens a WebSocket (RFC 6455). Compression is off: it costs about 100 KiB per connection. */
 function open(
   address: string,
   url: string,
@@ -102,7 +93,7 @@ function open(
   socket.on('error', (cause) => {
     error = cause;
   });
-  // The body says why the manager refuses this worker.
+  // The body says why the manager rejects this worker.
   socket.on('unexpected-response', (_request, response) => {
     let text = '';
     response.setEncoding('utf8').on('data', (part: string) => {

@@ -24,7 +24,7 @@ const MAX_BLOCK_MS = 300_000;
 export interface ExecutorSet {
   readonly executors: Executors;
   readonly isolation: Promise<Isolation | null>;
-  /** Programs are held to the memory and processor time that they asked for. */
+  /** Programs are held to the memory and CPU that they asked for. */
   readonly limits: boolean;
   /** The memory limit of all programs together, or null if there is none. */
   readonly maxMemoryMiB: number | null;
@@ -33,9 +33,7 @@ export interface ExecutorSet {
   readonly close: () => void;
 }
 
-/**
- * With managers on this machine only, a client that can submit tasks can run programs here anyway.
- */
+/** If all managers are local, any client that can submit tasks can already run programs here. */
 const runsProgramsByDefault = ({ handlers, managers }: WorkerOptions): boolean =>
   handlers === undefined && managers.every(isLoopback);
 

@@ -2,8 +2,8 @@ import type { SerializedError } from '../../model/model.js';
 import { type ExecutionOutcome, createOutcome, safeString } from './executor.js';
 
 /**
- * A handler throws this when another try would fail, too. Its task then fails at once, even if it
- * has tries left. Any error with `nonRetryable: true` has the same effect.
+ * A handler throws this when a retry would fail, too. Its task then fails at once, even if it has
+ * attempts left. Any error with `nonRetryable: true` has the same effect.
  */
 export class NonRetryableError extends Error {
   readonly nonRetryable = true;
@@ -18,7 +18,7 @@ const MAX_CHAIN_LENGTH = 5;
 const MAX_MESSAGE_CHARS = 4096;
 const MAX_NAME_CHARS = 256;
 
-/** The end of an attempt whose handler threw `error`. */
+/** The outcome of an attempt whose handler threw `error`. */
 export function errorToOutcome(error: unknown): ExecutionOutcome {
   return createOutcome('failed', {
     error: formatErrorChain(error),

@@ -11,7 +11,7 @@ export type ReportedResult = Static<typeof ReportedResultSchema>;
 /** Why an attempt must end early. superseded: its result does not count any more. */
 export type StopReason = 'cancelled' | 'superseded' | 'timeout' | 'shutdown';
 
-/** How an attempt ended. `bytes` is the approximate length of the result as JSON. */
+/** How an attempt finished. `bytes` is the approximate length of the result as JSON. */
 export interface ExecutionOutcome {
   readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
   readonly result: AttemptResult;
@@ -21,7 +21,7 @@ export interface ExecutionOutcome {
 export interface RunningAttempt {
   /**
    * Asks the attempt to end, and forces it to after `graceMs`. The first reason counts. A later
-   * call can only shorten the grace.
+   * call can only shorten the grace period.
    */
   stop(reason: StopReason, graceMs: number): void;
   /** Settles exactly once, never rejects. */
@@ -39,10 +39,7 @@ export interface ExecutorHooks {
   readonly output: AttemptOutput;
 }
 
-/**
- * Runs attempts of one type of task. `start` must not throw: an attempt that cannot be started ends
- * as `failed`.
- */
+/** Runs attempts of one task type. `start` must not throw: it returns a failed attempt instead. */
 export interface Executor {
   start(assignment: Assignment, hooks: ExecutorHooks, resources?: AttemptResources): RunningAttempt;
 }
@@ -108,10 +105,7 @@ export function withOutput(outcome: ExecutionOutcome, output: AttemptOutput): Ex
   };
 }
 
-/**
- * The result as it is reported, without default values. PERF: they would be most of a report's
- * bytes.
- */
+/** PERF: omits default values, which would be most of a report's bytes. */
 export const toReportedResult = (result: AttemptResult): ReportedResult =>
   nonDefaultFields<AttemptResult>(NO_RESULT, result);
 
@@ -124,7 +118,7 @@ export function stoppedState(reason: StopReason): ExecutionOutcome['state'] {
       return 'cancelled';
     case 'timeout':
       return 'timedOut';
-    // The worker stops, and the task is not to blame: it runs elsewhere, at no cost of a try.
+    // The worker stops, and the task is not to blame: it runs elsewhere, without losing an attempt.
     case 'shutdown':
       return 'released';
   }

@@ -8,10 +8,7 @@ import type { OutputStream } from './exec/launcher.js';
 
 /** How much output stays with the result: the last bytes of stdout and stderr together. */
 export const OUTPUT_BYTES = 64 << 10;
-/**
- * How many switches between the streams are kept. A program that switches more often loses its
- * oldest output earlier.
- */
+/** The number of stdout and stderr segments kept. Older output is dropped. */
 export const MAX_SEGMENTS = 4096;
 
 const INITIAL_BYTES = 1024;
@@ -28,10 +25,7 @@ export interface OutputChunk {
   readonly segments: readonly number[];
 }
 
-/**
- * A ring buffer with the last `capacity` bytes of the output. Most programs write little, so it
- * grows on demand.
- */
+/** A ring buffer with the last `capacity` bytes of output. It grows on demand. */
 export class OutputRing {
   #capacity: number;
   #ring: Buffer | null = null;
@@ -142,16 +136,10 @@ export class OutputRing {
 
 type OutputFields = Written & Pick<AttemptResult, 'outputOffset' | 'outputTruncated'>;
 
-/**
- * Stores the output of one attempt from its first byte up to `total`, which is more than memory
- * holds.
- */
+/** Stores the first `total` bytes of an attempt's output, beyond what fits in memory. */
 export interface OutputStore {
   readonly total: number;
-  /**
-   * Copies the chunk. When the store is full, this chunk and all later ones are dropped. Never
-   * throws.
-   */
+  /** Copies the chunk. Once the store is full, it drops all further chunks. Never throws. */
   append(stream: OutputStream, chunk: Uint8Array): void;
   /** Reads at most `PAGE_BYTES` from this position. Rejects if they have been removed. */
   read(from: number): Promise<OutputChunk>;
@@ -162,7 +150,7 @@ export interface OutputStoreFactory {
   open(assignment: Assignment): OutputStore;
 }
 
-/** The largest piece of a log that one read returns. */
+/** The largest chunk of a log that one read returns. */
 export const PAGE_BYTES = 64 << 10;
 
 /**
@@ -180,7 +168,7 @@ export class AttemptOutput {
   #finished = false;
   #masked: Readonly<Record<OutputStream, MaskedStream>> | null = null;
 
-  /** Without a shelf only the last part of the output is kept. */
+  /** Without a log store only the last part of the output is kept. */
   constructor(assignment: Assignment | null = null, logStore: OutputStoreFactory | null = null) {
     this.#assignment = assignment;
     this.#logStore = logStore;
@@ -206,9 +194,7 @@ export class AttemptOutput {
     this.#append(stream, this.#masked === null ? chunk : this.#masked[stream].write(chunk));
   }
 
-  /**
-   * Writes the bytes that were held back because they could have been the beginning of a secret.
-   */
+  /** Writes the bytes that were held back as a possible prefix of a secret. */
   #flush(): void {
     if (this.#masked !== null)
       for (const stream of ['stdout', 'stderr'] as const)
@@ -239,7 +225,7 @@ export class AttemptOutput {
     return { ...writtenOf(bytes, segments), outputOffset: from, outputTruncated: from > 0 };
   }
 
-  /** The attempt has ended. Later writes are ignored. */
+  /** The attempt has finished. Later writes are ignored. */
   end(): void {
     this.#flush();
     this.#finished = true;
@@ -249,7 +235,7 @@ export class AttemptOutput {
   }
 
   /**
-   * Returns the next piece from this position. A negative position counts from the end. Waits up to
+   * Returns the next chunk from this position. A negative position counts from the end. Waits up to
    * `waitMs` for output if there is none yet.
    */
   async read(from: number, waitMs: number, clock: Clock): Promise<NonNullable<LogResponse>> {
@@ -313,7 +299,7 @@ export function toLogResponse(chunk: OutputChunk, isComplete: (to: number) => bo
   return { ...writtenOf(whole.bytes, whole.segments), from: whole.from, to, finished: isComplete(to) };
 }
 
-/** Cuts off an incomplete character (UTF-8) at the end. The next piece has all of it. */
+/** Cuts off an incomplete character (UTF-8) at the end. The next chunk has all of it. */
 function trimPartialCharacter(chunk: OutputChunk): OutputChunk {
   const { from, bytes, segments } = chunk;
   let lead = bytes.length - 1;

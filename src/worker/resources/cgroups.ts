@@ -2,10 +2,7 @@ import { readFileSync } from 'node:fs';
 import { availableParallelism, totalmem } from 'node:os';
 import { dirname, join, relative } from 'node:path';
 
-/**
- * Finds the control groups of this process on Linux (cgroups(7), versions 1 and 2) and their
- * limits.
- */
+/** Finds this process's cgroups (cgroups(7), versions 1 and 2) and their limits. */
 
 export type CgroupController = 'memory' | 'cpu' | 'pids';
 
@@ -66,10 +63,7 @@ export function findOwnCgroup(controller: CgroupController): CgroupPath | null {
   return groups === null || mounts === null ? null : parseCgroupPath(controller, groups, mounts);
 }
 
-/**
- * The smallest limit of a group and its ancestors, in bytes, millicores or processes. Infinity if
- * there is none.
- */
+/** The lowest limit of a group and its ancestors (bytes, millicores or processes), or Infinity. */
 export function readEffectiveLimit(controller: CgroupController, { version, mount, directory }: CgroupPath): number {
   let least = Number.POSITIVE_INFINITY;
   for (let group = directory; group.startsWith(mount); group = dirname(group))
@@ -92,10 +86,7 @@ export function readLimit(controller: CgroupController, version: 1 | 2, group: s
   return (1000 * amount(quota)) / Number(period || Number.NaN) || Number.POSITIVE_INFINITY;
 }
 
-/**
- * The processors and memory that this process may use. A container or a systemd unit can have less
- * than the machine.
- */
+/** The CPU and memory available to this process, within its container or systemd unit. */
 export function ownLimits(): { readonly cpuMillis: number; readonly memoryMiB: number } {
   const limit = (controller: CgroupController): number => {
     const cgroup = findOwnCgroup(controller);

@@ -35,7 +35,7 @@ export class DeviceClaims {
     this.#onDevicesChanged = options.onDevicesChanged;
   }
 
-  /** Resolves after the first try to claim the devices. */
+  /** Resolves after the first attempt to claim the devices. */
   async begin(): Promise<void> {
     const requested = this.#devices.allocatable;
     if (isEmpty(requested)) return;

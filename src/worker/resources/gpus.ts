@@ -3,15 +3,15 @@ import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 
 /**
- * A healthy driver without persistence mode may need seconds. One that hangs never answers, and its
- * nvidia-smi cannot be killed.
+ * A healthy driver without persistence mode may need seconds. One that hangs never responds, and
+ * its nvidia-smi cannot be killed.
  */
 const TIMEOUT_MS = 20_000;
 
 /**
  * Returns the UUIDs of the GPUs that nvidia-smi lists, because CUDA may number them in another
  * order. A GPU that is divided into instances (MIG) is replaced by its instances. Returns none
- * without nvidia-smi, or if it does not answer.
+ * without nvidia-smi, or if it does not respond.
  */
 export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[]> {
   return new Promise((resolve) => {
@@ -33,13 +33,13 @@ export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[
       child.kill('SIGKILL');
       child.unref();
       child.stdout.destroy();
-      end([], `no answer within ${TIMEOUT_MS / 1000} s`);
+      end([], `no response within ${TIMEOUT_MS / 1000} s`);
     });
     let text = '';
     child.stdout?.setEncoding('utf8').on('data', (chunk: string) => {
       text += chunk;
     });
-    // 'close' follows. EACCES: this user may not read a folder in PATH, and the other folders have
+    // 'close' follows. EACCES: this user may not read a directory in PATH, and the other directories have
     // no nvidia-smi.
     child.on('error', (error: NodeJS.ErrnoException) =>
       end([], error.code === 'ENOENT' || error.code === 'EACCES' ? null : error.message),

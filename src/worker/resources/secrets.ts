@@ -49,10 +49,7 @@ export class Secrets {
     return secrets;
   }
 
-  /**
-   * Throws an Error that names the secret that cannot be read, and the reason. The error never has
-   * a value.
-   */
+  /** Throws if a secret cannot be read. The error has its name and the reason, never its value. */
   read(names: readonly string[]): AttemptResources['secrets'] {
     return Object.fromEntries(names.map((name) => [name, this.#value(name)]));
   }
@@ -67,7 +64,7 @@ export class Secrets {
       throw new Error(`the secret ${name} cannot be read: ${reason}`);
     };
     // The name comes from a manager, and must not lead to another directory.
-    if (!NAME.test(name)) fail('this is not a valid name of a secret');
+    if (!NAME.test(name)) fail('invalid secret name');
     let bytes: Buffer;
     try {
       bytes = readFileSync(join(this.#directory, name));
@@ -116,7 +113,7 @@ export class Secrets {
           if (this.names.length > 0)
             this.#logger.log(
               'error',
-              'the directory of secrets cannot be read any more: this worker offers no secrets until it can',
+              'the secrets directory cannot be read any more: this worker offers no secrets until it can',
               { error: error.message },
             );
           this.names = [];

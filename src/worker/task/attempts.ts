@@ -36,10 +36,7 @@ export interface Executors {
 
 interface Attempt {
   readonly assignment: Assignment;
-  /**
-   * null while it waits for an older attempt of the same task to end, or for devices that others
-   * still use.
-   */
+  /** null while it waits for devices, or for an older attempt of the same task. */
   run: RunningAttempt | null;
   resources: AttemptResources;
   /** Hides the secrets in its output. null if it has none. */
@@ -81,10 +78,7 @@ export interface AttemptsOptions {
   readonly onDevicesChanged: () => void;
 }
 
-/**
- * Starts the attempts of this node, stops them, and puts their ends into the outbox. No epoch is
- * started twice.
- */
+/** Starts and stops this node's attempts, and queues their outcomes. No epoch starts twice. */
 export class Attempts {
   readonly stats: AttemptStats = {
     started: 0,
@@ -138,7 +132,7 @@ export class Attempts {
     return this.#byEpoch.size;
   }
 
-  /** The longest grace of the attempts here. */
+  /** The longest grace period of the attempts here. */
   get graceMs(): number {
     let longest = 0;
     for (const { assignment } of this.#byEpoch.values())
@@ -220,10 +214,7 @@ export class Attempts {
     this.#wakeIfIdle();
   }
 
-  /**
-   * Reports the end of an attempt that was cancelled before it reached this worker: the cluster
-   * waits for it.
-   */
+  /** Reports an attempt that was cancelled before it arrived, because the cluster waits for it. */
   neverStarted(taskId: string, epoch: number): void {
     const { state, result, bytes } = createOutcome('cancelled', {
       error: 'cancelled before it was started',
@@ -249,8 +240,8 @@ export class Attempts {
   }
 
   /**
-   * The process ends now, and the attempt `owner` caused it. That one gets this state and error. The
-   * others return to the cluster, at no cost of a try.
+   * The process ends now, and the attempt `owner` caused it. That one gets this state and error.
+   * The others return to the cluster, without losing an attempt.
    */
   onProcessExit(
     owner: { readonly taskId: string; readonly epoch: number },
@@ -294,10 +285,7 @@ export class Attempts {
     this.#serveDeviceQueue();
   }
 
-  /**
-   * Starts queued attempts in their order. Otherwise one that needs many devices could wait for
-   * ever while others take them one by one.
-   */
+  /** Starts queued attempts in FIFO order, so that one that needs many devices cannot starve. */
   #serveDeviceQueue(): void {
     if (this.#closed) return;
     for (
@@ -407,10 +395,7 @@ export class Attempts {
     );
   }
 
-  /**
-   * Reads the secrets that the attempt needs. Returns how it ends if one is missing, otherwise
-   * null.
-   */
+  /** Reads the attempt's secrets. Returns a failure if one is missing, otherwise null. */
   #readSecrets(attempt: Attempt): ExecutionOutcome | null {
     const { secrets } = attempt.assignment;
     if (secrets === undefined || secrets.length === 0) return null;

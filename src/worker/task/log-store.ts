@@ -33,7 +33,7 @@ const isRetained = ({ retentionMs }: Entry): boolean => retentionMs > MIN_RETENT
 /**
  * The logs on this worker's disk. Logs that do not fit in memory are kept until a minute after
  * their end, and others for as long as their task asked. When the space is used up, the oldest logs
- * of ended attempts are deleted. Logs that a task asked to keep are deleted last, and only for
+ * of finished attempts are deleted. Logs that a task asked to keep are deleted last, and only for
  * another such log. A log that gets no more space keeps its beginning.
  */
 export class LogStore implements OutputStoreFactory {
@@ -49,7 +49,7 @@ export class LogStore implements OutputStoreFactory {
 
   /**
    * Also finds the logs of earlier processes. With `maxBytes` null the limit is 1 GiB, or a tenth
-   * of the disk if that is less. Throws if the folder cannot be used.
+   * of the disk if that is less. Throws if the directory cannot be used.
    */
   constructor(options: {
     readonly directory: string;

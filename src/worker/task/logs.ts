@@ -8,13 +8,13 @@ import { LogStore } from './log-store.js';
 import { readStored } from './stored-log.js';
 
 /**
- * The most output of ended attempts in memory. The cluster keeps that of the last attempt only, and
- * a client can still be reading that of an earlier one.
+ * The most output of finished attempts in memory. The cluster keeps that of the last attempt only,
+ * and a client can still be reading that of an earlier one.
  */
 const MAX_FINISHED_BYTES = 4 << 20;
 const ENTRY_BYTES = 512;
 
-/** The output of the attempts of this worker. Managers read it over the worker's lines. */
+/** The output of the attempts of this worker. Managers read it over the worker's connections. */
 export class TaskLogs {
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -29,7 +29,7 @@ export class TaskLogs {
     this.#logger = logger;
   }
 
-  /** From now on, output that does not fit in memory is stored in this folder. */
+  /** From now on, output that does not fit in memory is stored in this directory. */
   storeIn(directory: string, maxBytes: number | null = null): void {
     const clock = this.#clock;
     const logger = this.#logger;

@@ -3,9 +3,7 @@ import type { AttemptResources } from '../resources/attempt-resources.js';
 
 /** Replaces a secret. */
 const MASK = '***';
-/**
- * Shorter values are not masked: with `1` or `yes` as a secret, half of the output would be gone.
- */
+/** Shorter values are not masked: a secret like `1` or `yes` would garble the output. */
 const MIN_SECRET_LENGTH = 4;
 
 /**
@@ -61,10 +59,7 @@ export class SecretMask {
   }
 }
 
-/**
- * A secret can be split between two chunks. So the end of a chunk is held back while it could be
- * the beginning of a secret.
- */
+/** Holds back the end of a chunk while it could be the prefix of a secret. */
 export class MaskedStream {
   /** As latin1, one character per byte, longest first. */
   readonly #values: readonly string[];
@@ -111,10 +106,7 @@ export class MaskedStream {
     return first;
   }
 
-  /**
-   * Returns where an incomplete value at the end of the text begins, or the length of the text if
-   * there is none.
-   */
+  /** Returns the offset of a partial secret at the end of the text, or the text's length. */
   #findPartialMatch(text: string, from: number): number {
     let first = text.length;
     for (const value of this.#values) {

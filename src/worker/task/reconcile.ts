@@ -1,6 +1,6 @@
 import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/worker-schemas.js';
 
-/** The version of the replicated state that an assignment line shows. */
+/** The version of the replicated state that an assignment update shows. */
 export interface StateVersion {
   readonly term: number;
   readonly revision: number;
@@ -14,7 +14,7 @@ export const isOlder = (update: StateVersion, seen: StateVersion): boolean =>
 export interface LocalAttempts {
   /** The epochs of attempts that run here or wait to start. */
   readonly running: Iterable<number>;
-  /** Also true for an attempt that ended here, and that a delayed line may still list. */
+  /** Also true for an attempt that finished here, and that a delayed update may still list. */
   isKnown(epoch: number): boolean;
 }
 
@@ -26,8 +26,8 @@ export interface ReconcilePlan {
 }
 
 /**
- * Compares what should run with what runs. A `set` line lists all assignments of the node, so any
- * other attempt must stop. A `change` line lists new orders only. A known attempt is never started
+ * Compares what should run with what runs. A `set` update lists all assignments of the node, so any
+ * other attempt must stop. A `change` update lists changes only. A known attempt is never started
  * again. The caller must carry out stops before starts.
  */
 export function reconcile(update: StateUpdate, local: LocalAttempts): ReconcilePlan {
@@ -54,9 +54,9 @@ export function reconcile(update: StateUpdate, local: LocalAttempts): ReconcileP
 }
 
 /**
- * Epochs of attempts that ended here, and whose report was answered. A delayed line that is older
- * than the answer may still list them, so they are remembered until a line at least as new as the
- * answer has arrived.
+ * Epochs of attempts that finished here, and whose report was acknowledged. A delayed update that
+ * is older than the response may still list them, so they are remembered until an update at least
+ * as new as the response has arrived.
  */
 export class FinishedEpochs {
   readonly #epochs = new Set<number>();
@@ -67,13 +67,13 @@ export class FinishedEpochs {
     return this.#epochs.has(epoch);
   }
 
-  /** `revision` is that of the answer. Within one session it never decreases. */
+  /** `revision` is that of the response. Within one session it never decreases. */
   add(epoch: number, revision: number): void {
     this.#epochs.add(epoch);
     this.#queue.push({ epoch, revision });
   }
 
-  /** Forgets the epochs that no line after this revision can list. */
+  /** Drops the epochs that no update after this revision can list. */
   pruneThrough(revision: number): void {
     while (
       this.#head < this.#queue.length &&

@@ -39,7 +39,7 @@ const PROGRESS_MS = 200;
 const RETRY_MS = 100;
 /** After this many reports in a row that were not accepted, the worker looks for another leader. */
 const MAX_FAILURES = 5;
-const REJECTED_PREFIX = 'the report of this attempt was refused:';
+const REJECTED_PREFIX = 'the report of this attempt was rejected:';
 
 /** Sends what is in the outbox to the leader, one report at a time. */
 export class ReportSender {
@@ -50,7 +50,7 @@ export class ReportSender {
   #endWait: (() => void) | null = null;
   #progressTimer: Timer | null = null;
   #sentAt = Number.NEGATIVE_INFINITY;
-  /** Halved while a manager refuses the whole report, to find the item that it refuses. */
+  /** Halved while a manager rejects the whole report, to find the item that it rejects. */
   #maxItems = MAX_REPORT_ITEMS;
 
   constructor(options: ReportSenderOptions, finishedEpochs: FinishedEpochs, stats: ReportStats) {
@@ -159,8 +159,8 @@ export class ReportSender {
   }
 
   /**
-   * An item that managers always refuse must not block the others. Smaller reports find it. It is
-   * then replaced by a plain failure, and dropped if that is refused, too.
+   * An item that managers always reject must not block the others. Smaller reports find it. It is
+   * then replaced by a plain failure, and dropped if that is rejected, too.
    */
   #isolateRejected(items: readonly ReportItem[], detail: string): void {
     const { outbox, logger } = this.#options;
@@ -171,7 +171,7 @@ export class ReportSender {
     const item = items[0];
     if (item === undefined) return;
     const { taskId, epoch } = item;
-    logger.log('error', 'a manager refused the report of an attempt', { taskId, epoch, detail });
+    logger.log('error', 'a manager rejected the report of an attempt', { taskId, epoch, detail });
     const failed = createOutcome('failed', { error: `${REJECTED_PREFIX} ${detail}`.slice(0, 1000) });
     if (item.state !== 'running' && item.result?.error?.startsWith(REJECTED_PREFIX) !== true)
       outbox.end(

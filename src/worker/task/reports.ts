@@ -14,17 +14,17 @@ const isOutcome = (item: ReportItem): item is OutcomeItem => item.state !== 'run
 const RUNNING_BYTES = 150;
 
 /**
- * The reports that the cluster still needs: the latest item of each attempt. The end of an attempt
- * stays here until a leader has answered it, also over a failover. PERF: a few map operations per
- * task.
+ * The reports that the cluster still needs: the latest item of each attempt. The outcome of an
+ * attempt stays here until a leader has acknowledged it, also over a failover. PERF: a few map
+ * operations per task.
  */
 export class Outbox {
   /** Called for each new item. One that is not urgent can wait for the next report. */
   onItem: (urgent: boolean) => void = () => {};
   #pending = new TransientMap<number, Entry>();
-  /** Sent and not answered yet. */
+  /** Sent and not acknowledged yet. */
   #inFlight: Entry[] = [];
-  /** Ends that were not answered yet, pending or in flight. */
+  /** Outcomes that were not acknowledged yet, pending or in flight. */
   readonly #outcomes = new TransientMap<number, Entry>();
   readonly #drainWaiters: (() => void)[] = [];
 
@@ -37,7 +37,7 @@ export class Outbox {
     return this.#outcomes.has(epoch);
   }
 
-  /** Attempts that ended here and whose end the cluster has not acknowledged. */
+  /** Attempts that finished here and whose outcome the cluster has not acknowledged. */
   unacknowledged(): { taskId: string; epoch: number }[] {
     return [...this.#outcomes.values()].map(({ item }) => ({ taskId: item.taskId, epoch: item.epoch }));
   }
@@ -51,10 +51,7 @@ export class Outbox {
     this.onItem(progress === null);
   }
 
-  /**
-   * Replaces an earlier item of this attempt. `bytes` is the approximate length of the item as
-   * JSON.
-   */
+  /** Replaces any earlier item of this attempt. `bytes` is its approximate size as JSON. */
   end(item: OutcomeItem, bytes: number): void {
     const entry = { item, bytes };
     this.#pending.set(item.epoch, entry);
@@ -69,10 +66,7 @@ export class Outbox {
     this.#wakeIfDrained();
   }
 
-  /**
-   * Returns the next items to send, oldest first. They are in flight until `acknowledge` or `requeue`
-   * is called.
-   */
+  /** Returns the oldest items. They are in flight until `acknowledge` or `requeue`. */
   take(maxItems: number, maxBytes: number): ReportItem[] {
     const items: ReportItem[] = [];
     let bytes = 0;
@@ -86,17 +80,14 @@ export class Outbox {
     return items;
   }
 
-  /** The items in flight were answered. Whatever the verdicts, they are not sent again. */
+  /** The items in flight were acknowledged. Whatever the verdicts, they are not sent again. */
   acknowledge(): void {
     for (const { item } of this.#inFlight) if (isOutcome(item)) this.#outcomes.delete(item.epoch);
     this.#inFlight = [];
     this.#wakeIfDrained();
   }
 
-  /**
-   * The items in flight were not answered: they are sent again before the others, unless the
-   * attempt has a newer item.
-   */
+  /** Moves the items in flight to the front of the queue, unless newer ones replace them. */
   requeue(): void {
     if (this.#inFlight.length === 0) return;
     const requeued = new TransientMap<number, Entry>();
@@ -115,7 +106,7 @@ export class Outbox {
     this.#wakeIfDrained();
   }
 
-  /** Resolves when every end has been answered. */
+  /** Resolves when every outcome has been acknowledged. */
   drained(): Promise<void> {
     if (this.#outcomes.size === 0) return Promise.resolve();
     return new Promise((resolve) => {

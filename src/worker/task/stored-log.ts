@@ -3,7 +3,7 @@ import { type FileHandle, open } from 'node:fs/promises';
 import type { OutputStream } from '../executors/exec/launcher.js';
 import { type OutputChunk, type OutputStore, PAGE_BYTES } from '../executors/output.js';
 
-/** The most switches between the streams in one piece that is read. */
+/** The most switches between the streams in one chunk that is read. */
 const MAX_SWITCHES = 4096;
 const POSITION_BYTES = 8;
 
@@ -13,7 +13,7 @@ export const dataPath = (path: string): string => `${path}.log`;
  * The positions at which the output switches to the other stream, 8 bytes each, big-endian. It
  * begins with stdout.
  */
-export const segmentsPath = (path: string): string => `${path}.turns`;
+export const segmentsPath = (path: string): string => `${path}.segments`;
 
 /**
  * Stores the log of one attempt in two files. Writes are synchronous, so that no data piles up in
@@ -28,10 +28,7 @@ export class StoredLog implements OutputStore {
   #stream: OutputStream = 'stdout';
   #full = false;
 
-  /**
-   * `mayGrow` reserves space for more bytes, or returns false. `onError` is called once if a write
-   * fails.
-   */
+  /** `mayGrow` reserves space, or returns false. `onError` is called once if a write fails. */
   constructor(path: string, mayGrow: (bytes: number) => boolean, onError: (error: Error) => void) {
     this.#path = path;
     this.#mayGrow = mayGrow;
@@ -113,10 +110,7 @@ export async function readStored(
 }
 
 interface Switches {
-  /**
-   * How many switches there are up to and including the position. If the number is odd, stderr
-   * follows.
-   */
+  /** The number of switches at or before the position. If odd, stderr follows. */
   readonly before: number;
   /** The positions of the next switches. */
   readonly next: readonly number[];

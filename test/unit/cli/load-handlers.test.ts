@@ -29,5 +29,5 @@ t.test('the error for a handler file that cannot be loaded says how to fix it', 
   const typed = load('c.ts', 'export default { now: (input: string) => input };\n');
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
   if (major > 22 || (major === 22 && minor >= 18)) t.match(await typed, { now: Function });
-  else await t.rejects(typed, { message: /Node\.js \S+ runs no TypeScript: compile the file/ });
+  else await t.rejects(typed, { message: /Node\.js \S+ cannot run TypeScript: compile the file/ });
 });

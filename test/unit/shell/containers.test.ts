@@ -188,7 +188,7 @@ t.test("registry credentials and the engine's socket are found", async (t) => {
   );
 });
 
-t.test('a worker logs once that the container engine does not answer', async (t) => {
+t.test('a worker logs once that the container engine does not respond', async (t) => {
   const lines: string[] = [];
   const logger: Logger = {
     log: (level, message) => void lines.push(`${level} ${message}`),
@@ -212,7 +212,7 @@ t.test('a worker logs once that the container engine does not answer', async (t)
   t.same(await executor.open(), []);
   t.equal(executor.available, false);
   t.same(lines, [
-    `info the container engine at ${socket} does not answer: no containers are started here until it does`,
+    `info the container engine at ${socket} does not respond: no containers are started here until it does`,
   ]);
   await sweepScheduled();
   await clock.step();

@@ -66,7 +66,7 @@ function setUp(
 }
 
 t.test(
-  'a failover opens no connection: the new leader is reached over the existing line',
+  'a failover opens no connection: the new leader is reached over the existing connection',
   async (t) => {
     const { wires: sockets, wire: socket, leads, target } = setUp();
     await settle();
@@ -91,7 +91,7 @@ t.test(
   },
 );
 
-t.test('a manager that is slow to open a line is given more time with each try', async (t) => {
+t.test('a manager that is slow to open a connection is given more time with each try', async (t) => {
   const { clock, wires: sockets } = setUp([A], new Set(), new Set([A]));
   const triedMs: number[] = [];
   const tookMs: number[] = [];
@@ -182,7 +182,7 @@ t.test(
   },
 );
 
-t.test('a detour ends when its manager reports a new term', async (t) => {
+t.test('a relay ends when its manager reports a new term', async (t) => {
   const { lines: connections, leads, words: emitted } = setUp([B], new Set([A, C]));
   const broken = () => emitted.some(({ type }) => type === 'broken');
   await settle();
@@ -263,7 +263,7 @@ t.test(
 );
 
 t.test(
-  'an idle line is probed periodically, and more often while the worker is not registered',
+  'an idle connection is probed periodically, and more often while the worker is not registered',
   async (t) => {
     const { clock, lines: connections, wire: socket, wires: sockets, leads } = setUp([A, B]);
     await settle();
@@ -290,7 +290,7 @@ t.test(
 );
 
 t.test(
-  'calls are answered once, streams run until they end, and a broken line fails pending calls',
+  'calls are answered once, streams run until they end, and a broken connection fails pending calls',
   async (t) => {
     const { clock, lines: connections, wire: socket, words: emitted } = setUp([A]);
     const of = (id: number) =>
@@ -321,7 +321,7 @@ t.test(
     events.onText('{"id":4,"response":null}');
     events.onText('{"id":4,"update":{}}');
     await clock.advance(1000);
-    t.match(of(3), [{ type: 'broken', sent: true, reason: 'no answer within 1000 ms' }]);
+    t.match(of(3), [{ type: 'broken', sent: true, reason: 'no response within 1000 ms' }]);
     t.equal(of(4).length, 2, 'an open stream has no deadline');
     events.onText('{"id":4,"end":true}');
     events.onText('{"id":4,"update":{}}');
@@ -339,7 +339,7 @@ t.test(
   },
 );
 
-t.test('a failed manager is retried, and an unresponsive line is reopened', async (t) => {
+t.test('a failed manager is retried, and an unresponsive connection is reopened', async (t) => {
   const { clock, lines: connections, wire: socket, wires: sockets, leads, target } = setUp([A]);
   await settle();
   leads(A, { term: 1, address: A, ready: true });

@@ -5,7 +5,7 @@ import type { Random } from '../../../src/random.js';
 import type { HeartbeatConfig, ConnectionPort } from '../../../src/worker/connection/port.js';
 
 /**
- * A worker's line to a fake cluster that supports only calls. It looks the leader up, and sends
+ * A worker's connection to a fake cluster that supports only calls. It looks the leader up, and sends
  * empty reports as heartbeats.
  */
 export function createFakeConnection(
@@ -29,7 +29,7 @@ export function createFakeConnection(
         { timeoutMs: 2 * everyMs },
       )
       .then((result) => {
-        // A silent line is closed, together with its streams.
+        // A silent connection is closed, together with its streams.
         if (result.kind !== 'unreachable') return;
         broken.abort();
         broken = new AbortController();

@@ -38,7 +38,7 @@ t.test(
   },
 );
 
-t.test('an unusable folder is reported', async (t) => {
+t.test('an unusable directory is reported', async (t) => {
   const file = join(folder(t), 'file');
   writeFileSync(file, '');
   await t.rejects(openIdentity(file, 'w', MANAGERS, systemRandom, silentLogger), /ENOTDIR|EEXIST/);

@@ -6,7 +6,7 @@ import { silentLogger } from '../../../src/logger.js';
 import { ProcessReaper } from '../../../src/worker/executors/exec/reaper.js';
 import { waitUntil, folder, isRunning } from './programs.js';
 
-/** The guard process, which stops the programs of a killed worker. */
+/** The reaper process, which stops the programs of a killed worker. */
 t.setTimeout(300_000);
 
 t.test(
@@ -31,7 +31,7 @@ t.test(
     await waitUntil('a guard', () => shells().length === 1);
     const [before] = shells() as [number];
     process.kill(before, 'SIGKILL');
-    // Wait until this process has reaped the guard, and so knows that it died.
+    // Wait until this process has reaped the reaper, and so knows that it died.
     await waitUntil('it is gone', () => !existsSync(`/proc/${before}`));
     await new Promise((resolve) => setImmediate(resolve));
     const second = spawn(

@@ -175,7 +175,7 @@ t.test('an attempt that waits for devices can be stopped', async (t) => {
 });
 
 t.test(
-  'secrets: each is a file that is read for every attempt; new names are registered, but never values',
+  'secrets: each is a file that is read forevery attempt; new names are registered, but never values',
   async (t) => {
     const directory = folder(t);
     const put = (name: string, value: string | Uint8Array) =>
@@ -262,7 +262,7 @@ t.test(
     t.throws(() => secrets.read(['TOKEN']), {
       message: 'the secret TOKEN cannot be read: its file is gone',
     });
-    t.throws(() => secrets.read(['../passwd']), { message: /not a valid name of a secret/ });
+    t.throws(() => secrets.read(['../passwd']), { message: /invalid secret name/ });
     secrets.close();
   },
 );

@@ -12,7 +12,7 @@ export default defineHandlers({
     throw new TypeError('wrong input');
   },
   given: (_input: unknown, { devices, secrets }) => ({ devices, secrets }),
-  /** Blocks its thread for ever. */
+  /** Blocks its thread forever. */
   block: () => {
     for (;;);
   },

@@ -122,7 +122,7 @@ t.test('attempts wait when all threads are busy', async (t) => {
   t.match(await second.done, { state: 'succeeded' });
 });
 
-t.test('an invalid module and invalid options are refused', async (t) => {
+t.test('an invalid module and invalid options are rejected', async (t) => {
   await t.rejects(
     open(t, 1, new URL('./nowhere.js', import.meta.url)).executor.handlers,
     /could not be loaded: .*nowhere/,

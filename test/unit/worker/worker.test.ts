@@ -67,7 +67,7 @@ t.test(
 );
 
 t.test(
-  'a task that comes with the answer to a report, and ends at once, is never reported as running',
+  'a task that comes with the response to a report, and ends at once, is never reported as running',
   async (t) => {
     const brief = async (): Promise<void> => {
       for (let turn = 0; turn < 100; turn++) await null;
@@ -254,7 +254,7 @@ t.test(
 );
 
 t.test(
-  'an attempt that the registration does not keep is stopped at once, before any assignment line',
+  'an attempt that the registration does not keep is stopped at once, before any assignment update',
   async (t) => {
     const { clock, cluster, gates, worker, logged } = await started(t);
     const lost = cluster.assign('n1', 'lost', handler('hold'));
@@ -289,7 +289,7 @@ t.test(
   },
 );
 
-t.test('when an answer is lost, the result is sent again and counts once', async (t) => {
+t.test('when a response is lost, the result is sent again and counts once', async (t) => {
   const { clock, cluster, gates } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));
   await settle();
@@ -344,7 +344,7 @@ t.test('temporary refusals lose no report and stop no attempt', async (t) => {
   t.equal(worker.stats.running, 1);
 });
 
-t.test('a report that the manager always refuses is isolated from its batch', async (t) => {
+t.test('a report that the manager always rejects is isolated from its batch', async (t) => {
   const { clock, cluster } = await started(t);
   cluster.intercept = ({ name, input }) =>
     name === 'reportNode' &&
@@ -386,7 +386,7 @@ t.test(
   },
 );
 
-t.test('assignment lines from older terms are ignored', async (t) => {
+t.test('assignment updates from older terms are ignored', async (t) => {
   const { clock, cluster, gates } = await started(t);
   cluster.term = 5;
   cluster.assign('n1', 'a', handler('hold'));

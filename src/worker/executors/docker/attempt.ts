@@ -29,10 +29,7 @@ export interface AttemptContext {
   readonly logger: Logger;
   /** The labels by which the worker finds its containers after a restart. */
   labels(assignment: Assignment): { readonly [label: string]: string };
-  /**
-   * The name depends on the attempt only, and the engine accepts a name once. So no attempt gets a
-   * second container.
-   */
+  /** Deterministic, so that the engine rejects a second container for the same attempt. */
   containerName(epoch: number): string;
   nodeId(): string;
   /** Environment variables that the task can override. */
@@ -41,17 +38,14 @@ export interface AttemptContext {
   readonly limits: { readonly maxMemoryMiB: number; readonly maxProcesses: number };
   /** Environment variables for its devices and secrets. */
   readonly variables: { readonly [name: string]: string };
-  /** Resolves when the engine answers again. */
+  /** Resolves when the engine responds again. */
   waitForEngine(): Promise<void>;
 }
 
 /** The smallest limits that Docker accepts. */
 const MIN_MEMORY_MIB = 6;
 const MIN_CPU_MILLIS = 10;
-/**
- * How long a new task waits for an engine that does not answer. After that it returns to the
- * cluster.
- */
+/** How long a new task waits for an unavailable engine before it is released. */
 const ENGINE_WAIT_MS = 2000;
 /** How long to wait after SIGKILL for the end of a container. */
 const KILL_WAIT_MS = 10_000;
@@ -122,7 +116,7 @@ export class ContainerAttempt implements RunningAttempt {
       this.#timer = this.#context.clock.after(KILL_WAIT_MS, () => {
         this.#context.logger.log(
           'error',
-          'a container could not be killed, or its engine does not answer: its attempt counts as ended',
+          'a container could not be killed, or its engine does not respond: its attempt counts as ended',
           this.#logFields(),
         );
         this.#finish(this.#stoppedOutcome());
@@ -178,9 +172,7 @@ export class ContainerAttempt implements RunningAttempt {
     return inTime;
   }
 
-  /**
-   * Continues from the current state of the container to its end. Throws the errors of the engine.
-   */
+  /** Drives the container from its current state to its exit. Throws the engine's errors. */
   async #continue(): Promise<ExecutionOutcome> {
     const { docker } = this.#context;
     let state: ContainerState['Status'] = 'created';
@@ -211,7 +203,7 @@ export class ContainerAttempt implements RunningAttempt {
         return await docker.create(containerName(this.#assignment.epoch), this.#buildCreateRequest(run));
       } catch (error) {
         if (!(error instanceof DockerApiError)) throw error;
-        // An earlier call created the container, and its answer was lost.
+        // An earlier call created the container, and its response was lost.
         if (error.status === 409) return this.#findCreated(containerName(this.#assignment.epoch), error);
         if (error.status !== 404 || run.pull === 'never' || this.#pulled) throw error;
         await this.#pull(run.image);
@@ -269,7 +261,7 @@ export class ContainerAttempt implements RunningAttempt {
         MemorySwap: memory,
         OomScoreAdj: oomScoreAdjFor(memoryMiB),
         PidsLimit: this.#context.limits.maxProcesses,
-        // Docker refuses more processors than the machine has.
+        // Docker rejects more processors than the machine has.
         NanoCpus:
           cpuMillis === 0
             ? 0
@@ -353,7 +345,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (/no such image/i.test(message))
       return codedFailure(
         'imageNotFound',
-        `image ${image} is not on this node, and the task does not allow to pull it`,
+        `image ${image} is not on this node, and the task does not allow pulling it`,
         { nonRetryable: true },
       );
     if (/no such container/i.test(message))
@@ -364,7 +356,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (/bind source path does not exist/i.test(message))
       return codedFailure(
         'mountMissing',
-        `a file or folder to mount does not exist on this node: ${message}`,
+        `a file or directory to mount does not exist on this node: ${message}`,
       );
     if (/network \S+ not found/i.test(message))
       return codedFailure(
@@ -382,10 +374,7 @@ export class ContainerAttempt implements RunningAttempt {
     );
   }
 
-  /**
-   * Like a shell, the engine sets 127 if the program does not exist, and 126 if it cannot be
-   * started.
-   */
+  /** Like a shell, the engine sets 127 for a missing program and 126 for an unusable one. */
   async #startExitCode(): Promise<number | null> {
     const id = this.#id;
     if (id === null) return null;

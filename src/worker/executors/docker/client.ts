@@ -10,7 +10,7 @@ import { LineSplitter } from '../../../protocol/ndjson.js';
 import type { RegistryLogin } from './registry-login.js';
 import type { WallTime } from '../../../model/time.js';
 
-/** The engine refused a call, with this HTTP status and message. */
+/** The engine rejected a call, with this HTTP status and message. */
 export class DockerApiError extends Error {
   readonly status: number;
   constructor(status: number, message: string) {
@@ -19,7 +19,7 @@ export class DockerApiError extends Error {
   }
 }
 
-/** The engine did not answer. It may have carried out the call all the same. */
+/** The engine did not respond. It may have carried out the call all the same. */
 export class DockerUnavailableError extends Error {}
 
 export interface ContainerState {
@@ -59,10 +59,7 @@ interface ContainerDetails {
 const TIMEOUT_MS = 60_000;
 const MAX_LINE_BYTES = 16 << 20;
 
-/**
- * The requests of a worker to Docker or Podman, through dockerode. Each method rejects with
- * DockerApiError or DockerUnavailableError.
- */
+/** A client for Docker or Podman. Methods reject with DockerApiError or DockerUnavailableError. */
 export class DockerClient {
   readonly socket: string;
   #docker: Docker | null = null;
@@ -109,10 +106,7 @@ export class DockerClient {
     );
   }
 
-  /**
-   * Resolves when the container has ended. Must be called after start(), because a container that
-   * was not started counts as ended.
-   */
+  /** Resolves when the container exits. Call start() first, or it resolves immediately. */
   async wait(id: string): Promise<void> {
     // Read as a stream, which reports a lost connection. Container.wait() does not.
     const options = {
@@ -216,7 +210,7 @@ export class DockerClient {
       if (statusCode !== undefined)
         throw new DockerApiError(statusCode, message.replace(/^\(HTTP code \d+\) .*? - /, '').trim());
       aborter.abort();
-      throw new DockerUnavailableError(`the container engine at ${this.socket} does not answer: ${message}`);
+      throw new DockerUnavailableError(`the container engine at ${this.socket} does not respond: ${message}`);
     } finally {
       timer?.cancel();
     }

@@ -15,9 +15,7 @@ export interface ContainerOptions {
   readonly socket: string;
   readonly policy: ContainerPolicy;
   readonly limits: AttemptContext['limits'];
-  /**
-   * Whether this node offers GPUs. If it does, a container sees only the GPUs that its task has.
-   */
+  /** Whether this node has GPUs. If so, a container sees only those allocated to its task. */
   readonly hasGpus: () => boolean;
   /**
    * `key` stays the same over restarts of the worker, and `start` is new each time (hexadecimal).
@@ -29,10 +27,7 @@ export interface ContainerOptions {
     readonly nodeId: string;
     readonly cluster: ClusterMark | null;
   };
-  /**
-   * Whether the container of this attempt is still needed: the attempt runs, or its end was not
-   * acknowledged yet.
-   */
+  /** Whether the attempt is still running, or its outcome is unacknowledged. */
   readonly isNeeded: (epoch: number) => boolean;
   /** Called when `available` changes. */
   readonly onChange: () => void;
@@ -52,14 +47,14 @@ const ASSIGNMENT = 'quorate.assignment';
 
 /** How often the worker lists its containers. */
 const SWEEP_MS = 10_000;
-/** The same while the engine does not answer, or an ended container waits for its removal. */
+/** The same while the engine does not respond, or an ended container waits for its removal. */
 const SWEEP_SOON_MS = 1000;
 const LIST_TIMEOUT_MS = 5000;
 const LAST_SWEEP_MS = 10_000;
 
 /**
  * Runs attempts in containers. It lists the containers of this worker at intervals, and removes
- * those that are not needed any more. While the engine does not answer, the worker does not offer
+ * those that are not needed any more. While the engine does not respond, the worker does not offer
  * to run containers.
  */
 export class ContainerExecutor implements Executor {
@@ -75,7 +70,7 @@ export class ContainerExecutor implements Executor {
   #timer: Timer | null = null;
   #nextSweepAt = Number.POSITIVE_INFINITY;
   #sweeping: Promise<void> = Promise.resolve();
-  /** Attempts that wait until the engine answers. */
+  /** Attempts that wait until the engine responds. */
   #engineWaiters: (() => void)[] = [];
   #closed = false;
 
@@ -109,7 +104,7 @@ export class ContainerExecutor implements Executor {
     };
   }
 
-  /** Whether the engine answers. */
+  /** Whether the engine responds. */
   get available(): boolean {
     return this.#engineAvailable === true;
   }
@@ -131,7 +126,7 @@ export class ContainerExecutor implements Executor {
         this.#options.worker.start,
         this.#options.logger,
       );
-    // With the new name they belong to this process, and the guard of the earlier one does not
+    // With the new name they belong to this process, and the reaper of the earlier one does not
     // remove them.
     await Promise.all(
       [...this.#recoveredIds].map(([epoch, id]) =>
@@ -169,7 +164,7 @@ export class ContainerExecutor implements Executor {
     return attempt;
   }
 
-  /** Removes the containers that are left. All attempts must have ended. */
+  /** Removes the containers that are left. All attempts must have finished. */
   async close(): Promise<void> {
     this.#closed = true;
     this.#timer?.cancel();
@@ -217,11 +212,11 @@ export class ContainerExecutor implements Executor {
       listed = await this.#docker.list(`${WORKER}=${worker.key}`, LIST_TIMEOUT_MS);
     } catch (error) {
       isAvailable = false;
-      // Most machines have no engine, so its absence at the start is no warning.
+      // Most machines have no engine, so its absence at the start is not a warning.
       if (this.#engineAvailable !== false)
         logger.log(
           this.#engineAvailable === null ? 'info' : 'warn',
-          `the container engine at ${this.#docker.socket} does not answer: no containers are started here until it does`,
+          `the container engine at ${this.#docker.socket} does not respond: no containers are started here until it does`,
           { error: (error as Error).message },
         );
     }

@@ -1,20 +1,20 @@
 import type { OutputStream } from '../exec/launcher.js';
 
 const HEADER_BYTES = 8;
-/** Frames have at most 16 KiB. A much longer one means that this is no log. */
+/** Frames have at most 16 KiB. A much longer one means that the stream is corrupt. */
 const MAX_FRAME_BYTES = 1 << 20;
 
 /** How far one stream of a container has been read. */
 interface StreamPosition {
-  /** The time of the last piece. All pieces of a long line have the same time. */
+  /** The time of the last chunk. All chunks of a long line have the same time. */
   timestamp: string;
-  /** Whether the last piece did not end its line. */
+  /** Whether the last chunk did not end its line. */
   open: boolean;
 }
 
 /**
  * Decodes the log of a container. Each frame has a header of eight bytes (1 for stdout or 2 for
- * stderr, three zeros, the length as a big-endian number), then a time, and a line or a piece of
+ * stderr, three zeros, the length as a big-endian number), then a time, and a line or a chunk of
  * one. When the engine begins a new log file, it repeats lines. These are not newer than the last
  * one, and are skipped.
  */
@@ -31,9 +31,7 @@ export class LogFrameDecoder {
     this.#write = write;
   }
 
-  /**
-   * Decodes the next bytes of the log, which can end anywhere. Throws an Error if they are no log.
-   */
+  /** Decodes the next bytes, which may end mid-frame. Throws if the format is invalid. */
   read(bytes: Buffer): void {
     const all = this.#rest.length === 0 ? bytes : Buffer.concat([this.#rest, bytes]);
     let offset = 0;
@@ -63,8 +61,5 @@ export class LogFrameDecoder {
   }
 }
 
-/**
- * Compares RFC 3339 times in UTC. Podman leaves out zeros at the end of the fraction, so the Z must
- * not be compared.
- */
+/** Compares RFC 3339 UTC times without the Z, because Podman omits trailing zeros. */
 const isEarlier = (a: string, b: string): boolean => a.replace(/Z$/, '') < b.replace(/Z$/, '');

@@ -4,16 +4,14 @@ import type { ContainerRun } from '../../../model/model.js';
 
 /** What the containers of tasks may use on this machine. They never get privileges. */
 export interface ContainerPolicy {
-  /** The folders from which containers may mount files and folders, or null for any. */
+  /** The directories from which containers may mount files and directories, or null for any. */
   readonly mounts: readonly string[] | null;
   /**
    * The users that containers may run as, or null for any. The first is the default. With an empty
    * list each container runs as the user of its image.
    */
   readonly users: readonly string[] | null;
-  /**
-   * The networks that containers may join, or null for any. `none` and `bridge` are always allowed.
-   */
+  /** The allowed networks, or null for any. `none` and `bridge` are always allowed. */
   readonly networks: readonly string[] | null;
 }
 export const ALLOW_ALL: ContainerPolicy = { mounts: null, users: null, networks: null };
@@ -54,18 +52,18 @@ export function applyPolicy(run: ContainerRun, policy: ContainerPolicy): Contain
 const formatAllowed = (allowed: readonly string[], otherwise: string): string =>
   allowed.length === 0 ? otherwise : `allowed are ${allowed.join(', ')}`;
 
-/** Resolves symbolic links, so that none leads out of the allowed folders. */
+/** Resolves symbolic links, so that none leads out of the allowed directories. */
 function resolveMountSource(source: string, directories: readonly string[] | null): string {
   const missing = (): PolicyError =>
     new PolicyError('mountMissing', `${source} cannot be mounted: it does not exist on this node`);
   if (directories === null) {
-    // Podman would create an empty folder.
+    // Podman would create an empty directory.
     if (!existsSync(source)) throw missing();
     return source;
   }
   const message = `${source} may not be mounted on this node: ${formatAllowed(directories, 'its worker needs --allow-mount DIRECTORY')}`;
   // Checked before the disk is read, so that a task cannot find out which files exist outside of
-  // the allowed folders.
+  // the allowed directories.
   if (!directories.some((directory) => isBelow(resolve(source), resolve(directory))))
     throw new PolicyError('mountNotAllowed', message);
   const real = tryRealpath(source);

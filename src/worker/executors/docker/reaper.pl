@@ -7,7 +7,7 @@
 use strict;
 use IO::Socket::UNIX;
 my ($path, $start, $restart_wait, $grace) = @ARGV;
-$0 = 'quorate-container-guard';
+$0 = 'quorate-container-reaper';
 exit if defined <STDIN>;
 $SIG{CHLD} = 'IGNORE';
 sub request {
@@ -21,8 +21,8 @@ sleep $restart_wait;
 for (1 .. 1000) {
   my $list = request('GET', "/containers/json?all=1&filters=%7B%22name%22:%5B%22%5B.%5D$start%24%22%5D%7D") // '';
   if ($list =~ m{^HTTP/\S+ 200}) {
-    my @left = $list =~ /"Id":"([0-9a-f]{12,})"/g or exit;
-    for my $id (@left) {
+    my @remaining = $list =~ /"Id":"([0-9a-f]{12,})"/g or exit;
+    for my $id (@remaining) {
       next if fork;
       request('POST', "/containers/$id/stop?t=$grace");
       request('DELETE', "/containers/$id?force=1&v=1");

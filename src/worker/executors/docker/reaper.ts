@@ -2,10 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import type { Logger } from '../../../logger.js';
 
-/**
- * How long containers wait for a restart of their worker. After that its node is lost, and their
- * tasks run elsewhere.
- */
+/** How long containers wait for their worker to restart. By then their tasks run elsewhere. */
 const RESTART_S = 10;
 /** The time between the stop signal and SIGKILL, as for the programs of a killed worker. */
 const GRACE_S = 5;
@@ -37,7 +34,7 @@ export class ContainerReaper {
     (stdin as { unref?(): void } | null)?.unref?.();
   }
 
-  /** Ends the guard. Call it when no container is left. */
+  /** Ends the reaper. Call it when no container is left. */
   close(): void {
     this.#child.stdin?.end('bye\n');
   }

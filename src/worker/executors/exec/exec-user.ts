@@ -93,10 +93,7 @@ function findUser(nameOrId: string): ExecUser | null {
   };
 }
 
-/**
- * Lines in the format of passwd(5). getent also knows directory services, but not every system has
- * it.
- */
+/** Lines in passwd(5) format. getent covers directory services, but may be missing. */
 function passwdEntries(nameOrId: string): string {
   try {
     return (

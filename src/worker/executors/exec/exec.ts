@@ -34,10 +34,7 @@ import type { AttemptOutput } from '../output.js';
 import { ScratchDirectories } from './scratch.js';
 import { signalName, signalNumber } from '../signals.js';
 
-/**
- * The only variables that a program inherits from the worker. Secrets in the worker's environment
- * stay there.
- */
+/** The only variables that programs inherit, so that the worker's secrets do not leak. */
 export const INHERITED_VARIABLES = [
   'PATH',
   'HOME',
@@ -62,7 +59,7 @@ export interface ExecOptions {
   readonly logger: Logger;
   /** The source of the inherited variables. Default: the worker's environment. */
   readonly environment?: { readonly [name: string]: string | undefined };
-  /** Default: the best way that works here. */
+  /** Default: the best mode that works here. */
   readonly isolation?: Isolation | null;
   /** Whether this node offers GPUs. If it does, a program sees only the GPUs that its task has. */
   readonly hasGpus?: () => boolean;
@@ -73,19 +70,13 @@ export interface ExecOptions {
 }
 
 export interface ExecExecutor extends Executor {
-  /**
-   * How the worker finds all processes of a program. Rejects if the requested way does not work
-   * here.
-   */
+  /** The isolation mode in use. Rejects if the requested mode is unavailable. */
   readonly isolation: Promise<Isolation>;
   /** Kills all running programs. */
   close(): void;
 }
 
-/**
- * Runs programs without a shell. An attempt includes all processes that its program starts, and
- * ends with the last of them.
- */
+/** Runs programs without a shell. An attempt finishes when its last process has exited. */
 export function createExecExecutor(options: ExecOptions): ExecExecutor {
   const running = new Set<ExecAttempt>();
   const launchers = new LauncherPool({
@@ -140,7 +131,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       } catch (error) {
         return finishedAttempt(
           failure(
-            `cannot start ${run.argv[0]}: its control group cannot be made (${(error as Error).message})`,
+            `cannot start ${run.argv[0]}: its control group cannot be created (${(error as Error).message})`,
           ),
         );
       }
@@ -195,9 +186,7 @@ const loginVariables = (name: string): Record<string, string> => ({
   SHELL: '/bin/sh',
 });
 
-/**
- * Defaults for a worker that was started without these variables, as by systemd or in a container.
- */
+/** Defaults for a worker started without these variables, as under systemd. */
 function ownLoginVariables(): Record<string, string> {
   try {
     const { username, homedir } = userInfo();
@@ -333,7 +322,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
 
   /**
    * Signals every process of the attempt once, and kills those that are left after `graceMs`. A
-   * later call can only shorten the grace.
+   * later call can only shorten the grace period.
    */
   #stopWithin(graceMs: number): void {
     if (!this.#signalled) {

@@ -21,10 +21,7 @@ export interface Program {
 
 export type OutputStream = 'stdout' | 'stderr';
 
-/**
- * How a program ended. One of the two is null. The signal is a number, because real-time signals
- * have no names in Node.js.
- */
+/** Exactly one field is null. `signal` is a number, because real-time signals have no names. */
 export interface ProgramExit {
   readonly code: number | null;
   readonly signal: number | null;
@@ -35,16 +32,13 @@ export type StartStep = 'fork' | 'group' | 'user' | 'chdir' | 'exec';
 
 export interface ProgramEvents {
   output(stream: OutputStream, chunk: Uint8Array): void;
-  /**
-   * The program was not started, because `step` failed with this errno (a positive number). `onEmpty`
-   * follows.
-   */
+  /** `step` failed with this positive errno. `onEmpty` follows. */
   onStartError(step: StartStep, errno: number): void;
   /** The program itself has ended. Processes that it started may still run. */
   onExit(exit: ProgramExit): void;
   /** No process of the attempt is left, and `output` got everything. The last call. */
   onEmpty(): void;
-  /** The host itself has ended, and all processes of the attempt with it. The last call. */
+  /** The launcher itself has ended, and all processes of the attempt with it. The last call. */
   onLost(reason: string): void;
 }
 
@@ -61,7 +55,7 @@ export interface ProcessLauncher {
   signalRemaining(): void;
   /** SIGKILL to every process of the attempt, until none is left. */
   kill(): void;
-  /** Ends the host. What still runs there is killed. */
+  /** Closes the launcher. What still runs there is killed. */
   close(): void;
   /** Whether it can run another program after `onEmpty`. */
   readonly reusable: boolean;

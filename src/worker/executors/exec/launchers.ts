@@ -8,7 +8,7 @@ import { Supervisor } from './supervisor.js';
 /** How many idle supervisors are kept for the next programs. Each is a small process. */
 const MAX_IDLE = 16;
 
-/** What each way means for tasks, for the log. */
+/** What each mode means for tasks, for the log. */
 const DESCRIPTIONS: Record<Isolation, string> = {
   namespace:
     'each program runs in its own process namespace: no process that it starts outlives its attempt',
@@ -25,7 +25,7 @@ export interface LauncherPoolOptions {
   readonly logger: Logger;
 }
 
-/** Finds the best isolation that works on this machine, and keeps hosts ready for programs. */
+/** Finds the best isolation that works on this machine, and keeps launchers ready for programs. */
 export class LauncherPool {
   /** Rejects if the requested isolation does not work here. */
   readonly isolation: Promise<Isolation>;
@@ -45,7 +45,7 @@ export class LauncherPool {
     return this.#idle.pop() ?? (await this.#create(await this.isolation));
   }
 
-  /** The host must be idle: after `empty`, or never used. */
+  /** The launcher must be idle: after `empty`, or never used. */
   release(launcher: ProcessLauncher): void {
     if (!this.#closed && launcher.reusable && this.#idle.length < MAX_IDLE) this.#idle.push(launcher);
     else launcher.close();

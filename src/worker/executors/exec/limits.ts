@@ -45,9 +45,7 @@ const CPU_PERIOD_US = 100_000;
 /** The smallest quota that the kernel accepts. */
 const MIN_CPU_QUOTA_US = 1000;
 const PREFIX = 'quorate-';
-/**
- * A group with processes cannot be removed. Programs of a killed worker have some seconds to end.
- */
+/** Removal is retried, because the programs of a killed worker take some seconds to exit. */
 const REMOVE_MS = 200;
 const REMOVE_TRIES = 100;
 
@@ -127,7 +125,7 @@ export class CgroupLimits {
     }
   }
 
-  /** Throws the error of the system if a group cannot be made. */
+  /** Throws the error of the system if a group cannot be created. */
   create(epoch: number, { cpuMillis, memoryMiB }: ResourceRequest): AttemptCgroup {
     const name = `attempt-${epoch}-${++sequence}`;
     const memory = join(this.#pool.memory, name);
@@ -173,10 +171,7 @@ export class CgroupLimits {
     return this.#pool.pids === null ? '+memory +cpu' : '+memory +cpu +pids';
   }
 
-  /**
-   * Checked for each attempt, because a worker in another PID namespace takes an empty pool for an
-   * orphan.
-   */
+  /** Runs for each attempt: a worker in another PID namespace may remove an empty pool. */
   #ensurePool(): void {
     const { memory, pids } = this.#pool;
     for (const directory of this.#poolDirectories) {
@@ -250,7 +245,7 @@ export class CgroupLimits {
 
 /**
  * With version 2, a group can limit its children only if it has no processes itself. So this
- * process moves into a child group. If the group has other processes, the kernel refuses, and this
+ * process moves into a child group. If the group has other processes, the kernel rejects, and this
  * process moves back.
  */
 function enableChildLimits(directory: string, controllers: string): void {

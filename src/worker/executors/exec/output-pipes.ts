@@ -9,10 +9,7 @@ import type { OutputStream } from './launcher.js';
 const run = promisify(execFile);
 /** The buffer of drain(). A listener must copy the chunk at once. */
 const scratch = Buffer.allocUnsafe(1 << 16);
-/**
- * Enough to empty any pipe. There is a limit because a process that escaped its attempt could write
- * for ever.
- */
+/** Enough to empty any pipe. Bounded, because an escaped process could write forever. */
 const MAX_DRAIN_READS = 64;
 
 /** The file descriptors for stdout and stderr of a child process. */

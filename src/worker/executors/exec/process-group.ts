@@ -8,16 +8,10 @@ import { OutputPipes, type WriteEnds } from './output-pipes.js';
 
 /** How often to check whether the group has processes left after its program has ended. */
 const CHECK_MS = 20;
-/**
- * How long to check after SIGKILL. In a container without an init, killed processes can stay as
- * zombies.
- */
+/** How long to poll after SIGKILL. Without an init process, zombies may never disappear. */
 const KILL_WAIT_MS = 1000;
 
-/**
- * Waits until the worker has moved the shell into its control groups, which the program's user may
- * not do.
- */
+/** Waits until the worker has moved the shell into its cgroups, which needs privileges. */
 const AWAIT_GROUPS = 'read -r _ || exit 126; exec "$@" </dev/null';
 
 /**

@@ -22,15 +22,12 @@ function readProcessKey(pid: number | string): string {
 export const isAlive = (processKey: string): boolean => readProcessKey(processKey.split('.')[0] as string) === processKey;
 
 /**
- * The process name of a supervisor. Its worker's mark follows, then the devices of its program as
- * in the environment: `QUORATE_DEVICE_GPU=0,1`.
+ * The process name of a supervisor. Its worker's process key follows, then the devices of its
+ * program as in the environment: `QUORATE_DEVICE_GPU=0,1`.
  */
 export const SUPERVISOR = 'quorate-supervisor';
 
-/**
- * Returns the devices, in the same form, of programs that still run although their worker was
- * killed. They have some seconds to end.
- */
+/** Returns the devices, in that format, that the programs of a killed worker still use. */
 export function findOrphanedDevices(): string[] {
   let pids: string[];
   try {

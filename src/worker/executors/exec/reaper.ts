@@ -1,15 +1,10 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Logger } from '../../../logger.js';
 
-/**
- * The time between SIGTERM and SIGKILL for programs whose worker is gone, in seconds. The graces of
- * their tasks are not known here.
- */
+/** Seconds between SIGTERM and SIGKILL for programs whose worker has died. */
 const GRACE_S = 5;
 
-/**
- * Reads `+ group` and `- group` lines. At the end of its input it ends the groups that are left.
- */
+/** Reads `+ group` and `- group` lines, and terminates the remaining groups at end of input. */
 const SCRIPT = `
 groups=' '
 while read -r change group; do
@@ -31,7 +26,7 @@ for group in $groups; do kill -s KILL -- "-$group" 2>/dev/null; done
 `;
 
 /**
- * Ends the programs of a worker that crashed or was killed with SIGKILL. The guard is a shell in
+ * Ends the programs of a worker that crashed or was killed with SIGKILL. The reaper is a shell in
  * its own session that knows the process groups of the programs. Its input ends with the worker. It
  * is started with the first program.
  */
@@ -81,7 +76,7 @@ export class ProcessReaper {
       if (this.#shell === shell) this.#shell = null;
       this.#failed(error);
     });
-    // If the guard was killed, the next program starts another one, which gets all groups.
+    // If the reaper was killed, the next program starts another one, which gets all groups.
     shell.on('exit', () => {
       if (this.#shell === shell) this.#shell = null;
     });

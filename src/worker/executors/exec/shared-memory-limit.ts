@@ -4,7 +4,7 @@ import type { AttemptCgroup } from './limits.js';
 /**
  * Detects out-of-memory kills for a worker that cannot create control groups, but has a memory
  * limit itself, as in a container. The kernel counts kills only for the whole container. So a kill
- * is attributed to an attempt that ended by SIGKILL, or that was running alone at the time.
+ * is attributed to an attempt that finished by SIGKILL, or that was running alone at the time.
  */
 export class SharedMemoryLimit {
   readonly #cgroup: CgroupPath;

@@ -109,7 +109,7 @@ function find({ argv, cwd, environment }: Program): string | null {
   return null;
 }
 
-/** The path after `#!` in the first line, or null if the file is no script or cannot be read. */
+/** The path after `#!` in the first line, or null if the file is not a script or cannot be read. */
 function readInterpreter(file: string): string | null {
   const start = Buffer.alloc(256);
   try {

@@ -17,7 +17,7 @@
 #                 variables; NAME=VALUE...; the program; its arguments
 #   stop NUMBER   sends this signal to every process of the attempt, but later to those that read
 #                 from another one (tee, gzip)
-#   hurry         sends it to the remaining ones now
+#   signal_remaining  sends it to those readers now
 #   kill          sends SIGKILL to every process, until none is left
 # A response is a line:
 #   ready               the first response
@@ -34,9 +34,9 @@ use strict;
 my ($prctl, $grace, $name) = @ARGV;
 $0 = $name;
 syscall $prctl + 0, 36, 1, 0, 0, 0 if $prctl;
-my ($program, $group, $busy, $killing, $orphaned, $deadline, $pause, $commands) = (0, 0, 0, 0, 0, 0, 0, '');
+my ($program, $group, $busy, $killing, $orphaned, $deadline, $poll_interval, $commands) = (0, 0, 0, 0, 0, 0, 0, '');
 # While an attempt is being stopped: the signal, the processes that got it, those that get it later, and when.
-my ($stop_signal, $later_at, @signalled, @later) = (0, 0);
+my ($stop_signal, $deferred_at, @signalled, @deferred) = (0, 0);
 # The current attempt's scratch directory and user. $uid is undefined for the worker's own user.
 my ($scratch, $uid, $gid, @gids);
 # The read end of each open pipe, by name.
@@ -67,9 +67,9 @@ sub relay {
 
 sub readable {
   my ($handle) = @_;
-  my $wanted = '';
-  vec($wanted, fileno $handle, 1) = 1;
-  return select($wanted, undef, undef, 0) > 0;
+  my $read_set = '';
+  vec($read_set, fileno $handle, 1) = 1;
+  return select($read_set, undef, undef, 0) > 0;
 }
 
 sub descendants {
@@ -81,7 +81,7 @@ sub descendants {
     push @{$children{$1}}, $pid if (<$file> // '') =~ /.*\) \S (\d+)/s;
   }
   my @found = @{$children{$_[0] // $$} || []};
-  for (my $at = 0; $at < @found; $at++) { push @found, @{$children{$found[$at]} || []} }
+  for (my $index = 0; $index < @found; $index++) { push @found, @{$children{$found[$index]} || []} }
   return @found;
 }
 
@@ -115,23 +115,23 @@ sub signal_next {
   return $group && kill $stop_signal, -$group unless @all || @signalled;
   my %reads = map { $_ => 1 } pipe_readers(@all);
   my @writers = grep { !$reads{$_} } @all;
-  @later = @writers ? keys %reads : ();
+  @deferred = @writers ? keys %reads : ();
   signal_now(@writers ? @writers : @all);
 }
 
-sub hurry {
+sub signal_remaining {
   my %signalled = map { $_ => 1 } @signalled;
-  signal_now(grep { !$signalled{$_}++ } map { ($_, descendants($_)) } @later);
-  @later = ();
+  signal_now(grep { !$signalled{$_}++ } map { ($_, descendants($_)) } @deferred);
+  @deferred = ();
 }
 
 sub signal_now {
   send_signal($stop_signal, @_);
   push @signalled, @_;
-  $later_at = 0;
+  $deferred_at = 0;
 }
 
-sub kill_everyone {
+sub kill_all {
   return kill 'KILL', -1 if $$ == 1;
   # Stop them all first, so that none can start another process meanwhile.
   my %stopped;
@@ -154,12 +154,12 @@ sub reap {
   return if !$prctl && $$ != 1 && kill 0, -$group;
   for my $name (@streams) {
     # At most what a large pipe holds: without a namespace a process can have escaped, and could
-    # write for ever.
+    # write forever.
     for (1 .. 64) { last unless $output{$name} && readable($output{$name}) && relay($name) }
   }
   %output = ();
-  ($busy, $killing, $group, $later_at) = (0, 0, 0, 0);
-  @signalled = @later = ();
+  ($busy, $killing, $group, $deferred_at) = (0, 0, 0, 0);
+  @signalled = @deferred = ();
   respond('empty');
 }
 
@@ -238,28 +238,28 @@ sub run {
     kill 'KILL', $$;
   }
   setpgrp $pid, $pid;
-  ($program, $group, $busy, $pause) = ($pid, $pid, 1, 0.002);
+  ($program, $group, $busy, $poll_interval) = ($pid, $pid, 1, 0.002);
 }
 
 respond('ready');
 for (;;) {
   reap();
   clean_up_and_exit() if $orphaned && !$busy;
-  kill_everyone() if $killing ||= $orphaned && time > $deadline;
+  kill_all() if $killing ||= $orphaned && time > $deadline;
   if (@signalled && !grep { kill 0, $_ } @signalled) {
     # The readers get some time to process the rest of their input.
-    $later_at ||= time + 5;
-    signal_next() if time > $later_at;
+    $deferred_at ||= time + 5;
+    signal_next() if time > $deferred_at;
   }
-  my $wanted = '';
-  vec($wanted, 0, 1) = 1 unless $orphaned;
-  vec($wanted, fileno $_, 1) = 1 for values %output;
+  my $read_set = '';
+  vec($read_set, 0, 1) = 1 unless $orphaned;
+  vec($read_set, fileno $_, 1) = 1 for values %output;
   # A process that ends just before select begins does not interrupt it, so the first waits are
   # short.
-  $pause *= 2 if $pause < 0.5;
-  next if select($wanted, undef, undef, $killing || $orphaned ? 0.02 : $busy ? $pause : undef) <= 0;
-  for (@streams) { relay($_) if $output{$_} && vec($wanted, fileno $output{$_}, 1) }
-  next unless vec($wanted, 0, 1);
+  $poll_interval *= 2 if $poll_interval < 0.5;
+  next if select($read_set, undef, undef, $killing || $orphaned ? 0.02 : $busy ? $poll_interval : undef) <= 0;
+  for (@streams) { relay($_) if $output{$_} && vec($read_set, fileno $output{$_}, 1) }
+  next unless vec($read_set, 0, 1);
   my $length = sysread STDIN, $commands, 65536, length $commands;
   next unless defined $length;
   if ($length == 0) {
@@ -275,7 +275,7 @@ for (;;) {
       $head += $number;
     }
     elsif ($command eq 'stop') { stop($number) }
-    elsif ($command eq 'hurry') { hurry() }
+    elsif ($command eq 'signal_remaining') { signal_remaining() }
     elsif ($command eq 'kill') { $killing = $busy }
     substr $commands, 0, $head, '';
   }

@@ -6,18 +6,12 @@ import type { OutputStream, Program, ProgramEvents, ProcessLauncher, StartStep }
 import { OWN_PROCESS_KEY, SUPERVISOR } from './processes.js';
 import { REMOVE_SCRATCH } from './scratch.js';
 
-/**
- * The time between SIGTERM and SIGKILL for programs whose worker is gone, in seconds. The graces of
- * their tasks are not known there.
- */
+/** Seconds between SIGTERM and SIGKILL for programs whose worker has died. */
 const ORPHANS_GRACE_S = 5;
 /** How long to wait for `ready` from a new supervisor. */
 const READY_MS = 10_000;
 
-/**
- * The number of the system call prctl(2) on Linux. With it an unprivileged process becomes the
- * parent of its orphaned descendants.
- */
+/** The Linux syscall number of prctl(2), which makes the supervisor a subreaper. */
 const PRCTL: { readonly [arch: string]: number } = {
   x64: 157,
   arm64: 167,
@@ -46,10 +40,7 @@ const NAMESPACE = [
 const USER_NAMESPACE = [...NAMESPACE, '--user', '--map-current-user'];
 
 export interface SupervisorOptions {
-  /**
-   * Runs the supervisor as process 1 of a process namespace. Otherwise it adopts processes that
-   * lose their parent.
-   */
+  /** Runs the supervisor as PID 1 of a namespace, instead of as a subreaper. */
   readonly namespace: boolean;
   /** The soft limit on open files for programs, or null for that of this process. */
   readonly maxOpenFiles: number | null;
@@ -109,7 +100,7 @@ export class Supervisor implements ProcessLauncher {
       child.kill('SIGKILL');
       reject(new Error(reason));
     };
-    const timer = options.clock.after(READY_MS, () => fail(`no answer within ${READY_MS} ms`));
+    const timer = options.clock.after(READY_MS, () => fail(`no response within ${READY_MS} ms`));
     child.on('error', (error) => fail(error.message));
     this.#child = child;
     this.#stdin = child.stdin;
@@ -158,7 +149,7 @@ export class Supervisor implements ProcessLauncher {
   }
 
   signalRemaining(): void {
-    this.#stdin.write('hurry\n');
+    this.#stdin.write('signal_remaining\n');
   }
 
   kill(): void {

@@ -11,19 +11,14 @@ export interface CodeOwner {
    * `blockedMs`. 0 or less if the limit is reached.
    */
   remainingBlockMs(blockedMs: number): number;
-  /**
-   * Its code threw outside of the handler's promise: in a timer, in a listener, or as an unhandled
-   * rejection.
-   */
+  /** Its code threw outside the handler's promise: in a timer, listener or unhandled rejection. */
   onUncaughtError(error: unknown): void;
 }
 
 const owner = new AsyncLocalStorage<CodeOwner>();
 
-/** Calls `code`. The attempt is responsible for everything that this starts, also later. */
+/** Calls `code`. The attempt is responsible foreverything that this starts, also later. */
 export const runAs = <T>(attempt: CodeOwner, code: () => T): T => owner.run(attempt, code);
 
-/**
- * Returns the attempt whose code runs now, or null if it belongs to none or Node.js has lost track.
- */
+/** Returns the attempt whose code is running, or null if there is none or the context is lost. */
 export const getCurrentOwner = (): CodeOwner | null => owner.getStore() ?? null;

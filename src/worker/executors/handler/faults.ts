@@ -17,7 +17,7 @@ interface ExitListener {
 }
 const workers = new Set<ExitListener>();
 
-/** Returns a function that ends the guard. */
+/** Returns a function that uninstalls the handlers. */
 export function installFaultHandlers(worker: ExitListener): () => void {
   if (workers.size === 0) {
     // Before the program's own listeners, because those may throw.
@@ -57,7 +57,7 @@ let blockedError: Error | null = null;
 let exiting = false;
 
 /**
- * Called in the middle of the code that has blocked the main loop for `blockedMs`, since its turn
+ * Called in the middle of the code that has blocked the main loop for `blockedMs`, since tick
  * number `tick`. Ends the process if that is too long. Otherwise returns after how many
  * milliseconds to call again, or 0 for never.
  */
@@ -86,6 +86,6 @@ function onExit(code: number): void {
   const owner = getCurrentOwner();
   const state = blockedError !== null && owner !== null && owner.timeoutMs > 0 ? 'timedOut' : 'failed';
   for (const worker of workers) worker.onProcessExit(owner, state, cause);
-  // systemd and its like must not take this for a planned end.
+  // The service manager must not take this for a planned end.
   if (owner !== null && code === 0) process.exitCode = 1;
 }

@@ -1,7 +1,4 @@
-/**
- * The code of a handler thread (threads.ts). It runs the handlers of one module, one attempt at a
- * time.
- */
+/** The entry point of a handler thread (threads.ts). Runs one attempt at a time. */
 import { parentPort, workerData } from 'node:worker_threads';
 import { systemClock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
@@ -14,9 +11,7 @@ import { formatErrorChain } from '../errors.js';
 import { getCurrentOwner } from './code-owner.js';
 import type { ThreadCommand, ThreadEvent } from './threads.js';
 
-/**
- * The main thread enforces the limits by ending this thread. This is the longest timer of Node.js.
- */
+/** The longest timer in Node.js. The main thread enforces limits by terminating this one. */
 const NO_LIMIT_MS = 2 ** 31 - 1;
 
 const emit = (event: ThreadEvent): void => parentPort?.postMessage(event);
@@ -31,10 +26,7 @@ class ForwardedOutput extends AttemptOutput {
     emit({ type: 'output', stream, chunk: new Uint8Array(chunk) });
   }
 }
-/**
- * The current attempt. `assignment` is set first, because the first lines of a handler can already
- * end the thread.
- */
+/** Set before `running`, because a handler can exit the thread synchronously. */
 let assignment: Assignment | null = null;
 let running: RunningAttempt | null = null;
 

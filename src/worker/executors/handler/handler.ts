@@ -59,10 +59,7 @@ function toFunction(name: string, handler: Handlers[string]): Handler {
   return (rawInput, context) => withInput(name, schema, rawInput, (input) => run(input, context));
 }
 
-/**
- * Loads the handlers of a module. The message of an error continues a sentence that begins with the
- * module.
- */
+/** Loads a module's handlers. Callers prefix error messages with the module's name. */
 export async function loadHandlers(module: URL): Promise<Handlers> {
   let loaded: { readonly default?: unknown };
   try {
@@ -87,7 +84,7 @@ export async function loadHandlers(module: URL): Promise<Handlers> {
 function formatHint(error: unknown, module: URL): string {
   const { code, message } = error as { readonly code?: string; readonly message?: string };
   if (code === 'ERR_UNKNOWN_FILE_EXTENSION' && /\.[mc]?tsx?$/.test(module.pathname))
-    return `. Node.js ${process.versions.node} runs no TypeScript: compile the file and name the .js, or use Node.js 22.18 or newer`;
+    return `. Node.js ${process.versions.node} cannot run TypeScript: compile the file and name the .js, or use Node.js 22.18 or newer`;
   if (code === 'ERR_MODULE_NOT_FOUND' && message?.includes("package 'quorate'") === true)
     return `. Run npm install quorate in ${fileURLToPath(new URL('.', module))}, or leave the import out: a plain object of functions will do, too`;
   return '';
@@ -141,10 +138,7 @@ export function createHandlerExecutor(options: {
 
 const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({ stop() {}, done: Promise.resolve(outcome) });
 
-/**
- * PERF: there are tens of thousands of these per second, so a timer and an AbortController are
- * created only when they are needed.
- */
+/** PERF: on the hot path, so the timer and the AbortController are created lazily. */
 class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
   readonly done: Promise<ExecutionOutcome>;
   readonly #assignment: Assignment;
@@ -292,10 +286,7 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
     this.#abort(new StoppedError('superseded', 'the attempt has failed'));
   }
 
-  /**
-   * Listeners of the signal are code of the handler, so the handler is responsible for what they
-   * throw.
-   */
+  /** Abort listeners are handler code, so their errors are attributed to this attempt. */
   #abort(reason: StoppedError): void {
     const controller = this.#controller;
     if (controller !== null) runAs(this, () => controller.abort(reason));

@@ -224,7 +224,7 @@ class ThreadAttempt implements RunningAttempt {
     const { thread } = this;
     if (thread === null) {
       this.#dequeue();
-      // The attempt has not run, so the task must not lose a try.
+      // The attempt has not run, so the task must not lose an attempt.
       if (reason === 'timeout')
         this.end(
           createOutcome('released', {
@@ -241,7 +241,7 @@ class ThreadAttempt implements RunningAttempt {
     this.#timer?.cancel();
     this.#timer = this.#clock.after(graceMs, () => {
       const { taskId, epoch } = this.assignment;
-      this.#logger.log('warn', 'a handler did not stop within its grace: its thread is ended', {
+      this.#logger.log('warn', 'a handler did not stop within its stop timeout: terminating its thread', {
         taskId,
         epoch,
         reason: this.#stopReason,

@@ -27,5 +27,5 @@ export { defineHandlers, StoppedError } from './executors/handler/handler.js';
 export { NonRetryableError } from './executors/errors.js';
 export { type Isolation, ISOLATION_MODES } from './executors/exec/launcher.js';
 export type { Resources } from '../model/model.js';
-export type { WorkerOptions } from './options.js';
+export type { WorkerCloseOptions, WorkerOptions } from './options.js';
 export { Worker, type WorkerStats } from './worker.js';

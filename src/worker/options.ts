@@ -1,6 +1,7 @@
 import type { Clock } from '../clock.js';
 import type { Endpoint } from '../endpoint.js';
 import type { ForeignLogger, Logger } from '../logger.js';
+import { millisecondsOf } from '../protocol/durations.js';
 import type { Handlers } from '../protocol/handlers.js';
 import type { Random } from '../random.js';
 import type { Executors } from './task/attempts.js';
@@ -43,9 +44,9 @@ export interface WorkerOptions {
   /**
    * How long a handler that does not run in a thread may compute without an `await`. After that the
    * worker ends, and its other tasks run elsewhere. For a task with a timeout, its timeout and
-   * grace period count instead. Default: 5 minutes.
+   * grace period count instead. Milliseconds or a string. Default: `'5m'`.
    */
-  readonly maxBlockMs?: number;
+  readonly maxBlock?: number | string;
   /**
    * Whether tasks may run programs here. Default: only if no handlers are given and all managers
    * are on this machine.
@@ -99,4 +100,19 @@ export interface WorkerOptions {
   readonly identity?: WorkerIdentity;
   /** For tests: replaces the built-in executors. */
   readonly executors?: Executors;
+}
+
+/** Each duration is a number of milliseconds, or a string such as `'30s'`. */
+export interface WorkerCloseOptions {
+  /** How long running tasks may continue before they are stopped. Default: 0. */
+  readonly drainTimeout?: number | string;
+  /** An upper limit on each task's own `stopTimeout`. Default: none. */
+  readonly stopTimeout?: number | string;
+}
+
+/** Returns milliseconds. Throws a RangeError that names the option if the value is invalid. */
+export function parseDurationOption(name: string, value: number | string): number {
+  const ms = typeof value === 'number' ? value : millisecondsOf(value);
+  if (ms >= 0) return ms;
+  throw new RangeError(`${name}: expected milliseconds or a duration such as '30s', got ${value}`);
 }

@@ -2,7 +2,7 @@
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 
 interface Closable {
-  close(options: { readonly drainMs: number }): Promise<void>;
+  close(options: { readonly drainTimeout: number }): Promise<void>;
 }
 const DRAIN_MS = 10_000;
 const workers = new Set<Closable>();
@@ -25,7 +25,7 @@ export function closeOnSignals(worker: Closable): () => void {
 /** Closes the workers, then raises the signal again. A second signal exits immediately. */
 function onSignal(signal: NodeJS.Signals): void {
   for (const item of SIGNALS) process.off(item, onSignal);
-  void Promise.allSettled([...workers].map((worker) => worker.close({ drainMs: DRAIN_MS }))).then(
+  void Promise.allSettled([...workers].map((worker) => worker.close({ drainTimeout: DRAIN_MS }))).then(
     () => {
       process.kill(process.pid, signal);
     },

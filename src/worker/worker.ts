@@ -23,7 +23,7 @@ import { TaskLogs } from './task/logs.js';
 import type { ConnectionPort } from './connection/port.js';
 import { openConnections } from './connection/thread.js';
 import type { MetricsServer } from './metrics.js';
-import type { WorkerOptions } from './options.js';
+import { parseDurationOption, type WorkerCloseOptions, type WorkerOptions } from './options.js';
 import { Outbox } from './task/reports.js';
 import { Secrets } from './resources/secrets.js';
 import { Session, type SessionStats } from './connection/session.js';
@@ -373,15 +373,13 @@ export class Worker {
   }
 
   /**
-   * Stops the worker. It accepts no more tasks, and those that run have `drainMs` to finish
-   * (default 0). Then each is stopped within its own grace period, or within `graceMs` if that is
-   * less. Such an attempt is reported as `released`: its task runs elsewhere, without losing an
-   * attempt.
+   * Stops accepting tasks, drains, and shuts down. Unfinished tasks run elsewhere, without losing
+   * an attempt. Rejects with a RangeError, and keeps running, if a duration is invalid.
    */
-  close(options: { readonly drainMs?: number; readonly graceMs?: number } = {}): Promise<void> {
+  async close(options: WorkerCloseOptions = {}): Promise<void> {
     this.#stopping ??= this.#shutDown(
-      options.drainMs ?? 0,
-      options.graceMs ?? Number.POSITIVE_INFINITY,
+      parseDurationOption('drainTimeout', options.drainTimeout ?? 0),
+      parseDurationOption('stopTimeout', options.stopTimeout ?? Number.POSITIVE_INFINITY),
     );
     return this.#stopping;
   }

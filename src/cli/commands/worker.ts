@@ -229,7 +229,7 @@ function settingsFrom(flags: Flags) {
         ? {}
         : { maxProcesses: integer(flags.maxProcesses, '--max-processes', 1, 4_000_000) }),
       ...(flags.engine === undefined ? {} : { dockerHost: flags.engine }),
-      maxBlockMs: durationMs(flags.maxBlock, '--max-block'),
+      maxBlock: durationMs(flags.maxBlock, '--max-block'),
       ...pass,
       ...(flags.listenMetrics === undefined
         ? {}
@@ -382,7 +382,7 @@ async function serve(
   stopWithin(graceMs + worker.graceMs + STOP_EXTRA_MS, `worker ${node}`);
   if (why instanceof Error) note(errorLine(why));
   started.catch(() => {});
-  await worker.close({ drainMs: graceMs });
+  await worker.close({ drainTimeout: graceMs });
   if (why instanceof Error) throw new ExitWith(EXIT.failed);
   announce(
     flags.json === true,

@@ -16,9 +16,7 @@ import type { Isolation } from './exec/launcher.js';
 import { openLimits } from './exec/limits.js';
 import { SharedMemoryLimit } from './exec/shared-memory-limit.js';
 import { createHandlerThreads } from './handler/threads.js';
-import type { WorkerOptions } from '../options.js';
-
-const MAX_BLOCK_MS = 300_000;
+import { parseDurationOption, type WorkerOptions } from '../options.js';
 
 /** The executors of a worker, and what they can do. */
 export interface ExecutorSet {
@@ -117,7 +115,8 @@ function createHandlers(
   clock: Clock,
   logger: Logger,
 ): { readonly handler: Executor } & Pick<ExecutorSet, 'handlers' | 'close'> {
-  const { handlers = {}, maxBlockMs = MAX_BLOCK_MS } = options;
+  const { handlers = {}, maxBlock = '5m' } = options;
+  const maxBlockMs = parseDurationOption('maxBlock', maxBlock);
   if (handlers instanceof URL) {
     const threads = createHandlerThreads({
       module: handlers,

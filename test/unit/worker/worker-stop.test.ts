@@ -10,7 +10,7 @@ t.test(
     cluster.assign('n1', 'b', handler('deaf'), { stopTimeout: 3_600_000 });
     await settle();
     let stopped = false;
-    const stopping = worker.close({ graceMs: 2000 }).then(() => {
+    const stopping = worker.close({ stopTimeout: '2s' }).then(() => {
       stopped = true;
     });
     await clock.advance(500);
@@ -72,7 +72,7 @@ t.test(
     cluster.assign('n1', 'b', handler('hold'));
     await settle();
     let stopped = false;
-    const stopping = worker.close({ drainMs: 2000, graceMs: 100 }).then(() => {
+    const stopping = worker.close({ drainTimeout: '2s', stopTimeout: 100 }).then(() => {
       stopped = true;
     });
     cluster.assign('n1', 'c', handler('now'));
@@ -105,4 +105,16 @@ t.test('stop completes in bounded time when the cluster is down', async (t) => {
   });
   await clock.until(() => stopped, 'stopped', 10_000);
   t.ok(logged.some((line) => /could not be reported before the worker stopped/.test(line)));
+});
+
+t.test('an invalid duration is rejected by name, and the worker keeps running', async (t) => {
+  const { cluster, worker } = await started(t, { maxBlock: '1m30s' });
+  for (const value of ['soon', '30', -1, Number.NaN]) {
+    await t.rejects(setUp(t, { maxBlock: value }), { message: /^maxBlock: expected/ });
+    await t.rejects(worker.close({ drainTimeout: value }), { message: /^drainTimeout: expected/ });
+    await t.rejects(worker.close({ stopTimeout: value }), { message: /^stopTimeout: expected/ });
+  }
+  cluster.assign('n1', 'a', handler('now'));
+  await settle();
+  t.match(cluster.ends('a'), [{ state: 'succeeded' }]);
 });

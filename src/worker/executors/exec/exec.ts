@@ -26,7 +26,7 @@ import type {
 } from './launcher.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import type { ExecUser } from './exec-user.js';
-import { getInitialFileLimit } from './file-limit.js';
+import { getInitialFileLimit } from './processes.js';
 import { LauncherPool } from './launchers.js';
 import type { AttemptCgroup, CgroupLimits } from './limits.js';
 import { explainStartError } from './start-error.js';

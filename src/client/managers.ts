@@ -286,7 +286,7 @@ export class Managers {
       manager.status = `${result.problem.code} (${result.problem.detail})`;
     else if (!this.#isOurs(result.answer.cluster)) {
       const { id, timeline } = result.answer.cluster;
-      manager.status = `belongs to cluster ${id} in era ${timeline}, not to ${this.cluster?.id} in era ${this.cluster?.timeline}`;
+      manager.status = `belongs to cluster ${id} in timeline ${timeline}, not to ${this.cluster?.id} in timeline ${this.cluster?.timeline}`;
     } else if (result.answer.leader === null)
       manager.status = `knows no leader in term ${result.answer.term}`;
     else {
@@ -296,14 +296,14 @@ export class Managers {
   }
 
   /**
-   * The first cluster that answers counts. Later only a newer era of the same cluster can replace
+   * The first cluster that answers counts. Later only a newer timeline of the same cluster can replace
    * it.
    */
   #isOurs(cluster: ClusterMark): boolean {
     const order = this.cluster === null ? 'newer' : compareClusters(this.cluster, cluster);
     if (order === 'newer') {
       this.cluster = cluster;
-      // Terms continue in a new era, but leaders of the old one must not count.
+      // Terms continue in a new timeline, but leaders of the old one must not count.
       this.term = 0;
     }
     return order === 'newer' || order === 'same';

@@ -168,7 +168,7 @@ export async function startManager(
       start: recordBoot(config.directory, (previous) =>
         nextBoot(previous, book.seen.get(config.serverId), wordOf(random, 12)),
       ),
-      at: config.at,
+      addresses: config.at,
       members: directory,
       listen: listen.peer,
       keys: ring,

@@ -61,10 +61,10 @@ export const ERROR_STATUS = {
   changeUnderWay: 409,
   /** The remaining voters that can be reached would be no majority. */
   quorumAtRisk: 409,
-  /** This manager does not belong to the wanted cluster, or belongs to an old era of it. */
+  /** This manager does not belong to the wanted cluster, or belongs to an old timeline of it. */
   wrongCluster: 409,
   eraOver: 409,
-  /** The cursor belongs to another era of the cluster. The list must begin again. */
+  /** The cursor belongs to another timeline of the cluster. The list must begin again. */
   cursorExpired: 410,
   /** The wanted events were deleted or undone. `cursor` is the position to begin again. */
   compacted: 410,
@@ -185,8 +185,8 @@ const TITLE: Record<ErrorCode, string> = {
   changeUnderWay: 'The membership is changing already',
   quorumAtRisk: 'The cluster would lose its quorum',
   wrongCluster: 'This is another cluster',
-  eraOver: 'This era of the cluster is over',
-  cursorExpired: 'The cursor belongs to another era',
+  eraOver: 'This timeline of the cluster is over',
+  cursorExpired: 'The cursor belongs to another timeline',
   compacted: 'These events were deleted',
   notFounded: 'The cluster is not founded yet',
   overloaded: 'The manager is at its limits',

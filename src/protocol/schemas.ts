@@ -400,7 +400,7 @@ export const NodeViewSchema = Type.Object({
 });
 export type NodeView = Static<typeof NodeViewSchema>;
 
-/** The id of a cluster and its era (timeline.ts). */
+/** The id of a cluster and its timeline (timeline.ts). */
 export const ClusterRefSchema = Type.Object({
   id: Type.String({ maxLength: 128 }),
   timeline: Type.String({ maxLength: 64 }),

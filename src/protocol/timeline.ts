@@ -1,28 +1,28 @@
 /**
- * An era of the cluster. `recover` and `restore` begin a new one. Two eras with the same number and
+ * A timeline of the cluster. `recover` and `restore` begin a new one. Two timelines with the same number and
  * different words were begun independently.
  */
-export interface Era {
+export interface Timeline {
   readonly number: number;
   readonly word: string;
 }
 
-export const eraText = ({ number, word }: Era): string => `${number}.${word}`;
+export const eraText = ({ number, word }: Timeline): string => `${number}.${word}`;
 
-/** Returns null if the text is not an era. */
-export function parseEra(text: string): Era | null {
+/** Returns null if the text is not a timeline. */
+export function parseEra(text: string): Timeline | null {
   const match = /^(\d{1,15})\.([a-z0-9]{1,32})$/.exec(text);
   return match === null ? null : { number: Number(match[1]), word: match[2] as string };
 }
 
 /** older: `theirs` began before `ours`. stranger: both were begun independently. */
-export function compareEras(ours: Era, theirs: Era): 'same' | 'older' | 'newer' | 'stranger' {
+export function compareEras(ours: Timeline, theirs: Timeline): 'same' | 'older' | 'newer' | 'stranger' {
   if (theirs.number !== ours.number) return theirs.number < ours.number ? 'older' : 'newer';
   return theirs.word === ours.word ? 'same' : 'stranger';
 }
 
 /**
- * A cluster and its newest known era. Clients and workers remember it, and refuse managers of any
+ * A cluster and its newest known timeline. Clients and workers remember it, and refuse managers of any
  * other.
  */
 export interface ClusterMark {
@@ -32,7 +32,7 @@ export interface ClusterMark {
 }
 
 /**
- * older: `other` is in an era that is over. other: it is another cluster, or one that was recovered
+ * older: `other` is in a timeline that is over. other: it is another cluster, or one that was recovered
  * independently.
  */
 export function compareClusters(

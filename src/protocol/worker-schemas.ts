@@ -25,7 +25,7 @@ export const HeldAttemptSchema = Type.Object({
 
 export const RegisterBodySchema = Type.Object({
   /**
-   * The cluster of the worker's last registration. Managers of another cluster or an old era refuse
+   * The cluster of the worker's last registration. Managers of another cluster or an old timeline refuse
    * the worker.
    */
   cluster: Type.Optional(ClusterRefSchema),

@@ -497,7 +497,7 @@ t.test('unknown callers on the peer port', async (t) => {
         name: 'two',
         to: 1,
         start: { number: 1, word: 'x' },
-        at: { peer: 'a:1', api: 'http://a:2' },
+        addresses: { peer: 'a:1', api: 'http://a:2' },
         book: { index: 0, text: '' },
         ...fields,
       }),

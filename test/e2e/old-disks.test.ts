@@ -1,7 +1,7 @@
 /**
  * The majority is lost and the cluster is recovered from a survivor. Then the two old disks start
  * again, and reach each other and the workers but not the survivor. They form a quorum of the
- * previous era, and can learn of the new era only from a worker.
+ * previous timeline, and can learn of the new timeline only from a worker.
  */
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -45,14 +45,14 @@ for (let round = 0; round < ROUNDS; round += 1) {
       const { directory } = local.places[survivor - 1] as (typeof local.places)[number];
       t.match(await cli(t, ['recover', '--data', directory, '--yes']), {
         code: 0,
-        stdout: /Era 2\.\w+ has begun/,
+        stdout: /Timeline 2\.\w+ has begun/,
       });
       links.cut(survivor);
       await local.startManager(survivor).ready;
       await client.submit(digest('new'));
       await client.waitFor('new');
 
-      // While the worker is frozen, the old managers cannot learn of the new era. They elect a
+      // While the worker is frozen, the old managers cannot learn of the new timeline. They elect a
       // leader and accept work.
       const worker = local.workers.get('w1') as Child;
       worker.signal('SIGSTOP');
@@ -70,7 +70,7 @@ for (let round = 0; round < ROUNDS; round += 1) {
         t.equal((await child.exited).code, OUT, `${child.name} stops for good${child.lastLines()}`);
       await client.submit(digest('later'));
       await client.waitFor('later');
-      t.strictSame(cluster.begun(), ['before', 'new', 'later'], 'nothing ran for the old era');
+      t.strictSame(cluster.begun(), ['before', 'new', 'later'], 'nothing ran for the old timeline');
     },
   );
 }

@@ -141,7 +141,7 @@ export const PARTS: readonly Part[] = [
   },
   {
     name: 'old-disks',
-    what: 'the cluster is recovered from each survivor in turn, and the two old disks start out of its reach: nothing runs for the old era',
+    what: 'the cluster is recovered from each survivor in turn, and the two old disks start out of its reach: nothing runs for the old timeline',
     args: [...TEST, 'dist/test/e2e/old-disks.test.js'],
     env: { ROUNDS: size(2, 6) },
   },

@@ -26,7 +26,7 @@ export async function readEvents(world: World, name: string, client: QuorateClie
     } catch (error) {
       if (error instanceof SimFailure) throw error;
       if (error instanceof CompactedError) {
-        // The cluster was recovered into a new era from a complete disk, so no event after the
+        // The cluster was recovered into a new timeline from a complete disk, so no event after the
         // cursor is missing.
         events.stats.compacted++;
         from = { after: error.cursor };

@@ -142,7 +142,7 @@ export class SimTransport implements PeerTransport {
    */
   #meetsAnother(peer: string | undefined): void {
     for (const other of standing(this.#table)) {
-      if (other.#identity.card().at.peer !== peer || !this.#reaches(other)) continue;
+      if (other.#identity.card().addresses.peer !== peer || !this.#reaches(other)) continue;
       const [code = '', text = ''] = checkPeer(other.#identity, this.#identity.card()) ?? [];
       if (isFatal(code)) this.#identity.onRetired(code, text);
       return;
@@ -194,7 +194,7 @@ export class SimTransport implements PeerTransport {
         if (isFatal(code)) guest.onRetired(code, text);
         return false;
       }
-      host.members.learnAddresses(guest.self, guest.card().at);
+      host.members.learnAddresses(guest.self, guest.card().addresses);
       hooks.letIn(endpoint);
     }
     this.#met.set(target.#id, target);

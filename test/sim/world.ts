@@ -332,7 +332,7 @@ export class World {
   }
 
   /**
-   * Managers of an old era may not reach any manager of the new one. They then learn of it from the
+   * Managers of an old timeline may not reach any manager of the new one. They then learn of it from the
    * first worker that connects.
    */
   #expectWorker(box: SimManager): void {
@@ -372,7 +372,7 @@ export class World {
     process.end();
     box.process = null;
     this.stats.recoveries++;
-    this.note(`era ${timeline.number} begins on the disk of ${box.endpoint}, at entry ${known.index}`);
+    this.note(`timeline ${timeline.number} begins on the disk of ${box.endpoint}, at entry ${known.index}`);
   }
 
   #newBox(
@@ -503,7 +503,7 @@ export class World {
         name: config.name,
         start,
         maxVersion: getNewestVersion(members.versions.own),
-        at: config.at,
+        addresses: config.at,
         book: members.known,
       }),
     };

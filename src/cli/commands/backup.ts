@@ -144,7 +144,7 @@ const tasksText = (head: BackupHead): string =>
 
 export const backupText = (head: BackupHead, bytes: number): string =>
   [
-    `Cluster ${head.clusterId}, era ${head.timeline}, as of revision ${head.meta.index}.`,
+    `Cluster ${head.clusterId}, timeline ${head.timeline}, as of revision ${head.meta.index}.`,
     `Made ${time(head.createdAt)} by manager ${head.madeBy} (Quorate ${head.version}); ${size(bytes)}, complete.`,
     `It holds ${tasksText(head)}.`,
   ].join('\n');

@@ -40,7 +40,7 @@ export const command = (): Command =>
           if (json === true) printJson({ event: 'recovered', timeline });
           else
             print(
-              `Era ${timeline} has begun. Start the manager with the flags that it had: quorate manager --data ${data} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
+              `Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate manager --data ${data} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
             );
         } finally {
           await recovery.close();
@@ -53,7 +53,7 @@ function survivorText(
   data: string,
 ): string {
   return [
-    `${data} is ${name} of cluster ${clusterId}, in era ${timeline}.`,
+    `${data} is ${name} of cluster ${clusterId}, in timeline ${timeline}.`,
     `It has everything up to log entry ${lastIndex}: ${count(tasks)} unfinished tasks, ${count(finished)} finished tasks, ${count(nodes)} nodes.`,
     'Later entries, which only the other managers have, are lost.',
     others.length === 0

@@ -110,7 +110,7 @@ async function run(
     json === true,
     { ...event, cluster: head.clusterId, timeline, data: directory },
     [
-      `Era ${timeline} begins when its manager starts: quorate manager --data ${directory} --name ${own} --listen HOST:PORT`,
+      `Timeline ${timeline} begins when its manager starts: quorate manager --data ${directory} --name ${own} --listen HOST:PORT`,
       'No task is started before you run: quorate resume',
       'Let the other managers join again, each with: quorate join HOST:PORT --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)',
     ].join('\n'),

@@ -28,7 +28,7 @@ export class EventRecorder {
   readonly all: EventLog;
   /** A second copy of the changes that people made, which is kept longer. */
   readonly users: EventLog;
-  /** The revision that began this era of the cluster; 0 in the first era. */
+  /** The revision that began this timeline of the cluster; 0 in the first timeline. */
   timelineStart = 0;
   /** null while changes are caused by time, not by a command. */
   #command: Command | null = null;

@@ -88,7 +88,7 @@ export class Recovery {
     }
   }
 
-  /** Begins a new era, in which this manager is the only one. Returns the era. */
+  /** Begins a new timeline, in which this manager is the only one. Returns the timeline. */
   async begin(random: Random): Promise<string> {
     const { timeline, known } = await beginTimeline(this.#storage, random);
     new PeerStore(this.#directory).reset(known);

@@ -62,7 +62,7 @@ export interface RestoreOptions {
 }
 
 /**
- * Restores the cluster of a backup into an empty directory: a new era with one manager, paused.
+ * Restores the cluster of a backup into an empty directory: a new timeline with one manager, paused.
  * Attempts that ran at the time of the backup are lost, and their tasks are pending again. Rejects
  * with ClusterRunningError, ConfigError, StorageError or BackupError, leaving the directory empty.
  */
@@ -90,8 +90,8 @@ export async function restore(
   const directory = await ensureEmptyDirectory(path);
   const oldBook = parseAddressBook(meta.configuration);
   const self = serverId(oldBook.nextId + ID_STEP);
-  // The old cluster may have begun more eras since, and others may have restored this backup too.
-  // The time makes the latest restore the newest era.
+  // The old cluster may have begun more timelines since, and others may have restored this backup too.
+  // The time makes the latest restore the newest timeline.
   const timeline = {
     number: Math.max(oldBook.timeline.number + 1, Math.floor(wallMs / 1000)),
     word: wordOf(random, 8),
@@ -116,7 +116,7 @@ export async function restore(
       return !isIndependent;
     if (key < NODE_RANGE.gte || key >= NODE_RANGE.lt) return true;
     const { id, session, state } = decodeNode(value);
-    // Its attempts belong to the old era. A worker that comes back registers again.
+    // Its attempts belong to the old timeline. A worker that comes back registers again.
     if (state !== 'lost') commands.push({ type: 'loseNode', nodeId: id, session, reason: LOST_REASON });
     if (isIndependent) commands.push({ type: 'removeNode', nodeId: id });
     return true;

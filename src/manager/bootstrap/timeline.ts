@@ -12,7 +12,7 @@ import { plainConfiguration } from '../../../raft/membership.js';
 import type { Storage } from '../../../storage/storage.js';
 import { encodeBatch } from '../../cluster/codec/command-batch.js';
 import type { Command } from '../../model/command.js';
-import type { Era } from '../../protocol/timeline.js';
+import type { Timeline } from '../../protocol/timeline.js';
 import { type Random, wordOf } from '../../random.js';
 import {
   type AddressBook,
@@ -48,16 +48,16 @@ export function inspectRecoverable({ recovered }: Pick<Storage, 'recovered'>): R
 }
 
 /**
- * Begins a new era, in which this manager is the only one: appends a configuration with it alone,
+ * Begins a new timeline, in which this manager is the only one: appends a configuration with it alone,
  * in a new term. Keeps the whole log. Nothing else may write to the storage while it is open. The
  * caller must save the returned address book.
  */
 export async function beginTimeline(
   storage: Storage,
   random: Random,
-): Promise<{ readonly timeline: Era; readonly known: KnownBook }> {
+): Promise<{ readonly timeline: Timeline; readonly known: KnownBook }> {
   const inspected = inspectRecoverable(storage);
-  if ('error' in inspected) throw new Error(`no era can begin from this disk: it ${inspected.error}`);
+  if ('error' in inspected) throw new Error(`no timeline can begin from this disk: it ${inspected.error}`);
   const { lastIndex, hardState } = storage.recovered;
   const { self } = inspected;
   const timeline = { number: inspected.book.timeline.number + 1, word: wordOf(random, 8) };
@@ -87,7 +87,7 @@ export async function beginTimeline(
 }
 
 /**
- * The first entries of an era: a configuration with its only manager, and its first commands.
+ * The first entries of a timeline: a configuration with its only manager, and its first commands.
  * `after` is the last index of the log or state before it.
  */
 export function createTimelineEntries(

@@ -1,6 +1,6 @@
 import type { Configuration } from '../../../raft/entry.js';
 import { type ServerId, serverId } from '../../../raft/ids.js';
-import type { Era } from '../../protocol/timeline.js';
+import type { Timeline } from '../../protocol/timeline.js';
 
 /**
  * The address book of the managers. It is part of the Raft configuration, so it changes through the
@@ -8,7 +8,7 @@ import type { Era } from '../../protocol/timeline.js';
  * (docs/decisions/0011-manager-identity.md).
  */
 export interface AddressBook {
-  readonly timeline: Era;
+  readonly timeline: Timeline;
   /** Ids are never reused: a smaller id that is not in `managers` was removed permanently. */
   readonly nextId: ServerId;
   /** Writes are rejected until this many managers vote. 0 once the cluster is bootstrapped. */
@@ -36,7 +36,7 @@ export interface ManagerEntry {
   readonly replaces: ServerId | 0;
 }
 
-export const NO_TIMELINE: Era = { number: 0, word: '' };
+export const NO_TIMELINE: Timeline = { number: 0, word: '' };
 export const EMPTY_BOOK: AddressBook = {
   timeline: NO_TIMELINE,
   nextId: serverId(1),

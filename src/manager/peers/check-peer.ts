@@ -34,21 +34,21 @@ export function checkPeer(
     if (order === 'older')
       return [
         'eraOver',
-        `era ${eraText(peerTimeline)} of this cluster is over: it was recovered or restored, and is now in era ${eraText(timeline)}. ${HOW_TO_REJOIN}`,
+        `timeline ${eraText(peerTimeline)} of this cluster is over: it was recovered or restored, and is now in timeline ${eraText(timeline)}. ${HOW_TO_REJOIN}`,
       ];
     if (order === 'stranger')
       return [
-        'eraConflict',
-        `this cluster was recovered twice, into era ${eraText(timeline)} and era ${eraText(peerTimeline)}. Keep one of them, and let the managers of the other join again`,
+        'timelineConflict',
+        `this cluster was recovered twice, into timeline ${eraText(timeline)} and timeline ${eraText(peerTimeline)}. Keep one of them, and let the managers of the other join again`,
       ];
     if (order === 'newer') {
       context.onRetired(
         'eraOver',
-        `manager ${name} is in era ${eraText(peerTimeline)}: era ${eraText(timeline)} is over. ${HOW_TO_REJOIN}`,
+        `manager ${name} is in timeline ${eraText(peerTimeline)}: timeline ${eraText(timeline)} is over. ${HOW_TO_REJOIN}`,
       );
       return [
-        'eraConflict',
-        `manager ${members.getName(self)} is still in era ${eraText(timeline)}, and stops now`,
+        'timelineConflict',
+        `manager ${members.getName(self)} is still in timeline ${eraText(timeline)}, and stops now`,
       ];
     }
   }

@@ -16,7 +16,7 @@ export interface Handshake {
   /** The newest cluster version that its build knows. */
   readonly maxVersion: number;
   /** Its current addresses, which may be newer than the address book. */
-  readonly at: Addresses;
+  readonly addresses: Addresses;
   /** Its newest committed address book, with which a returning manager finds the others. */
   readonly book: KnownBook;
 }
@@ -36,7 +36,7 @@ export type RejectionCode =
   | 'unknownPeer'
   | 'managerOut'
   | 'eraOver'
-  | 'eraConflict'
+  | 'timelineConflict'
   | 'diskRolledBack'
   | 'diskCopied'
   | 'diskUnproven'
@@ -126,9 +126,9 @@ function parseHandshake(raw: Raw | null): Handshake | null {
   const start = asBoot(raw?.start, asName);
   // Builds without cluster versions omit it.
   const maxVersion = raw?.maxVersion === undefined ? 1 : asCount(raw.maxVersion);
-  const at = asObject(raw?.at);
-  const peer = asShortString(at?.peer);
-  const api = asShortString(at?.api);
+  const addresses = asObject(raw?.addresses);
+  const peer = asShortString(addresses?.peer);
+  const api = asShortString(addresses?.api);
   const book = asObject(raw?.book);
   const index = asCount(book?.index);
   const text =
@@ -153,7 +153,7 @@ function parseHandshake(raw: Raw | null): Handshake | null {
     name,
     start,
     maxVersion,
-    at: { peer, api },
+    addresses: { peer, api },
     book: { index: index as LogIndex, text },
   };
 }

@@ -201,7 +201,7 @@ export class PeerServer {
     if (rejection !== null) return this.#reject(connection, ...rejection);
     // Needed only for incoming connections: a manager that this one has reached is at the address
     // that was used.
-    this.#context.members.learnAddresses(hello.serverId, hello.at);
+    this.#context.members.learnAddresses(hello.serverId, hello.addresses);
     if (hello.to !== self)
       return this.#reject(
         connection,

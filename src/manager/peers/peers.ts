@@ -30,7 +30,7 @@ export interface TcpTransportOptions {
   readonly name: string;
   readonly start: BootRecord;
   /** The addresses at which others reach this manager. */
-  readonly at: Addresses;
+  readonly addresses: Addresses;
   readonly members: Members;
   readonly listen: Endpoint;
   /** Null or absent for plain TCP. */
@@ -121,7 +121,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
     },
 
     async start(events: TransportEvents): Promise<void> {
-      const { clusterId, serverId, name, start, at, members } = options;
+      const { clusterId, serverId, name, start, addresses, members } = options;
       startedAt = clock.nowMs();
       context = {
         self: serverId,
@@ -131,7 +131,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
           name,
           start,
           maxVersion: getNewestVersion(members.versions.own),
-          at,
+          addresses,
           book: members.known,
         }),
         clusterId,

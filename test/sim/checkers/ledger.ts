@@ -116,7 +116,7 @@ export class Ledger {
         'apply',
         `block ${index} has ${block.commands.length} commands and ${outcomes.length} outcomes`,
       );
-    // The time of an era's first block does not come from a clock.
+    // The time of a timeline's first block does not come from a clock.
     if (block.at < this.#atMs && block.commands[0]?.type !== 'beginTimeline')
       fail(
         'time',

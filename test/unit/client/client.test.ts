@@ -632,30 +632,30 @@ t.test('joiner: outcomes that do not match their tasks are given to no caller', 
 });
 
 t.test(
-  'a client stays with its cluster: it refuses other clusters and older eras, and accepts a newer era',
+  'a client stays with its cluster: it refuses other clusters and older timelines, and accepts a newer timeline',
   async (t) => {
     const { clock, cluster, client } = setUp();
     await client.submit({ id: 'a', run });
-    // The old leader restarts from a disk of the previous era, and claims to lead.
+    // The old leader restarts from a disk of the previous timeline, and claims to lead.
     cluster.cluster = { id: 'fake', timeline: '2.b' };
     cluster.kill('http://m1:1');
     cluster.elect('http://m2:1');
     const after = outcome(client.submit({ id: 'b', run }));
-    await clock.until(() => after.done, 'the new era is followed', 5000);
-    for (const era of [
+    await clock.until(() => after.done, 'the new timeline is followed', 5000);
+    for (const timeline of [
       { id: 'fake', timeline: '1.a' },
       { id: 'other', timeline: '9.z' },
       { id: 'fake', timeline: '2.c' },
     ]) {
-      for (const address of cluster.addresses) cluster.strangers.set(address, era);
+      for (const address of cluster.addresses) cluster.strangers.set(address, timeline);
       cluster.intercept = ({ name }) =>
         name === 'submitTasks' ? refusal('noLeader', 'moved') : null;
-      const lost = outcome(client.submit({ id: `${era.id}-${era.timeline}`, run }));
+      const lost = outcome(client.submit({ id: `${timeline.id}-${timeline.timeline}`, run }));
       await clock.until(() => lost.done, 'it gives up', 60_000);
       t.match(lost.error, {
         code: 'noLeader',
         message: new RegExp(
-          `belongs to cluster ${era.id} in era ${era.timeline}, not to fake in era 2.b`,
+          `belongs to cluster ${timeline.id} in timeline ${timeline.timeline}, not to fake in timeline 2.b`,
         ),
       });
       cluster.intercept = () => null;

@@ -68,7 +68,7 @@ export class FakeCluster {
   term = 1;
   revision = 10;
   cluster: ClusterMark = { id: 'fake', timeline: '1.a' };
-  /** Managers that belong to another cluster, or to another era of it. */
+  /** Managers that belong to another cluster, or to another timeline of it. */
   readonly strangers = new Map<string, ClusterMark>();
   heartbeatMs = 1500;
   leaseMs = 6000;

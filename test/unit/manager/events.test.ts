@@ -99,8 +99,8 @@ t.test(
     );
     t.match(await rejected('/v1/changes?action=sumbit'), /"sumbit" is unknown. Did you mean submit\?/);
     t.match(await rejected('/v1/changes?action=xyz'), /There are submit, cancel/);
-    const [era] = (all[0] as EventLine).cursor.split(':') as [string];
-    const [number, nonce] = era.split('.') as [string, string];
+    const [timeline] = (all[0] as EventLine).cursor.split(':') as [string];
+    const [number, nonce] = timeline.split('.') as [string, string];
     const old = JSON.parse(
       (await sendRequest(base, 'GET', path({ after: `${Number(number) - 1}.${nonce}:1.0` }))).text,
     ) as Problem;

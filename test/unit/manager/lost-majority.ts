@@ -90,7 +90,7 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
     t.match(
       await back?.failed,
       { code: 'eraOver' },
-      `${what}: an old disk is told that its era is over, and stops`,
+      `${what}: an old disk is told that its timeline is over, and stops`,
     );
     await trio.close();
   }

@@ -29,7 +29,7 @@ import {
 } from '../../../src/manager/members/requests.js';
 import { reconcile } from '../../../src/manager/members/reconcile.js';
 
-const ERA = { number: 1, word: 'a' };
+const TIMELINE = { number: 1, word: 'a' };
 const ids = (...numbers: number[]): ServerId[] => numbers.map(serverId);
 const request = (name: string, more: Partial<JoinRequest> = {}): JoinRequest => ({
   name,
@@ -48,7 +48,7 @@ const entry = (id: number, more: Partial<ManagerEntry> = {}): ManagerEntry => ({
   ...more,
 });
 const book = (managers: ManagerEntry[], more: Partial<AddressBook> = {}): AddressBook => ({
-  timeline: ERA,
+  timeline: TIMELINE,
   nextId: serverId(Math.max(...managers.map(({ id }) => id)) + 1),
   minVoters: 0,
   managers,
@@ -239,7 +239,7 @@ t.test('expected managers get their ids before they join', async (t) => {
     peer: `${name}:7201`,
     api: `http://${name}:7101`,
   }));
-  const first = createAddressBook(ERA, request('m1'), places);
+  const first = createAddressBook(TIMELINE, request('m1'), places);
   t.match(first, {
     nextId: 4,
     minVoters: 3,
@@ -254,7 +254,7 @@ t.test('expected managers get their ids before they join', async (t) => {
   t.match(join(request('m9'), 60_000)(bootstrapped, facts()), { manager: { id: 4 } });
   for (const alone of [[], places.slice(0, 1)])
     t.equal(
-      createAddressBook(ERA, request('m1'), alone).minVoters,
+      createAddressBook(TIMELINE, request('m1'), alone).minVoters,
       0,
       'a single manager accepts work at once',
     );
@@ -345,13 +345,13 @@ t.test(
   },
 );
 
-t.test('eras are parsed and compared', async (t) => {
+t.test('timelines are parsed and compared', async (t) => {
   t.same(parseEra('2.abc'), { number: 2, word: 'abc' });
   for (const text of ['', '2', '2.', 'x.y', '2.a b']) t.equal(parseEra(text), null, text);
-  t.equal(compareEras(ERA, ERA), 'same');
-  t.equal(compareEras({ number: 2, word: 'b' }, ERA), 'older');
-  t.equal(compareEras(ERA, { number: 2, word: 'b' }), 'newer');
-  t.equal(compareEras(ERA, { number: 1, word: 'b' }), 'stranger');
+  t.equal(compareEras(TIMELINE, TIMELINE), 'same');
+  t.equal(compareEras({ number: 2, word: 'b' }, TIMELINE), 'older');
+  t.equal(compareEras(TIMELINE, { number: 2, word: 'b' }), 'newer');
+  t.equal(compareEras(TIMELINE, { number: 1, word: 'b' }), 'stranger');
 });
 
 t.test(

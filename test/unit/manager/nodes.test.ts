@@ -338,7 +338,7 @@ t.test('while the brake holds, no node is forgotten', async (t) => {
 });
 
 t.test(
-  'a worker registers only with its own cluster, and one that has seen a newer era stops a manager of the old era',
+  'a worker registers only with its own cluster, and one that has seen a newer timeline stops a manager of the old timeline',
   async (t) => {
     const overrides: string[] = [];
     const sim = await VirtualCluster.open({ over: (code) => overrides.push(code) });
@@ -359,13 +359,13 @@ t.test(
     t.equal(
       await sim.codeOf(register({ id: 'virtual', timeline: '1.old' })),
       'ok',
-      'the worker learns of the new era',
+      'the worker learns of the new timeline',
     );
     t.equal(await sim.codeOf(register({ id: 'other', timeline: '2.test' })), 'wrongCluster');
     t.equal(
       await sim.codeOf(register({ id: 'virtual', timeline: '2.apart' })),
       'wrongCluster',
-      'an era from a separate recovery is rejected',
+      'a timeline from a separate recovery is rejected',
     );
     t.same(overrides, []);
     t.equal(await sim.codeOf(register({ id: 'virtual', timeline: '3.new' })), 'eraOver');

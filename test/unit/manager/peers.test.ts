@@ -34,7 +34,7 @@ t.setTimeout(300_000);
 const A = serverId(1);
 const B = serverId(2);
 
-const SELF = { clusterId: 'c', at: { peer: '127.0.0.1:1', api: 'http://127.0.0.1:2' } };
+const SELF = { clusterId: 'c', addresses: { peer: '127.0.0.1:1', api: 'http://127.0.0.1:2' } };
 
 transportContract('TCP', tcpWorld);
 
@@ -67,7 +67,7 @@ const HANDSHAKE = {
   serverId: 2,
   name: 'm2',
   start: { number: 5, nonce: 'five' },
-  at: { peer: 'm2:7100', api: 'http://m2' },
+  addresses: { peer: 'm2:7100', api: 'http://m2' },
   book: BOOK,
 };
 const HELLO = { ...HANDSHAKE, purpose: 'messages', to: 1 };
@@ -154,7 +154,7 @@ t.test(
       ['wrongServer', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, to: 3 }))])],
       ['unknownPeer', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, serverId: 9 }))])],
       [
-        'eraConflict',
+        'timelineConflict',
         Buffer.concat([
           PREAMBLE,
           frame(
@@ -186,7 +186,7 @@ t.test(
       ],
       [
         'badHello',
-        Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, at: { peer: 'a' } }))]),
+        Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, addresses: { peer: 'a' } }))]),
       ],
       ['badHello', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, serverId: '2' }))])],
       ['badHello', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, clusterId: 'a b' }))])],
@@ -486,7 +486,7 @@ t.test(
 );
 
 t.test(
-  'a removed server is told so, and a server of a newer era tells an older one to stop',
+  'a removed server is told so, and a server of a newer timeline tells an older one to stop',
   async (t) => {
     const bookWith = (change: object): string =>
       JSON.stringify({ ...JSON.parse(BOOK.text), ...change });
@@ -532,7 +532,7 @@ t.test(
     t.same(overrides, []);
     t.match(
       await sendRequest({ book: { index: 1, text: bookWith({ timeline: { number: 3, word: 'new' } }) } }),
-      { code: 'eraConflict' },
+      { code: 'timelineConflict' },
     );
     t.same(overrides, ['eraOver'], 'this manager has to stop');
     await transport.close();

@@ -14,7 +14,7 @@ import { openLevelStorage } from '../../../storage/level-storage.js';
 import type { Storage } from '../../../storage/storage.js';
 import { founded } from '../../bootstrapped.js';
 
-t.test('recover begins a new era, in which the survivor is the only voter', async (t) => {
+t.test('recover begins a new timeline, in which the survivor is the only voter', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'quorate-recover-'));
   t.teardown(() => rm(directory, { recursive: true, force: true }));
   const { bootstrap } = founded(3);
@@ -38,7 +38,7 @@ t.test('recover begins a new era, in which the survivor is the only voter', asyn
     tasks: 0,
     others: [{ name: 'm1' }, { name: 'm3' }],
   });
-  const era = await recovery.begin(systemRandom);
+  const timeline = await recovery.begin(systemRandom);
   await recovery.close();
 
   const storage = await open();
@@ -49,5 +49,5 @@ t.test('recover begins a new era, in which the survivor is the only voter', asyn
   const book = parseAddressBook({ book: configuration?.book ?? '' });
   t.match(book, { timeline: { number: 3 }, nextId: 4, managers: [{ id: 2, name: 'm2' }] });
   t.equal(book.managers.length, 1, 'the old disks are removed');
-  t.equal(era, `3.${book.timeline.word}`);
+  t.equal(timeline, `3.${book.timeline.word}`);
 });

@@ -57,7 +57,7 @@ async function tryConnect(
   const transports: TcpTransport[] = [serverKeys, keys].map((own, at) =>
     createTcpTransport({
       clusterId: 'c',
-      at: { peer: `127.0.0.1:${ports[at]}`, api: 'http://127.0.0.1:2' },
+      addresses: { peer: `127.0.0.1:${ports[at]}`, api: 'http://127.0.0.1:2' },
       serverId: serverId(at + 1),
       name: `m${at + 1}`,
       start: { number: 1, nonce: `w${at}` },

@@ -321,7 +321,7 @@ t.test(
         serverId: serverId(id),
         name: `m${id}`,
         start: { number: 1, nonce: 'w' },
-        at: { peer: 'nowhere', api: 'http://nowhere' },
+        addresses: { peer: 'nowhere', api: 'http://nowhere' },
         members: directoryOf(founded(2, { peer: () => peer })),
         listen: { host: '127.0.0.1', port: 0 },
         logger,

@@ -455,13 +455,13 @@ t.test('a cluster that is being bootstrapped accepts no work until it has three 
   t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'ok');
 });
 
-t.test('a cursor is valid for one era only', async (t) => {
+t.test('a cursor is valid for one timeline only', async (t) => {
   const sim = await VirtualCluster.open();
   const responses = async (place: string, name: 'listTasks' | 'listNodes'): Promise<string[]> => {
     const codes: string[] = [];
-    for (const era of ['2.test', '1.test', '2.other', '3.test'])
+    for (const timeline of ['2.test', '1.test', '2.other', '3.test'])
       codes.push(
-        await sim.codeOf(sim.call(sim.leader, name, { query: { cursor: `${era}:${place}` } })),
+        await sim.codeOf(sim.call(sim.leader, name, { query: { cursor: `${timeline}:${place}` } })),
       );
     return codes;
   };

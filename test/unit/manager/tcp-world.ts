@@ -24,7 +24,7 @@ export async function tcpWorld(
       starts.set(id, start);
       const transport = createTcpTransport({
         clusterId: 'c',
-        at: { peer: `127.0.0.1:${ports.get(id)}`, api: 'http://127.0.0.1:2' },
+        addresses: { peer: `127.0.0.1:${ports.get(id)}`, api: 'http://127.0.0.1:2' },
         serverId: id,
         name: `m${id}`,
         start,

@@ -4,8 +4,8 @@ import type { HandlersOptions } from './options.js';
 import { clusterMarkOf } from './reads.js';
 
 /**
- * Throws a QuorateError if the worker belongs to another cluster or a newer era. A manager that
- * learns of a newer era must stop. It may be cut off from the managers of that era, and then only
+ * Throws a QuorateError if the worker belongs to another cluster or a newer timeline. A manager that
+ * learns of a newer timeline must stop. It may be cut off from the managers of that timeline, and then only
  * workers can tell it.
  */
 export function meetWorker(
@@ -17,10 +17,10 @@ export function meetWorker(
   if (order === 'other')
     throw new QuorateError(
       'wrongCluster',
-      `this is cluster ${own.id} in era ${own.timeline}, and the worker belongs to ${known?.id} in era ${known?.timeline}`,
+      `this is cluster ${own.id} in timeline ${own.timeline}, and the worker belongs to ${known?.id} in timeline ${known?.timeline}`,
     );
   if (order !== 'newer') return;
-  const text = `this manager is in era ${own.timeline} of its cluster, but era ${known?.timeline} has begun: let it join again with quorate join --again`;
+  const text = `this manager is in timeline ${own.timeline} of its cluster, but timeline ${known?.timeline} has begun: let it join again with quorate join --again`;
   over?.('eraOver', text);
   throw new QuorateError('eraOver', text);
 }

@@ -3,7 +3,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 
 /**
- * A cursor is `ERA:PLACE`: the end of a page in one era of the cluster. In another era the same
+ * A cursor is `TIMELINE:PLACE`: the end of a page in one timeline of the cluster. In another timeline the same
  * place can mean something else.
  */
 
@@ -13,12 +13,12 @@ export const cursorAt = ({ members }: Replica, place: string | null): string | n
 
 /**
  * Returns the place of a cursor, or null for the beginning. `over` creates the error for a cursor
- * of an old era.
+ * of an old timeline.
  */
 export function placeOf(
   { members }: Replica,
   cursor: string | undefined,
-  over: (era: string, ours: string, place: string) => QuorateError = beginAgain,
+  over: (timeline: string, ours: string, place: string) => QuorateError = beginAgain,
 ): string | null {
   if (cursor === undefined) return null;
   const { timeline } = members.book;
@@ -30,15 +30,15 @@ export function placeOf(
   if (compareEras(timeline, theirs) === 'newer')
     throw new QuorateError(
       'eraOver',
-      `the cursor belongs to era ${text}, and this manager is still in era ${ours}: ask another one`,
+      `the cursor belongs to timeline ${text}, and this manager is still in timeline ${ours}: ask another one`,
     );
   throw over(text, ours, cursor.slice(text.length + 1));
 }
 
-const beginAgain = (era: string, ours: string): QuorateError =>
+const beginAgain = (timeline: string, ours: string): QuorateError =>
   new QuorateError(
     'cursorExpired',
-    `the list was begun in era ${era} of the cluster, and this is era ${ours}: begin again without a cursor`,
+    `the list was begun in timeline ${timeline} of the cluster, and this is timeline ${ours}: begin again without a cursor`,
   );
 
 export const madeUp = (cursor: string): QuorateError =>

@@ -113,9 +113,9 @@ function beginOf(
     return since === undefined
       ? { revision: revision + 1, index: 0 }
       : positionSince(history.all, toClusterTime(stretches, since), replica.finished);
-  const place = placeOf(replica, after, (era, ours, theirs) => {
+  const place = placeOf(replica, after, (timeline, ours, theirs) => {
     const [seen, began] = [positionOf(theirs), { revision: history.timelineStart, index: 0 }];
-    const text = `the cursor belongs to era ${era}, and this is era ${ours}: the cluster continued from an older state, so some events that this reader has seen may be undone`;
+    const text = `the cursor belongs to timeline ${timeline}, and this is timeline ${ours}: the cluster continued from an older state, so some events that this reader has seen may be undone`;
     return new CompactedError(
       `${text}. Continue after ${cursor(isBefore(seen, began) ? seen : began)}`,
       cursor(isBefore(seen, began) ? seen : began),

@@ -20,6 +20,6 @@ export interface HandlersOptions {
   readonly version: string;
   /** Missing or null if this manager does not use TLS. */
   readonly ring?: Keyring | null;
-  /** Called when a worker belongs to a newer era of the cluster. This manager must stop. */
+  /** Called when a worker belongs to a newer timeline of the cluster. This manager must stop. */
   readonly over?: (code: 'eraOver', text: string) => void;
 }

@@ -23,7 +23,7 @@ export function untilConsistent(
     : replica.read();
 }
 
-/** The cluster of this manager and its era. */
+/** The cluster of this manager and its timeline. */
 export const clusterMarkOf = ({ config, members }: Replica): ClusterMark => ({
   id: config.clusterId,
   timeline: eraText(members.book.timeline),

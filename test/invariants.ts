@@ -20,7 +20,7 @@ import { isUntouched } from '../src/cluster/codec/task-record.js';
 import type { PackRange, TaskPack } from '../src/cluster/state/task-store.js';
 import { retainedKeyBytes, nodeBytes, scheduleBytes, taskBytes } from '../src/cluster/state/sizes.js';
 
-/** Checks what must hold after every block. Throws InvariantError. */
+/** Checks what must hold after every batch. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {
   checkTasks(state);
   checkNodes(state);
@@ -107,7 +107,7 @@ function checkUniques(state: ClusterState): void {
     const held = holder?.taskId !== id;
     invariant(
       holder?.retained === null && (!held || uniqueKeys.getWaiter(key) === id),
-      'an alive task has its unique key, or waits for it',
+      'an unfinished task has its unique key, or waits for it',
       id,
       key,
     );
@@ -138,7 +138,7 @@ function checkDeadlines(state: ClusterState): void {
     const atMs = nextDeadline(task)?.at ?? null;
     invariant(
       state.deadlines.get(task.spec.id) === atMs,
-      'the next deadline of every alive task is known',
+      'the next deadline of every unfinished task is known',
       task.spec.id,
       atMs,
     );
@@ -146,7 +146,7 @@ function checkDeadlines(state: ClusterState): void {
   }
   invariant(
     state.deadlines.size === existing,
-    'only alive tasks have deadlines',
+    'only unfinished tasks have deadlines',
     state.deadlines.size,
     existing,
   );
@@ -168,7 +168,7 @@ function checkTasks(state: ClusterState): void {
         task.finishedSeq === 0 &&
         task.finishedAt === null &&
         task.result === null,
-      'only alive tasks are in memory',
+      'only unfinished tasks are in memory',
       id,
       task.state,
     );
@@ -209,7 +209,7 @@ function checkTasks(state: ClusterState): void {
     invariant(
       task.spec.resources === task.schedulingClass.resources &&
         state.queues.classes.get(task.schedulingClass.key) === task.schedulingClass,
-      'a task shares its requirement',
+      'a task shares its scheduling class',
       id,
     );
   }
@@ -243,7 +243,7 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
       counts.failed >= 0 &&
       counts.cancelled >= 0 &&
       counted <= finishedSeq - purgedSeq,
-    'finished tasks are counted until they are forgotten or tried again',
+    'finished tasks are counted until they are purged or tried again',
     counted,
     finishedSeq,
     purgedSeq,
@@ -262,7 +262,7 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
     unread.size,
     packs.length,
   );
-  // A pack that was forgotten before it was written leaves a gap.
+  // A pack that was purged before it was written leaves a gap.
   const follows = (before: number, first: number): boolean =>
     first === before || (first > before && first - 1 <= purgedSeq);
   let next = packs[0]?.first ?? finishedSeq + 1;
@@ -403,7 +403,7 @@ function checkUsed(state: ClusterState, node: NodeEntry): void {
   for (const [id, task] of node.assigned) {
     invariant(
       state.tasks.inspect().table.get(id) === task && task.nodeId === node.id,
-      'a node holds only its own alive tasks',
+      'a node holds only its own unfinished tasks',
       node.id,
       id,
     );
@@ -418,7 +418,7 @@ function checkUsed(state: ClusterState, node: NodeEntry): void {
     before = task.epoch;
     invariant(
       task.quarantinedUntil <= state.nowMs || node.assigned.size === 1,
-      'nothing runs beside a suspect',
+      'nothing runs beside a quarantined task',
       node.id,
       id,
       node.assigned.size,
@@ -461,7 +461,7 @@ function checkQueues(state: ClusterState): void {
       task.queued === 'quarantined' && task.heapIndex === i && task.quarantinedUntil > state.nowMs;
     invariant(
       existing,
-      'those that wait for a node without tasks are suspects, and know their place',
+      'those that wait for a node without tasks are quarantined tasks, and know their place',
       task.spec.id,
       task.queued,
       i,
@@ -470,13 +470,13 @@ function checkQueues(state: ClusterState): void {
   for (const [key, schedulingClass] of requirements) {
     invariant(
       schedulingClass.key === key && schedulingClass.tasks === shared.get(schedulingClass),
-      'a requirement lives as long as a task has it',
+      'a scheduling class lives as long as a task has it',
       key,
       schedulingClass.tasks,
     );
     invariant(
       active.has(schedulingClass) === schedulingClass.placeable > 0,
-      'a requirement is active while a task of it can be placed',
+      'a scheduling class is active while a task of it can be placed',
       key,
       schedulingClass.placeable,
     );
@@ -485,7 +485,7 @@ function checkQueues(state: ClusterState): void {
   for (const schedulingClass of active)
     invariant(
       requirements.get(schedulingClass.key) === schedulingClass,
-      'an active requirement is a known one',
+      'an active scheduling class is a known one',
       schedulingClass.key,
     );
   invariant(
@@ -570,7 +570,7 @@ function checkRequirement(schedulingClass: SchedulingClass): number {
   });
   invariant(
     seen === schedulingClass.placeable,
-    'a requirement counts its placeable tasks',
+    'a scheduling class counts its placeable tasks',
     key,
     seen,
     schedulingClass.placeable,
@@ -631,7 +631,7 @@ function checkPacks(state: ClusterState): void {
     for (const task of pack.tasks) {
       invariant(
         state.tasks.inspect().table.get(task.spec.id) === task && task.pack === pack,
-        'a pack holds its own alive tasks',
+        'a pack holds its own unfinished tasks',
         pack.first,
         task.spec.id,
       );
@@ -639,7 +639,7 @@ function checkPacks(state: ClusterState): void {
       before = task.queuedSeq;
     }
   }
-  invariant(tasks === state.tasks.size, 'every alive task is in its pack', tasks, state.tasks.size);
+  invariant(tasks === state.tasks.size, 'every unfinished task is in its pack', tasks, state.tasks.size);
 }
 
 /** Returns the number of tasks in the pack. */
@@ -678,7 +678,7 @@ function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
       sameKind(schedulingClass.run, task.spec.run);
     invariant(
       sameRequirements && state.queues.classes.get(schedulingClass.key) === schedulingClass,
-      'a dehydrated task belongs to its requirement',
+      'a dehydrated task belongs to its scheduling class',
       pack.first,
       id,
     );

@@ -9,7 +9,7 @@ import type { InFlight } from './in-flight.js';
 /** The free resources of a node during one plan. */
 export interface NodeCapacity {
   readonly node: NodeEntry;
-  /** Devices taken by blocks in flight and by this plan, by kind; null if none. */
+  /** Devices taken by batches in flight and by this plan, by kind; null if none. */
   devices: Map<string, number> | null;
   cpuMillis: number;
   memoryMiB: number;
@@ -23,17 +23,11 @@ export interface ClusterCapacity {
   readonly list: readonly NodeCapacity[];
   /** PERF: created only when it is needed. */
   byNode(): ReadonlyMap<NodeEntry, NodeCapacity>;
-  /**
-   * The largest free amount of each resource on any node. A task that does not fit into this fits
-   * nowhere.
-   */
+  /** The largest free amount of each resource on any node. A larger task fits nowhere. */
   readonly max: Resources;
 }
 
-/**
- * Computes the free resources at the start of a plan. PERF: allocates only for nodes with enough of
- * them.
- */
+/** The free capacity at the start of a plan. PERF: allocates only for usable nodes. */
 export function computeCapacity(
   state: ClusterState,
   demands: Iterable<{ readonly resources: Resources }>,
@@ -153,7 +147,7 @@ function computeShare({ node, cpuMillis, memoryMiB, slots }: NodeCapacity): numb
 export const isBetter = (a: NodeCapacity, b: NodeCapacity): boolean =>
   a.share > b.share || (a.share === b.share && a.node.session < b.node.session);
 
-/** A room with its share when it was last sorted. */
+/** A node with its share when it was last sorted. */
 interface HeapEntry {
   readonly free: NodeCapacity;
   share: number;
@@ -163,8 +157,8 @@ const entryBefore = (a: HeapEntry, b: HeapEntry): boolean =>
   a.share > b.share || (a.share === b.share && a.free.node.session < b.free.node.session);
 
 /**
- * The rooms that tasks with the same needs may use, the best first. Other tasks take from the same
- * rooms, so their order may be outdated. As rooms only shrink, it is enough to check the first one,
+ * The nodes that tasks with the same requirements may use, the best first. Other tasks take from the same
+ * nodes, so their order may be outdated. As free capacity only shrinks, it is enough to check the first one,
  * and to sort it again or remove it.
  */
 export class CapacityHeap {
@@ -179,7 +173,7 @@ export class CapacityHeap {
     this.#entries.push({ free, share: free.share });
   }
 
-  /** The room with the most left that the need fits into, or null. */
+  /** The node with the most left that the need fits into, or null. */
   best(): NodeCapacity | null {
     for (let top = this.#entries.first; top !== undefined; top = this.#entries.first) {
       const { free } = top;

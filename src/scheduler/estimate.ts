@@ -17,10 +17,10 @@ export const MIN_STARTS = 20;
 const SPREAD = 2;
 const MIN_EXPECTED_MS = 1000;
 
-/** Similar tasks have the same needs and run the same handler. */
+/** Similar tasks have the same requirements and run the same handler. */
 export const similarityKey = requirementsKey;
 
-/** One run of a task, in the cluster's time. */
+/** One run of a task, in the cluster time. */
 export interface RunSample {
   /** Since when the task had waited for a node. */
   readonly waitedFromMs: ClusterTime;
@@ -63,7 +63,7 @@ function busyMs(runs: readonly RunSample[], waitingSinceMs: ClusterTime, nowMs: 
  * Estimates when a pending task will start, from the rate at which similar tasks have started
  * recently while any were waiting or running. Large tasks hardly start while small ones take all
  * free resources, so their rate increases when the small ones are done. Returns null if too few
- * similar tasks have started. `nowMs` is the cluster's time, which may be later than that of the
+ * similar tasks have started. `nowMs` is the cluster time, which may be later than that of the
  * state.
  */
 export function estimateStart(

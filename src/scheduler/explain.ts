@@ -78,7 +78,7 @@ export interface ExplainContext {
   isConnected(node: NodeId): boolean;
   /** Which workers had the handler last, as `3 had it until ...`; empty if none did. */
   describeFormerWorkers(name: string): string;
-  /** Formats a time of the cluster. */
+  /** Formats a cluster time. */
   time(atMs: ClusterTime): string;
   readonly runs: RunSamples;
   readonly nowMs: ClusterTime;
@@ -141,7 +141,7 @@ function stateSummary(task: Task): string {
     case 'failed':
       return last === undefined
         ? `Failed before it ran${formatReason(task.result?.error)}.`
-        : `Failed after ${tries}: the last one ended ${last.outcome}${formatReason(last.reason)}.`;
+        : `Failed after ${tries}: the last outcome was ${last.outcome}${formatReason(last.reason)}.`;
     case 'cancelled':
       return last === undefined || task.nodeId === null
         ? `Cancelled before it ran${formatReason(task.result?.error)}.`
@@ -205,7 +205,7 @@ function pendingSummary(
   else if (fit > 0) sentences.push(`${count(fit, 'node')} of ${verdicts.length} could run it now.`);
   else if (busy > 0)
     sentences.push(
-      `${count(busy, 'node')} of ${verdicts.length} could run it when other tasks end; none has room now.`,
+      `${count(busy, 'node')} of ${verdicts.length} could run it when other tasks end; none has free capacity now.`,
     );
   else sentences.push(`None of ${count(verdicts.length, 'node')} can run it.`);
   if (position.queued !== 'delayed' && position.queued !== 'quarantined' && position.queued !== 'blocked')
@@ -242,14 +242,14 @@ function formatAttempts({ attempt, attempts, spec }: Task): string {
   const last = attempts.at(-1);
   return last === undefined
     ? ''
-    : ` after ${count(attempt, 'attempt')} of ${spec.maxAttempts}: the last one ended ${last.outcome}${formatReason(last.reason)}`;
+    : ` after ${count(attempt, 'attempt')} of ${spec.maxAttempts}: the last outcome was ${last.outcome}${formatReason(last.reason)}`;
 }
 
-/** Counts only tasks with the same needs and priority, up to MAX_COUNTED_AHEAD. */
+/** Counts only tasks with the same requirements and priority, up to MAX_COUNTED_AHEAD. */
 function formatPosition({ schedulingClass, queued, ahead }: QueuePosition, priority: number): string {
   const { placeable, priorityQueues } = schedulingClass;
-  if (placeable <= 1) return 'No other task waits with the same needs.';
-  const all = `${count(placeable, 'task')} wait with the same needs`;
+  if (placeable <= 1) return 'No other task waits with the same requirements.';
+  const all = `${count(placeable, 'task')} wait with the same requirements`;
   const top = priorityQueues[0]?.priority ?? priority;
   const above = top > priority ? `; those of higher priority, up to ${top}, go first` : '';
   if (queued === 'requeued')
@@ -292,13 +292,13 @@ function advice(
   if (verdicts.every(has('secretMissing'))) {
     const missing = formatSecrets(missingSecrets(position.schedulingClass, verdicts));
     help.push(
-      `Put ${missing} into the directory of secrets of a worker (quorate worker --secrets DIR): it takes notice by itself.`,
+      `Put ${missing} into the directory of secrets of a worker (quorate worker --secrets DIR): no restart is needed.`,
     );
     return help;
   }
   if (verdicts.every(has('devicesInsufficient'))) {
     help.push(
-      `Start a worker that offers ${formatDevices(devices)} (quorate worker --device KIND=ID,ID...), or submit the task with less.`,
+      `Start a worker that offers ${formatDevices(devices)} (quorate worker --device KIND=ID,ID...), or request fewer resources.`,
     );
     return help;
   }
@@ -336,16 +336,16 @@ function advice(
   const unlabelled = verdicts.find(only('labelMismatch'));
   if (unlabelled !== undefined)
     help.push(
-      `Give node ${unlabelled.node.id} or another one the labels that are wanted: ${constraints.map(formatConstraint).join('; ')}.`,
+      `Give node ${unlabelled.node.id} or another one the required labels: ${constraints.map(formatConstraint).join('; ')}.`,
     );
   else if (verdicts.every(has('labelMismatch')))
     help.push(
-      `No node keeps the constraints: add one with ${constraints.map(formatConstraint).join('; ')}.`,
+      `No node satisfies the constraints: add one with ${constraints.map(formatConstraint).join('; ')}.`,
     );
   const sized = verdicts.filter((verdict) => !unknownSize(verdict));
   if (sized.length > 0 && sized.every((verdict) => INSUFFICIENT.some((code) => has(code)(verdict)))) {
     help.push(
-      `No node ${sized.length < verdicts.length ? 'whose size is known ' : ''}is large enough: add one with at least ${formatSize(position.schedulingClass)}, or submit the task with less.`,
+      `No node ${sized.length < verdicts.length ? 'whose size is known ' : ''}is large enough: add one with at least ${formatSize(position.schedulingClass)}, or request fewer resources.`,
     );
   }
   if (help.length === 0) help.push(`Add a node with ${formatList(describeRequirements(position.schedulingClass))}.`);
@@ -358,8 +358,8 @@ const describeRequirements = ({ run, secrets, constraints, ...size }: Requiremen
   run.type === 'handler'
     ? `the handler ${run.name}`
     : run.type === 'exec'
-      ? 'leave to run programs (--allow exec)'
-      : 'leave to run containers (--allow container)',
+      ? 'permission to run programs (--allow exec)'
+      : 'permission to run containers (--allow container)',
   ...(secrets.length === 0 ? [] : [formatSecrets(secrets)]),
   ...constraints.map(formatConstraint),
 ];

@@ -5,9 +5,7 @@ import type { Constraint, DeviceCounts, Resources, Task } from '../model/model.j
 import type { NodeEntry } from '../cluster/state/state.js';
 import type { QuarantinePlan } from './quarantine.js';
 
-/**
- * Reasons with `Busy` end when other tasks end. The others stay until the node or the task changes.
- */
+/** `Busy` reasons end with other tasks; the rest last until the node or task changes. */
 export type ReasonCode =
   | 'nodeLost'
   | 'nodeNotConnected'
@@ -66,7 +64,7 @@ export function findObstacles(
     reasons.push({
       code: 'noCapacity',
       detail:
-        'the node offers nothing at the moment: its worker is being stopped, or was started without capacity',
+        'the node has no capacity: its worker is being stopped, or was started without capacity',
     });
   return reasons;
 }
@@ -76,7 +74,7 @@ function missingCapability(run: Requirements['run']): Reason {
     case 'exec':
       return {
         code: 'programsNotAllowed',
-        detail: 'its worker runs no programs of the machine: they need --allow exec there',
+        detail: 'its worker does not run programs: they need --allow exec there',
       };
     case 'container':
       return {
@@ -166,10 +164,7 @@ export function formatConstraint({ label, operator, values }: Constraint): strin
 const formatLabel = ({ labels }: NodeEntry, label: string): string =>
   Object.hasOwn(labels, label) ? `has ${label}=${labels[label]}` : `has no label ${label}`;
 
-/**
- * Why a task may not run beside the tasks of the node, or null. Checks mayJoin, and whether the
- * node is reserved for another task.
- */
+/** Why a quarantine, or a reservation for one, keeps the task off the node; or null. */
 export function findQuarantineObstacle(
   node: NodeEntry,
   task: Task,
@@ -188,11 +183,11 @@ export function findQuarantineObstacle(
   if (other !== null)
     return {
       code: 'nodeReserved',
-      detail: `task ${other.spec.id} runs there alone, because the worker process ended under it`,
+      detail: `task ${other.spec.id} runs there alone, because the worker process died while running it`,
     };
   if (reserved?.node !== node) return null;
   return {
     code: 'nodeReserved',
-    detail: `it gets nothing new, so that task ${reserved.task.spec.id} can run there alone: the worker process ended under it`,
+    detail: `it gets nothing new, so that task ${reserved.task.spec.id} can run there alone: the worker process died while running it`,
   };
 }

@@ -11,7 +11,7 @@ type Report = Extract<Command, { type: 'report' }>;
 
 const NO_TASKS: ReadonlyMap<TaskId, TaskSpec> = new Map();
 
-/** What one block will change for placement when it is applied. */
+/** What one batch will change for placement when it is applied. */
 interface BatchEffect {
   readonly commands: readonly Command[];
   /** The queuedSeqs of tasks that it assigns. */
@@ -25,7 +25,7 @@ interface BatchEffect {
 }
 
 /**
- * What blocks that are proposed but not applied yet will change for placement: the tasks that they
+ * What batches that are proposed but not applied yet will change for placement: the tasks that they
  * assign, and the resources that they take and free. With it a plan need not wait for them
  * (docs/decisions/0007). It is a guess, because a report may turn out to be outdated. A wrong guess
  * costs only one pair of the plan, because `assign` checks again.
@@ -36,13 +36,13 @@ export class InFlight {
   readonly #used = new TransientMap<NodeEntry, { -readonly [Name in keyof Resources]: number }>();
   readonly #devices = new Map<NodeEntry, Map<string, number>>();
 
-  /** Whether a block in flight assigns this task. */
+  /** Whether a batch in flight assigns this task. */
   assigns(queuedSeq: number): boolean {
     return this.#tasks.has(queuedSeq);
   }
 
   /**
-   * Resources that the blocks will take from the node in addition to its current usage, or null.
+   * Resources that the batches will take from the node in addition to its current usage, or null.
    * Negative if they free more.
    */
   usedBy(node: NodeEntry): Resources | null {
@@ -54,7 +54,7 @@ export class InFlight {
     return this.#devices.get(node) ?? null;
   }
 
-  /** Called when a block of these commands is proposed. Returns whether it frees resources. */
+  /** Called when a batch of these commands is proposed. Returns whether it frees resources. */
   add(state: ClusterState, commands: readonly Command[]): boolean {
     const effect: BatchEffect = { commands, tasks: [], uses: [] };
     let freesCapacity = false;
@@ -66,7 +66,7 @@ export class InFlight {
     return freesCapacity;
   }
 
-  /** Adds assignments to the last block. `newTasks` are tasks that the same block submits. */
+  /** Adds assignments to the last batch. `newTasks` are tasks that the same batch submits. */
   complete(state: ClusterState, pairs: Pairs, newTasks: readonly TaskSpec[] = []): void {
     this.#assign(
       state,
@@ -76,7 +76,7 @@ export class InFlight {
     );
   }
 
-  /** Called when the block of these commands was applied or rejected. */
+  /** Called when the batch of these commands was applied or rejected. */
   remove(commands: readonly Command[]): void {
     const index = this.#effects.findIndex((effect) => effect.commands === commands);
     if (index < 0) return;

@@ -8,7 +8,7 @@ import type { Task, TaskSpec } from '../model/model.js';
 /** The part of a pending task that a plan uses. */
 export type WaitingTask = Pick<Task, 'spec' | 'queuedSeq'>;
 
-/** Tasks of one block with the same needs. */
+/** Tasks of one batch with the same requirements. */
 export interface TaskGroup {
   readonly requirements: Requirements;
   readonly tasks: WaitingTask[];
@@ -24,7 +24,7 @@ export function getNewTasks(commands: readonly Command[], nowMs: ClusterTime): T
 }
 
 /**
- * Groups the tasks by their needs. Their order is after all pending tasks. PERF: computes a key
+ * Groups the tasks by their requirements. Their order is after all pending tasks. PERF: computes a key
  * only if a task differs from the one before it.
  */
 export function groupByRequirements({ queuedSeq }: ClusterState, newTasks: readonly TaskSpec[]): TaskGroup[] {

@@ -37,12 +37,11 @@ export const hasPlaceable = (state: ClusterState): boolean => anyPlaceable(state
 /**
  * Chooses nodes for up to maxPairs tasks, by priority and then by age. Each task gets the node with
  * the most free resources, so that load spreads. Tasks that must run alone come first (quarantine.ts). A
- * task that fits nowhere does not delay tasks with other needs. The state is not changed.
+ * task that fits nowhere does not delay tasks with other requirements. The state is not changed.
  *
- * `isConnected` tells whether the worker of a node is connected; others get no tasks. `nowMs` is the
- * cluster's time, which may be later than that of the state. `newTasks` are submitted by the next
- * block, and placed after all pending tasks.
- * PERF: nodes + requirements x (nodes with room, or those with a wanted label if fewer) + pairs x
+ * `isConnected` tells whether the worker of a node is connected; others get no tasks. `nowMs` is the cluster time, which may be later than that of the state. `newTasks` are submitted by the next
+ * batch, and placed after all pending tasks.
+ * PERF: nodes + requirements x (nodes with free capacity, or those with a wanted label if fewer) + pairs x
  * log nodes.
  */
 export function plan(
@@ -106,7 +105,7 @@ export function plan(
   return pairs;
 }
 
-/** Tasks with the same needs, during one plan. */
+/** Tasks with the same requirements, during one plan. */
 interface PlanQueue {
   readonly requirements: Requirements;
   readonly iterator: Iterator<WaitingTask, void>;
@@ -126,7 +125,7 @@ function goesFirst({ task: a }: PlanQueue, { task: b }: PlanQueue): boolean {
   );
 }
 
-/** The next task that no block in flight assigns, or null. */
+/** The next task that no batch in flight assigns, or null. */
 function nextTask(iterator: Iterator<WaitingTask, void>, inFlight: InFlight): WaitingTask | null {
   for (;;) {
     const { value } = iterator.next();
@@ -136,7 +135,7 @@ function nextTask(iterator: Iterator<WaitingTask, void>, inFlight: InFlight): Wa
 }
 
 /**
- * PERF: the first tasks of a queue scan all rooms, which allocates nothing. A heap of rooms pays
+ * PERF: the first tasks of a queue scan all nodes, which allocates nothing. A heap of nodes pays
  * only for more tasks.
  */
 const MAX_SCANS = 8;
@@ -164,7 +163,7 @@ function scanForBest(candidates: readonly NodeCapacity[], requirements: Requirem
   return best;
 }
 
-/** All rooms, or only those of nodes with a required label or handler if they are fewer. */
+/** All nodes, or only those of nodes with a required label or handler if they are fewer. */
 function candidates(
   state: ClusterState,
   { constraints, run }: Requirements,

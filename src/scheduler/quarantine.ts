@@ -75,7 +75,7 @@ function soonestFree(
   const feasible = nodes.filter((node) =>
     canPlace({ ...node, used: NO_USE, usedDevices: new Map() }, schedulingClass),
   );
-  // Prefers a node where another suspect runs alone, or will.
+  // Prefers a node where another quarantined task runs alone, or will.
   return (
     feasible.find(
       (node) => findQuarantinedTask(node, nowMs) !== null || pairs.some((pair) => pair.node === node),
@@ -84,10 +84,7 @@ function soonestFree(
 }
 const NO_USE = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
 
-/**
- * Among equals the node that registered first, so that the plan does not depend on the order of a
- * Map.
- */
+/** Ties go to the oldest session, so that the plan does not depend on Map order. */
 function fewestTasks(
   nodes: Iterable<NodeEntry>,
   fits: (node: NodeEntry) => boolean,

@@ -2,10 +2,7 @@ import { dueAt } from '../cluster/state/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
-/**
- * The next time of the cluster at which a `tick` is due, because a delay, a backoff or a deadline
- * ends; or null.
- */
+/** When the next delay, backoff or deadline ends and a `tick` is due, or null. */
 export function nextDueMs({ queues, deadlines }: ClusterState): ClusterTime | null {
   const delayed = queues.delayed.first;
   const atMs = Math.min(

@@ -1,7 +1,7 @@
 /**
  * Log entries and state records are one version byte, then JSON in UTF-8, then the inputs of
  * handlers as plain text. Values that every task writes are arrays in a fixed order, which take a
- * third of the bytes of objects. A reader refuses a version that it does not know.
+ * third of the bytes of objects. A reader rejects a version that it does not know.
  */
 export class CodecError extends Error {
   readonly code: 'unknownVersion' | 'unknownCommand' | 'damaged' | 'unwritable';
@@ -25,9 +25,7 @@ export function encodeVersioned(version: number, text: string): Uint8Array {
 
 const decoder = new TextDecoder();
 
-/**
- * Parses the JSON after the version byte. Throws CodecError; `label` names the value in its message.
- */
+/** Parses the JSON after the version byte. Throws CodecError, which names `label`. */
 export function parseVersioned(bytes: Uint8Array, version: number, label: string): unknown {
   if (bytes[0] !== version) {
     throw new CodecError(

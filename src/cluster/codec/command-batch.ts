@@ -15,7 +15,7 @@ import {
   TabbedTexts,
 } from './packing.js';
 
-/** Incremented with every change of the format. An entry of another version is refused. */
+/** Incremented with every change of the format. An entry of another version is rejected. */
 const BATCH_VERSION = 11;
 
 /**
@@ -36,11 +36,11 @@ export function encodeBatch(batch: CommandBatch): Uint8Array {
 /** Throws CodecError: unknownVersion, unknownCommand (a newer manager wrote it), damaged. */
 export function decodeBatch(bytes: Uint8Array): CommandBatch {
   const inputs = new TabbedTexts(bytes);
-  const value = parseVersioned(bytes.subarray(0, inputs.from), BATCH_VERSION, 'block');
+  const value = parseVersioned(bytes.subarray(0, inputs.from), BATCH_VERSION, 'batch');
   if (!Array.isArray(value) || typeof value[0] !== 'number' || !Array.isArray(value[1])) {
     throw new CodecError(
       'damaged',
-      'A block must be a time and a list of commands: the data is damaged',
+      'A batch must be a time and a list of commands: the data is damaged',
     );
   }
   const commands: Command[] = [];
@@ -49,14 +49,12 @@ export function decodeBatch(bytes: Uint8Array): CommandBatch {
   if (inputs.hasMore)
     throw new CodecError(
       'damaged',
-      `A block of ${bytes.length} bytes holds more inputs than tasks: the data is damaged`,
+      `A batch of ${bytes.length} bytes holds more inputs than tasks: the data is damaged`,
     );
   return { at: value[0], commands };
 }
 
-/**
- * Writes submit, report and assign as arrays, which are shorter. The rare commands stay objects.
- */
+/** Writes submit, report and assign as compact arrays; rare commands stay objects. */
 function packCommand(command: Command): unknown {
   switch (command.type) {
     case 'submit':
@@ -128,7 +126,7 @@ function unpackCommand(packed: unknown, readInput: () => string): Command {
   }
   throw new CodecError(
     'unknownCommand',
-    `A block holds a command that this build does not know: ${JSON.stringify(packed).slice(0, 100)}. Run a newer build`,
+    `A batch holds a command that this build does not know: ${JSON.stringify(packed).slice(0, 100)}. Run a newer build`,
   );
 }
 

@@ -33,7 +33,7 @@ interface SubmittedTask {
   readonly handler: string | null;
 }
 
-/** Reads one pack of changes (event-writer.ts). The pack may grow between two reads. */
+/** Reads one pack of events (event-writer.ts). The pack may grow between two reads. */
 export class EventReader {
   #events: Event[] = [];
   #bytes: Buffer = Buffer.alloc(0);
@@ -46,10 +46,7 @@ export class EventReader {
   #actor: string | null = null;
   #action = '';
 
-  /**
-   * Returns the next changes, at most `max`. `bytes` is the whole pack as it is now. Throws
-   * CodecError.
-   */
+  /** Returns up to `max` more events. `bytes` is the whole pack. Throws CodecError. */
   read(bytes: Uint8Array, max = Number.POSITIVE_INFINITY): Event[] {
     this.#bytes = asBuffer(bytes);
     if (this.#offset === 0) this.#offset = readPreamble(bytes).at;
@@ -116,7 +113,7 @@ export class EventReader {
       revision: revision(this.#revision),
       index: this.#index++,
       at: this.#atMs,
-      actor: actor,
+      actor,
       action: this.#action,
       ...subject,
     });
@@ -149,7 +146,7 @@ export class EventReader {
 }
 
 /**
- * `end` is where the pack before this one ended; `revision` and `at` belong to the first change
+ * `end` is where the pack before this one ended; `revision` and `at` belong to the first event
  * of this one.
  */
 export interface EventPackHeader {
@@ -171,7 +168,7 @@ function readPreamble(bytes: Uint8Array): { readonly end: EventPosition; readonl
   if (bytes[0] !== EVENTS_VERSION)
     throw new CodecError(
       'unknownVersion',
-      `A pack of changes has version ${bytes[0]}, this build reads version ${EVENTS_VERSION}: run the build that wrote it`,
+      `A pack of events has version ${bytes[0]}, this build reads version ${EVENTS_VERSION}: run the build that wrote it`,
     );
   const before = readVarint(bytes, 1);
   const index = readVarint(bytes, before.end);
@@ -196,5 +193,5 @@ function readVarint(
 const damaged = (bytes: Uint8Array): CodecError =>
   new CodecError(
     'damaged',
-    `A pack of changes of ${bytes.length} bytes cannot be read: the data is damaged`,
+    `A pack of events of ${bytes.length} bytes cannot be read: the data is damaged`,
   );

@@ -3,18 +3,18 @@ import type { ClusterTime } from '../../model/time.js';
 import type { TaskState } from '../../model/model.js';
 
 /*
- * A pack of changes is a version byte, the position at which the pack before it ended (revision,
- * place), and a list of operations. The first operation is a position. Numbers are LEB128 varints.
- * A text that repeats is a *word*: a pack holds it once, and refers to it by its number afterwards.
+ * A pack of events is a version byte, the position at which the pack before it ended (revision,
+ * index), and a list of operations. The first operation is a position. Numbers are LEB128 varints.
+ * A text that repeats is interned: a pack holds it once, and refers to it by its number afterwards.
  * A task that was queued within the pack is named by its ordinal among those, any other by its id.
  *
  *   operation              lead byte                     then
  *   a task was queued      0 | before << 3 | after       id, handler
  *   a task changed         0x40 | before << 3 | after    its ordinal, node
  *   the same, by its id    0x80 | before << 3 | after    id, handler, node
- *   a position 0xc0 revision and time since the last position, place
- *   who does what          0xc1                          by, verb
- *   another thing changed  0xc2                          kind, id, before, after
+ *   a position             0xc0                          revision and time since the last position, index
+ *   who does what          0xc1                          actor, action
+ *   another entity changed  0xc2                          kind, id, before, after
  */
 export const EVENTS_VERSION = 1;
 export const SUBMITTED = 0;
@@ -24,13 +24,13 @@ export const POSITION = 0xc0;
 export const ACTOR = 0xc1;
 export const OTHER = 0xc2;
 
-/** A value of `actor`: the worker of the node that the change names. */
+/** A value of `actor`: the worker of the node that the event names. */
 export const WORKER_OF_NODE = '*';
 
 const INITIAL_BYTES = 32 << 10;
 
 /**
- * Writes one pack. PERF: each task causes four changes that are rarely read, so a usual change
+ * Writes one pack. PERF: each task causes four events that are rarely read, so a usual event
  * takes four bytes and allocates nothing.
  */
 export class EventWriter {
@@ -74,22 +74,22 @@ export class EventWriter {
     this.#offset = 0;
   }
 
-  /** The position after the last change. */
+  /** The position after the last event. */
   get end(): EventPosition {
     return { revision: this.#revision, index: this.#index };
   }
 
-  /** The revision of the last change. */
+  /** The revision of the last event. */
   get revision(): number {
     return this.#revision;
   }
 
-  /** A view, valid until the next change is written. */
+  /** A view, valid until the next event is written. */
   get written(): Uint8Array {
     return this.#bytes.subarray(0, this.#offset);
   }
 
-  /** Sets the position of the next change. Neither revision nor time may decrease. */
+  /** Sets the position of the next event. Neither revision nor time may decrease. */
   position(revision: number, atMs: ClusterTime, index: number): void {
     if (revision === this.#revision && index === this.#index) return;
     this.#reserve(1 + 3 * NUMBER_BYTES);
@@ -191,9 +191,7 @@ export class EventWriter {
     this.#offset += bytes.write(text, this.#offset);
   }
 
-  /**
-   * Writes a varint; values above 2^53 - 1 are clamped. The caller must have reserved the space.
-   */
+  /** Writes a varint, clamped to 2^53 - 1. The caller must have reserved the space. */
   #varint(value: number): void {
     const bytes = this.#bytes;
     let rest = value <= Number.MAX_SAFE_INTEGER ? value : Number.MAX_SAFE_INTEGER;

@@ -2,10 +2,7 @@ import { CodecError } from './bytes.js';
 import { validateJson, sameJson } from './json.js';
 import type { Json } from '../../model/model.js';
 
-/**
- * Generic code for the tables of fields in model/model.ts: it compares, writes and reads every
- * field that a table has.
- */
+/** Compares, writes and reads all fields of a table in model/model.ts. */
 
 const same = (a: unknown, b: unknown): boolean =>
   a === b || (typeof a === 'object' && sameJson(a as Json, b as Json));

@@ -7,10 +7,7 @@ import type { Json, StoredRun } from '../../model/model.js';
  */
 const MAX_JSON_DEPTH = 128;
 
-/**
- * Why a value would not survive the log unchanged, or null if it would. Never recurses deeper than
- * MAX_JSON_DEPTH.
- */
+/** Why a value would not survive the log unchanged, or null. The recursion is bounded. */
 export const validateJson = (value: unknown): string | null => validateNested(value, MAX_JSON_DEPTH);
 
 function validateNested(value: unknown, priorityQueues: number): string | null {
@@ -75,10 +72,7 @@ export function sameStrings(a: readonly string[], b: readonly string[]): boolean
   return true;
 }
 
-/**
- * The same entries with sorted keys. Uses fromEntries, because assignment would lose a key named
- * __proto__.
- */
+/** Sorts the keys. Uses fromEntries, because assignment would lose a key __proto__. */
 export const sortedKeys = <Value>(map: {
   readonly [key: string]: Value;
 }): { readonly [key: string]: Value } =>

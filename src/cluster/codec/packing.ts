@@ -19,7 +19,7 @@ import {
 } from '../../model/model.js';
 
 /**
- * The encoding of specs and results, which blocks and records share: JSON values in a fixed order
+ * The encoding of specs and results, which batches and records share: JSON values in a fixed order
  * within a surrounding array. Fields from a table (model/model.ts) are packed by packFields,
  * without those that have their default.
  */
@@ -35,7 +35,7 @@ export const SPEC_WIDTH = 3;
  */
 export const TAB = 9;
 
-/** Reads the texts after the JSON of a block or record, each between two tabs. */
+/** Reads the texts after the JSON of a batch or record, each between two tabs. */
 export class TabbedTexts {
   /** The offset at which the JSON ends and the texts begin. */
   readonly from: number;
@@ -106,9 +106,7 @@ export function isPrintableAscii(id: string): boolean {
   return true;
 }
 
-/**
- * Yields `count` specs with the same packed run and options. `texts` has the id and input of each.
- */
+/** Yields `count` specs with the same run and options. `texts` has their ids and inputs. */
 export function* readSimilarSpecs(
   name: unknown,
   rest: unknown,
@@ -139,10 +137,7 @@ export function packRun(run: StoredRun): PackedRun {
   ];
 }
 
-/**
- * Reads a spec from the SPEC_WIDTH values at `offset`. `readInput` reads the next input; it is called for
- * handlers only.
- */
+/** Reads a spec from SPEC_WIDTH values. `readInput` is called for handlers only. */
 export function unpackSpec(values: readonly unknown[], offset: number, readInput: () => string): TaskSpec {
   return createSpec(
     values[offset] as TaskId,

@@ -26,7 +26,7 @@ import { decodeTask, encodeTask } from './task-record.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 
 /**
- * Incremented with every change of the format. A directory of another version is refused. Never 9,
+ * Incremented with every change of the format. A directory of another version is rejected. Never 9,
  * 10 or 13, which separate the parts of a record.
  */
 export const RECORD_VERSION = 11;
@@ -34,11 +34,11 @@ export const RECORD_VERSION = 11;
 // Keys of records. 16 hex digits sort like the numbers.
 const formatSeq = (seq: number): string => seq.toString(16).padStart(16, '0');
 export const META_KEY = 'm';
-/** Tokens and authorities. Missing in a cluster without tokens. */
+/** Tokens and CAs. Missing in a cluster without tokens. */
 export const ACCESS_KEY = 'a';
 /** Paused handlers. Missing while nothing is paused. */
 export const PAUSED_KEY = 'p';
-/** The key of a unique key that stays taken after its task has ended. */
+/** The key of a unique key that stays taken after its task has finished. */
 export const retainedKeyKey = (queuedSeq: number): string => `u/${formatSeq(queuedSeq)}`;
 export const scheduleKey = (id: ScheduleId): string => `s/${id}`;
 export const nodeKey = (id: NodeId): string => `n/${id}`;
@@ -49,7 +49,7 @@ export const nodeOwnerKey = (id: NodeId): string => `o/${id}`;
  */
 export const groupStart = (queuedSeq: number): number => queuedSeq - (queuedSeq % TASKS_PER_UNFINISHED_PACK);
 /**
- * The key of a pack of alive tasks. A large task has a pack of its own, which sorts after the pack
+ * The key of a pack of unfinished tasks. A large task has a pack of its own, which sorts after the pack
  * that it would otherwise be in.
  */
 export const packKey = (first: number, large: boolean): string =>
@@ -59,9 +59,9 @@ export const parsePackKey = (key: string): number => Number.parseInt(key.slice(2
 /** The key of a pack of finished tasks. */
 export const finishedKey = (first: number): string => `f/${formatSeq(first)}`;
 
-/** Bounds of the record of changes. */
+/** Bounds of the event log. */
 export const EVENT_LOG_KEY = 'h';
-/** Prefixes of the packs of changes: all changes, and those made by people. */
+/** Prefixes of the packs of events: all changes, and those made by users. */
 export const ALL_EVENTS_PREFIX = 'h/';
 export const USER_EVENTS_PREFIX = 'hp/';
 /** Packs are numbered from 1. */
@@ -230,7 +230,7 @@ export interface Meta {
   readonly session: Session;
   readonly queuedSeq: number;
   readonly finishedSeq: number;
-  /** Finished tasks up to this finishedSeq are forgotten. */
+  /** Finished tasks up to this finishedSeq are purged. */
   readonly purgedSeq: number;
   readonly counts: { readonly [State in TaskState]: number };
   /** Absent for the first version, because builds of that time do not know the field. */
@@ -337,4 +337,4 @@ export interface EventLogBounds {
 export const encodeEventLog = (recorder: EventLogRecord): Uint8Array => encodeRecord(recorder);
 
 export const decodeEventLog = (value: Uint8Array): EventLogRecord =>
-  parseVersioned(value, RECORD_VERSION, 'record of numbers') as EventLogRecord;
+  parseVersioned(value, RECORD_VERSION, 'record of event log bounds') as EventLogRecord;

@@ -15,7 +15,7 @@ import { isUntouched, untouchedTask } from './task-record.js';
 
 /*
  * A pack of handler tasks that are all as they were submitted; a backlog consists of these.
- * Consecutive tasks of one block with the same handler and options are one *run*: the common part
+ * Consecutive tasks of one batch with the same handler and options are one *run*: the common part
  * is written once, followed by the id and input of each task.
  *
  *   [[count,[name],rest,submittedAt,submittedRevision,queuedSeq of the first], ...] TAB id TAB
@@ -27,7 +27,7 @@ type Run = readonly [number, unknown, unknown, number, Revision, number];
 
 const OPEN_BRACKET = 0x5b;
 
-/** Any other pack of alive tasks begins with a list of strings. */
+/** Any other pack of unfinished tasks begins with a list of strings. */
 export const isUntouchedPack = (value: Uint8Array): boolean =>
   value[1] === OPEN_BRACKET && value[2] === OPEN_BRACKET;
 

@@ -24,10 +24,7 @@ import {
 } from './packing.js';
 import type { ClusterTime } from '../../model/time.js';
 
-/**
- * The number after the spec selects the form of the rest: as submitted, succeeded at the first
- * attempt, or any other task.
- */
+/** The encodings of a task: as submitted, succeeded at the first attempt, or any other. */
 const UNTOUCHED = 0;
 const FIRST_TRY = 1;
 const ANY = 2;

@@ -22,13 +22,10 @@ export function putToken({ state, index }: ApplyContext, token: Token): Outcome 
   return { code: 'ok', revision: index };
 }
 
-/**
- * Another admin token counts only if it is valid for at least this long, or as long as the one to
- * remove.
- */
+/** Another admin token counts if it is valid this long, or as long as the removed one. */
 const ADMIN_MARGIN_MS = 86_400_000;
 
-/** Refuses to remove the last admin token, because nobody could create new tokens without it. */
+/** Never removes the last admin token, because nobody could create new tokens without it. */
 export function removeToken({ state, index }: ApplyContext, id: string): Outcome {
   const { tokens, nodeOwners } = state.access;
   const token = revocableTokens(state).get(id);
@@ -60,7 +57,7 @@ export function addCa(
   const { cas } = state.access;
   const newest = cas.at(-1)?.certificate ?? null;
   if (newest === ca.certificate) return { code: 'ok', revision: index };
-  if (newest !== after) return { code: 'stale', reason: 'another authority signs meanwhile' };
+  if (newest !== after) return { code: 'stale', reason: 'the CA was rotated concurrently' };
   cas.push(ca);
   state.dirty.access = true;
   return { code: 'ok', revision: index };

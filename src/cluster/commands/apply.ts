@@ -28,7 +28,7 @@ export type { ApplyResult, ClusterEvent, RecordLookup } from '../state/state.js'
 
 /**
  * Applies the commands of one log entry. It is pure and deterministic, and gives every command an
- * outcome. It throws only if the state itself is broken. `index` is the log index of the block and
+ * outcome. It throws only if the state itself is broken. `index` is the log index of the batch and
  * becomes the revision.
  */
 export function applyBatch(
@@ -37,7 +37,7 @@ export function applyBatch(
   index: Revision,
   lookup: RecordLookup,
 ): ApplyResult {
-  invariant(index > state.revision, 'a block is applied once, and in order', index, state.revision);
+  invariant(index > state.revision, 'a batch is applied once, and in order', index, state.revision);
   state.tasks.compact();
   state.revision = index;
   if (batch.at > state.nowMs) state.nowMs = batch.at;
@@ -58,7 +58,7 @@ export function applyBatch(
   return { outcomes, events: context.events };
 }
 
-/** How many expired unique keys one block deletes, which limits the size of the next write. */
+/** How many expired unique keys one batch deletes, which limits the size of the next write. */
 const MAX_EXPIRED_KEYS_PER_BATCH = 2000;
 
 function applyCommand(context: ApplyContext, command: Command): Outcome {

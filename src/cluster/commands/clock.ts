@@ -2,12 +2,12 @@ import type { Outcome } from '../../model/command.js';
 import { lastClockSegment } from '../../model/dates.js';
 import type { ApplyContext } from '../state/state.js';
 
-/** Beyond this the oldest stretch is dropped. */
+/** Beyond this the oldest clock segment is dropped. */
 const MAX_CLOCK_SEGMENTS = 100;
 
 /**
- * Begins a new stretch after the whole cluster was off for `downtimeMs`. With 0 it corrects the date of
- * the current stretch.
+ * Begins a new clock segment after the whole cluster was down for `downtimeMs`. With 0 it corrects the date of
+ * the current clock segment.
  */
 export function setClock({ state, index }: ApplyContext, downtimeMs: number, aheadMs: number): Outcome {
   const { clockSegments } = state;

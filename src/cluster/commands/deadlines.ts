@@ -5,16 +5,16 @@ import type { NodeId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 import { endAttempt, finishTask } from './tasks.js';
 
-/** Limits the work of one block. If more tasks are overdue, the leader proposes another `tick`. */
+/** Limits the work of one batch. If more tasks are overdue, the leader proposes another `tick`. */
 const MAX_OVERDUE_PER_BATCH = 2000;
 
 const MISSED: { readonly [Name in Deadline]: string } = {
-  startDeadline: 'startDeadline: it had not begun by the time that its submit set',
-  deadline: 'deadline: it had not ended by the time that its submit set',
+  startDeadline: 'startDeadline: the task did not start by its deadline',
+  deadline: 'deadline: the task did not finish by its deadline',
 };
 
 /**
- * Ends tasks whose deadline has passed at the time of the block. Those beyond the limit are not
+ * Ends tasks whose deadline has passed at the time of the batch. Those beyond the limit are not
  * assigned meanwhile.
  */
 export function failOverdueTasks(context: ApplyContext): void {
@@ -24,7 +24,7 @@ export function failOverdueTasks(context: ApplyContext): void {
     if (due === undefined || due.at > state.nowMs) return;
     const task = state.tasks.getForUpdate(due.id);
     const missed = task === undefined ? null : nextDeadline(task);
-    invariant(task !== undefined && missed !== null, 'a deadline belongs to an alive task', due.id);
+    invariant(task !== undefined && missed !== null, 'a deadline belongs to an unfinished task', due.id);
     const reason = MISSED[missed.deadline];
     if (task.state === 'pending') finishTask(context, task, 'failed', null, reason);
     else {

@@ -27,7 +27,7 @@ export function ownsNode(
   return owner?.key === key && owner.token.id === tokenId;
 }
 
-/** Returns why `claimant` cannot have the name at the cluster's time `at`, or null if it can. */
+/** Returns why `claimant` cannot have the name at the cluster time `at`, or null if it can. */
 export function checkClaim(
   state: ClusterState,
   nodeId: NodeId,

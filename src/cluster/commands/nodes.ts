@@ -96,10 +96,7 @@ function addNode({ state, index }: ApplyContext, { nodeId, incarnation }: Regist
   return node;
 }
 
-/**
- * Returns the held attempts that are still valid, and ends those on the node that the worker does
- * not hold any more.
- */
+/** Returns the held attempts that are still valid, and ends those the worker has lost. */
 function endMissingAttempts(
   context: ApplyContext,
   node: NodeEntry,

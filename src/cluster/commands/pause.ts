@@ -5,9 +5,7 @@ import type { Outcome } from '../../model/command.js';
 /** Limited, because one record holds all pauses. */
 export const MAX_PAUSES = 1000;
 
-/**
- * Pauses or resumes a handler; null stands for all tasks. Repeating a pause keeps its first time.
- */
+/** Pauses or resumes a handler, or with null all tasks. A repeat keeps the first time. */
 export function pause(context: ApplyContext, handler: string | null, shouldPause: boolean): Outcome {
   const { state, index } = context;
   const { paused } = state;

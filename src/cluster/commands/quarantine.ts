@@ -3,7 +3,7 @@ import type { TaskEntry, ApplyContext } from '../state/state.js';
 import { endAttempt, lastAttempt } from './tasks.js';
 
 /**
- * Suspects run alone for this time plus twice the time that they had run, so that each can get as
+ * Quarantined tasks run alone for this time plus twice the time that they had run, so that each can get as
  * far again.
  */
 const MIN_QUARANTINE_MS = 60_000;
@@ -22,9 +22,9 @@ export type LossCause = 'restarted' | 'replaced' | 'silent';
 
 /**
  * Ends the attempts of `tasks`, which ran side by side. Any of them may have killed the worker
- * process, for example by using all memory. So each becomes a suspect, and for some minutes it runs
- * only on nodes without other tasks. A suspect that kills a worker while it runs alone fails for
- * good. If a node only fell silent, a task becomes a suspect when it is lost for the second time in
+ * process, for example by using all memory. So each is quarantined, and for some minutes it runs
+ * only on nodes without other tasks. A quarantined task that kills a worker while it runs alone fails for
+ * good. If a node only fell silent, a task is quarantined when it is lost for the second time in
  * a row, and fails when it is lost for the third time, alone.
  */
 export function loseTasks(

@@ -9,7 +9,7 @@ import { endAttempt, lastAttempt } from './tasks.js';
 
 /**
  * Applies a worker's reports on its attempts. Reports under an old session or from a lost node are
- * refused: the worker must register again.
+ * rejected: the worker must register again.
  */
 export function report(
   context: ApplyContext,
@@ -92,7 +92,7 @@ function formatReason({ error, exitCode, signal }: AttemptResult): string | null
 
 /**
  * The verdict on a report about an attempt that has ended. A worker repeats a report if it did not
- * get the answer, so a report that was accepted is accepted again, without effect. A task keeps
+ * get the response, so a report that was accepted is accepted again, without effect. A task keeps
  * only its last attempts; older ones have a smaller epoch than those.
  */
 function checkLateReport(task: Task, nodeId: NodeId, item: ReportItem): ReportVerdict {

@@ -13,7 +13,7 @@ import { checkSpace } from '../state/usage.js';
 /**
  * Retries a task on request. A task in backoff may start at once. A task that failed or was
  * cancelled goes to the end of the queue with all its attempts available again. It keeps its id,
- * its last attempts and the time of its submit. Its finished record stays until it is forgotten;
+ * its last attempts and the time of its submit. Its finished record stays until it is purged;
  * the newer task counts (state/finished.ts).
  */
 export function retryTask(context: ApplyContext, id: TaskId): Outcome {

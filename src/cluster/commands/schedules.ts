@@ -137,7 +137,7 @@ export function runSchedule(
   return { code: 'scheduleRun', submitted, revision: index };
 }
 
-/** Returns null if the task is skipped because the one before is still alive. */
+/** Returns null if the task is skipped because the one before is still unfinished. */
 function submitRun(context: ApplyContext, task: TaskSpec, run: ScheduledRun): TaskSpec | null {
   for (let count = 1; ; count++) {
     // If another task already has this id, the next free one is used.
@@ -154,10 +154,7 @@ function submitRun(context: ApplyContext, task: TaskSpec, run: ScheduledRun): Ta
 
 type Pausable = Pick<Schedule, 'paused'> | undefined;
 
-/**
- * Adds a change to the record; undefined means that the schedule does not exist. Runs are not
- * recorded, only their tasks.
- */
+/** Records an event; undefined means no schedule. Runs are recorded only as their tasks. */
 const recordEvent = ({ recorder }: ClusterState, id: ScheduleId, before: Pausable, after: Pausable): void =>
   recorder.record('schedule', id, getState(before), getState(after));
 const getState = (schedule: Pausable): string | null =>

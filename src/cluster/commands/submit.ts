@@ -49,7 +49,7 @@ export function submit(context: ApplyContext, spec: TaskSpec): Outcome {
 
 /**
  * Ignores dates if the cluster's date was ever corrected, because a repeated date may then be
- * another time of the cluster.
+ * another cluster time.
  */
 function sameIgnoringDates({ state }: ApplyContext, existing: TaskSpec, spec: TaskSpec): boolean {
   const alike = TIME_OPTION_NAMES.every((name) => (existing[name] === 0) === (spec[name] === 0));

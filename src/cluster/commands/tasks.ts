@@ -30,7 +30,7 @@ import { attemptBytes, taskBytes } from '../state/sizes.js';
 import { checkSpace } from '../state/usage.js';
 
 /**
- * Adds a task at the end of the queue. No alive task may have its id. `carriedOver` has the fields that a
+ * Adds a task at the end of the queue. No unfinished task may have its id. `carriedOver` has the fields that a
  * retried task keeps, or is null.
  */
 export function addTask(
@@ -78,7 +78,7 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string): Outco
     );
   } else if (!task.cancelRequested) {
     task.cancelRequested = true;
-    lastAttempt(task).reason = reason === '' ? 'a cancel was asked for' : reason;
+    lastAttempt(task).reason = reason === '' ? 'cancellation was requested' : reason;
     task.revision = index;
     markTask(state, task);
     context.events.push({
@@ -92,10 +92,7 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string): Outco
   return { code: 'ok', revision: index };
 }
 
-/**
- * Assigns tasks to nodes. A pair gets epoch 0 if it is not possible any more, because the state has
- * changed since the plan was made.
- */
+/** Assigns tasks to nodes. A pair that became impossible since the plan gets epoch 0. */
 export function assign(
   context: ApplyContext,
   pairs: readonly { readonly taskId: TaskId; readonly nodeId: NodeId }[],
@@ -207,7 +204,7 @@ export function endAttempt(
   attempt.outcome = outcome;
   attempt.reason ??= reason;
   state.usage.taskBytes += attemptBytes(attempt);
-  // The worker has survived the attempt, so the task is no suspect any more.
+  // The worker has survived the attempt, so the task leaves quarantine.
   if (outcome !== 'lost' && outcome !== 'released') task.quarantinedUntil = 0;
   const why = attempt.reason ?? outcome;
   if (outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
@@ -348,7 +345,7 @@ function leaveNode(context: ApplyContext, task: TaskEntry): void {
   context.placeable = true;
 }
 
-/** Forgets tasks that finished up to finishedSeq `upTo`. */
+/** Purges tasks that finished up to finishedSeq `upTo`. */
 export function purgeTasks(context: ApplyContext, upTo: number): Outcome {
   const { state, index } = context;
   const last = Math.min(upTo, state.finishedSeq);

@@ -4,10 +4,7 @@ import { unreachable } from '../../model/invariant.js';
 import type { TaskSpec } from '../../model/model.js';
 import { cancel } from './tasks.js';
 
-/**
- * The outcome of a submit whose unique key is taken, or null if the task may have the key, now or
- * after the task that has it.
- */
+/** The outcome of a unique key conflict, or null if the task may take or await the key. */
 export function uniqueConflict(context: ApplyContext, { id, unique, run }: TaskSpec): Outcome | null {
   const { state } = context;
   const holder = unique === null ? null : state.uniqueKeys.getHolder(unique.key, state.nowMs);

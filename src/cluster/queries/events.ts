@@ -5,13 +5,13 @@ import type { EventLog } from '../state/event-log.js';
 import type { RecordLookup } from '../state/finished.js';
 import { type Event, type EventPosition, isBefore, getEventType } from '../../model/event.js';
 
-/** Selects changes of the record. Undefined fields match everything. */
+/** Selects events of the log. Undefined fields match everything. */
 export interface EventLogFilter {
-  /** `-` selects changes by the managers themselves. */
+  /** `-` selects events by the managers themselves. */
   readonly actor?: string | undefined;
   readonly action?: string | undefined;
   readonly task?: string | undefined;
-  /** Selects changes of the node, and of tasks on it. */
+  /** Selects events of the node, and of tasks on it. */
   readonly node?: string | undefined;
   readonly handler?: string | undefined;
   /** Types (`task.succeeded`) or kinds (`task`), of which one must match. */
@@ -22,7 +22,7 @@ export const BY_MANAGERS = '-';
 
 export function matchesEvent(
   event: Event,
-  { actor: actor, action: action, task, node, handler, types }: EventLogFilter,
+  { actor, action, task, node, handler, types }: EventLogFilter,
 ): boolean {
   const { kind, id } = event;
   if (actor !== undefined && (event.actor ?? BY_MANAGERS) !== actor) return false;
@@ -34,12 +34,12 @@ export function matchesEvent(
 }
 
 /**
- * Returns false if no change in this pack can match. PERF: searches the bytes for the names, which
+ * Returns false if no event in this pack can match. PERF: searches the bytes for the names, which
  * saves decoding the pack.
  */
 export function packMayMatch(
   pack: Uint8Array,
-  { actor: actor, action: action, task, node, handler }: EventLogFilter,
+  { actor, action, task, node, handler }: EventLogFilter,
 ): boolean {
   const bytes = asBuffer(pack);
   const user = actor === undefined || actor === BY_MANAGERS || actor.includes(' ') ? undefined : actor;
@@ -48,11 +48,11 @@ export function packMayMatch(
   return true;
 }
 
-/** The number of the pack that has the changes of a revision, if there are any. */
+/** The number of the pack that has the events of a revision, if there are any. */
 export const findEventPack = (log: EventLog, revision: number, lookup: RecordLookup): number =>
   lastPackWhere(log, lookup, (head) => head.revision <= revision);
 
-/** A position before all changes since `at`, and after most older ones. */
+/** A position before all events since `at`, and after most older ones. */
 export function positionSince(
   log: EventLog,
   atMs: ClusterTime,
@@ -85,7 +85,7 @@ function lastPackWhere(
   return low;
 }
 
-/** Reads a log of changes from a position on, and continues with changes that are added later. */
+/** Reads a log from a position on, and continues with events that are added later. */
 export class EventTail {
   readonly log: EventLog;
   readonly #lookup: RecordLookup;
@@ -94,7 +94,7 @@ export class EventTail {
   #pack: number;
   /** Decodes packs that the log does not share. */
   #reader = new EventReader();
-  /** How many changes of a shared pack were read. */
+  /** How many events of a shared pack were read. */
   #read = 0;
 
   constructor(log: EventLog, from: EventPosition, filter: EventLogFilter, lookup: RecordLookup) {
@@ -105,22 +105,22 @@ export class EventTail {
     this.#pack = findEventPack(log, from.revision, lookup);
   }
 
-  /** The position of the next change to read. */
+  /** The position of the next event to read. */
   get position(): EventPosition {
     return this.#position;
   }
 
-  /** Whether the next changes were deleted. The remaining ones begin at `log.begin`. */
+  /** Whether the next events were deleted. The remaining ones begin at `log.begin`. */
   get isTruncated(): boolean {
     return isBefore(this.#position, this.log.begin);
   }
 
-  /** Whether all changes were read. */
+  /** Whether all events were read. */
   get atEnd(): boolean {
     return !isBefore(this.#position, this.log.end);
   }
 
-  /** Reads at most `max` changes, and returns those that match. */
+  /** Reads at most `max` events, and returns those that match. */
   next(max: number): Event[] {
     const { log } = this;
     // The current pack was read and has been deleted since.

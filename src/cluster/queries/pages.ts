@@ -19,7 +19,7 @@ export interface TaskFilter {
   /** A unique key. */
   readonly key: string | null;
   readonly label: { readonly name: string; readonly value: string } | null;
-  /** Bounds, inclusive, of the time at which a task finished or, if it is alive, was submitted. */
+  /** Bounds, inclusive, of the time at which a task finished or, if it is unfinished, was submitted. */
   readonly sinceMs: ClusterTime;
   readonly untilMs: ClusterTime;
   /** A substring of its id, key, labels, run or result. */
@@ -98,7 +98,7 @@ export function filterHashes({ handler, key, label }: TaskFilter): number[] {
 }
 
 /**
- * Lists alive tasks, if the filter allows to find them without a scan of the backlog: by unique
+ * Lists unfinished tasks, if the filter allows to find them without a scan of the backlog: by unique
  * key, or on nodes. Returns at most `limit` tasks after queuedSeq `from`, in order of submission
  * or, with `newestFirst`, in reverse. Returns null if the filter matches other tasks, too. Those
  * are listed from the records (src/manager/api/handlers/list-tasks.ts).

@@ -34,7 +34,7 @@ export { specFromRequest } from '../commands/spec.js';
  * compares them.
  */
 
-/** The alive or finished task with this id, or null. Possibly a copy. */
+/** The unfinished or finished task with this id, or null. Possibly a copy. */
 export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup): Task | null {
   return state.tasks.get(id) ?? findFinished(state.finished, id, lookup);
 }
@@ -56,10 +56,7 @@ function runView(run: StoredRun): Run {
   };
 }
 
-/**
- * A handler's run that parses its input only when it is read. Code that forwards the input uses the
- * text.
- */
+/** A handler's run that parses its input on demand. Forwarding uses the text. */
 export class LazyHandlerRun {
   readonly type = 'handler';
   readonly name: string;

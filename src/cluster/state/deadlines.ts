@@ -15,7 +15,7 @@ const soonerFirst = (a: DeadlineEntry, b: DeadlineEntry): boolean =>
   a.at < b.at || (a.at === b.at && a.queuedSeq < b.queuedSeq);
 
 /**
- * Alive tasks that must begin or end by a time, the soonest first. Holds ids rather than tasks,
+ * Unfinished tasks that must begin or end by a time, the soonest first. Holds ids rather than tasks,
  * because TaskStore may replace the objects.
  */
 export class Deadlines {
@@ -37,7 +37,7 @@ export class Deadlines {
   }
 
   /**
-   * Updates the deadline after each change of an alive task's state. PERF: most tasks have none and
+   * Updates the deadline after each change of an unfinished task's state. PERF: most tasks have none and
    * take two comparisons.
    */
   update(task: Task): void {

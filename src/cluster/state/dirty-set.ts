@@ -5,7 +5,7 @@ import { ENTITY_KINDS } from './entities.js';
 
 /**
  * The records that apply changed since the last write. A record is encoded when it is taken,
- * however often it changed before. A task that was submitted and finished between two takes is
+ * however often it changed before. A task that was submitted and finished between two writes is
  * written once, as finished.
  */
 
@@ -29,15 +29,13 @@ export function markNodeRemoved(
   dirty.nodes.set(id, null);
 }
 
-/** The number of finished tasks that are not forgotten. */
+/** The number of finished tasks that are not purged. */
 export const finishedCount = ({ finishedSeq, finished }: ClusterState): number =>
   finishedSeq - finished.purgedSeq;
 
 // Called by the state writer.
 
-/**
- * How many things the next take writes. Alive tasks are encoded then; finished ones already are.
- */
+/** The size of the next write. Unfinished tasks are encoded then; finished ones already are. */
 export function dirtyCount({ tasks, dirty, finishedSeq, finished }: ClusterState): {
   readonly unfinished: number;
   readonly finished: number;
@@ -52,24 +50,21 @@ export function dirtyCount({ tasks, dirty, finishedSeq, finished }: ClusterState
 }
 
 /**
- * Returns the records that changed since the last take, with the meta record; none if no block was
- * applied. `writeSeq` identifies the take for markDurable.
+ * Returns the records that changed since the last write, with the meta record; none if no batch was
+ * applied. `writeSeq` identifies the write for markDurable.
  */
 export function takeChanges(state: ClusterState): { changes: StateChange[]; writeSeq: number } {
   const writeSeq = ++state.dirty.writeSeq;
   return { changes: ENTITY_KINDS.flatMap((kind) => kind.takeDirty(state)), writeSeq };
 }
 
-/** Called when the take with this mark and all before it can be read through RecordLookup. */
+/** Called when the write with this writeSeq and all before it can be read through RecordLookup. */
 export function markDurable(state: ClusterState, writeSeq: number): void {
   finishedDurable(state.finished, writeSeq);
   state.recorder.markDurable(writeSeq);
 }
 
-/**
- * All records of the state in memory, in order of key. Equal states give equal records. For tests
- * and comparisons.
- */
+/** All records in memory, sorted by key, for comparing states. */
 export function liveRecords(state: ClusterState): StateChange[] {
   return ENTITY_KINDS.flatMap((kind) => kind.records(state)).sort((a, b) =>
     a.key < b.key ? -1 : 1,

@@ -25,7 +25,7 @@ export interface TaskEntry extends Task {
   readonly idHash: number;
   readonly schedulingClass: SchedulingClass;
   /**
-   * The structure that holds it while it is pending: the list or the heap of its level, or a heap
+   * The structure that holds it while it is pending: the list or the heap of its priority queue, or a heap
    * of Queues. blocked: none, see unique-keys.ts.
    */
   queued: 'no' | 'listed' | 'requeued' | 'delayed' | 'quarantined' | 'blocked';
@@ -34,7 +34,7 @@ export interface TaskEntry extends Task {
   heapIndex: number;
   /** Private to TaskStore. */
   pack: unknown;
-  /** Its state in its last entry of the record of changes (event-recorder.ts); null if it has none. */
+  /** Its state in its last entry of the event log (event-recorder.ts); null if it has none. */
   recordedState: TaskState | null;
 }
 
@@ -44,11 +44,11 @@ export interface NodeEntry extends Node {
    * less.
    */
   readonly used: { -readonly [Name in keyof Resources]: number };
-  /** How many devices of each kind those tasks use, without zeros. May exceed the offer, too. */
+  /** How many devices of each kind those tasks use, without zeros. May exceed the node's spec, too. */
   readonly usedDevices: Map<string, number>;
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
-  /** Its state in its last entry of the record of changes (event-recorder.ts); null if it has none. */
+  /** Its state in its last entry of the event log (event-recorder.ts); null if it has none. */
   recordedState: NodeState | null;
 }
 
@@ -56,21 +56,21 @@ export interface NodeEntry extends Node {
 export type LabelIndex = Map<string, Map<string, Set<NodeEntry>>>;
 
 /**
- * Pending tasks, arranged so that a backlog of a million needs no scan. Tasks with the same needs
- * share a Requirement, so whether a node fits is checked once for all of them. A requirement has a
- * Level for each priority. A level holds its tasks in order of queuedSeq: a linked list, and a heap
+ * Pending tasks, arranged so that a backlog of a million needs no scan. Tasks with the same requirements
+ * share a scheduling class, so whether a node fits is checked once for all of them. A scheduling class has a
+ * PriorityQueue for each priority. A priority queue holds its tasks in order of queuedSeq: a linked list, and a heap
  * for tasks that return after the list has grown beyond them. Delayed tasks are in one heap for the
  * whole cluster, and so are tasks that must run alone.
  */
 export interface Queues {
   readonly classes: Map<string, SchedulingClass>;
-  /** The requirement of the last submitted task. PERF: the next one usually has the same. */
+  /** The scheduling class of the last submitted task. PERF: the next one usually has the same. */
   latest: SchedulingClass | null;
   /** Requirements with a task that may be placed now. */
   readonly active: Set<SchedulingClass>;
   /** Tasks with a delay or in backoff, the earliest end first. */
   readonly delayed: TaskHeap;
-  /** Whether some delayed tasks are already due, because one block moves only a limited number. */
+  /** Whether some delayed tasks are already due, because one batch moves only a limited number. */
   hasDueBacklog: boolean;
   /**
    * Tasks that may be placed now, but only on a node without other tasks, because their worker died
@@ -92,11 +92,11 @@ export interface Requirements extends PlacementOptions {
 
 export interface SchedulingClass extends Requirements {
   readonly key: string;
-  /** The number of alive tasks with this requirement. It is deleted with the last one. */
+  /** The number of unfinished tasks with this scheduling class. It is deleted with the last one. */
   tasks: number;
   /** The number of tasks in `priorityQueues`. */
   placeable: number;
-  /** The highest priority first. A level is empty only if it is the only one. */
+  /** The highest priority first. A priority queue is empty only if it is the only one. */
   readonly priorityQueues: PriorityQueue[];
 }
 
@@ -107,10 +107,10 @@ export interface PriorityQueue {
   readonly requeued: TaskHeap;
 }
 
-/** An element in the list of a level. */
+/** An element in the list of a priority queue. */
 export type QueueItem = TaskEntry | TaskRange;
 
-/** Consecutive tasks of a level, as one element. Only TaskStore links and unlinks these. */
+/** Consecutive tasks of a priority queue, as one element. Only TaskStore links and unlinks these. */
 export interface TaskRange {
   readonly queued: 'range';
   readonly schedulingClass: SchedulingClass;
@@ -128,7 +128,7 @@ export type TaskHeap = Heap<TaskEntry>;
 
 const sharePlacementOptions = compileComparison(PLACEMENT_OPTIONS);
 
-/** The spec with the requirement's own objects as its placement options, to save memory. */
+/** The spec with the scheduling class's own objects as its placement options, to save memory. */
 export const shareOptions = (spec: TaskSpec, schedulingClass: SchedulingClass): TaskSpec =>
   sharePlacementOptions(spec, schedulingClass)
     ? spec

@@ -18,12 +18,12 @@ export interface Retention {
  */
 const PACK_BYTES = 128 << 10;
 /**
- * The open pack is closed at the next take if it has this size. A smaller one is written again with
- * each take that adds to it.
+ * The open pack is closed at the next write if it has this size. A smaller one is written again with
+ * each write that adds to it.
  */
 const SMALL_BYTES = 4 << 10;
 
-/** The changes of a pack, decoded once for all readers. */
+/** The events of a pack, decoded once for all readers. */
 interface SharedPack {
   readonly pack: number;
   readonly reader: EventReader;
@@ -32,12 +32,12 @@ interface SharedPack {
 
 interface UnflushedPack {
   readonly bytes: Uint8Array;
-  /** The take that wrote it; 0 if none has. */
+  /** The write that wrote it; 0 if none has. */
   writeSeq: number;
 }
 
 /**
- * A log of changes, stored in numbered packs. Managers may differ in where a pack ends
+ * A log, stored in numbered packs. Managers may differ in where a pack ends
  * and in how much they keep, because no outcome of a command depends on the log.
  */
 export class EventLog {
@@ -50,9 +50,9 @@ export class EventLog {
   /** The size of all closed packs. */
   #bytes = 0;
   #begin: EventPosition = { revision: 0, index: 0 };
-  /** The position after the last change in a closed pack. */
+  /** The position after the last event in a closed pack. */
   #end: EventPosition = { revision: 0, index: 0 };
-  /** How much of the open pack the last take wrote. */
+  /** How much of the open pack the last write wrote. */
   #takenBytes = 0;
   /** Closed packs that may not be readable on disk yet. */
   readonly #unflushed = new Map<number, UnflushedPack>();
@@ -60,7 +60,7 @@ export class EventLog {
   /** The open pack and the one before it; null if nobody has read them while they were open. */
   #openShared: SharedPack | null = null;
   #previousShared: SharedPack | null = null;
-  /** A pack was closed since the last call of forget(). */
+  /** A pack was closed since the last call of purge(). */
   #checkRetention = true;
 
   constructor(prefix: string, retention: Retention) {
@@ -83,12 +83,12 @@ export class EventLog {
     this.#end = begin;
   }
 
-  /** Changes before this position are not in the log. */
+  /** Events before this position are not in the log. */
   get begin(): EventPosition {
     return this.#begin;
   }
 
-  /** The position after the last change. */
+  /** The position after the last event. */
   get end(): EventPosition {
     return this.writer.length > 0 ? this.writer.end : this.#end;
   }
@@ -108,10 +108,7 @@ export class EventLog {
     return this.#bytes + this.writer.length;
   }
 
-  /**
-   * Sets the position of the next change. `nextSeq` is the queuedSeq that the next submitted task
-   * gets.
-   */
+  /** Sets the position of the next event. `nextSeq` is the next task's queuedSeq. */
   position(revision: number, atMs: ClusterTime, index: number, nextSeq: number): void {
     const { writer } = this;
     if (writer.length === 0) writer.begin(this.#end, nextSeq);
@@ -124,7 +121,7 @@ export class EventLog {
 
   /**
    * The bytes of a pack, or null if it was deleted or is empty. For the open pack it is a view,
-   * valid until the next change.
+   * valid until the next event.
    */
   pack(number: number, lookup: RecordLookup): Uint8Array | null {
     if (number === this.#open) return this.writer.length === 0 ? null : this.writer.written;
@@ -132,7 +129,7 @@ export class EventLog {
     const record = this.#unflushed.get(number)?.bytes ?? lookup(eventPackKey(this.#prefix, number));
     invariant(
       record !== undefined,
-      'a pack of changes that is not forgotten has a record',
+      'a pack of events that is not purged has a record',
       this.#prefix,
       number,
     );
@@ -140,7 +137,7 @@ export class EventLog {
   }
 
   /**
-   * The changes of the open pack, or of the one before it if somebody read that while it was open;
+   * The events of the open pack, or of the one before it if somebody read that while it was open;
    * else null. PERF: all readers get the same objects, so they can cache what they derive from
    * them.
    */
@@ -176,10 +173,7 @@ export class EventLog {
     }
   }
 
-  /**
-   * The records to write or, with a null value, to delete. `writeSeq` identifies the take for
-   * durable().
-   */
+  /** The records to write or, with null, to delete. Pass `writeSeq` to markDurable later. */
   take(writeSeq: number): { readonly key: string; readonly value: Uint8Array | null }[] {
     const taken: { readonly key: string; readonly value: Uint8Array | null }[] = [];
     for (const number of this.#dropped)
@@ -201,7 +195,7 @@ export class EventLog {
     return taken;
   }
 
-  /** The bounds as of the last take. */
+  /** The bounds as of the last write. */
   get bounds(): EventLogBounds {
     const next = this.#takenBytes > 0 ? this.#open + 1 : this.#open;
     return {
@@ -213,7 +207,7 @@ export class EventLog {
     };
   }
 
-  /** Called when the take with this mark and all before it can be read on disk. */
+  /** Called when the write with this writeSeq and all before it can be read on disk. */
   markDurable(writeSeq: number): void {
     for (const [number, pack] of this.#unflushed) {
       if (pack.writeSeq === 0 || pack.writeSeq > writeSeq) return;

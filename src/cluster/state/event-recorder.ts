@@ -16,23 +16,23 @@ import type { NodeEntry, TaskEntry } from './entries.js';
 import type { RecordLookup } from './finished.js';
 
 export const DEFAULT_EVENT_RETENTION: Retention = { ageMs: 7 * 86_400_000, maxBytes: 1 << 30 };
-/** Changes by people are few, so they are kept longer. */
+/** Events by users are few, so they are kept longer. */
 const USER_RETENTION: Retention = { ageMs: 400 * 86_400_000, maxBytes: 64 << 20 };
 
 /**
- * The record of changes: who did what to which task, node or other thing. dirty-set.ts reports
- * everything that it marks as changed, so new commands need no code here. The record is stored with
+ * The event log: who did what to which task, node or other entity. dirty-set.ts reports
+ * everything that it marks as changed, so new commands need no code here. The log is stored with
  * the state, but no outcome depends on it.
  */
 export class EventRecorder {
   readonly all: EventLog;
-  /** A second copy of the changes that people made, which is kept longer. */
+  /** A second copy of the events that users made, which is kept longer. */
   readonly users: EventLog;
   /** The revision that began this timeline of the cluster; 0 in the first timeline. */
   timelineStart = 0;
-  /** null while changes are caused by time, not by a command. */
+  /** null while events are caused by time, not by a command. */
   #command: Command | null = null;
-  /** The command of the last change. */
+  /** The command of the last event. */
   #lastCommand: Command | null | undefined;
   #actor: string | null = null;
   #action = '';
@@ -50,7 +50,7 @@ export class EventRecorder {
     });
   }
 
-  /** Called before a block is applied. */
+  /** Called before a batch is applied. */
   begin(revision: Revision, atMs: ClusterTime, queuedSeq: number, lookup: RecordLookup): void {
     this.#command = null;
     this.#revision = revision;
@@ -61,14 +61,12 @@ export class EventRecorder {
     this.users.purge(atMs, lookup);
   }
 
-  /** Attributes the following changes to this command. */
+  /** Attributes the following events to this command. */
   beginCommand(command: Command): void {
     this.#command = command;
   }
 
-  /**
-   * Called after a command. Records it if a person sent it and it changed nothing that has a state.
-   */
+  /** Records a user's command that caused no other event. */
   endCommand(command: Command): void {
     if (command.actor === undefined || this.#lastCommand === command) return;
     const { kind, id } = getSubject(command);
@@ -94,7 +92,7 @@ export class EventRecorder {
     this.record('node', node.id, before, node.state);
   }
 
-  /** Records a change of any other thing, such as a token, a schedule or a manager. */
+  /** Records an event of any other entity, such as a token, a schedule or a manager. */
   record(kind: string, id: string, before: string | null, after: string | null): void {
     this.#begin();
     this.all.writer.other(kind, id, before, after);
@@ -127,7 +125,7 @@ export class EventRecorder {
     this.timelineStart = timelineStart;
   }
 
-  /** Writes position and author of the next change if they differ from those of the last one. */
+  /** Writes position and author of the next event if they differ from those of the last one. */
   #begin(): void {
     const command = this.#command;
     if (command !== this.#lastCommand) {
@@ -148,7 +146,7 @@ export class EventRecorder {
   }
 }
 
-/** The verb of changes that a deadline caused. */
+/** The action of events that a deadline caused. */
 const DEADLINE = 'deadline';
 
 /** The node of the current attempt, or of the one that has just ended. */
@@ -172,7 +170,7 @@ function getActor(command: Command): string | null {
 }
 
 /**
- * Derives the thing from the fields of a command and its type: `pauseSchedule` with an id changes
+ * Derives the entity from the fields of a command and its type: `pauseSchedule` with an id changes
  * that schedule.
  */
 function getSubject(command: Command): { readonly kind: string; readonly id: string } {

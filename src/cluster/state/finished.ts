@@ -9,23 +9,23 @@ import type { Task, TaskState } from '../../model/model.js';
 
 /**
  * Finished tasks. They are on disk in packs, in order of finishedSeq; memory has only an index.
- * They are forgotten in the same order. A task that was retried is stored each time that it
+ * They are purged in the same order. A task that was retried is stored each time that it
  * finishes, and the newest one counts.
  */
 export interface FinishedTasks {
   readonly index: FinishedIndex;
-  /** One for each pack, oldest first. The first `purgedHeads` belong to forgotten packs. */
+  /** One for each pack, oldest first. The first `purgedHeads` belong to purged packs. */
   heads: PackSummary[];
   purgedHeads: number;
   /** The heap size of the heads that are not purged. Replicas may differ in it. */
   headBytes: number;
-  /** Packs that no take has written yet, in order. New tasks join the last one. */
+  /** Packs that are not written yet, in order. New tasks join the last one. */
   unwritten: FinishedPackBuilder[];
   /** Packs that were taken and may not be readable on disk yet. */
   readonly taken: { readonly writeSeq: number; readonly packs: readonly FinishedPackBuilder[] }[];
   /** The packs of `unwritten` and `taken` by their first finishedSeq. */
   readonly unflushed: Map<number, FinishedPackBuilder>;
-  /** Finished tasks up to this finishedSeq are forgotten. */
+  /** Finished tasks up to this finishedSeq are purged. */
   purgedSeq: number;
 }
 
@@ -80,7 +80,7 @@ export function isNewest(
   return findFinished(finished, id, lookup)?.finishedSeq === first + offset;
 }
 
-/** The index in `heads` of the pack with this finishedSeq, which must not be forgotten. */
+/** The index in `heads` of the pack with this finishedSeq, which must not be purged. */
 export function packAt({ heads, purgedHeads }: FinishedTasks, finishedSeq: number): number {
   let low = purgedHeads;
   let high = heads.length;
@@ -112,7 +112,7 @@ export function takeFinished(finished: FinishedTasks, writeSeq: number): readonl
   return packs;
 }
 
-/** Called when the takes up to `writeSeq` can be read on disk. */
+/** Called when the writes up to `writeSeq` can be read on disk. */
 export function finishedDurable({ taken, unflushed }: FinishedTasks, writeSeq: number): void {
   let done = 0;
   for (const take of taken) {
@@ -124,7 +124,7 @@ export function finishedDurable({ taken, unflushed }: FinishedTasks, writeSeq: n
 }
 
 /**
- * Forgets all tasks up to finishedSeq `upTo`, and calls `onPurged` for every one after it
+ * Purges all tasks up to finishedSeq `upTo`, and calls `onPurged` for every one after it
  * was removed. Returns the first finishedSeq of each pack whose record must be deleted.
  */
 export function purgeFinished(
@@ -144,7 +144,7 @@ export function purgeFinished(
       const id = ids[offset] as TaskId;
       invariant(
         index.remove(id, first),
-        'a finished task that is not forgotten is in the index',
+        'a finished task that is not purged is in the index',
         id,
         seq,
       );
@@ -168,7 +168,7 @@ export function purgeFinished(
   return dropped;
 }
 
-/** The header of a pack that is not completely forgotten. */
+/** The header of a pack that is not completely purged. */
 export const readPackHeader = (
   finished: FinishedTasks,
   first: number,
@@ -182,7 +182,7 @@ export function restoreFinished(finished: FinishedTasks, header: FinishedHeader)
   // Deletes are written in the same batch as purgedSeq.
   invariant(
     first + ids.length - 1 > purgedSeq,
-    'a pack that is forgotten has no record: first, forgotten',
+    'a pack that is purged has no record: first, purged',
     first,
     purgedSeq,
   );

@@ -36,9 +36,7 @@ export function satisfiesAll(
   return true;
 }
 
-/**
- * Whether the node has enough free resources. A need of 0 fits even if the node is overcommitted.
- */
+/** Whether the resources are free. A request of 0 fits even an overcommitted node. */
 export function hasCapacity({ capacity, used }: NodeEntry, needed: Resources): boolean {
   return (
     (needed.cpuMillis === 0 || needed.cpuMillis <= capacity.cpuMillis - used.cpuMillis) &&
@@ -66,7 +64,7 @@ export function hasSecrets({ secrets }: NodeEntry, needed: readonly string[]): b
   return true;
 }
 
-/** Adds the needs of a task to the node's usage, or subtracts them. */
+/** Adds the requirements of a task to the node's usage, or subtracts them. */
 export function addUsage(
   { used, usedDevices }: NodeEntry,
   { resources, devices }: Requirements,
@@ -91,10 +89,7 @@ export function addDevices(
   }
 }
 
-/**
- * Whether the node's worker can run this. A worker that did not declare its abilities is assumed to
- * run everything.
- */
+/** Whether the worker can run this. One that declared no capabilities runs everything. */
 export function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolean {
   if (capabilities === null) return true;
   switch (run.type) {
@@ -107,14 +102,11 @@ export function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolea
   }
 }
 
-/** The part of the condition that does not depend on other tasks: labels, abilities and secrets. */
+/** The part of the condition that does not depend on other tasks: labels, capabilities and secrets. */
 export const isSuitable = (node: NodeEntry, { constraints, run, secrets }: Requirements): boolean =>
   satisfiesAll(node.labels, constraints) && hasCapability(node, run) && hasSecrets(node, secrets);
 
-/**
- * The whole condition except canColocate. The plan has checked it, but on an older state, so `assign`
- * checks it again.
- */
+/** All conditions except canColocate. `assign` checks again, as plans may be stale. */
 export function canPlace(node: NodeEntry, requirements: Requirements): boolean {
   return (
     node.state === 'ready' &&
@@ -124,7 +116,7 @@ export function canPlace(node: NodeEntry, requirements: Requirements): boolean {
   );
 }
 
-/** The task that must run alone on the node at this time of the cluster, or null. */
+/** The task that must run alone on the node at this cluster time, or null. */
 export function findQuarantinedTask({ assigned }: NodeEntry, nowMs: ClusterTime): TaskEntry | null {
   if (assigned.size !== 1) return null;
   const task = assigned.values().next().value as TaskEntry;

@@ -1,10 +1,7 @@
 import type { RunKind, LabelIndex, NodeEntry } from './entries.js';
 import type { Constraint } from '../../model/model.js';
 
-/**
- * Adds a node to the index of labels, which finds the candidates for a task with constraints
- * without a scan of all nodes.
- */
+/** Adds a node to the label index, which finds candidates without a scan of all nodes. */
 export function addLabels(index: LabelIndex, node: NodeEntry): void {
   for (const [label, value] of indexedPairs(node)) add(index, label, value, node);
 }

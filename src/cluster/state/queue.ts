@@ -20,7 +20,7 @@ const dueFirst = (a: TaskEntry, b: TaskEntry): boolean =>
 const quarantineEndsFirst = (a: TaskEntry, b: TaskEntry): boolean =>
   a.quarantinedUntil < b.quarantinedUntil || (a.quarantinedUntil === b.quarantinedUntil && olderFirst(a, b));
 
-/** The time of the cluster before which a pending task is not placed. */
+/** The cluster time before which a pending task is not placed. */
 export const dueAt = ({ spec, submittedAt, backoffUntil }: Task): ClusterTime =>
   Math.max(spec.runAt, spec.delay === 0 ? 0 : submittedAt + spec.delay, backoffUntil);
 
@@ -60,7 +60,7 @@ export const sameKind = (a: RunKind, b: RunKind): boolean =>
   a.type === b.type && (a.type !== 'handler' || a.name === (b as typeof a).name);
 
 /**
- * A key that is equal if and only if the needs are equal. Relies on specFromRequest for the order
+ * A key that is equal if and only if the requirements are equal. Relies on specFromRequest for the order
  * of keys within an option.
  */
 export const requirementsKey = (requirements: Requirements): string =>
@@ -70,10 +70,10 @@ export const requirementsKey = (requirements: Requirements): string =>
 export const sameRequirements = (a: Requirements, b: Requirements): boolean =>
   sameKind(a.run, b.run) && sameFields<PlacementOptions>(PLACEMENT_OPTIONS, a, b);
 
-/** Returns the requirement for these needs, and counts one more task in it. */
+/** Returns the scheduling class for these requirements, and counts one more task in it. */
 export function joinClass(queues: Queues, requirements: Requirements): SchedulingClass {
   const { latest } = queues;
-  // PERF: most tasks have the same needs as the one before them.
+  // PERF: most tasks have the same requirements as the one before them.
   if (latest !== null && latest.tasks > 0 && sameRequirements(latest, requirements)) {
     latest.tasks++;
     return latest;
@@ -104,10 +104,7 @@ export function leaveClass(queues: Queues, schedulingClass: SchedulingClass): vo
   if (schedulingClass.tasks === 0) queues.classes.delete(schedulingClass.key);
 }
 
-/**
- * Adds a pending task to the delayed ones or to those that may be placed. Returns whether it may be
- * placed now.
- */
+/** Adds a pending task to its queue. Returns whether it may be placed now. */
 export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): boolean {
   if (dueAt(task) > nowMs) {
     task.queued = 'delayed';
@@ -158,15 +155,12 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
 }
 
 /**
- * How many delayed tasks one block releases. A million tasks due at midnight would otherwise block
+ * How many delayed tasks one batch releases. A million tasks due at midnight would otherwise block
  * every manager, and its heartbeats, for seconds.
  */
 export const MAX_RELEASED_PER_BATCH = 10_000;
 
-/**
- * Enqueues tasks whose delay has ended, and suspects that need no longer run alone. Returns whether
- * there were any.
- */
+/** Enqueues tasks whose delay or quarantine has ended. Returns whether there were any. */
 export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
   let any = false;
   const isDue = (task: TaskEntry | undefined): task is TaskEntry =>
@@ -211,7 +205,7 @@ export function linkBefore(queue: PriorityQueue, next: QueueItem, queued: QueueI
   next.previous = queued;
 }
 
-/** The index of the level with this priority, or where it belongs. */
+/** The index of the priority queue with this priority, or where it belongs. */
 export function findQueueIndex(priorityQueues: readonly PriorityQueue[], priority: number): number {
   let low = 0;
   let high = priorityQueues.length;

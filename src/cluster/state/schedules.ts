@@ -11,7 +11,7 @@ interface Entry {
   index: number;
 }
 
-/** A schedule that will never be due again is kept for a day, so that people can look at it. */
+/** A schedule that will never be due again is kept for a day, so that users can look at it. */
 const FINISHED_RETENTION_MS = 86_400_000;
 
 const soonerFirst = (a: Entry, b: Entry): boolean =>
@@ -31,7 +31,7 @@ const newHeap = (): Heap<Entry> =>
 /** All schedules, ordered by when they are due. */
 export class Schedules {
   readonly #byId = new Map<ScheduleId, Entry>();
-  /** Intervals and ended schedules wake by the cluster's time, all others by the date. */
+  /** Intervals and ended schedules wake by the cluster time, all others by the date. */
   readonly #byTime = newHeap();
   readonly #byDate = newHeap();
   /** Records to write or, with null, to delete. */

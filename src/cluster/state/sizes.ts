@@ -2,7 +2,7 @@ import type { Attempt, RetainedKey, NodeSpec, StoredRun, Task, TaskSpec } from '
 import type { ScheduleSpec } from '../../model/schedule.js';
 
 /*
- * What each thing counts towards the limit of the state: its encoded texts, plus fixed amounts for
+ * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for
  * the objects that hold them. A size depends on values alone, so it is the same on all replicas and
  * after a restart. Outcomes depend on it: a change needs a new cluster version.
  */

@@ -34,7 +34,7 @@ export type { RecordLookup } from './finished.js';
  */
 export interface ClusterState {
   revision: Revision;
-  /** The cluster's time: the `at` of the last block. Never decreases. */
+  /** The cluster time: the `at` of the last batch. Never decreases. */
   nowMs: ClusterTime;
   /** Converts times of the state to dates (model/dates.ts). */
   readonly clockSegments: ClockSegment[];
@@ -52,7 +52,7 @@ export interface ClusterState {
   readonly nodes: Map<NodeId, NodeEntry>;
   readonly labels: LabelIndex;
   readonly access: AccessState;
-  /** Alive tasks, and finished ones that are not forgotten. */
+  /** Unfinished tasks, and finished ones that are not purged. */
   readonly counts: TaskCounts;
   readonly queues: Queues;
   readonly deadlines: Deadlines;
@@ -65,18 +65,18 @@ export interface ClusterState {
   readonly recorder: EventRecorder;
 }
 
-/** Tokens and authorities. */
+/** Tokens and CAs. */
 export interface AccessState {
   readonly tokens: Map<string, Token>;
   /** A worker's certificate is valid only while its key is here. */
   readonly nodeOwners: Map<NodeId, NodeOwner>;
   /**
-   * Authorities whose certificates are trusted. The last one signs new certificates. Empty if the
+   * CAs whose certificates are trusted. The last one signs new certificates. Empty if the
    * cluster does not manage its own TLS.
    */
   readonly cas: CertificateAuthority[];
   /**
-   * The public key with which backups encrypt the certificate authorities
+   * The public key with which backups encrypt the CAs
    * (src/manager/keys/recovery-key.ts), or null if backups omit them.
    */
   recoveryKey: string | null;
@@ -93,7 +93,7 @@ export interface DirtySet {
   paused: boolean;
   /** Packs of finished tasks whose records must be deleted. */
   dropped: number[];
-  /** The number of the last take. */
+  /** The number of the last write. */
   writeSeq: number;
   takenRevision: Revision;
 }
@@ -103,7 +103,7 @@ export interface DirtySet {
  * looking at the state.
  */
 export type ClusterEvent =
-  /** A task may be placed, or a node has free resources. At most one for each block. */
+  /** A task may be placed, or a node has free resources. At most one for each batch. */
   | { readonly type: 'placeable' }
   | {
       readonly type: 'assigned';
@@ -146,7 +146,7 @@ export interface ApplyResult {
   readonly events: ClusterEvent[];
 }
 
-/** The context in which the commands of one block are applied. */
+/** The context in which the commands of one batch are applied. */
 export interface ApplyContext {
   readonly state: ClusterState;
   readonly index: Revision;
@@ -157,7 +157,7 @@ export interface ApplyContext {
 
 export const MAX_RETAINED_ATTEMPTS = 10;
 
-/** `hotTasks` is passed to TaskStore. `retention` limits the record of changes. */
+/** `hotTasks` is passed to TaskStore. `retention` limits the event log. */
 export function createState(hotTasks?: number, retention?: Retention): ClusterState {
   const state: ClusterState = {
     revision: revision(0),

@@ -61,7 +61,7 @@ export interface PackRange extends TaskRange {
 export interface QueuePosition {
   readonly schedulingClass: SchedulingClass;
   readonly queued: TaskEntry['queued'];
-  /** How many tasks of its level are before it. */
+  /** How many tasks of its priority queue are before it. */
   readonly ahead: number;
 }
 
@@ -101,10 +101,7 @@ export class TaskStore {
     return this.#table.get(id) !== undefined;
   }
 
-  /**
-   * The task, possibly as a copy. The caller must not change it. `hash` is idHash(id), if the
-   * caller knows it.
-   */
+  /** The task, read-only and possibly a copy. `hash` is idHash(id), if known. */
   get(id: TaskId, hash?: number): Task | undefined {
     const entry = this.#table.get(id, hash);
     return entry !== undefined && isPack(entry)
@@ -120,10 +117,7 @@ export class TaskStore {
     return this.#table.get(id) as TaskEntry;
   }
 
-  /**
-   * All tasks in no particular order, possibly as copies. The store must not change during the
-   * iteration.
-   */
+  /** All tasks, unordered and possibly copies. The store must not change meanwhile. */
   *values(): Generator<Task, void, undefined> {
     for (const pack of this.#usedPacks())
       yield* pack.dehydrated === null ? pack.tasks : decode(pack);
@@ -255,10 +249,7 @@ export class TaskStore {
     return packs;
   }
 
-  /**
-   * Whether no task will join the pack, all its tasks are as they were submitted, and each is in a
-   * long queue.
-   */
+  /** Whether the pack is closed, and all its tasks are untouched and in long queues. */
   #isCold({ first, large, tasks }: TaskPack): boolean {
     const isOpen = !large && this.#lastSeq() < first + TASKS_PER_UNFINISHED_PACK - 1;
     if (isOpen || tasks.length === 0) return false;

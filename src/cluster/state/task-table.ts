@@ -48,9 +48,7 @@ export class TaskTable<Value> {
     return true;
   }
 
-  /**
-   * One value for each id, in no particular order. The table must not change during the iteration.
-   */
+  /** One value for each id, unordered. The table must not change meanwhile. */
   *values(): Generator<Value, void, undefined> {
     for (const { values } of this.#shards) for (const item of values) if (item !== null) yield item;
   }

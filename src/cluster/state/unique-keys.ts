@@ -10,7 +10,7 @@ import { retainedKeyBytes } from './sizes.js';
 interface Holder {
   readonly taskId: TaskId;
   readonly queuedSeq: number;
-  /** Set if its task has ended. */
+  /** Set if its task has finished. */
   readonly retained: RetainedEntry | null;
   /** The task that gets the key when this one, which is being stopped, has ended. */
   readonly next: { readonly taskId: TaskId; readonly queuedSeq: number } | null;
@@ -23,10 +23,7 @@ interface RetainedEntry extends RetainedKey {
 const soonerFirst = (a: RetainedKey, b: RetainedKey): boolean =>
   a.expiresAt < b.expiresAt || (a.expiresAt === b.expiresAt && a.queuedSeq < b.queuedSeq);
 
-/**
- * Enqueues a pending task, unless another one with its key must end first. Returns whether it may
- * be placed now.
- */
+/** Enqueues a task unless it waits for its unique key. Returns whether it is placeable. */
 export function enqueueUnlessBlocked(
   {
     queues,
@@ -82,14 +79,14 @@ export class UniqueKeys {
     return this.#holders.get(key)?.next?.taskId ?? null;
   }
 
-  /** The alive tasks with this key, in order of submission. */
+  /** The unfinished tasks with this key, in order of submission. */
   getUnfinished(key: string): readonly TaskId[] {
     const holder = this.#holders.get(key);
     if (holder === undefined || holder.retained !== null) return [];
     return holder.next === null ? [holder.taskId] : [holder.taskId, holder.next.taskId];
   }
 
-  /** Gives an alive task its key, or lets it wait for the task that has it. */
+  /** Gives an unfinished task its key, or lets it wait for the task that has it. */
   acquire({ spec, queuedSeq }: Task): void {
     if (spec.unique === null) return;
     const { key } = spec.unique;
@@ -111,7 +108,7 @@ export class UniqueKeys {
       });
   }
 
-  /** Called when a task has ended. Returns the task that has waited for its key, or null. */
+  /** Called when a task has finished. Returns the task that has waited for its key, or null. */
   release(
     { spec, submittedAt, state, submittedRevision, queuedSeq }: Task,
     nowMs: ClusterTime,
@@ -122,7 +119,7 @@ export class UniqueKeys {
     const holder = this.#holders.get(key);
     invariant(
       holder !== undefined && FINISHED.has(state),
-      'an alive task has its unique key, or waits for it',
+      'an unfinished task has its unique key, or waits for it',
       id,
       key,
     );

@@ -17,9 +17,7 @@ export const stateBytes = ({ usage, queues, schedules, uniqueKeys }: ClusterStat
   schedules.bytes +
   uniqueKeys.retainedBytes;
 
-/**
- * Roughly the bytes that are written to disk if all unfinished tasks finish, without their results.
- */
+/** Roughly the bytes written if all unfinished tasks finish, without their results. */
 export const backlogBytes = ({ usage, tasks }: ClusterState): number =>
   usage.taskBytes - (tasks.size * TASK_BYTES * 3) / 4;
 

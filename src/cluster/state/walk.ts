@@ -6,7 +6,7 @@ import type { Task } from '../../model/model.js';
 import { olderFirst, waitsSinceMs } from './queue.js';
 
 /**
- * The placeable tasks of a requirement in order of placement: by priority, then by
+ * The placeable tasks of a scheduling class in order of placement: by priority, then by
  * age. They may be copies. The queue must not change during the iteration.
  */
 export function* placeableTasks({ priorityQueues }: SchedulingClass): Generator<Task, void, undefined> {
@@ -33,7 +33,7 @@ export function* placeableTasks({ priorityQueues }: SchedulingClass): Generator<
 
 /**
  * Since when the task that has waited longest for a node is waiting; null if none waits. Paused
- * tasks do not count. PERF: reads only the next tasks of each requirement and priority.
+ * tasks do not count. PERF: reads only the next tasks of each scheduling class and priority.
  */
 export function longestWaitSinceMs(
   { active, quarantined }: Queues,
@@ -47,9 +47,7 @@ export function longestWaitSinceMs(
   return since === Number.POSITIVE_INFINITY ? null : since;
 }
 
-/**
- * The same for the placeable tasks of one requirement, paused or not; Infinity if there are none.
- */
+/** The same for one scheduling class, paused or not; Infinity if nothing is placeable. */
 export function waitingSinceMs({ priorityQueues }: SchedulingClass): ClusterTime {
   let since = Number.POSITIVE_INFINITY;
   for (const { first, requeued } of priorityQueues)
@@ -58,7 +56,7 @@ export function waitingSinceMs({ priorityQueues }: SchedulingClass): ClusterTime
   return since;
 }
 
-/** The placeable task of a requirement that is placed first; null if there is none. */
+/** The placeable task of a scheduling class that is placed first; null if there is none. */
 export function firstWaiting({ priorityQueues }: SchedulingClass): Task | null {
   for (const { first, requeued } of priorityQueues) {
     const task = requeued.first ?? tasksInList(first).next().value;
@@ -86,7 +84,7 @@ export function* byAge(items: readonly TaskEntry[]): Generator<TaskEntry, void, 
 }
 
 /**
- * How many placeable tasks of a requirement come before this priority and queuedSeq. PERF: one step
+ * How many placeable tasks of a scheduling class come before this priority and queuedSeq. PERF: one step
  * for each range, so up to 15 too few.
  */
 export function countBefore({ priorityQueues }: SchedulingClass, priority: number, queuedSeq: number): number {

@@ -6,9 +6,7 @@ import { Temporal } from 'temporal-polyfill';
  * clock shows the time plus `offsetMs`.
  */
 interface Period {
-  /**
-   * The clock change at which this period begins, and the offset before it. Null if there was none.
-   */
+  /** The clock change that began this period and the offset before it, if any. */
   readonly since: { readonly at: number; readonly offsetMs: number } | null;
   /** Infinity if the clock will not be changed again. */
   readonly untilMs: number;

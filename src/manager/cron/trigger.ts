@@ -1,9 +1,9 @@
 import type { Schedule, Trigger } from '../../model/schedule.js';
 import { nextRun, TriggerError } from './next-run.js';
 
-/** A schedule that makes up for one missed run does so for this long after its due time. */
+/** A schedule that catches up on one missed run does so for this long after its due time. */
 const CATCH_UP_WINDOW_MS = 3_600_000;
-/** The maximum number of missed runs that a schedule makes up for. */
+/** The maximum number of missed runs that a schedule catches up on. */
 export const MAX_CATCH_UP_RUNS = 100;
 /** Skipped runs are counted only up to this number, because each takes 0.1 ms. */
 const MAX_COUNTED_RUNS = 1000;

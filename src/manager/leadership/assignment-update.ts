@@ -4,7 +4,7 @@ import type { Assignment, AssignmentUpdate } from '../../protocol/worker-schemas
 import { measureJson } from '../shared/json-size.js';
 
 /**
- * The JSON of a line, without a line feed. PERF: copies the text of an input from the state,
+ * The JSON of an update, without a line feed. PERF: copies the text of an input from the state,
  * instead of parsing and serialising it.
  */
 export function serializeUpdate(update: AssignmentUpdate): string {

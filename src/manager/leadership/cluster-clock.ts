@@ -5,7 +5,7 @@ import type { ClockSegment } from '../../model/dates.js';
 import { MAX_CLOCK_SKEW_MS } from './wall-clocks.js';
 
 /**
- * How much faster or slower than the monotonic clock the cluster's time may run, to approach the
+ * How much faster or slower than the monotonic clock the cluster time may run, to approach the
  * date: 3.6 s in an hour.
  */
 const SLEW = 0.001;
@@ -13,7 +13,7 @@ const SLEW = 0.001;
 export type SetClock = Command & { readonly type: 'setClock' };
 
 /**
- * The cluster's time during one leadership (docs/decisions/0002-cluster-time.md). It follows the
+ * The cluster time during one leadership (docs/decisions/0002-cluster-time.md). It follows the
  * monotonic clock, so it never runs backwards. A small difference from the date that the managers
  * agree on is slewed. A large one changes the offset between time and date, not the time.
  */
@@ -23,12 +23,12 @@ export class ClusterClock {
   #timeMs: ClusterTime;
   /** The difference that is left to slew. */
   #remainingSlewMs = 0;
-  /** All managers were off, and it is not known yet for how long. */
+  /** All managers were down, and it is not known yet for how long. */
   #coldStart: boolean;
 
   /**
    * `stateMs` is the last time in the log, or 0 in a new cluster, which begins with the wall clock.
-   * `handoffMs` is the current time by the last leader's briefings, or null if this manager has
+   * `handoffMs` is the current time by the last leader's handoff state, or null if this manager has
    * got none since it started.
    */
   constructor(clock: Clock, stateMs: ClusterTime, handoffMs: ClusterTime | null) {

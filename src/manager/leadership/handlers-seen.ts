@@ -4,11 +4,11 @@ import type { NodeId } from '../../model/ids.js';
 
 interface FormerWorkers {
   readonly nodes: Set<NodeId>;
-  /** Milliseconds since 1970, in the cluster's time. */
+  /** Milliseconds since 1970, in the cluster time. */
   untilMs: ClusterTime;
 }
 
-/** Limits of what is remembered, for people who look for a worker that has just left. */
+/** Limits of what is remembered, for users who look for a worker that has just left. */
 const MAX_NAMES = 1000;
 const MAX_NODES = 1000;
 const RETENTION_MS = 86_400_000;
@@ -28,10 +28,7 @@ export class HandlerHistory {
     for (const name of had) if (!has.includes(name)) this.#recordDeparture(name, nodeId, nowMs);
   }
 
-  /**
-   * How many workers had the handler, and when the last of them left. Returns null if none is
-   * remembered.
-   */
+  /** How many workers had the handler and when the last one left; null if unknown. */
   last(
     name: string,
     nowMs: ClusterTime,

@@ -87,7 +87,7 @@ export class Leadership implements ControllerContext {
     this.#runner = new ControllerRunner(this, this.#controllers);
   }
 
-  /** Handles an event of a block that was just applied. */
+  /** Handles an event of a batch that was just applied. */
   onEvent(event: ClusterEvent): void {
     const nowMs = this.host.clock.nowMs();
     for (const controller of this.#listeners) controller.onEvent?.(event, nowMs);

@@ -4,15 +4,15 @@ import type { MonotonicTime } from '../../model/time.js';
 export interface LivenessOptions {
   /** A node is lost if it is silent for this long. */
   readonly leaseMs: number;
-  /** The maximum duration of the brake. */
+  /** The maximum duration of the outage grace period. */
   readonly outageGraceMs: number;
 }
 
 interface Lease {
   readonly session: Session;
-  /** When the node was last heard, in hearing time. */
+  /** When the node was last seen, in lease time. */
   lastSeenAt: number;
-  /** False until this leader has heard the node: it may still be looking for its new leader. */
+  /** False until this leader has seen the node: it may still be looking for its new leader. */
   seenByLeader: boolean;
 }
 
@@ -20,27 +20,27 @@ interface Lease {
 interface Declaration {
   readonly session: Session;
   seenSince: boolean;
-  /** In hearing time; infinite while the declaration is being proposed. */
+  /** In lease time; infinite while the declaration is being proposed. */
   retryAtMs: number;
 }
 
 /** The pause after a declaration that could not be committed. */
 const RETRY_MS = 1000;
 
-/** The brake needs at least this many silent nodes, because two machines often fail together. */
+/** The outage grace period needs at least this many silent nodes, because two machines often fail together. */
 const MIN_OUTAGE_NODES = 3;
 const MAX_OUTAGE_GRACE_MS = 15_000;
-/** The share of its lease after which a node counts as silent for the brake. */
+/** The share of its lease after which a node counts as silent for the outage grace period. */
 const OUTAGE_SILENCE = 1 / 2;
 /**
- * The share of its lease after which a node is called silent in briefings. The default lease is
+ * The share of its lease after which a node is called silent in handoff state. The default lease is
  * four heartbeats, so it has missed one.
  */
 const HANDOFF_SILENCE = 1 / 3;
 /** The share of a lease that a silent node has left under a new leader. */
 const LEASE_LEFT = 1 / 2;
 
-/** The brake may last as long as a lease, but at most 15 s. */
+/** The outage grace period may last as long as a lease, but at most 15 s. */
 export const livenessOptions = (leaseMs: number): LivenessOptions => ({
   leaseMs,
   outageGraceMs: Math.min(leaseMs, MAX_OUTAGE_GRACE_MS),
@@ -50,16 +50,16 @@ export const livenessOptions = (leaseMs: number): LivenessOptions => ({
  * Decides which nodes are lost, from the heartbeats that the leader gets. Pure: time is a
  * parameter.
  *
- * Leases run in *hearing time*, which stops while the leader is stalled, so that a pause of its own
+ * Leases run in *lease time*, which stops while the leader is stalled, so that a pause of its own
  * process does not count against the nodes. All leases are equally long, so the map is ordered by
  * the last heartbeat and by expiry. PERF: while all nodes are well, only the first is checked.
  *
  * Under a new leader every node has a full lease, because it must find the leader first. Nodes that
  * were silent under the last leader have half a lease left (docs/decisions/0013).
  *
- * The brake: if a lease expires while more than half of all nodes (and at least 3) have been silent
+ * The outage grace period: if a lease expires while more than half of all nodes (and at least 3) have been silent
  * for half a lease, the cause is probably the network near this leader. Then no node is declared
- * lost for up to `outageGraceMs`, and nodes that are heard again keep their tasks.
+ * lost for up to `outageGraceMs`, and nodes that are seen again keep their tasks.
  */
 export class Liveness {
   readonly #options: LivenessOptions;
@@ -67,7 +67,7 @@ export class Liveness {
   readonly #declared = new Map<NodeId, Declaration>();
   #stalledMs = 0;
   #graceStartedAt: number | null = null;
-  /** The brake has lasted its time. It cannot be used again until no lease is expired. */
+  /** The outage grace period has lasted its time. It cannot be used again until no lease is expired. */
   #graceExpired = false;
   #silentCount = 0;
 
@@ -80,10 +80,7 @@ export class Liveness {
     return this.#leases.size;
   }
 
-  /**
-   * Starts with the nodes of a new leadership. `silent` are the sessions that were silent under the
-   * last leader.
-   */
+  /** Starts a leadership. `silent` has the sessions that were silent under the last one. */
   begin(
     nodes: Iterable<{ readonly id: NodeId; readonly session: Session }>,
     silent: ReadonlySet<Session>,
@@ -116,7 +113,7 @@ export class Liveness {
     this.#declared.delete(nodeId);
   }
 
-  /** Renews the lease of a node that was heard. PERF: two map operations. */
+  /** Renews the lease of a node that was seen. PERF: two map operations. */
   recordHeartbeat(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const lease = this.#leases.get(nodeId);
     if (lease === undefined) {
@@ -155,10 +152,7 @@ export class Liveness {
       if (lease.lastSeenAt > leaseTime) lease.lastSeenAt = leaseTime;
   }
 
-  /**
-   * Returns the nodes to declare lost now. Returns each only once, until `declarationFailed` or
-   * `admit`.
-   */
+  /** The nodes to declare lost now, each once until `declarationFailed` or `admit`. */
   due(nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
     const leaseTime = nowMs - this.#stalledMs;
     const lost = this.#newlyLost(leaseTime);
@@ -194,7 +188,7 @@ export class Liveness {
   }
 
   /**
-   * A declaration could not be committed. `due` returns the node again later, unless it was heard
+   * A declaration could not be committed. `due` returns the node again later, unless it was seen
    * meanwhile.
    */
   declarationFailed(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
@@ -205,7 +199,7 @@ export class Liveness {
   }
 
   /**
-   * Returns the sessions that this leader has heard before, and not for a third of a lease or more.
+   * Returns the sessions that this leader has seen before, and not for a third of a lease or more.
    * Returns none while so many are silent that the cause is probably near this manager. PERF:
    * iterates over silent nodes only.
    */
@@ -228,7 +222,7 @@ export class Liveness {
     return this.#graceStartedAt !== null;
   }
 
-  /** A text for people while the brake is on, else null. */
+  /** A text for users while the outage grace period is on, else null. */
   warning(): string | null {
     if (this.#graceStartedAt === null) return null;
     return `${this.#silentCount} of ${this.#leases.size} nodes fell silent at once, probably because of the network near this manager: none is declared lost for up to ${this.#options.outageGraceMs} ms`;

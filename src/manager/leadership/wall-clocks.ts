@@ -3,9 +3,7 @@ import type { MonotonicTime, WallTime } from '../../model/time.js';
 
 /** The maximum difference between clocks that agree on the date. */
 export const MAX_CLOCK_SKEW_MS = 2000;
-/**
- * The number of reports to keep for each clock. The one with the least delay is the most accurate.
- */
+/** Reports kept for each clock. The one with the least delay is the most accurate. */
 const SAMPLES = 5;
 /** A clock that was not reported for this long is unknown. */
 const REPORT_TTL_MS = 10_000;

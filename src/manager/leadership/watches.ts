@@ -14,20 +14,20 @@ export interface WatchSource {
 /** If more starts and stops wait for a slow reader, it gets the whole set instead. */
 const MAX_PENDING = 4096;
 /**
- * A line ends with the assignment that reaches this size, and the rest follows in the next line,
- * because workers refuse longer lines.
+ * An update ends with the assignment that reaches this size, and the rest follows in the next update,
+ * because workers reject longer updates.
  */
 const MAX_UPDATE_BYTES = 4 << 20;
 
 /**
- * At most this many watches get a line in one pass of the event loop. Commits proceed in between,
- * and the other watches gather more assignments per line.
+ * At most this many watches get an update in one pass of the event loop. Commits proceed in between,
+ * and the other watches gather more assignments per update.
  */
 const MAX_FLUSHED_WATCHES = 64;
 
 /**
- * The stream of assignments for one node. Lines are built only when the reader asks for them: a
- * slow reader gets all changes since its last line in one `change`, or a new `set` if they are too
+ * The stream of assignments for one node. Updates are built only when the reader asks for them: a
+ * slow reader gets all changes since its last update in one `change`, or a new `set` if they are too
  * many. So its memory is bounded.
  */
 export class Watch
@@ -36,11 +36,11 @@ export class Watch
   readonly nodeId: NodeId;
   readonly session: Session;
   /**
-   * Whether the reader calls `received` for each line. If not, a line counts as received when the
+   * Whether the reader calls `received` for each update. If not, an update counts as received when the
    * reader asks for the next one.
    */
   confirms = false;
-  /** When the next heartbeat line is due, on the monotonic clock. */
+  /** When the next heartbeat update is due, on the monotonic clock. */
   nextHeartbeatAt = 0;
   readonly #source: WatchSource;
   readonly #onClosed: (watch: Watch) => void;
@@ -52,7 +52,7 @@ export class Watch
   #last: AssignmentUpdate | null = null;
   #ended = false;
   /**
-   * The assigned epochs of each line that the worker has not confirmed yet. PERF: the lines
+   * The assigned epochs of each update that the worker has not confirmed yet. PERF: the updates
    * themselves would survive young collections.
    */
   readonly #sent: (readonly number[])[] = [];
@@ -72,7 +72,7 @@ export class Watch
     this.#onConfirmed = onConfirmed;
   }
 
-  /** The worker has received the oldest line in `sent`. */
+  /** The worker has received the oldest update in `sent`. */
   received(): void {
     const epochs = this.#sent.shift();
     if (epochs !== undefined) this.#onConfirmed(this, epochs);
@@ -99,8 +99,8 @@ export class Watch
   }
 
   /**
-   * Ends without a last line, because a newer watch replaces this one or the reader has gone. Sent
-   * lines count as received, or a task that crashes its worker at once would be tried forever.
+   * Ends without a last update, because a newer watch replaces this one or the reader has gone. Sent
+   * updates count as received, or a task that crashes its worker at once would be tried forever.
    */
   close(): void {
     if (this.#ended) return;
@@ -112,7 +112,7 @@ export class Watch
     this.flush();
   }
 
-  /** Ends with a last line. */
+  /** Ends with a last update. */
   end(update: AssignmentUpdate & { readonly type: 'end' }): void {
     if (this.#ended) return;
     this.#ended = true;
@@ -136,7 +136,7 @@ export class Watch
     this.#enforceLimit();
   }
 
-  /** Makes the next line a whole set, because changes were dropped. */
+  /** Makes the next update a whole set, because changes were dropped. */
   restart(): void {
     this.#clearPending();
     this.#setDue = true;
@@ -146,9 +146,7 @@ export class Watch
     this.#heartbeatDue = true;
   }
 
-  /**
-   * Sends the next line if the reader is waiting for one. Returns whether the reader got something.
-   */
+  /** Sends the next update if the reader is waiting. Returns whether it got something. */
   flush(): boolean {
     if (this.#pendingRead === null) return false;
     const update = this.#take();
@@ -221,7 +219,7 @@ export class Watch
     return { type: 'beat', term, revision: state.revision };
   }
 
-  /** Assignments that do not fit into this line follow in the next ones. */
+  /** Assignments that do not fit into this update follow in the next ones. */
   #wholeSet(node: NodeEntry | undefined): {
     assignments: Assignment[];
     stop: StopRequest[];
@@ -252,7 +250,7 @@ const getAssignments = (update: AssignmentUpdate): readonly Assignment[] =>
   update.type === 'set' ? update.assignments : update.type === 'change' ? update.start : [];
 
 /**
- * The watches of one leadership, at most one for each node. PERF: a turn touches only watches with
+ * The watches of one leadership, at most one for each node. PERF: an iteration touches only watches with
  * changes, a tick only those whose heartbeat is due.
  */
 export class Watches {
@@ -316,7 +314,7 @@ export class Watches {
   }
 
   /**
-   * Sends lines to nodes with changes, the longest waiting first. Returns whether more nodes wait,
+   * Sends updates to nodes with changes, the longest waiting first. Returns whether more nodes wait,
    * for which the caller must call again later.
    */
   flush(nowMs: MonotonicTime): boolean {
@@ -324,7 +322,7 @@ export class Watches {
     for (const watch of this.#dirty) {
       if (flushed++ >= MAX_FLUSHED_WATCHES) return true;
       this.#dirty.delete(watch);
-      // Any line shows that the leader is alive.
+      // Any update shows that the leader is alive.
       if (watch.flush()) this.#scheduleHeartbeat(watch, nowMs);
     }
     return false;

@@ -38,7 +38,7 @@ const NASTY = [
   '\u007f',
 ];
 
-t.test('a block round-trips, including unusual strings', async (t) => {
+t.test('a batch round-trips, including unusual strings', async (t) => {
   const env = Object.fromEntries(
     NASTY.map((value, i) => [i === 11 ? '__proto__' : `V${i}`, value]),
   );
@@ -329,7 +329,7 @@ t.test('a value that could not be encoded again is kept out of the log', async (
 });
 
 t.test(
-  'decoding refuses another format version, an unknown command and damaged bytes',
+  'decoding rejects another format version, an unknown command and damaged bytes',
   async (t) => {
     const codeOf = (work: () => unknown) => {
       try {
@@ -422,7 +422,7 @@ t.test(
   },
 );
 
-t.test('a truncated or overlong block or record is never decoded as a valid one', async (t) => {
+t.test('a truncated or overlong batch or record is never decoded as a valid one', async (t) => {
   const commands = [
     submit('a', { run: handler }),
     submit('b', { run: { type: 'exec', argv: ['true'] } }),
@@ -465,7 +465,7 @@ t.test('a truncated or overlong block or record is never decoded as a valid one'
     );
 });
 
-t.test('submits round-trip in a block, with any options and any neighbours', async (t) => {
+t.test('submits round-trip in a batch, with any options and any neighbours', async (t) => {
   const odd: Partial<SpecRequest>[] = [
     { run: { type: 'handler', name: 'other', input: 1 } },
     { run: { type: 'exec', argv: ['true'] } },
@@ -516,7 +516,7 @@ t.test('submits round-trip in a block, with any options and any neighbours', asy
 });
 
 t.test(
-  'tasks that never ran share their common fields in a pack, with one run per block',
+  'tasks that never ran share their common fields in a pack, with one run per batch',
   async (t) => {
     const { state, apply } = bare();
     apply(

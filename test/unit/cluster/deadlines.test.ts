@@ -1,5 +1,5 @@
 /**
- * Delays and deadlines take effect at the time of a block, identically on every replica and across
+ * Delays and deadlines take effect at the time of a batch, identically on every replica and across
  * restarts.
  */
 import t from 'tap';
@@ -42,7 +42,7 @@ t.test(
     t.match(c.task('waits'), {
       state: 'failed',
       attempts: [],
-      result: { error: /^startDeadline: it had not begun/ },
+      result: { error: /^startDeadline: the task did not start/ },
     });
     t.match(c.events, [{ type: 'finished', taskId: 'waits', outcome: 'failed', ranMs: null }]);
     c.wait(50).report('begun', 'failed');
@@ -105,7 +105,7 @@ t.test(
     t.match(c.task('runs'), {
       state: 'failed',
       attempt: 1,
-      attempts: [{ outcome: 'timedOut', reason: /^deadline: it had not ended/ }],
+      attempts: [{ outcome: 'timedOut', reason: /^deadline: the task did not finish/ }],
       result: { error: /^deadline/ },
     });
     t.equal(c.stateOf('unwanted'), 'cancelled', 'a requested cancellation takes precedence');
@@ -154,7 +154,7 @@ t.test(
   },
 );
 
-t.test('when more tasks become due than one block handles, the next block continues', async (t) => {
+t.test('when more tasks become due than one batch handles, the next batch continues', async (t) => {
   const { state, apply } = bare();
   const many = 2 * MAX_RELEASED_PER_BATCH + 5;
   apply(

@@ -1,4 +1,4 @@
-/** The record of changes: what it contains, what it never contains, and how much of it is kept. */
+/** The event log: what it contains, what it never contains, and how much of it is kept. */
 import t from 'tap';
 import { EventReader } from '../../../src/cluster/codec/event-reader.js';
 import { eventPackKey, USER_EVENTS_PREFIX, ALL_EVENTS_PREFIX } from '../../../src/cluster/codec/records.js';
@@ -155,14 +155,14 @@ t.test('the record contains no inputs, outputs or env values', async (t) => {
     t.notMatch(Buffer.from(value).toString('latin1'), /SECRET/, key);
 });
 
-/** Produces about 200 bytes of changes per call. PERF: it does not scan the alive tasks. */
+/** Produces about 200 bytes of changes per call. PERF: it does not scan the unfinished tasks. */
 const busy = (replica: Replica, index: number, atMs: number): void => {
   const commands: Command[] = Array.from({ length: 8 }, (_, at) => submit(`task-${index}-${at}`));
   applyBatch(replica.state, { at: atMs, commands }, revision(index), replica.finished);
 };
 
 t.test(
-  'changes beyond the age or size limit are dropped pack by pack, but changes by people are kept',
+  'changes beyond the age or size limit are dropped pack by pack, but changes by users are kept',
   async (t) => {
     for (const kept of [
       { ageMs: 1e12, maxBytes: 20_000 },
@@ -291,7 +291,7 @@ t.test('a search skips packs that do not mention the search term', async (t) => 
 });
 
 t.test(
-  'a state from before the record of changes existed starts the record at its current revision',
+  'a state from before the event log existed starts the record at its current revision',
   async (t) => {
     const replica = new Replica();
     busy(replica, 7, 7);

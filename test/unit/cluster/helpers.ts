@@ -108,7 +108,7 @@ export class Replica {
   }
 }
 
-/** Reads a whole record of changes, in small steps. */
+/** Reads a whole event log, in small steps. */
 export function changesIn(
   log: EventLog,
   lookup: RecordLookup,
@@ -138,7 +138,7 @@ export const bare = (hotTasks?: number) => {
   return { state, records, apply };
 };
 
-/** A single state, for which the caller gives the time of each block. */
+/** A single state, for which the caller gives the time of each batch. */
 export const bareAt = () => {
   const state = createState();
   let index = 0;
@@ -152,7 +152,7 @@ export const bareAt = () => {
 
 /**
  * Applies commands to three replicas, which must agree after every step: a leader, a follower that
- * decodes each block from bytes, and a replica that restarts after every block. The last two
+ * decodes each batch from bytes, and a replica that restarts after every batch. The last two
  * dehydrate waiting tasks (task-store.ts); the leader does not.
  */
 export class Cluster {

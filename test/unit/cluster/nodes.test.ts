@@ -221,7 +221,7 @@ t.test('undraining a node triggers placement', async (t) => {
 });
 
 t.test(
-  'a node that has long been lost is forgotten, unless it has returned meanwhile',
+  'a node that has long been lost is purged, unless it has returned meanwhile',
   async (t) => {
     const c = busy();
     const forget = (of: number): Command => ({

@@ -63,7 +63,7 @@ t.test(
   },
 );
 
-t.test('a paused suspect is not retried', async (t) => {
+t.test('a paused quarantined task is not retried', async (t) => {
   const c = new Cluster();
   const worker = (start: number) => c.register('n', { incarnation: `worker.${start}` });
   worker(1);

@@ -154,7 +154,7 @@ t.test('any result that the worker reports clears the suspicion', async (t) => {
   }
 });
 
-t.test('if every node is busy, one is reserved for suspects', async (t) => {
+t.test('if every node is busy, one is reserved for quarantined tasks', async (t) => {
   const c = afterDeath(['a', 'b']);
   c.one({ type: 'setDraining', nodeId: nodeId('n'), draining: true }, 'ok');
   c.register('m', { capacity: { slots: 2 } });
@@ -191,7 +191,7 @@ t.test('if every node is busy, one is reserved for suspects', async (t) => {
   t.same(c.place(), { b: 'l' }, 'two at once, each alone on its worker');
 });
 
-t.test('a stale plan never puts a suspect and another task on the same node', async (t) => {
+t.test('a stale plan never puts a quarantined task and another task on the same node', async (t) => {
   const c = afterDeath(['a', 'b']);
   c.submit('new');
   const pair = (id: string) => ({ taskId: c.task(id).spec.id, nodeId: nodeId('n') });

@@ -27,7 +27,7 @@ const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as con
 
 /**
  * An abstract step, which is turned into a command that fits the current state. Purely random
- * commands would almost all be refused.
+ * commands would almost all be rejected.
  */
 const step = fc.oneof(
   {
@@ -222,7 +222,7 @@ function commandOf(replica: Replica, what: Step): Command {
 class Promises {
   #lastEpoch = 0;
   #lastSession = 0;
-  /** Finished tasks as they finished, until they are forgotten. */
+  /** Finished tasks as they finished, until they are purged. */
   #done = new Map<TaskId, { readonly word: string; readonly seq: number }>();
   /** Tasks for which an immediate retry was requested, and which are still waiting. */
   #hurried = new Set<TaskId>();
@@ -334,7 +334,7 @@ class Promises {
 const wordOf = ({ state, finishedSeq, epoch: of, finishedAt }: Task): string =>
   `${state} ${finishedSeq} ${of} ${finishedAt}`;
 
-/** The record of changes alone must give the state of every task and node. */
+/** The event log alone must give the state of every task and node. */
 function checkRecord(record: readonly Event[], { state, finished }: Replica): void {
   const states = new Map<string, string | null>();
   record.forEach((change, at) => {
@@ -370,7 +370,7 @@ function run(turns: readonly Turn[]): void {
   let at = 1000;
   turns.forEach((now, i) => {
     at = Math.max(0, at + now.waitMs);
-    // Commands are built from the same state and applied as one block, so the later ones meet a
+    // Commands are built from the same state and applied as one batch, so the later ones meet a
     // state that has changed.
     const batch: CommandBatch = { at, commands: now.steps.map((what) => commandOf(leader, what)) };
     const applied = leader.apply(batch, i + 1);

@@ -27,7 +27,7 @@ import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { bare, Cluster, item, register, submit } from './helpers.js';
 import type { TaskPack } from '../../../src/cluster/state/task-store.js';
 
-/** Without the record of changes, which has tests of its own. */
+/** Without the event log, which has tests of its own. */
 const keys = (state: ReturnType<typeof createState>) =>
   // The write never becomes durable, so the changes stay in memory.
   takeChanges(state)
@@ -41,7 +41,7 @@ const forget = (upTo: number): Command => ({ type: 'purge', upTo });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
 t.test(
-  'the size of the next write counts the alive tasks of changed packs, and the finished tasks',
+  'the size of the next write counts the unfinished tasks of changed packs, and the finished tasks',
   async (t) => {
     const { state, apply } = bare();
     apply(submit('a'), submit('b'), submit('c'), register('n', {}));
@@ -113,7 +113,7 @@ t.test(
 );
 
 t.test(
-  'a record holds sixteen alive tasks, a large task gets its own, and a late task recreates a deleted record',
+  'a record holds sixteen unfinished tasks, a large task gets its own, and a late task recreates a deleted record',
   async (t) => {
     const { state, apply } = bare();
     const large = { type: 'handler', name: 'x', input: 'x'.repeat(3000) } as const;
@@ -296,7 +296,7 @@ t.test(
   },
 );
 
-t.test('a block is applied once, in order', async (t) => {
+t.test('a batch is applied once, in order', async (t) => {
   const { state, apply } = bare();
   apply({ type: 'tick' });
   t.throws(() => applyBatch(state, { at: 9, commands: [] }, revision(1), () => undefined), {

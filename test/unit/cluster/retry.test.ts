@@ -67,7 +67,7 @@ t.test(
 );
 
 t.test(
-  'the older result is forgotten completely and counted once, whether or not it shares a pack with the newer one',
+  'the older result is purged completely and counted once, whether or not it shares a pack with the newer one',
   async (t) => {
     for (const between of [0, 70]) {
       const c = new Cluster();

@@ -70,7 +70,7 @@ t.test(
   },
 );
 
-t.test("of two leaders' commands in one block, the first counts", async (t) => {
+t.test("of two leaders' commands in one batch, the first counts", async (t) => {
   const c = new Story();
   c.put();
   const { revision, dueAt } = c.wait(HOUR).schedule;
@@ -134,7 +134,7 @@ t.test(
 );
 
 t.test(
-  'overlap: a run refused by its unique key is skipped, and the schedule continues',
+  'overlap: a run rejected by its unique key is skipped, and the schedule continues',
   async (t) => {
     const c = new Story();
     c.put({

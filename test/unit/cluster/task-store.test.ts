@@ -175,7 +175,7 @@ t.test('explain counts the tasks ahead of a dehydrated task', async (t) => {
   const { state, apply } = bare(0);
   apply(...many(0, 100));
   const text = explain(state, state.tasks.get(taskId('t70')) as Task);
-  t.match(text.summary, '100 tasks wait with the same needs, 70 of its priority before it.');
+  t.match(text.summary, '100 tasks wait with the same requirements, 70 of its priority before it.');
   t.match(
     explain(state, state.tasks.get(taskId('t99')) as Task).summary,
     '99 of its priority before it',

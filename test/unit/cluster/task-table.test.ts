@@ -1,4 +1,4 @@
-/** The table of alive tasks finds exactly the tasks that it holds, by id. */
+/** The table of unfinished tasks finds exactly the tasks that it holds, by id. */
 import t from 'tap';
 import { createTaskEntry, type SchedulingClass, type TaskEntry } from '../../../src/cluster/state/entries.js';
 import { hashString, idHash } from '../../../src/cluster/state/id-hash.js';

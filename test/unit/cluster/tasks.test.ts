@@ -1,6 +1,6 @@
 /**
  * The life cycle of tasks. Each test runs on a leader, a follower and a replica that restarts after
- * every block; see helpers.ts.
+ * every batch; see helpers.ts.
  */
 import t from 'tap';
 import { type Token, MAX_TOKENS } from '../../../src/model/access.js';
@@ -139,7 +139,7 @@ t.test(
 );
 
 t.test(
-  'a repeated submit returns the same task, and a different task with its id is refused (P2)',
+  'a repeated submit returns the same task, and a different task with its id is rejected (P2)',
   async (t) => {
     const request = {
       run: { type: 'exec', argv: ['sh', '-c', 'true'], env: { B: '2', A: '1' }, cwd: '/tmp' },
@@ -380,7 +380,7 @@ t.test('the final state of a cancelled task depends on how its attempt ends', as
     then(c);
     t.equal(c.stateOf('a'), state, name);
     t.equal(c.task('a').attempts[0]?.outcome, end, name);
-    t.equal(c.task('a').attempts[0]?.reason, 'a cancel was asked for', name);
+    t.equal(c.task('a').attempts[0]?.reason, 'cancellation was requested', name);
   }
 });
 
@@ -708,7 +708,7 @@ t.test(
 );
 
 t.test(
-  'finished tasks are forgotten in finishing order, and their ids can then be reused',
+  'finished tasks are purged in finishing order, and their ids can then be reused',
   async (t) => {
     const c = new Cluster();
     const forget = (upTo: number): Command => ({ type: 'purge', upTo });
@@ -826,7 +826,7 @@ t.test(
 );
 
 t.test(
-  'a task that cannot meet its deadline is refused, but a repeated submit still returns the same task',
+  'a task that cannot meet its deadline is rejected, but a repeated submit still returns the same task',
   async (t) => {
     const c = new Cluster();
     const soon = c.at + 100;

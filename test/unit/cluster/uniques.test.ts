@@ -13,7 +13,7 @@ const unique = (
 ): { unique: Unique } => ({ unique: { key, ttl: forMs, onConflict } });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
-t.test('reject: a second task is refused until the first has finished', async (t) => {
+t.test('reject: a second task is rejected until the first has finished', async (t) => {
   const c = new Cluster();
   c.register('n');
   c.submit('a', unique());
@@ -32,7 +32,7 @@ t.test('reject: a second task is refused until the first has finished', async (t
   c.submit('c', unique());
 });
 
-t.test('ignore: the answer names the task that holds the key', async (t) => {
+t.test('ignore: the response names the task that holds the key', async (t) => {
   const c = new Cluster();
   c.register('n');
   const { revision } = c.submit('a', unique());

@@ -73,7 +73,7 @@ function chance(seed: number): () => number {
   };
 }
 
-/** The cluster's time when a simulation begins. */
+/** The cluster time when a simulation begins. */
 const BEGAN = 1_000_000;
 
 interface Said extends Estimate {

@@ -1,4 +1,4 @@
-/** Placement that accounts for blocks in flight. */
+/** Placement that accounts for batches in flight. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
@@ -19,7 +19,7 @@ import { item, register, submit } from '../cluster/helpers.js';
 
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as const;
 
-/** A leader's state, and the blocks that it has proposed but not yet applied. */
+/** A leader's state, and the batches that it has proposed but not yet applied. */
 class Leader {
   readonly state: ClusterState = createState();
   readonly ahead = new InFlight();
@@ -40,7 +40,7 @@ class Leader {
   }
 
   /**
-   * Proposes a block, adding assignments for its new tasks and for the slots that its reports free.
+   * Proposes a batch, adding assignments for its new tasks and for the slots that its reports free.
    * Returns the assigned pairs.
    */
   propose(...commands: Command[]): string[] {
@@ -58,7 +58,7 @@ class Leader {
     return pairs.map(({ taskId, nodeId: on }) => `${taskId}:${on}`);
   }
 
-  /** Commits the oldest block in flight. */
+  /** Commits the oldest batch in flight. */
   commit(): Outcome[] {
     const commands = this.flight.shift() ?? [];
     const outcomes = this.apply(...commands);
@@ -77,7 +77,7 @@ class Leader {
     return { type: 'report', nodeId: nodeId(node), session: at?.session ?? session(0), items };
   }
 
-  /** With no block in flight, the bookkeeping must be empty. */
+  /** With no batch in flight, the bookkeeping must be empty. */
   empty(): boolean {
     for (const task of this.state.tasks.values())
       if (this.ahead.assigns(task.queuedSeq)) return false;
@@ -96,7 +96,7 @@ const rejected = (outcomes: readonly Outcome[]): number =>
   );
 
 t.test(
-  'a slot freed by a report is reassigned in the same block, even while earlier blocks are in flight',
+  'a slot freed by a report is reassigned in the same batch, even while earlier batches are in flight',
   async (t) => {
     const leader = new Leader();
     leader.apply(
@@ -134,7 +134,7 @@ t.test(
 );
 
 t.test(
-  'a task is assigned in the block that submits it, after the tasks already waiting',
+  'a task is assigned in the batch that submits it, after the tasks already waiting',
   async (t) => {
     const leader = new Leader();
     leader.apply(
@@ -159,7 +159,7 @@ t.test(
   },
 );
 
-t.test('a task that may not start yet is not assigned in its block', async (t) => {
+t.test('a task that may not start yet is not assigned in its batch', async (t) => {
   const leader = new Leader();
   leader.apply(
     register('n', { capacity: { slots: 9 } }),
@@ -183,7 +183,7 @@ t.test('a task that may not start yet is not assigned in its block', async (t) =
   t.ok(leader.empty());
 });
 
-t.test('a wrong prediction costs only one refused pair', async (t) => {
+t.test('a wrong prediction costs only one rejected pair', async (t) => {
   const leader = new Leader();
   leader.apply(
     register('n', { capacity: { slots: 1 } }),
@@ -227,7 +227,7 @@ t.test('a wrong prediction costs only one refused pair', async (t) => {
 });
 
 t.test(
-  'the prediction for a block that never reached the log is undone, in any order',
+  'the prediction for a batch that never reached the log is undone, in any order',
   async (t) => {
     const leader = new Leader();
     leader.apply(

@@ -86,7 +86,7 @@ t.test('a plan accounts for its own assignments, across different requirements',
   t.same(into(c), ['a:n', 'c:n', 'e:n']);
 });
 
-t.test('a task that fits nowhere does not block others', async (t) => {
+t.test('a task that fits nowhere does not batch others', async (t) => {
   const c = new Cluster();
   for (let i = 0; i < 20; i++)
     c.submit(`huge${i}`, { priority: 9, resources: { memoryMiB: 9_000_000 } });
@@ -293,7 +293,7 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
   let placed = 0;
   fc.assert(
     fc.property(
-      // Few kinds give long runs of the same requirement, many give many lanes.
+      // Few kinds give long runs of the same scheduling class, many give many lanes.
       fc.array(anyTask, { minLength: 1, maxLength: 30, size: 'max' }),
       fc.array(fc.nat(1000), { maxLength: 90, size: 'max' }),
       fc.array(anyNode, { maxLength: 9, size: 'max' }),
@@ -474,7 +474,7 @@ t.test('explain says why a task waits, and what would help', async (t) => {
   c.wait(10).one({ type: 'tick' }, 'ok');
   t.match(why('a'), {
     summary:
-      /after 1 attempt of 3: the last one ended failed \(exit code 3\)\. It waits until 1000040 \(the backoff after its last attempt\)/,
+      /after 1 attempt of 3: the last outcome was failed \(exit code 3\)\. It waits until 1000040 \(the backoff after its last attempt\)/,
     unblock: [/Wait until 1000040/],
   });
   c.submit('later', { runAt: c.at + 70, startDeadline: c.at + 80 });
@@ -516,7 +516,7 @@ t.test('explain says why a task waits, and what would help', async (t) => {
         reasons: [
           {
             code: 'noCapacity',
-            detail: /offers nothing at the moment: its worker is being stopped/,
+            detail: /has no capacity: its worker is being stopped/,
           },
         ],
       },
@@ -540,13 +540,13 @@ t.test('explain says why a task waits, and what would help', async (t) => {
   });
   c.one({ type: 'removeNode', nodeId: nodeId('small') }, 'ok');
   c.submit('b2');
-  t.match(why('b2').summary, /2 tasks wait with the same needs, 1 of its priority before it\.$/);
+  t.match(why('b2').summary, /2 tasks wait with the same requirements, 1 of its priority before it\.$/);
   c.submit('first', { priority: 7 });
   t.match(
     why('b2').summary,
-    /3 tasks wait with the same needs, 1 of its priority before it; those of higher priority, up to 7, go first\.$/,
+    /3 tasks wait with the same requirements, 1 of its priority before it; those of higher priority, up to 7, go first\.$/,
   );
-  t.match(why('first').summary, /3 tasks wait with the same needs, 0 of its priority before it\.$/);
+  t.match(why('first').summary, /3 tasks wait with the same requirements, 0 of its priority before it\.$/);
   c.one({ type: 'cancel', taskId: taskId('b'), reason: 'typo' }, 'ok');
   t.match(why('b'), {
     state: 'cancelled',
@@ -625,7 +625,7 @@ t.test(
       resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 },
     });
     t.same(explain(c.state, c.task('a')).unblock, [
-      'Add a node with at least 2 gpu and 1 slot, leave to run programs (--allow exec) and the secret S.',
+      'Add a node with at least 2 gpu and 1 slot, permission to run programs (--allow exec) and the secret S.',
     ]);
   },
 );

@@ -3,10 +3,7 @@ import { nextDueMs } from '../../../scheduler/timers.js';
 import type { SkewedClock } from '../wall-clocks.js';
 import type { Controller, ControllerContext } from './controller.js';
 
-/**
- * Keeps the date in the log equal to the median of the managers' clocks, and reports clocks that
- * differ from it.
- */
+/** Keeps the date at the median of the managers' clocks, and reports skewed clocks. */
 export function dateController({ host, time }: ControllerContext): Controller {
   let skewedClocks: readonly SkewedClock[] = [];
   const describe = ({ server, skewMs }: SkewedClock): string =>

@@ -83,14 +83,11 @@ export interface LeadershipHost {
   readonly logger: Logger;
   readonly storage: Storage;
   readonly state: ClusterState;
-  /** Proposes commands of the leader itself, which no limit refuses. */
+  /** Proposes commands of the leader itself, which no limit rejects. */
   proposeInternal(commands: readonly Command[], bytes: number): Promise<Outcome[]>;
 
   readonly machines: Machines;
-  /**
-   * The size of state that each manager's heap holds, or null for a manager that has not reported
-   * it.
-   */
+  /** The state size that each manager's heap holds; null if it is not reported yet. */
   heaps(): readonly { readonly name: string; readonly capacityBytes: number | null }[];
   voters(): readonly ServerId[];
   nameOf(server: ServerId): string;
@@ -99,7 +96,7 @@ export interface LeadershipHost {
   /** The cluster versions that this build knows, and those that each manager knows. */
   readonly versions: Versions;
   versionsKnown(): readonly VersionReport[];
-  /** Sends a briefing to all other managers, outside of the log. */
+  /** Sends a handoff state to all other managers, outside of the log. */
   sendHandoff(handoff: HandoffState): void;
   readonly counts: LeaderCounts;
 }

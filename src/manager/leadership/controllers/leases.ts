@@ -34,10 +34,7 @@ export function leaseController(context: ControllerContext): Controller {
   };
 }
 
-/**
- * Sends the other managers what the next leader needs: the cluster time, and which nodes are
- * silent.
- */
+/** Sends the other managers what the next leader needs: the time and the silent nodes. */
 export const handoffController = ({ host, term, liveness }: ControllerContext): Controller => ({
   intervalMs: 250,
   reconcile(_, now) {

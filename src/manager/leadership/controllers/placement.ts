@@ -53,7 +53,7 @@ export class PlacementController implements Controller {
   }
 
   /**
-   * Returns the assignments to add to a block of these commands, or null: its new tasks that can
+   * Returns the assignments to add to a batch of these commands, or null: its new tasks that can
    * start, and pending tasks that fit where its reports free capacity. So both wait for one commit
    * instead of two.
    */
@@ -79,7 +79,7 @@ export class PlacementController implements Controller {
     return { type: 'assign', pairs };
   }
 
-  /** Called when a block that went through `complete` was applied. */
+  /** Called when a batch that went through `complete` was applied. */
   applied(commands: readonly Command[]): void {
     this.#inFlight.remove(commands);
   }

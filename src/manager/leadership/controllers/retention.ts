@@ -11,7 +11,7 @@ import type { Controller, ControllerContext } from './controller.js';
 export const MAX_PURGED_TASKS = 1000;
 /** A purge reads each pack, and a large task fills one alone. */
 const MAX_PURGED_PACKS = 64;
-/** How often the oldest finished task is checked while there is nothing to forget. */
+/** How often the oldest finished task is checked while there is nothing to purge. */
 const IDLE_INTERVAL_MS = 5000;
 
 /** The last finishedSeq that the next command may purge. */
@@ -35,7 +35,7 @@ const isIndexFull = ({ finished, settings }: ClusterState): boolean =>
     2;
 
 /**
- * Finds finished tasks to forget: the oldest beyond `maxCount` or beyond what the heap holds, and
+ * Finds finished tasks to purge: the oldest beyond `maxCount` or beyond what the heap holds, and
  * those older than `ageMs`.
  */
 export function taskRetentionController({ host }: ControllerContext): Controller {
@@ -62,7 +62,7 @@ export function taskRetentionController({ host }: ControllerContext): Controller
 
 /**
  * The last finishedSeq up to `max` whose task finished more than `ageMs` ago; 0 if there is none.
- * `at` is the cluster's time.
+ * `at` is the cluster time.
  */
 export function expiredUpTo(
   { finished, clockSegments }: ClusterState,
@@ -78,7 +78,7 @@ export function expiredUpTo(
     const { first, finishedAt } = readPackHeader(finished, head.first, lookup);
     for (let offset = 0; offset < finishedAt.length; offset++) {
       const endedMs = finishedAt[offset] as ClusterTime;
-      // Time during which all managers were off does not count, because nobody could look at the
+      // Time during which all managers were down does not count, because nobody could look at the
       // task.
       if (endedMs + downtimeSince(clockSegments, endedMs) + ageMs > atMs) return last;
       last = first + offset;
@@ -121,7 +121,7 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
           due.push(node);
       }
       if (due.length === 0) return;
-      host.logger.log('info', 'nodes are removed that have been lost for too long', {
+      host.logger.log('info', 'removing nodes that have been lost for too long', {
         nodes: due.length,
         first: due[0]?.id,
       });

@@ -8,10 +8,7 @@ interface Slot {
   nextAtMs: MonotonicTime;
 }
 
-/**
- * Runs controllers in the order of their list, and proposes their decisions, until the leadership
- * ends.
- */
+/** Runs controllers in order and proposes their decisions until the leadership ends. */
 export class ControllerRunner {
   readonly #context: ControllerContext;
   readonly #slots: readonly Slot[];

@@ -36,7 +36,7 @@ export function scheduleController(context: ControllerContext): Controller {
     // Thousands of schedules that are due together must not wait for one commit after the other.
     maxInFlight: 8,
     *reconcile(state, now) {
-      // While disks are short, runs are missed. They are made up for later, as each schedule says.
+      // While disks are short, runs are missed. They are caught up later, as each schedule says.
       while (!isAtLeast(context.diskLevel, 'short')) {
         const batch = due.take(state, now.cluster);
         if (batch.commands.length === 0) return;
@@ -71,8 +71,7 @@ export class DueSchedules {
   }
 
   /**
-   * Returns commands for schedules that are due and not in a proposal yet. `at` is the cluster's
-   * time. PERF: one comparison while none is due.
+   * Returns commands for schedules that are due and not in a proposal yet. `at` is the cluster time. PERF: one comparison while none is due.
    */
   take(state: ClusterState, atMs: ClusterTime): ScheduleBatch {
     const { schedules, clockSegments } = state;
@@ -126,7 +125,7 @@ export class DueSchedules {
       if (missedRuns > 0)
         this.#logger.log(
           'warn',
-          'a schedule missed more runs than are made up for; the rest is skipped',
+          'a schedule missed more runs than it catches up on; the rest is skipped',
           { schedule: id, runs: runs.length, missedRuns },
         );
       return {

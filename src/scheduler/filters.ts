@@ -32,7 +32,7 @@ export interface Reason {
 }
 
 /**
- * Why a node cannot run a task. Empty if and only if mayRun (src/cluster/state/fit.ts) is true,
+ * Why a node cannot run a task. Empty if and only if canPlace (src/cluster/state/fit.ts) is true,
  * which a test checks.
  */
 export function findObstacles(

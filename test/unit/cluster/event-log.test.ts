@@ -90,7 +90,7 @@ t.test(
       '12 0 alice removeNode node.removed n lost -',
       '13 0 root putToken token.submit ci - -',
       '13 1 root removeToken token.removed ci submit -',
-      '13 2 root pruneCas authorities.changed  - -',
+      '13 2 root pruneCas cas.changed  - -',
       '14 0 root removeManager manager.changed m3 - -',
     ]);
     const { recorder: history } = cluster.leader.state;

@@ -443,7 +443,7 @@ t.test('random histories keep every guarantee, with and without restarts', async
     'setDraining nodeNotFound',
     'timeoutAttempt ok',
     'timeoutAttempt stale',
-    'forget ok',
+    'purge ok',
     'tick ok',
     'report accepted',
     'report superseded',

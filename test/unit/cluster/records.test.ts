@@ -46,13 +46,13 @@ t.test(
     const { state, apply } = bare();
     apply(submit('a'), submit('b'), submit('c'), register('n', {}));
     takeChanges(state);
-    t.same(dirtyCount(state), { alive: 0, finished: 0, nodes: 0 });
+    t.same(dirtyCount(state), { unfinished: 0, finished: 0, nodes: 0 });
     apply({ type: 'assign', pairs: [{ taskId: taskId('b'), nodeId: nodeId('n') }] });
     t.equal(dirtyCount(state).unfinished, 3, 'they share one pack');
     apply(cancel('a'));
-    t.match(dirtyCount(state), { alive: 2, finished: 1 });
+    t.match(dirtyCount(state), { unfinished: 2, finished: 1 });
     apply(submit('d'));
-    t.match(dirtyCount(state), { alive: 3, finished: 1 });
+    t.match(dirtyCount(state), { unfinished: 3, finished: 1 });
     const { changes } = takeChanges(state);
     t.same(
       changes
@@ -61,7 +61,7 @@ t.test(
       [T0, F(1)],
     );
     apply(cancel('c'), cancel('d'));
-    t.match(dirtyCount(state), { alive: 1, finished: 2 });
+    t.match(dirtyCount(state), { unfinished: 1, finished: 2 });
   },
 );
 
@@ -70,9 +70,9 @@ t.test('each record is written once, however often it changed', async (t) => {
   t.same(keys(state), [], 'nothing happened yet');
   apply(submit('a'), submit('b'), register('n', {}));
   apply({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] });
-  t.same(dirtyCount(state), { alive: 2, finished: 0, nodes: 1 });
+  t.same(dirtyCount(state), { unfinished: 2, finished: 0, nodes: 1 });
   t.same(keys(state), ['m', 'n/n', T0]);
-  t.same(dirtyCount(state), { alive: 0, finished: 0, nodes: 0 });
+  t.same(dirtyCount(state), { unfinished: 0, finished: 0, nodes: 0 });
   t.same(keys(state), []);
   apply({ type: 'tick' });
   t.same(keys(state), ['m'], 'the revision advanced');
@@ -246,7 +246,7 @@ t.test(
       ids: ids.slice(0, 22).reverse(),
       states: Array(22).fill('cancelled'),
       finishedAt: Array(22).fill(2),
-      marks: [handlerHash('work')],
+      hashes: [handlerHash('work')],
     });
     for (const { value } of packs)
       for (const task of decodePack(value as Uint8Array))

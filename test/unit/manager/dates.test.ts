@@ -29,7 +29,7 @@ t.test('the date is the median of the clocks when most of them agree', async (t)
   t.equal(date(10_000, null, null), null, 'only one of three clocks is known');
   t.equal(clocksAt(10_000, 10_000, 10_000).date(SERVERS, 20_000), null, 'the readings are too old');
   t.same(clocksAt(10_000, 10_100, 10_000 - DAY_MS).findSkewed(SERVERS, 1000), [
-    { server: 3, byMs: -DAY_MS },
+    { server: 3, skewMs: -DAY_MS },
   ]);
   const late = clocksAt(10_000);
   late.record(serverId(1), 10_100, 1900);

@@ -399,7 +399,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
         }
         assert.equal(reasons.length === 0, canPlace(node, requirements));
         const room = !reasons.some(({ code }) =>
-          /(cpu|memory|slots)(Busy|Insufficient)|OffersNothing/.test(code),
+          /(cpu|memory|slots)(Busy|Insufficient)|noCapacity/.test(code),
         );
         if (state !== 'lost' || capacity.slots > 0)
           assert.equal(hasCapacity(node, task.resources), room);
@@ -418,7 +418,6 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
     'memoryInsufficient',
     'nodeDraining',
     'nodeLost',
-    'noCapacity',
     'programsNotAllowed',
     'secretMissing',
     'slotsBusy',
@@ -447,7 +446,7 @@ t.test('explain says why a task waits, and what would help', async (t) => {
       reasons: [{ code: 'labelMismatch', detail: 'wanted zone in [x, y], has zone=z' }],
     },
   ]);
-  t.match(why('a').unblock, [/Give node n or another one the labels .* zone in \[x, y\]/]);
+  t.match(why('a').unblock, [/Give node n or another one the required labels: zone in \[x, y\]/]);
   c.register('n', { labels: { zone: 'x' }, capacity: { slots: 1 } });
   t.match(why('a'), {
     summary: /1 node of 1 could run it now/,

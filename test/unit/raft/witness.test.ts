@@ -241,7 +241,7 @@ t.test(
     t.match(ask([1, 2, 3, 4], [3, 2]), {
       code: 'rejected',
       reason: 'roleFixed',
-      text: /server 2 is no witness/,
+      text: /server 2 is not a witness/,
     });
     const fault = (voters: number[], witnesses: number[]) =>
       validateTarget({ voters: ids(...voters), learners: [], witnesses: ids(...witnesses) });

@@ -2,7 +2,7 @@
  * The size of the managers' databases while many tasks pass through a cluster that keeps few. At
  * each stop, one database's peak size since the last stop is compared with its content. Exits with
  * 1 above LIMIT.
- * `node dist/bench/footprint.js [--tasks 10000000] [--kept 100000] [--stops 5] [--changes-kept
+ * `node dist/bench/footprint.js [--tasks 10000000] [--kept 100000] [--stops 5] [--event-retention
  * 1GiB]`
  */
 import { cpSync, type Dirent, readdirSync, statSync } from 'node:fs';
@@ -87,11 +87,11 @@ const megabytes = (bytes: number): string => `${(bytes / 1e6).toFixed(1)} MB`;
 const quorate = await QuorateProcesses.start({
   managers: MANAGERS,
   flags: [
-    '--finished-count-max',
+    '--max-finished-tasks',
     values.kept,
-    '--changes-kept',
+    '--event-retention',
     values['changes-kept'],
-    '--log-bytes-kept',
+    '--log-retention-bytes',
     values['log-bytes-kept'],
   ],
 });

@@ -39,9 +39,9 @@ const warm = Number(values.warm);
 const tasks = Number(values.tasks);
 // A round ends when the cluster counts its tasks as succeeded, and it counts only those that it has
 // not forgotten.
-if ((rounds + warm) * tasks > DEFAULT_LIMITS.finishedCountMax) {
+if ((rounds + warm) * tasks > DEFAULT_LIMITS.maxFinishedTasks) {
   process.stderr.write(
-    `error: ${rounds + warm} rounds of ${tasks} tasks exceed the ${DEFAULT_LIMITS.finishedCountMax} finished tasks that a cluster keeps: use fewer\n`,
+    `error: ${rounds + warm} rounds of ${tasks} tasks exceed the ${DEFAULT_LIMITS.maxFinishedTasks} finished tasks that a cluster keeps: use fewer\n`,
   );
   process.exit(2);
 }

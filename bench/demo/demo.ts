@@ -5,7 +5,7 @@ import { parseArgs } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
-import { count, duration, paint } from '../../src/cli/lib/output.js';
+import { formatCount, formatDuration, colorize } from '../../src/cli/lib/output.js';
 import { packageRoot } from '../../src/package.js';
 import { ProgressBar } from '../../src/cli/lib/progress.js';
 import { everyView, readJournals, getRecord, sameRevision } from './evidence.js';
@@ -98,7 +98,7 @@ class Demo {
 
   #say(line: string): void {
     if (this.#bar === null) process.stderr.write(`${line}\n`);
-    else this.#bar.say(line);
+    else this.#bar.log(line);
   }
 
   /** True when every promise was kept. */
@@ -109,7 +109,7 @@ class Demo {
     );
     const pieces = planPieces(files, this.#options.commands, seeded(this.#options.seed));
     this.#say(
-      `${count(files.length)} files under node_modules, each through a handler; ${count(pieces.length - files.length)} of them through sha256sum as well`,
+      `${formatCount(files.length)} files under node_modules, each through a handler; ${formatCount(pieces.length - files.length)} of them through sha256sum as well`,
     );
     const startedMs = systemClock.nowMs();
     const cluster = await LocalCluster.start({
@@ -122,7 +122,7 @@ class Demo {
     });
     this.#cluster = cluster;
     this.#say(
-      `3 managers and 4 workers, each a process of its own, are up after ${duration(systemClock.nowMs() - startedMs)}; manager ${await cluster.leader()} leads`,
+      `3 managers and 4 workers, each a process of its own, are up after ${formatDuration(systemClock.nowMs() - startedMs)}; manager ${await cluster.leader()} leads`,
     );
     const client = new QuorateClient({ managers: cluster.addresses, timeoutMs: DEADLINE_MS });
     try {
@@ -144,7 +144,7 @@ class Demo {
     this.#bar = new ProgressBar('completed', () => ({
       done: this.#completed,
       total: pieces.length,
-      note: `${count(this.#acknowledged.size)} acknowledged`,
+      note: `${formatCount(this.#acknowledged.size)} acknowledged`,
     }));
     const background = Promise.all([this.#probe(cluster), this.#count(cluster, workMs)]);
     const trouble = this.#injectFaults(cluster, client, pieces.length);
@@ -160,7 +160,7 @@ class Demo {
     await background;
     this.#bar.stop();
     this.#bar = null;
-    this.#say(`all done after ${duration(workedMs)}; counting again, independently of the cluster`);
+    this.#say(`all done after ${formatDuration(workedMs)}; counting again, independently of the cluster`);
     const { killedMs, before, leader, worker } = await trouble;
 
     let counted = 0;
@@ -290,7 +290,7 @@ class Demo {
     const killedMs = systemClock.nowMs();
     await cluster.kill(victim);
     this.#say(
-      `${paint(process.stderr, 'red', 'SIGKILL')} to manager ${leader}, the leader, at ${count(this.#completed)} of ${count(total)} completions`,
+      `${colorize(process.stderr, 'red', 'SIGKILL')} to manager ${leader}, the leader, at ${formatCount(this.#completed)} of ${formatCount(total)} completions`,
     );
     await this.#until(
       'a submit is acknowledged after the leader was killed',
@@ -311,7 +311,7 @@ class Demo {
     );
     await cluster.kill(busy);
     this.#say(
-      `${paint(process.stderr, 'red', 'SIGKILL')} to worker ${worker}: its tasks are reassigned when its lease expires`,
+      `${colorize(process.stderr, 'red', 'SIGKILL')} to worker ${worker}: its tasks are reassigned when its lease expires`,
     );
     await sleep(systemClock, 1000);
     const { revision } = (await cluster.startManager(leader).ready.then(() => cluster.view())) ?? {
@@ -324,7 +324,7 @@ class Demo {
         ((await cluster.client.clusterOf(cluster.addressOf(leader)).catch(() => null))?.revision ??
           -1) >= revision,
     );
-    this.#say(`manager ${leader} has caught up with revision ${count(revision)}`);
+    this.#say(`manager ${leader} has caught up with revision ${formatCount(revision)}`);
     return { killedMs, before, leader, worker };
   }
 

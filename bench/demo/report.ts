@@ -1,5 +1,5 @@
-import { count, duration, paint } from '../../src/cli/lib/output.js';
-import { table } from '../../src/cli/lib/table.js';
+import { formatCount, formatDuration, colorize } from '../../src/cli/lib/output.js';
+import { formatTable } from '../../src/cli/lib/table.js';
 import type { Verdict } from './verdict.js';
 
 export interface ReportInput {
@@ -30,20 +30,20 @@ export function report(input: ReportInput): string {
   const promise = (what: string, figure: number, kept: boolean, note: string): void => {
     rows.push([
       what,
-      count(figure),
-      kept ? paint(process.stdout, 'green', 'kept') : paint(process.stdout, 'red', 'BROKEN'),
+      formatCount(figure),
+      kept ? colorize(process.stdout, 'green', 'kept') : colorize(process.stdout, 'red', 'BROKEN'),
       note,
     ]);
   };
   tell(
     'files',
-    count(input.files),
-    `hashed by a handler; ${count(input.commands)} of them by sha256sum as well`,
+    formatCount(input.files),
+    `hashed by a handler; ${formatCount(input.commands)} of them by sha256sum as well`,
   );
   tell(
     'tasks acknowledged',
-    count(verdict.acknowledged),
-    `${count(input.probes)} of them the probe's, which measures the failover`,
+    formatCount(verdict.acknowledged),
+    `${formatCount(input.probes)} of them the probe's, which measures the failover`,
   );
   promise(
     'completed exactly once',
@@ -61,7 +61,7 @@ export function report(input: ReportInput): string {
     'completed twice',
     verdict.completedTwice.length,
     verdict.completedTwice.length === 0,
-    `${count(input.before)} completions reported before the kill are unchanged`,
+    `${formatCount(input.before)} completions reported before the kill are unchanged`,
   );
   promise(
     'wrong digests',
@@ -89,26 +89,26 @@ export function report(input: ReportInput): string {
   );
   tell(
     'more than one attempt',
-    count(verdict.attemptedAgain),
-    `starts are at least once: ${count(verdict.ranAgain)} handlers began again, ${count(verdict.endedAgain)} ended again`,
+    formatCount(verdict.attemptedAgain),
+    `starts are at least once: ${formatCount(verdict.ranAgain)} handlers began again, ${formatCount(verdict.endedAgain)} ended again`,
   );
   tell(
     'failover',
-    input.failoverMs === null ? '?' : `${count(Math.round(input.failoverMs))} ms`,
+    input.failoverMs === null ? '?' : `${formatCount(Math.round(input.failoverMs))} ms`,
     `longest pause between two acknowledged submits, manager ${input.leader} killed`,
   );
   tell(
     'tasks a second',
-    count(Math.round((verdict.acknowledged / input.workedMs) * 1000)),
-    `over ${duration(input.workedMs)}, with both kills and the lease of ${input.worker} running out`,
+    formatCount(Math.round((verdict.acknowledged / input.workedMs) * 1000)),
+    `over ${formatDuration(input.workedMs)}, with both kills and the lease of ${input.worker} running out`,
   );
   tell(
     'best second',
-    count(Math.max(0, ...Array.from(input.perSecond, (value) => value ?? 0))),
+    formatCount(Math.max(0, ...Array.from(input.perSecond, (value) => value ?? 0))),
     `completions; everything ran on the same ${input.cores} cores`,
   );
   const parts = [
-    `\n${table([{ title: '' }, { title: '', align: 'right' }, { title: '' }, { title: '' }], rows, Number.POSITIVE_INFINITY).replace(/^\s*\n/, '')}\n`,
+    `\n${formatTable([{ title: '' }, { title: '', align: 'right' }, { title: '' }, { title: '' }], rows, Number.POSITIVE_INFINITY).replace(/^\s*\n/, '')}\n`,
   ];
   const names = {
     lost: verdict.lost,
@@ -127,7 +127,7 @@ export function report(input: ReportInput): string {
   parts.push(
     verdict.kept
       ? 'Every promise was kept.'
-      : paint(process.stdout, 'red', 'A promise was broken.'),
+      : colorize(process.stdout, 'red', 'A promise was broken.'),
   );
   return parts.join('\n');
 }

@@ -86,7 +86,7 @@ export class QuorateProcesses {
         ...this.#nodeFlags,
         this.#main,
         'manager',
-        '--data',
+        '--data-dir',
         join(this.directory, `m${id}`),
         ...place,
         ...this.#flags,
@@ -101,7 +101,7 @@ export class QuorateProcesses {
     return [
       '--name',
       `m${id}`,
-      '--expect',
+      '--initial-cluster',
       expect,
       '--listen-peer',
       `127.0.0.1:${this.#peerPorts[id - 1]}`,

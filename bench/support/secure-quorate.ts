@@ -32,13 +32,13 @@ export class SecureQuorate implements BenchCluster {
   static async start(nodeFlags: readonly string[] = []): Promise<SecureQuorate> {
     const directory = temporary('bench-tls');
     const file = join(directory, 'admin');
-    execFileSync(process.execPath, [MAIN, 'init', '--data', join(directory, 'm1'), '--out', file]);
+    execFileSync(process.execPath, [MAIN, 'init', '--data-dir', join(directory, 'm1'), '--out', file]);
     const ports = await freePorts(2 * MANAGERS);
     const cluster = new SecureQuorate(directory, ports, readFileSync(file, 'utf8').trim());
     const expect = ports.slice(0, MANAGERS).map((port, at) => `m${at + 1}=127.0.0.1:${port}`);
     for (let at = 0; at < MANAGERS; at += 1) {
       const flags = [
-        '--data',
+        '--data-dir',
         join(directory, `m${at + 1}`),
         '--name',
         `m${at + 1}`,
@@ -47,7 +47,7 @@ export class SecureQuorate implements BenchCluster {
         '--listen-peer',
         `127.0.0.1:${ports[MANAGERS + at]}`,
       ];
-      const joins = at === 0 ? [] : ['--expect', expect.join(','), '--token-file', file];
+      const joins = at === 0 ? [] : ['--initial-cluster', expect.join(','), '--token-file', file];
       cluster.#processes.push(
         start(process.execPath, [
           LARGE_HEAP,

@@ -11,8 +11,8 @@ RUN useradd --uid 7101 --user-group --home-dir /nonexistent --shell /usr/sbin/no
 # A new volume inherits the owner of its mount point.
 RUN install --directory --owner=node --mode=700 /data /run/secrets
 VOLUME /data
-# Use subdirectories, created on demand, because a volume may hold other files such as lost+found.
-ENV QUORATE_DATA=/data/manager QUORATE_STATE=/data/worker QUORATE_LISTEN=0.0.0.0:7101
+# Use a subdirectory, created on demand, because a volume may hold other files such as lost+found.
+ENV QUORATE_DATA_DIR=/data/quorate QUORATE_LISTEN=0.0.0.0:7101
 EXPOSE 7101 7201 9464
 USER node
 ENTRYPOINT ["tini", "--", "quorate"]

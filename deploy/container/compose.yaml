@@ -4,7 +4,7 @@ x-manager: &manager
   image: quorate
   command: manager --insecure
   environment:
-    QUORATE_EXPECT: m1=m1:7101,m2=m2:7101,m3=m3:7101
+    QUORATE_INITIAL_CLUSTER: m1=m1:7101,m2=m2:7101,m3=m3:7101
   restart: unless-stopped
   stop_grace_period: 30s
 
@@ -39,7 +39,7 @@ services:
     environment:
       QUORATE_MANAGERS: http://m1:7101,http://m2:7101,http://m3:7101
     restart: unless-stopped
-    # Tasks get 10 seconds to finish (--grace), and then their own grace period.
+    # Tasks get 10 seconds to finish (--drain-timeout), and then their own grace period.
     stop_grace_period: 1m
 
 volumes:

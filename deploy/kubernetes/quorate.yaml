@@ -43,7 +43,7 @@ spec:
         # An empty disk waits here until `quorate init` has prepared it to found the cluster, or there is a token to join the cluster with.
         - name: place
           image: &image quorate
-          command: [sh, -c, 'until [ -e /data/manager ] && ! pidof node || [ -s /etc/quorate/token/manager ]; do sleep 1; done']
+          command: [sh, -c, 'until [ -e /data/quorate ] && ! pidof node || [ -s /etc/quorate/token/manager ]; do sleep 1; done']
           securityContext: &restricted { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           resources: &resources
             requests: { cpu: 250m, memory: 512Mi }
@@ -64,7 +64,7 @@ spec:
                 fieldRef: { fieldPath: metadata.namespace }
             - { name: CLUSTER_DOMAIN, value: cluster.local }
             # Clients learn these addresses, so they must resolve in other namespaces too.
-            - name: QUORATE_EXPECT
+            - name: QUORATE_INITIAL_CLUSTER
               value: quorate-0=quorate-0.quorate.$(NAMESPACE).svc:7101,quorate-1=quorate-1.quorate.$(NAMESPACE).svc:7101,quorate-2=quorate-2.quorate.$(NAMESPACE).svc:7101
             # Clients may use every DNS name of the service and of this pod.
             - name: QUORATE_ALLOW_HOST
@@ -120,7 +120,7 @@ spec:
     metadata:
       labels: { app: quorate-worker }
     spec:
-      # Tasks get 10 seconds to finish (--grace), and then their own grace period.
+      # Tasks get 10 seconds to finish (--drain-timeout), and then their own grace period.
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       securityContext: { runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, seccompProfile: { type: RuntimeDefault } }

@@ -1,13 +1,13 @@
 import type { Command } from 'commander';
 
-export interface Verb {
+export interface CommandEntry {
   readonly name: string;
   readonly summary: string;
   load(): Promise<{ command(): Command }>;
 }
 
-/** Only the verb that is used is loaded. */
-export const VERBS: readonly Verb[] = [
+/** Only the command that is used is loaded. */
+export const COMMANDS: readonly CommandEntry[] = [
   {
     name: 'dev',
     summary: 'run a whole cluster on this machine, until Ctrl-C',
@@ -15,7 +15,7 @@ export const VERBS: readonly Verb[] = [
   },
   {
     name: 'init',
-    summary: 'prepare a manager that founds a new cluster',
+    summary: 'prepare a manager that bootstraps a new cluster',
     load: () => import('./commands/init.js'),
   },
   {
@@ -77,7 +77,7 @@ export const VERBS: readonly Verb[] = [
     load: () => import('./commands/schedules.js'),
   },
   {
-    name: 'forget',
+    name: 'purge',
     summary: 'delete finished tasks, to free disk space',
     load: () => import('./commands/tasks/purge.js'),
   },
@@ -116,14 +116,15 @@ export const VERBS: readonly Verb[] = [
     summary: 'store the address and token of a cluster',
     load: () => import('./commands/login.js'),
   },
+  { name: 'logout', summary: 'delete a stored login', load: () => import('./commands/logout.js') },
   {
     name: 'tokens',
-    summary: 'list, make or revoke tokens',
+    summary: 'list, create or revoke tokens',
     load: () => import('./commands/tokens.js'),
   },
   {
-    name: 'authority',
-    summary: 'show or change the certificate authority',
+    name: 'ca',
+    summary: 'show or rotate the certificate authority',
     load: () => import('./commands/ca.js'),
   },
   {
@@ -180,14 +181,14 @@ ${rows([
   ['-h, --help', 'display help for command'],
 ])}
 Commands:
-${rows([...VERBS.map(({ name, summary }) => [name, summary] as const), [HELP_VERB, 'display help for command']])}
-${AFTER}`;
+${rows([...COMMANDS.map(({ name, summary }) => [name, summary] as const), [HELP_COMMAND, 'display help for command']])}
+${HELP_FOOTER}`;
 }
 
-const HELP_VERB = 'help [command]';
-const WIDTH = HELP_VERB.length;
+const HELP_COMMAND = 'help [command]';
+const WIDTH = HELP_COMMAND.length;
 
-const AFTER = `Exit codes:
+const HELP_FOOTER = `Exit codes:
   0   done
   1   the task or the operation failed
   2   wrong usage, or a request that is not valid

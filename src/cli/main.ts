@@ -7,12 +7,12 @@
 const [first, ...rest] = process.argv.slice(2);
 
 if (first === '--version' || first === '-V')
-  answer(`${(await import('../package.js')).packageVersion()}\n`);
+  write(`${(await import('../package.js')).packageVersion()}\n`);
 else if (rest.length === 0 && (first === '--help' || first === '-h' || first === 'help'))
-  answer((await import('./commands.js')).overview());
+  write((await import('./commands.js')).overview());
 else await (await import('./program.js')).run(process.argv.slice(2));
 
-function answer(text: string): void {
+function write(text: string): void {
   process.stdout.on('error', async (error) =>
     (await import('./lib/output.js')).endWithoutOutput(error),
   );

@@ -1,10 +1,10 @@
 import { Command, CommanderError } from 'commander';
-import { EXIT, ExitWith, errorLine, exitCodeOf } from './lib/exit.js';
+import { EXIT, ExitError, formatError, toExitCode } from './lib/exit.js';
 import { guardOutput } from './lib/output.js';
 import { packageVersion } from '../package.js';
-import { DESCRIPTION, overview, VERBS, VERSION_HELP } from './commands.js';
+import { DESCRIPTION, overview, COMMANDS, VERSION_HELP } from './commands.js';
 
-/** Creates the commander program. Only the verb that `argv` names is loaded. */
+/** Creates the commander program. Only the command that `argv` names is loaded. */
 export async function program(argv: readonly string[]): Promise<Command> {
   const top = new Command('quorate')
     .description(DESCRIPTION)
@@ -15,12 +15,12 @@ export async function program(argv: readonly string[]): Promise<Command> {
     })
     .enablePositionalOptions()
     .showSuggestionAfterError();
-  const wanted = argv[0] === 'help' ? argv[1] : argv[0];
-  for (const verb of VERBS)
+  const requested = argv[0] === 'help' ? argv[1] : argv[0];
+  for (const command of COMMANDS)
     top.addCommand(
-      verb.name === wanted
-        ? (await verb.load()).command()
-        : new Command(verb.name).description(verb.summary),
+      command.name === requested
+        ? (await command.load()).command()
+        : new Command(command.name).description(command.summary),
     );
   configure(top);
   return top;
@@ -33,7 +33,7 @@ function configure(command: Command): void {
     outputError: (text, write) =>
       write(text.replace(/^error: /, 'error [usage]: ').replace(/\n+(?=\(Did you mean)/, ' ')),
   });
-  if (command.commands.length > 0) suggestInner(command);
+  if (command.commands.length > 0) suggestSubcommand(command);
   for (const child of command.commands) configure(child);
 }
 
@@ -44,14 +44,14 @@ const SYNONYMS: readonly (readonly string[])[] = [
 ];
 
 /**
- * Suggests the right inner verb for a misspelt one. For a verb that can also be used alone
+ * Suggests the right subcommand for a misspelt one. For a command that can also be used alone
  * (`quorate managers remov m1`), commander would only complain about one argument too many.
  */
-function suggestInner(verb: Command): void {
-  const fail = verb.error.bind(verb);
-  verb.error = (message, options) => {
-    const [word] = verb.args;
-    if (options?.code !== 'commander.excessArguments' || word === undefined)
+function suggestSubcommand(command: Command): void {
+  const fail = command.error.bind(command);
+  command.error = (message, options) => {
+    const [arg] = command.args;
+    if (options?.code !== 'commander.excessArguments' || arg === undefined)
       return fail(message, options);
     let suggestion = '';
     const inner = new Command()
@@ -62,21 +62,21 @@ function suggestInner(verb: Command): void {
           suggestion = text.trim();
         },
       });
-    for (const child of verb.commands) inner.addCommand(new Command(child.name()));
+    for (const child of command.commands) inner.addCommand(new Command(child.name()));
     try {
-      inner.parse([word], { from: 'user' });
+      inner.parse([arg], { from: 'user' });
     } catch {
       // `suggestion` has the reason.
     }
-    const same = SYNONYMS.find((words) => words.includes(word))?.find((name) =>
-      verb.commands.some((child) => child.name() === name),
+    const same = SYNONYMS.find((names) => names.includes(arg))?.find((name) =>
+      command.commands.some((child) => child.name() === name),
     );
     if (same !== undefined)
-      return fail(`error: unknown command '${word}'\n(Did you mean ${same}?)`, options);
-    if (verb.registeredArguments.length === 0 || suggestion.includes('Did you mean'))
+      return fail(`error: unknown command '${arg}'\n(Did you mean ${same}?)`, options);
+    if (command.registeredArguments.length === 0 || suggestion.includes('Did you mean'))
       return fail(suggestion, options);
     return fail(
-      `${message} ${verb.name()} has no command '${word}', but ${verb.commands.map((child) => child.name()).join(', ')}.`,
+      `${message} ${command.name()} has no command '${arg}', but ${command.commands.map((child) => child.name()).join(', ')}.`,
       options,
     );
   };
@@ -90,8 +90,8 @@ async function main(argv: readonly string[]): Promise<number> {
     return Number(process.exitCode ?? EXIT.ok);
   } catch (error) {
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.ok : EXIT.usage;
-    if (!(error instanceof ExitWith)) process.stderr.write(`${errorLine(error)}\n`);
-    return exitCodeOf(error);
+    if (!(error instanceof ExitError)) process.stderr.write(`${formatError(error)}\n`);
+    return toExitCode(error);
   }
 }
 

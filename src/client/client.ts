@@ -115,7 +115,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   /**
    * Submits tasks in order, and resolves with one result for each. Rejects with TasksRefusedError
-   * if some were refused, or if the outcome of some is unknown.
+   * if some were rejected, or if the outcome of some is unknown.
    */
   submitMany(tasks: readonly NamedTask<Run>[]): Promise<SubmitResult[]> {
     if (!Array.isArray(tasks))
@@ -215,7 +215,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return readLog(ask, options, this.#clock);
   }
 
-  /** The record of changes and their callers, newest first, page by page. */
+  /** The event log and their callers, newest first, page by page. */
   async *changes(
     filter: Omit<ByHandler<QueryOf<'listChanges'>, Name>, 'cursor'> = {},
   ): AsyncIterable<AuditEvent> {
@@ -268,7 +268,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Deletes tasks that finished more than `olderThan` ago, with their results. If the answer has
+   * Deletes tasks that finished more than `olderThan` ago, with their results. If the response has
    * `more`, call it again.
    */
   forgetTasks(olderThan: number): Promise<AnswerOf<'forgetTasks'>> {
@@ -397,7 +397,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#remove('removeNode', id, 'nodeNotFound');
   }
 
-  /** If an earlier attempt had no answer, "not found" means that it has removed the thing. */
+  /** If an earlier attempt had no response, "not found" means that it has removed the thing. */
   async #remove(
     route: 'removeNode' | 'removeSchedule',
     id: string,
@@ -499,26 +499,26 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     throw errorOf(executed.problem);
   }
 
-  /** The certificates of the cluster's authorities, newest last. */
+  /** The certificates of the cluster's CAs, newest last. */
   authorities(): Promise<AnswerOf<'getAuthority'>> {
     return this.#operate('getAuthority', { params: {}, query: {}, body: null });
   }
 
   /**
-   * Creates a new authority that signs certificates from now on. A repeated call can create one
+   * Creates a new CA that signs certificates from now on. A repeated call can create one
    * more than needed, which does no harm.
    */
   changeAuthority(): Promise<AnswerOf<'changeAuthority'>> {
     return this.#operate('changeAuthority', { params: {}, query: {}, body: null });
   }
 
-  /** Removes all authorities but the newest. */
+  /** Removes all CAs but the newest. */
   pruneCas(): Promise<AnswerOf<'pruneCas'>> {
     return this.#operate('pruneCas', { params: {}, query: {}, body: null });
   }
 
   /**
-   * From now on backups contain the authority, encrypted for this recovery key. `publicKey` is its
+   * From now on backups contain the CA, encrypted for this recovery key. `publicKey` is its
    * public half.
    */
   setRecoveryKey(publicKey: string): Promise<AnswerOf<'setRecoveryKey'>> {
@@ -568,7 +568,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     );
   }
 
-  /** The leader, from the answer with the highest term. */
+  /** The leader, from the response with the highest term. */
   async leader(): Promise<LeaderResponse> {
     this.#checkOpen();
     const asked = this.#managers.addresses.map((address) =>

@@ -2,12 +2,12 @@ import type { SerializedError } from '../model/model.js';
 import { ERROR_STATUS, type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../protocol/schemas.js';
 
-/** The code of a refused task. A code that this release does not know becomes `internal`. */
+/** The code of a rejected task. A code that this release does not know becomes `internal`. */
 export const codeOf = ({ code }: { readonly code: string }): ErrorCode =>
   Object.hasOwn(ERROR_STATUS, code) ? (code as ErrorCode) : 'internal';
 
 /**
- * Some tasks of a submitMany() were refused, and the others were accepted. `code` is that of the
+ * Some tasks of a submitMany() were rejected, and the others were accepted. `code` is that of the
  * first refusal.
  */
 export class TasksRefusedError extends QuorateError {

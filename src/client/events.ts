@@ -18,7 +18,7 @@ export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'fol
 /** A manager sends something at least every 5 s. */
 const SILENCE_MS = 15_000;
 const PAUSE_MS = 100;
-/** After these refusals another manager may serve the events, or the same one later. */
+/** After these errors another manager may serve the events, or the same one later. */
 const ELSEWHERE: ReadonlySet<ErrorCode> = new Set([
   'noLeader',
   'overloaded',

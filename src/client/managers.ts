@@ -38,9 +38,9 @@ interface ManagerState {
   asking: boolean;
   /** The manager is not asked before this time. */
   restsUntilMs: number;
-  /** Its last answer or error, for error messages. */
+  /** Its last response or error, for error messages. */
   status: string;
-  /** When the last try ended without an answer. -Infinity if there was an answer, or no try yet. */
+  /** When the last try ended without a response. -Infinity if there was a response, or no try yet. */
   silentMs: number;
   /** Why the manager can never answer, or null. */
   lasting: Problem | null;
@@ -98,7 +98,7 @@ export class Managers {
   target: string | null = null;
   /** The highest known term. */
   term = 0;
-  /** The cluster of these managers, or null before the first answer. */
+  /** The cluster of these managers, or null before the first response. */
   cluster: ClusterMark | null = null;
   closed = false;
   readonly #call: Calls;
@@ -228,7 +228,7 @@ export class Managers {
     return this.target === null && this.#lostMs !== null;
   }
 
-  /** The last answer or error of each manager, for error messages. */
+  /** The last response or error of each manager, for error messages. */
   summary(): string {
     return [...this.#managers.values()]
       .map((manager) => `${manager.address}: ${manager.status}`)
@@ -279,7 +279,7 @@ export class Managers {
       manager.status = `not reached (${result.reason})`;
       manager.lasting = result.lasting ?? null;
       this.#wake(null, ({ sinceMs }) => this.refusalSince(sinceMs) !== null);
-      // No process listens there. It needs time to start, and refused connections are expensive.
+      // No process listens there. It needs time to start, and rejected connections are expensive.
       if (!result.sent)
         manager.restsUntilMs = this.#clock.nowMs() + jitter(this.#random, REFUSED_REST_MS);
     } else if (result.kind === 'refused')

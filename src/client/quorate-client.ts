@@ -28,7 +28,7 @@ export interface QuorateClientOptions<Jobs extends Handlers = Handlers>
    */
   readonly call?: Calls;
   /**
-   * The token, if the managers require one: `quorate tokens make`. Not used together with `call`.
+   * The token, if the managers require one: `quorate tokens create`. Not used together with `call`.
    */
   readonly token?: string | undefined;
 }
@@ -98,7 +98,7 @@ export class QuorateClient<
 
   /**
    * Submits tasks in order, and resolves with one result for each. Rejects with TasksRefusedError
-   * if some were refused, or if the outcome of some is unknown. Then it is safe to submit them
+   * if some were rejected, or if the outcome of some is unknown. Then it is safe to submit them
    * again with the same ids, so give ids to tasks that must not get lost.
    */
   override submitMany(tasks: readonly RequestOf<Run>[]): Promise<SubmitResult[]> {
@@ -166,7 +166,7 @@ export class QuorateClient<
     return super.submit(this.#named({ ...options, run: runOf(name, input) as Run }));
   }
 
-  /** Refuses an input that the worker would refuse, if this client knows the handlers. */
+  /** Rejects an input that the worker would refuse, if this client knows the handlers. */
   async #check(name: string, input: unknown): Promise<void> {
     const handler =
       this.#jobs !== null && Object.hasOwn(this.#jobs, name) ? this.#jobs[name] : undefined;

@@ -31,7 +31,7 @@ const neverReachable = (lasting: Problem): Unreachable => ({
 
 /** The errors of OpenSSL when a server answers a TLS handshake with plain HTTP. */
 const PLAIN_ANSWER = /wrong version number|packet length too long|http request/i;
-/** The codes of OpenSSL for a certificate of an unknown authority. */
+/** The codes of OpenSSL for a certificate of an unknown CA. */
 const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
   'SELF_SIGNED_CERT_IN_CHAIN',
   'DEPTH_ZERO_SELF_SIGNED_CERT',

@@ -21,7 +21,7 @@ export interface CallLimits {
   readonly signal?: AbortSignal;
 }
 
-/** `ambiguous` means that an earlier attempt had no answer, and may have been carried out. */
+/** `ambiguous` means that an earlier attempt had no response, and may have been carried out. */
 export type Executed<Name extends RouteName> =
   | { readonly kind: 'ok'; readonly answer: AnswerOf<Name>; readonly ambiguous: boolean }
   | { readonly kind: 'refused'; readonly problem: Problem; readonly ambiguous: boolean };

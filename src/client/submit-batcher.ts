@@ -7,7 +7,7 @@ import { type Caller, execute } from './retry.js';
 export interface Submission {
   readonly task: TaskRequest;
   readonly bytes: number;
-  /** Gets the outcome of this task. `error` is set if it was refused. */
+  /** Gets the outcome of this task. `error` is set if it was rejected. */
   readonly settle: (result: SubmitResult) => void;
   /** Gets the error if the outcome is unknown, or no manager could be reached. */
   readonly fail: (error: unknown) => void;
@@ -36,7 +36,7 @@ export class SubmitBatcher {
   readonly #options: SubmitBatcherOptions;
   readonly #clock: Clock;
   #queue: Submission[] = [];
-  /** The number of tasks in requests without an answer yet. */
+  /** The number of tasks in requests without a response yet. */
   #inFlight = 0;
   #scheduled = false;
   #closed = false;
@@ -108,7 +108,7 @@ export class SubmitBatcher {
   }
 
   /**
-   * Never rejects. If a request is refused as a whole, it is halved until the invalid task is
+   * Never rejects. If a request is rejected as a whole, it is halved until the invalid task is
    * alone.
    */
   async #send(batch: readonly Submission[]): Promise<void> {
@@ -158,7 +158,7 @@ export class SubmitBatcher {
 }
 
 /**
- * If an earlier attempt had no answer, it may have submitted this task, which has finished since.
+ * If an earlier attempt had no response, it may have submitted this task, which has finished since.
  * That is no refusal.
  */
 function ownResult(result: SubmitResult, ambiguous: boolean): SubmitResult {

@@ -31,10 +31,10 @@ export interface HttpCallOptions {
   readonly answerBytesMax?: number;
   readonly lineBytesMax?: number;
   readonly clock?: Clock;
-  /** The token, if the managers require one: `quorate tokens make`. */
+  /** The token, if the managers require one: `quorate tokens create`. */
   readonly token?: string;
   /**
-   * Which authorities to trust at an https address. Default: the one that the token names, else
+   * Which CAs to trust at an https address. Default: the one that the token names, else
    * those of Node.js.
    */
   readonly trust?: Trust;

@@ -7,13 +7,13 @@ import type { TlsOptions, Trust } from './pool.js';
 export type { TlsOptions, Trust };
 
 /**
- * For this server name a manager presents its certificate from the cluster's own authority, even if
+ * For this server name a manager presents its certificate from the cluster's own CA, even if
  * it has another one for browsers.
  */
 export const CLUSTER_NAME = 'manager.quorate.internal';
 
 /**
- * The authority of a cluster issues server certificates only to its managers. So a server with such
+ * The CA of a cluster issues server certificates only to its managers. So a server with such
  * a certificate is a manager, whatever its address is.
  */
 export function isManager(_host: string, certificate: PeerCertificate): Error | undefined {
@@ -25,8 +25,8 @@ export function isManager(_host: string, certificate: PeerCertificate): Error | 
 }
 
 /**
- * Trusts the authority that the token names, and gets its certificate from the first manager.
- * Without such a token, trusts the authorities of the system. `signal` ends the requests for that
+ * Trusts the CA that the token names, and gets its certificate from the first manager.
+ * Without such a token, trusts the CAs of the system. `signal` ends the requests for that
  * certificate.
  */
 export function trustOf(token: string | undefined, signal?: AbortSignal): Trust {

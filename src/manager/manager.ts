@@ -197,7 +197,7 @@ export async function startManager(
     warnOfSmallHeap(config, storage, logger);
     const disk: DiskWatch = new DiskWatch(
       config.directory,
-      config.limits.reserveBytesMax,
+      config.limits.maxReserveBytes,
       clock,
       logger,
       {
@@ -329,7 +329,7 @@ export async function startManager(
     acceptLines(server.app.server, lines, {
       guard,
       gate,
-      textBytesMax: config.limits.bodyBytesMax,
+      textBytesMax: config.limits.maxBodyBytes,
     });
     closers.push(() => server.close());
     closers.push(() => lines.close());

@@ -7,7 +7,7 @@ import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.j
 import { systemRandom } from '../random.js';
 import { parseAddressBook, hasJoined } from './members/address-book.js';
 import { type RunningManager, startManager } from './manager.js';
-import { type ManagerOptions, managerSettings } from './options.js';
+import { type ManagerOptions, parseManagerOptions } from './options.js';
 import { packageVersion } from '../package.js';
 import type { ManagerSettings } from './shared/config.js';
 
@@ -32,7 +32,7 @@ export async function openManager(
   flags: ManagerOptions,
   { logger, clock = systemClock, stop, onWait, token }: OpenOptions,
 ): Promise<RunningManager | null> {
-  const { settings: given, expected } = managerSettings(flags);
+  const { settings: given, expected } = parseManagerOptions(flags);
   const { settings, hints } = await isolateFromOrigin(
     given,
     expected.map(({ api }) => api),

@@ -11,17 +11,17 @@ import { asTooOld } from './shared/too-old.js';
 
 /** Lowers the limits that this manager's heap or disk is too small for. */
 export function fitToMachine(config: ManagerConfig): ManagerConfig {
-  const { limits, changesKept = DEFAULT_EVENT_RETENTION } = config;
+  const { limits, eventRetention = DEFAULT_EVENT_RETENTION } = config;
   const heapCapacityBytes = heapCapacityOf(getHeapStatistics().heap_size_limit);
   const diskBytes = getDiskSize(config.directory);
   return {
     ...config,
     ...(config.witness ? null : { heapCapacityBytes }),
-    changesKept: { ...changesKept, maxBytes: Math.min(changesKept.maxBytes, diskBytes / 10) },
+    eventRetention: { ...eventRetention, maxBytes: Math.min(eventRetention.maxBytes, diskBytes / 10) },
     limits: {
       ...limits,
-      pendingBytesMax: Math.min(limits.pendingBytesMax, heapCapacityBytes / 2),
-      logBytesKept: Math.min(limits.logBytesKept, diskBytes / 50),
+      maxPendingBytes: Math.min(limits.maxPendingBytes, heapCapacityBytes / 2),
+      logRetentionBytes: Math.min(limits.logRetentionBytes, diskBytes / 50),
     },
   };
 }

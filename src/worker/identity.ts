@@ -46,11 +46,11 @@ export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
 const generateKey = (random: Random): string => stringify(setUuidVersion(uuidBytes(random)));
 
 /**
- * QUORATE_STATE, or /var/lib/quorate for root, or the state directory of the XDG base directory
+ * QUORATE_DATA_DIR, or /var/lib/quorate for root, or the state directory of the XDG base directory
  * specification for other users.
  */
 export function getDefaultDataDir(): string {
-  const configured = process.env['QUORATE_STATE'];
+  const configured = process.env['QUORATE_DATA_DIR'];
   if (configured !== undefined && configured !== '') return configured;
   if (process.getuid?.() === 0) return '/var/lib/quorate';
   return join(process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state'), 'quorate');

@@ -19,7 +19,7 @@ export interface WorkerOptions {
   readonly nodeId: string;
   /** Base URLs of one or more managers. */
   readonly managers: readonly string[];
-  /** The worker's token, if the managers require one: `quorate tokens make NAME --role worker`. */
+  /** The worker's token, if the managers require one: `quorate tokens create NAME --role worker`. */
   readonly token?: string | undefined;
   readonly labels?: { readonly [label: string]: string };
   /**
@@ -86,7 +86,7 @@ export interface WorkerOptions {
   readonly logger?: Logger | ForeignLogger;
   /**
    * The directory for the worker's identity, which lets it keep its node across restarts. With
-   * null, each start is a new worker. Default: QUORATE_STATE, else /var/lib/quorate for root and
+   * null, each start is a new worker. Default: QUORATE_DATA_DIR, else /var/lib/quorate for root and
    * ~/.local/state/quorate for other users.
    */
   readonly dataDir?: string | null;

@@ -39,7 +39,7 @@ async function main(containers: number, seed: number): Promise<void> {
     managers: 1,
     workers: [],
     directory: folder,
-    workerArgs: ['--engine', engine.socket, '--slots', '12', '--grace', '0s'],
+    workerArgs: ['--docker-host', engine.socket, '--slots', '12', '--drain-timeout', '0s'],
   });
   cluster.restartOnExit = true;
   try {

@@ -1,5 +1,5 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import type { ManagerPlace } from '../../src/cli/lib/local/children.js';
+import type { LocalManager } from '../../src/cli/lib/local/children.js';
 
 /** One proxied connection. */
 interface Proxied {
@@ -28,7 +28,7 @@ export class Links {
    * Opens one listener per ordered pair. Returns a lookup for the port at which `from` reaches
    * `to`.
    */
-  async lay(places: readonly ManagerPlace[]): Promise<(from: number, to: number) => number> {
+  async lay(places: readonly LocalManager[]): Promise<(from: number, to: number) => number> {
     for (const { serverId, peerPort } of places) this.#targets.set(serverId, peerPort);
     for (const { serverId: from } of places) {
       for (const { serverId: to } of places)

@@ -78,7 +78,7 @@ export async function runPrograms(
     managers: 1,
     workers: [],
     directory,
-    workerArgs: ['--slots', String(AT_ONCE), '--grace', '0s'],
+    workerArgs: ['--slots', String(AT_ONCE), '--drain-timeout', '0s'],
   });
   cluster.restartOnExit = true;
   const ends: Record<End, number> = {

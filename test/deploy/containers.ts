@@ -121,7 +121,7 @@ function checkIsolation(terminal: Terminal): void {
   ];
   for (const [flags, script, expected] of cases) {
     const output = terminal.type(
-      `docker compose exec m1 quorate run --attempts 1 ${flags} -- sh -c '${script.replaceAll("'", "'\\''")}' 2>&1 || true`,
+      `docker compose exec m1 quorate run --max-attempts 1 ${flags} -- sh -c '${script.replaceAll("'", "'\\''")}' 2>&1 || true`,
     );
     if (!expected.test(output)) throw new Error(`expected ${expected}, got: ${output}`);
   }

@@ -214,7 +214,7 @@ async function checkHostNames({ metadata, spec }: Pod): Promise<void> {
   });
   const quorate = join(packageRoot(), 'dist/bin/quorate.js');
   const data = join(directory, 'manager');
-  assert.equal(spawnSync(process.execPath, [quorate, 'init', '--data', data]).status, 0);
+  assert.equal(spawnSync(process.execPath, [quorate, 'init', '--data-dir', data]).status, 0);
   const ca = readKeyring(data)?.cas.map(({ certificate }) => certificate);
   const [api, peer] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   start(
@@ -224,7 +224,7 @@ async function checkHostNames({ metadata, spec }: Pod): Promise<void> {
       'manager',
       '--name',
       metadata.name,
-      '--data',
+      '--data-dir',
       data,
       '--tls',
       '--listen',

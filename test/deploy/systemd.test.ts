@@ -77,9 +77,9 @@ for (const verb of ['manager', 'worker'])
         ? [
             '--name',
             'm1',
-            '--data',
+            '--data-dir',
             data,
-            '--expect',
+            '--initial-cluster',
             `m1=127.0.0.1:${port}`,
             '--listen-peer',
             `127.0.0.1:${await freePort()}`,

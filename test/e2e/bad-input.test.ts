@@ -85,8 +85,8 @@ async function world(t: { teardown(undo: () => Promise<void>): void }): Promise<
     directory,
     options: {
       name: 'one',
-      data: join(directory, 'one'),
-      expect: [`one=127.0.0.1:${api}`],
+      dataDir: join(directory, 'one'),
+      initialCluster: [`one=127.0.0.1:${api}`],
       listenPeer: `127.0.0.1:${peer}`,
     },
   };
@@ -131,7 +131,7 @@ async function leads(manager: RunningManager): Promise<void> {
 
 t.test('invalid requests', async (t) => {
   const { options, directory } = await world(t);
-  const manager = await start({ ...options, bodyBytesMax: String(4 << 20) });
+  const manager = await start({ ...options, maxBodyBytes: String(4 << 20) });
   t.teardown(() => manager.stop());
   await leads(manager);
   const base = manager.apiAddress;
@@ -563,7 +563,7 @@ t.test('a failed start explains why, and does not disturb a running manager', as
     'the peer port',
   );
   await t.rejects(
-    start({ ...two.options, expect: [`one=127.0.0.1:${one.api}`] }),
+    start({ ...two.options, initialCluster: [`one=127.0.0.1:${one.api}`] }),
     {
       code: 'addressInUse',
       message: new RegExp(

@@ -172,7 +172,7 @@ t.test('the CLI commands', async (t) => {
       'run',
       '--timeout',
       '200ms',
-      '--grace',
+      '--stop-timeout',
       '100ms',
       '--',
       'sleep',
@@ -189,7 +189,7 @@ t.test('the CLI commands', async (t) => {
         'run',
         '--id',
         'interrupted',
-        '--grace',
+        '--stop-timeout',
         '1h',
         '--',
         'sh',
@@ -254,7 +254,7 @@ t.test('the CLI commands', async (t) => {
         'run',
         '--id',
         'stubborn',
-        '--grace',
+        '--stop-timeout',
         '1h',
         '--',
         'sh',
@@ -452,7 +452,7 @@ t.test('the CLI commands', async (t) => {
         id,
         '--label',
         'batch=7',
-        '--attempts',
+        '--max-attempts',
         '1',
         '--',
         'test',
@@ -466,7 +466,7 @@ t.test('the CLI commands', async (t) => {
         'broken-1',
         '--label',
         'batch=7',
-        '--attempts',
+        '--max-attempts',
         '1',
         '--',
         'test',
@@ -680,17 +680,17 @@ t.test('the CLI commands', async (t) => {
     t.match(await cluster.cli('backup', file, '--force'), { code: 0 });
     const [held] = lines((await cluster.cli('backup', 'inspect', file, '--json')).stdout);
     t.match(held, { file, madeBy: 'm1', keepsWorkers: true });
-    t.match(await cluster.cli('restore', file, '--data', data, '--name', 'm9'), {
+    t.match(await cluster.cli('restore', file, '--data-dir', data, '--name', 'm9'), {
       code: 0,
       stdout: /quorate resume/,
     });
     t.match(
-      await cluster.cli('restore', file, '--data', data),
+      await cluster.cli('restore', file, '--data-dir', data),
       { code: 2, stderr: /belongs to server/ },
       'it is not empty any more',
     );
     writeFileSync(file, 'nonsense');
-    t.match(await cluster.cli('restore', file, '--data', join(folder, 'other')), {
+    t.match(await cluster.cli('restore', file, '--data-dir', join(folder, 'other')), {
       code: 1,
       stderr: /^error \[backupDamaged\]/,
     });
@@ -732,7 +732,7 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
     [['submit', '--bogus', '--', 'true'], /^error \[usage\]: unknown option '--bogus'/],
     [['tasks', '--state', 'lost'], /^error \[usage\]: .*--state/],
     [['status', '--managers', 'nonsense'], /^error \[usage\]: --managers nonsense/],
-    [['manager'], /^error \[invalidConfig\]: --data is missing/],
+    [['manager'], /^error \[invalidConfig\]: --data-dir is missing/],
     [['worker', '--node', 'a b'], /^error \[usage\]: --node "a b"/],
     [
       ['worker', '--handlers', '/no/such/file.js'],
@@ -764,7 +764,7 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
   ]) {
     const result = await cli(
       t,
-      [...args, '--within', '1s'].sort(
+      [...args, '--request-timeout', '1s'].sort(
         (a, b) => Number(a === '--' || a === 'true') - Number(b === '--' || b === 'true'),
       ),
       { managers: nobody },
@@ -772,7 +772,7 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
     t.equal(result.code, 3, `${args.join(' ')}: ${result.stderr}`);
     t.match(result.stderr, /^error \[noLeader\]: [^\n]*http:\/\/127\.0\.0\.1:9[^\n]*\n/);
   }
-  const lost = await cli(t, ['run', '--within', '1s', '--', 'true'], { managers: nobody });
+  const lost = await cli(t, ['run', '--request-timeout', '1s', '--', 'true'], { managers: nobody });
   t.equal(lost.code, 69, 'run has a code of its own for it');
   t.match(lost.stderr, /\ntask \S+ was not submitted\n$/, 'nothing was sent');
   for (const args of [['--help'], ['help', 'submit'], ['submit', '--help'], ['--version']])
@@ -781,7 +781,7 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
 
 t.test('dev: a whole cluster with one command, and nothing left after Ctrl-C', async (t) => {
   const data = temporary(t);
-  const dev = startCli(t, ['dev', '--json', '--port', '31000', '--data', join(data, 'dev')]);
+  const dev = startCli(t, ['dev', '--json', '--port', '31000', '--data-dir', join(data, 'dev')]);
   const events = (): Record<string, unknown>[] =>
     dev
       .stdout()
@@ -813,7 +813,7 @@ t.test('dev: a whole cluster with one command, and nothing left after Ctrl-C', a
         '--wait',
         '--handler',
         'flaky',
-        '--attempts',
+        '--max-attempts',
         '3',
         '--backoff',
         '0',
@@ -859,7 +859,7 @@ t.test('dev: its directory is removed even if its output pipe has closed', async
   );
   t.match(
     dev.stdout(),
-    /start it again with: quorate manager .* --data '[^']*a place[^']*' --listen-peer/,
+    /start it again with: quorate manager .* --data-dir '[^']*a place[^']*' --listen-peer/,
     'quoted for a shell',
   );
   t.equal(readdirSync(TMPDIR).length, 1);
@@ -889,7 +889,7 @@ t.test('dev: an error goes to stderr and names its file', async (t) => {
   t.notMatch(wrong.stdout, /devFailed/);
   const data = temporary(t);
   const dev = (path = data): Promise<CliResult> =>
-    within('dev to end', startCli(t, ['dev', '--data', path]));
+    within('dev to end', startCli(t, ['dev', '--data-dir', path]));
   for (const text of ['', '{managers', '[]', '{"managers":2}']) {
     writeFileSync(join(data, 'dev.json'), text);
     t.match(
@@ -897,7 +897,7 @@ t.test('dev: an error goes to stderr and names its file', async (t) => {
       {
         code: 2,
         stdout: '',
-        stderr: new RegExp(`^error \\[invalidConfig\\]: --data ${data}: ${data}/dev\\.json .*\\n$`),
+        stderr: new RegExp(`^error \\[invalidConfig\\]: --data-dir ${data}: ${data}/dev\\.json .*\\n$`),
       },
       text,
     );
@@ -915,10 +915,10 @@ t.test(
   async (t) => {
     // For these paths mkdir fails with ENOENT although the parent exists.
     for (const args of [
-      ['manager', '--name', 'm1', '--expect', 'm1=127.0.0.1:31451'],
+      ['manager', '--name', 'm1', '--initial-cluster', 'm1=127.0.0.1:31451'],
       ['dev', '--port', '31460'],
     ]) {
-      const started = startCli(t, [...args, '--data', '/proc/quorate/data']);
+      const started = startCli(t, [...args, '--data-dir', '/proc/quorate/data']);
       t.match(await within('it to give up', started), {
         code: 1,
         stdout: '',
@@ -943,9 +943,9 @@ t.test(
         'manager',
         '--name',
         'm1',
-        '--data',
+        '--data-dir',
         data,
-        '--expect',
+        '--initial-cluster',
         `m1=127.0.0.1:${api}`,
         '--listen-peer',
         `127.0.0.1:${peer}`,
@@ -982,7 +982,7 @@ t.test('nothing outlives a parent that is killed', async (t) => {
     '1',
     '--port',
     '31500',
-    '--data',
+    '--data-dir',
     join(temporary(t), 'dev'),
   ]);
   const pids = (): number[] =>

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import type { Test } from 'tap';
 import { everyView, readJournals, sameRevision } from '../../bench/demo/evidence.js';
 import { type Evidence, judge, type Verdict } from '../../bench/demo/verdict.js';
-import { exitText } from '../../src/cli/lib/local/children.js';
+import { formatExit } from '../../src/cli/lib/local/children.js';
 import { LocalCluster, type LocalClusterOptions } from '../../src/cli/lib/local/local-cluster.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/clock.js';
@@ -114,7 +114,7 @@ export function startCli(t: Test, args: readonly string[], options: CliOptions =
       QUORATE_CONFIG: devNull,
       ...(options.managers === undefined ? {} : environmentFor(options.managers)),
       // Otherwise the worker would store its identity in the user's home directory.
-      ...(args[0] === 'worker' ? { QUORATE_STATE: temporary(t) } : {}),
+      ...(args[0] === 'worker' ? { QUORATE_DATA_DIR: temporary(t) } : {}),
       // Programs write to the test's private directories.
       QUORATE_EXEC_USER: String(process.getuid?.()),
       ...options.env,
@@ -304,7 +304,7 @@ export class TestCluster {
 
   /** Sends SIGTERM to all processes. Returns the names of those that did not exit with code 0. */
   async stop(): Promise<string[]> {
-    return (await this.local.stop()).map(({ name, exit }) => `${name}: ${exitText(exit)}`);
+    return (await this.local.stop()).map(({ name, exit }) => `${name}: ${formatExit(exit)}`);
   }
 
   /** The ids of the tasks that workers have started. */

@@ -28,9 +28,9 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     workers: ['n1'],
     directory: folder,
     workerArgs: [
-      '--engine',
+      '--docker-host',
       engine.socket,
-      '--grace',
+      '--drain-timeout',
       '0s',
       '--device',
       'fpga=a',

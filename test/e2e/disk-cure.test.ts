@@ -79,7 +79,7 @@ async function cure(t: Test): Promise<void> {
   };
   const recover = async (): Promise<void> => {
     await cancel();
-    await step('forget', '--older', '0');
+    await step('purge', '--older-than', '0');
     const isFree = (disk: string): boolean =>
       getSpace(disk).freeBytes > thresholdsOf(getSpace(disk).sizeBytes).short;
     await waitFor('free space', () => disks.every(isFree), free);

@@ -34,8 +34,8 @@ t.test(
     mkdirSync(disk);
     const [peer, api] = [await freePort(), await freePort()];
     const address = `http://127.0.0.1:${api}`;
-    const manager = [process.execPath, CLI, 'manager', '--name', 'm1', '--data', join(disk, 'm1')];
-    const places = ['--expect', `m1=127.0.0.1:${api}`, '--listen-peer', `127.0.0.1:${peer}`];
+    const manager = [process.execPath, CLI, 'manager', '--name', 'm1', '--data-dir', join(disk, 'm1')];
+    const places = ['--initial-cluster', `m1=127.0.0.1:${api}`, '--listen-peer', `127.0.0.1:${peer}`];
     const child = spawn('unshare', ['--mount', 'sh', '-c', SCRIPT, 'sh', ...manager, ...places], {
       detached: true,
       env: { ...process.env, DISK: disk },
@@ -94,7 +94,7 @@ t.test(
 
     say('168m');
     await rejected();
-    t.match(last, /^10 .*"code":"storageNearlyFull".*quorate forget/);
+    t.match(last, /^10 .*"code":"storageNearlyFull".*quorate purge/);
     t.equal((await fetch(`${address}/v1/tasks/t0`)).status, 200, 'reads still work');
     say('400m');
     await taken();

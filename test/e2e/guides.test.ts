@@ -70,7 +70,7 @@ function run(args: readonly string[]): {
   const child = spawn(process.execPath, args, {
     cwd: packageRoot(),
     stdio: ['ignore', 'pipe', 'pipe'],
-    env: { ...process.env, QUORATE_STATE: join(tmpdir(), `quorate-guides-${process.pid}`) },
+    env: { ...process.env, QUORATE_DATA_DIR: join(tmpdir(), `quorate-guides-${process.pid}`) },
   });
   let output = '';
   for (const stream of [child.stdout, child.stderr])
@@ -141,8 +141,8 @@ t.test(
     const manager = (await openManager(
       {
         name: 'one',
-        data: join(data, 'one'),
-        expect: [`one=127.0.0.1:${api}`],
+        dataDir: join(data, 'one'),
+        initialCluster: [`one=127.0.0.1:${api}`],
         listenPeer: `127.0.0.1:${peer}`,
       },
       { logger: () => silentLogger, stop: new Promise(() => {}) },

@@ -16,7 +16,7 @@ interface Program {
 function start(t: Test, managers: readonly string[], state: string): Program {
   const child = spawn(process.execPath, [join(import.meta.dirname, 'sdk-worker.js')], {
     stdio: ['ignore', 'ignore', 'pipe'],
-    env: { ...process.env, ...environmentFor(managers), QUORATE_STATE: state },
+    env: { ...process.env, ...environmentFor(managers), QUORATE_DATA_DIR: state },
   });
   let output = '';
   child.stderr?.setEncoding('utf8').on('data', (text: string) => {

@@ -83,8 +83,8 @@ t.test('typed handlers, over a real manager', async (t) => {
   const [api, peer] = [await freePort(), await freePort()];
   const options = {
     name: 'one',
-    data: join(directory, 'one'),
-    expect: [`one=127.0.0.1:${api}`],
+    dataDir: join(directory, 'one'),
+    initialCluster: [`one=127.0.0.1:${api}`],
     listenPeer: `127.0.0.1:${peer}`,
   };
   const manager = (await openManager(options, {

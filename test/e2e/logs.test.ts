@@ -36,7 +36,7 @@ function signs(t: Test) {
 t.test('logs of tasks', async (t) => {
   const cluster = await TestCluster.start(t, {
     workers: ['w1'],
-    workerArgs: ['--log-space', '8MiB'],
+    workerArgs: ['--max-log-size', '8MiB'],
   });
   const { client, local } = cluster;
 

@@ -17,7 +17,7 @@ const isValid = async (text: string): Promise<boolean> =>
 
 await t.test('a token is created once, and revoked without an error', async (t) => {
   proxy.dropResponse(/^POST \/v1\/tokens$/);
-  const created = await cli(t, ['tokens', 'make', 'a', '--role', 'read'], options);
+  const created = await cli(t, ['tokens', 'create', 'a', '--role', 'read'], options);
   t.equal(created.code, 0, created.stderr);
   t.ok(await isValid(created.stdout));
   await t.rejects(
@@ -31,7 +31,7 @@ await t.test('a token is created once, and revoked without an error', async (t) 
 });
 
 await t.test('a command that was killed gets its token when it is repeated', async (t) => {
-  const args = ['tokens', 'make', 'b', '--role', 'read', '--ends-in', '1h'];
+  const args = ['tokens', 'create', 'b', '--role', 'read', '--ttl', '1h'];
   proxy.holdAnswers(/^POST/);
   const first = startCli(t, args, options);
   await waitFor('the token', async () =>
@@ -68,7 +68,7 @@ await t.test(
 
 await t.test('a recovery key that may be in use is shown', async (t) => {
   proxy.holdAnswers(/^POST/);
-  t.match(await cli(t, ['backup', 'key', '--within', '5s', '--json'], options), {
+  t.match(await cli(t, ['backup', 'key', '--request-timeout', '5s', '--json'], options), {
     code: 3,
     stdout: /"recoveryKey":"\w+/,
     stderr: /outcomeUnknown/,

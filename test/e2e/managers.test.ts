@@ -70,7 +70,7 @@ class Operator {
       '--tls',
       '--name',
       name,
-      '--data',
+      '--data-dir',
       this.dataOf(of),
       '--listen',
       `127.0.0.1:${api}`,
@@ -105,10 +105,10 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   const { addresses } = operator;
   const first = (addresses[0] as string).replace('https://', '');
   t.match(
-    await operator.run('init', '--data', operator.dataOf('m1'), '--out', operator.tokenFile),
+    await operator.run('init', '--data-dir', operator.dataOf('m1'), '--out', operator.tokenFile),
     { code: 0, stdout: /founds cluster/ },
   );
-  t.match(await operator.run('init', '--data', operator.dataOf('m1')), {
+  t.match(await operator.run('init', '--data-dir', operator.dataOf('m1')), {
     code: 2,
     stderr: /was prepared before/,
   });
@@ -117,20 +117,20 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
 
   t.match(await operator.run('managers', 'add', 'm2'), {
     code: 0,
-    stdout: new RegExp(`^quorate join ${first} --data DIRECTORY.*\nquorate manager .*--name m2`),
+    stdout: new RegExp(`^quorate join ${first} --data-dir DIRECTORY.*\nquorate manager .*--name m2`),
   });
   t.match(await operator.run('managers', 'add', 'm1'), {
     code: 5,
     stderr: /nameTaken.*m1 is alive/,
   });
-  await operator.run('join', first, '--data', operator.dataOf('m2'));
+  await operator.run('join', first, '--data-dir', operator.dataOf('m2'));
   operator.start('m2');
   await operator.roles({ m1: 'leader', m2: 'learner' });
-  await operator.run('join', first, '--data', operator.dataOf('m3'), '--witness');
+  await operator.run('join', first, '--data-dir', operator.dataOf('m3'), '--witness');
   operator.start('m3');
   await operator.roles({ m1: 'leader', m2: 'voter', m3: 'witness' });
 
-  await operator.run('join', first, '--data', operator.dataOf('m4'));
+  await operator.run('join', first, '--data-dir', operator.dataOf('m4'));
   const another = operator.start('m2', 'm4');
   await waitFor(
     'a second m2 to be refused',
@@ -149,10 +149,10 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
     stderr: /m2 is connected and reports its own addresses.*--advertise/,
   });
   t.match(await operator.run('managers', 'transfer', 'm2'), { code: 0, stdout: 'm2 leads\n' });
-  t.match(await operator.run('managers', 'may-stop', 'm1'), { code: 0, stdout: 'm1 may stop\n' });
+  t.match(await operator.run('managers', 'ok-to-stop', 'm1'), { code: 0, stdout: 'm1 may stop\n' });
   operator.process('m3').kill('SIGKILL');
   await operator.roles({ m1: 'voter', m2: 'leader', m3: 'silent' });
-  t.match(await operator.run('managers', 'may-stop', 'm1'), {
+  t.match(await operator.run('managers', 'ok-to-stop', 'm1'), {
     code: 1,
     stderr: /quorumAtRisk.*without m1 only 1 of 3 voters can be reached and have caught up/,
   });
@@ -172,7 +172,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
     code: 4,
     stderr: /managerNotFound.*the cluster has m1, m2, m3/,
   });
-  const waiting = operator.run('managers', 'may-stop', 'm1', '--wait', '60s');
+  const waiting = operator.run('managers', 'ok-to-stop', 'm1', '--wait', '60s');
   operator.start('m3');
   t.match(
     await waiting,
@@ -191,11 +191,11 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
     stderr: /managerOut.*manager m1 is no longer a member of the cluster: it was removed/,
   });
   const second = (addresses[1] as string).replace('https://', '');
-  t.match(await operator.run('join', second, '--data', operator.dataOf('m1')), {
+  t.match(await operator.run('join', second, '--data-dir', operator.dataOf('m1')), {
     code: 2,
-    stderr: /join ADDRESS --again/,
+    stderr: /join ADDRESS --rejoin/,
   });
-  t.match(await operator.run('join', second, '--data', operator.dataOf('m1'), '--again'), {
+  t.match(await operator.run('join', second, '--data-dir', operator.dataOf('m1'), '--rejoin'), {
     code: 0,
     stdout: /retired\.1\)/,
   });

@@ -43,7 +43,7 @@ for (let round = 0; round < ROUNDS; round += 1) {
       for (const child of [...local.managers.values()]) await local.kill(child);
 
       const { directory } = local.places[survivor - 1] as (typeof local.places)[number];
-      t.match(await cli(t, ['recover', '--data', directory, '--yes']), {
+      t.match(await cli(t, ['recover', '--data-dir', directory, '--yes']), {
         code: 0,
         stdout: /Timeline 2\.\w+ has begun/,
       });

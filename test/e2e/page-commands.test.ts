@@ -6,7 +6,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { freePort, type ManagerPlace, placeManagers } from '../../src/cli/lib/local/children.js';
+import { freePort, type LocalManager, allocateManagers } from '../../src/cli/lib/local/children.js';
 import { readKeyring } from '../../src/manager/keys/keyring.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { waitFor } from './cluster.js';
@@ -77,11 +77,11 @@ async function follow(
   return output;
 }
 
-const threePlaces = async (): Promise<[ManagerPlace, ManagerPlace, ManagerPlace]> =>
-  (await placeManagers(3, '.', null)) as [ManagerPlace, ManagerPlace, ManagerPlace];
-const getApi = ({ apiPort }: ManagerPlace): string => `127.0.0.1:${apiPort}`;
+const threePlaces = async (): Promise<[LocalManager, LocalManager, LocalManager]> =>
+  (await allocateManagers(3, '.', null)) as [LocalManager, LocalManager, LocalManager];
+const getApi = ({ apiPort }: LocalManager): string => `127.0.0.1:${apiPort}`;
 /** The default peer port may be in use. */
-const withPeerPort = ({ peerPort }: ManagerPlace): Replacements => ({
+const withPeerPort = ({ peerPort }: LocalManager): Replacements => ({
   'quorate manager ': `quorate manager --listen-peer 127.0.0.1:${peerPort} `,
 });
 
@@ -132,7 +132,7 @@ t.test(
     const [m1, m2, m3] = await threePlaces();
     // On the addresses of the page, TLS is the default.
     const terminal = new Terminal(t, { QUORATE_TLS: 'true' });
-    const on = (place: ManagerPlace): Replacements => ({
+    const on = (place: LocalManager): Replacements => ({
       ...withPeerPort(place),
       '/var/lib/quorate/manager': place.directory,
       '/etc/prometheus/': '',
@@ -201,7 +201,7 @@ t.test(
   async (t) => {
     const [m1, m2] = await threePlaces();
     const terminal = new Terminal(t, { QUORATE_TLS: 'true' });
-    const on = (place: ManagerPlace): Replacements => ({
+    const on = (place: LocalManager): Replacements => ({
       ...withPeerPort(place),
       '/var/lib/quorate/manager': place.directory,
       'find /var/lib/quorate': 'find state',
@@ -232,7 +232,7 @@ t.test(
         (role) => `-H "authorization: Bearer $(cat ${role}-token)"`,
       ),
     ];
-    const statuses = (place: ManagerPlace): Promise<string[]> =>
+    const statuses = (place: LocalManager): Promise<string[]> =>
       Promise.all(
         credentials.map((flags) =>
           terminal.run(
@@ -241,7 +241,7 @@ t.test(
         ),
       );
     t.same(await statuses(m1), ['200', '200', '200', '200']);
-    const oldCa = await terminal.run('quorate authority --json');
+    const oldCa = await terminal.run('quorate ca --json');
 
     await step('1. Isolate and save');
     await terminal.stop();
@@ -253,7 +253,7 @@ t.test(
       (await terminal.run('quorate tasks --state succeeded')).includes('kept'),
     );
     t.match(await terminal.run('quorate nodes'), /^build-1 +ready .* workers/m);
-    t.notMatch(await terminal.run('quorate authority --json'), oldCa);
+    t.notMatch(await terminal.run('quorate ca --json'), oldCa);
     for (const place of [m1, m2]) t.same(await statuses(place), ['401', '401', '401', '401']);
   },
 );
@@ -265,7 +265,7 @@ t.test(
     const [m1, , m3] = places;
     const terminal = new Terminal(t, { QUORATE_MANAGERS: getApi(m1) });
     const expect = places.map((place) => `${place.name}=${getApi(place)}`).join(',');
-    const found = (place: ManagerPlace): Promise<string> =>
+    const found = (place: LocalManager): Promise<string> =>
       follow(terminal, 'docs/cli.md', {
         heading: place === m3 ? 'Witnesses' : 'manager',
         only: /^quorate manager /,

@@ -74,7 +74,7 @@ t.test(
     write('handlers.js', 'export default { resize: async () => null };');
     write('runner.js', RUNNER);
     // The fragment of docs/tls.md reads two tokens, but does not connect.
-    await terminal.run('quorate init --data unused --out submit-token');
+    await terminal.run('quorate init --data-dir unused --out submit-token');
     await terminal.run('cp submit-token worker-token');
 
     const printed: Record<string, string> = {};
@@ -105,7 +105,7 @@ t.test(
 t.test('the YAML examples are valid configurations of Prometheus or Quorate', async (t) => {
   const terminal = new Terminal(t);
   const file = join(terminal.home, 'example.yaml');
-  await terminal.run('quorate init --data unused --out manager-token');
+  await terminal.run('quorate init --data-dir unused --out manager-token');
   for (const { page, text } of blocksIn('yaml')) {
     writeFileSync(file, text.replace(/\/(var\/lib|etc)\/quorate\b/g, terminal.home));
     if (page === 'docs/metrics.md') promtool(t, ['check', 'config', '--syntax-only', file]);

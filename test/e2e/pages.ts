@@ -58,8 +58,8 @@ export class Terminal {
       NO_COLOR: '1',
       QUORATE_CONFIG: devNull,
       QUORATE_EXEC_USER: String(process.getuid?.()),
-      QUORATE_STATE: join(this.home, 'state'),
-      QUORATE_RESERVE_BYTES_MAX: '0',
+      QUORATE_DATA_DIR: join(this.home, 'state'),
+      QUORATE_MAX_RESERVE_BYTES: '0',
       // Keeps workers away from the machine's own container engine.
       DOCKER_HOST: `unix://${join(this.home, 'no-engine')}`,
       ...env,

@@ -25,7 +25,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
     `#!/bin/sh\necho "GPU 0: Some GPU (UUID: ${a})"\necho "GPU 1: Some GPU (UUID: ${b})"\n`,
   );
   chmodSync(smi, 0o755);
-  const env = { PATH: `${folder}:${process.env['PATH']}`, QUORATE_STATE: join(folder, 'state') };
+  const env = { PATH: `${folder}:${process.env['PATH']}`, QUORATE_DATA_DIR: join(folder, 'state') };
   const startWorker = async (node = 'n') => {
     const worker = startCli(t, ['worker', '--node', node, '--secrets', secrets], { managers, env });
     await waitFor(

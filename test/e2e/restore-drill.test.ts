@@ -2,7 +2,7 @@
 import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { type Child, type ManagerPlace, managerArgs } from '../../src/cli/lib/local/children.js';
+import { type Child, type LocalManager, managerArgs } from '../../src/cli/lib/local/children.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { freePort } from '../unit/manager/process-helpers.js';
 import { cli, startCli, TestCluster, temporary, waitFor } from './cluster.js';
@@ -41,7 +41,7 @@ for (const tls of [false, true]) {
       cli(t, [
         'restore',
         path('backup'),
-        '--data',
+        '--data-dir',
         path(data),
         '--name',
         'm1',
@@ -60,7 +60,7 @@ for (const tls of [false, true]) {
     const start = (data: string, host = '127.0.0.1') =>
       startCli(t, [
         ...liveFlags,
-        '--data',
+        '--data-dir',
         path(data),
         '--listen',
         `${host}:${api}`,
@@ -126,9 +126,9 @@ for (const tls of [false, true]) {
     t.notOk(existsSync(path('next')));
     await local.stopOne(local.managers.get(1) as Child);
     t.match(await restore('next', '--take-over'), { code: 0 });
-    cpSync((local.places[0] as ManagerPlace).directory, path('clone'), { recursive: true });
+    cpSync((local.places[0] as LocalManager).directory, path('clone'), { recursive: true });
     await live.restart(1);
-    t.match(await cli(t, ['recover', '--data', path('clone'), '--yes']), running);
+    t.match(await cli(t, ['recover', '--data-dir', path('clone'), '--yes']), running);
     t.match(await start('clone').done, {
       code: 1,
       stderr: /error \[addressInUse\].*would advertise/,

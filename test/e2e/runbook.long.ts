@@ -2,7 +2,7 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
-import type { ManagerPlace } from '../../src/cli/lib/local/children.js';
+import type { LocalManager } from '../../src/cli/lib/local/children.js';
 import { packageRoot } from '../package-root.js';
 import { type CliCall, type CliResult, startCli, TestCluster, waitFor } from './cluster.js';
 
@@ -45,7 +45,7 @@ const byHand = new Map<string, CliCall>();
 async function type(
   t: Test,
   cluster: TestCluster,
-  place: ManagerPlace,
+  place: LocalManager,
   commands: readonly string[][],
   more: readonly string[] = [],
 ): Promise<CliResult[]> {
@@ -56,7 +56,7 @@ async function type(
         ...words,
         '--listen-peer',
         `127.0.0.1:${place.peerPort}`,
-        '--reserve-bytes-max',
+        '--max-reserve-bytes',
         '0',
         '--tls',
       ]);
@@ -71,7 +71,7 @@ async function type(
   return output;
 }
 
-const getNames = (place: ManagerPlace, other: ManagerPlace): Record<string, string> => ({
+const getNames = (place: LocalManager, other: LocalManager): Record<string, string> => ({
   DIRECTORY: place.directory,
   NAME: place.name,
   'HOST:PORT': other.address.replace('https://', ''),
@@ -80,8 +80,8 @@ const getNames = (place: ManagerPlace, other: ManagerPlace): Record<string, stri
 t.test('a machine is gone; then two are gone', async (t) => {
   const cluster = await TestCluster.start(t, { workers: [] });
   const { local, client } = cluster;
-  const [first, second, third] = local.places as [ManagerPlace, ManagerPlace, ManagerPlace];
-  const lose = async ({ serverId, name, directory }: ManagerPlace): Promise<void> => {
+  const [first, second, third] = local.places as [LocalManager, LocalManager, LocalManager];
+  const lose = async ({ serverId, name, directory }: LocalManager): Promise<void> => {
     const manager = byHand.get(name);
     manager?.process.kill('SIGKILL');
     await manager?.done;
@@ -90,7 +90,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
     rmSync(directory, { recursive: true });
   };
   /** `quorate join` contacts a running manager. The new manager listens at the old address. */
-  const replace = async (place: ManagerPlace, by: ManagerPlace): Promise<void> => {
+  const replace = async (place: LocalManager, by: LocalManager): Promise<void> => {
     const [join, manager] = getCommands('QuorateManagerDown', getNames(place, by)) as [
       string[],
       string[],
@@ -146,7 +146,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
 t.test('a clock is wrong, a task does not run, and a disk needs room', async (t) => {
   const cluster = await TestCluster.start(t, { workers: ['w1'] });
   const { local, client } = cluster;
-  const place = local.places.find(({ serverId }) => serverId === 3) as ManagerPlace;
+  const place = local.places.find(({ serverId }) => serverId === 3) as LocalManager;
   await local.kill(local.managers.get(3) as NonNullable<ReturnType<typeof local.managers.get>>);
   const expect = local.places
     .map(({ name, address }) => `${name}=${address.replace('https://', '')}`)
@@ -157,10 +157,10 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
       'manager',
       '--name',
       place.name,
-      '--data',
+      '--data-dir',
       place.directory,
       '--tls',
-      '--expect',
+      '--initial-cluster',
       expect,
       '--listen-peer',
       `127.0.0.1:${place.peerPort}`,

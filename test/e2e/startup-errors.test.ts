@@ -12,7 +12,7 @@ t.setTimeout(0);
 
 const directory = temporary(t);
 const [data, token] = [join(directory, 'data'), join(directory, 'token')];
-await cli(t, ['init', '--data', data, '--out', token]);
+await cli(t, ['init', '--data-dir', data, '--out', token]);
 const [api, peer] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
 const UNAVAILABLE = '192.0.2.1:7201';
 const manager = [
@@ -20,13 +20,13 @@ const manager = [
   '--tls',
   '--name',
   'm1',
-  '--data',
+  '--data-dir',
   data,
   '--listen',
   api,
   '--listen-peer',
   peer,
-  '--reserve-bytes-max',
+  '--max-reserve-bytes',
   '0',
 ];
 const worker = [
@@ -68,14 +68,14 @@ const FAILURES: readonly (readonly [name: string, args: string[], code: number, 
       'addressUnavailable',
     ],
     ['a manager with a bad flag', [...manager, '--lease-ms', '1'], 2, 'invalidConfig'],
-    ['a manager whose directory is a file', [...manager, '--data', token], 1, 'storageOpenFailed'],
+    ['a manager whose directory is a file', [...manager, '--data-dir', token], 1, 'storageOpenFailed'],
     [
       'a worker without its metrics address',
       [...worker, '--listen-metrics', UNAVAILABLE],
       1,
       'addressUnavailable',
     ],
-    ['a worker whose directory is a file', [...worker, '--state', token], 2, 'invalidConfig'],
+    ['a worker whose directory is a file', [...worker, '--data-dir', token], 2, 'invalidConfig'],
     [
       'a worker whose handlers throw',
       [...worker, ...handlers('throws', 'throw new Error("no database");')],
@@ -93,11 +93,11 @@ const WAITS: readonly (readonly [name: string, args: string[], output: string])[
     'a manager that finds no cluster',
     [
       ...manager,
-      '--data',
+      '--data-dir',
       join(directory, 'blank'),
       '--token-file',
       token,
-      '--expect',
+      '--initial-cluster',
       `m1=${api},m2=127.0.0.1:1,m3=127.0.0.1:2`,
     ],
     'is looking for one',

@@ -26,7 +26,7 @@ t.test(
     const peers = [await port(), await port(), await port()];
     const start = async (at: number, more: readonly string[] = []): Promise<CliCall> => {
       const flags = [
-        '--data',
+        '--data-dir',
         data(at),
         '--name',
         `m${at}`,
@@ -43,7 +43,7 @@ t.test(
     };
     const managers = api.map((address) => `https://${address}`);
 
-    t.match(await cli(t, ['init', '--data', data(1), '--out', join(folder, 'admin')]), { code: 0 });
+    t.match(await cli(t, ['init', '--data-dir', data(1), '--out', join(folder, 'admin')]), { code: 0 });
     const admin = { managers, env: { QUORATE_TOKEN_FILE: join(folder, 'admin') } };
     await start(1);
     t.equal(
@@ -54,25 +54,25 @@ t.test(
     await waitFor('the first token', async () => (await cli(t, ['tokens'], admin)).code === 0);
     const make = async (role: string, name = role): Promise<string> => {
       const out = join(folder, name);
-      t.match(await cli(t, ['tokens', 'make', name, '--role', role, '--out', out], admin), {
+      t.match(await cli(t, ['tokens', 'create', name, '--role', role, '--out', out], admin), {
         code: 0,
       });
       return out;
     };
     const [lead, work] = [await make('manager'), await make('worker')];
 
-    t.match(await cli(t, ['join', api[0] as string, '--data', data(2), '--token-file', lead]), {
+    t.match(await cli(t, ['join', api[0] as string, '--data-dir', data(2), '--token-file', lead]), {
       code: 0,
     });
     const second = await start(2);
-    const third = await start(3, ['--expect', expect, '--token-file', lead]);
+    const third = await start(3, ['--initial-cluster', expect, '--token-file', lead]);
     const worker = startCli(t, [
       'worker',
       '--node',
       'n1',
       '--managers',
       managers[1] as string,
-      '--state',
+      '--data-dir',
       join(folder, 'w'),
       '--token-file',
       work,
@@ -89,7 +89,7 @@ t.test(
     const stranger = file(
       'stranger',
       (
-        JSON.parse((await cli(t, ['init', '--data', join(folder, 'other'), '--json'])).stdout) as {
+        JSON.parse((await cli(t, ['init', '--data-dir', join(folder, 'other'), '--json'])).stdout) as {
           adminToken: string;
         }
       ).adminToken,
@@ -106,14 +106,14 @@ t.test(
         { code: exit, stderr: new RegExp(`^error \\[${code}\\]: `) },
         `${args.join(' ')}: ${code}`,
       );
-    const blank = ['--data', join(folder, 'm4')];
+    const blank = ['--data-dir', join(folder, 'm4')];
     const plain = `http://${api[0]}`;
     for (const verb of [['status'], ['tasks']])
-      await rejected('certificateForeign', 1, [...verb, '--within', '1h'], {
+      await rejected('certificateForeign', 1, [...verb, '--request-timeout', '1h'], {
         QUORATE_TOKEN_FILE: stranger,
       });
-    await rejected('certificateForeign', 1, ['tasks', '--within', '1h']);
-    await rejected('wrongScheme', 2, ['tasks', '--within', '1h', '--managers', plain]);
+    await rejected('certificateForeign', 1, ['tasks', '--request-timeout', '1h']);
+    await rejected('wrongScheme', 2, ['tasks', '--request-timeout', '1h', '--managers', plain]);
     await rejected('roleMissing', 1, ['join', api[0] as string, ...blank, '--token-file', work]);
     await rejected('certificateForeign', 1, [
       'join',
@@ -131,7 +131,7 @@ t.test(
       '--tls',
       '--listen',
       await port(),
-      '--expect',
+      '--initial-cluster',
       `${expect.replace('m3=', 'm4=')}`,
       '--token-file',
       work,
@@ -173,10 +173,10 @@ t.test(
       stderr: /error \[roleMissing\]: worker has the role worker, and this needs read/,
     });
 
-    t.match(await cli(t, ['authority', 'change'], admin), { code: 0, stdout: /\nno .*\nyes / });
+    t.match(await cli(t, ['ca', 'rotate'], admin), { code: 0, stdout: /\nno .*\nyes / });
     const getRing = (at: number): string => readFileSync(join(data(at), 'keys', 'ring'), 'utf8');
     const newest = JSON.parse(
-      (await cli(t, ['authority', '--json'], admin)).stdout.trim().split('\n').at(-1) as string,
+      (await cli(t, ['ca', '--json'], admin)).stdout.trim().split('\n').at(-1) as string,
     ) as { certificate: string };
     await waitFor('every manager to have a certificate from the new certificate authority', () =>
       [1, 2, 3].every(
@@ -198,16 +198,16 @@ t.test(
       { code: 0, stdout: /admin/ },
       'the token of the first login is still there',
     );
-    let running = await start(3, ['--expect', expect]);
+    let running = await start(3, ['--initial-cluster', expect]);
     await works('after a restart');
 
     // A manager that joins anew is a new server, and the certificate of the old one must not be
     // used for it.
-    for (const how of ['join --again', 'all but the keys deleted']) {
+    for (const how of ['join --rejoin', 'all but the keys deleted']) {
       running.process.kill('SIGTERM');
       await running.done;
       t.match(await cli(t, ['managers', 'remove', 'm3'], admin), { code: 0 });
-      const again = how === 'join --again';
+      const again = how === 'join --rejoin';
       if (!again)
         for (const name of readdirSync(data(3)))
           if (name !== 'keys') rmSync(join(data(3), name), { recursive: true });
@@ -215,8 +215,8 @@ t.test(
         await cli(t, [
           'join',
           api[0] as string,
-          ...(again ? ['--again'] : []),
-          '--data',
+          ...(again ? ['--rejoin'] : []),
+          '--data-dir',
           data(3),
           '--token-file',
           lead,
@@ -226,7 +226,7 @@ t.test(
       t.equal(
         existsSync(join(data(3), 'keys', 'ring')),
         !again,
-        'join --again also moves the old certificate authorities aside',
+        'join --rejoin also moves the old certificate authorities aside',
       );
       running = await start(3);
       await waitFor(
@@ -240,12 +240,12 @@ t.test(
     }
     t.match(await cli(t, ['managers'], admin), { code: 0, stdout: /m1 .*\nm[23] .*\nm[23] / });
 
-    t.match(await cli(t, ['authority', 'drop'], admin), {
+    t.match(await cli(t, ['ca', 'prune'], admin), {
       code: 2,
       stderr: /your token names an authority that would be removed/,
     });
     const newer = { managers, env: { QUORATE_TOKEN_FILE: await make('admin', 'newer') } };
-    t.match(await cli(t, ['authority', 'drop'], newer), { code: 0 });
+    t.match(await cli(t, ['ca', 'prune'], newer), { code: 0 });
     t.match(
       await worker.done,
       { code: 1, stderr: /\nerror \[certificateForeign\]: the managers reject this worker/ },
@@ -258,7 +258,7 @@ t.test(
     const reset = await cli(t, [
       'tokens',
       'reset',
-      '--data',
+      '--data-dir',
       join(folder, /"name":"(m\d)"/.exec(leads)?.[1] ?? ''),
     ]);
     t.equal(reset.code, 0, reset.stderr);

@@ -16,14 +16,14 @@ t.test(
     const peer = async (): Promise<string> => `127.0.0.1:${await freePort(taken, null)}`;
     const managers = [`http://127.0.0.1:${first}`];
     const data = join(folder, 'm1');
-    const prepared = await cli(t, ['init', '--data', data, '--json']);
+    const prepared = await cli(t, ['init', '--data-dir', data, '--json']);
     const { adminToken } = JSON.parse(prepared.stdout) as { adminToken: string };
     const admin = join(folder, 'admin');
     writeFileSync(admin, `${adminToken}\n`);
 
     const manager = startCli(t, [
       'manager',
-      '--data',
+      '--data-dir',
       data,
       '--name',
       'm1',
@@ -46,7 +46,7 @@ t.test(
     const make = async (role: string): Promise<string> => {
       const out = join(folder, role);
       t.match(
-        await cli(t, ['tokens', 'make', `a-${role}`, '--role', role, '--out', out], as(admin)),
+        await cli(t, ['tokens', 'create', `a-${role}`, '--role', role, '--out', out], as(admin)),
         { code: 0, stderr: '' },
       );
       t.equal(statSync(out).mode & 0o777, 0o600, 'readable only by its owner');
@@ -59,7 +59,7 @@ t.test(
       await make('execute'),
     ];
     t.match(
-      await cli(t, ['tokens', 'make', 'unseen', '--role', 'read', '--out', work], as(admin)),
+      await cli(t, ['tokens', 'create', 'unseen', '--role', 'read', '--out', work], as(admin)),
       { code: 2, stderr: /exists already/ },
     );
     t.notMatch(
@@ -73,7 +73,7 @@ t.test(
       'n1',
       '--managers',
       managers[0] as string,
-      '--state',
+      '--data-dir',
       join(folder, 'w'),
       '--token-file',
       work,
@@ -94,7 +94,7 @@ t.test(
     );
 
     const other = join(folder, 'm2');
-    const join2 = ['join', `127.0.0.1:${first}`, '--data', other];
+    const join2 = ['join', `127.0.0.1:${first}`, '--data-dir', other];
     t.match(await cli(t, join2), {
       code: 1,
       stderr: /^error \[tokenMissing\]: the cluster at \S+ asks for a token of the role manager/,
@@ -104,14 +104,14 @@ t.test(
       stderr:
         /^error \[roleMissing\]: token a-worker has the role worker; to join it needs the role manager/,
     });
-    t.match(await cli(t, ['tasks', '--managers', `https://127.0.0.1:${first}`, '--within', '1h']), {
+    t.match(await cli(t, ['tasks', '--managers', `https://127.0.0.1:${first}`, '--request-timeout', '1h']), {
       code: 2,
       stderr: /^error \[wrongScheme\]: .*use http:/,
     });
     t.match(await cli(t, [...join2, '--token-file', lead]), { code: 0 });
     const more = startCli(t, [
       'manager',
-      '--data',
+      '--data-dir',
       other,
       '--name',
       'm2',
@@ -128,7 +128,7 @@ t.test(
       stdout: /n1/,
     });
 
-    const reset = await cli(t, ['tokens', 'reset', '--data', data]);
+    const reset = await cli(t, ['tokens', 'reset', '--data-dir', data]);
     t.equal(reset.code, 0, reset.stderr);
     const stranger = join(folder, 'new');
     writeFileSync(stranger, reset.stdout);
@@ -148,10 +148,10 @@ t.test('quorate login remembers a cluster, and never sends its token to another'
   const folder = temporary(t);
   const port = await freePort(new Set(), null);
   const [data, admin] = [join(folder, 'm1'), join(folder, 'admin')];
-  t.match(await cli(t, ['init', '--data', data, '--out', admin]), { code: 0 });
+  t.match(await cli(t, ['init', '--data-dir', data, '--out', admin]), { code: 0 });
   const manager = startCli(t, [
     'manager',
-    '--data',
+    '--data-dir',
     data,
     '--name',
     'm1',
@@ -176,7 +176,7 @@ t.test('quorate login remembers a cluster, and never sends its token to another'
     stderr: /tokenMissing/,
   });
   t.match(await cli(t, ['login'], { env }), { code: 0, stdout: /here +yes/ });
-  t.match(await cli(t, ['login', '--forget', 'here'], { env }), { code: 0 });
+  t.match(await cli(t, ['logout', 'here'], { env }), { code: 0 });
   t.match(await cli(t, ['login', '--context', 'here'], { env }), {
     code: 2,
     stderr: /no context is called here/,

@@ -33,7 +33,7 @@ function bytesIn(directory: string): number {
 t.test('two full managers and a witness: any one of them may die', async (t) => {
   const cluster = await TestCluster.start(t, {
     witnesses: [WITNESS],
-    managerArgs: ['--log-bytes-kept', String(1 << 20)],
+    managerArgs: ['--log-retention-bytes', String(1 << 20)],
   });
   const { local } = cluster;
   const witness = local.addressOf(WITNESS);

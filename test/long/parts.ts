@@ -135,7 +135,7 @@ export const PARTS: readonly Part[] = [
       size(10_000, 100_000),
       '--stops',
       size(2, 5),
-      '--changes-kept',
+      '--event-retention',
       '16MiB',
     ],
   },

@@ -25,7 +25,7 @@ t.test(
       workers: 0,
       clients: 0,
       unordered: false,
-      logBytesKept: 1 << 20,
+      logRetentionBytes: 1 << 20,
     };
     let carriedUpTo = EVERYTHING;
     const shortened = (message: Message): Message =>

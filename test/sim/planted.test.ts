@@ -90,7 +90,7 @@ const SAFETY = [
 const noCompaction = (plan: Plan): Plan => ({
   ...plan,
   managers: 3,
-  logBytesKept: 1 << 20,
+  logRetentionBytes: 1 << 20,
   thinkMs: 150,
 });
 

@@ -201,10 +201,10 @@ export interface Plan {
   /** Mean pause of a client between two operations. */
   readonly thinkMs: number;
   /** Small values make compaction and snapshots frequent. */
-  readonly logBytesKept: number;
+  readonly logRetentionBytes: number;
   readonly tailBytes: number;
-  readonly finishedCountMax: number;
-  readonly pendingCommandsMax: number;
+  readonly maxFinishedTasks: number;
+  readonly maxPendingCommands: number;
   /** Messages between managers may overtake each other all the time, not only in bursts. */
   readonly unordered: boolean;
   readonly clockDrift: number;
@@ -258,10 +258,10 @@ export function getPlan(
     graceMs: 8000,
     healthyMs: 2000,
     thinkMs: random.pick([150, 400, 1000]),
-    logBytesKept: random.pick([2_000, 8_000, 40_000, 1 << 20]),
+    logRetentionBytes: random.pick([2_000, 8_000, 40_000, 1 << 20]),
     tailBytes: random.pick([500, 4_000, 64_000]),
-    finishedCountMax: random.pick([20, 100, 100_000]),
-    pendingCommandsMax: random.chance(0.15) ? 4 : 20_000,
+    maxFinishedTasks: random.pick([20, 100, 100_000]),
+    maxPendingCommands: random.chance(0.15) ? 4 : 20_000,
     unordered: random.chance(0.2),
     clockDrift: random.pick([0, 0.001, 0.01]),
     hurried: new SimRandom(seed, 'hurried').chance(0.07) ? 'm1' : null,
@@ -290,7 +290,7 @@ function hasty(plan: Plan, random: SimRandom): Plan {
       workerHeartbeatMs: 400,
       leaseMs: random.pick([900, 1500]),
       writeTimeoutMs: random.pick([1000, 4000]),
-      flushMs: random.pick([50, 250, 1000]),
+      flushIntervalMs: random.pick([50, 250, 1000]),
       upgradeAfterMs: 100,
     },
     clientTimeoutMs: 4000,

@@ -119,7 +119,7 @@ t.test(
       const result = await runSeed(seed, {
         profile: 'crashes',
         faultsMs: 6000,
-        change: (plan) => ({ ...plan, managers: 3, logBytesKept: 1000, thinkMs: 150 }),
+        change: (plan) => ({ ...plan, managers: 3, logRetentionBytes: 1000, thinkMs: 150 }),
         planted: {
           storage: (inner) =>
             withStage(inner, (stage) => ({
@@ -160,7 +160,7 @@ t.test(
       const result = await runSeed(seed, {
         profile: 'crashes',
         faultsMs: 6000,
-        change: (plan) => ({ ...plan, managers: 3, logBytesKept: 1000, thinkMs: 150 }),
+        change: (plan) => ({ ...plan, managers: 3, logRetentionBytes: 1000, thinkMs: 150 }),
         planted: {
           storage: (inner, box, { network, managers, scheduler }) =>
             withStage(inner, (stage) => ({

@@ -276,8 +276,8 @@ export class World {
   // --- managers ---
 
   #addManager(id: ServerId): void {
-    const { timing, logBytesKept, finishedCountMax, pendingCommandsMax } = this.plan;
-    const limits = { logBytesKept, finishedCountMax, pendingCommandsMax };
+    const { timing, logRetentionBytes, maxFinishedTasks, maxPendingCommands } = this.plan;
+    const limits = { logRetentionBytes, maxFinishedTasks, maxPendingCommands };
     const config = {
       ...configOf(this.#founded, id, { clusterId: 'sim', timing, limits }),
       replaceAfterMs: REPLACE_AFTER_MS,

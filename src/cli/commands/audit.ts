@@ -1,16 +1,16 @@
 import { type Command, Option } from 'commander';
 import type { EventAction } from '../../model/event-types.js';
 import type { AuditEvent } from '../../protocol/event-schemas.js';
-import { dateMs } from '../lib/date.js';
-import { type ClusterFlags, clusterVerb, withClient } from '../lib/command.js';
-import { note, paintState, print, printJson, time } from '../lib/output.js';
-import { durationMs, id, integer } from '../lib/parse.js';
-import { type Column, table } from '../lib/table.js';
-import { plain } from '../lib/text.js';
+import { clusterNowMs } from '../lib/date.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { printStderr, colorizeState, print, printJson, formatTime } from '../lib/output.js';
+import { parseDurationFlag, parseId, parseInteger } from '../lib/parse.js';
+import { type Column, formatTable } from '../lib/table.js';
+import { sanitize } from '../lib/text.js';
 
 interface Flags extends ClusterFlags {
   readonly since?: string;
-  readonly who?: string;
+  readonly actor?: string;
   readonly task?: string;
   readonly node?: string;
   readonly action?: EventAction;
@@ -19,48 +19,48 @@ interface Flags extends ClusterFlags {
 }
 
 export const command = (): Command =>
-  clusterVerb(
+  createClusterCommand(
     'audit',
     'Show who did what, newest first. Without a filter: everything that people did, except submits.',
   )
     .option('--since <duration>', 'only the last hours or days: 2h, 7d')
     .option(
-      '--who <name>',
+      '--actor <name>',
       'only changes by this caller: the name of a token, "worker NODE", anybody, or - for the managers themselves',
     )
     .option('--task <id>', 'only changes of this task')
     .option('--node <id>', 'only changes of this node and its tasks')
     .option(
-      '--action <verb>',
+      '--action <action>',
       'only changes of this kind: submit, cancel, assign, report, setDraining, removeNode, putToken, ...',
     )
     .option('--all', 'all changes, also those by workers and managers')
     .addOption(new Option('--limit <n>', 'the maximum number of lines; 0 for all').default('50'))
     .action(async (flags: Flags) => {
-      const most = integer(flags.limit, '--limit', 0, 1_000_000_000);
+      const max = parseInteger(flags.limit, '--limit', 0, 1_000_000_000);
       const filter = {
-        ...(flags.who === undefined ? {} : { actor: flags.who }),
+        ...(flags.actor === undefined ? {} : { actor: flags.actor }),
         ...(flags.action === undefined ? {} : { action: flags.action }),
-        ...(flags.task === undefined ? {} : { task: id(flags.task, '--task') }),
-        ...(flags.node === undefined ? {} : { node: id(flags.node, '--node') }),
+        ...(flags.task === undefined ? {} : { task: parseId(flags.task, '--task') }),
+        ...(flags.node === undefined ? {} : { node: parseId(flags.node, '--node') }),
       };
       const people = flags.all !== true && Object.keys(filter).length === 0;
       const since =
         flags.since === undefined
           ? {}
-          : { since: Math.max(0, Math.round(dateMs() - durationMs(flags.since, '--since'))) };
+          : { since: Math.max(0, Math.round(clusterNowMs() - parseDurationFlag(flags.since, '--since'))) };
       await withClient(flags, async (client) => {
         const found: AuditEvent[] = [];
         let shown = 0;
         let more = false;
-        const limit = most === 0 ? 1000 : Math.min(most + 1, 1000);
+        const limit = max === 0 ? 1000 : Math.min(max + 1, 1000);
         for await (const change of client.changes({
           ...filter,
           ...since,
           ...(people ? { of: 'people' } : {}),
           limit,
         })) {
-          if (most !== 0 && shown === most) {
+          if (max !== 0 && shown === max) {
             more = true;
             break;
           }
@@ -70,13 +70,13 @@ export const command = (): Command =>
         }
         if (flags.json === true) return;
         if (found.length === 0)
-          note(
+          printStderr(
             people
               ? 'people did nothing but submit tasks; --all shows all changes'
               : 'no such changes',
           );
-        else print(changeTable(found));
-        if (more) note(`the newest ${most}; --limit 0 for all`);
+        else print(formatAuditTable(found));
+        if (more) printStderr(`the newest ${max}; --limit 0 for all`);
       });
     });
 
@@ -90,16 +90,16 @@ const COLUMNS: readonly Column[] = [
   { title: 'AFTER' },
 ];
 
-const changeTable = (changes: readonly AuditEvent[]): string =>
-  table(
+const formatAuditTable = (changes: readonly AuditEvent[]): string =>
+  formatTable(
     COLUMNS,
     changes.map(({ at, actor, action, kind, id: about, node, before, after }) => [
-      time(at),
-      plain(actor ?? '-'),
-      plain(action),
-      plain(`${kind} ${about}`.trim()),
+      formatTime(at),
+      sanitize(actor ?? '-'),
+      sanitize(action),
+      sanitize(`${kind} ${about}`.trim()),
       node ?? '-',
-      before === null ? '-' : paintState(before),
-      after === null ? '-' : paintState(after),
+      before === null ? '-' : colorizeState(before),
+      after === null ? '-' : colorizeState(after),
     ]),
   );

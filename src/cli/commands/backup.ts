@@ -5,24 +5,24 @@ import { openBackup, saveBackup } from '../../manager/backup/file.js';
 import type { BackupHead } from '../../manager/backup/header.js';
 import { makeRecoveryKey } from '../../manager/keys/recovery-key.js';
 import { QuorateError } from '../../protocol/errors.js';
-import { newTokenFile } from '../lib/token-file.js';
+import { createTokenFile } from '../lib/token-file.js';
 import {
   type ClusterFlags,
-  clusterVerb,
-  entryOf,
+  createClusterCommand,
+  resolveTarget,
   jsonOption,
-  merged,
+  mergeFlags,
   withClient,
 } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
-import { notReadable } from '../lib/file-error.js';
-import { counted, note, print, printJson, time } from '../lib/output.js';
-import { durationMs } from '../lib/parse.js';
+import { rethrowReadError } from '../lib/file-error.js';
+import { pluralize, printStderr, print, printJson, formatTime } from '../lib/output.js';
+import { parseDurationFlag } from '../lib/parse.js';
 import { ProgressBar } from '../lib/progress.js';
 import { recoveryKeyOption } from '../lib/recovery-key.js';
 
 export const command = (): Command =>
-  clusterVerb('backup', 'Write the state of the cluster into one file, while it keeps working.')
+  createClusterCommand('backup', 'Write the state of the cluster into one file, while it keeps working.')
     .argument('<file>', 'the file; it appears under this name when it is complete')
     .option('--force', 'overwrite an existing file')
     .action(async (file: string, flags: ClusterFlags & { readonly force?: boolean }) => {
@@ -31,12 +31,12 @@ export const command = (): Command =>
           `${file} exists already: choose another name, or overwrite it with --force`,
         );
       const bytes = await withProgress('backup', async (onBytes) =>
-        saveBackup(file, await fromAnyManager(flags), onBytes),
+        saveBackup(file, await downloadBackup(flags), onBytes),
       );
       const { head } = await openBackup(file);
-      if (flags.json === true) printJson(viewOf(file, bytes, head));
-      else print(`${file}: ${size(bytes)}, ${tasksText(head)}, revision ${head.meta.index}`);
-      if (head.tls && head.cas === null) note(NO_KEY);
+      if (flags.json === true) printJson(toJson(file, bytes, head));
+      else print(`${file}: ${formatSize(bytes)}, ${formatTaskCounts(head)}, revision ${head.meta.index}`);
+      if (head.tls && head.cas === null) printStderr(NO_KEY);
     })
     .addCommand(inspect())
     .addCommand(newKey());
@@ -49,23 +49,23 @@ const inspect = (): Command =>
     .action(async (file: string, _flags: unknown, self: Command) => {
       const { head, bytes } = await withProgress('checking', (onBytes) =>
         openBackup(file, onBytes),
-      ).catch(notReadable(file));
+      ).catch(rethrowReadError(file));
       if (self.optsWithGlobals<{ readonly json?: boolean }>().json === true)
-        printJson(viewOf(file, bytes, head));
-      else print(backupText(head, bytes));
+        printJson(toJson(file, bytes, head));
+      else print(formatBackup(head, bytes));
     });
 
 const newKey = (): Command =>
-  clusterVerb(
+  createClusterCommand(
     'key',
-    'Make a new recovery key. It opens later backups. Earlier ones still need the earlier key.',
+    'Create a new recovery key. It opens later backups. Earlier ones still need the earlier key.',
   )
     .addOption(
       recoveryKeyOption('write it into this file, which only you can read, instead of printing it'),
     )
     .action(async ({ recoveryKeyFile }: { readonly recoveryKeyFile?: string }, self: Command) => {
-      const flags = merged(self);
-      const file = recoveryKeyFile === undefined ? null : newTokenFile(recoveryKeyFile);
+      const flags = mergeFlags(self);
+      const file = recoveryKeyFile === undefined ? null : createTokenFile(recoveryKeyFile);
       const { text, publicKey } = makeRecoveryKey();
       // The key must be stored before the cluster uses it, or backups could not be opened.
       file?.write(text);
@@ -75,7 +75,7 @@ const newKey = (): Command =>
         if (file === null && error instanceof QuorateError && error.code === 'outcomeUnknown') {
           if (flags.json === true) printJson({ revision: null, recoveryKey: text });
           else print(text);
-          note('the cluster may be using this key already: keep it together with the previous one');
+          printStderr('the cluster may be using this key already: keep it together with the previous one');
         }
         throw error;
       });
@@ -90,25 +90,25 @@ const newKey = (): Command =>
     });
 
 const NO_KEY =
-  'this cluster has no recovery key, so the backup does not contain its authority, and after a restore every worker must join again. Make a key with quorate backup key';
+  'this cluster has no recovery key, so the backup does not contain its CA, and after a restore every worker must join again. Make a key with quorate backup key';
 
 /** Tries one manager after the other, because a witness has no backup, and others can be down. */
-async function fromAnyManager(flags: ClusterFlags): Promise<AsyncIterable<Uint8Array>> {
-  const silenceMs = durationMs(flags.within, '--within');
-  let refusal: QuorateError | null = null;
-  const { managers, pass } = entryOf(flags);
+async function downloadBackup(flags: ClusterFlags): Promise<AsyncIterable<Uint8Array>> {
+  const idleTimeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
+  let rejection: QuorateError | null = null;
+  const { managers, pass: credentials } = resolveTarget(flags);
   for (const address of managers) {
-    const answer = await download(address, 'getBackup', silenceMs, pass);
-    if (answer.kind === 'ok') return answer.bytes;
-    if (answer.kind === 'refused')
-      refusal = new QuorateError(answer.problem.code, answer.problem.detail);
+    const response = await download(address, 'getBackup', idleTimeoutMs, credentials);
+    if (response.kind === 'ok') return response.bytes;
+    if (response.kind === 'refused')
+      rejection = new QuorateError(response.problem.code, response.problem.detail);
     else
-      refusal ??= new QuorateError(
-        answer.lasting?.code ?? 'noLeader',
-        `the manager at ${address} could not be reached: ${answer.reason}`,
+      rejection ??= new QuorateError(
+        response.lasting?.code ?? 'noLeader',
+        `the manager at ${address} could not be reached: ${response.reason}`,
       );
   }
-  throw refusal ?? new QuorateError('noLeader', '--managers names none');
+  throw rejection ?? new QuorateError('noLeader', '--managers names none');
 }
 
 /** Shows the progress of work that reports how many bytes it has processed. */
@@ -118,7 +118,7 @@ export async function withProgress<T>(
 ): Promise<T> {
   let bytes = 0;
   const bar = new ProgressBar(`${label}, MiB`, () => ({
-    done: Math.floor(bytes / MEBI),
+    done: Math.floor(bytes / MIB),
     total: null,
     note: '',
   }));
@@ -131,25 +131,25 @@ export async function withProgress<T>(
   }
 }
 
-const MEBI = 1 << 20;
-const size = (bytes: number): string =>
-  bytes < MEBI ? `${Math.ceil(bytes / 1024)} KiB` : `${(bytes / MEBI).toFixed(1)} MiB`;
+const MIB = 1 << 20;
+const formatSize = (bytes: number): string =>
+  bytes < MIB ? `${Math.ceil(bytes / 1024)} KiB` : `${(bytes / MIB).toFixed(1)} MiB`;
 
 const sum = ({ tasks }: BackupHead, states: readonly (keyof BackupHead['tasks'])[]): number =>
   states.reduce((all, state) => all + tasks[state], 0);
-const alive = (head: BackupHead): number => sum(head, ['pending', 'assigned', 'running']);
-const finished = (head: BackupHead): number => sum(head, ['succeeded', 'failed', 'cancelled']);
-const tasksText = (head: BackupHead): string =>
-  `${counted(alive(head), 'task')} not finished, ${counted(finished(head), 'finished one')}`;
+const countUnfinished = (head: BackupHead): number => sum(head, ['pending', 'assigned', 'running']);
+const countFinished = (head: BackupHead): number => sum(head, ['succeeded', 'failed', 'cancelled']);
+const formatTaskCounts = (head: BackupHead): string =>
+  `${pluralize(countUnfinished(head), 'task')} not finished, ${pluralize(countFinished(head), 'finished one')}`;
 
-export const backupText = (head: BackupHead, bytes: number): string =>
+export const formatBackup = (head: BackupHead, bytes: number): string =>
   [
     `Cluster ${head.clusterId}, timeline ${head.timeline}, as of revision ${head.meta.index}.`,
-    `Made ${time(head.createdAt)} by manager ${head.madeBy} (Quorate ${head.version}); ${size(bytes)}, complete.`,
-    `It holds ${tasksText(head)}.`,
+    `Made ${formatTime(head.createdAt)} by manager ${head.madeBy} (Quorate ${head.version}); ${formatSize(bytes)}, complete.`,
+    `It holds ${formatTaskCounts(head)}.`,
   ].join('\n');
 
-const viewOf = (
+const toJson = (
   file: string,
   bytes: number,
   { clusterId, timeline, meta, createdAt, madeBy, version, tasks, tls, cas }: BackupHead,

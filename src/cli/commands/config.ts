@@ -1,20 +1,20 @@
 import { Command, Option } from 'commander';
 import { parseToken } from '../../protocol/token.js';
 import { jsonOption } from '../lib/command.js';
-import { note, print, printJson } from '../lib/output.js';
-import { table } from '../lib/table.js';
+import { printStderr, print, printJson } from '../lib/output.js';
+import { formatTable } from '../lib/table.js';
 import {
   type Configuration,
-  configurationOf,
-  inOwnWords,
-  type Origin,
+  loadConfiguration,
+  rewriteFlagNames,
+  type SettingOrigin,
   type Setting,
-  settingsOf,
+  listSettings,
 } from '../lib/config/configuration.js';
 import { nearest } from '../../protocol/nearest.js';
 
 /** The module of a process that has a configuration. */
-interface Serving {
+interface ServiceModule {
   command(): Command;
   /**
    * Checks the flags without starting anything. Throws if the process would not start with them.
@@ -22,12 +22,12 @@ interface Serving {
    */
   check(flags: object): Promise<string>;
 }
-const SERVING = {
-  manager: (): Promise<Serving> => import('./manager.js'),
-  worker: (): Promise<Serving> => import('./worker.js'),
+const SERVICES = {
+  manager: (): Promise<ServiceModule> => import('./manager.js'),
+  worker: (): Promise<ServiceModule> => import('./worker.js'),
 };
-type Kind = keyof typeof SERVING;
-const KINDS = Object.keys(SERVING) as Kind[];
+type Kind = keyof typeof SERVICES;
+const KINDS = Object.keys(SERVICES) as Kind[];
 
 interface Flags {
   readonly for?: Kind;
@@ -53,34 +53,34 @@ export const command = (): Command =>
       ),
   );
 
-async function check(file: string | undefined, { for: wanted, json }: Flags): Promise<void> {
-  const kind = wanted ?? (await kindOf(file));
-  const serving = await SERVING[kind]();
-  const own = serving.command();
-  const origins = new Map<string, Origin>();
+async function check(file: string | undefined, { for: requested, json }: Flags): Promise<void> {
+  const kind = requested ?? (await detectKind(file));
+  const service = await SERVICES[kind]();
+  const serviceCommand = service.command();
+  const origins = new Map<string, SettingOrigin>();
   try {
-    const configuration = await configurationOf<object>(own, { file, origins });
+    const configuration = await loadConfiguration<object>(serviceCommand, { file, origins });
     // The settings are shown even if the manager could not start, because its directory may be
     // prepared later.
-    show(settingsOf(own), configuration, json === true);
-    const summary = await serving.check(configuration.flags);
+    show(listSettings(serviceCommand), configuration, json === true);
+    const summary = await service.check(configuration.flags);
     if (json !== true)
       print(`\n${configuration.file === null ? 'There is no configuration file. ' : ''}${summary}`);
   } catch (error) {
-    if (error instanceof Error) error.message = inOwnWords(error.message, origins);
+    if (error instanceof Error) error.message = rewriteFlagNames(error.message, origins);
     throw error;
   }
-  await warnOfVariables();
+  await warnAboutUnknownVariables();
 }
 
 /**
  * Returns the first process that knows all settings in the file. If there is none, the error of the
  * manager is shown.
  */
-async function kindOf(file: string | undefined): Promise<Kind> {
+async function detectKind(file: string | undefined): Promise<Kind> {
   for (const kind of KINDS) {
-    const own = (await SERVING[kind]()).command();
-    const known = await configurationOf(own, { file }).then(
+    const serviceCommand = (await SERVICES[kind]()).command();
+    const known = await loadConfiguration(serviceCommand, { file }).then(
       (found) => file !== undefined || found.file !== null,
       () => false,
     );
@@ -110,14 +110,14 @@ function show(
       {
         name: key,
         value: shown,
-        from: origin === undefined ? 'default' : (origin.place ?? origin.name),
+        from: origin === undefined ? 'default' : (origin.location ?? origin.name),
       },
     ];
   });
   if (json) for (const row of rows) printJson(row);
   else
     print(
-      table(
+      formatTable(
         [{ title: 'SETTING' }, { title: 'VALUE', shrinks: true }, { title: 'FROM' }],
         rows.map(({ name, value, from }) => [name, value, from]),
       ),
@@ -125,13 +125,13 @@ function show(
 }
 
 /** Warns about variables with a misspelt name, which would have no effect. */
-async function warnOfVariables(): Promise<void> {
+async function warnAboutUnknownVariables(): Promise<void> {
   const known = ['QUORATE_TOKEN', 'QUORATE_CONFIG'];
   for (const kind of KINDS)
-    known.push(...settingsOf((await SERVING[kind]()).command()).map(({ variable }) => variable));
+    known.push(...listSettings((await SERVICES[kind]()).command()).map(({ variable }) => variable));
   for (const name of Object.keys(process.env)) {
     if (!name.startsWith('QUORATE_') || known.includes(name)) continue;
-    const meant = nearest(name, known);
-    if (meant !== null) note(`the variable ${name} has no effect; did you mean ${meant}?`);
+    const suggestion = nearest(name, known);
+    if (suggestion !== null) printStderr(`the variable ${name} has no effect; did you mean ${suggestion}?`);
   }
 }

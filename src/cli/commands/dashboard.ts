@@ -1,11 +1,11 @@
 import { spawn } from 'node:child_process';
 import type { Command } from 'commander';
-import { type ClusterFlags, clusterVerb, entryOf, withClient } from '../lib/command.js';
+import { type ClusterFlags, createClusterCommand, resolveTarget, withClient } from '../lib/command.js';
 import { announce, untilStopped } from '../lib/lifetime.js';
 import { UsageError } from '../lib/exit.js';
 import { isTerminal } from '../lib/output.js';
-import { integer } from '../lib/parse.js';
-import { Doorway } from '../lib/dashboard-proxy.js';
+import { parseInteger } from '../lib/parse.js';
+import { DashboardProxy } from '../lib/dashboard-proxy.js';
 
 interface Flags extends ClusterFlags {
   readonly port: string;
@@ -13,7 +13,7 @@ interface Flags extends ClusterFlags {
 }
 
 export const command = (): Command =>
-  clusterVerb(
+  createClusterCommand(
     'dashboard',
     'Open the dashboard in a browser, with the token of your login. Runs until Ctrl-C.',
   )
@@ -21,15 +21,15 @@ export const command = (): Command =>
     .option('--no-open', 'only print the address')
     .action(async (flags: Flags) => {
       const stopped = untilStopped(false);
-      const port = integer(flags.port, '--port', 0, 65_535);
-      // A refused token is reported here, not in the browser.
+      const port = parseInteger(flags.port, '--port', 0, 65_535);
+      // A rejected token is reported here, not in the browser.
       const listed = await withClient(flags, (client) => client.listManagers());
-      const { managers, pass } = entryOf(flags);
+      const { managers, pass: credentials } = resolveTarget(flags);
       const all = [
         ...new Set([...managers, ...listed.managers.map(({ api }) => new URL(api).origin)]),
       ];
-      const doorway = new Doorway(all, pass);
-      await doorway.listen(port).catch((error: NodeJS.ErrnoException) => {
+      const proxy = new DashboardProxy(all, credentials);
+      await proxy.listen(port).catch((error: NodeJS.ErrnoException) => {
         throw error.code === 'EADDRINUSE'
           ? new UsageError(
               `--port ${port}: another process listens there; give another port, or 0 for a free one`,
@@ -37,11 +37,11 @@ export const command = (): Command =>
             )
           : error;
       });
-      const address = doorway.address('lasting');
+      const address = proxy.address('reusable');
       announce(flags.json === true, { event: 'ready', address }, `${address}\nCtrl-C ends it.`);
-      if (flags.open && isTerminal(process.stdout)) openBrowser(doorway.address('once'));
+      if (flags.open && isTerminal(process.stdout)) openBrowser(proxy.address('once'));
       await stopped;
-      doorway.close();
+      proxy.close();
     });
 
 function openBrowser(address: string): void {

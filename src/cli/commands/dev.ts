@@ -9,33 +9,33 @@ import type { ClusterView } from '../../protocol/schemas.js';
 import {
   asChild,
   Child,
-  exitText,
-  type ManagerPlace,
+  formatExit,
+  type LocalManager,
   managerArgs,
-  placeManagers,
+  allocateManagers,
 } from '../lib/local/children.js';
 import { currentContext } from '../lib/contexts.js';
 import { DEFAULT_MANAGERS } from '../lib/command.js';
-import { EXIT, ExitWith, errorText, UsageError } from '../lib/exit.js';
+import { EXIT, ExitError, formatErrorMessage, UsageError } from '../lib/exit.js';
 import { untilStopped } from '../lib/lifetime.js';
 import {
-  count,
-  counted,
-  duration,
-  note,
-  outliveOutput,
-  paint,
+  formatCount,
+  pluralize,
+  formatDuration,
+  printStderr,
+  continueOnOutputError,
+  colorize,
   print,
   printJson,
 } from '../lib/output.js';
 import { packageRoot } from '../../package.js';
-import { integer } from '../lib/parse.js';
-import { shellWord } from '../lib/text.js';
+import { parseInteger } from '../lib/parse.js';
+import { shellQuote } from '../lib/text.js';
 
 interface Flags {
   managers: string;
   workers: string;
-  data?: string;
+  dataDir?: string;
   port: string;
   handlers: string;
   json?: boolean;
@@ -56,7 +56,7 @@ export const command = (): Command =>
     .addOption(new Option('--managers <n>', 'how many managers').choices(MANAGERS).default('3'))
     .option('--workers <n>', 'how many workers', '2')
     .option(
-      '--data <directory>',
+      '--data-dir <directory>',
       'keep the data in this directory, and continue with it next time (default: a temporary directory, removed at the end)',
     )
     .option(
@@ -73,27 +73,27 @@ export const command = (): Command =>
     .addOption(new Option('--json', 'events as JSON lines'))
     .action(async (flags: Flags) => {
       const stopped = untilStopped(false);
-      outliveOutput('the cluster keeps running', 'own');
-      const workers = integer(flags.workers, '--workers', 0, 100);
-      const port = integer(flags.port, '--port', 1024, 64_000);
+      continueOnOutputError('the cluster keeps running', 'own');
+      const workers = parseInteger(flags.workers, '--workers', 0, 100);
+      const port = parseInteger(flags.port, '--port', 1024, 64_000);
       const data = await dataDirectory(flags, Number(flags.managers));
-      const dev = new Dev(flags, data.path);
+      const dev = new DevCluster(flags, data.path);
       let code: number = EXIT.ok;
       try {
-        const why = await Promise.race([
+        const reason = await Promise.race([
           dev.run(Number(flags.managers), workers, port).then(() => stopped),
           stopped,
         ]);
-        dev.say('stopping', `stopping (${why})`, { reason: why });
+        dev.report('stopping', `stopping (${reason})`, { reason });
       } catch (error) {
         code = EXIT.failed;
         const { message } = error as Error;
-        note(errorText('devFailed', message));
-        if (flags.json === true) dev.say('failed', '', { error: message });
+        printStderr(formatErrorMessage('devFailed', message));
+        if (flags.json === true) dev.report('failed', '', { error: message });
       }
       if (!(await dev.end())) code = EXIT.failed;
       if (data.temporary) rmSync(data.path, { recursive: true, force: true });
-      throw new ExitWith(code);
+      throw new ExitError(code);
     });
 
 /**
@@ -104,16 +104,16 @@ async function dataDirectory(
   flags: Flags,
   managers: number,
 ): Promise<{ readonly path: string; readonly temporary: boolean }> {
-  const path = flags.data === undefined ? tmpdir() : resolve(flags.data);
+  const path = flags.dataDir === undefined ? tmpdir() : resolve(flags.dataDir);
   try {
-    if (flags.data === undefined)
+    if (flags.dataDir === undefined)
       return { path: mkdtempSync(join(path, 'quorate-dev-')), temporary: true };
     await createDirectory(path);
     const note = join(path, 'dev.json');
-    const before = existsSync(note) ? managersOf(readFileSync(note, 'utf8')) : managers;
+    const before = existsSync(note) ? parseManagerCount(readFileSync(note, 'utf8')) : managers;
     if (before === null)
       throw new UsageError(
-        `--data ${path}: ${note} does not have the number of managers; write {"managers":3} into it (the number of directories manager-N), or use another directory`,
+        `--data-dir ${path}: ${note} does not have the number of managers; write {"managers":3} into it (the number of directories manager-N), or use another directory`,
         'invalidConfig',
       );
     if (before !== managers)
@@ -128,7 +128,7 @@ async function dataDirectory(
 }
 
 /** The number of managers that an earlier start has stored, or null if the text is not valid. */
-function managersOf(text: string): number | null {
+function parseManagerCount(text: string): number | null {
   try {
     const { managers } = JSON.parse(text) as { readonly managers?: unknown };
     return MANAGERS.includes(String(managers)) ? Number(managers) : null;
@@ -137,7 +137,7 @@ function managersOf(text: string): number | null {
   }
 }
 
-class Dev {
+class DevCluster {
   readonly #flags: Flags;
   readonly #directory: string;
   readonly #managers: Child[] = [];
@@ -154,71 +154,71 @@ class Dev {
   }
 
   /** Prints an event. */
-  say(event: string, line: string, more: Record<string, unknown> = {}): void {
+  report(event: string, line: string, more: Record<string, unknown> = {}): void {
     if (this.#flags.json === true) printJson({ event, at: systemClock.wallMs(), ...more });
     else
       print(
-        `${paint(process.stdout, 'dim', new Date(systemClock.wallMs()).toTimeString().slice(0, 8))}  ${line}`,
+        `${colorize(process.stdout, 'dim', new Date(systemClock.wallMs()).toTimeString().slice(0, 8))}  ${line}`,
       );
   }
 
   /** Starts the cluster. Resolves when it works, and prints its changes from then on. */
   async run(managers: number, workers: number, port: number): Promise<void> {
-    const places = await placeManagers(managers, this.#directory, { api: port, peer: port + 100 });
-    for (const place of places)
+    const members = await allocateManagers(managers, this.#directory, { api: port, peer: port + 100 });
+    for (const member of members)
       this.#managers.push(
-        this.#start(`manager ${place.serverId}`, managerArgs(places, place.serverId)),
+        this.#start(`manager ${member.serverId}`, managerArgs(members, member.serverId)),
       );
     await Promise.all(this.#managers.map((child) => child.ready));
-    for (const [at, place] of places.entries()) {
-      const { pid } = this.#managers[at] as Child;
-      this.say('managerReady', `manager ${place.serverId}  serves ${place.address}  pid ${pid}`, {
-        manager: place.serverId,
-        address: place.address,
+    for (const [index, member] of members.entries()) {
+      const { pid } = this.#managers[index] as Child;
+      this.report('managerReady', `manager ${member.serverId}  serves ${member.address}  pid ${pid}`, {
+        manager: member.serverId,
+        address: member.address,
         pid,
       });
     }
-    const addresses = places.map((place) => place.address);
+    const addresses = members.map((member) => member.address);
     const { QuorateClient } = await import('../../client/index.js');
     this.#client = new QuorateClient({ managers: addresses });
-    const view = await this.#untilLed(this.#client);
+    const view = await this.#waitForLeader(this.#client);
     if (view === null || this.#ending) return;
-    this.#sayLeader(view, systemClock.nowMs() - this.#startedMs);
-    for (let at = 1; at <= workers; at += 1) {
+    this.#reportLeader(view, systemClock.nowMs() - this.#startedMs);
+    for (let index = 1; index <= workers; index += 1) {
       this.#workers.push(
-        this.#start(`worker node-${at}`, [
+        this.#start(`worker node-${index}`, [
           'worker',
           '--node',
-          `node-${at}`,
+          `node-${index}`,
           '--managers',
           addresses.join(','),
-          '--state',
+          '--data-dir',
           this.#directory,
           '--handlers',
           this.#flags.handlers,
           '--label',
-          `zone=${'ab'[(at - 1) % 2]}`,
+          `zone=${'ab'[(index - 1) % 2]}`,
           // Short, because a person waits at the terminal.
-          '--grace',
+          '--drain-timeout',
           '2s',
         ]),
       );
     }
     for (const child of this.#workers) {
       await child.ready;
-      this.say('workerReady', `${child.name}  registered  pid ${child.pid}`, {
+      this.report('workerReady', `${child.name}  registered  pid ${child.pid}`, {
         name: child.name,
         pid: child.pid,
       });
     }
     if (this.#ending) return;
-    this.#printUsage(places);
+    this.#printUsage(members);
     void this.#watch(this.#client, view);
   }
 
   #start(name: string, args: readonly string[]): Child {
     const onLog = (line: string): void => {
-      if (this.#flags.logs === true) this.say('log', `${name}  ${line}`, { name, line });
+      if (this.#flags.logs === true) this.report('log', `${name}  ${line}`, { name, line });
     };
     const child = new Child(
       name,
@@ -227,9 +227,9 @@ class Dev {
     );
     void child.exited.then((exit) => {
       if (this.#ending) return;
-      this.say(
+      this.report(
         'processDied',
-        `${paint(process.stdout, 'red', `${name} (pid ${child.pid}) died`)}: ${exitText(exit)}${child.lastLines()}`,
+        `${colorize(process.stdout, 'red', `${name} (pid ${child.pid}) died`)}: ${formatExit(exit)}${child.lastLines()}`,
         {
           name,
           pid: child.pid,
@@ -237,12 +237,12 @@ class Dev {
         },
       );
       if (this.#flags.json !== true)
-        print(`          start it again with: quorate ${args.map(shellWord).join(' ')}`);
+        print(`          start it again with: quorate ${args.map(shellQuote).join(' ')}`);
     });
     return child;
   }
 
-  async #untilLed(client: QuorateClient): Promise<ClusterView | null> {
+  async #waitForLeader(client: QuorateClient): Promise<ClusterView | null> {
     const untilMs = systemClock.nowMs() + READY_MS;
     while (!this.#ending) {
       const view = await client.cluster().catch(() => null);
@@ -256,11 +256,11 @@ class Dev {
     return null;
   }
 
-  #sayLeader(view: ClusterView, afterMs: number | null): void {
-    const after = afterMs === null ? '' : ` (${duration(afterMs)} after the start)`;
-    this.say(
+  #reportLeader(view: ClusterView, afterMs: number | null): void {
+    const after = afterMs === null ? '' : ` (${formatDuration(afterMs)} after the start)`;
+    this.report(
       'leader',
-      `manager ${view.leader ?? '?'}  ${paint(process.stdout, 'green', 'leads')} in term ${view.term}${after}`,
+      `manager ${view.leader ?? '?'}  ${colorize(process.stdout, 'green', 'leads')} in term ${view.term}${after}`,
       {
         manager: view.leader,
         term: view.term,
@@ -268,32 +268,32 @@ class Dev {
     );
   }
 
-  #printUsage(places: readonly ManagerPlace[]): void {
-    const addresses = places.map((place) => place.address).join(',');
-    this.say(
+  #printUsage(members: readonly LocalManager[]): void {
+    const addresses = members.map((member) => member.address).join(',');
+    this.report(
       'ready',
-      paint(
+      colorize(
         process.stdout,
         'bold',
-        `ready: ${counted(this.#managers.length, 'manager')}, ${counted(this.#workers.length, 'worker')}; data in ${this.#directory}`,
+        `ready: ${pluralize(this.#managers.length, 'manager')}, ${pluralize(this.#workers.length, 'worker')}; data in ${this.#directory}`,
       ),
       {
-        managers: places.map((place) => place.address),
+        managers: members.map((member) => member.address),
         data: this.#directory,
       },
     );
     if (this.#flags.json === true) return;
-    const given =
+    const provided =
       addresses.split(',')[0] === DEFAULT_MANAGERS && currentContext() === null
         ? ''
         : `\n  export QUORATE_MANAGERS=${addresses}`;
     print(`
-Talk to it from another terminal:${given}
+Talk to it from another terminal:${provided}
   quorate status
   quorate run -- echo hello
   quorate submit --handler sleep --input '{"ms":3000}' --wait
-  curl ${places[0]?.address ?? ''}/v1/cluster
-Or look at it in a browser: ${places[0]?.address ?? ''}
+  curl ${members[0]?.address ?? ''}/v1/cluster
+Or look at it in a browser: ${members[0]?.address ?? ''}
 Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
 `);
   }
@@ -311,31 +311,31 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
       const view = await client.cluster().catch(() => null);
       if (this.#ending) return;
       if (view === null || view.role !== 'leader') continue;
-      if (view.term !== before.term || view.leader !== before.leader) this.#sayLeader(view, null);
-      this.#sayChanges(before, view);
+      if (view.term !== before.term || view.leader !== before.leader) this.#reportLeader(view, null);
+      this.#reportChanges(before, view);
       before = view;
     }
   }
 
-  #sayChanges(before: ClusterView, view: ClusterView): void {
+  #reportChanges(before: ClusterView, view: ClusterView): void {
     if (JSON.stringify(before.nodes) !== JSON.stringify(view.nodes)) {
-      this.say(
+      this.report(
         'nodes',
-        `nodes  ${count(view.nodes.ready)} ready, ${count(view.nodes.draining)} draining, ${count(view.nodes.lost)} lost`,
+        `nodes  ${formatCount(view.nodes.ready)} ready, ${formatCount(view.nodes.draining)} draining, ${formatCount(view.nodes.lost)} lost`,
         {
           nodes: view.nodes,
         },
       );
     }
-    this.#sayTasks(view.tasks);
+    this.#reportTasks(view.tasks);
     for (const notice of view.warnings)
-      if (!before.warnings.includes(notice)) this.say('notice', `notice  ${notice}`, { notice });
+      if (!before.warnings.includes(notice)) this.report('notice', `notice  ${notice}`, { notice });
   }
 
   /**
    * Prints the counts every few seconds while they change, and once when all tasks are finished.
    */
-  #sayTasks(tasks: ClusterView['tasks']): void {
+  #reportTasks(tasks: ClusterView['tasks']): void {
     const { pending, assigned, running, succeeded, failed, cancelled } = tasks;
     const text = JSON.stringify(tasks);
     const idle = pending + assigned + running === 0;
@@ -343,9 +343,9 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
       return;
     this.#printedTasks = text;
     this.#printedMs = systemClock.nowMs();
-    this.say(
+    this.report(
       'tasks',
-      `tasks  ${count(pending)} pending, ${count(assigned + running)} on nodes, ${count(succeeded)} succeeded, ${count(failed)} failed, ${count(cancelled)} cancelled`,
+      `tasks  ${formatCount(pending)} pending, ${formatCount(assigned + running)} on nodes, ${formatCount(succeeded)} succeeded, ${formatCount(failed)} failed, ${formatCount(cancelled)} cancelled`,
       { tasks },
     );
   }
@@ -362,18 +362,18 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
       const ended = await Promise.all(
         group.map(async (child) => ({ child, diedBefore: !child.alive, ...(await child.stop()) })),
       );
-      for (const { child, diedBefore, exit, clean: well } of ended) {
-        if (diedBefore || well) continue;
+      for (const { child, diedBefore, exit, clean: isClean } of ended) {
+        if (diedBefore || isClean) continue;
         clean = false;
-        this.say('uncleanEnd', `${child.name}: ${exitText(exit)}${child.lastLines()}`, {
+        this.report('uncleanEnd', `${child.name}: ${formatExit(exit)}${child.lastLines()}`, {
           name: child.name,
           ...exit,
         });
       }
     }
-    this.say(
+    this.report(
       'ended',
-      `all ${counted(this.#workers.length + this.#managers.length, 'process', 'processes')} ended${clean ? '' : ', not all of them cleanly'}`,
+      `all ${pluralize(this.#workers.length + this.#managers.length, 'process', 'processes')} ended${clean ? '' : ', not all of them cleanly'}`,
       {
         clean,
       },

@@ -1,11 +1,11 @@
 import type { Command } from 'commander';
 import type { EventType } from '../../model/event-types.js';
 import type { EventView } from '../../protocol/events.js';
-import { dateMs } from '../lib/date.js';
-import { type ClusterFlags, clusterVerb, withClient } from '../lib/command.js';
-import { paintState, print, printJson, time } from '../lib/output.js';
-import { durationMs, id } from '../lib/parse.js';
-import { plain } from '../lib/text.js';
+import { clusterNowMs } from '../lib/date.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { colorizeState, print, printJson, formatTime } from '../lib/output.js';
+import { parseDurationFlag, parseId } from '../lib/parse.js';
+import { sanitize } from '../lib/text.js';
 
 interface Flags extends ClusterFlags {
   readonly follow?: boolean;
@@ -20,7 +20,7 @@ interface Flags extends ClusterFlags {
 const SINCE = '10m';
 
 export const command = (): Command =>
-  clusterVerb('events', 'Show the events of the last minutes, or with -f new ones as they happen.')
+  createClusterCommand('events', 'Show the events of the last minutes, or with -f new ones as they happen.')
     .option('-f, --follow', 'continue until Ctrl-C, also after a failover')
     .option('--since <duration>', `how far back to begin (default: ${SINCE}; with -f: now)`)
     .option('--after <cursor>', 'begin after the event with this cursor, which --json shows')
@@ -39,27 +39,27 @@ export const command = (): Command =>
           follow,
           ...(since === undefined
             ? {}
-            : { since: Math.max(0, Math.round(dateMs() - durationMs(since, '--since'))) }),
+            : { since: Math.max(0, Math.round(clusterNowMs() - parseDurationFlag(since, '--since'))) }),
           ...(flags.after === undefined ? {} : { after: flags.after }),
           ...(flags.type === undefined
             ? {}
             : { types: flags.type.split(',').map((type) => type.trim() as EventType) }),
-          ...(flags.task === undefined ? {} : { task: id(flags.task, '--task') }),
-          ...(flags.node === undefined ? {} : { node: id(flags.node, '--node') }),
+          ...(flags.task === undefined ? {} : { task: parseId(flags.task, '--task') }),
+          ...(flags.node === undefined ? {} : { node: parseId(flags.node, '--node') }),
           ...(flags.handler === undefined ? {} : { handler: flags.handler }),
         });
         for await (const event of events) {
           if (flags.json === true) printJson(event);
-          else print(lineOf(event));
+          else print(formatEvent(event));
         }
       });
     });
 
-function lineOf({ at, kind, id: about, before, after, action, actor, node }: EventView): string {
+function formatEvent({ at, kind, id: about, before, after, action, actor, node }: EventView): string {
   const change =
     before === after
-      ? plain(action)
-      : `${before === null ? '' : `${paintState(before)} -> `}${after === null ? 'removed' : paintState(after)}`;
+      ? sanitize(action)
+      : `${before === null ? '' : `${colorizeState(before)} -> `}${after === null ? 'removed' : colorizeState(after)}`;
   const where = node === null ? '' : ` on ${node}`;
-  return `${time(at)}  ${plain(`${kind} ${about}`)}  ${change}${where}${actor === null ? '' : `  by ${plain(actor)}`}`;
+  return `${formatTime(at)}  ${sanitize(`${kind} ${about}`)}  ${change}${where}${actor === null ? '' : `  by ${sanitize(actor)}`}`;
 }

@@ -10,7 +10,7 @@ import { jsonOption } from '../lib/command.js';
 import { announce } from '../lib/lifetime.js';
 
 interface Flags {
-  readonly data: string;
+  readonly dataDir: string;
   readonly out?: string;
   readonly recoveryKeyFile?: string;
   readonly json?: boolean;
@@ -19,9 +19,9 @@ interface Flags {
 export const command = (): Command =>
   new Command('init')
     .description(
-      'Prepare an empty data directory. Its manager will found a new cluster, which others can join.',
+      'Prepare an empty data directory. Its manager will bootstrap a new cluster, which others can join.',
     )
-    .requiredOption('--data <directory>', 'the empty data directory of the manager')
+    .requiredOption('--data-dir <directory>', 'the empty data directory of the manager')
     .addOption(outOption())
     .addOption(
       recoveryKeyOption(
@@ -31,18 +31,18 @@ export const command = (): Command =>
     .addOption(jsonOption())
     .addHelpText(
       'after',
-      '\nThen: quorate manager --data DIRECTORY. docs/tls.md shows three machines, step by step.',
+      '\nThen: quorate manager --data-dir DIRECTORY. docs/tls.md shows three machines, step by step.',
     )
     .action(init);
 
-async function init({ data, out, recoveryKeyFile, json }: Flags): Promise<void> {
+async function init({ dataDir, out, recoveryKeyFile, json }: Flags): Promise<void> {
   const { directory, clusterId, secrets, lines } = await withFirstCredentials(
     out,
     recoveryKeyFile,
     async () => {
       const intent = createInitIntent(systemRandom);
       const created = {
-        directory: await prepareDirectory(data, intent),
+        directory: await prepareDirectory(dataDir, intent),
         clusterId: intent.newClusterId as string,
       };
       createInitialCa(systemRandom, created.directory, created.clusterId, systemClock.wallMs());
@@ -53,7 +53,7 @@ async function init({ data, out, recoveryKeyFile, json }: Flags): Promise<void> 
     json === true,
     { event: 'prepared', cluster: clusterId, data: directory, ...secrets },
     [
-      `${directory} is ready. Its manager founds cluster ${clusterId} when you start it: quorate manager --data ${directory}`,
+      `${directory} is ready. Its manager founds cluster ${clusterId} when you start it: quorate manager --data-dir ${directory}`,
       ...lines,
     ].join('\n'),
   );

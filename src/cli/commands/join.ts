@@ -6,12 +6,12 @@ import { createJoinIntent } from '../../manager/bootstrap/join-intent.js';
 import { systemRandom } from '../../random.js';
 import { jsonOption } from '../lib/command.js';
 import { announce } from '../lib/lifetime.js';
-import { managerAddresses } from '../lib/parse.js';
-import { baseUrlFor, tokenFileOption, tokenFrom } from '../lib/token-file.js';
+import { parseManagerAddresses } from '../lib/parse.js';
+import { baseUrlFor, tokenFileOption, readCredentials } from '../lib/token-file.js';
 
 interface Flags {
-  readonly data: string;
-  readonly again?: boolean;
+  readonly dataDir: string;
+  readonly rejoin?: boolean;
   readonly witness?: boolean;
   readonly tokenFile?: string;
   readonly json?: boolean;
@@ -21,9 +21,9 @@ export const command = (): Command =>
   new Command('join')
     .description('Prepare an empty data directory. Its manager will join the cluster of ADDRESS.')
     .argument('<address>', 'the API of any of its managers, such as 10.0.0.1:7101')
-    .requiredOption('--data <directory>', 'the data directory of the new manager')
+    .requiredOption('--data-dir <directory>', 'the data directory of the new manager')
     .option(
-      '--again',
+      '--rejoin',
       'for the directory of a manager that was removed from its cluster: move its data aside, and join as a new server',
     )
     .option(
@@ -32,21 +32,21 @@ export const command = (): Command =>
     )
     .addOption(tokenFileOption())
     .addOption(jsonOption())
-    .addHelpText('after', '\nThen: quorate manager --data DIRECTORY --name NAME --listen HOST:PORT')
-    .action(async (address: string, { data, again, witness, tokenFile, json }: Flags) => {
-      const pass = tokenFrom(tokenFile);
-      const call = createHttpCall(pass);
+    .addHelpText('after', '\nThen: quorate manager --data-dir DIRECTORY --name NAME --listen HOST:PORT')
+    .action(async (address: string, { dataDir, rejoin, witness, tokenFile, json }: Flags) => {
+      const credentials = readCredentials(tokenFile);
+      const call = createHttpCall(credentials);
       try {
-        const [first = ''] = managerAddresses(address, 'ADDRESS', baseUrlFor(pass));
+        const [first = ''] = parseManagerAddresses(address, 'ADDRESS', baseUrlFor(credentials));
         const intent = await createJoinIntent(call, first, witness === true, systemRandom);
-        const aside = again === true ? await retireDirectory(data) : null;
-        const directory = await prepareDirectory(data, intent);
-        if (pass.token !== undefined) writeJoinToken(directory, pass.token);
+        const aside = rejoin === true ? await retireDirectory(dataDir) : null;
+        const directory = await prepareDirectory(dataDir, intent);
+        if (credentials.token !== undefined) writeJoinToken(directory, credentials.token);
         const cluster = intent.joinTarget?.clusterId;
         announce(
           json === true,
           { event: 'prepared', cluster, data: directory, aside },
-          `${directory} is ready. Its manager joins cluster ${cluster} when you start it: quorate manager --data ${directory} --name NAME --listen HOST:PORT${aside === null ? '' : ` (its old data is in ${aside})`}`,
+          `${directory} is ready. Its manager joins cluster ${cluster} when you start it: quorate manager --data-dir ${directory} --name NAME --listen HOST:PORT${aside === null ? '' : ` (its old data is in ${aside})`}`,
         );
       } finally {
         await call.close();

@@ -3,17 +3,16 @@ import { createHttpCall } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { jsonOption } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
-import { counted, note, print, printJson } from '../lib/output.js';
-import { durationMs, id, managerAddresses } from '../lib/parse.js';
-import { table } from '../lib/table.js';
+import { pluralize, printStderr, print, printJson } from '../lib/output.js';
+import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/parse.js';
+import { formatTable } from '../lib/table.js';
 import { type Contexts, readContexts, writeContexts } from '../lib/contexts.js';
-import { baseUrlFor, tokenFileOption, tokenFrom } from '../lib/token-file.js';
+import { baseUrlFor, tokenFileOption, readCredentials } from '../lib/token-file.js';
 
 interface Flags {
   readonly context?: string;
-  readonly forget?: string;
   readonly tokenFile?: string;
-  readonly within: string;
+  readonly requestTimeout: string;
   readonly json?: boolean;
 }
 
@@ -31,11 +30,10 @@ export const command = (): Command =>
       '--context <name>',
       'your name for the cluster (default: the address); without an address: switch to this cluster',
     )
-    .option('--forget <name>', 'delete this stored cluster, with its token')
     .addOption(
       new Option(
-        '--within <duration>',
-        'give up when the cluster has not answered for this long',
+        '--request-timeout <duration>',
+        'give up when the cluster has not responded for this long',
       ).default('30s'),
     )
     .addOption(jsonOption())
@@ -43,34 +41,33 @@ export const command = (): Command =>
 
 async function login(addresses: string | undefined, flags: Flags): Promise<void> {
   const before = readContexts();
-  if (addresses !== undefined) await enter(before, addresses, flags);
-  else if (flags.forget !== undefined) forget(before, flags.forget);
-  else if (flags.context !== undefined) choose(before, flags.context);
+  if (addresses !== undefined) await addContext(before, addresses, flags);
+  else if (flags.context !== undefined) useContext(before, flags.context);
   else list(before, flags.json === true);
 }
 
-async function enter(
+async function addContext(
   before: Contexts,
   addresses: string,
-  { context, tokenFile, within, json }: Flags,
+  { context, tokenFile, requestTimeout, json }: Flags,
 ): Promise<void> {
-  const pass = tokenFrom(tokenFile);
-  const given = managerAddresses(addresses, 'ADDRESSES', baseUrlFor(pass));
-  const name = id(
-    context ?? new URL(given[0] as string).host.replace(/[^A-Za-z0-9._:-]/g, ''),
+  const credentials = readCredentials(tokenFile);
+  const provided = parseManagerAddresses(addresses, 'ADDRESSES', baseUrlFor(credentials));
+  const name = parseId(
+    context ?? new URL(provided[0] as string).host.replace(/[^A-Za-z0-9._:-]/g, ''),
     'context',
   );
-  const call = createHttpCall(pass);
-  const client = new Client({ managers: given, timeoutMs: durationMs(within, '--within'), call });
+  const call = createHttpCall(credentials);
+  const client = new Client({ managers: provided, timeoutMs: parseDurationFlag(requestTimeout, '--request-timeout'), call });
   try {
     const caller = await client.whoAmI();
     // Stores all managers, because any of them can be down later. Fails here if the token may not
     // read, before it replaces another one.
     const { managers: found } = await client.listManagers();
-    const managers = [...new Set([...given, ...found.map(({ api }) => new URL(api).origin)])];
+    const managers = [...new Set([...provided, ...found.map(({ api }) => new URL(api).origin)])];
     writeContexts({
       current: name,
-      contexts: { ...before.contexts, [name]: { managers, token: pass.token ?? null } },
+      contexts: { ...before.contexts, [name]: { managers, token: credentials.token ?? null } },
     });
     if (json === true) printJson({ context: name, managers, ...caller });
     else {
@@ -78,7 +75,7 @@ async function enter(
         caller.role === null
           ? 'its managers require no token'
           : `you are ${caller.name}, with the role ${caller.role}`;
-      print(`${name}: ${who}; ${counted(found.length, 'manager')} stored`);
+      print(`${name}: ${who}; ${pluralize(found.length, 'manager')} stored`);
     }
   } finally {
     await client.close();
@@ -86,21 +83,21 @@ async function enter(
   }
 }
 
-function known({ contexts }: Contexts, name: string): void {
+function assertExists({ contexts }: Contexts, name: string): void {
   if (contexts[name] === undefined)
     throw new UsageError(
       `no context is called ${name}; there are ${Object.keys(contexts).join(', ') || 'none'}`,
     );
 }
 
-function choose(before: Contexts, name: string): void {
-  known(before, name);
+function useContext(before: Contexts, name: string): void {
+  assertExists(before, name);
   writeContexts({ ...before, current: name });
   print(`commands use ${name} now`);
 }
 
-function forget(before: Contexts, name: string): void {
-  known(before, name);
+export function removeContext(before: Contexts, name: string): void {
+  assertExists(before, name);
   const { [name]: _gone, ...contexts } = before.contexts;
   writeContexts({ current: before.current === name ? null : before.current, contexts });
   print(`${name} is deleted`);
@@ -115,10 +112,10 @@ function list({ current, contexts }: Contexts, json: boolean): void {
   }));
   if (json) for (const row of rows) printJson(row);
   else if (rows.length === 0)
-    note('no cluster is stored; add one with quorate login ADDRESS --token-file FILE');
+    printStderr('no cluster is stored; add one with quorate login ADDRESS --token-file FILE');
   else
     print(
-      table(
+      formatTable(
         [{ title: 'CONTEXT' }, { title: 'CURRENT' }, { title: 'MANAGERS' }],
         rows.map((row) => [row.context, row.current ? 'yes' : '', row.managers.join(',')]),
       ),

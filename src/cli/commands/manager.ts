@@ -3,11 +3,11 @@ import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../../manager/shared/config.js';
 import type { ManagerOptions } from '../../manager/options.js';
 import { collect } from '../lib/command.js';
 import { configurable } from '../lib/config/configuration.js';
-import { ExitWith, errorLine, exitCodeOf } from '../lib/exit.js';
+import { ExitError, formatError, toExitCode } from '../lib/exit.js';
 import { tuneHeap } from '../lib/heap.js';
 import { announce, runService, type StopReason, stopWithin } from '../lib/lifetime.js';
-import { tokenFileOption, tokenFrom } from '../lib/token-file.js';
-import { note, outliveOutput } from '../lib/output.js';
+import { tokenFileOption, readCredentials } from '../lib/token-file.js';
+import { printStderr, continueOnOutputError } from '../lib/output.js';
 import { serviceManager } from '../lib/sd-notify.js';
 
 type Flags = ManagerOptions & {
@@ -27,20 +27,20 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
   workerHeartbeatMs: 'workers report at least this often',
   leaseMs: 'a node is lost after being silent for this long',
   writeTimeoutMs: 'a write waits this long for its commit',
-  flushMs: 'the longest delay before the state is written',
+  flushIntervalMs: 'the longest delay before the state is written',
   upgradeAfterMs: 'how long the previous release can come back after the last manager was upgraded',
-  taskBytesMax: 'the maximum size of one task as JSON',
-  bodyBytesMax: 'the maximum size of one request',
-  pendingCommandsMax: 'writes waiting for their commit, before 429',
-  pendingBytesMax: 'bytes waiting for their commit, before 429',
-  connectionsMax: 'connections to the API',
-  watchersMax: 'workers connected',
-  finishedCountMax: 'finished tasks that are kept',
-  reserveBytesMax:
+  maxTaskBytes: 'the maximum size of one task as JSON',
+  maxBodyBytes: 'the maximum size of one request',
+  maxPendingCommands: 'writes waiting for their commit, before 429',
+  maxPendingBytes: 'bytes waiting for their commit, before 429',
+  maxConnections: 'connections to the API',
+  maxWorkers: 'workers connected',
+  maxFinishedTasks: 'finished tasks that are kept',
+  maxReserveBytes:
     'the largest reserve file (1 % of the disk, more of a small one), which is deleted when the disk is full; 0 for none',
-  finishedAgeMs: 'how long finished tasks are kept',
-  lostNodeAgeMs: 'how long lost nodes are listed',
-  logBytesKept: 'the part of the log that is kept for slow followers, at most 2 % of the disk',
+  taskRetentionMs: 'how long finished tasks are kept',
+  lostNodeRetentionMs: 'how long lost nodes are listed',
+  logRetentionBytes: 'the part of the log that is kept for slow followers, at most 2 % of the disk',
 };
 
 export function command(): Command {
@@ -51,17 +51,17 @@ export function command(): Command {
     .addOption(
       new Option('--name <name>', 'its name in the cluster (default: the name of this machine)'),
     )
-    .addOption(new Option('--data <directory>', 'the directory for its log and state'))
+    .addOption(new Option('--data-dir <directory>', 'the directory for its log and state'))
     .addOption(
       new Option(
-        '--expect <name=host:port>',
-        'the managers that found a cluster together, each with its name and API address, including this one. Use the same list on all of them',
+        '--initial-cluster <name=host:port>',
+        'the managers that bootstrap a cluster together, each with its name and API address, including this one. Use the same list on all of them',
       ).argParser(collect),
     )
     .addOption(
       new Option(
         '--listen <host:port>',
-        'the address of the API (default: the one in --expect for this manager, else 127.0.0.1:7101)',
+        'the address of the API (default: the one in --initial-cluster for this manager, else 127.0.0.1:7101)',
       ),
     )
     .option(
@@ -79,15 +79,15 @@ export function command(): Command {
     .option('--label <name=value>', 'a label of this manager, such as zone=a', collect)
     .option(
       '--witness',
-      'with --expect: it votes and acknowledges writes, but stores no tasks (to join as a witness: quorate join --witness)',
+      'with --initial-cluster: it votes and acknowledges writes, but stores no tasks (to join as a witness: quorate join --witness)',
     )
     .option(
       '--replace-after-ms <n>',
       'a manager with an empty disk replaces the one of the same name when that has been silent for this long (default: 60000)',
     )
     .option(
-      '--changes-kept <age,size>',
-      'how much of the record of changes (quorate audit, quorate events) it keeps (default: 7d,1GiB)',
+      '--event-retention <age,size>',
+      'how much of the event log (quorate audit, quorate events) it keeps (default: 7d,1GiB)',
     )
     .option('--insecure', 'listen beyond loopback without TLS and tokens')
     .addOption(tokenFileOption())
@@ -137,7 +137,7 @@ export function command(): Command {
     runService(flags.withParent === true, (...rest) => serve(flags, ...rest)),
   ).addHelpText(
     'after',
-    '\nExample, a cluster of one:\n  quorate init --data ./data && quorate manager --data ./data',
+    '\nExample, a cluster of one:\n  quorate init --data-dir ./data && quorate manager --data-dir ./data',
   );
 }
 
@@ -146,7 +146,7 @@ export async function check(flags: Flags): Promise<string> {
   const { managerSettings } = await import('../../manager/options.js');
   const { inspectDirectory } = await import('../../manager/bootstrap/enter.js');
   const { settings, expected } = managerSettings(flags);
-  await inspectDirectory(settings, { expected, token: () => tokenFrom(flags.tokenFile).token });
+  await inspectDirectory(settings, { expected, token: () => readCredentials(flags.tokenFile).token });
   const { name, directory, at, tls, tokens } = settings;
   return `Manager ${name} serves ${at.api} (${tls === true ? 'TLS' : 'no TLS'}, ${tokens === true ? 'callers need a token' : 'every caller is allowed'}), other managers reach it at ${at.peer}, and its data is in ${directory}.`;
 }
@@ -157,7 +157,7 @@ async function serve(
   onStarted: () => void,
 ): Promise<void> {
   tuneHeap();
-  outliveOutput('the manager keeps running', 'own');
+  continueOnOutputError('the manager keeps running', 'own');
   // Loaded after the flags were checked, because it takes time.
   const { openManager } = await import('../../manager/open.js');
   const json = flags.json === true;
@@ -166,7 +166,7 @@ async function serve(
   const manager = await openManager(flags, {
     logger: (name) => stderrLogger(flags.logLevel, { manager: name }),
     stop: stopped,
-    token: () => tokenFrom(flags.tokenFile).token,
+    token: () => readCredentials(flags.tokenFile).token,
     onWait: ({ name, at, directory }) => {
       service.status('does not belong to a cluster yet, and is looking for one');
       announce(
@@ -193,20 +193,20 @@ async function serve(
     },
     `manager ${config.name} of cluster ${config.clusterId} serves ${manager.apiAddress} (data in ${config.directory})`,
   );
-  const why = await Promise.race([stopped, manager.failed]);
+  const reason = await Promise.race([stopped, manager.failed]);
   service.stopping();
   stopWithin(STOP_MS, `manager ${config.name}`);
-  if (why instanceof Error) {
+  if (reason instanceof Error) {
     // The manager has halted, and acknowledges nothing more. Everything that it acknowledged is on
     // a majority of the disks.
-    note(errorLine(why));
+    printStderr(formatError(reason));
     await manager.stop().catch(() => {});
-    throw new ExitWith(exitCodeOf(why));
+    throw new ExitError(toExitCode(reason));
   }
   await manager.stop();
   announce(
     json,
-    { event: 'stopped', manager: config.name, reason: why },
-    `manager ${config.name} stopped (${why})`,
+    { event: 'stopped', manager: config.name, reason },
+    `manager ${config.name} stopped (${reason})`,
   );
 }

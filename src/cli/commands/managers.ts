@@ -3,26 +3,26 @@ import type { Client } from '../../client/client.js';
 import { sleep, systemClock } from '../../clock.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
 import type { ManagersResponse, ManagerView } from '../../protocol/manager-schemas.js';
-import { type ClusterFlags, clusterVerb, entryOf, merged, withClient } from '../lib/command.js';
-import { EXIT, errorText, ExitWith } from '../lib/exit.js';
-import { duration, note, print, printJson } from '../lib/output.js';
-import { keepManagers } from '../lib/contexts.js';
+import { type ClusterFlags, createClusterCommand, resolveTarget, mergeFlags, withClient } from '../lib/command.js';
+import { EXIT, formatErrorMessage, ExitError } from '../lib/exit.js';
+import { formatDuration, printStderr, print, printJson } from '../lib/output.js';
+import { updateContextManagers } from '../lib/contexts.js';
 import { baseUrlFor } from '../lib/token-file.js';
-import { durationMs, id, managerAddresses } from '../lib/parse.js';
-import { table } from '../lib/table.js';
+import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/parse.js';
+import { formatTable } from '../lib/table.js';
 
 const POLL_MS = 200;
 
 export function command(): Command {
-  const managers = clusterVerb(
+  const managers = createClusterCommand(
     'managers',
     'List the managers of the cluster, or change one.',
   ).action(async (flags: ClusterFlags) => {
     await withClient(flags, async (client) => {
-      const answer = await client.listManagers();
-      keepManagers(answer.managers.filter(({ role }) => role !== 'replaced').map(({ api }) => api));
-      if (flags.json === true) for (const manager of answer.managers) printJson(manager);
-      else print(managersText(answer));
+      const response = await client.listManagers();
+      updateContextManagers(response.managers.filter(({ role }) => role !== 'replaced').map(({ api }) => api));
+      if (flags.json === true) for (const manager of response.managers) printJson(manager);
+      else print(formatManagers(response));
     });
   });
   managers.addCommand(add());
@@ -35,8 +35,8 @@ export function command(): Command {
         return { name, removed: true };
       },
       async (client, name) => {
-        const left = (answer: ManagersResponse): boolean =>
-          answer.managers.every((manager) => manager.name !== name);
+        const left = (response: ManagersResponse): boolean =>
+          response.managers.every((manager) => manager.name !== name);
         await until(client, left);
         return `${name} was removed from the cluster; its process ends by itself`;
       },
@@ -80,22 +80,22 @@ export function command(): Command {
     ),
   );
   managers.addCommand(address());
-  managers.addCommand(mayStop());
+  managers.addCommand(okToStop());
   return managers;
 }
 
 function change(
-  verb: string,
+  commandName: string,
   description: string,
   act: (client: Client, name: string) => Promise<object>,
   done: (client: Client, name: string) => Promise<string>,
 ): Command {
-  return clusterVerb(verb, description)
+  return createClusterCommand(commandName, description)
     .argument('<name>', 'the manager')
     .action(async (name: string, _flags: ClusterFlags, self: Command) => {
-      const flags = merged(self);
+      const flags = mergeFlags(self);
       await withClient(flags, async (client) => {
-        const view = await act(client, id(name, 'manager'));
+        const view = await act(client, parseId(name, 'manager'));
         const text = await done(client, name);
         if (flags.json === true) printJson(view);
         else print(text);
@@ -107,17 +107,17 @@ function change(
  * Waits until `done` returns true, or for the timeout of the client. The change continues in any
  * case.
  */
-async function until(client: Client, done: (answer: ManagersResponse) => boolean): Promise<void> {
+async function until(client: Client, done: (response: ManagersResponse) => boolean): Promise<void> {
   const untilMs = systemClock.nowMs() + client.timeoutMs;
   while (!done(await client.listManagers())) {
     if (systemClock.nowMs() > untilMs) {
-      note(
-        errorText(
+      printStderr(
+        formatErrorMessage(
           'changeUnderWay',
           'the change was accepted, but is not finished yet; check it with quorate managers',
         ),
       );
-      throw new ExitWith(EXIT.failed);
+      throw new ExitError(EXIT.failed);
     }
     await sleep(systemClock, POLL_MS);
   }
@@ -125,28 +125,28 @@ async function until(client: Client, done: (answer: ManagersResponse) => boolean
 
 /** Only prints commands, because a new manager joins by itself when it starts. */
 const add = (): Command =>
-  clusterVerb('add', 'Print the commands that add a new manager. Run them on its machine.')
+  createClusterCommand('add', 'Print the commands that add a new manager. Run them on its machine.')
     .argument('<name>', 'the name of the new manager')
     .option('--witness', 'it votes and acknowledges writes, but stores no tasks')
-    .action(async (given: string, { witness }: { readonly witness?: boolean }, self: Command) => {
-      const flags = merged(self);
-      const name = id(given, 'manager');
+    .action(async (provided: string, { witness }: { readonly witness?: boolean }, self: Command) => {
+      const flags = mergeFlags(self);
+      const name = parseId(provided, 'manager');
       await withClient(flags, async (client) => {
         const { managers } = await client.listManagers();
-        const isHere = ({ role, silentMs }: ManagerView): boolean =>
+        const isConnected = ({ role, silentMs }: ManagerView): boolean =>
           role !== 'expected' && silentMs === 0;
-        const holder = managers.find((manager) => manager.name === name && isHere(manager));
+        const holder = managers.find((manager) => manager.name === name && isConnected(manager));
         if (holder !== undefined)
           throw new QuorateError(
             'nameTaken',
             `${name} is alive at ${holder.api}. Choose another name`,
           );
-        const through = managers.find(({ role }) => role === 'leader') ?? managers.find(isHere);
+        const through = managers.find(({ role }) => role === 'leader') ?? managers.find(isConnected);
         // If this command needs a token, the new manager needs one with the role manager.
-        const token = entryOf(flags).pass.token === undefined ? '' : ' --token-file FILE';
+        const token = resolveTarget(flags).pass.token === undefined ? '' : ' --token-file FILE';
         const commands = [
-          `quorate join ${through?.api.replace(/^https?:\/\//, '')} --data DIRECTORY${witness === true ? ' --witness' : ''}${token}`,
-          `quorate manager --data DIRECTORY --name ${name} --listen HOST:PORT`,
+          `quorate join ${through?.api.replace(/^https?:\/\//, '')} --data-dir DIRECTORY${witness === true ? ' --witness' : ''}${token}`,
+          `quorate manager --data-dir DIRECTORY --name ${name} --listen HOST:PORT`,
         ];
         if (flags.json === true) printJson({ commands });
         else print(commands.join('\n'));
@@ -154,7 +154,7 @@ const add = (): Command =>
     });
 
 const address = (): Command =>
-  clusterVerb(
+  createClusterCommand(
     'address',
     'Change the address at which the others reach a manager. Not needed if the manager restarts with a new address: it reports that itself.',
   )
@@ -163,10 +163,10 @@ const address = (): Command =>
     .argument('<peer>', 'HOST:PORT for the other managers')
     .action(
       async (name: string, api: string, peer: string, _flags: ClusterFlags, self: Command) => {
-        const flags = merged(self);
+        const flags = mergeFlags(self);
         await withClient(flags, async (client) => {
-          const view = await client.moveManager(id(name, 'manager'), {
-            api: managerAddresses(api, 'API', baseUrlFor(entryOf(flags).pass))[0] as string,
+          const view = await client.moveManager(parseId(name, 'manager'), {
+            api: parseManagerAddresses(api, 'API', baseUrlFor(resolveTarget(flags).pass))[0] as string,
             peer,
           });
           if (flags.json === true) printJson(view);
@@ -176,42 +176,42 @@ const address = (): Command =>
       },
     );
 
-const mayStop = (): Command =>
-  clusterVerb(
-    'may-stop',
+const okToStop = (): Command =>
+  createClusterCommand(
+    'ok-to-stop',
     'Check whether the cluster keeps working if this manager stops now. Exits with 0 if so, else with 1. For the steps of a rolling restart.',
   )
     .argument('<name>', 'the manager')
     .option('--wait <duration>', 'wait up to this long until it is safe to stop', '0s')
     .action(async (name: string, { wait }: { readonly wait: string }, self: Command) => {
-      const flags = merged(self);
-      const untilMs = systemClock.nowMs() + durationMs(wait, '--wait');
+      const flags = mergeFlags(self);
+      const untilMs = systemClock.nowMs() + parseDurationFlag(wait, '--wait');
       await withClient(flags, async (client) => {
         for (;;) {
-          const answer = await client.mayStop(id(name, 'manager'));
-          if (!answer.ok && systemClock.nowMs() < untilMs) {
+          const response = await client.mayStop(parseId(name, 'manager'));
+          if (!response.ok && systemClock.nowMs() < untilMs) {
             await sleep(systemClock, POLL_MS);
             continue;
           }
-          if (flags.json === true) printJson(answer);
-          else if (answer.ok) print(`${name} may stop`);
+          if (flags.json === true) printJson(response);
+          else if (response.ok) print(`${name} may stop`);
           else
-            note(
-              errorText((answer.code ?? 'quorumAtRisk') as ErrorCode, answer.reason ?? 'not now'),
+            printStderr(
+              formatErrorMessage((response.code ?? 'quorumAtRisk') as ErrorCode, response.reason ?? 'not now'),
             );
-          if (!answer.ok) throw new ExitWith(EXIT.failed);
+          if (!response.ok) throw new ExitError(EXIT.failed);
           return;
         }
       });
     });
 
-function managersText({ managers, open }: ManagersResponse): string {
+function formatManagers({ managers, open }: ManagersResponse): string {
   const rows = managers.map(({ name, serverId, role, api, lag, silentMs, labels }) => [
     name,
     role,
     api,
     silentMs > 0
-      ? `silent for ${duration(silentMs)}`
+      ? `silent for ${formatDuration(silentMs)}`
       : lag === null
         ? ''
         : lag === 0
@@ -230,7 +230,7 @@ function managersText({ managers, open }: ManagersResponse): string {
     { title: 'SERVER', align: 'right' as const },
     { title: 'LABELS' },
   ];
-  const text = table(heads, rows);
+  const text = formatTable(heads, rows);
   return open
     ? text
     : `${text}\nThe cluster is being founded: no work is accepted before three managers vote.`;

@@ -1,23 +1,23 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { dateMs } from '../lib/date.js';
-import { type ClusterFlags, clusterVerb, forEach, merged, withClient } from '../lib/command.js';
-import { nodeTable } from '../lib/describe.js';
-import { note, outliveOutput, print, printJson } from '../lib/output.js';
-import { id } from '../lib/parse.js';
+import { clusterNowMs } from '../lib/date.js';
+import { type ClusterFlags, createClusterCommand, forEachId, mergeFlags, withClient } from '../lib/command.js';
+import { formatNodeTable } from '../lib/describe.js';
+import { printStderr, continueOnOutputError, print, printJson } from '../lib/output.js';
+import { parseId } from '../lib/parse.js';
 
 export function command(): Command {
-  const nodes = clusterVerb('nodes', 'List nodes, or change one.')
+  const nodes = createClusterCommand('nodes', 'List nodes, or change one.')
     .argument('[id]', 'only this node')
     .action(async (nodeId: string | undefined, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {
         const found =
           nodeId === undefined
             ? await client.listNodes()
-            : [await client.getNode(id(nodeId, 'node'))];
+            : [await client.getNode(parseId(nodeId, 'node'))];
         if (flags.json === true) for (const node of found) printJson(node);
-        else if (found.length === 0) note("no nodes yet; start one with 'quorate worker'");
-        else print(nodeTable(found, dateMs()));
+        else if (found.length === 0) printStderr("no nodes yet; start one with 'quorate worker'");
+        else print(formatNodeTable(found, clusterNowMs()));
       });
     });
   nodes.addCommand(
@@ -53,17 +53,17 @@ function change(
   act: (client: Client, nodeId: string) => Promise<unknown>,
   done: string,
 ): Command {
-  return clusterVerb(name, description)
+  return createClusterCommand(name, description)
     .argument('<id...>', 'the nodes')
     .action(async (nodeIds: string[], _flags: ClusterFlags, self: Command) => {
       // Flags can come before and after the word `drain`.
-      const flags = merged(self);
-      outliveOutput('changes that were made stay, and the rest continues');
-      const wanted = nodeIds.map((each) => id(each, 'node'));
+      const flags = mergeFlags(self);
+      continueOnOutputError('changes that were made stay, and the rest continues');
+      const requested = nodeIds.map((each) => parseId(each, 'node'));
       await withClient(flags, (client) =>
-        forEach(wanted, async (nodeId) => {
-          const answer = await act(client, nodeId);
-          if (flags.json === true) printJson(answer ?? { id: nodeId });
+        forEachId(requested, async (nodeId) => {
+          const response = await act(client, nodeId);
+          if (flags.json === true) printJson(response ?? { id: nodeId });
           else print(`${nodeId} ${done}`);
         }),
       );

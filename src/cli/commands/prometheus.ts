@@ -2,26 +2,26 @@ import { copyFileSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Client } from '../../client/client.js';
 import { systemRandom, wordOf } from '../../random.js';
-import { keepManagers } from '../lib/contexts.js';
-import { newTokenFile } from '../lib/token-file.js';
-import { type ClusterFlags, clusterVerb, withClient } from '../lib/command.js';
+import { updateContextManagers } from '../lib/contexts.js';
+import { createTokenFile } from '../lib/token-file.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { print, printJson } from '../lib/output.js';
 import { packageRoot } from '../../package.js';
-import { shellWord } from '../lib/text.js';
+import { shellQuote } from '../lib/text.js';
 
 const CONFIGURATION = 'prometheus.yml';
 const TOKEN = 'quorate-token';
-const AUTHORITY = 'quorate.pem';
+const CA_FILE = 'quorate.pem';
 const RULES = 'quorate.rules.yml';
 
 export const command = () =>
-  clusterVerb(
+  createClusterCommand(
     'prometheus',
-    'Write the files with which Prometheus finds this cluster and reads its metrics: configuration, alerts, token, authority.',
+    'Write the files with which Prometheus finds this cluster and reads its metrics: configuration, alerts, token, CA.',
   )
     .argument(
       '<directory>',
-      'the directory for the files. Run this again after a change of the managers or of the authority',
+      'the directory for the files. Run this again after a change of the managers or of the CA',
     )
     .action(async (directory: string, flags: ClusterFlags) => {
       const folder = resolve(directory);
@@ -29,13 +29,13 @@ export const command = () =>
       if (flags.json === true) printJson({ directory: folder, files: written });
       else
         print(
-          `${written.join(', ')} written. Start it: prometheus --config.file=${shellWord(join(folder, CONFIGURATION))}`,
+          `${written.join(', ')} written. Start it: prometheus --config.file=${shellQuote(join(folder, CONFIGURATION))}`,
         );
     });
 
 async function write(client: Client, folder: string): Promise<string[]> {
   const { managers } = await client.listManagers();
-  keepManagers(managers.map(({ api }) => api));
+  updateContextManagers(managers.map(({ api }) => api));
   const { role } = await client.whoAmI();
   const addresses = managers.map(({ api }) => new URL(api).origin);
   const hasTls = addresses.some((address) => address.startsWith('https:'));
@@ -44,7 +44,7 @@ async function write(client: Client, folder: string): Promise<string[]> {
   const path = (name: string): string => join(folder, name);
   // An existing token is kept, because a running Prometheus may use it.
   if (role !== null && !existsSync(path(TOKEN))) {
-    const file = newTokenFile(path(TOKEN));
+    const file = createTokenFile(path(TOKEN));
     try {
       file.write(
         (
@@ -60,15 +60,15 @@ async function write(client: Client, folder: string): Promise<string[]> {
       throw error;
     }
   }
-  // All trusted authorities, so that Prometheus keeps working when another one signs.
+  // All trusted CAs, so that Prometheus keeps working when another one signs.
   if (hasTls)
-    writeFileSync(path(AUTHORITY), certificates.map((each) => `${each.trim()}\n`).join(''));
+    writeFileSync(path(CA_FILE), certificates.map((each) => `${each.trim()}\n`).join(''));
   copyFileSync(join(packageRoot(), 'deploy/prometheus', RULES), path(RULES));
   writeFileSync(
     path(CONFIGURATION),
     configuration(addresses, { token: role !== null, tls: hasTls }),
   );
-  return [CONFIGURATION, RULES, ...(role === null ? [] : [TOKEN]), ...(hasTls ? [AUTHORITY] : [])];
+  return [CONFIGURATION, RULES, ...(role === null ? [] : [TOKEN]), ...(hasTls ? [CA_FILE] : [])];
 }
 
 /**
@@ -79,21 +79,21 @@ export function configuration(
   managers: readonly string[],
   { token, tls }: { readonly token: boolean; readonly tls: boolean },
 ): string {
-  const way = [
+  const authConfig = [
     ...(token ? [`authorization: { type: Bearer, credentials_file: ${TOKEN} }`] : []),
-    ...(tls ? [`tls_config: { ca_file: ${AUTHORITY} }`] : []),
+    ...(tls ? [`tls_config: { ca_file: ${CA_FILE} }`] : []),
   ];
   const lines = (indent: number, more: readonly string[]): string =>
     more.map((line) => `${' '.repeat(indent)}${line}\n`).join('');
   const job = (name: string, component: string, own: readonly string[]): string =>
     `  - job_name: ${name}
 ${lines(4, own)}    http_sd_configs:
-${managers.map((address) => `      - url: ${JSON.stringify(`${address}/v1/prometheus/targets`)}\n${lines(8, ['refresh_interval: 15s', ...way])}`).join('')}    relabel_configs:
+${managers.map((address) => `      - url: ${JSON.stringify(`${address}/v1/prometheus/targets`)}\n${lines(8, ['refresh_interval: 15s', ...authConfig])}`).join('')}    relabel_configs:
       - { source_labels: [component], regex: ${component}, action: keep }
 `;
   return `# Written by quorate prometheus.
 global: { scrape_interval: 15s, evaluation_interval: 15s }
 rule_files: [${RULES}]
 scrape_configs:
-${job('quorate', 'manager', way)}${job('quorate-workers', 'worker', [])}`;
+${job('quorate', 'manager', authConfig)}${job('quorate-workers', 'worker', [])}`;
 }

@@ -1,10 +1,10 @@
 import { Command } from 'commander';
 import { Recovery, type Survivor } from '../../manager/bootstrap/recover.js';
 import { systemRandom } from '../../random.js';
-import { agreed } from '../lib/confirm.js';
+import { confirm } from '../lib/confirm.js';
 import { jsonOption } from '../lib/command.js';
-import { EXIT, ExitWith } from '../lib/exit.js';
-import { count, note, print, printJson } from '../lib/output.js';
+import { EXIT, ExitError } from '../lib/exit.js';
+import { formatCount, printStderr, print, printJson } from '../lib/output.js';
 
 export const command = (): Command =>
   new Command('recover')
@@ -12,35 +12,35 @@ export const command = (): Command =>
       'Start again from the data directory of one manager when the majority is gone for good. Shows what the directory has, and asks before it changes anything.',
     )
     .requiredOption(
-      '--data <directory>',
+      '--data-dir <directory>',
       'the data directory of the surviving manager, which must be stopped',
     )
     .option('--yes', 'do not ask for confirmation')
     .addOption(jsonOption())
     .action(
       async ({
-        data,
+        dataDir,
         yes,
         json,
       }: {
-        readonly data: string;
+        readonly dataDir: string;
         readonly yes?: boolean;
         readonly json?: boolean;
       }) => {
-        const recovery = await Recovery.open(data);
+        const recovery = await Recovery.open(dataDir);
         try {
           const { survivor } = recovery;
           if (json === true) printJson({ event: 'survivor', ...survivor });
-          else print(survivorText(survivor, data));
-          if (yes !== true && !(await agreed('Start again from this data?'))) {
-            note('nothing was changed');
-            throw new ExitWith(EXIT.failed);
+          else print(formatSurvivor(survivor, dataDir));
+          if (yes !== true && !(await confirm('Start again from this data?'))) {
+            printStderr('nothing was changed');
+            throw new ExitError(EXIT.failed);
           }
           const timeline = await recovery.begin(systemRandom);
           if (json === true) printJson({ event: 'recovered', timeline });
           else
             print(
-              `Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate manager --data ${data} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
+              `Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate manager --data-dir ${dataDir} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
             );
         } finally {
           await recovery.close();
@@ -48,13 +48,13 @@ export const command = (): Command =>
       },
     );
 
-function survivorText(
+function formatSurvivor(
   { clusterId, name, timeline, lastIndex, tasks, finished, nodes, others }: Survivor,
-  data: string,
+  dataDir: string,
 ): string {
   return [
-    `${data} is ${name} of cluster ${clusterId}, in timeline ${timeline}.`,
-    `It has everything up to log entry ${lastIndex}: ${count(tasks)} unfinished tasks, ${count(finished)} finished tasks, ${count(nodes)} nodes.`,
+    `${dataDir} is ${name} of cluster ${clusterId}, in timeline ${timeline}.`,
+    `It has everything up to log entry ${lastIndex}: ${formatCount(tasks)} unfinished tasks, ${formatCount(finished)} finished tasks, ${formatCount(nodes)} nodes.`,
     'Later entries, which only the other managers have, are lost.',
     others.length === 0
       ? 'It is the only manager of its cluster.'

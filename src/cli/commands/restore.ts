@@ -6,18 +6,18 @@ import type { BackupHead } from '../../manager/backup/header.js';
 import { decryptCas, type RestoreOptions, restore } from '../../manager/bootstrap/restore.js';
 import { systemRandom } from '../../random.js';
 import { withFirstCredentials } from '../lib/first-credentials.js';
-import { agreed } from '../lib/confirm.js';
+import { confirm } from '../lib/confirm.js';
 import { jsonOption } from '../lib/command.js';
-import { EXIT, ExitWith, UsageError } from '../lib/exit.js';
-import { notReadable } from '../lib/file-error.js';
+import { EXIT, ExitError, UsageError } from '../lib/exit.js';
+import { rethrowReadError } from '../lib/file-error.js';
 import { announce } from '../lib/lifetime.js';
-import { note, print } from '../lib/output.js';
-import { id } from '../lib/parse.js';
-import { backupText, withProgress } from './backup.js';
+import { printStderr, print } from '../lib/output.js';
+import { parseId } from '../lib/parse.js';
+import { formatBackup, withProgress } from './backup.js';
 import { readRecoveryKey, recoveryKeyOption } from '../lib/recovery-key.js';
 
 interface Flags {
-  readonly data: string;
+  readonly dataDir: string;
   readonly name?: string;
   readonly recoveryKeyFile?: string;
   readonly takeOver?: boolean;
@@ -32,7 +32,7 @@ export const command = (): Command =>
       'Restore a backup into an empty data directory, as an independent cluster with a new id, CA and tokens. It starts no tasks before quorate resume.',
     )
     .argument('<file>', 'a backup')
-    .requiredOption('--data <directory>', 'the empty data directory of the manager')
+    .requiredOption('--data-dir <directory>', 'the empty data directory of the manager')
     .option('--name <name>', 'the name of the manager (default: the name of this machine)')
     .option(
       '--out <file>',
@@ -53,22 +53,22 @@ export const command = (): Command =>
 
 async function run(
   file: string,
-  { data, name, takeOver, out, recoveryKeyFile, yes, json }: Flags,
+  { dataDir, name, takeOver, out, recoveryKeyFile, yes, json }: Flags,
 ): Promise<void> {
   if (takeOver === true && out !== undefined)
     throw new UsageError('--out: a take-over keeps the tokens of the backup, and creates none');
-  const own = id(name ?? hostname().replace(/[^A-Za-z0-9._:-]/g, '-'), '--name');
+  const own = parseId(name ?? hostname().replace(/[^A-Za-z0-9._:-]/g, '-'), '--name');
   const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes)).catch(
-    notReadable(file),
+    rethrowReadError(file),
   );
   const { head, bytes } = backup;
   const cas =
     recoveryKeyFile === undefined ? null : decryptCas(head, readRecoveryKey(recoveryKeyFile));
-  if (json !== true) print(backupText(head, bytes));
+  if (json !== true) print(formatBackup(head, bytes));
   const fill = (mode: Pick<RestoreOptions, 'takeOver'>) =>
     withProgress('restoring', (onBytes) =>
       restore(counting(backup, onBytes), {
-        directory: data,
+        directory: dataDir,
         name: own,
         ...mode,
         random: systemRandom,
@@ -83,7 +83,7 @@ async function run(
   };
   if (takeOver !== true) {
     if (cas !== null)
-      note('The recovery key opens this backup. It is used only with --take-over.');
+      printStderr('The recovery key opens this backup. It is used only with --take-over.');
     const { directory, clusterId, timeline, secrets, lines } = await withFirstCredentials(
       out,
       undefined,
@@ -94,7 +94,7 @@ async function run(
       { ...event, cluster: clusterId, timeline, data: directory, ...secrets },
       [
         `Cluster ${clusterId} is an independent copy, without the tokens and workers of ${head.clusterId}. To replace that cluster, restore with --take-over instead.`,
-        `Start the copy: quorate manager --data ${directory} --name ${own} --listen HOST:PORT`,
+        `Start the copy: quorate manager --data-dir ${directory} --name ${own} --listen HOST:PORT`,
         'No task is started before you run: quorate resume',
         ...lines,
       ].join('\n'),
@@ -102,17 +102,17 @@ async function run(
     return;
   }
   if (head.tls && cas === null) {
-    note(withoutAuthorityText(head, recoveryKeyFile));
-    if (yes !== true && !(await agreed('Continue without it?'))) throw new ExitWith(EXIT.failed);
+    printStderr(formatMissingCaWarning(head, recoveryKeyFile));
+    if (yes !== true && !(await confirm('Continue without it?'))) throw new ExitError(EXIT.failed);
   }
   const { directory, timeline } = await fill({ takeOver: { cas } });
   announce(
     json === true,
     { ...event, cluster: head.clusterId, timeline, data: directory },
     [
-      `Timeline ${timeline} begins when its manager starts: quorate manager --data ${directory} --name ${own} --listen HOST:PORT`,
+      `Timeline ${timeline} begins when its manager starts: quorate manager --data-dir ${directory} --name ${own} --listen HOST:PORT`,
       'No task is started before you run: quorate resume',
-      'Let the other managers join again, each with: quorate join HOST:PORT --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)',
+      'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',
     ].join('\n'),
   );
 }
@@ -132,11 +132,11 @@ function counting(backup: Backup, onBytes: (bytes: number) => void): Backup {
   };
 }
 
-const withoutAuthorityText = ({ cas }: BackupHead, file: string | undefined): string =>
+const formatMissingCaWarning = ({ cas }: BackupHead, file: string | undefined): string =>
   `${
     cas === null
-      ? 'This backup was made without a recovery key, so it does not contain the authority of the cluster.'
-      : 'Without its recovery key (--recovery-key-file) the authority in this backup cannot be read.'
-  } The cluster gets a new authority: every worker must join again with a new token, and you need a new token, too (quorate tokens reset --data DIRECTORY).${
+      ? 'This backup was made without a recovery key, so it does not contain the CA of the cluster.'
+      : 'Without its recovery key (--recovery-key-file) the CA in this backup cannot be read.'
+  } The cluster gets a new authority: every worker must join again with a new token, and you need a new token, too (quorate tokens reset --data-dir DIRECTORY).${
     cas === null && file !== undefined ? ' The given recovery key is not used.' : ''
   }`;

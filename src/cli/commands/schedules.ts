@@ -1,35 +1,35 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { ScheduleBody, ScheduleView } from '../../protocol/schedule-schemas.js';
-import { type ClusterFlags, clusterVerb, forEach, merged, withClient } from '../lib/command.js';
-import { runText } from '../lib/describe.js';
+import { type ClusterFlags, createClusterCommand, forEachId, mergeFlags, withClient } from '../lib/command.js';
+import { formatRun } from '../lib/describe.js';
 import { UsageError } from '../lib/exit.js';
-import { count, duration, note, outliveOutput, print, printJson, time } from '../lib/output.js';
-import { id } from '../lib/parse.js';
-import { fields, table } from '../lib/table.js';
-import { addTaskOptions, type TaskFlags, taskRequest } from '../lib/task-flags.js';
-import { dateMs } from '../lib/date.js';
+import { formatCount, formatDuration, printStderr, continueOnOutputError, print, printJson, formatTime } from '../lib/output.js';
+import { parseId } from '../lib/parse.js';
+import { formatFields, formatTable } from '../lib/table.js';
+import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../lib/task-flags.js';
+import { clusterNowMs } from '../lib/date.js';
 import { TIME_OPTION_NAMES } from '../../model/model.js';
 
 export function command(): Command {
-  const schedules = clusterVerb('schedules', 'List schedules, show one, or change them.')
+  const schedules = createClusterCommand('schedules', 'List schedules, show one, or change them.')
     .argument('[id]', 'show this one, with its next due times')
     .action(async (scheduleId: string | undefined, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {
         const found =
           scheduleId === undefined
             ? await client.listSchedules()
-            : [await client.getSchedule(id(scheduleId, 'schedule'))];
+            : [await client.getSchedule(parseId(scheduleId, 'schedule'))];
         if (flags.json === true) for (const schedule of found) printJson(schedule);
         else if (scheduleId !== undefined)
           for (const schedule of found) print(description(schedule));
         else if (found.length === 0)
-          note(
+          printStderr(
             "no schedules yet; make one with quorate schedules add ID --cron '30 2 * * *' -- COMMAND",
           );
         else
           print(
-            table(
+            formatTable(
               [
                 { title: 'ID' },
                 { title: 'WHEN' },
@@ -37,7 +37,7 @@ export function command(): Command {
                 { title: 'LAST' },
                 { title: 'TASKS', align: 'right' },
               ],
-              found.map(rowOf),
+              found.map(toRow),
             ),
           );
       });
@@ -47,7 +47,7 @@ export function command(): Command {
     change(
       'remove',
       'Remove schedules. Their tasks continue.',
-      (client, which) => client.removeSchedule(which),
+      (client, scheduleId) => client.removeSchedule(scheduleId),
       'is removed',
     ),
   );
@@ -55,7 +55,7 @@ export function command(): Command {
     change(
       'pause',
       'Pause schedules. They submit no tasks until they are resumed.',
-      (client, which) => client.pauseSchedule(which),
+      (client, scheduleId) => client.pauseSchedule(scheduleId),
       'is paused',
     ),
   );
@@ -63,7 +63,7 @@ export function command(): Command {
     change(
       'resume',
       'Resume schedules. Due times during the pause are skipped.',
-      (client, which) => client.resumeSchedule(which),
+      (client, scheduleId) => client.resumeSchedule(scheduleId),
       'is resumed',
     ),
   );
@@ -80,10 +80,10 @@ interface AddFlags extends TaskFlags {
 }
 
 /** Flags that make no sense for a schedule, because it has many tasks. */
-const OF_ONE_TASK = ['id', ...TIME_OPTION_NAMES] as const;
+const SINGLE_TASK_FLAGS = ['id', ...TIME_OPTION_NAMES] as const;
 
 function add(): Command {
-  const verb = clusterVerb('add', 'Create a schedule, or change the one with this id.')
+  const subcommand = createClusterCommand('add', 'Create a schedule, or change the one with this id.')
     .usage('[options] <id> [-- COMMAND ARGS...]')
     .argument('<id>', 'the id of the schedule; the ids of its tasks begin with it')
     .argument('[command...]', 'the command and its arguments, after --')
@@ -103,12 +103,12 @@ function add(): Command {
         'which missed due times are made up for: one, if it is less than an hour ago (default), or all',
       ).choices(['latest', 'all']),
     );
-  addTaskOptions(verb);
-  const wordsBehind = countWordsBehind(verb);
-  for (const option of verb.options)
-    if (OF_ONE_TASK.some((name) => name === option.attributeName())) option.hideHelp();
-  return verb.action(async (scheduleId: string, argv: string[], flags: AddFlags, self: Command) => {
-    const before = self.args.length - wordsBehind();
+  addTaskOptions(subcommand);
+  const trailingArgCount = countTrailingArgs(subcommand);
+  for (const option of subcommand.options)
+    if (SINGLE_TASK_FLAGS.some((name) => name === option.attributeName())) option.hideHelp();
+  return subcommand.action(async (scheduleId: string, argv: string[], flags: AddFlags, self: Command) => {
+    const before = self.args.length - trailingArgCount();
     if (before === 0)
       throw new UsageError(
         `the id of the schedule is missing: quorate schedules add ID [flags] -- ${argv.length === 0 ? 'COMMAND' : scheduleId} ...`,
@@ -119,22 +119,22 @@ function add(): Command {
       throw new UsageError(
         `${JSON.stringify(argv[0])} stands before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,
       );
-    for (const name of OF_ONE_TASK)
+    for (const name of SINGLE_TASK_FLAGS)
       if (flags[name] !== undefined)
         throw new UsageError(
-          `${verb.options.find((option) => option.attributeName() === name)?.long} is for one task, and a schedule has many`,
+          `${subcommand.options.find((option) => option.attributeName() === name)?.long} is for one task, and a schedule has many`,
         );
     const { cron, timeZone, every, at, overlap, catchUp } = flags;
-    const { id: _id, ...task } = taskRequest(flags, argv, () => '');
+    const { id: _id, ...task } = buildTaskRequest(flags, argv, () => '');
     const trigger = Object.fromEntries(
       Object.entries({ cron, timeZone, every, at, overlap, catchUp }).filter(
         ([, value]) => value !== undefined,
       ),
     );
-    const common = merged(self);
+    const common = mergeFlags(self);
     await withClient(common, async (client) => {
       const schedule = await client.putSchedule({
-        id: id(scheduleId, 'schedule'),
+        id: parseId(scheduleId, 'schedule'),
         ...trigger,
         task,
       });
@@ -148,59 +148,59 @@ function add(): Command {
  * Counts the arguments after `--`, which commander removes. Otherwise the first word of a command
  * could be taken for the id.
  */
-function countWordsBehind(verb: Command): () => number {
-  let behind = 0;
-  const parse = verb.parseOptions.bind(verb);
-  verb.parseOptions = (args) => {
+function countTrailingArgs(subcommand: Command): () => number {
+  let trailing = 0;
+  const parse = subcommand.parseOptions.bind(subcommand);
+  subcommand.parseOptions = (args) => {
     const at = args.indexOf('--');
-    behind = at < 0 ? 0 : args.length - at - 1;
+    trailing = at < 0 ? 0 : args.length - at - 1;
     return parse(args);
   };
-  return () => behind;
+  return () => trailing;
 }
 
 const change = (
   name: string,
   description: string,
-  act: (client: Client, which: string) => Promise<unknown>,
+  act: (client: Client, scheduleId: string) => Promise<unknown>,
   done: string,
 ): Command =>
-  clusterVerb(name, description)
+  createClusterCommand(name, description)
     .argument('<id...>', 'the schedules')
     .action(async (ids: string[], _flags: ClusterFlags, self: Command) => {
-      const flags = merged(self);
-      outliveOutput('changes that were made stay, and the rest continues');
-      const wanted = ids.map((each) => id(each, 'schedule'));
+      const flags = mergeFlags(self);
+      continueOnOutputError('changes that were made stay, and the rest continues');
+      const requested = ids.map((each) => parseId(each, 'schedule'));
       await withClient(flags, (client) =>
-        forEach(wanted, async (which) => {
-          const answer = await act(client, which);
-          if (flags.json === true) printJson(answer ?? { id: which });
-          else print(`${which} ${done}`);
+        forEachId(requested, async (scheduleId) => {
+          const response = await act(client, scheduleId);
+          if (flags.json === true) printJson(response ?? { id: scheduleId });
+          else print(`${scheduleId} ${done}`);
         }),
       );
     });
 
-function rowOf(schedule: ScheduleView): string[] {
+function toRow(schedule: ScheduleView): string[] {
   const { next, lastDueAt } = schedule;
-  const nowMs = dateMs();
-  const upcoming = next[0] === undefined ? standing(schedule) : `in ${duration(next[0] - nowMs)}`;
+  const nowMs = clusterNowMs();
+  const upcoming = next[0] === undefined ? formatIdleState(schedule) : `in ${formatDuration(next[0] - nowMs)}`;
   return [
     schedule.id,
-    whenOf(schedule),
+    formatTrigger(schedule),
     upcoming,
-    lastDueAt === null ? '-' : `${duration(nowMs - lastDueAt)} ago`,
-    count(schedule.submitted),
+    lastDueAt === null ? '-' : `${formatDuration(nowMs - lastDueAt)} ago`,
+    formatCount(schedule.submitted),
   ];
 }
 
-const standing = ({ paused }: ScheduleView): string => (paused ? 'paused' : 'over');
+const formatIdleState = ({ paused }: ScheduleView): string => (paused ? 'paused' : 'over');
 
-const whenOf = ({ cron, timeZone, every, at }: ScheduleView): string =>
+const formatTrigger = ({ cron, timeZone, every, at }: ScheduleView): string =>
   cron !== null
     ? `${cron} ${timeZone}`
     : every !== null
-      ? `every ${duration(every)}`
-      : `once, ${time(at as number)}`;
+      ? `every ${formatDuration(every)}`
+      : `once, ${formatTime(at as number)}`;
 
 function description(schedule: ScheduleView): string {
   const {
@@ -216,19 +216,19 @@ function description(schedule: ScheduleView): string {
     task,
   } = schedule;
 
-  return fields([
+  return formatFields([
     ['schedule', scheduleId],
-    ['when', whenOf(schedule)],
-    ['runs', runText(task.run)],
-    ['next', next.length === 0 ? standing(schedule) : next.map(time).join('\n')],
+    ['when', formatTrigger(schedule)],
+    ['runs', formatRun(task.run)],
+    ['next', next.length === 0 ? formatIdleState(schedule) : next.map(formatTime).join('\n')],
     [
       'last',
       lastDueAt === null
         ? 'not yet'
-        : `${time(lastDueAt)}${lastTaskId === null ? '' : `, task ${lastTaskId}`}`,
+        : `${formatTime(lastDueAt)}${lastTaskId === null ? '' : `, task ${lastTaskId}`}`,
     ],
     ['overlap', overlap],
     ['catchUp', catchUp],
-    ['tasks', `${count(submitted)}, skipped ${count(skipped)}, left out ${count(missedRuns)}`],
+    ['tasks', `${formatCount(submitted)}, skipped ${formatCount(skipped)}, left out ${formatCount(missedRuns)}`],
   ]);
 }

@@ -1,13 +1,13 @@
 import type { Command } from 'commander';
-import { type ClusterFlags, clusterVerb, withClient } from '../lib/command.js';
-import { memory, print, printJson } from '../lib/output.js';
-import { memoryMiB } from '../lib/parse.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { formatMemory, print, printJson } from '../lib/output.js';
+import { parseMemoryMiB } from '../lib/parse.js';
 
-const MEBI = 1 << 20;
-const size = (bytes: number): string => memory(Math.round(bytes / MEBI));
+const MIB = 1 << 20;
+const size = (bytes: number): string => formatMemory(Math.round(bytes / MIB));
 
 export const command = (): Command =>
-  clusterVerb('settings', 'Show or change the settings that all managers share.')
+  createClusterCommand('settings', 'Show or change the settings that all managers share.')
     .option(
       '--max-state-size <size>',
       'the limit for all unfinished tasks, schedules and unique keys, such as 512MiB; beyond it submits are rejected',
@@ -16,7 +16,7 @@ export const command = (): Command =>
       const maxStateBytes =
         flags.maxStateSize === undefined
           ? null
-          : memoryMiB(flags.maxStateSize, '--max-state-size') * MEBI;
+          : parseMemoryMiB(flags.maxStateSize, '--max-state-size') * MIB;
       await withClient(flags, async (client) => {
         const view = await (maxStateBytes === null
           ? client.getSettings()

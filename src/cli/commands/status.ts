@@ -1,126 +1,126 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { ClusterView } from '../../protocol/schemas.js';
-import { keepManagers } from '../lib/contexts.js';
-import { type ClusterFlags, clusterVerb, entryOf, withClient } from '../lib/command.js';
-import { nodeCounts, taskCounts } from '../lib/describe.js';
+import { updateContextManagers } from '../lib/contexts.js';
+import { type ClusterFlags, createClusterCommand, resolveTarget, withClient } from '../lib/command.js';
+import { formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
 import { isLasting } from '../../protocol/errors.js';
-import { codeOf, EXIT, ExitWith, errorLine, errorText } from '../lib/exit.js';
-import { count, memory, note, paint, paintState, print, printJson } from '../lib/output.js';
-import { fields, table } from '../lib/table.js';
-import { versionText } from './upgrade.js';
+import { toErrorCode, EXIT, ExitError, formatError, formatErrorMessage } from '../lib/exit.js';
+import { formatCount, formatMemory, printStderr, colorize, colorizeState, print, printJson } from '../lib/output.js';
+import { formatFields, formatTable } from '../lib/table.js';
+import { formatClusterVersion } from './upgrade.js';
 
-interface Seen {
+interface ManagerStatus {
   readonly address: string;
   readonly view: ClusterView | null;
   readonly error: string | null;
 }
 
-type Asked = Seen & { readonly thrown: unknown };
+type StatusResult = ManagerStatus & { readonly thrown: unknown };
 
 export const command = (): Command =>
-  clusterVerb(
+  createClusterCommand(
     'status',
     'Ask every manager how it sees the cluster. Exits 3 when none leads.',
   ).action(async (flags: ClusterFlags) => {
     await withClient(flags, async (client) => {
-      const seen = await askAll(client, entryOf(flags).managers);
-      const best = bestView(seen);
-      if (best !== null) keepManagers(best.managers.map(({ address }) => address));
+      const statuses = await queryManagers(client, resolveTarget(flags).managers);
+      const best = bestView(statuses);
+      if (best !== null) updateContextManagers(best.managers.map(({ address }) => address));
       if (flags.json === true) {
-        printJson({ cluster: best, managers: seen.map(({ thrown: _, ...each }) => each) });
+        printJson({ cluster: best, managers: statuses.map(({ thrown: _, ...each }) => each) });
       } else if (best !== null) {
-        print(statusText(best, seen));
+        print(formatStatus(best, statuses));
       }
       if (best === null) {
-        const first = seen[0];
-        const refused = seen.find(({ thrown }) => isLasting(codeOf(thrown)));
-        if (refused !== undefined) throw refused.thrown;
-        note(
-          errorText(
+        const first = statuses[0];
+        const rejected = statuses.find(({ thrown }) => isLasting(toErrorCode(thrown)));
+        if (rejected !== undefined) throw rejected.thrown;
+        printStderr(
+          formatErrorMessage(
             'noLeader',
-            `no manager answered at ${seen.map(({ address }) => address).join(', ')} (${first?.error ?? 'no address'}); start one, or name others with --managers`,
+            `no manager answered at ${statuses.map(({ address }) => address).join(', ')} (${first?.error ?? 'no address'}); start one, or name others with --managers`,
           ),
         );
-        throw new ExitWith(EXIT.unreachable);
+        throw new ExitError(EXIT.unreachable);
       }
-      if (!seen.some(({ view }) => view?.role === 'leader')) {
-        note(
-          errorText(
+      if (!statuses.some(({ view }) => view?.role === 'leader')) {
+        printStderr(
+          formatErrorMessage(
             'noLeader',
             'no manager leads now: a majority of the managers must run and reach each other. Nothing is lost meanwhile',
           ),
         );
-        throw new ExitWith(EXIT.unreachable);
+        throw new ExitError(EXIT.unreachable);
       }
     });
   });
 
 /** Asks the known managers, and then the others that they name. */
-async function askAll(client: Client, known: readonly string[]): Promise<Asked[]> {
-  const asked = new Map<string, Promise<Asked>>();
-  const ask = (address: string): Promise<Asked> => {
-    const one = client.clusterOf(address).then(
-      (view): Asked => ({ address, view, error: null, thrown: null }),
-      (error: unknown): Asked => ({
+async function queryManagers(client: Client, known: readonly string[]): Promise<StatusResult[]> {
+  const requests = new Map<string, Promise<StatusResult>>();
+  const query = (address: string): Promise<StatusResult> => {
+    const request = client.clusterOf(address).then(
+      (view): StatusResult => ({ address, view, error: null, thrown: null }),
+      (error: unknown): StatusResult => ({
         address,
         view: null,
-        error: errorLine(error).replace(/^error /, ''),
+        error: formatError(error).replace(/^error /, ''),
         thrown: error,
       }),
     );
-    asked.set(address, one);
-    return one;
+    requests.set(address, request);
+    return request;
   };
-  const first = await Promise.all(known.map(ask));
+  const first = await Promise.all(known.map(query));
   const others = new Set(
     first.flatMap(({ view }) => view?.managers.map(({ address }) => address) ?? []),
   );
-  await Promise.all([...others].filter((address) => !asked.has(address)).map(ask));
-  const seen = await Promise.all(asked.values());
+  await Promise.all([...others].filter((address) => !requests.has(address)).map(query));
+  const statuses = await Promise.all(requests.values());
   // A manager can have two addresses (localhost, 127.0.0.1), but must appear once.
-  const byServer = new Map<number | string, Asked>();
-  for (const each of seen) byServer.set(each.view?.serverId ?? each.address, each);
+  const byServer = new Map<number | string, StatusResult>();
+  for (const each of statuses) byServer.set(each.view?.serverId ?? each.address, each);
   return [...byServer.values()].sort((a, b) => (a.view?.serverId ?? 99) - (b.view?.serverId ?? 99));
 }
 
 /** Returns the view of the leader, or without one the view with the highest term and revision. */
-function bestView(seen: readonly Seen[]): ClusterView | null {
+function bestView(statuses: readonly ManagerStatus[]): ClusterView | null {
   const rank = (view: ClusterView): number[] => [
     view.role === 'leader' ? 1 : 0,
     view.term,
     view.revision,
   ];
-  const views = seen.flatMap(({ view }) => (view === null ? [] : [view]));
+  const views = statuses.flatMap(({ view }) => (view === null ? [] : [view]));
   return (
     views.sort((a, b) => {
       const [left, right] = [rank(a), rank(b)];
-      for (const [at, value] of left.entries())
-        if (value !== right[at]) return (right[at] as number) - value;
+      for (const [index, value] of left.entries())
+        if (value !== right[index]) return (right[index] as number) - value;
       return 0;
     })[0] ?? null
   );
 }
 
-function statusText(best: ClusterView, seen: readonly Seen[]): string {
+function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): string {
   const leader =
     best.managers.find(({ serverId }) => serverId === best.leader)?.name ??
-    paint(process.stdout, 'red', 'none');
-  const reached = new Map(seen.map((each) => [each.view?.serverId ?? null, each]));
+    colorize(process.stdout, 'red', 'none');
+  const reached = new Map(statuses.map((each) => [each.view?.serverId ?? null, each]));
   const rows = best.managers.map((member): string[] => {
-    const its = reached.get(member.serverId)?.view ?? null;
-    if (its === null)
-      return [member.name, member.address, paintState('unreachable'), '-', '-', '-', '-', '-'];
-    const behind = best.revision - its.revision;
-    const free = its.disk === null ? '-' : memory(Math.floor(its.disk.freeBytes / 1_048_576));
+    const view = reached.get(member.serverId)?.view ?? null;
+    if (view === null)
+      return [member.name, member.address, colorizeState('unreachable'), '-', '-', '-', '-', '-'];
+    const lag = best.revision - view.revision;
+    const free = view.disk === null ? '-' : formatMemory(Math.floor(view.disk.freeBytes / 1_048_576));
     // A witness has no state. The revision in its view is the leader's.
     if (member.role === 'witness')
       return [
         member.name,
         member.address,
-        paintState(its.role),
-        count(its.term),
-        count(its.commit),
+        colorizeState(view.role),
+        formatCount(view.term),
+        formatCount(view.commit),
         '-',
         '-',
         free,
@@ -128,26 +128,26 @@ function statusText(best: ClusterView, seen: readonly Seen[]): string {
     return [
       member.name,
       member.address,
-      paintState(its.role),
-      count(its.term),
-      count(its.commit),
-      count(its.revision),
-      behind <= 0 ? '0' : count(behind),
+      colorizeState(view.role),
+      formatCount(view.term),
+      formatCount(view.commit),
+      formatCount(view.revision),
+      lag <= 0 ? '0' : formatCount(lag),
       free,
     ];
   });
   const parts = [
-    fields([
+    formatFields([
       ['cluster', best.clusterId],
       ['leader', leader],
-      ['tasks', taskCounts(best.tasks)],
-      ['nodes', nodeCounts(best.nodes)],
-      ['version', releasesOf(best, seen)],
+      ['tasks', formatTaskCounts(best.tasks)],
+      ['nodes', formatNodeCounts(best.nodes)],
+      ['version', formatReleases(best, statuses)],
       ...(best.clusterVersion === undefined
         ? []
-        : ([['upgrade', versionText(best.clusterVersion)]] as const)),
+        : ([['upgrade', formatClusterVersion(best.clusterVersion)]] as const)),
     ]),
-    table(
+    formatTable(
       [
         { title: 'MANAGER' },
         { title: 'ADDRESS', shrinks: true },
@@ -164,21 +164,21 @@ function statusText(best: ClusterView, seen: readonly Seen[]): string {
   // Only the manager itself knows that it is repairing its disk.
   const notices = new Set([
     ...best.warnings,
-    ...seen.flatMap(({ view }) => (view?.role === 'repairing' ? view.warnings : [])),
+    ...statuses.flatMap(({ view }) => (view?.role === 'repairing' ? view.warnings : [])),
   ]);
   if (notices.size > 0)
     parts.push(
       [...notices]
-        .map((notice) => `${paint(process.stdout, 'yellow', 'notice')}  ${notice}`)
+        .map((notice) => `${colorize(process.stdout, 'yellow', 'notice')}  ${notice}`)
         .join('\n'),
     );
   return parts.join('\n\n');
 }
 
 /** While managers are upgraded one by one they run different releases. */
-function releasesOf({ version }: ClusterView, seen: readonly Seen[]): string {
+function formatReleases({ version }: ClusterView, statuses: readonly ManagerStatus[]): string {
   const releases = new Map<string, string[]>();
-  for (const { view } of seen) {
+  for (const { view } of statuses) {
     if (view === null) continue;
     const name =
       view.managers.find(({ serverId }) => serverId === view.serverId)?.name ??

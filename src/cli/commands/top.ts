@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
 import { sleep, systemClock } from '../../clock.js';
 import type { Overview } from '../../protocol/overview-schemas.js';
-import { type ClusterFlags, clusterVerb, withClient } from '../lib/command.js';
-import { errorLine } from '../lib/exit.js';
-import { columns, count, isTerminal, paint, paintState, print, printJson } from '../lib/output.js';
-import { table } from '../lib/table.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { formatError } from '../lib/exit.js';
+import { terminalWidth, formatCount, isTerminal, colorize, colorizeState, print, printJson } from '../lib/output.js';
+import { formatTable } from '../lib/table.js';
 
 interface Flags extends ClusterFlags {
   readonly once?: boolean;
@@ -12,11 +12,11 @@ interface Flags extends ClusterFlags {
 
 const REFRESH_MS = 2000;
 const HOUR_STEPS = 60;
-const WIDTH_MAX = 120;
+const MAX_WIDTH = 120;
 /** The number of rows without a terminal. */
 const ROWS = 40;
 /** q, Ctrl-C and Ctrl-D, as a terminal in raw mode sends them. */
-const LEAVING = ['q', '\u0003', '\u0004'];
+const QUIT_KEYS = ['q', '\u0003', '\u0004'];
 /** Switches to the alternate screen and hides the cursor, and back. */
 const ENTER = '\u001b[?1049h\u001b[?25l';
 const LEAVE = '\u001b[?25h\u001b[?1049l';
@@ -25,7 +25,7 @@ const REST_OF_LINE = '\u001b[K';
 const REST_OF_SCREEN = '\u001b[J';
 
 export const command = (): Command =>
-  clusterVerb(
+  createClusterCommand(
     'top',
     'Show the live state of the cluster: problems, tasks, managers and nodes. q or Ctrl-C ends it.',
   )
@@ -34,25 +34,25 @@ export const command = (): Command =>
       await withClient(flags, async (client) => {
         if (flags.json === true) return printJson(await client.overview());
         if (flags.once === true || !isTerminal(process.stdout))
-          return print(topText(await client.overview(), columns(process.stdout), ROWS).join('\n'));
+          return print(formatTop(await client.overview(), terminalWidth(process.stdout), ROWS).join('\n'));
         const screen = new Screen();
         try {
           let lines: string[] = [];
-          while (!screen.left) {
+          while (!screen.hasQuit) {
             const failed = await client.overview().then(
               (overview) => {
-                lines = topText(overview, columns(process.stdout), process.stdout.rows);
+                lines = formatTop(overview, terminalWidth(process.stdout), process.stdout.rows);
                 return null;
               },
-              (error: unknown) => errorLine(error),
+              (error: unknown) => formatError(error),
             );
-            if (!screen.left)
+            if (!screen.hasQuit)
               screen.show(
                 failed === null
                   ? lines
-                  : [paint(process.stdout, 'yellow', `not live: ${failed}`), ...lines.slice(1)],
+                  : [colorize(process.stdout, 'yellow', `not live: ${failed}`), ...lines.slice(1)],
               );
-            await Promise.race([sleep(systemClock, REFRESH_MS), screen.over]);
+            await Promise.race([sleep(systemClock, REFRESH_MS), screen.quit]);
           }
         } finally {
           screen.close();
@@ -62,20 +62,20 @@ export const command = (): Command =>
 
 /** Takes over the terminal, and restores it at the end. */
 class Screen {
-  left = false;
-  readonly over: Promise<void>;
+  hasQuit = false;
+  readonly quit: Promise<void>;
 
   constructor() {
-    this.over = new Promise((resolve) => {
+    this.quit = new Promise((resolve) => {
       const leave = (): void => {
-        this.left = true;
+        this.hasQuit = true;
         resolve();
       };
       process.once('SIGINT', leave).once('SIGTERM', leave);
       if (!isTerminal(process.stdin as never)) return;
       process.stdin.setRawMode(true);
       process.stdin.on('data', (keys) => {
-        if (LEAVING.some((key) => String(keys).includes(key))) leave();
+        if (QUIT_KEYS.some((key) => String(keys).includes(key))) leave();
       });
     });
     process.stdout.write(ENTER);
@@ -98,52 +98,52 @@ class Screen {
 const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
 
 /** The lines of the screen, with as many nodes as fit, fullest first. */
-export function topText(
+export function formatTop(
   { cluster, managers, nodes, finished, alerts }: Overview,
   width: number,
   rows: number,
 ): string[] {
-  const wide = Math.min(width, WIDTH_MAX);
-  const bold = (text: string): string => paint(process.stdout, 'bold', text);
+  const wide = Math.min(width, MAX_WIDTH);
+  const bold = (text: string): string => colorize(process.stdout, 'bold', text);
   const leader = cluster.managers.find(({ serverId }) => serverId === cluster.leader)?.name;
   const { tasks } = cluster;
   const lines = [
-    `${bold(cluster.clusterId)}  ${leader === undefined ? paint(process.stdout, 'red', 'no manager leads') : `${leader} leads ${count(cluster.managers.length)} managers`}`,
+    `${bold(cluster.clusterId)}  ${leader === undefined ? colorize(process.stdout, 'red', 'no manager leads') : `${leader} leads ${formatCount(cluster.managers.length)} managers`}`,
     '',
-    `running ${bold(count(tasks.running + tasks.assigned))}   waiting ${bold(count(tasks.pending))}   in the last hour: succeeded ${bold(count(sum(finished.succeeded.slice(-HOUR_STEPS))))}, failed ${bold(count(sum(finished.failed.slice(-HOUR_STEPS))))}`,
+    `running ${bold(formatCount(tasks.running + tasks.assigned))}   waiting ${bold(formatCount(tasks.pending))}   in the last hour: succeeded ${bold(formatCount(sum(finished.succeeded.slice(-HOUR_STEPS))))}, failed ${bold(formatCount(sum(finished.failed.slice(-HOUR_STEPS))))}`,
     '',
     ...(alerts.length === 0
-      ? [paint(process.stdout, 'green', 'No problems.')]
+      ? [colorize(process.stdout, 'green', 'No problems.')]
       : alerts.map(
           ({ level, text }) =>
-            `${paint(process.stdout, level === 'bad' ? 'red' : 'yellow', level === 'bad' ? '!!' : ' !')} ${text.slice(0, wide - 3)}`,
+            `${colorize(process.stdout, level === 'bad' ? 'red' : 'yellow', level === 'bad' ? '!!' : ' !')} ${text.slice(0, wide - 3)}`,
         )),
     '',
     `succeeded  ${sparkline(finished.succeeded, wide - 28)}  last 6 hours`,
     `failed     ${sparkline(finished.failed, wide - 28)}`,
     '',
-    table(
+    formatTable(
       [{ title: 'MANAGER' }, { title: 'ROLE' }, { title: 'BEHIND', align: 'right' }],
       managers?.map(({ name, role, lag }) => [
         name,
-        paintState(role),
-        lag === null ? '-' : count(lag),
-      ]) ?? cluster.managers.map(({ name, role }) => [name, paintState(role), '-']),
+        colorizeState(role),
+        lag === null ? '-' : formatCount(lag),
+      ]) ?? cluster.managers.map(({ name, role }) => [name, colorizeState(role), '-']),
       wide,
     ),
     '',
   ].flatMap((line) => line.split('\n'));
-  const fullest = nodes.ids.map((id, at) => ({
+  const fullest = nodes.ids.map((id, index) => ({
     id,
-    state: nodes.states[at],
-    tasks: nodes.tasks[at] ?? 0,
-    utilization: nodes.utilization[at] ?? 0,
+    state: nodes.states[index],
+    tasks: nodes.tasks[index] ?? 0,
+    utilization: nodes.utilization[index] ?? 0,
   }));
   fullest.sort((a, b) => b.utilization - a.utilization || b.tasks - a.tasks || (a.id < b.id ? -1 : 1));
-  const room = Math.max(1, rows - lines.length - 2);
-  const shown = fullest.slice(0, room);
+  const maxRows = Math.max(1, rows - lines.length - 2);
+  const shown = fullest.slice(0, maxRows);
   lines.push(
-    ...table(
+    ...formatTable(
       [
         { title: 'NODE', shrinks: true },
         { title: 'STATE' },
@@ -153,15 +153,15 @@ export function topText(
       ],
       shown.map(({ id, state, tasks: held, utilization }) => [
         id,
-        paintState(STATES[state as keyof typeof STATES]),
-        count(held),
+        colorizeState(STATES[state as keyof typeof STATES]),
+        formatCount(held),
         `${utilization}%`,
         bar(utilization),
       ]),
       wide,
     ).split('\n'),
   );
-  if (fullest.length > shown.length) lines.push(`and ${count(fullest.length - shown.length)} more`);
+  if (fullest.length > shown.length) lines.push(`and ${formatCount(fullest.length - shown.length)} more`);
   return lines;
 }
 
@@ -176,11 +176,11 @@ const LEVELS = ' ▁▂▃▄▅▆▇█';
  */
 export function sparkline(counts: readonly number[], width: number): string {
   const join = Math.ceil(counts.length / Math.max(1, Math.min(width, 72)));
-  const bars = Array.from({ length: Math.ceil(counts.length / join) }, (_, at) =>
-    sum(counts.slice(at * join, (at + 1) * join)),
+  const bars = Array.from({ length: Math.ceil(counts.length / join) }, (_, index) =>
+    sum(counts.slice(index * join, (index + 1) * join)),
   );
-  const most = Math.max(1, ...bars);
+  const max = Math.max(1, ...bars);
   return bars
-    .map((value) => LEVELS[value === 0 ? 0 : Math.max(1, Math.round((value / most) * 8))])
+    .map((value) => LEVELS[value === 0 ? 0 : Math.max(1, Math.round((value / max) * 8))])
     .join('');
 }

@@ -1,28 +1,28 @@
 import type { Command } from 'commander';
 import type { ClusterVersionView } from '../../protocol/schemas.js';
-import { type ClusterFlags, clusterVerb, merged, withClient } from '../lib/command.js';
-import { print, printJson, time } from '../lib/output.js';
+import { type ClusterFlags, createClusterCommand, mergeFlags, withClient } from '../lib/command.js';
+import { print, printJson, formatTime } from '../lib/output.js';
 
 export const command = (): Command =>
-  clusterVerb(
+  createClusterCommand(
     'upgrade',
     'Finish an upgrade of the managers. quorate status shows its progress.',
   ).addCommand(
-    clusterVerb(
+    createClusterCommand(
       'finish',
       'Let the newest version that all managers know take effect now. The previous release cannot come back afterwards.',
     ).action(async (_flags: ClusterFlags, self: Command) => {
-      const flags = merged(self);
+      const flags = mergeFlags(self);
       await withClient(flags, async (client) => {
         const version = await client.finishUpgrade();
         if (flags.json === true) printJson(version);
-        else print(versionText(version));
+        else print(formatClusterVersion(version));
       });
     }),
   );
 
 /** The oldest release that managers can run, and until when. */
-export const versionText = ({ number, release, next }: ClusterVersionView): string =>
+export const formatClusterVersion = ({ number, release, next }: ClusterVersionView): string =>
   next === null
     ? `cluster version ${number}, for release ${release} and newer`
-    : `release ${release} can come back until ${time(next.at)}. Then cluster version ${next.number} takes effect. Sooner: quorate upgrade finish`;
+    : `release ${release} can come back until ${formatTime(next.at)}. Then cluster version ${next.number} takes effect. Sooner: quorate upgrade finish`;

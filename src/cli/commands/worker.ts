@@ -10,21 +10,21 @@ import { chooseExecUser, warnIfReadable } from '../../worker/executors/exec/exec
 import { type Isolation, ISOLATION_MODES } from '../../worker/executors/exec/launcher.js';
 import { collect, managersOption } from '../lib/command.js';
 import { configurable } from '../lib/config/configuration.js';
-import { EXIT, ExitWith, errorLine, UsageError } from '../lib/exit.js';
+import { EXIT, ExitError, formatError, UsageError } from '../lib/exit.js';
 import { announce, runService, type StopReason, stopWithin } from '../lib/lifetime.js';
-import { counted, note, outliveOutput } from '../lib/output.js';
-import { baseUrlFor, tokenFileOption, tokenFrom } from '../lib/token-file.js';
+import { pluralize, printStderr, continueOnOutputError } from '../lib/output.js';
+import { baseUrlFor, tokenFileOption, readCredentials } from '../lib/token-file.js';
 import { serviceManager } from '../lib/sd-notify.js';
 import {
-  cpuMillis,
-  deviceIds,
-  durationMs,
-  endpoint,
-  id,
-  integer,
-  managerAddresses,
-  memoryMiB,
-  pairs,
+  parseCpuMillis,
+  parseDeviceIds,
+  parseDurationFlag,
+  parseEndpointFlag,
+  parseId,
+  parseInteger,
+  parseManagerAddresses,
+  parseMemoryMiB,
+  parsePairs,
 } from '../lib/parse.js';
 
 interface Flags {
@@ -36,9 +36,9 @@ interface Flags {
   device?: string[];
   secrets?: string;
   slots?: string;
-  logSpace?: string;
+  maxLogSize?: string;
   threads?: string;
-  state?: string;
+  dataDir?: string;
   handlers?: string;
   allow?: string[];
   allowMount?: string[];
@@ -46,11 +46,11 @@ interface Flags {
   allowNetwork?: string[];
   execUser?: string;
   maxProcesses?: string;
-  engine?: string;
-  contain?: Isolation;
+  dockerHost?: string;
+  isolation?: Isolation;
   insecure?: boolean;
   tokenFile?: string;
-  grace: string;
+  drainTimeout: string;
   maxBlock: string;
   listenMetrics?: string;
   logLevel: 'debug' | 'info' | 'warn' | 'error';
@@ -58,7 +58,7 @@ interface Flags {
   withParent?: boolean;
 }
 
-/** How long a stop may take beyond the graces of the tasks. */
+/** How long a stop may take beyond the stop timeouts of the tasks. */
 const STOP_EXTRA_MS = 15_000;
 
 export const command = (): Command =>
@@ -91,13 +91,13 @@ const worker = (): Command =>
     )
     .addOption(
       new Option(
-        '--state <directory>',
+        '--data-dir <directory>',
         'the directory for its identity and logs (default: /var/lib/quorate for root, else ~/.local/state/quorate)',
       ),
     )
     .option(
-      '--log-space <size>',
-      'disk space for logs of tasks under --state: those longer than 64KiB, and those to be kept (default: 1GiB, or a tenth of the disk; 0: none)',
+      '--max-log-size <size>',
+      'disk space for logs of tasks under --data-dir: those longer than 64KiB, and those to be kept (default: 1GiB, or a tenth of the disk; 0: none)',
     )
     .option(
       '--device <kind=ids>',
@@ -135,12 +135,12 @@ const worker = (): Command =>
       collect,
     )
     .option(
-      '--engine <socket>',
+      '--docker-host <socket>',
       'the unix socket of the container engine (default: DOCKER_HOST, else that of Docker or Podman)',
     )
     .addOption(
       new Option(
-        '--contain <way>',
+        '--isolation <mode>',
         'how to find all processes of a command, so that they end with its task: see docs/worker.md (default: the best way that works here)',
       ).choices(ISOLATION_MODES),
     )
@@ -152,7 +152,7 @@ const worker = (): Command =>
     )
     .option('--listen-metrics <host:port>', 'serve /metrics, /healthz and /readyz here')
     .option(
-      '--grace <duration>',
+      '--drain-timeout <duration>',
       'how long its tasks may continue after SIGTERM; unfinished ones then return to the cluster',
       '10s',
     )
@@ -186,21 +186,21 @@ function checkExecUser(user: string): string {
 }
 
 /** Checks the flags without starting anything. Throws UsageError. */
-function settingsFrom(flags: Flags) {
-  const node = id(flags.node ?? hostname(), '--node');
-  const threads = flags.threads === undefined ? null : integer(flags.threads, '--threads', 1, 1000);
+function parseWorkerFlags(flags: Flags) {
+  const node = parseId(flags.node ?? hostname(), '--node');
+  const threads = flags.threads === undefined ? null : parseInteger(flags.threads, '--threads', 1, 1000);
   if (threads !== null && flags.handlers === undefined)
     throw new UsageError(
       '--threads: only handlers run in threads, so this needs --handlers',
       'invalidConfig',
     );
   const file = flags.handlers === undefined ? null : pathToFileURL(resolve(flags.handlers));
-  const pass = tokenFrom(flags.tokenFile);
-  const managers = managerAddresses(flags.managers, '--managers', (address) => {
-    const url = baseUrlFor(pass)(address);
+  const credentials = readCredentials(flags.tokenFile);
+  const managers = parseManagerAddresses(flags.managers, '--managers', (address) => {
+    const url = baseUrlFor(credentials)(address);
     return isLoopback(url) || flags.insecure === true ? url : url.replace(/^http:/, 'https:');
   });
-  const beyond = managers.find((address) => !isLoopback(address));
+  const remoteAddress = managers.find((address) => !isLoopback(address));
   // A worker runs what its manager sends. Over plain HTTP, an attacker in between could send
   // anything.
   const plain = managers.find((address) => !isLoopback(address) && address.startsWith('http:'));
@@ -213,35 +213,35 @@ function settingsFrom(flags: Flags) {
     options: {
       nodeId: nodeId(node),
       managers,
-      labels: pairs(flags.label ?? [], '--label'),
+      labels: parsePairs(flags.label ?? [], '--label'),
       capacity: {
-        ...(flags.cpu === undefined ? {} : { cpuMillis: cpuMillis(flags.cpu, '--cpu') }),
-        ...(flags.memory === undefined ? {} : { memoryMiB: memoryMiB(flags.memory, '--memory') }),
+        ...(flags.cpu === undefined ? {} : { cpuMillis: parseCpuMillis(flags.cpu, '--cpu') }),
+        ...(flags.memory === undefined ? {} : { memoryMiB: parseMemoryMiB(flags.memory, '--memory') }),
         slots:
-          flags.slots === undefined ? (threads ?? 10) : integer(flags.slots, '--slots', 0, 100_000),
+          flags.slots === undefined ? (threads ?? 10) : parseInteger(flags.slots, '--slots', 0, 100_000),
       },
-      devices: deviceIds(flags.device ?? []),
+      devices: parseDeviceIds(flags.device ?? []),
       ...(flags.secrets === undefined ? {} : { secrets: readable(flags.secrets, '--secrets') }),
       ...(threads === null ? {} : { threads }),
-      ...allowedHere(flags, beyond === undefined),
+      ...parseAllowFlags(flags, remoteAddress === undefined),
       ...(flags.execUser === undefined ? {} : { execUser: checkExecUser(flags.execUser) }),
       ...(flags.maxProcesses === undefined
         ? {}
-        : { maxProcesses: integer(flags.maxProcesses, '--max-processes', 1, 4_000_000) }),
-      ...(flags.engine === undefined ? {} : { dockerHost: flags.engine }),
-      maxBlock: durationMs(flags.maxBlock, '--max-block'),
-      ...pass,
+        : { maxProcesses: parseInteger(flags.maxProcesses, '--max-processes', 1, 4_000_000) }),
+      ...(flags.dockerHost === undefined ? {} : { dockerHost: flags.dockerHost }),
+      maxBlock: parseDurationFlag(flags.maxBlock, '--max-block'),
+      ...credentials,
       ...(flags.listenMetrics === undefined
         ? {}
-        : { listenMetrics: endpoint(flags.listenMetrics, '--listen-metrics') }),
-      ...(flags.state === undefined ? {} : { dataDir: flags.state }),
-      ...(flags.logSpace === undefined
+        : { listenMetrics: parseEndpointFlag(flags.listenMetrics, '--listen-metrics') }),
+      ...(flags.dataDir === undefined ? {} : { dataDir: flags.dataDir }),
+      ...(flags.maxLogSize === undefined
         ? {}
-        : { maxLogSize: memoryMiB(flags.logSpace, '--log-space') * 2 ** 20 }),
-      ...(flags.contain === undefined ? {} : { isolation: flags.contain }),
+        : { maxLogSize: parseMemoryMiB(flags.maxLogSize, '--max-log-size') * 2 ** 20 }),
+      ...(flags.isolation === undefined ? {} : { isolation: flags.isolation }),
     },
     file,
-    graceMs: durationMs(flags.grace, '--grace'),
+    graceMs: parseDurationFlag(flags.drainTimeout, '--drain-timeout'),
   };
 }
 
@@ -253,7 +253,7 @@ const USER = /^[\w.-]+(:[\w.-]+)?$/;
  * With `local`, all managers are on this machine, and so are their clients. Then everything is
  * allowed by default.
  */
-function allowedHere(
+function parseAllowFlags(
   flags: Flags,
   local: boolean,
 ): { readonly exec: boolean; readonly containers: false | ContainerPolicy } {
@@ -270,12 +270,12 @@ function allowedHere(
       'invalidConfig',
     );
   const containers = allow?.includes('container') ?? local;
-  for (const [flag, given] of Object.entries({
+  for (const [flag, provided] of Object.entries({
     '--allow-mount': allowMount,
     '--allow-user': allowUser,
     '--allow-network': allowNetwork,
   }))
-    if (given !== undefined && !containers)
+    if (provided !== undefined && !containers)
       throw new UsageError(
         `${flag} is for containers: it goes with --allow container`,
         'invalidConfig',
@@ -303,14 +303,14 @@ function allowedHere(
 
 /** For `quorate config check`. */
 export async function check(flags: Flags): Promise<string> {
-  const { options, file } = settingsFrom(flags);
+  const { options, file } = parseWorkerFlags(flags);
   const runs =
     [
       ...(options.exec ? ['programs'] : []),
       ...(options.containers === false ? [] : ['containers']),
       ...(file === null ? [] : [`the handlers of ${flags.handlers}`]),
     ].join(' and ') || 'nothing';
-  return `Worker ${options.nodeId} connects to ${options.managers.join(', ')}, runs ${runs}, and has ${counted(options.capacity.slots, 'slot')}.`;
+  return `Worker ${options.nodeId} connects to ${options.managers.join(', ')}, runs ${runs}, and has ${pluralize(options.capacity.slots, 'slot')}.`;
 }
 
 async function serve(
@@ -318,19 +318,19 @@ async function serve(
   stopped: Promise<StopReason>,
   onStarted: () => void,
 ): Promise<void> {
-  outliveOutput('the worker keeps running', 'own');
-  const { options, file, graceMs } = settingsFrom(flags);
+  continueOnOutputError('the worker keeps running', 'own');
+  const { options, file, graceMs: drainTimeoutMs } = parseWorkerFlags(flags);
   const { nodeId: node, managers, exec } = options;
   // Loaded after the flags were checked, because it takes time.
   const { Worker } = await import('../../worker/index.js');
   const { loadHandlers } = await import('../../worker/executors/handler/handler.js');
-  const notHandlers = (error: Error): never => {
+  const throwInvalidHandlers = (error: Error): never => {
     throw new UsageError(`--handlers ${flags.handlers ?? ''}: ${error.message}`, 'invalidHandlers');
   };
   const handlers =
     file === null || flags.threads !== undefined
       ? file
-      : await loadHandlers(file).catch(notHandlers);
+      : await loadHandlers(file).catch(throwInvalidHandlers);
   const { stderrLogger } = await import('../../logger.js');
   const logger = stderrLogger(flags.logLevel, { node });
   const worker = new Worker({ ...options, ...(handlers === null ? {} : { handlers }), logger });
@@ -338,11 +338,11 @@ async function serve(
     warnIfReadable(worker.execUser, flags.tokenFile, logger);
   const isolation = await worker.isolation.catch(async (error: Error) => {
     await worker.close();
-    throw new UsageError(`--contain ${flags.contain ?? ''}: ${error.message}`, 'invalidConfig');
+    throw new UsageError(`--isolation ${flags.isolation ?? ''}: ${error.message}`, 'invalidConfig');
   });
   const names = await worker.handlers.catch(async (error: Error) => {
     await worker.close();
-    return notHandlers(error);
+    return throwInvalidHandlers(error);
   });
   announce(
     flags.json === true,
@@ -358,7 +358,7 @@ async function serve(
   if (first === 'started') {
     const { nodeId: node } = worker;
     service.status(`registered as ${node}`);
-    const able = [
+    const capabilities = [
       ...(isolation === null ? [] : [`commands, each in its own process ${isolation}`]),
       ...(worker.runsContainers ? ['containers'] : []),
       ...names,
@@ -374,19 +374,19 @@ async function serve(
         isolation,
         pid: process.pid,
       },
-      `worker ${node} is registered (runs ${able || 'nothing'})`,
+      `worker ${node} is registered (runs ${capabilities || 'nothing'})`,
     );
   }
-  const why = first === 'started' ? await Promise.race([stopped, worker.failed]) : first;
+  const reason = first === 'started' ? await Promise.race([stopped, worker.failed]) : first;
   service.stopping();
-  stopWithin(graceMs + worker.graceMs + STOP_EXTRA_MS, `worker ${node}`);
-  if (why instanceof Error) note(errorLine(why));
+  stopWithin(drainTimeoutMs + worker.graceMs + STOP_EXTRA_MS, `worker ${node}`);
+  if (reason instanceof Error) printStderr(formatError(reason));
   started.catch(() => {});
-  await worker.close({ drainTimeout: graceMs });
-  if (why instanceof Error) throw new ExitWith(EXIT.failed);
+  await worker.close({ drainTimeout: drainTimeoutMs });
+  if (reason instanceof Error) throw new ExitError(EXIT.failed);
   announce(
     flags.json === true,
-    { event: 'stopped', node, reason: why },
-    `worker ${node} stopped (${why})`,
+    { event: 'stopped', node, reason },
+    `worker ${node} stopped (${reason})`,
   );
 }

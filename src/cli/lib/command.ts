@@ -2,21 +2,21 @@ import { Command, Option } from 'commander';
 import { createHttpCall } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { systemClock } from '../../clock.js';
-import { EXIT, ExitWith, errorLine, exitCodeOf } from './exit.js';
-import { note } from './output.js';
+import { EXIT, ExitError, formatError, toExitCode } from './exit.js';
+import { printStderr } from './output.js';
 import { readDate } from './date.js';
-import { durationMs, managerAddresses } from './parse.js';
+import { parseDurationFlag, parseManagerAddresses } from './parse.js';
 import { currentContext } from './contexts.js';
-import { baseUrlFor, type Pass, tokenFileOption, tokenFrom } from './token-file.js';
+import { baseUrlFor, type Credentials, tokenFileOption, readCredentials } from './token-file.js';
 
 export const DEFAULT_MANAGERS = 'http://127.0.0.1:7101';
 
-/** The flags of every verb that talks to a cluster. */
+/** The flags of every command that talks to a cluster. */
 export interface ClusterFlags {
   managers: string;
   json?: boolean;
   tokenFile?: string;
-  within: string;
+  requestTimeout: string;
 }
 
 export const managersOption = (standard = DEFAULT_MANAGERS): Option =>
@@ -26,8 +26,8 @@ export const managersOption = (standard = DEFAULT_MANAGERS): Option =>
 
 export const jsonOption = (): Option => new Option('--json', 'print one JSON value per line');
 
-/** Creates a verb that talks to a cluster, with the common flags. */
-export function clusterVerb(name: string, description: string): Command {
+/** Creates a command that talks to a cluster, with the common flags. */
+export function createClusterCommand(name: string, description: string): Command {
   return new Command(name)
     .description(description)
     .addOption(managersOption(currentContext()?.managers.join(',')))
@@ -35,18 +35,18 @@ export function clusterVerb(name: string, description: string): Command {
     .addOption(jsonOption())
     .addOption(
       new Option(
-        '--within <duration>',
-        'give up when the cluster has not answered for this long',
+        '--request-timeout <duration>',
+        'give up when the cluster has not responded for this long',
       ).default('30s'),
     );
 }
 
-/** The flags of a nested verb. Common flags can come before or after the inner verb. */
-export function merged(self: Command): ClusterFlags {
+/** The flags of a subcommand. Common flags can come before or after the subcommand. */
+export function mergeFlags(self: Command): ClusterFlags {
   const flags = { ...self.opts<ClusterFlags>() };
   const parent = self.parent;
   if (parent === null) return flags;
-  for (const name of ['managers', 'tokenFile', 'within', 'json'] as const) {
+  for (const name of ['managers', 'tokenFile', 'requestTimeout', 'json'] as const) {
     if (self.getOptionValueSource(name) !== 'cli' && parent.getOptionValueSource(name) === 'cli')
       Object.assign(flags, { [name]: parent.opts()[name] });
   }
@@ -63,7 +63,7 @@ export const collect = (value: string, before: string[] | undefined): string[] =
  * Calls `act` for each id, also after a failure, and ends with the exit code of the first failure.
  * Stops at once if no manager can be reached.
  */
-export async function forEach(
+export async function forEachId(
   ids: readonly string[],
   act: (id: string) => Promise<void>,
 ): Promise<void> {
@@ -72,13 +72,13 @@ export async function forEach(
     try {
       await act(each);
     } catch (error) {
-      note(errorLine(error));
-      const code = exitCodeOf(error);
-      if (code === EXIT.unreachable) throw new ExitWith(code);
+      printStderr(formatError(error));
+      const code = toExitCode(error);
+      if (code === EXIT.unreachable) throw new ExitError(code);
       first ??= code;
     }
   }
-  if (first !== null) throw new ExitWith(first);
+  if (first !== null) throw new ExitError(first);
 }
 
 /** The user is notified after this many milliseconds without a leader. */
@@ -89,17 +89,17 @@ const SILENT_MS = 3000;
  * uses the one that `quorate login` has stored, but only for the managers that this token belongs
  * to.
  */
-export function entryOf({ managers, tokenFile }: ClusterFlags): {
+export function resolveTarget({ managers, tokenFile }: ClusterFlags): {
   readonly managers: string[];
-  readonly pass: Pass;
+  readonly pass: Credentials;
 } {
-  const as = (pass: Pass) => ({
-    managers: managerAddresses(managers, '--managers', baseUrlFor(pass)),
-    pass,
+  const as = (credentials: Credentials) => ({
+    managers: parseManagerAddresses(managers, '--managers', baseUrlFor(credentials)),
+    pass: credentials,
   });
-  const given = tokenFrom(tokenFile);
+  const provided = readCredentials(tokenFile);
   const context = currentContext();
-  if (given.token !== undefined || context === null || context.token === null) return as(given);
+  if (provided.token !== undefined || context === null || context.token === null) return as(provided);
   const kept = as({ token: context.token });
   return kept.managers.every((address) => context.managers.includes(address)) ? kept : as({});
 }
@@ -109,15 +109,15 @@ export async function withClient<T>(
   flags: ClusterFlags,
   work: (client: Client) => Promise<T>,
 ): Promise<T> {
-  const { managers, pass } = entryOf(flags);
-  const timeoutMs = durationMs(flags.within, '--within');
-  const call = createHttpCall({ ...pass, onDate: readDate });
+  const { managers, pass: credentials } = resolveTarget(flags);
+  const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
+  const call = createHttpCall({ ...credentials, onDate: readDate });
   const client = new Client({ managers, timeoutMs, call });
   const notice = systemClock.after(SILENT_MS, () => {
     const status = client.withoutLeader;
     if (status !== null)
-      note(
-        `no manager leads yet (${status}); trying for ${flags.within}. Start the cluster, or name its managers with --managers`,
+      printStderr(
+        `no manager leads yet (${status}); trying for ${flags.requestTimeout}. Start the cluster, or name its managers with --managers`,
       );
   });
   try {

@@ -1,10 +1,10 @@
 import { createInterface } from 'node:readline/promises';
-import { note } from './output.js';
+import { printStderr } from './output.js';
 
 /** Asks a question on the terminal. Returns false without a terminal. */
-export async function agreed(question: string): Promise<boolean> {
+export async function confirm(question: string): Promise<boolean> {
   if (!process.stdin.isTTY) {
-    note('there is no terminal to ask on: confirm with --yes');
+    printStderr('there is no terminal to ask on: confirm with --yes');
     return false;
   }
   const ask = createInterface({ input: process.stdin, output: process.stderr });

@@ -20,7 +20,7 @@ const NONE: Contexts = { current: null, contexts: {} };
 /** The place follows from the XDG base directory specification. */
 export const configDirectory = (): string =>
   join(process.env['XDG_CONFIG_HOME'] || join(homedir(), '.config'), 'quorate');
-const fileOf = (): string => join(configDirectory(), 'contexts.json');
+const contextsPath = (): string => join(configDirectory(), 'contexts.json');
 
 /**
  * Returns no contexts if the file cannot be read, because every command reads it. `quorate login`
@@ -28,7 +28,7 @@ const fileOf = (): string => join(configDirectory(), 'contexts.json');
  */
 export function readContexts(): Contexts {
   try {
-    const { current, contexts } = JSON.parse(readFileSync(fileOf(), 'utf8')) as Partial<Contexts>;
+    const { current, contexts } = JSON.parse(readFileSync(contextsPath(), 'utf8')) as Partial<Contexts>;
     return typeof contexts === 'object' && contexts !== null
       ? { current: current ?? null, contexts }
       : NONE;
@@ -39,7 +39,7 @@ export function readContexts(): Contexts {
 
 /** Only its owner can read the file, because it has tokens. */
 export function writeContexts(contexts: Contexts): void {
-  const file = fileOf();
+  const file = contextsPath();
   mkdirSync(dirname(file), { recursive: true, mode: 0o700 });
   writeFileSync(`${file}.new`, `${JSON.stringify(contexts, null, 2)}\n`, { mode: 0o600 });
   renameSync(`${file}.new`, file);
@@ -49,7 +49,7 @@ export function writeContexts(contexts: Contexts): void {
  * Updates the managers of the current context to the list of the cluster, because the one from the
  * login can be down later. Ignores the list of another cluster.
  */
-export function keepManagers(listed: readonly string[]): void {
+export function updateContextManagers(listed: readonly string[]): void {
   const { current, contexts } = readContexts();
   const context = current === null ? undefined : contexts[current];
   const managers = [...new Set(listed.map((address) => new URL(address).origin))];

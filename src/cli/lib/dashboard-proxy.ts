@@ -14,11 +14,11 @@ import { systemClock } from '../../clock.js';
 import { type ErrorCode, problem } from '../../protocol/errors.js';
 import { bearer } from '../../protocol/token.js';
 import { systemRandom, wordOf } from '../../random.js';
-import type { Pass } from './token-file.js';
+import type { Credentials } from './token-file.js';
 
-const KEY_LETTERS = 32;
-const BODY_BYTES_MAX = 1 << 20;
-/** The longest wait for the headers of an answer. Then another manager is asked. */
+const KEY_LENGTH = 32;
+const MAX_BODY_BYTES = 1 << 20;
+/** The longest wait for the headers of a response. Then another manager is asked. */
 const HEADERS_MS = 5000;
 /** Only these request headers are forwarded, and all response headers but these. */
 const FORWARDED = ['accept', 'accept-encoding', 'content-type', 'if-none-match', 'last-event-id'];
@@ -29,23 +29,23 @@ const DROPPED = new Set(['connection', 'keep-alive', 'transfer-encoding', 'set-c
  * TLS. If a manager fails, it uses another one. Other users and web pages can reach the port, so it
  * accepts only a browser that has opened an address with a key.
  */
-export class Doorway {
+export class DashboardProxy {
   readonly #managers: readonly string[];
   readonly #authorization: string | null;
   readonly #trust: Trust;
   readonly #server: Server;
   /** The value of the cookie that a browser must send. */
-  #secret = wordOf(systemRandom, KEY_LETTERS);
+  #secret = wordOf(systemRandom, KEY_LENGTH);
   /** The keys in addresses that set this cookie. Some work only once. */
-  readonly #keys = new Map<string, 'lasting' | 'once'>();
-  #at = 0;
+  readonly #keys = new Map<string, 'reusable' | 'once'>();
+  #managerIndex = 0;
 
-  constructor(managers: readonly string[], { token }: Pass) {
+  constructor(managers: readonly string[], { token }: Credentials) {
     this.#managers = managers;
     this.#authorization = token === undefined ? null : bearer(token);
     this.#trust = trustOf(token);
-    this.#server = createServer((asked, answer) => {
-      this.#serve(asked, answer).catch((error: Error) => refuse(answer, 'internal', error.message));
+    this.#server = createServer((request, reply) => {
+      this.#serve(request, reply).catch((error: Error) => sendError(reply, 'internal', error.message));
     });
   }
 
@@ -61,9 +61,9 @@ export class Doorway {
    * Returns an address that a browser can open. One that is an argument of a process must work only
    * `once`, because other users can see it.
    */
-  address(good: 'lasting' | 'once'): string {
-    const key = wordOf(systemRandom, KEY_LETTERS);
-    this.#keys.set(key, good);
+  address(validity: 'reusable' | 'once'): string {
+    const key = wordOf(systemRandom, KEY_LENGTH);
+    this.#keys.set(key, validity);
     return `http://${this.#host}${ENTER}${key}`;
   }
 
@@ -80,55 +80,55 @@ export class Doorway {
     return `quorate-dashboard-${(this.#server.address() as AddressInfo).port}`;
   }
 
-  async #serve(asked: IncomingMessage, answer: ServerResponse): Promise<void> {
-    const { url = '/', headers } = asked;
+  async #serve(request: IncomingMessage, reply: ServerResponse): Promise<void> {
+    const { url = '/', headers } = request;
     if (headers.host !== this.#host)
-      return refuse(answer, 'invalidRequest', `header host: this is http://${this.#host}`);
+      return sendError(reply, 'invalidRequest', `header host: this is http://${this.#host}`);
     if (!ORIGIN_FORM.test(url))
-      return refuse(
-        answer,
+      return sendError(
+        reply,
         'invalidRequest',
         'the request target must be a path, such as /v1/tasks',
       );
-    if (url.startsWith(ENTER)) return this.#enter(url.slice(ENTER.length), answer);
+    if (url.startsWith(ENTER)) return this.#logIn(url.slice(ENTER.length), reply);
     if (!this.#isAllowed(headers))
-      return refuse(
-        answer,
+      return sendError(
+        reply,
         'tokenMissing',
         'open the address that quorate dashboard has printed, which contains a key',
       );
-    if (asked.method === 'DELETE' && url === '/session') return this.#logOut(answer);
-    const body = await bodyOf(asked);
+    if (request.method === 'DELETE' && url === '/session') return this.#logOut(reply);
+    const body = await readBody(request);
     if (body === null)
-      return refuse(answer, 'bodyTooLarge', `the body is larger than ${BODY_BYTES_MAX} bytes`);
-    let why = '';
+      return sendError(reply, 'bodyTooLarge', `the body is larger than ${MAX_BODY_BYTES} bytes`);
+    let reason = '';
     for (let tries = 0; tries < this.#managers.length; tries++) {
-      const manager = this.#managers[this.#at % this.#managers.length] as string;
-      const failed = await this.#forward(manager, asked, body, answer);
+      const manager = this.#managers[this.#managerIndex % this.#managers.length] as string;
+      const failed = await this.#forward(manager, request, body, reply);
       if (failed === null) return;
-      why = `${manager}: ${failed.reason}`;
-      this.#at++;
-      if (failed.sent && asked.method !== 'GET')
-        return refuse(
-          answer,
+      reason = `${manager}: ${failed.reason}`;
+      this.#managerIndex++;
+      if (failed.sent && request.method !== 'GET')
+        return sendError(
+          reply,
           'outcomeUnknown',
-          `the request may have been carried out (${why}): check before you repeat it`,
+          `the request may have been carried out (${reason}): check before you repeat it`,
         );
     }
-    refuse(answer, 'noLeader', `no manager answers (${why})`);
+    sendError(reply, 'noLeader', `no manager answers (${reason})`);
   }
 
-  #enter(key: string, answer: ServerResponse): void {
-    const good = this.#keys.get(key);
-    if (good === undefined) {
-      refuse(
-        answer,
+  #logIn(key: string, reply: ServerResponse): void {
+    const validity = this.#keys.get(key);
+    if (validity === undefined) {
+      sendError(
+        reply,
         'tokenUnknown',
         'this address was used already, or belongs to an earlier start: open the one that quorate dashboard has printed',
       );
       return;
     }
-    if (good === 'once') this.#keys.delete(key);
+    if (validity === 'once') this.#keys.delete(key);
     const cookie = stringifySetCookie({
       name: this.#cookie,
       value: this.#secret,
@@ -136,15 +136,15 @@ export class Doorway {
       httpOnly: true,
       sameSite: 'strict',
     });
-    answer
+    reply
       .writeHead(303, { location: '/', 'set-cookie': cookie, 'cache-control': 'no-store' })
       .end();
   }
 
   /** Invalidates the cookie, and ends the streams that were opened with it. */
-  #logOut(answer: ServerResponse): void {
-    this.#secret = wordOf(systemRandom, KEY_LETTERS);
-    answer
+  #logOut(reply: ServerResponse): void {
+    this.#secret = wordOf(systemRandom, KEY_LENGTH);
+    reply
       .writeHead(200, { 'content-type': 'application/json', connection: 'close' })
       .end('{}', () => this.#server.closeAllConnections());
   }
@@ -165,22 +165,22 @@ export class Doorway {
   }
 
   /**
-   * Returns null if the manager has answered. Otherwise `sent` says whether it may have received
+   * Returns null if the manager has responded. Otherwise `sent` says whether it may have received
    * the request.
    */
   async #forward(
     manager: string,
-    asked: IncomingMessage,
+    request: IncomingMessage,
     body: Buffer,
-    answer: ServerResponse,
+    reply: ServerResponse,
   ): Promise<{ readonly sent: boolean; readonly reason: string } | null> {
     // The request supplies only the path, so it cannot choose the host that receives the token.
     const target = new URL(manager);
     const secure = target.protocol === 'https:';
     const headers = Object.fromEntries(
-      FORWARDED.filter((name) => asked.headers[name] !== undefined).map((name) => [
+      FORWARDED.filter((name) => request.headers[name] !== undefined).map((name) => [
         name,
-        asked.headers[name],
+        request.headers[name],
       ]),
     );
     if (this.#authorization !== null) headers['authorization'] = this.#authorization;
@@ -194,12 +194,12 @@ export class Doorway {
     return new Promise((resolve) => {
       const sent = (secure ? secureRequest : plainRequest)(target, {
         ...tls,
-        method: asked.method,
-        path: asked.url,
+        method: request.method,
+        path: request.url,
         headers,
       });
       let connected = false;
-      const late = systemClock.after(HEADERS_MS, () =>
+      const timer = systemClock.after(HEADERS_MS, () =>
         sent.destroy(new Error(`no answer within ${HEADERS_MS} ms`)),
       );
       sent.on('socket', (socket) => {
@@ -209,22 +209,22 @@ export class Doorway {
         });
       });
       sent.on('response', (response) => {
-        late.cancel();
-        answer.writeHead(
+        timer.cancel();
+        reply.writeHead(
           response.statusCode ?? 502,
           Object.fromEntries(
             Object.entries(response.headers).filter(([name]) => !DROPPED.has(name)),
           ),
         );
-        response.on('error', () => answer.destroy());
-        response.pipe(answer);
+        response.on('error', () => reply.destroy());
+        response.pipe(reply);
         resolve(null);
       });
       sent.on('error', (error) => {
-        late.cancel();
+        timer.cancel();
         resolve({ sent: connected, reason: error.message });
       });
-      answer.on('close', () => sent.destroy());
+      reply.on('close', () => sent.destroy());
       sent.end(body);
     });
   }
@@ -234,10 +234,10 @@ const ENTER = '/enter/';
 /** RFC 9112, section 3.2.1, without the paths that a URL parser reads as a host. */
 const ORIGIN_FORM = /^\/(?![/\\])/;
 
-function refuse(answer: ServerResponse, code: ErrorCode, detail: string): void {
-  if (answer.headersSent) return void answer.destroy();
+function sendError(reply: ServerResponse, code: ErrorCode, detail: string): void {
+  if (reply.headersSent) return void reply.destroy();
   const body = problem(code, detail);
-  answer
+  reply
     .writeHead(body.status, {
       'content-type': 'application/problem+json',
       'cache-control': 'no-store',
@@ -246,12 +246,12 @@ function refuse(answer: ServerResponse, code: ErrorCode, detail: string): void {
 }
 
 /** Returns null if the body is too large. */
-async function bodyOf(asked: IncomingMessage): Promise<Buffer | null> {
+async function readBody(request: IncomingMessage): Promise<Buffer | null> {
   const parts: Buffer[] = [];
   let bytes = 0;
-  for await (const part of asked as AsyncIterable<Buffer>) {
+  for await (const part of request as AsyncIterable<Buffer>) {
     bytes += part.length;
-    if (bytes > BODY_BYTES_MAX) return null;
+    if (bytes > MAX_BODY_BYTES) return null;
     parts.push(part);
   }
   return Buffer.concat(parts);

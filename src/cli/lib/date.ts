@@ -1,13 +1,13 @@
 import { systemClock } from '../../clock.js';
 import type { WallTime } from '../../model/time.js';
 
-/** Smaller differences are ignored: the header has whole seconds, and the answer took some time. */
+/** Smaller differences are ignored: the header has whole seconds, and the response took some time. */
 const TOLERANCE_MS = 3000;
 
 /** How far the clock of the cluster is ahead of the local one. */
 let aheadMs = 0;
 
-/** Reads the `date` header, which every answer of a manager has (RFC 9110, section 6.6.1). */
+/** Reads the `date` header, which every response of a manager has (RFC 9110, section 6.6.1). */
 export function readDate(header: string | undefined): void {
   const byMs = Date.parse(header ?? '') - systemClock.wallMs();
   if (Number.isNaN(byMs)) return;
@@ -18,4 +18,4 @@ export function readDate(header: string | undefined): void {
  * The time of the cluster, in milliseconds since 1970. Ages are computed with it, because the local
  * clock can be wrong.
  */
-export const dateMs = (): WallTime => systemClock.wallMs() + aheadMs;
+export const clusterNowMs = (): WallTime => systemClock.wallMs() + aheadMs;

@@ -1,8 +1,8 @@
 import type { ClusterView, NodeView, TaskView } from '../../protocol/schemas.js';
-import { count, counted, duration, memory, paintState, time } from './output.js';
+import { formatCount, pluralize, formatDuration, formatMemory, colorizeState, formatTime } from './output.js';
 import type { WallTime } from '../../model/time.js';
-import { type Column, fields, table } from './table.js';
-import { plain, shellWord } from './text.js';
+import { type Column, formatFields, formatTable } from './table.js';
+import { sanitize, shellQuote } from './text.js';
 
 /** Formats tasks and nodes for people. */
 
@@ -16,12 +16,12 @@ interface RunView {
 }
 
 /** What a task runs, on one line: `sha256sum 'a file'`, `resize {"width":10}`. */
-export function runText(run: unknown): string {
+export function formatRun(run: unknown): string {
   const view = run as RunView;
-  if (view.type === 'exec') return plain((view.argv ?? []).map(shellWord).join(' '));
+  if (view.type === 'exec') return sanitize((view.argv ?? []).map(shellQuote).join(' '));
   if (view.type === 'container')
-    return plain([`[${view.image ?? '?'}]`, ...(view.command ?? []).map(shellWord)].join(' '));
-  return plain(
+    return sanitize([`[${view.image ?? '?'}]`, ...(view.command ?? []).map(shellQuote)].join(' '));
+  return sanitize(
     `${view.name ?? '?'}${view.input === undefined || view.input === null ? '' : ` ${JSON.stringify(view.input)}`}`,
   );
 }
@@ -33,20 +33,20 @@ const TASK_COLUMNS: readonly Column[] = [
   { title: 'ATTEMPT', align: 'right' },
   { title: 'EPOCH', align: 'right' },
   { title: 'AGE', align: 'right' },
-  { title: 'RUN', shrinks: true, most: 200 },
+  { title: 'RUN', shrinks: true, maxWidth: 200 },
 ];
 
-export function taskTable(tasks: readonly TaskView[], wallMs: WallTime): string {
-  return table(
+export function formatTaskTable(tasks: readonly TaskView[], wallMs: WallTime): string {
+  return formatTable(
     TASK_COLUMNS,
     tasks.map((task) => [
       task.id,
-      paintState(task.state),
+      colorizeState(task.state),
       task.nodeId ?? '-',
       `${task.attempt}/${task.maxAttempts}`,
       task.epoch === 0 ? '-' : String(task.epoch),
-      duration(wallMs - task.submittedAt),
-      runText(task.run),
+      formatDuration(wallMs - task.submittedAt),
+      formatRun(task.run),
     ]),
   );
 }
@@ -57,31 +57,31 @@ interface ConstraintView {
   readonly values?: readonly string[];
 }
 
-export function constraintText(constraint: unknown): string {
+export function formatConstraint(constraint: unknown): string {
   const { label, operator, values } = constraint as ConstraintView;
   if (operator === 'exists') return label;
   if (operator === 'notExists') return `!${label}`;
-  return `${label} ${operator === 'in' ? 'in' : 'notin'} ${plain((values ?? []).join(','))}`;
+  return `${label} ${operator === 'in' ? 'in' : 'notin'} ${sanitize((values ?? []).join(','))}`;
 }
 
-const resourcesText = (resources: TaskView['resources']): string =>
-  `${counted(resources.cpuMillis / 1000, 'core')}, ${memory(resources.memoryMiB)}, ${resources.slots} slot${resources.slots === 1 ? '' : 's'}`;
+const formatResources = (resources: TaskView['resources']): string =>
+  `${pluralize(resources.cpuMillis / 1000, 'core')}, ${formatMemory(resources.memoryMiB)}, ${resources.slots} slot${resources.slots === 1 ? '' : 's'}`;
 
-const limit = (ms: number): string => (ms === 0 ? 'none' : duration(ms));
+const limit = (ms: number): string => (ms === 0 ? 'none' : formatDuration(ms));
 
-export function taskDetail(task: TaskView, wallMs: WallTime): string {
+export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
   const rows: [string, string][] = [
     ['id', task.id],
     [
       'state',
-      `${paintState(task.state)}${task.cancelRequested && task.finishedAt === null ? ' (cancel requested)' : ''}`,
+      `${colorizeState(task.state)}${task.cancelRequested && task.finishedAt === null ? ' (cancel requested)' : ''}`,
     ],
-    ['run', runText(task.run)],
+    ['run', formatRun(task.run)],
     ['node', task.nodeId ?? '-'],
     ['attempt', `${task.attempt} of ${task.maxAttempts}`],
     ['epoch', task.epoch === 0 ? '-' : String(task.epoch)],
     ['priority', String(task.priority)],
-    ['takes', resourcesText(task.resources)],
+    ['takes', formatResources(task.resources)],
     ...(Object.keys(task.devices).length === 0
       ? []
       : [
@@ -97,19 +97,19 @@ export function taskDetail(task: TaskView, wallMs: WallTime): string {
       : [['secrets', task.secrets.join(', ')] as [string, string]]),
     [
       'constraints',
-      task.constraints.length === 0 ? 'none' : task.constraints.map(constraintText).join('; '),
+      task.constraints.length === 0 ? 'none' : task.constraints.map(formatConstraint).join('; '),
     ],
     ['timeout', limit(task.timeout)],
     [
       'submitted',
-      `${time(task.submittedAt)} (${duration(wallMs - task.submittedAt)} ago)${task.submittedBy === '' ? '' : ` by ${task.submittedBy}`}`,
+      `${formatTime(task.submittedAt)} (${formatDuration(wallMs - task.submittedAt)} ago)${task.submittedBy === '' ? '' : ` by ${task.submittedBy}`}`,
     ],
   ];
-  if (task.runAt > 0) rows.push(['not before', time(task.runAt)]);
-  if (task.delay > 0) rows.push(['delay', duration(task.delay)]);
-  if (task.logRetention > 0) rows.push(['log', `kept on its node for ${duration(task.logRetention)}`]);
-  if (task.startDeadline > 0) rows.push(['start before', time(task.startDeadline)]);
-  if (task.deadline > 0) rows.push(['end before', time(task.deadline)]);
+  if (task.runAt > 0) rows.push(['not before', formatTime(task.runAt)]);
+  if (task.delay > 0) rows.push(['delay', formatDuration(task.delay)]);
+  if (task.logRetention > 0) rows.push(['log', `kept on its node for ${formatDuration(task.logRetention)}`]);
+  if (task.startDeadline > 0) rows.push(['start before', formatTime(task.startDeadline)]);
+  if (task.deadline > 0) rows.push(['end before', formatTime(task.deadline)]);
   const dueMs = Math.max(
     task.runAt,
     task.delay === 0 ? 0 : task.submittedAt + task.delay,
@@ -118,25 +118,25 @@ export function taskDetail(task: TaskView, wallMs: WallTime): string {
   if (task.state === 'pending' && dueMs > wallMs)
     rows.push([
       'waits',
-      `until ${time(dueMs)}: ${duration(dueMs - wallMs)} more before the next attempt`,
+      `until ${formatTime(dueMs)}: ${formatDuration(dueMs - wallMs)} more before the next attempt`,
     ]);
   if (task.finishedAt !== null)
     rows.push([
       'finished',
-      `${time(task.finishedAt)} (took ${duration(task.finishedAt - task.submittedAt)})`,
+      `${formatTime(task.finishedAt)} (took ${formatDuration(task.finishedAt - task.submittedAt)})`,
     ]);
   if (task.progress !== null && task.finishedAt === null)
-    rows.push(['progress', progressText(task.progress)]);
+    rows.push(['progress', formatProgress(task.progress)]);
   const result = task.result;
   if (result !== null) {
     if (result.exitCode !== null) rows.push(['exit code', String(result.exitCode)]);
     if (result.signal !== null) rows.push(['signal', result.signal]);
     if (result.error !== null)
-      rows.push(['error', result.error.split(/\r?\n/).map(plain).join('\n')]);
-    if (result.value !== null) rows.push(['value', plain(JSON.stringify(result.value))]);
+      rows.push(['error', result.error.split(/\r?\n/).map(sanitize).join('\n')]);
+    if (result.value !== null) rows.push(['value', sanitize(JSON.stringify(result.value))]);
   }
-  const parts = [fields(rows)];
-  if (task.attempts.length > 0) parts.push(attemptTable(task));
+  const parts = [formatFields(rows)];
+  if (task.attempts.length > 0) parts.push(formatAttemptTable(task));
   if (result !== null && result.output !== '')
     parts.push(
       `${result.outputTruncated ? `output (the last of it; 'quorate logs ${task.id}' may have more):` : 'output:'}\n${result.output.replace(/\n$/, '')}`,
@@ -144,8 +144,8 @@ export function taskDetail(task: TaskView, wallMs: WallTime): string {
   return parts.join('\n\n');
 }
 
-function attemptTable(task: TaskView): string {
-  return table(
+function formatAttemptTable(task: TaskView): string {
+  return formatTable(
     [
       { title: 'ATTEMPT', align: 'right' },
       { title: 'EPOCH', align: 'right' },
@@ -159,31 +159,31 @@ function attemptTable(task: TaskView): string {
       String(each.epoch),
       each.nodeId,
       each.outcome ?? (each.startedAt === null ? 'assigned' : 'running'),
-      each.finishedAt === null ? '-' : duration(each.finishedAt - each.assignedAt),
-      plain(each.reason ?? ''),
+      each.finishedAt === null ? '-' : formatDuration(each.finishedAt - each.assignedAt),
+      sanitize(each.reason ?? ''),
     ]),
   );
 }
 
-export function progressText(progress: NonNullable<TaskView['progress']>): string {
+export function formatProgress(progress: NonNullable<TaskView['progress']>): string {
   return [
     progress.fraction === null ? '' : `${Math.floor(progress.fraction * 100)}%`,
-    plain(progress.message ?? ''),
+    sanitize(progress.message ?? ''),
   ]
     .filter((part) => part !== '')
     .join(' ');
 }
 
 /** `gpu 1/4` */
-const devicesText = ({ devices, usedDevices }: NodeView): string =>
+const formatDevices = ({ devices, usedDevices }: NodeView): string =>
   Object.entries(devices)
     .map(([kind, ids]) => `${kind} ${usedDevices[kind] ?? 0}/${ids.length}`)
     .join(' ') || '-';
 
-export function nodeTable(nodes: readonly NodeView[], wallMs: WallTime): string {
+export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): string {
   const anyDevices = nodes.some(({ devices }) => Object.keys(devices).length > 0);
   const anyTokens = nodes.some(({ joinToken }) => joinToken !== null);
-  return table(
+  return formatTable(
     [
       { title: 'NODE' },
       { title: 'STATE' },
@@ -198,31 +198,31 @@ export function nodeTable(nodes: readonly NodeView[], wallMs: WallTime): string 
     ],
     nodes.map((node) => [
       node.id,
-      `${paintState(node.state)}${(node.busyMs ?? 0) > 0 ? `, busy for ${duration(node.busyMs ?? 0)}` : ''}`,
+      `${colorizeState(node.state)}${(node.busyMs ?? 0) > 0 ? `, busy for ${formatDuration(node.busyMs ?? 0)}` : ''}`,
       String(node.tasks),
       `${node.used.slots}/${node.capacity.slots}`,
       `${node.used.cpuMillis / 1000}/${node.capacity.cpuMillis / 1000}`,
-      `${memory(node.used.memoryMiB)}/${memory(node.capacity.memoryMiB)}`,
-      ...(anyDevices ? [devicesText(node)] : []),
-      duration(wallMs - node.updatedAt),
+      `${formatMemory(node.used.memoryMiB)}/${formatMemory(node.capacity.memoryMiB)}`,
+      ...(anyDevices ? [formatDevices(node)] : []),
+      formatDuration(wallMs - node.updatedAt),
       ...(anyTokens ? [node.joinToken?.name ?? '-'] : []),
-      labelText(node.labels),
+      formatLabels(node.labels),
     ]),
   );
 }
 
-export const labelText = (labels: NodeView['labels']): string =>
+export const formatLabels = (labels: NodeView['labels']): string =>
   Object.entries(labels)
-    .map(([label, value]) => plain(`${label}=${value}`))
+    .map(([label, value]) => sanitize(`${label}=${value}`))
     .join(' ') || '-';
 
-export function taskCounts(tasks: ClusterView['tasks']): string {
+export function formatTaskCounts(tasks: ClusterView['tasks']): string {
   const order = ['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancelled'] as const;
-  return order.map((state) => `${count(tasks[state])} ${paintState(state)}`).join(', ');
+  return order.map((state) => `${formatCount(tasks[state])} ${colorizeState(state)}`).join(', ');
 }
 
-export function nodeCounts(nodes: ClusterView['nodes']): string {
+export function formatNodeCounts(nodes: ClusterView['nodes']): string {
   return (['ready', 'draining', 'lost'] as const)
-    .map((state) => `${count(nodes[state])} ${paintState(state)}`)
+    .map((state) => `${formatCount(nodes[state])} ${colorizeState(state)}`)
     .join(', ');
 }

@@ -4,7 +4,7 @@ import type { ConfigError } from '../../manager/shared/config.js';
 import type { FatalCode } from '../../manager/peers/handshake.js';
 import type { ListenError } from '../../manager/shared/listen-error.js';
 import { ERROR_STATUS, type ErrorCode, QuorateError } from '../../protocol/errors.js';
-import { plain } from './text.js';
+import { sanitize } from './text.js';
 
 /**
  * The exit codes. `run` exits with the code of its task instead, and with `lost` if the cluster
@@ -46,7 +46,7 @@ export class UsageError extends Error {
 }
 
 /** Ends the command with this code, without another message. */
-export class ExitWith extends Error {
+export class ExitError extends Error {
   readonly exitCode: number;
   constructor(exitCode: number) {
     super(`exit ${exitCode}`);
@@ -54,13 +54,13 @@ export class ExitWith extends Error {
   }
 }
 
-export function exitCodeOf(error: unknown): number {
-  if (error instanceof ExitWith) return error.exitCode;
+export function toExitCode(error: unknown): number {
+  if (error instanceof ExitError) return error.exitCode;
   if (error instanceof UsageError) return EXIT.usage;
   if (!(error instanceof QuorateError)) {
-    const code = codeOf(error);
+    const code = toErrorCode(error);
     if (code === 'clusterRunning') return EXIT.conflict;
-    return OUT_CODES.has(code) ? EXIT.out : code === 'invalidConfig' ? EXIT.usage : EXIT.failed;
+    return NO_RESTART_CODES.has(code) ? EXIT.out : code === 'invalidConfig' ? EXIT.usage : EXIT.failed;
   }
   switch (error.code) {
     case 'invalidRequest':
@@ -100,7 +100,7 @@ export function exitCodeOf(error: unknown): number {
 }
 
 /** The error codes after which a manager must not be restarted unchanged. */
-const OUT_CODES: ReadonlySet<string> = new Set<FatalCode>([
+const NO_RESTART_CODES: ReadonlySet<string> = new Set<FatalCode>([
   'managerOut',
   'eraOver',
   'diskRolledBack',
@@ -153,7 +153,7 @@ export const CLI_CODES: ReadonlySet<string> = new Set<CliCode>([
  * Returns one of `CLI_CODES`. Codes of the operating system and of Node.js are not stable, so they
  * become `systemError` or `internal`.
  */
-export function codeOf(error: unknown): CliCode {
+export function toErrorCode(error: unknown): CliCode {
   const code =
     error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : '';
   if (CLI_CODES.has(code)) return code as CliCode;
@@ -161,10 +161,10 @@ export function codeOf(error: unknown): CliCode {
 }
 
 /** The error on one line: `error [code]: what happened, to which thing, what to do`. */
-export function errorLine(error: unknown): string {
+export function formatError(error: unknown): string {
   const message = error instanceof Error ? error.message : String(error);
-  return errorText(codeOf(error), message);
+  return formatErrorMessage(toErrorCode(error), message);
 }
 
-export const errorText = (code: CliCode, message: string): string =>
-  `error [${code}]: ${plain(message.replace(/\s*\n\s*/g, ' ').trim())}`;
+export const formatErrorMessage = (code: CliCode, message: string): string =>
+  `error [${code}]: ${sanitize(message.replace(/\s*\n\s*/g, ' ').trim())}`;

@@ -7,7 +7,7 @@ const REASONS: Readonly<Record<string, string>> = {
 };
 
 /** Turns common errors of reading a file into a UsageError. Rethrows all others. */
-export function notReadable(path: string): (error: NodeJS.ErrnoException) => never {
+export function rethrowReadError(path: string): (error: NodeJS.ErrnoException) => never {
   return (error) => {
     const reason = REASONS[error.code ?? ''];
     throw reason === undefined ? error : new UsageError(`${path}: ${reason}`);

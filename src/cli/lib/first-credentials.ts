@@ -4,7 +4,7 @@ import { saveInitialRecoveryKey, createInitialToken } from '../../manager/bootst
 import { readKeyring } from '../../manager/keys/keyring.js';
 import { makeRecoveryKey } from '../../manager/keys/recovery-key.js';
 import { systemRandom } from '../../random.js';
-import { newTokenFile } from './token-file.js';
+import { createTokenFile } from './token-file.js';
 
 /**
  * Gives a new cluster its first admin token and its recovery key. `create` prepares the data
@@ -18,11 +18,11 @@ export async function withFirstCredentials<
   recoveryKeyFile: string | undefined,
   create: () => Promise<Created>,
 ): Promise<Created & { readonly secrets: object; readonly lines: readonly string[] }> {
-  const files: (ReturnType<typeof newTokenFile> | null)[] = [];
+  const files: (ReturnType<typeof createTokenFile> | null)[] = [];
   let created: Created;
   try {
     for (const path of [out, recoveryKeyFile])
-      files.push(path === undefined ? null : newTokenFile(path));
+      files.push(path === undefined ? null : createTokenFile(path));
     created = await create();
   } catch (error) {
     for (const file of files) file?.drop();

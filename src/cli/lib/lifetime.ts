@@ -1,6 +1,6 @@
 import { isatty } from 'node:tty';
-import { EXIT, errorText, exitCodeOf } from './exit.js';
-import { note, print, printJson } from './output.js';
+import { EXIT, formatErrorMessage, toExitCode } from './exit.js';
+import { printStderr, print, printJson } from './output.js';
 
 /** What ends a long-running process, and how it reports its state. */
 
@@ -67,7 +67,7 @@ export async function runService(
     });
   } catch (error) {
     if (isStarting && interruption !== undefined) return;
-    exitSoon(exitCodeOf(error));
+    exitSoon(toExitCode(error));
     throw error;
   }
 }
@@ -85,8 +85,8 @@ export function announce(
 /** Ends the process if it has not stopped after `ms`. */
 export function stopWithin(ms: number, what: string): void {
   const timer = setTimeout(() => {
-    note(
-      errorText(
+    printStderr(
+      formatErrorMessage(
         'stopTimeout',
         `${what} did not stop within ${ms} ms (still active: ${[...new Set(process.getActiveResourcesInfo())].join(', ')}): the process is ended now`,
       ),

@@ -1,5 +1,5 @@
 import { styleText } from 'node:util';
-import { EXIT, errorText } from './exit.js';
+import { EXIT, formatErrorMessage } from './exit.js';
 import type { WallTime } from '../../model/time.js';
 
 /** Writes to the terminal: results to stdout, messages to stderr. */
@@ -12,11 +12,11 @@ const coloured = (stream: Stream): boolean =>
   isTerminal(stream) && (process.env['NO_COLOR'] ?? '') === '' && process.env['TERM'] !== 'dumb';
 
 /** Uses colour only on a terminal, and respects NO_COLOR. */
-export function paint(stream: Stream, style: Style, text: string): string {
+export function colorize(stream: Stream, style: Style, text: string): string {
   return coloured(stream) ? styleText(style, text, { validateStream: false }) : text;
 }
 
-export const columns = (stream: Stream): number =>
+export const terminalWidth = (stream: Stream): number =>
   isTerminal(stream) ? stream.columns || 80 : Number.POSITIVE_INFINITY;
 
 export function print(line: string): void {
@@ -28,30 +28,30 @@ export function printJson(value: unknown): void {
   print(JSON.stringify(value));
 }
 
-export function note(line: string): void {
+export function printStderr(line: string): void {
   process.stderr.write(`${line}\n`);
 }
 
-interface Outliving {
+interface OutputErrorPolicy {
   /** What happens although stdout cannot be written, for the error message. */
   readonly anyway: string;
   /** The exit code of a command that has otherwise succeeded: `outputFailed`, or its own. */
   readonly code: 'outputFailed' | 'own';
 }
-let outliving: Outliving | null = null;
+let outputErrorPolicy: OutputErrorPolicy | null = null;
 
 /**
  * For a command that does more than print: it continues when stdout cannot be written. A later call
  * replaces the text.
  */
-export function outliveOutput(anyway: string, code: Outliving['code'] = 'outputFailed'): void {
-  outliving = { anyway, code };
+export function continueOnOutputError(anyway: string, code: OutputErrorPolicy['code'] = 'outputFailed'): void {
+  outputErrorPolicy = { anyway, code };
 }
 
 /** Ends a command that only prints, because stdout cannot be written. */
-export function endWithoutOutput(error: NodeJS.ErrnoException): never {
+export function exitOnOutputError(error: NodeJS.ErrnoException): never {
   if (error.code === 'EPIPE') process.exit(EXIT.ok);
-  note(errorText('outputFailed', `stdout could not be written (${error.message})`));
+  printStderr(formatErrorMessage('outputFailed', `stdout could not be written (${error.message})`));
   process.exit(EXIT.outputFailed);
 }
 
@@ -63,19 +63,19 @@ export function endWithoutOutput(error: NodeJS.ErrnoException): never {
 export function guardOutput(): void {
   let failed = false;
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
-    if (outliving === null) endWithoutOutput(error);
+    if (outputErrorPolicy === null) exitOnOutputError(error);
     if (error.code === 'EPIPE' || failed) return;
     failed = true;
-    note(
-      errorText(
+    printStderr(
+      formatErrorMessage(
         'outputFailed',
-        `stdout could not be written (${error.message}); ${outliving.anyway}`,
+        `stdout could not be written (${error.message}); ${outputErrorPolicy.anyway}`,
       ),
     );
   });
   process.stderr.on('error', () => {});
   process.on('exit', (code) => {
-    if (failed && code === EXIT.ok && outliving?.code === 'outputFailed')
+    if (failed && code === EXIT.ok && outputErrorPolicy?.code === 'outputFailed')
       process.exitCode = EXIT.outputFailed;
   });
 }
@@ -95,13 +95,13 @@ const STATE_STYLE: Record<string, Style> = {
   unreachable: 'red',
 };
 
-export const paintState = (state: string): string => {
+export const colorizeState = (state: string): string => {
   const style = STATE_STYLE[state];
-  return style === undefined ? state : paint(process.stdout, style, state);
+  return style === undefined ? state : colorize(process.stdout, style, state);
 };
 
 /** 0.24 s, 14 s, 3 min, 5 h, 12 d */
-export function duration(ms: number): string {
+export function formatDuration(ms: number): string {
   if (!Number.isFinite(ms)) return '-';
   const seconds = Math.max(0, ms) / 1000;
   if (seconds < 1) return `${seconds.toFixed(2)} s`;
@@ -116,17 +116,17 @@ export function duration(ms: number): string {
  * Formats a whole number with commas: 1,234,567. Intl would take longer to load than most commands
  * take to run.
  */
-export const count = (value: number): string => String(value).replace(/\B(?=(\d{3})+$)/g, ',');
+export const formatCount = (value: number): string => String(value).replace(/\B(?=(\d{3})+$)/g, ',');
 
 /** `1 task`, `2 tasks` */
-export const counted = (value: number, one: string, many = `${one}s`): string =>
-  `${count(value)} ${value === 1 ? one : many}`;
+export const pluralize = (value: number, singular: string, plural = `${singular}s`): string =>
+  `${formatCount(value)} ${value === 1 ? singular : plural}`;
 
-export function memory(miB: number): string {
-  return miB >= 1024 && miB % 256 === 0 ? `${miB / 1024} GiB` : `${count(miB)} MiB`;
+export function formatMemory(miB: number): string {
+  return miB >= 1024 && miB % 256 === 0 ? `${miB / 1024} GiB` : `${formatCount(miB)} MiB`;
 }
 
-export const time = (wallMs: WallTime): string =>
+export const formatTime = (wallMs: WallTime): string =>
   new Date(wallMs)
     .toISOString()
     .replace('T', ' ')

@@ -13,7 +13,7 @@ import { UsageError } from './exit.js';
 /** Parses the values of flags. Everything here is pure, and throws a UsageError with an example. */
 
 /** Parses 250ms, 30s, 5m, 2h, 1d, 1m30s or 0 into milliseconds. */
-export function durationMs(text: string, flag: string): number {
+export function parseDurationFlag(text: string, flag: string): number {
   const ms = millisecondsOf(text);
   if (Number.isNaN(ms))
     throw new UsageError(
@@ -23,7 +23,7 @@ export function durationMs(text: string, flag: string): number {
 }
 
 /** Parses 512Mi, 2GiB, 2G or a number of MiB into MiB, rounded up. */
-export function memoryMiB(text: string, flag: string): number {
+export function parseMemoryMiB(text: string, flag: string): number {
   const bytes = parseBytes(/\d$/.test(text) ? `${text}Mi` : text);
   if (Number.isNaN(bytes))
     throw new UsageError(
@@ -33,7 +33,7 @@ export function memoryMiB(text: string, flag: string): number {
 }
 
 /** Parses cores as in Docker and Kubernetes (2, 0.5 or 500m), and also 2cores, into millicores. */
-export function cpuMillis(text: string, flag: string): number {
+export function parseCpuMillis(text: string, flag: string): number {
   const [, cores, millis] = /^(?:(\d+(?:\.\d{1,3})?)(?:cores?)?|(\d+)m)$/.exec(text) ?? [];
   if (cores !== undefined) return Math.round(Number(cores) * 1000);
   if (millis !== undefined) return Number(millis);
@@ -42,21 +42,21 @@ export function cpuMillis(text: string, flag: string): number {
   );
 }
 
-export function integer(text: string, flag: string, least: number, most: number): number {
+export function parseInteger(text: string, flag: string, min: number, max: number): number {
   const value = /^-?\d+$/.test(text) ? Number(text) : Number.NaN;
-  if (!(value >= least && value <= most))
-    throw new UsageError(`${flag} ${text}: not a whole number from ${least} to ${most}`);
+  if (!(value >= min && value <= max))
+    throw new UsageError(`${flag} ${text}: not a whole number from ${min} to ${max}`);
   return value;
 }
 
-export function share(text: string, flag: string): number {
+export function parseFraction(text: string, flag: string): number {
   const value = /^\d*\.?\d+$/.test(text) ? Number(text) : Number.NaN;
   if (!(value >= 0 && value <= 1))
     throw new UsageError(`${flag} ${text}: not a share from 0 to 1, such as 0.5`);
   return value;
 }
 
-export function id(text: string, what: string): string {
+export function parseId(text: string, what: string): string {
   if (!isId(text))
     throw new UsageError(
       `${what} ${JSON.stringify(text)}: not an id; use a letter or digit, then up to 127 letters, digits and . _ : -`,
@@ -67,9 +67,9 @@ export function id(text: string, what: string): string {
 type Constraint = NonNullable<TaskRequest['constraints']>[number];
 
 /** zone in a,b | zone notin a,b | zone=a | zone!=a | zone exists | zone | zone notexists | !zone */
-export function constraint(text: string): Constraint {
-  const words = text.trim();
-  const set = /^(\S+?)\s+(in|not\s?in)\s+(.+)$/i.exec(words);
+export function parseConstraint(text: string): Constraint {
+  const trimmed = text.trim();
+  const set = /^(\S+?)\s+(in|not\s?in)\s+(.+)$/i.exec(trimmed);
   if (set !== null) {
     const values = (set[3] as string)
       .split(',')
@@ -82,14 +82,14 @@ export function constraint(text: string): Constraint {
         values,
       };
   }
-  const equal = /^([^\s!=]+)\s*(!?=)\s*([^\s=]+)$/.exec(words);
+  const equal = /^([^\s!=]+)\s*(!?=)\s*([^\s=]+)$/.exec(trimmed);
   if (equal !== null)
     return {
       label: equal[1] as string,
       operator: equal[2] === '=' ? 'in' : 'notIn',
       values: [equal[3] as string],
     };
-  const presence = /^(!?)([^\s!=,]+)(?:\s+(exists|not\s?exists))?$/i.exec(words);
+  const presence = /^(!?)([^\s!=,]+)(?:\s+(exists|not\s?exists))?$/i.exec(trimmed);
   if (presence !== null && !(presence[1] === '!' && presence[3] !== undefined)) {
     const absent = presence[1] === '!' || presence[3]?.toLowerCase().startsWith('not') === true;
     return { label: presence[2] as string, operator: absent ? 'notExists' : 'exists' };
@@ -100,17 +100,17 @@ export function constraint(text: string): Constraint {
 }
 
 /** Parses NAME=VALUE. The value can be empty, and can have more = signs. */
-export function pair(text: string, flag: string): [string, string] {
-  const at = text.indexOf('=');
-  if (at < 1) throw new UsageError(`${flag} ${text}: write it as NAME=VALUE`);
-  return [text.slice(0, at), text.slice(at + 1)];
+export function parsePair(text: string, flag: string): [string, string] {
+  const index = text.indexOf('=');
+  if (index < 1) throw new UsageError(`${flag} ${text}: write it as NAME=VALUE`);
+  return [text.slice(0, index), text.slice(index + 1)];
 }
 
-export function pairs(texts: readonly string[], flag: string): Record<string, string> {
-  return Object.fromEntries(texts.map((text) => pair(text, flag)));
+export function parsePairs(texts: readonly string[], flag: string): Record<string, string> {
+  return Object.fromEntries(texts.map((text) => parsePair(text, flag)));
 }
 
-const deviceKind = (text: string, kind: string): string => {
+const parseDeviceKind = (text: string, kind: string): string => {
   if (!new RegExp(DEVICE_KIND_PATTERN).test(kind))
     throw new UsageError(
       `--device ${text}: ${JSON.stringify(kind)} is not a valid device kind; use a lowercase letter, then lowercase letters, digits and -, such as gpu`,
@@ -119,7 +119,7 @@ const deviceKind = (text: string, kind: string): string => {
 };
 
 /** The devices that a task asks for: gpu=2. */
-export const deviceCounts = (texts: readonly string[]): Record<string, number> =>
+export const parseDeviceCounts = (texts: readonly string[]): Record<string, number> =>
   Object.fromEntries(
     texts.map((text) => {
       const [kind, count] = text.split('=', 2) as [string, string | undefined];
@@ -127,12 +127,12 @@ export const deviceCounts = (texts: readonly string[]): Record<string, number> =
         throw new UsageError(
           `--device ${text}: give a number from 1 to 9999, such as gpu=2; the worker chooses the devices`,
         );
-      return [deviceKind(text, kind), Number(count)];
+      return [parseDeviceKind(text, kind), Number(count)];
     }),
   );
 
 /** The devices that a worker offers: gpu=0,1,2,3, or gpu=none. */
-export const deviceIds = (texts: readonly string[]): Record<string, string[]> =>
+export const parseDeviceIds = (texts: readonly string[]): Record<string, string[]> =>
   Object.fromEntries(
     texts.map((text) => {
       const [kind, list] = text.split('=', 2) as [string, string | undefined];
@@ -143,11 +143,11 @@ export const deviceIds = (texts: readonly string[]): Record<string, string[]> =>
         );
       if (new Set(ids).size < ids.length)
         throw new UsageError(`--device ${text}: one device is named twice`);
-      return [deviceKind(text, kind), ids];
+      return [parseDeviceKind(text, kind), ids];
     }),
   );
 
-export function secretName(text: string): string {
+export function parseSecretName(text: string): string {
   if (!new RegExp(SECRET_NAME_PATTERN).test(text))
     throw new UsageError(
       `--secret ${JSON.stringify(text)}: not the name of a secret; use letters, digits and _ . -, such as DB_PASSWORD`,
@@ -155,7 +155,7 @@ export function secretName(text: string): string {
   return text;
 }
 
-export function json(text: string, flag: string): unknown {
+export function parseJson(text: string, flag: string): unknown {
   try {
     return JSON.parse(text);
   } catch (error) {
@@ -166,7 +166,7 @@ export function json(text: string, flag: string): unknown {
 }
 
 /** HOST:PORT */
-export function endpoint(text: string, flag: string): Endpoint {
+export function parseEndpointFlag(text: string, flag: string): Endpoint {
   const parsed = parseEndpoint(text);
   if (parsed === null)
     throw new UsageError(`${flag} ${text}: expected HOST:PORT, such as 127.0.0.1:9464`);
@@ -177,7 +177,7 @@ export function endpoint(text: string, flag: string): Endpoint {
  * Parses URL,URL or HOST:PORT,HOST:PORT into base URLs without a slash at the end. `baseUrl`
  * returns the URL of a HOST:PORT.
  */
-export function managerAddresses(
+export function parseManagerAddresses(
   text: string,
   flag: string,
   baseUrl = (address: string): string => `http://${address}`,

@@ -2,7 +2,7 @@ import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 import { systemRandom, wordOf } from '../../random.js';
-import { codeOf } from './exit.js';
+import { toErrorCode } from './exit.js';
 import { configDirectory } from './contexts.js';
 
 /**
@@ -32,7 +32,7 @@ export async function withPendingSecret(
     await create(secret);
   } catch (error) {
     // After a systemError the token may exist, but could not be written.
-    if (!isRepeated && !['outcomeUnknown', 'systemError'].includes(codeOf(error))) await remove();
+    if (!isRepeated && !['outcomeUnknown', 'systemError'].includes(toErrorCode(error))) await remove();
     throw error;
   }
   await remove();

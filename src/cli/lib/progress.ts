@@ -1,5 +1,5 @@
 import { type Clock, systemClock, type Timer } from '../../clock.js';
-import { columns, count, duration, isTerminal, paint } from './output.js';
+import { terminalWidth, formatCount, formatDuration, isTerminal, colorize } from './output.js';
 
 /**
  * When the progress first appears, and how often it is updated: on a terminal, and without one.
@@ -38,11 +38,11 @@ export class ProgressBar {
     this.#stream = options.stream ?? process.stderr;
     this.#clock = options.clock ?? systemClock;
     this.#startedMs = this.#clock.nowMs();
-    this.#plan(SILENT_MS);
+    this.#scheduleDraw(SILENT_MS);
   }
 
   /** Prints a line above the bar. */
-  say(line: string): void {
+  log(line: string): void {
     this.#clear();
     this.#stream.write(`${line}\n`);
     if (
@@ -60,26 +60,26 @@ export class ProgressBar {
     this.#clear();
   }
 
-  #plan(ms: number): void {
+  #scheduleDraw(ms: number): void {
     this.#timer = this.#clock.after(ms, () => {
       this.#draw();
-      this.#plan(isTerminal(this.#stream) ? DRAW_MS : LINE_MS);
+      this.#scheduleDraw(isTerminal(this.#stream) ? DRAW_MS : LINE_MS);
     });
   }
 
   #draw(): void {
     const elapsedMs = this.#clock.nowMs() - this.#startedMs;
-    const line = progressLine(
+    const line = formatProgressLine(
       this.#label,
       this.#snapshot(),
       elapsedMs,
-      isTerminal(this.#stream) ? columns(this.#stream) : null,
+      isTerminal(this.#stream) ? terminalWidth(this.#stream) : null,
     );
     if (!isTerminal(this.#stream)) {
       this.#stream.write(`${line}\n`);
       return;
     }
-    this.#stream.write(`\r\u001b[2K${paint(this.#stream, 'cyan', line)}`);
+    this.#stream.write(`\r\u001b[2K${colorize(this.#stream, 'cyan', line)}`);
     this.#drawn = true;
   }
 
@@ -91,19 +91,19 @@ export class ProgressBar {
 }
 
 /** With `width` null the line has no bar. */
-export function progressLine(
+export function formatProgressLine(
   label: string,
   { done, total, note }: ProgressSnapshot,
   elapsedMs: number,
   width: number | null,
 ): string {
   const share = total === null || total === 0 ? null : Math.min(1, done / total);
-  const numbers = total === null ? count(done) : `${count(done)}/${count(total)}`;
+  const numbers = total === null ? formatCount(done) : `${formatCount(done)}/${formatCount(total)}`;
   const percent = share === null ? '' : ` ${Math.floor(share * 100)}%`;
-  const tail = `${numbers}${percent}  ${duration(elapsedMs)}${note === '' ? '' : `  ${note}`}`;
+  const tail = `${numbers}${percent}  ${formatDuration(elapsedMs)}${note === '' ? '' : `  ${note}`}`;
   if (width === null) return `${label}: ${tail}`;
-  const room = Math.min(30, width - label.length - tail.length - 5);
-  if (share === null || room < 8) return `${label} ${tail}`.slice(0, Math.max(0, width - 1));
-  const filled = Math.round(share * room);
-  return `${label} [${'#'.repeat(filled)}${'-'.repeat(room - filled)}] ${tail}`;
+  const barWidth = Math.min(30, width - label.length - tail.length - 5);
+  if (share === null || barWidth < 8) return `${label} ${tail}`.slice(0, Math.max(0, width - 1));
+  const filled = Math.round(share * barWidth);
+  return `${label} [${'#'.repeat(filled)}${'-'.repeat(barWidth - filled)}] ${tail}`;
 }

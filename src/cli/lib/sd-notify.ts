@@ -35,20 +35,20 @@ export function serviceManager(environment = process.env): ServiceManager {
   shell.stdin.on('error', () => {});
   // It must not keep a process alive whose start has failed.
   shell.unref();
-  const say = (message: string): void => void shell.stdin.write(`${message}\n`);
+  const report = (message: string): void => void shell.stdin.write(`${message}\n`);
   // Sent by a timer of the event loop, so that systemd restarts a process whose event loop is
   // blocked.
   const watchdogMs = watched === String(process.pid) ? Number(watchdogUs) / 1000 : 0;
   let started = false;
   return {
     status(text) {
-      if (!started) say('READY=1');
-      if (!started && watchdogMs > 0) setInterval(() => say('WATCHDOG=1'), watchdogMs / 3).unref();
+      if (!started) report('READY=1');
+      if (!started && watchdogMs > 0) setInterval(() => report('WATCHDOG=1'), watchdogMs / 3).unref();
       started = true;
-      say(`STATUS=${text}`);
+      report(`STATUS=${text}`);
     },
     stopping() {
-      say('STOPPING=1');
+      report('STOPPING=1');
       // The shell ends when it has sent this.
       shell.ref();
       shell.stdin.end();

@@ -1,5 +1,5 @@
 import { createRequire } from 'node:module';
-import { columns, paint } from './output.js';
+import { terminalWidth, colorize } from './output.js';
 
 export interface Column {
   readonly title: string;
@@ -7,7 +7,7 @@ export interface Column {
   /** On a narrow terminal the text of this column is cut. */
   readonly shrinks?: boolean;
   /** The most characters, also without a terminal. */
-  readonly most?: number;
+  readonly maxWidth?: number;
 }
 
 /**
@@ -15,32 +15,32 @@ export interface Column {
  * Cells can have colours. The last column is not padded, because one long cell would lengthen every
  * row.
  */
-export function table(
-  heads: readonly Column[],
+export function formatTable(
+  headers: readonly Column[],
   rows: readonly (readonly string[])[],
-  width = columns(process.stdout),
+  width = terminalWidth(process.stdout),
 ): string {
   const lines = rows.map((row) =>
-    heads.map(({ most }, at) =>
-      cut((row[at] ?? '').replace(CONTROL, ' '), most ?? Number.POSITIVE_INFINITY),
+    headers.map(({ maxWidth: max }, index) =>
+      cut((row[index] ?? '').replace(CONTROL, ' '), max ?? Number.POSITIVE_INFINITY),
     ),
   );
-  const widths = heads.map((head, at) =>
+  const widths = headers.map((head, index) =>
     lines.reduce(
-      (widest, line) => Math.max(widest, cellsOf(line[at] as string)),
+      (widest, line) => Math.max(widest, displayWidth(line[index] as string)),
       head.title.length,
     ),
   );
-  const over = widths.reduce((sum, each) => sum + each, 0) + 2 * (heads.length - 1) - width;
-  const shrinking = heads.findIndex((head) => head.shrinks === true);
-  if (over > 0 && shrinking >= 0)
-    widths[shrinking] = Math.max(8, (widths[shrinking] as number) - over);
-  const titles = heads.map((head) => paint(process.stdout, 'bold', head.title));
+  const overflow = widths.reduce((sum, each) => sum + each, 0) + 2 * (headers.length - 1) - width;
+  const shrinking = headers.findIndex((head) => head.shrinks === true);
+  if (overflow > 0 && shrinking >= 0)
+    widths[shrinking] = Math.max(8, (widths[shrinking] as number) - overflow);
+  const titles = headers.map((head) => colorize(process.stdout, 'bold', head.title));
   return [titles, ...lines]
     .map((line) =>
-      heads
-        .map((head, at) =>
-          padded(line[at] as string, widths[at] as number, head, at === heads.length - 1),
+      headers
+        .map((head, index) =>
+          pad(line[index] as string, widths[index] as number, head, index === headers.length - 1),
         )
         .join('  ')
         .trimEnd(),
@@ -48,21 +48,21 @@ export function table(
     .join('\n');
 }
 
-function padded(cell: string, width: number, { align }: Column, last: boolean): string {
+function pad(cell: string, width: number, { align }: Column, last: boolean): string {
   const text = cut(cell, width);
   if (align !== 'right' && last) return text;
-  const space = ' '.repeat(Math.max(0, width - cellsOf(text)));
+  const space = ' '.repeat(Math.max(0, width - displayWidth(text)));
   return align === 'right' ? space + text : text + space;
 }
 
 /** Formats names and values in two columns. A value can have several lines. */
-export function fields(entries: readonly (readonly [string, string])[]): string {
+export function formatFields(entries: readonly (readonly [string, string])[]): string {
   const widest = Math.max(...entries.map(([name]) => name.length));
   const below = `\n${' '.repeat(widest + 2)}`;
   return entries
     .map(([name, value]) => {
       const lines = value.split(/\r?\n/).map((line) => line.replace(CONTROL, ' '));
-      return `${paint(process.stdout, 'bold', name.padEnd(widest))}  ${lines.join(below)}`;
+      return `${colorize(process.stdout, 'bold', name.padEnd(widest))}  ${lines.join(below)}`;
     })
     .join('\n');
 }
@@ -81,7 +81,7 @@ const MAX_MEASURED_LENGTH = 2048;
 const load = createRequire(import.meta.url);
 
 /** The width of `text` in terminal cells, without colours. */
-function cellsOf(text: string): number {
+function displayWidth(text: string): number {
   const bare = text.replace(COLOUR, '');
   if (ASCII.test(bare)) return bare.length;
   const stringWidth = (load('string-width') as typeof import('string-width')).default;
@@ -92,11 +92,11 @@ function cellsOf(text: string): number {
 
 /** Removes the colours if the text must be cut. */
 function cut(text: string, width: number): string {
-  if (width === Number.POSITIVE_INFINITY || cellsOf(text) <= width) return text;
+  if (width === Number.POSITIVE_INFINITY || displayWidth(text) <= width) return text;
   const bare = text.replace(COLOUR, '').slice(0, MAX_MEASURED_LENGTH);
   if (ASCII.test(bare)) return `${bare.slice(0, width - 1)}…`;
   const truncate = (load('cli-truncate') as typeof import('cli-truncate')).default;
   const kept = truncate(bare, width);
   // cli-truncate keeps a wide character that fits only by half.
-  return cellsOf(kept) > width ? truncate(bare, width - 1) : kept;
+  return displayWidth(kept) > width ? truncate(bare, width - 1) : kept;
 }

@@ -3,8 +3,8 @@ import type { Client, TaskFilter } from '../../client/client.js';
 import type { TaskView } from '../../protocol/schemas.js';
 import { UsageError } from './exit.js';
 import type { WallTime } from '../../model/time.js';
-import { time } from './output.js';
-import { durationMs, id } from './parse.js';
+import { formatTime } from './output.js';
+import { parseDurationFlag, parseId } from './parse.js';
 import { ProgressBar } from './progress.js';
 
 /** The flags that select tasks, for `tasks`, `retry` and `cancel`. */
@@ -37,7 +37,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     );
 }
 
-export function filterOf(
+export function parseFilter(
   flags: FilterFlags,
   wallMs: WallTime,
 ): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
@@ -46,19 +46,19 @@ export function filterOf(
     throw new UsageError(`--label ${label}: write it as NAME=VALUE`);
   return {
     ...(state === undefined ? {} : { state }),
-    ...(node === undefined ? {} : { nodeId: id(node, '--node') }),
-    ...(handler === undefined ? {} : { handler: id(handler, '--handler') }),
+    ...(node === undefined ? {} : { nodeId: parseId(node, '--node') }),
+    ...(handler === undefined ? {} : { handler: parseId(handler, '--handler') }),
     ...(key === undefined ? {} : { key }),
     ...(label === undefined ? {} : { label }),
-    ...(since === undefined ? {} : { since: timeOf(since, '--since', wallMs) }),
-    ...(until === undefined ? {} : { until: timeOf(until, '--until', wallMs) }),
+    ...(since === undefined ? {} : { since: parseTime(since, '--since', wallMs) }),
+    ...(until === undefined ? {} : { until: parseTime(until, '--until', wallMs) }),
     ...(text === undefined ? {} : { text }),
   };
 }
 
 /** `2h` means two hours ago. The manager parses a date. */
-const timeOf = (text: string, flag: string, wallMs: WallTime): number | string =>
-  /^\d{4}-/.test(text) ? text : Math.floor(wallMs - durationMs(text, flag));
+const parseTime = (text: string, flag: string, wallMs: WallTime): number | string =>
+  /^\d{4}-/.test(text) ? text : Math.floor(wallMs - parseDurationFlag(text, flag));
 
 /** Finds all matching tasks. Shows the progress of a long search. */
 export async function* search(
@@ -67,14 +67,14 @@ export async function* search(
 ): AsyncGenerator<TaskView, void, void> {
   let found = 0;
   let lastScannedAt = 0;
-  // Created with the first answer. Until then the client reports what it waits for.
+  // Created with the first response. Until then the client reports what it waits for.
   let bar: ProgressBar | null = null;
   const reached = (timeMs: number): void => {
     lastScannedAt = timeMs;
     bar ??= new ProgressBar('found', () => ({
       done: found,
       total: null,
-      note: `searched up to ${time(lastScannedAt)}`,
+      note: `searched up to ${formatTime(lastScannedAt)}`,
     }));
   };
   try {

@@ -5,25 +5,25 @@ import { collect } from './command.js';
 import { RTMIN, signalName, signalNumber } from '../../worker/executors/signals.js';
 import { UsageError } from './exit.js';
 import {
-  constraint,
-  cpuMillis,
-  deviceCounts,
-  durationMs,
-  id,
-  integer,
-  json,
-  memoryMiB,
-  pairs,
-  secretName,
-  share,
+  parseConstraint,
+  parseCpuMillis,
+  parseDeviceCounts,
+  parseDurationFlag,
+  parseId,
+  parseInteger,
+  parseJson,
+  parseMemoryMiB,
+  parsePairs,
+  parseSecretName,
+  parseFraction,
 } from './parse.js';
 
 interface OptionFlag {
   /** In the format of commander. */
   readonly flag: `--${string} <${string}>`;
-  readonly about: string;
+  readonly description: string;
   /** Parses the value for the request. Throws UsageError. */
-  readonly read: (text: string, flag: string) => unknown;
+  readonly parse: (text: string, flag: string) => unknown;
 }
 
 /**
@@ -33,71 +33,71 @@ interface OptionFlag {
 const OPTION_FLAGS = {
   priority: {
     flag: '--priority <n>',
-    about: '-1000 to 1000, higher first (default: 0)',
-    read: (text, flag) => integer(text, flag, -1000, 1000),
+    description: '-1000 to 1000, higher first (default: 0)',
+    parse: (text, flag) => parseInteger(text, flag, -1000, 1000),
   },
   maxAttempts: {
-    flag: '--attempts <n>',
-    about: 'the maximum number of attempts (default: 3, or 1 for run)',
-    read: (text, flag) => integer(text, flag, 1, 1000),
+    flag: '--max-attempts <n>',
+    description: 'the maximum number of attempts (default: 3, or 1 for run)',
+    parse: (text, flag) => parseInteger(text, flag, 1, 1000),
   },
   backoffMs: {
     flag: '--backoff <duration>',
-    about: 'the pause before the second attempt; doubles with each (default: 1s)',
-    read: durationMs,
+    description: 'the pause before the second attempt; doubles with each (default: 1s)',
+    parse: parseDurationFlag,
   },
   backoffMaxMs: {
-    flag: '--backoff-max <duration>',
-    about:
+    flag: '--max-backoff <duration>',
+    description:
       'the longest pause between attempts; if it is not longer than --backoff, all are the same (default: 1m)',
-    read: durationMs,
+    parse: parseDurationFlag,
   },
   backoffJitter: {
     flag: '--backoff-jitter <share>',
-    about:
+    description:
       'the random share of each pause, from 0 to 1, so that tasks that failed together are not retried together (default: 0)',
-    read: share,
+    parse: parseFraction,
   },
   nonRetryableExitCodes: {
     flag: '--non-retryable-exit-codes <codes>',
-    about: 'a command that ends with one of these is not tried again: 64,78 (default: none)',
-    read: (text, flag) => text.split(',').map((code) => integer(code, flag, 1, 255)),
+    description: 'a command that ends with one of these is not tried again: 64,78 (default: none)',
+    parse: (text, flag) => text.split(',').map((code) => parseInteger(code, flag, 1, 255)),
   },
   runAt: {
     flag: '--run-at <time>',
-    about: 'the earliest start: 2026-12-24T18:00:00+01:00 (default: 0, at once)',
-    read: (text) => text,
+    description: 'the earliest start: 2026-12-24T18:00:00+01:00 (default: 0, at once)',
+    parse: (text) => text,
   },
   delay: {
     flag: '--delay <duration>',
-    about: 'the time between its submit and its earliest start (default: 0)',
-    read: durationMs,
+    description: 'the time between its submit and its earliest start (default: 0)',
+    parse: parseDurationFlag,
   },
   startDeadline: {
     flag: '--start-deadline <time>',
-    about: 'the task fails if it has not started by then (default: 0, no limit)',
-    read: (text) => text,
+    description: 'the task fails if it has not started by then (default: 0, no limit)',
+    parse: (text) => text,
   },
   deadline: {
     flag: '--deadline <time>',
-    about: 'the task is stopped and fails if it has not ended by then (default: 0, no limit)',
-    read: (text) => text,
+    description: 'the task is stopped and fails if it has not ended by then (default: 0, no limit)',
+    parse: (text) => text,
   },
   timeout: {
     flag: '--timeout <duration>',
-    about: 'the longest run of one attempt (default: 0, no limit)',
-    read: durationMs,
+    description: 'the longest run of one attempt (default: 0, no limit)',
+    parse: parseDurationFlag,
   },
   stopTimeout: {
-    flag: '--grace <duration>',
-    about: 'the time between SIGTERM and SIGKILL when it is stopped (default: 5s)',
-    read: durationMs,
+    flag: '--stop-timeout <duration>',
+    description: 'the time between SIGTERM and SIGKILL when it is stopped (default: 5s)',
+    parse: parseDurationFlag,
   },
   logRetention: {
     flag: '--log-retention <duration>',
-    about:
+    description:
       'how long its whole log stays on its node after its end (default: 0, only the last 64 KiB stay)',
-    read: durationMs,
+    parse: parseDurationFlag,
   },
 } as const satisfies {
   readonly [Name in Exclude<
@@ -111,7 +111,7 @@ type CamelCase<Name> = Name extends `${infer First}-${infer Rest}`
   : Name;
 type NameOf<Flag> = Flag extends `--${infer Name} <${string}>` ? CamelCase<Name> : never;
 /** The values of these flags, under the names that commander gives them. */
-type OptionWords = {
+type OptionValues = {
   [Name in NameOf<(typeof OPTION_FLAGS)[keyof typeof OPTION_FLAGS]['flag']>]?: string;
 };
 
@@ -169,15 +169,15 @@ export function addTaskOptions(command: Command): Command {
       "a secret of the worker, as a variable of the command or in a handler's context; may be repeated",
       collect,
     )
-    .option('--unique <key>', 'at most one task with this key is alive at a time')
+    .option('--unique <key>', 'at most one task with this key is unfinished at a time')
     .option(
-      '--unique-for <duration>',
+      '--unique-ttl <duration>',
       'how long the key stays taken after the submit, even if the task has ended (default: 0)',
     )
     .addOption(
       new Option(
         '--on-conflict <what>',
-        'what happens while the key is taken: reject this task (default), ignore it (the answer names the other one), or replace the other one',
+        'what happens while the key is taken: reject this task (default), ignore it (the response names the other one), or replace the other one',
       ).choices(['reject', 'ignore', 'replace']),
     )
     .option('--label <NAME=VALUE>', 'a label, to find the task in lists; may be repeated', collect)
@@ -193,26 +193,26 @@ export function addTaskOptions(command: Command): Command {
     )
     .option('--merge-output', 'write stderr of the command to its stdout, in the exact order')
     .option(
-      '--finish <duration>',
+      '--child-timeout <duration>',
       'how long processes that the command has started may run after its end (default: 5s)',
     );
-  for (const { flag, about } of Object.values(OPTION_FLAGS)) command.option(flag, about);
+  for (const { flag, about: description } of Object.values(OPTION_FLAGS)) command.option(flag, description);
   return command;
 }
 
 /** Returns only options that were given, because the manager has the defaults. */
-function optionsFrom(words: OptionWords): Partial<TaskRequest> {
+function parseOptions(values: OptionValues): Partial<TaskRequest> {
   const options: Record<string, unknown> = {};
-  for (const [name, { flag, read }] of Object.entries(OPTION_FLAGS)) {
+  for (const [name, { flag, read: parse }] of Object.entries(OPTION_FLAGS)) {
     const option = new Option(flag);
-    const text = words[option.attributeName() as keyof OptionWords];
-    if (text !== undefined) options[name] = read(text, option.long as string);
+    const text = values[option.attributeName() as keyof OptionValues];
+    if (text !== undefined) options[name] = parse(text, option.long as string);
   }
   return options;
 }
 
 /** The values of the flags that describe a task. */
-export interface TaskFlags extends OptionWords {
+export interface TaskFlags extends OptionValues {
   id?: string;
   cpu?: string;
   memory?: string;
@@ -221,14 +221,14 @@ export interface TaskFlags extends OptionWords {
   device?: string[];
   secret?: string[];
   unique?: string;
-  uniqueFor?: string;
+  uniqueTtl?: string;
   onConflict?: NonNullable<TaskOptions['unique']>['onConflict'];
   label?: string[];
   env?: string[];
   cwd?: string;
   stopSignal?: string;
   mergeOutput?: boolean;
-  finish?: string;
+  childTimeout?: string;
   handler?: string;
   input?: string;
   image?: string;
@@ -239,42 +239,42 @@ export interface TaskFlags extends OptionWords {
 }
 
 /**
- * The options of a task, without `run` and `id`. They are also the defaults for the lines of
+ * The options of a task, without `run` and `parseId`. They are also the defaults for the lines of
  * --file.
  */
 export function taskDefaults(flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> {
   const resources: Partial<{ -readonly [K in keyof Resources]: number }> = {};
-  if (flags.cpu !== undefined) resources.cpuMillis = cpuMillis(flags.cpu, '--cpu');
-  if (flags.memory !== undefined) resources.memoryMiB = memoryMiB(flags.memory, '--memory');
-  if (flags.slots !== undefined) resources.slots = integer(flags.slots, '--slots', 0, 100_000);
-  if (flags.unique === undefined && flags.uniqueFor !== undefined)
-    throw new UsageError('--unique-for goes with --unique KEY');
+  if (flags.cpu !== undefined) resources.cpuMillis = parseCpuMillis(flags.cpu, '--cpu');
+  if (flags.memory !== undefined) resources.memoryMiB = parseMemoryMiB(flags.memory, '--memory');
+  if (flags.slots !== undefined) resources.slots = parseInteger(flags.slots, '--slots', 0, 100_000);
+  if (flags.unique === undefined && flags.uniqueTtl !== undefined)
+    throw new UsageError('--unique-ttl goes with --unique KEY');
   if (flags.unique === undefined && flags.onConflict !== undefined)
     throw new UsageError('--on-conflict goes with --unique KEY');
   return {
-    ...optionsFrom(flags),
+    ...parseOptions(flags),
     ...(flags.unique === undefined
       ? {}
       : {
           unique: {
             key: flags.unique,
-            ttl: durationMs(flags.uniqueFor ?? '0', '--unique-for'),
+            ttl: parseDurationFlag(flags.uniqueTtl ?? '0', '--unique-ttl'),
             onConflict: flags.onConflict ?? 'reject',
           },
         }),
     ...(flags.label === undefined || flags.label.length === 0
       ? {}
-      : { labels: pairs(flags.label, '--label') }),
+      : { labels: parsePairs(flags.label, '--label') }),
     ...(Object.keys(resources).length === 0 ? {} : { resources }),
     ...(flags.constraint === undefined || flags.constraint.length === 0
       ? {}
-      : { constraints: flags.constraint.map(constraint) }),
+      : { constraints: flags.constraint.map(parseConstraint) }),
     ...(flags.device === undefined || flags.device.length === 0
       ? {}
-      : { devices: deviceCounts(flags.device) }),
+      : { devices: parseDeviceCounts(flags.device) }),
     ...(flags.secret === undefined || flags.secret.length === 0
       ? {}
-      : { secrets: flags.secret.map(secretName) }),
+      : { secrets: flags.secret.map(parseSecretName) }),
   };
 }
 
@@ -283,7 +283,7 @@ export function programOptions(flags: TaskFlags): Partial<ProgramOptions> {
   return {
     ...(flags.stopSignal === undefined ? {} : { stopSignal: stopSignal(flags.stopSignal) }),
     ...(flags.mergeOutput === undefined ? {} : { mergeOutput: flags.mergeOutput }),
-    ...(flags.finish === undefined ? {} : { childTimeout: durationMs(flags.finish, '--finish') }),
+    ...(flags.childTimeout === undefined ? {} : { childTimeout: parseDurationFlag(flags.childTimeout, '--child-timeout') }),
   };
 }
 
@@ -300,7 +300,7 @@ function stopSignal(text: string): string {
 const PROGRAM_FLAGS = {
   stopSignal: '--stop-signal',
   mergeOutput: '--merge-output',
-  finish: '--finish',
+  childTimeout: '--child-timeout',
 } as const;
 const CONTAINER_FLAGS = {
   mount: '--mount',
@@ -310,7 +310,7 @@ const CONTAINER_FLAGS = {
 } as const;
 
 /** `/data:/data:ro` */
-function mount(text: string): { source: string; target: string; readOnly?: boolean } {
+function parseMount(text: string): { source: string; target: string; readOnly?: boolean } {
   const [source = '', target = '', mode, ...more] = text.split(':');
   if (
     source === '' ||
@@ -328,7 +328,7 @@ function containerRun(
   flags: TaskFlags & { readonly image: string },
   argv: readonly string[],
 ): TaskRequest['run'] {
-  for (const name of ['mergeOutput', 'finish'] as const)
+  for (const name of ['mergeOutput', 'childTimeout'] as const)
     if (flags[name] !== undefined)
       throw new UsageError(`${PROGRAM_FLAGS[name]} is for commands without --image`);
   const { image, cwd, user, network, pull } = flags;
@@ -338,8 +338,8 @@ function containerRun(
     ...(argv.length === 0 ? {} : { command: [...argv] }),
     ...(flags.env === undefined || flags.env.length === 0
       ? {}
-      : { env: pairs(flags.env, '--env') }),
-    ...(flags.mount === undefined ? {} : { mounts: flags.mount.map(mount) }),
+      : { env: parsePairs(flags.env, '--env') }),
+    ...(flags.mount === undefined ? {} : { mounts: flags.mount.map(parseMount) }),
     ...(cwd === undefined ? {} : { cwd }),
     ...(user === undefined ? {} : { user }),
     ...(network === undefined ? {} : { network }),
@@ -349,13 +349,13 @@ function containerRun(
 }
 
 /** Builds a task from its flags and arguments. Calls `newId` only if there is no --id. */
-export function taskRequest(
+export function buildTaskRequest(
   flags: TaskFlags,
   argv: readonly string[],
   newId: () => string,
-  verb = 'submit',
+  commandName = 'submit',
 ): TaskRequest & { id: string } {
-  const taskId = flags.id === undefined ? newId() : id(flags.id, '--id');
+  const taskId = flags.id === undefined ? newId() : parseId(flags.id, '--id');
   const { image } = flags;
   if (image === undefined)
     for (const [name, flag] of Object.entries(CONTAINER_FLAGS))
@@ -375,10 +375,10 @@ export function taskRequest(
     for (const [name, flag] of Object.entries(PROGRAM_FLAGS))
       if (flags[name as keyof typeof PROGRAM_FLAGS] !== undefined)
         throw new UsageError(`${flag} is for commands`);
-    const input = flags.input === undefined ? {} : { input: json(flags.input, '--input') };
+    const input = flags.input === undefined ? {} : { input: parseJson(flags.input, '--input') };
     return {
       id: taskId,
-      run: { type: 'handler', name: id(flags.handler, '--handler'), ...input },
+      run: { type: 'handler', name: parseId(flags.handler, '--handler'), ...input },
       ...taskDefaults(flags),
     };
   }
@@ -388,10 +388,10 @@ export function taskRequest(
     return { id: taskId, run: containerRun({ ...flags, image }, argv), ...taskDefaults(flags) };
   if (argv.length === 0)
     throw new UsageError(
-      `nothing to run: quorate ${verb} [flags] -- COMMAND ARGS..., such as 'quorate ${verb} -- sha256sum /etc/hostname', or name a --handler`,
+      `nothing to run: quorate ${commandName} [flags] -- COMMAND ARGS..., such as 'quorate ${commandName} -- sha256sum /etc/hostname', or name a --handler`,
     );
   const env =
-    flags.env === undefined || flags.env.length === 0 ? {} : { env: pairs(flags.env, '--env') };
+    flags.env === undefined || flags.env.length === 0 ? {} : { env: parsePairs(flags.env, '--env') };
   const cwd = flags.cwd === undefined ? {} : { cwd: flags.cwd };
   return {
     id: taskId,

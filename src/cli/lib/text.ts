@@ -4,11 +4,11 @@
 const ESCAPES = /\u001b\[[0-9;?]*[ -/]*[@-~]|[\u0000-\u001f\u007f-\u009f]/g;
 
 /** Replaces control characters and escape sequences, including colours, with spaces. */
-export const plain = (text: string): string => text.replace(ESCAPES, ' ');
+export const sanitize = (text: string): string => text.replace(ESCAPES, ' ');
 
 /** The first line, which in a stack is the message. */
-export const firstLine = (text: string): string => plain(/^[^\r\n]*/.exec(text)?.[0] ?? '');
+export const firstLine = (text: string): string => sanitize(/^[^\r\n]*/.exec(text)?.[0] ?? '');
 
 /** Quotes a word for the shell if necessary. */
-export const shellWord = (word: string): string =>
+export const shellQuote = (word: string): string =>
   /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;

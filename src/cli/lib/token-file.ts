@@ -4,7 +4,7 @@ import { parseToken } from '../../protocol/token.js';
 import { UsageError } from './exit.js';
 
 /** The credentials of a command. */
-export interface Pass {
+export interface Credentials {
   readonly token?: string;
 }
 
@@ -19,7 +19,7 @@ export const tokenFileOption = (): Option =>
   ).env('QUORATE_TOKEN_FILE');
 
 /** Throws a UsageError that does not contain the text, because that could be a secret. */
-export function tokenFrom(file: string | undefined): Pass {
+export function readCredentials(file: string | undefined): Credentials {
   const token = (file === undefined ? (process.env['QUORATE_TOKEN'] ?? '') : read(file)).trim();
   if (token === '' && file === undefined) return {};
   if (parseToken(token) === null)
@@ -40,11 +40,11 @@ function read(file: string): string {
 }
 
 /**
- * Returns the base URL of a HOST:PORT. Uses https if the token names an authority, which means that
+ * Returns the base URL of a HOST:PORT. Uses https if the token names a CA, which means that
  * the cluster has TLS.
  */
 export const baseUrlFor =
-  ({ token }: Pass) =>
+  ({ token }: Credentials) =>
   (address: string): string =>
     `${token !== undefined && parseToken(token)?.authority != null ? 'https' : 'http'}://${address}`;
 
@@ -52,7 +52,7 @@ export const baseUrlFor =
  * Opens the file before the token is made, because a token that cannot be written would be lost.
  * Only the owner can read it. Throws a UsageError if it exists.
  */
-export function newTokenFile(path: string): { write(token: string): void; drop(): void } {
+export function createTokenFile(path: string): { write(token: string): void; drop(): void } {
   const file = openNew(path);
   return {
     write(token) {

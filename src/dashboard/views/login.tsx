@@ -35,7 +35,7 @@ export function Enter({ why, done }: { readonly why: Refused; readonly done: () 
       </form>
       <Failed error={enter.error} />
       <p class="quiet">
-        An admin can make one that only reads: <code>quorate tokens make NAME --role read</code>. On
+        An admin can make one that only reads: <code>quorate tokens create NAME --role read</code>. On
         a machine that is logged in, <code>quorate dashboard</code> needs none.
       </p>
     </main>

@@ -16,7 +16,7 @@ export type PeerState =
 
 export interface LocalState {
   readonly name: string;
-  /** The names in --expect, this manager's included. */
+  /** The names in --initial-cluster, this manager's included. */
   readonly initialCluster: readonly string[];
   readonly bootstrapper: string | null;
   /** The id of a cluster that a worker or client asked this manager for, so it exists somewhere. */
@@ -32,7 +32,7 @@ export type BootstrapDecision =
   /** `text` tells people what this manager waits for. */
   | { readonly action: 'wait'; readonly text: string };
 
-/** `responses` has one entry for each other manager in --expect. */
+/** `responses` has one entry for each other manager in --initial-cluster. */
 export function decideBootstrap(local: LocalState, responses: ReadonlyMap<string, PeerState>): BootstrapDecision {
   const clusters = new Set<string>();
   let via: string | null = null;
@@ -43,7 +43,7 @@ export function decideBootstrap(local: LocalState, responses: ReadonlyMap<string
     }
   if (clusters.size > 1)
     return wait(
-      `the managers in --expect belong to different clusters (${[...clusters].join(', ')}): choose one, and give the managers of the others empty data directories`,
+      `the managers in --initial-cluster belong to different clusters (${[...clusters].join(', ')}): choose one, and give the managers of the others empty data directories`,
     );
   if (via !== null) return { action: 'join', via };
 
@@ -61,7 +61,7 @@ export function decideBootstrap(local: LocalState, responses: ReadonlyMap<string
   for (const [name, response] of responses)
     if (response.state === 'empty' && !sameNames(response.initialCluster, local.initialCluster))
       return wait(
-        `${name} was started with --expect ${response.initialCluster.join(',') || 'missing'}, this manager with ${local.initialCluster.join(',')}: give every manager the same list`,
+        `${name} was started with --initial-cluster ${response.initialCluster.join(',') || 'missing'}, this manager with ${local.initialCluster.join(',')}: give every manager the same list`,
       );
 
   const seed = [...local.initialCluster].sort()[0] as string;

@@ -188,7 +188,7 @@ async function findCluster(
       }
     }
     if (permanentError !== null) throw permanentError;
-    logger.log('info', `no manager in --expect could be asked for the cluster yet: ${reason}`);
+    logger.log('info', `no manager in --initial-cluster could be asked for the cluster yet: ${reason}`);
     await sleep(systemClock, RETRY_MS);
   }
   return null;
@@ -196,12 +196,12 @@ async function findCluster(
 
 const RETRY_MS = 1000;
 const formatTokenRequired = (directory: string): string =>
-  `${directory} is empty, and this manager listens beyond this machine, which requires TLS. Bootstrap a cluster with \`quorate init --data ${directory}\`, or join one with a ` +
+  `${directory} is empty, and this manager listens beyond this machine, which requires TLS. Bootstrap a cluster with \`quorate init --data-dir ${directory}\`, or join one with a ` +
   'token of the role manager (--token-file). In a network that you trust, give --insecure on all managers instead';
 
 const formatUnprepared = (directory: string): string =>
-  `${directory} belongs to no cluster yet. Bootstrap one with \`quorate init --data ${directory}\`, join one with \`quorate join ADDRESS --data ${directory}\`, ` +
-  'or start all managers with the same --expect. If its disk is not mounted, mount it';
+  `${directory} belongs to no cluster yet. Bootstrap one with \`quorate init --data-dir ${directory}\`, join one with \`quorate join ADDRESS --data-dir ${directory}\`, ` +
+  'or start all managers with the same --initial-cluster. If its disk is not mounted, mount it';
 
 /** Removes the intent and the join token once the disk has its identity. */
 export function removeIntent(directory: string): void {

@@ -61,6 +61,6 @@ async function checkToken(transport: CallPort, address: string): Promise<void> {
   if (role !== null && role !== 'manager' && role !== 'admin')
     throw new QuorateError(
       'roleMissing',
-      `token ${name} has the role ${role}; to join it needs the role manager: quorate tokens make NAME --role manager`,
+      `token ${name} has the role ${role}; to join it needs the role manager: quorate tokens create NAME --role manager`,
     );
 }

@@ -12,7 +12,7 @@ import { parseAddressBook } from '../members/address-book.js';
 import {
   ConfigError,
   type Endpoint,
-  endpointText,
+  formatEndpoint,
   isAnyHost,
   type ManagerSettings,
 } from '../shared/config.js';
@@ -96,8 +96,8 @@ export async function isolateFromOrigin(
     const reason = `${address} belongs to cluster ${origin.clusterId}, from whose backup this one was restored`;
     if (isAnyHost(listen))
       throw new ConfigError(`${reason}: give ${flag} with an address of this manager`);
-    logger.log('warn', `${reason}: this manager advertises ${endpointText(listen)} instead`);
-    return address.replace(withoutScheme(address), endpointText(listen));
+    logger.log('warn', `${reason}: this manager advertises ${formatEndpoint(listen)} instead`);
+    return address.replace(withoutScheme(address), formatEndpoint(listen));
   };
   let isolated: ManagerSettings = {
     ...settings,

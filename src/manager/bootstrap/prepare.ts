@@ -52,7 +52,7 @@ export async function ensureEmptyDirectory(path: string): Promise<string> {
   const identity = await readIdentity(directory);
   if (identity !== null)
     throw new ConfigError(
-      `${directory} belongs to a manager of cluster ${identity.clusterId}: start that manager. If it was removed, \`quorate join ADDRESS --again\` moves its data aside`,
+      `${directory} belongs to a manager of cluster ${identity.clusterId}: start that manager. If it was removed, \`quorate join ADDRESS --rejoin\` moves its data aside`,
     );
   if (existsSync(directory) && readIntent(directory) !== null)
     throw new ConfigError(

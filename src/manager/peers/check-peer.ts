@@ -75,7 +75,7 @@ export function checkPeer(
     case 'unproven':
       return [
         'diskUnproven',
-        `manager ${name} has restarted too often since ${members.getName(self)} last saw it to prove that its disk is the same. Start the other managers; if they run, use \`quorate join --again\` on ${name}`,
+        `manager ${name} has restarted too often since ${members.getName(self)} last saw it to prove that its disk is the same. Start the other managers; if they run, use \`quorate join --rejoin\` on ${name}`,
       ];
     case 'connected':
       return ['stillConnected', `an earlier start of manager ${name} is still connected here`];
@@ -114,4 +114,4 @@ export function explainRemoval(
   return `this disk of manager ${name} is no longer a member of the cluster: ${now}. ${HOW_TO_REJOIN}`;
 }
 
-const HOW_TO_REJOIN = 'Its data is kept; `quorate join --again` lets it join as a new server';
+const HOW_TO_REJOIN = 'Its data is kept; `quorate join --rejoin` lets it join as a new server';

@@ -134,13 +134,13 @@ export class Loop {
       commitWithTick: true,
       ...options.raft,
     };
-    this.waiters = new Waiters(clock, limits.watchersMax);
-    const logBytesKept = witness
-      ? Math.min(limits.logBytesKept, WITNESS_LOG_BYTES)
-      : limits.logBytesKept;
-    this.machine = new StateMachine(storage, clock, random, timing.flushMs, logBytesKept, {
+    this.waiters = new Waiters(clock, limits.maxWorkers);
+    const logRetentionBytes = witness
+      ? Math.min(limits.logRetentionBytes, WITNESS_LOG_BYTES)
+      : limits.logRetentionBytes;
+    this.machine = new StateMachine(storage, clock, random, timing.flushIntervalMs, logRetentionBytes, {
       hotTasks: options.hotTasks,
-      changesKept: config.changesKept,
+      eventRetention: config.eventRetention,
       versions: this.members.versions.own,
     });
     this.members.versions.current = () => this.machine.state.version;
@@ -160,8 +160,8 @@ export class Loop {
       writeFailed: (error) => this.#writeFailed(error),
     });
     this.proposals = new Proposals({
-      maxCommands: limits.pendingCommandsMax,
-      maxBytes: limits.pendingBytesMax,
+      maxCommands: limits.maxPendingCommands,
+      maxBytes: limits.maxPendingBytes,
       timeoutMs: timing.writeTimeoutMs,
     });
     this.reads = new Reads(

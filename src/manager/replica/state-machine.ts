@@ -43,26 +43,26 @@ export class StateMachine {
     storage: Storage,
     clock: Clock,
     random: Random,
-    flushMs: number,
-    logBytesKept: number,
+    flushIntervalMs: number,
+    logRetentionBytes: number,
     {
       hotTasks,
-      changesKept,
+      eventRetention,
       versions = VERSIONS,
     }: {
       readonly hotTasks?: number | undefined;
-      readonly changesKept?: Retention | undefined;
+      readonly eventRetention?: Retention | undefined;
       readonly versions?: Versions | undefined;
     } = {},
   ) {
     const { applied } = storage.recovered;
     this.#storage = storage;
     this.#versions = versions;
-    this.#empty = () => createState(hotTasks, changesKept);
+    this.#empty = () => createState(hotTasks, eventRetention);
     this.state = this.#empty();
     this.index = applied.index;
     this.term = applied.term;
-    this.writer = new StateWriter(clock, random, flushMs, logBytesKept, applied);
+    this.writer = new StateWriter(clock, random, flushIntervalMs, logRetentionBytes, applied);
     this.finished = (key) => storage.getState(key);
   }
 

@@ -8,7 +8,7 @@ import { fraction, type Random } from '../../random.js';
 import type { StateWrite } from './group-commit.js';
 import { LogCompaction } from './log-compaction.js';
 
-/** If more tasks have changed, they are written without waiting for flushMs. */
+/** If more tasks have changed, they are written without waiting for flushIntervalMs. */
 const MAX_DIRTY = 30_000;
 /**
  * The same limit while the backlog grows. It is lower, because encoding these tasks blocks the
@@ -27,7 +27,7 @@ interface Waiter {
 }
 
 /**
- * Decides when changes of the state are written to disk: at most `flushMs` after the first of them.
+ * Decides when changes of the state are written to disk: at most `flushIntervalMs` after the first of them.
  * The log has them meanwhile, and a task that starts and finishes in between is written only once.
  *
  * All managers apply the same entries at the same time. Each uses a random share of its limits, or
@@ -43,7 +43,7 @@ export class StateWriter {
   #changedIndex: LogIndex;
   readonly #clock: Clock;
   readonly #random: Random;
-  readonly #flushMs: number;
+  readonly #flushIntervalMs: number;
   /** The share of both limits that counts until the next write. */
   #share: number;
   readonly #logCompaction: LogCompaction;
@@ -55,15 +55,15 @@ export class StateWriter {
   constructor(
     clock: Clock,
     random: Random,
-    flushMs: number,
-    logBytesKept: number,
+    flushIntervalMs: number,
+    logRetentionBytes: number,
     applied: SnapshotMeta,
   ) {
     this.#clock = clock;
     this.#random = random;
     this.#share = randomShare(random);
-    this.#flushMs = flushMs;
-    this.#logCompaction = new LogCompaction(logBytesKept);
+    this.#flushIntervalMs = flushIntervalMs;
+    this.#logCompaction = new LogCompaction(logRetentionBytes);
     this.durable = applied;
     this.#configuration = applied.configuration;
     this.#changedIndex = applied.index;
@@ -89,7 +89,7 @@ export class StateWriter {
     if (this.#firstUnwrittenAt === null) return null;
     const due =
       this.#urgent ||
-      this.#clock.nowMs() - this.#firstUnwrittenAt >= this.#flushMs * this.#share ||
+      this.#clock.nowMs() - this.#firstUnwrittenAt >= this.#flushIntervalMs * this.#share ||
       this.#overBudget(state);
     if (!due) return null;
     const { changes, writeSeq: mark } = takeChanges(state);

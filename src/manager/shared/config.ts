@@ -46,7 +46,7 @@ export interface ManagerSettings {
   /** Whether callers of the API need a token. Default false. */
   readonly tokens?: boolean;
   /** How much of the record of changes this manager keeps. Default: a week, or a gibibyte. */
-  readonly changesKept?: Retention;
+  readonly eventRetention?: Retention;
   /** Must be the same on each manager. Absent if no backups are made. */
   readonly backups?: BackupPlan;
 }
@@ -93,7 +93,7 @@ export interface Timing {
    * How long changes of the state may wait until they are written to the database. The log has them
    * meanwhile.
    */
-  readonly flushMs: number;
+  readonly flushIntervalMs: number;
   /**
    * A newer cluster version takes effect after all managers have known it for this long. Until then
    * the previous release can come back.
@@ -102,21 +102,21 @@ export interface Timing {
 }
 
 export interface Limits {
-  readonly taskBytesMax: number;
-  readonly bodyBytesMax: number;
+  readonly maxTaskBytes: number;
+  readonly maxBodyBytes: number;
   /** Commands and bytes that may wait for their commit. Further ones are refused with 429. */
-  readonly pendingCommandsMax: number;
-  readonly pendingBytesMax: number;
-  readonly connectionsMax: number;
-  readonly watchersMax: number;
-  readonly finishedCountMax: number;
-  readonly finishedAgeMs: number;
+  readonly maxPendingCommands: number;
+  readonly maxPendingBytes: number;
+  readonly maxConnections: number;
+  readonly maxWorkers: number;
+  readonly maxFinishedTasks: number;
+  readonly taskRetentionMs: number;
   /** How long a lost node is kept. */
-  readonly lostNodeAgeMs: number;
+  readonly lostNodeRetentionMs: number;
   /** Bytes of applied log entries that are kept for slow followers. */
-  readonly logBytesKept: number;
+  readonly logRetentionBytes: number;
   /** The maximum size of the reserve file, which is 1 % of the disk. 0 for none. */
-  readonly reserveBytesMax: number;
+  readonly maxReserveBytes: number;
 }
 
 export const DEFAULT_TIMING: Timing = {
@@ -126,24 +126,24 @@ export const DEFAULT_TIMING: Timing = {
   workerHeartbeatMs: 1500,
   leaseMs: 6000,
   writeTimeoutMs: 10_000,
-  flushMs: 1500,
+  flushIntervalMs: 1500,
   upgradeAfterMs: 86_400_000,
 };
 
 export const DEFAULT_LIMITS: Limits = {
-  taskBytesMax: 1 << 20,
-  bodyBytesMax: 32 << 20,
-  pendingCommandsMax: 20_000,
-  pendingBytesMax: 64 << 20,
-  connectionsMax: 20_000,
-  watchersMax: 10_000,
-  finishedCountMax: 1_000_000,
-  finishedAgeMs: 7 * 86_400_000,
-  lostNodeAgeMs: 86_400_000,
-  logBytesKept: 64 << 20,
-  reserveBytesMax: 1 << 30,
+  maxTaskBytes: 1 << 20,
+  maxBodyBytes: 32 << 20,
+  maxPendingCommands: 20_000,
+  maxPendingBytes: 64 << 20,
+  maxConnections: 20_000,
+  maxWorkers: 10_000,
+  maxFinishedTasks: 1_000_000,
+  taskRetentionMs: 7 * 86_400_000,
+  lostNodeRetentionMs: 86_400_000,
+  logRetentionBytes: 64 << 20,
+  maxReserveBytes: 1 << 30,
 };
 
 export const isAnyHost = ({ host }: Endpoint): boolean => host === '0.0.0.0' || host === '::';
-export const endpointText = ({ host, port }: Endpoint): string =>
+export const formatEndpoint = ({ host, port }: Endpoint): string =>
   `${host.includes(':') ? `[${host}]` : host}:${port}`;

@@ -37,7 +37,7 @@ t.test('init overwrites no file, and leaves none behind', async (t) => {
   writeFileSync(key, 'old');
   const init = call(
     'init',
-    '--data',
+    '--data-dir',
     join(folder, 'data'),
     '--out',
     token,
@@ -50,7 +50,7 @@ t.test('init overwrites no file, and leaves none behind', async (t) => {
 
 t.test('a missing file is a usage error', async (t) => {
   for (const verb of [
-    ['restore', '--data', '/nowhere'],
+    ['restore', '--data-dir', '/nowhere'],
     ['backup', 'inspect'],
   ])
     await t.rejects(call(...verb, '/no/such'), {

@@ -11,11 +11,11 @@ import t, { type Test } from 'tap';
 import { command as manager } from '../../../src/cli/commands/manager.js';
 import { command as worker } from '../../../src/cli/commands/worker.js';
 import {
-  configurationOf,
-  inOwnWords,
-  type Origin,
+  loadConfiguration,
+  rewriteFlagNames,
+  type SettingOrigin,
   type Setting,
-  settingsOf,
+  listSettings,
 } from '../../../src/cli/lib/config/configuration.js';
 import { readSettings } from '../../../src/cli/lib/config/file.js';
 import { prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
@@ -53,7 +53,7 @@ for (const make of [manager, worker])
   t.test(
     `every setting of a ${make().name()} can be set in the file and in the environment, and flags override both`,
     async (t) => {
-      const settings = settingsOf(make());
+      const settings = listSettings(make());
       t.ok(settings.length > 15, `${settings.length} settings`);
       for (const setting of settings) {
         const { key, variable, flag } = setting;
@@ -62,8 +62,8 @@ for (const make of [manager, worker])
         const values = async (
           own: Command,
           environment: Record<string, string>,
-        ): Promise<readonly [unknown, Origin | undefined]> => {
-          const { flags, origins } = await configurationOf<Record<string, unknown>>(own, {
+        ): Promise<readonly [unknown, SettingOrigin | undefined]> => {
+          const { flags, origins } = await loadConfiguration<Record<string, unknown>>(own, {
             file: path,
             environment,
           });
@@ -71,20 +71,20 @@ for (const make of [manager, worker])
         };
         t.strictSame(
           await values(make(), {}),
-          [flagged(make, setting, one), { kind: 'file', name: key, place: `${path}:2` }],
+          [flagged(make, setting, one), { kind: 'file', name: key, location: `${path}:2` }],
           `${key} in the file`,
         );
         const environment = { [variable]: other };
         t.strictSame(
           await values(make(), environment),
-          [flagged(make, setting, other), { kind: 'environment', name: variable, place: null }],
+          [flagged(make, setting, other), { kind: 'environment', name: variable, location: null }],
           variable,
         );
         const own = make();
         own.parseOptions(setting.option.isBoolean() ? [flag] : [flag, one]);
         t.strictSame(
           await values(own, environment),
-          [flagged(make, setting, one), { kind: 'flag', name: flag, place: null }],
+          [flagged(make, setting, one), { kind: 'flag', name: flag, location: null }],
           flag,
         );
       }
@@ -101,7 +101,7 @@ name: &name 1e3
 listen: *name
 leaseMs: 6_000
 `);
-  const { flags } = await configurationOf<Record<string, unknown>>(manager(), {
+  const { flags } = await loadConfiguration<Record<string, unknown>>(manager(), {
     file: path,
     environment: {},
   });
@@ -112,7 +112,7 @@ leaseMs: 6_000
     listen: '1e3',
     leaseMs: '6_000',
   });
-  const several = await configurationOf<Record<string, unknown>>(manager(), {
+  const several = await loadConfiguration<Record<string, unknown>>(manager(), {
     file: devNull,
     environment: { QUORATE_LABEL: 'zone=a,rack=1' },
   });
@@ -122,14 +122,14 @@ leaseMs: 6_000
 t.test(
   'an error in the file is reported with its line number, without echoing the value',
   async (t) => {
-    const known = settingsOf(manager()).map(({ key }) => key);
+    const known = listSettings(manager()).map(({ key }) => key);
     const cases: Record<string, RegExp> = {
       'name: m1\nlease-ms: 7': /:2: there is no setting "lease-ms"; did you mean leaseMs\?$/,
       'name: m1\n\ntoken: secret': /:3: there is no setting "token"; did you mean tokenFile\?$/,
       'quux: secret': /:1: there is no setting "quux"$/,
       'name: m1\nname: m2': /:2: not YAML: /,
       'name: "m1\n': /: not YAML: /,
-      'name: m1\ndata:\n': /:2: data has no value: /,
+      'name: m1\ndataDir:\n': /:2: dataDir has no value: /,
       'name: [[secret]]': /:1: name: expected a value/,
       secret: /:1: expected one setting on each line/,
       '- secret': /:1: expected one setting on each line/,
@@ -151,36 +151,36 @@ t.test(
       t.same(await readSettings(file(text), known), new Map(), JSON.stringify(text));
     t.equal(await readSettings(join(folder, 'none.yaml'), known), null);
     await t.rejects(
-      configurationOf(manager(), { file: join(folder, 'none.yaml'), environment: {} }),
+      loadConfiguration(manager(), { file: join(folder, 'none.yaml'), environment: {} }),
       { message: /--config .*: there is no such file/ },
     );
     await t.rejects(
-      configurationOf(manager(), { file: devNull, environment: { QUORATE_TLS: 'yes' } }),
+      loadConfiguration(manager(), { file: devNull, environment: { QUORATE_TLS: 'yes' } }),
       { message: '--tls: expected true or false, got "yes"' },
     );
     await t.rejects(
-      configurationOf(manager(), { file: devNull, environment: { QUORATE_LOG_LEVEL: 'loud' } }),
+      loadConfiguration(manager(), { file: devNull, environment: { QUORATE_LOG_LEVEL: 'loud' } }),
       { message: /^--log-level loud: Allowed choices/ },
     );
   },
 );
 
 t.test('an error about a flag names the setting as the user wrote it', async (t) => {
-  const origins = new Map<string, Origin>([
-    ['--lease-ms', { kind: 'file', name: 'leaseMs', place: 'quorate.yaml:7' }],
+  const origins = new Map<string, SettingOrigin>([
+    ['--lease-ms', { kind: 'file', name: 'leaseMs', location: 'quorate.yaml:7' }],
     [
       '--worker-heartbeat-ms',
-      { kind: 'environment', name: 'QUORATE_WORKER_HEARTBEAT_MS', place: null },
+      { kind: 'environment', name: 'QUORATE_WORKER_HEARTBEAT_MS', location: null },
     ],
   ]);
   t.equal(
-    inOwnWords(
+    rewriteFlagNames(
       '--lease-ms 3 must be at least twice --worker-heartbeat-ms 2; see --listen',
       origins,
     ),
     'quorate.yaml:7: leaseMs 3 must be at least twice QUORATE_WORKER_HEARTBEAT_MS 2; see --listen',
   );
-  t.equal(inOwnWords('no flag at all', origins), 'no flag at all');
+  t.equal(rewriteFlagNames('no flag at all', origins), 'no flag at all');
 });
 
 t.test('a misspelled setting is matched to the closest known name', async (t) => {
@@ -224,16 +224,16 @@ t.test(
       });
     const cases: readonly (readonly [string, RegExp])[] = [
       [
-        `data: ${await prepared('open', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402`,
+        `dataDir: ${await prepared('open', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402`,
         /belongs to a cluster that requires TLS/,
       ],
       [
-        `data: ${await prepared('keyless', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402\ntls: true`,
+        `dataDir: ${await prepared('keyless', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402\ntls: true`,
         /holds no keys for it/,
       ],
-      [`data: ${join(folder, 'blank')}`, /belongs to no cluster yet/],
+      [`dataDir: ${join(folder, 'blank')}`, /belongs to no cluster yet/],
       [
-        `data: ${join(folder, 'blank')}\nname: m1\nexpect: { m1: 10.0.0.1:7101 }`,
+        `dataDir: ${join(folder, 'blank')}\nname: m1\ninitialCluster: { m1: 10.0.0.1:7101 }`,
         /is empty, and this manager listens beyond this machine/,
       ],
     ];
@@ -242,7 +242,7 @@ t.test(
       const started = quorate(t, ['manager', '--config', path]);
       t.match(started, { status: 2, stderr: reason });
       const checked = quorate(t, ['config', 'check', path]);
-      t.match(checked, { status: 2, stdout: /^data +\//m }, 'the settings are still shown');
+      t.match(checked, { status: 2, stdout: /^dataDir +\//m }, 'the settings are still shown');
       t.equal(checked.stderr, started.stderr);
     }
   },
@@ -251,7 +251,7 @@ t.test(
 t.test('quorate config check prints the effective settings, and no token', async (t) => {
   const secret = `quorate_manager_01234567_abcdefgh_${'s'.repeat(40)}_${'a'.repeat(32)}`;
   const path = file(
-    `name: m1\ndata: ${join(folder, 'none')}\nexpect: { m1: 10.0.0.1:7101 }\nleaseMs: 9000\n`,
+    `name: m1\ndataDir: ${join(folder, 'none')}\ninitialCluster: { m1: 10.0.0.1:7101 }\nleaseMs: 9000\n`,
   );
   const good = quorate(t, ['config', 'check', path], {
     QUORATE_TICK_MS: '40',
@@ -261,7 +261,7 @@ t.test('quorate config check prints the effective settings, and no token', async
   t.equal(good.status, 0);
   t.match(good.stdout, new RegExp(`\\nleaseMs +9000 +${path}:4\\n`));
   t.match(good.stdout, /\ntickMs +40 +QUORATE_TICK_MS\n/);
-  t.match(good.stdout, /\nflushMs +1500 +default\n/);
+  t.match(good.stdout, /\nflushIntervalMs +1500 +default\n/);
   t.match(good.stdout, /\nManager m1 serves https:\/\/10\.0\.0\.1:7101 \(TLS, /);
   t.match(good.stderr, /QUORATE_TICKMS has no effect; did you mean QUORATE_TICK_MS\?/);
   t.notMatch(good.stdout + good.stderr, /ssss/);
@@ -273,7 +273,7 @@ t.test('quorate config check prints the effective settings, and no token', async
     status: 0,
     stdout: /Worker build-1 connects to https:\/\/10\.0\.0\.1:7101, https:\/\/10\.0\.0\.2:7101,/,
   });
-  const bad = file('name: m1\ndata: /nowhere\nleaseMs: 2000\n');
+  const bad = file('name: m1\ndataDir: /nowhere\nleaseMs: 2000\n');
   t.match(quorate(t, ['config', 'check', bad]), {
     status: 2,
     stdout: new RegExp(`\nleaseMs +2000 +${bad}:3\n`),

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from 'tap';
-import { currentContext, keepManagers, writeContexts } from '../../../src/cli/lib/contexts.js';
+import { currentContext, updateContextManagers, writeContexts } from '../../../src/cli/lib/contexts.js';
 
 t.test('a login discovers managers that joined later, but none of another cluster', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-contexts-'));
@@ -13,17 +13,17 @@ t.test('a login discovers managers that joined later, but none of another cluste
     else process.env['XDG_CONFIG_HOME'] = before;
     rmSync(folder, { recursive: true, force: true });
   });
-  keepManagers(['https://10.0.0.1:7101']);
+  updateContextManagers(['https://10.0.0.1:7101']);
   t.equal(currentContext(), null);
   writeContexts({
     current: 'a',
     contexts: { a: { managers: ['https://10.0.0.1:7101'], token: 'secret' } },
   });
   const all = ['https://10.0.0.1:7101', 'https://10.0.0.2:7101', 'https://10.0.0.3:7101'];
-  keepManagers(all);
+  updateContextManagers(all);
   t.strictSame(currentContext(), { managers: all, token: 'secret' });
-  keepManagers(['https://10.9.0.1:7101']);
+  updateContextManagers(['https://10.9.0.1:7101']);
   t.strictSame(currentContext()?.managers, all);
-  keepManagers(all.slice(1));
+  updateContextManagers(all.slice(1));
   t.strictSame(currentContext()?.managers, all.slice(1), 'one was removed');
 });

@@ -4,8 +4,8 @@ import { isAbsolute, join } from 'node:path';
 import type { Command, Option } from 'commander';
 import t from 'tap';
 import { CLI_CODES, EXIT } from '../../../src/cli/lib/exit.js';
-import { count } from '../../../src/cli/lib/output.js';
-import { durationMs } from '../../../src/cli/lib/parse.js';
+import { formatCount } from '../../../src/cli/lib/output.js';
+import { parseDurationFlag } from '../../../src/cli/lib/parse.js';
 import { taskId } from '../../../src/model/ids.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { TASK_OPTIONS } from '../../../src/model/model.js';
@@ -121,16 +121,16 @@ t.test('the defaults that a manager applies are given in --help and in docs/cli.
   const spec = specFromRequest({ run: { type: 'exec', argv: ['true'] } }, taskId('x'));
   const values = {
     '--priority': spec.priority,
-    '--attempts': spec.maxAttempts,
+    '--max-attempts': spec.maxAttempts,
     '--backoff': spec.backoffMs,
-    '--backoff-max': spec.backoffMaxMs,
+    '--max-backoff': spec.backoffMaxMs,
     '--backoff-jitter': spec.backoffJitter,
     '--run-at': spec.runAt,
     '--delay': spec.delay,
     '--start-deadline': spec.startDeadline,
     '--deadline': spec.deadline,
     '--timeout': spec.timeout,
-    '--grace': spec.stopTimeout,
+    '--stop-timeout': spec.stopTimeout,
   };
   for (const [flag, value] of Object.entries(values)) {
     const row = rowsOf(section('### submit')).find((each) => each.startsWith(`| \`${flag} `)) ?? '';
@@ -138,7 +138,7 @@ t.test('the defaults that a manager applies are given in --help and in docs/cli.
     for (const words of [row, help]) {
       const given = /\(default:? (\w+)/.exec(words)?.[1] ?? 'nothing';
       t.equal(
-        /^\d+$/.test(given) ? Number(given) : durationMs(given, flag),
+        /^\d+$/.test(given) ? Number(given) : parseDurationFlag(given, flag),
         value,
         `${flag}: ${words}`,
       );
@@ -148,7 +148,7 @@ t.test('the defaults that a manager applies are given in --help and in docs/cli.
     const flag = `--${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
     const row =
       rowsOf(section('### manager')).find((each) => each.startsWith(`| \`${flag}\``)) ?? '';
-    t.equal(/^[\d,]+/.exec((cellsOf(row)[3] ?? '').trim())?.[0], count(value as number), flag);
+    t.equal(/^[\d,]+/.exec((cellsOf(row)[3] ?? '').trim())?.[0], formatCount(value as number), flag);
   }
 });
 

@@ -88,7 +88,7 @@ const ASKING: readonly (readonly [args: readonly string[], packages: readonly st
 ];
 for (const [[verb, ...more], packages] of ASKING)
   t.test(`${verb} loads only the client and its output code`, async (t) => {
-    const loaded = await loadedBy(t, [verb as string, '--within', '1ms', ...more]);
+    const loaded = await loadedBy(t, [verb as string, '--request-timeout', '1ms', ...more]);
     t.ok(loaded.files.includes('src/client/http-call.js'), 'it tried to send a request');
     t.strictSame(loaded.packages, packages);
     t.strictSame(

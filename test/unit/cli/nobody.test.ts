@@ -8,7 +8,7 @@ t.test('a command that finds no leader says so while it retries', async (t) => {
   const main = join(packageRoot(), 'dist/bin/quorate.js');
   const child = spawn(
     process.execPath,
-    [main, 'tasks', '--within', '1h', '--managers', 'http://127.0.0.1:9'],
+    [main, 'tasks', '--request-timeout', '1h', '--managers', 'http://127.0.0.1:9'],
     { stdio: ['ignore', 'ignore', 'pipe'] },
   );
   t.teardown(() => child.kill('SIGKILL'));

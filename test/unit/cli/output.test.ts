@@ -1,20 +1,20 @@
 import t from 'tap';
 import {
-  constraintText,
-  labelText,
-  runText,
-  taskDetail,
-  taskTable,
+  formatConstraint,
+  formatLabels,
+  formatRun,
+  formatTaskDetail,
+  formatTaskTable,
 } from '../../../src/cli/lib/describe.js';
 import { TASK_OPTIONS } from '../../../src/model/model.js';
-import { errorLine } from '../../../src/cli/lib/exit.js';
-import { explanationText } from '../../../src/cli/commands/tasks/explain.js';
-import { count, counted, duration } from '../../../src/cli/lib/output.js';
-import { progressLine } from '../../../src/cli/lib/progress.js';
-import { exitCodeOfTask, failure, situation } from '../../../src/cli/commands/tasks/run.js';
-import { fields, table } from '../../../src/cli/lib/table.js';
+import { formatError } from '../../../src/cli/lib/exit.js';
+import { formatExplanation } from '../../../src/cli/commands/tasks/explain.js';
+import { formatCount, pluralize, formatDuration } from '../../../src/cli/lib/output.js';
+import { formatProgressLine } from '../../../src/cli/lib/progress.js';
+import { toTaskExitCode, formatFailure, formatTaskState } from '../../../src/cli/commands/tasks/run.js';
+import { formatFields, formatTable } from '../../../src/cli/lib/table.js';
 import handlers from '../../../src/cli/lib/local/sample-handlers.js';
-import { taskOfLine } from '../../../src/cli/commands/tasks/submit.js';
+import { parseTaskLine } from '../../../src/cli/commands/tasks/submit.js';
 import { taskId } from '../../../src/model/ids.js';
 import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { compileValidator } from '../../../src/manager/api/http/validate.js';
@@ -95,22 +95,22 @@ t.test(
       { title: 'TEXT', shrinks: true },
     ];
     t.equal(
-      table(heads, [
+      formatTable(heads, [
         ['a', '1', 'short'],
         ['bbb', '22', 'x'],
       ]),
       ['ID    N  TEXT', 'a     1  short', 'bbb  22  x'].join('\n'),
     );
-    const narrow = table(heads, [['a', '1', 'x'.repeat(100)]], 30).split('\n');
+    const narrow = formatTable(heads, [['a', '1', 'x'.repeat(100)]], 30).split('\n');
     t.ok(
       narrow.every((line) => line.length <= 30),
       narrow.join('|'),
     );
     t.match(narrow[1], /…$/);
-    const hostile = table(heads, [['a', '1', 'bell\u0007 clear\u001b[2J']]);
+    const hostile = formatTable(heads, [['a', '1', 'bell\u0007 clear\u001b[2J']]);
     t.notOk(hostile.includes('\u0007') || hostile.includes('\u001b[2J'), hostile);
     t.equal(
-      fields([
+      formatFields([
         ['a', '1'],
         ['long', '2'],
       ]),
@@ -121,7 +121,7 @@ t.test(
 
 t.test('a long cell does not lengthen other rows, even in a table of 200,000 rows', async (t) => {
   const long = task({ run: { type: 'handler', name: 'big', input: 'x'.repeat(1 << 20) } });
-  const drawn = taskTable(
+  const drawn = formatTaskTable(
     [long, ...Array.from({ length: 600 }, (_, at) => task({ id: `job-${at}` }))],
     NOW_MS,
   );
@@ -132,33 +132,33 @@ t.test('a long cell does not lengthen other rows, even in a table of 200,000 row
   t.match(drawn.split('\n')[1], /big "x+…$/);
   const heads = [{ title: 'ID' }, { title: 'TEXT', shrinks: true }];
   t.equal(
-    table(heads, [['a', 'x'.repeat(5000)]]).split('\n')[1]?.length,
+    formatTable(heads, [['a', 'x'.repeat(5000)]]).split('\n')[1]?.length,
     'ID  '.length + 5000,
     'other columns are not truncated without a terminal',
   );
-  const uncut = table(heads, [
+  const uncut = formatTable(heads, [
     ['a', 'x'.repeat(1 << 20)],
     ...Array.from({ length: 200_000 }, () => ['b', 'y']),
   ]);
   t.ok(uncut.length < 4 << 20, `${uncut.length} characters`);
   t.equal(
-    table(heads, [
+    formatTable(heads, [
       ['漢字', 'a'],
       ['b', 'c'],
     ]),
     'ID    TEXT\n漢字  a\nb     c',
     'a wide character takes two cells',
   );
-  t.equal(table(heads, [['a', '漢'.repeat(20)]], 14).split('\n')[1], 'a   漢漢漢漢…');
-  t.equal(table(heads, [['a', '🙂'.repeat(20)]], 14).split('\n')[1], 'a   🙂🙂🙂🙂…');
+  t.equal(formatTable(heads, [['a', '漢'.repeat(20)]], 14).split('\n')[1], 'a   漢漢漢漢…');
+  t.equal(formatTable(heads, [['a', '🙂'.repeat(20)]], 14).split('\n')[1], 'a   🙂🙂🙂🙂…');
   for (const emoji of ['👩‍💻', '👍🏽', '✅']) {
     t.equal(
-      table(heads, [[emoji, 'x']]),
-      table(heads, [['ab', 'x']]).replace('ab', emoji),
+      formatTable(heads, [[emoji, 'x']]),
+      formatTable(heads, [['ab', 'x']]).replace('ab', emoji),
       `${emoji} is two cells wide`,
     );
     t.equal(
-      table(heads, [['a', emoji.repeat(2000)]], 13).split('\n')[1],
+      formatTable(heads, [['a', emoji.repeat(2000)]], 13).split('\n')[1],
       `a   ${emoji.repeat(4)}…`,
     );
   }
@@ -174,7 +174,7 @@ t.test("control sequences in a task's fields never reach the terminal", async (t
     attempts: [attempt('failed', clear)],
     result: result({ error: `Error: ${clear}\n    at one\n    at two`, value: clear }),
   });
-  const detail = taskDetail(hostile, NOW_MS);
+  const detail = formatTaskDetail(hostile, NOW_MS);
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what must not be there
   const control = /[\u0000-\u0009\u000b-\u001f\u007f-\u009f]/;
   t.notMatch(detail, control, JSON.stringify(detail));
@@ -184,12 +184,12 @@ t.test("control sequences in a task's fields never reach the terminal", async (t
     'a stack is kept, each line below the first',
   );
   t.match(detail, /run +printf '.*red' 'a b'\n/);
-  t.notOk(taskTable([hostile], NOW_MS).includes('\u001b'));
-  t.notMatch(situation({ ...hostile, state: 'running' }), control);
-  t.notMatch(situation({ ...hostile, state: 'pending' }), control);
-  t.notMatch(errorLine(new Error(clear)), control);
-  t.notMatch(constraintText({ label: 'zone', operator: 'in', values: [clear] }), control);
-  t.notMatch(labelText({ zone: clear }), control);
+  t.notOk(formatTaskTable([hostile], NOW_MS).includes('\u001b'));
+  t.notMatch(formatTaskState({ ...hostile, state: 'running' }), control);
+  t.notMatch(formatTaskState({ ...hostile, state: 'pending' }), control);
+  t.notMatch(formatError(new Error(clear)), control);
+  t.notMatch(formatConstraint({ label: 'zone', operator: 'in', values: [clear] }), control);
+  t.notMatch(formatLabels({ zone: clear }), control);
   const why = { code: 'constraint', detail: `zone is ${clear}` };
   const explanation = {
     id: 'a',
@@ -199,11 +199,11 @@ t.test("control sequences in a task's fields never reach the terminal", async (t
     start: { text: clear, fromMs: null, toMs: null },
     nodes: [{ nodeId: 'n', fits: false, reasons: [why] }],
   };
-  t.notMatch(explanationText(explanation as unknown as Explanation), control);
+  t.notMatch(formatExplanation(explanation as unknown as Explanation), control);
 });
 
 t.test('numbers and times are formatted for people', async (t) => {
-  t.strictSame([0, 240, 1500, 14_000, 119_000, 180_000, 7_200_000, 200_000_000].map(duration), [
+  t.strictSame([0, 240, 1500, 14_000, 119_000, 180_000, 7_200_000, 200_000_000].map(formatDuration), [
     '0.00 s',
     '0.24 s',
     '1.5 s',
@@ -214,20 +214,20 @@ t.test('numbers and times are formatted for people', async (t) => {
     '2 d',
   ]);
   t.strictSame(
-    [count(1234567), counted(1, 'task'), counted(2, 'task'), counted(2, 'process', 'processes')],
+    [formatCount(1234567), pluralize(1, 'task'), pluralize(2, 'task'), pluralize(2, 'process', 'processes')],
     ['1,234,567', '1 task', '2 tasks', '2 processes'],
   );
 });
 
 t.test('progress is shown as a bar if a width is given, and as text otherwise', async (t) => {
   const half = { done: 50, total: 100, note: '' };
-  t.equal(progressLine('submitted', half, 2000, null), 'submitted: 50/100 50%  2.0 s');
-  const line = progressLine('submitted', half, 2000, 60);
+  t.equal(formatProgressLine('submitted', half, 2000, null), 'submitted: 50/100 50%  2.0 s');
+  const line = formatProgressLine('submitted', half, 2000, 60);
   t.match(line, /^submitted \[#{13,15}-{13,15}\] 50\/100 50% {2}2\.0 s$/);
   t.ok(line.length < 60);
   for (const width of [1, 10, 20, 40, 80, 200])
     t.ok(
-      progressLine(
+      formatProgressLine(
         'submitted',
         { done: 5_000_000, total: 10_000_000, note: 'a long note' },
         1e6,
@@ -237,34 +237,34 @@ t.test('progress is shown as a bar if a width is given, and as text otherwise', 
       `width ${width}`,
     );
   t.equal(
-    progressLine('read', { done: 7, total: null, note: '2 refused' }, 1000, null),
+    formatProgressLine('read', { done: 7, total: null, note: '2 refused' }, 1000, null),
     'read: 7  1.0 s  2 refused',
   );
 });
 
 t.test('tasks are formatted for people', async (t) => {
-  t.equal(runText({ type: 'exec', argv: ['sh', '-c', "echo 'x'"] }), "sh -c 'echo '\\''x'\\'''");
+  t.equal(formatRun({ type: 'exec', argv: ['sh', '-c', "echo 'x'"] }), "sh -c 'echo '\\''x'\\'''");
   t.equal(
-    runText({ type: 'container', image: 'alpine:3', command: ['echo', 'a b'] }),
+    formatRun({ type: 'container', image: 'alpine:3', command: ['echo', 'a b'] }),
     "[alpine:3] echo 'a b'",
   );
-  t.equal(runText({ type: 'handler', name: 'resize', input: { w: 1 } }), 'resize {"w":1}');
+  t.equal(formatRun({ type: 'handler', name: 'resize', input: { w: 1 } }), 'resize {"w":1}');
   t.strictSame(
     [
       { label: 'z', operator: 'notIn', values: ['a'] },
       { label: 'g', operator: 'exists', values: [] },
       { label: 'g', operator: 'notExists', values: [] },
-    ].map(constraintText),
+    ].map(formatConstraint),
     ['z notin a', 'g', '!g'],
   );
   t.equal(
-    taskTable([task()], NOW_MS),
+    formatTaskTable([task()], NOW_MS),
     [
       'ID     STATE    NODE  ATTEMPT  EPOCH    AGE  RUN',
       "job-1  running  n1        1/3      7  5.0 s  sha256sum 'a file'",
     ].join('\n'),
   );
-  const detail = taskDetail(
+  const detail = formatTaskDetail(
     task({
       state: 'failed',
       finishedAt: NOW_MS,
@@ -280,27 +280,27 @@ t.test('tasks are formatted for people', async (t) => {
 });
 
 t.test('run describes each state of its task', async (t) => {
-  t.equal(situation(task()), 'job-1 running on n1 (attempt 1 of 3, epoch 7)');
+  t.equal(formatTaskState(task()), 'job-1 running on n1 (attempt 1 of 3, epoch 7)');
   t.equal(
-    situation(task({ progress: { fraction: 0.5, message: 'half way' } })),
+    formatTaskState(task({ progress: { fraction: 0.5, message: 'half way' } })),
     'job-1 running on n1 (attempt 1 of 3, epoch 7) 50% half way',
   );
   t.match(
-    situation(task({ state: 'pending', nodeId: null, epoch: 0, attempt: 0 })),
+    formatTaskState(task({ state: 'pending', nodeId: null, epoch: 0, attempt: 0 })),
     /pending; 'quorate explain job-1' shows why/,
   );
   t.equal(
-    situation(task({ state: 'pending', attempts: [attempt('lost', 'node n1 was lost')] })),
+    formatTaskState(task({ state: 'pending', attempts: [attempt('lost', 'node n1 was lost')] })),
     'job-1 pending again: attempt 1 ended as lost (node n1 was lost)',
   );
   const stack = 'TypeError: no path\n    at handler (a.js:1:2)\n    at run (b.js:3:4)';
   t.equal(
-    situation(task({ state: 'pending', attempts: [attempt('failed', stack)] })),
+    formatTaskState(task({ state: 'pending', attempts: [attempt('failed', stack)] })),
     'job-1 pending again: attempt 1 ended as failed (TypeError: no path)',
     'only the first line of a stack is shown',
   );
   t.equal(
-    failure(
+    formatFailure(
       task({
         state: 'failed',
         attempts: [attempt('failed', stack)],
@@ -312,7 +312,7 @@ t.test('run describes each state of its task', async (t) => {
 });
 
 t.test("run exits with its task's code", async (t) => {
-  const code = (change: Partial<TaskView>): number => exitCodeOfTask(task(change));
+  const code = (change: Partial<TaskView>): number => toTaskExitCode(task(change));
   t.equal(code({ state: 'succeeded', result: result({ exitCode: 0 }) }), 0);
   t.equal(
     code({ state: 'succeeded', result: result({ value: { a: 1 } }) }),
@@ -345,7 +345,7 @@ t.test("run exits with its task's code", async (t) => {
 
 t.test('a line of --file becomes a task, with the flags as defaults', async (t) => {
   t.strictSame(
-    taskOfLine('{"id":"a","run":{"type":"exec","argv":["true"]},"priority":3}', {
+    parseTaskLine('{"id":"a","run":{"type":"exec","argv":["true"]},"priority":3}', {
       priority: 1,
       maxAttempts: 2,
     }),
@@ -357,24 +357,24 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
     },
   );
   t.match(
-    taskOfLine('{"run":{"type":"handler","name":"x"}}', {}).id,
+    parseTaskLine('{"run":{"type":"handler","name":"x"}}', {}).id,
     /^[0-9a-f-]{36}$/,
     'it gets an id, so that retrying is safe',
   );
   const defaults = { env: { A: 'flag', B: 'flag' } };
   t.strictSame(
-    taskOfLine('{"id":"a","run":{"type":"exec","argv":["true"],"env":{"B":"line"}}}', {}, defaults)
+    parseTaskLine('{"id":"a","run":{"type":"exec","argv":["true"],"env":{"B":"line"}}}', {}, defaults)
       .run,
     { type: 'exec', argv: ['true'], env: { A: 'flag', B: 'line' } },
     '--env is a default for each variable',
   );
-  t.strictSame(taskOfLine('{"id":"a","run":{"type":"exec","argv":["true"]}}', {}, defaults).run, {
+  t.strictSame(parseTaskLine('{"id":"a","run":{"type":"exec","argv":["true"]}}', {}, defaults).run, {
     type: 'exec',
     argv: ['true'],
     env: { A: 'flag', B: 'flag' },
   });
   t.strictSame(
-    taskOfLine(
+    parseTaskLine(
       '{"id":"a","run":{"type":"container","image":"a"}}',
       {},
       { ...defaults, childTimeout: 5, stopSignal: 'SIGINT' },
@@ -383,18 +383,18 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
     'a container gets the defaults that apply to it',
   );
   t.strictSame(
-    taskOfLine('{"id":"a","run":{"type":"handler","name":"x"}}', {}, defaults).run,
+    parseTaskLine('{"id":"a","run":{"type":"handler","name":"x"}}', {}, defaults).run,
     { type: 'handler', name: 'x' },
     'a handler has no environment',
   );
   for (const run of ['5', 'null', '{"type":"exec","argv":["true"],"env":7}'])
     t.strictSame(
-      taskOfLine(`{"id":"a","run":${run}}`, {}, defaults).run,
+      parseTaskLine(`{"id":"a","run":${run}}`, {}, defaults).run,
       JSON.parse(run),
       'invalid input is left for the manager to refuse',
     );
   for (const text of ['', '{', '[]', '1', 'null', '{}', '{"id":"a b","run":{}}'])
-    t.throws(() => taskOfLine(text, {}), { name: 'UsageError' }, JSON.stringify(text));
+    t.throws(() => parseTaskLine(text, {}), { name: 'UsageError' }, JSON.stringify(text));
 });
 
 t.test('--file accepts the output of quorate tasks --json', async (t) => {
@@ -418,7 +418,7 @@ t.test('--file accepts the output of quorate tasks --json', async (t) => {
     { type: 'handler', name: 'x', input: { deep: [1] } },
   ] as const) {
     const view = task({ run, ...options, state: 'failed' });
-    const request = taskOfLine(JSON.stringify(view), {});
+    const request = parseTaskLine(JSON.stringify(view), {});
     t.equal(valid(request), null, 'a manager accepts it');
     const spec = specFromRequest(request as SpecRequest, taskId('job-1'));
     t.match(spec, {
@@ -432,7 +432,7 @@ t.test('--file accepts the output of quorate tasks --json', async (t) => {
     t.match(spec.run, run.type !== 'handler' ? run : { inputText: '{"deep":[1]}' });
   }
   const hidden = task({ run: { type: 'exec', argv: ['true'], env: { A: '(hidden)' }, cwd: null } });
-  t.throws(() => taskOfLine(JSON.stringify(hidden), {}), {
+  t.throws(() => parseTaskLine(JSON.stringify(hidden), {}), {
     name: 'UsageError',
     message: /admin token/,
   });

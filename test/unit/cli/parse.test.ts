@@ -1,14 +1,14 @@
 import t from 'tap';
-import { EXIT, ExitWith, errorLine, exitCodeOf, UsageError } from '../../../src/cli/lib/exit.js';
+import { EXIT, ExitError, formatError, toExitCode, UsageError } from '../../../src/cli/lib/exit.js';
 import {
-  constraint,
-  cpuMillis,
-  durationMs,
-  managerAddresses,
-  memoryMiB,
-  pair,
+  parseConstraint,
+  parseCpuMillis,
+  parseDurationFlag,
+  parseManagerAddresses,
+  parseMemoryMiB,
+  parsePair,
 } from '../../../src/cli/lib/parse.js';
-import { taskRequest } from '../../../src/cli/lib/task-flags.js';
+import { buildTaskRequest } from '../../../src/cli/lib/task-flags.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 
 const usage = (words: RegExp) => ({ name: 'UsageError', message: words });
@@ -25,9 +25,9 @@ t.test('durations need a unit, and units can be combined', async (t) => {
     '1.5s': 1500,
     '1m30s': 90_000,
   };
-  for (const [text, ms] of Object.entries(good)) t.equal(durationMs(text, '--timeout'), ms, text);
+  for (const [text, ms] of Object.entries(good)) t.equal(parseDurationFlag(text, '--timeout'), ms, text);
   for (const text of ['', '5', '-1s', '5 s', 's', '1w', '1s!', 'NaN', '1e3s'])
-    t.throws(() => durationMs(text, '--timeout'), usage(/^--timeout .*30s/), JSON.stringify(text));
+    t.throws(() => parseDurationFlag(text, '--timeout'), usage(/^--timeout .*30s/), JSON.stringify(text));
 });
 
 t.test('memory is given in MiB, and CPU in cores', async (t) => {
@@ -44,9 +44,9 @@ t.test('memory is given in MiB, and CPU in cores', async (t) => {
     '2G': 1908,
     '1025Ki': 2,
   }))
-    t.equal(memoryMiB(text, '--memory'), miB, text);
+    t.equal(parseMemoryMiB(text, '--memory'), miB, text);
   for (const text of ['', '-1', '512m', '2iB', '1 GiB', 'GiB', '1gib'])
-    t.throws(() => memoryMiB(text, '--memory'), usage(/512MiB/), JSON.stringify(text));
+    t.throws(() => parseMemoryMiB(text, '--memory'), usage(/512MiB/), JSON.stringify(text));
   for (const [text, millis] of Object.entries({
     '2': 2000,
     '0.5': 500,
@@ -55,9 +55,9 @@ t.test('memory is given in MiB, and CPU in cores', async (t) => {
     '2cores': 2000,
     '1core': 1000,
   }))
-    t.equal(cpuMillis(text, '--cpu'), millis, text);
+    t.equal(parseCpuMillis(text, '--cpu'), millis, text);
   for (const text of ['', '-3', '1.5m', '0.0001', 'two'])
-    t.throws(() => cpuMillis(text, '--cpu'), usage(/2 or 0\.5, .*500m/), JSON.stringify(text));
+    t.throws(() => parseCpuMillis(text, '--cpu'), usage(/2 or 0\.5, .*500m/), JSON.stringify(text));
 });
 
 t.test('constraints are parsed from expressions such as "zone in a,b"', async (t) => {
@@ -74,7 +74,7 @@ t.test('constraints are parsed from expressions such as "zone in a,b"', async (t
     '!gpu': { label: 'gpu', operator: 'notExists' },
     'gpu notexists': { label: 'gpu', operator: 'notExists' },
   };
-  for (const [text, value] of Object.entries(good)) t.strictSame(constraint(text), value, text);
+  for (const [text, value] of Object.entries(good)) t.strictSame(parseConstraint(text), value, text);
   for (const text of [
     '',
     '=',
@@ -85,42 +85,42 @@ t.test('constraints are parsed from expressions such as "zone in a,b"', async (t
     '!gpu exists',
     'zone is a',
   ])
-    t.throws(() => constraint(text), usage(/'zone in a,b'/), JSON.stringify(text));
+    t.throws(() => parseConstraint(text), usage(/'zone in a,b'/), JSON.stringify(text));
 });
 
 t.test('manager addresses are base URLs or HOST:PORT', async (t) => {
-  t.strictSame(managerAddresses('http://a:1, https://b:2/,', '--managers'), [
+  t.strictSame(parseManagerAddresses('http://a:1, https://b:2/,', '--managers'), [
     'http://a:1',
     'https://b:2',
   ]);
-  t.strictSame(managerAddresses('a:1,[::1]:2', '--managers'), ['http://a:1', 'http://[::1]:2']);
+  t.strictSame(parseManagerAddresses('a:1,[::1]:2', '--managers'), ['http://a:1', 'http://[::1]:2']);
   t.strictSame(
-    managerAddresses('a:1,http://b:2', '--managers', (address) => `https://${address}`),
+    parseManagerAddresses('a:1,http://b:2', '--managers', (address) => `https://${address}`),
     ['https://a:1', 'http://b:2'],
   );
   for (const text of ['', ',', 'ftp://a', 'http://a/v1', 'http://a?x=1', 'nonsense', 'a:99999'])
     t.throws(
-      () => managerAddresses(text, '--managers'),
+      () => parseManagerAddresses(text, '--managers'),
       usage(/127\.0\.0\.1:7101|HOST:PORT/),
       JSON.stringify(text),
     );
 });
 
 t.test('NAME=VALUE is split at the first equals sign', async (t) => {
-  t.strictSame(pair('A=', '--env'), ['A', '']);
-  t.strictSame(pair('A=b=c', '--env'), ['A', 'b=c']);
+  t.strictSame(parsePair('A=', '--env'), ['A', '']);
+  t.strictSame(parsePair('A=b=c', '--env'), ['A', 'b=c']);
   for (const text of ['A', '=b', ''])
-    t.throws(() => pair(text, '--env'), usage(/NAME=VALUE/), JSON.stringify(text));
+    t.throws(() => parsePair(text, '--env'), usage(/NAME=VALUE/), JSON.stringify(text));
 });
 
 t.test('flags are turned into a task request', async (t) => {
   t.strictSame(
-    taskRequest({}, ['echo', '--json'], fixedId),
+    buildTaskRequest({}, ['echo', '--json'], fixedId),
     { id: 'fixed', run: { type: 'exec', argv: ['echo', '--json'] } },
     'flags after the command belong to it',
   );
   t.strictSame(
-    taskRequest(
+    buildTaskRequest(
       {
         id: 'job-1',
         priority: '-5',
@@ -128,13 +128,13 @@ t.test('flags are turned into a task request', async (t) => {
         memory: '1GiB',
         slots: '2',
         constraint: ['zone in a,b', '!spot'],
-        attempts: '3',
+        maxAttempts: '3',
         backoff: '1s',
-        backoffMax: '1m',
+        maxBackoff: '1m',
         backoffJitter: '.5',
         nonRetryableExitCodes: '64,78',
         unique: 'nightly',
-        uniqueFor: '1h',
+        uniqueTtl: '1h',
         onConflict: 'ignore',
         label: ['team=a'],
         runAt: '2026-12-24T18:00:00+01:00',
@@ -142,12 +142,12 @@ t.test('flags are turned into a task request', async (t) => {
         startDeadline: '2026-12-24T20:00:00Z',
         deadline: '2026-12-24T21:00:00Z',
         timeout: '5m',
-        grace: '0',
+        stopTimeout: '0',
         env: ['A=1', 'B='],
         cwd: '/srv',
         stopSignal: 'int',
         mergeOutput: true,
-        finish: '1s',
+        childTimeout: '1s',
       },
       ['make', 'all'],
       fixedId,
@@ -185,61 +185,61 @@ t.test('flags are turned into a task request', async (t) => {
     },
     'every flag',
   );
-  t.strictSame(taskRequest({ handler: 'resize', input: '{"w":1}' }, [], fixedId), {
+  t.strictSame(buildTaskRequest({ handler: 'resize', input: '{"w":1}' }, [], fixedId), {
     id: 'fixed',
     run: { type: 'handler', name: 'resize', input: { w: 1 } },
   });
   t.throws(
-    () => taskRequest({}, [], fixedId),
+    () => buildTaskRequest({}, [], fixedId),
     usage(/nothing to run: quorate submit \[flags\] -- COMMAND/),
   );
   t.throws(
-    () => taskRequest({}, [], fixedId, 'run'),
+    () => buildTaskRequest({}, [], fixedId, 'run'),
     usage(/nothing to run: quorate run \[flags\] -- COMMAND/),
   );
   t.throws(
-    () => taskRequest({ handler: 'x' }, ['ls'], fixedId),
+    () => buildTaskRequest({ handler: 'x' }, ['ls'], fixedId),
     usage(/both --handler x and the command "ls"/),
   );
   t.throws(
-    () => taskRequest({ handler: 'x', env: ['A=1'] }, [], fixedId),
+    () => buildTaskRequest({ handler: 'x', env: ['A=1'] }, [], fixedId),
     usage(/--env is for commands/),
   );
   t.throws(
-    () => taskRequest({ handler: 'x', stopSignal: 'INT' }, [], fixedId),
+    () => buildTaskRequest({ handler: 'x', stopSignal: 'INT' }, [], fixedId),
     usage(/--stop-signal is for commands/),
   );
   t.throws(
-    () => taskRequest({ stopSignal: 'NOTHING' }, ['ls'], fixedId),
+    () => buildTaskRequest({ stopSignal: 'NOTHING' }, ['ls'], fixedId),
     usage(/there is no such signal/),
   );
-  t.throws(() => taskRequest({ input: '1' }, ['ls'], fixedId), usage(/--input is for handlers/));
+  t.throws(() => buildTaskRequest({ input: '1' }, ['ls'], fixedId), usage(/--input is for handlers/));
   t.throws(
-    () => taskRequest({ handler: 'x', input: '{' }, [], fixedId),
+    () => buildTaskRequest({ handler: 'x', input: '{' }, [], fixedId),
     usage(/--input: not JSON/),
   );
-  t.throws(() => taskRequest({ id: 'a b' }, ['ls'], fixedId), usage(/"a b": not an id/));
-  t.throws(() => taskRequest({ priority: '1001' }, ['ls'], fixedId), usage(/-1000 to 1000/));
+  t.throws(() => buildTaskRequest({ id: 'a b' }, ['ls'], fixedId), usage(/"a b": not an id/));
+  t.throws(() => buildTaskRequest({ priority: '1001' }, ['ls'], fixedId), usage(/-1000 to 1000/));
 });
 
 t.test('every error has a one-line message and a meaningful exit code', async (t) => {
   t.equal(
-    errorLine(new QuorateError('taskNotFound', 'task x: there is none\n  ask again')),
+    formatError(new QuorateError('taskNotFound', 'task x: there is none\n  ask again')),
     'error [taskNotFound]: task x: there is none ask again',
   );
-  t.equal(errorLine(new UsageError('--x: no')), 'error [usage]: --x: no');
+  t.equal(formatError(new UsageError('--x: no')), 'error [usage]: --x: no');
   t.equal(
-    errorLine(Object.assign(new Error('EACCES: permission denied, mkdir x'), { code: 'EACCES' })),
+    formatError(Object.assign(new Error('EACCES: permission denied, mkdir x'), { code: 'EACCES' })),
     'error [systemError]: EACCES: permission denied, mkdir x',
   );
   t.equal(
-    errorLine(Object.assign(new Error('no'), { code: 'ERR_INVALID_ARG_TYPE' })),
+    formatError(Object.assign(new Error('no'), { code: 'ERR_INVALID_ARG_TYPE' })),
     'error [internal]: no',
   );
-  t.equal(errorLine('thrown text'), 'error [internal]: thrown text');
-  t.equal(exitCodeOf(new UsageError('no')), EXIT.usage);
-  t.equal(exitCodeOf(new ExitWith(42)), 42);
-  t.equal(exitCodeOf(new Error('anything')), EXIT.failed);
+  t.equal(formatError('thrown text'), 'error [internal]: thrown text');
+  t.equal(toExitCode(new UsageError('no')), EXIT.usage);
+  t.equal(toExitCode(new ExitError(42)), 42);
+  t.equal(toExitCode(new Error('anything')), EXIT.failed);
   const table = {
     invalidRequest: 2,
     bodyTooLarge: 2,
@@ -254,5 +254,5 @@ t.test('every error has a one-line message and a meaningful exit code', async (t
     internal: 1,
   } as const;
   for (const [code, exit] of Object.entries(table))
-    t.equal(exitCodeOf(new QuorateError(code as keyof typeof table, 'x')), exit, code);
+    t.equal(toExitCode(new QuorateError(code as keyof typeof table, 'x')), exit, code);
 });

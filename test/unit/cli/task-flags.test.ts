@@ -1,11 +1,11 @@
 /** Mistakes in a task's flags, and a token without the required role, are reported early. */
 import t from 'tap';
-import { taskRequest } from '../../../src/cli/lib/task-flags.js';
+import { buildTaskRequest } from '../../../src/cli/lib/task-flags.js';
 import { ANYBODY, roleMissing } from '../../../src/manager/api/access/roles.js';
 
 t.test('--mount takes two absolute paths', async (t) => {
   const mounts = (text: string): unknown =>
-    taskRequest({ image: 'a', mount: [text] }, [], () => 'id').run;
+    buildTaskRequest({ image: 'a', mount: [text] }, [], () => 'id').run;
   t.match(mounts('/data:/in:ro'), { mounts: [{ source: '/data', target: '/in', readOnly: true }] });
   for (const text of ['data:/in', '/data:in'])
     t.throws(() => mounts(text), {

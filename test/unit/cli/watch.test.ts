@@ -2,9 +2,9 @@
  * `quorate dashboard`, a proxy for a local browser, and `quorate top`, the overview in a terminal.
  */
 import t from 'tap';
-import { sparkline, topText } from '../../../src/cli/commands/top.js';
+import { sparkline, formatTop } from '../../../src/cli/commands/top.js';
 import { createHttpCall } from '../../../src/client/http-call.js';
-import { Doorway } from '../../../src/cli/lib/dashboard-proxy.js';
+import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import type { Overview } from '../../../src/protocol/overview-schemas.js';
 import { sendRequest, isProblem, serve } from '../manager/http-helpers.js';
@@ -29,7 +29,7 @@ t.test(
       { timeoutMs: 60_000 },
     );
     if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
-    const doorway = new Doorway(
+    const doorway = new DashboardProxy(
       ['http://127.0.0.1:1', ...[1, 2, 3].map((id) => trio.addressOf(id))],
       { token: made.answer.token },
     );
@@ -139,7 +139,7 @@ t.test('top shows problems first, then as many of the fullest nodes as fit', asy
       cancelled: none,
     },
   } as unknown as Overview;
-  const lines = topText(overview, 80, 24);
+  const lines = formatTop(overview, 80, 24);
   t.equal(lines.length <= 24, true, `${lines.length} lines`);
   const text = lines.join('\n');
   t.match(

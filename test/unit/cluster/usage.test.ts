@@ -131,7 +131,7 @@ t.test(
     const c = new Cluster();
     const host = {
       storage: { getState: c.leader.finished },
-      config: { limits: { finishedCountMax: 100, finishedAgeMs: 1e9 } },
+      config: { limits: { maxFinishedTasks: 100, taskRetentionMs: 1e9 } },
     };
     const due = () => [
       ...taskRetentionController({ host } as never).reconcile(c.state, {

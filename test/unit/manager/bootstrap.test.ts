@@ -67,7 +67,7 @@ t.test(
     });
     t.match(sendRequest(own('m1'), ['m2', blank('m1', ['m1', 'm2'])], ['m3', blank('m1')]), {
       action: 'wait',
-      text: /m2 was started with --expect m1,m2.*same list/,
+      text: /m2 was started with --initial-cluster m1,m2.*same list/,
     });
   },
 );

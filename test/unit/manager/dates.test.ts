@@ -61,7 +61,7 @@ t.test(
 );
 
 /** A cluster with a finished task, and a function that reads the task's dates. */
-async function withFinished(limits: { finishedAgeMs: number }): Promise<{
+async function withFinished(limits: { taskRetentionMs: number }): Promise<{
   sim: VirtualCluster;
   dates: (
     manager: VirtualManager,
@@ -91,7 +91,7 @@ t.test(
   'after a full restart with one clock 8 days ahead, nothing is forgotten, dates are right, and that manager does not stay leader',
   async (t) => {
     for (const wrong of [0, 1, 2]) {
-      const { sim, dates } = await withFinished({ finishedAgeMs: DAY_MS });
+      const { sim, dates } = await withFinished({ taskRetentionMs: DAY_MS });
       const before = await dates(sim.leader);
       await restart(sim);
       (sim.managers[wrong] as VirtualManager).process.jumpWall(8 * DAY_MS);
@@ -120,7 +120,7 @@ t.test(
 t.test(
   'after a weekend with all managers off, nothing is forgotten early and dates are right',
   async (t) => {
-    const { sim, dates } = await withFinished({ finishedAgeMs: 60_000 });
+    const { sim, dates } = await withFinished({ taskRetentionMs: 60_000 });
     const before = await dates(sim.leader);
     await sim.wait(sim.submit(sim.leader, { id: 'waits' }));
     await restart(sim);
@@ -146,7 +146,7 @@ t.test(
   'when most clocks are set forward or back, dates follow at once and durations do not change',
   async (t) => {
     for (const byMs of [3_600_000, -365 * DAY_MS]) {
-      const { sim, dates } = await withFinished({ finishedAgeMs: 120_000 });
+      const { sim, dates } = await withFinished({ taskRetentionMs: 120_000 });
       const before = await dates(sim.leader);
       const old = { id: 'old', runAt: sim.leader.process.clock.wallMs() + 3_600_000 };
       await sim.wait(sim.submit(sim.leader, old));

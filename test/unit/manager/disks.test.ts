@@ -93,7 +93,7 @@ t.test(
     t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'short' })), 'storageNearlyFull');
     t.match(
       await warnings(),
-      /No tasks are accepted until the disks have free space again: use quorate forget --older 2d/,
+      /No tasks are accepted until the disks have free space again: use quorate purge --older-than 2d/,
     );
     t.equal(
       await sim.codeOf(

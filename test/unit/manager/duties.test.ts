@@ -16,7 +16,7 @@ t.test(
   'a decision that cannot be written is retried for as long as the leader leads',
   async (t) => {
     const sim = await VirtualCluster.open({
-      limits: { lostNodeAgeMs: 10_000, finishedAgeMs: 10_000 },
+      limits: { lostNodeRetentionMs: 10_000, taskRetentionMs: 10_000 },
     });
     const { leader } = sim;
     const task = (id: string) => leader.replica.state.tasks.get(id as never);
@@ -145,7 +145,7 @@ for (const [name, hours] of [
     `backoffs and retention take their normal time under a new leader whose wall clock is ${name}`,
     async (t) => {
       const ageMs = 120_000;
-      const sim = await VirtualCluster.open({ managers: 3, limits: { finishedAgeMs: ageMs } });
+      const sim = await VirtualCluster.open({ managers: 3, limits: { taskRetentionMs: ageMs } });
       const old = sim.leader;
       const { session } = await sim.wait(sim.register(old, 'n1', { slots: 2 }));
       const submitted = ['done', 'retried'].map((id) =>

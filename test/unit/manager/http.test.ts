@@ -103,7 +103,7 @@ t.test(
 t.test('a request rejected before its handler gets a problem with a precise detail', async (t) => {
   const { server, base, calls } = await serve(
     {},
-    { limits: { ...DEFAULT_LIMITS, bodyBytesMax: 600 << 10 } },
+    { limits: { ...DEFAULT_LIMITS, maxBodyBytes: 600 << 10 } },
   );
   const json = (value: unknown): string => JSON.stringify(value);
   const cases: [
@@ -597,10 +597,10 @@ t.test(
 t.test(
   'concurrent large bodies are limited, however slowly they arrive, while small ones and NDJSON pass',
   async (t) => {
-    const bodyBytesMax = 1 << 20;
+    const maxBodyBytes = 1 << 20;
     const { server, base, port, calls } = await serve(
       {},
-      { limits: { ...DEFAULT_LIMITS, taskBytesMax: bodyBytesMax, bodyBytesMax } },
+      { limits: { ...DEFAULT_LIMITS, maxTaskBytes: maxBodyBytes, maxBodyBytes } },
     );
     t.teardown(() => server.close(0));
     const large = JSON.stringify({ run: { ...TASK.run, input: 'x'.repeat(20_000) } });
@@ -621,10 +621,10 @@ t.test(
     };
     // These bodies have not arrived yet. Their declared length counts.
     const reply = Array.from({ length: LARGEST_AT_ONCE - 1 }, () =>
-      slow(`content-length: ${bodyBytesMax}`),
+      slow(`content-length: ${maxBodyBytes}`),
     );
     const chunked = slow('transfer-encoding: chunked');
-    chunked.write(`${(bodyBytesMax - 10).toString(16)}\r\n${'x'.repeat(bodyBytesMax - 10)}\r\n`);
+    chunked.write(`${(maxBodyBytes - 10).toString(16)}\r\n${'x'.repeat(maxBodyBytes - 10)}\r\n`);
     await eventually('the next large body is refused', true);
     const response = await sendRequest(base, 'POST', '/v1/tasks', large);
     isProblem(t, response, 'overloaded', /too many large bodies in memory: 10 bytes are left/);
@@ -636,7 +636,7 @@ t.test(
     isProblem(t, pieces, 'overloaded', /large bodies/);
     isProblem(
       t,
-      await sendRequest(base, 'POST', '/v1/tasks', 'x'.repeat(bodyBytesMax + 1)),
+      await sendRequest(base, 'POST', '/v1/tasks', 'x'.repeat(maxBodyBytes + 1)),
       'bodyTooLarge',
       /./,
     );
@@ -697,7 +697,7 @@ t.test('a handler that never answers delays closing only by the grace period', a
 });
 
 t.test('invalid HTTP gets an HTTP error, and the number of connections is limited', async (t) => {
-  const { server, port } = await serve({}, { limits: { ...DEFAULT_LIMITS, connectionsMax: 3 } });
+  const { server, port } = await serve({}, { limits: { ...DEFAULT_LIMITS, maxConnections: 3 } });
   const raw = (bytes: string): Promise<string> =>
     new Promise((resolve) => {
       let text = '';

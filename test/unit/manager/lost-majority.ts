@@ -84,7 +84,7 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
     const directory = `${trio.directoryOf(old as number)}.old`;
     await trio.stop(old as number);
     const back = await openManager(
-      { ...trio.flagsOf(old as number), data: directory },
+      { ...trio.flagsOf(old as number), dataDir: directory },
       { logger: () => silentLogger, stop: new Promise(() => {}) },
     );
     t.match(

@@ -18,7 +18,7 @@ t.setTimeout(300_000);
 t.test(
   'three managers: any address serves requests, one that was down gets a snapshot, and a leader that stops is replaced',
   async (t) => {
-    const trio = await Trio.make(3, { logBytesKept: '10000' });
+    const trio = await Trio.make(3, { logRetentionBytes: '10000' });
     const { follower } = trio;
     const results = await trio.submit(follower, tasks('forwarded', 3));
     t.ok(
@@ -100,8 +100,8 @@ t.test(
       openManager(
         {
           name: `m${at}`,
-          data: join(directory, `${at}`),
-          expect: ports.map((port, other) => `m${other}=127.0.0.1:${port}`),
+          dataDir: join(directory, `${at}`),
+          initialCluster: ports.map((port, other) => `m${other}=127.0.0.1:${port}`),
           listenPeer: `127.0.0.1:${await freePort()}`,
         },
         { logger: () => silentLogger, stop: stopped },
@@ -177,7 +177,7 @@ t.test(
 
     const logger = memoryLogger();
     await trio.stop(follower);
-    const back = await trio.start(follower, { data: old }, logger);
+    const back = await trio.start(follower, { dataDir: old }, logger);
     t.match(await back.failed, {
       code: 'managerOut',
       message: new RegExp(`manager m${follower} has no place .* belongs to another disk`),
@@ -235,7 +235,7 @@ t.test('managers find each other after one, or all three, have changed address',
   );
   const expect = ports.map((port, at) => `m${at + 1}=127.0.0.1:${port.api}`);
   await Promise.all(
-    ports.map((port, at) => trio.start(at + 1, { expect, listenPeer: `127.0.0.1:${port.peer}` })),
+    ports.map((port, at) => trio.start(at + 1, { initialCluster: expect, listenPeer: `127.0.0.1:${port.peer}` })),
   );
   await trio.leads();
   const known = (): boolean =>

@@ -277,7 +277,7 @@ t.test(
 t.test(
   'the leader forgets long-lost nodes, but not nodes that are alive or have returned',
   async (t) => {
-    const sim = await VirtualCluster.open({ managers: 3, limits: { lostNodeAgeMs: 60_000 } });
+    const sim = await VirtualCluster.open({ managers: 3, limits: { lostNodeRetentionMs: 60_000 } });
     const ids = (): string[] => [...sim.leader.replica.state.nodes.keys()];
     await sim.wait(sim.register(sim.leader, 'gone'));
     await sim.wait(sim.register(sim.leader, 'back'));
@@ -311,7 +311,7 @@ t.test(
 );
 
 t.test('while the brake holds, no node is forgotten', async (t) => {
-  const sim = await VirtualCluster.open({ limits: { lostNodeAgeMs: 7000 } });
+  const sim = await VirtualCluster.open({ limits: { lostNodeRetentionMs: 7000 } });
   const { leader } = sim;
   const has = (): boolean => leader.replica.state.nodes.has('old' as never);
   await sim.wait(sim.register(leader, 'old'));

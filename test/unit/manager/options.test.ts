@@ -1,13 +1,13 @@
 import { resolve } from 'node:path';
 import t from 'tap';
-import { type ManagerOptions, managerSettings } from '../../../src/manager/options.js';
+import { type ManagerOptions, parseManagerOptions } from '../../../src/manager/options.js';
 import { ConfigError, DEFAULT_LIMITS, DEFAULT_TIMING } from '../../../src/manager/shared/config.js';
 
 const THREE = ['m1=127.0.0.1:7101', 'm2=127.0.0.1:7102', 'm3=localhost:7103'];
-const GOOD: ManagerOptions = { name: 'm1', data: './data', expect: THREE };
+const GOOD: ManagerOptions = { name: 'm1', dataDir: './data', initialCluster: THREE };
 
 t.test('valid options are turned into settings', async (t) => {
-  const { settings, expected } = managerSettings(GOOD);
+  const { settings, expected } = parseManagerOptions(GOOD);
   t.same(settings, {
     name: 'm1',
     directory: resolve('./data'),
@@ -26,79 +26,79 @@ t.test('valid options are turned into settings', async (t) => {
     { name: 'm3', api: 'http://localhost:7103' },
   ]);
   t.same(
-    managerSettings({ ...GOOD, expect: THREE.join(',') }).expected,
+    parseManagerOptions({ ...GOOD, initialCluster: THREE.join(',') }).expected,
     expected,
     'one string, separated by commas',
   );
   t.same(
-    managerSettings({ ...GOOD, expect: ` ${THREE.join(' ')} ` }).expected,
+    parseManagerOptions({ ...GOOD, initialCluster: ` ${THREE.join(' ')} ` }).expected,
     expected,
     'or by spaces',
   );
   t.same(
-    managerSettings({ ...GOOD, name: 'm3' }).settings.listen.api,
+    parseManagerOptions({ ...GOOD, name: 'm3' }).settings.listen.api,
     { host: 'localhost', port: 7103 },
     'it listens on its expected address',
   );
   t.match(
-    managerSettings({ data: 'd' }),
+    parseManagerOptions({ dataDir: 'd' }),
     { expected: [], settings: { at: { api: 'http://127.0.0.1:7101' } } },
     'no managers are expected by default',
   );
-  t.same(managerSettings({ ...GOOD, listenPeer: '[::1]:9' }).settings.at.peer, '[::1]:9');
-  t.same(managerSettings({ ...GOOD, label: ['zone=a', 'rack=r=1'] }).settings.labels, {
+  t.same(parseManagerOptions({ ...GOOD, listenPeer: '[::1]:9' }).settings.at.peer, '[::1]:9');
+  t.same(parseManagerOptions({ ...GOOD, label: ['zone=a', 'rack=r=1'] }).settings.labels, {
     zone: 'a',
     rack: 'r=1',
   });
   t.match(
-    managerSettings({
+    parseManagerOptions({
       ...GOOD,
       leaseMs: '9000',
-      taskBytesMax: '2048',
+      maxTaskBytes: '2048',
       tickMs: '20',
       replaceAfterMs: '5',
     }).settings,
     {
-      timing: { leaseMs: 9000, tickMs: 20, flushMs: DEFAULT_TIMING.flushMs },
-      limits: { taskBytesMax: 2048 },
+      timing: { leaseMs: 9000, tickMs: 20, flushIntervalMs: DEFAULT_TIMING.flushIntervalMs },
+      limits: { maxTaskBytes: 2048 },
       replaceAfterMs: 5,
     },
   );
 
-  t.same(managerSettings({ ...GOOD, backupEvery: '1h30m', backupTo: 'b' }).settings.backups, {
+  t.same(parseManagerOptions({ ...GOOD, backupEvery: '1h30m', backupTo: 'b' }).settings.backups, {
     everyMs: 5_400_000,
     keep: 24,
     directory: resolve('b'),
   });
 
-  const open: ManagerOptions = { name: 'm1', data: 'd', listen: '0.0.0.0:7101', insecure: true };
-  t.same(managerSettings({ ...open, advertise: '10.0.0.1' }).settings.at, {
+  const open: ManagerOptions = { name: 'm1', dataDir: 'd', listen: '0.0.0.0:7101', insecure: true };
+  t.same(parseManagerOptions({ ...open, advertise: '10.0.0.1' }).settings.at, {
     peer: '10.0.0.1:7201',
     api: 'http://10.0.0.1:7101',
   });
   t.same(
-    managerSettings({ ...open, advertise: '10.0.0.1:80', advertisePeer: '10.0.0.2:81' }).settings
+    parseManagerOptions({ ...open, advertise: '10.0.0.1:80', advertisePeer: '10.0.0.2:81' }).settings
       .at,
     { peer: '10.0.0.2:81', api: 'http://10.0.0.1:80' },
   );
 });
 
 t.test('TLS and tokens are on by default for addresses other than loopback', async (t) => {
-  const beyond: ManagerOptions = { name: 'm1', data: 'd', listen: '10.0.0.1:7101' };
-  t.match(managerSettings(beyond).settings, {
+  const beyond: ManagerOptions = { name: 'm1', dataDir: 'd', listen: '10.0.0.1:7101' };
+  t.match(parseManagerOptions(beyond).settings, {
     tls: true,
     tokens: true,
     at: { api: 'https://10.0.0.1:7101' },
   });
   t.match(
-    managerSettings({ name: 'm1', data: 'd', listenPeer: '10.0.0.1:7201' }).settings,
+    parseManagerOptions({ name: 'm1', dataDir: 'd', listenPeer: '10.0.0.1:7201' }).settings,
     { tls: true, tokens: true },
     'also for the peer port alone',
   );
-  t.match(managerSettings({ ...beyond, expect: ['m1=10.0.0.1:7101'] }).expected, [
+  t.match(parseManagerOptions({ ...beyond, initialCluster: ['m1=10.0.0.1:7101'] }).expected, [
     { api: 'https://10.0.0.1:7101' },
   ]);
-  t.match(managerSettings({ ...beyond, insecure: true }).settings, {
+  t.match(parseManagerOptions({ ...beyond, insecure: true }).settings, {
     tls: undefined,
     tokens: undefined,
     at: { api: 'http://10.0.0.1:7101' },
@@ -108,10 +108,10 @@ t.test('TLS and tokens are on by default for addresses other than loopback', asy
 t.test(
   'a manager that listens on all interfaces derives its advertised addresses from one setting',
   async (t) => {
-    const everywhere = { ...GOOD, expect: [], insecure: true, listen: '0.0.0.0:7101' };
+    const everywhere = { ...GOOD, initialCluster: [], insecure: true, listen: '0.0.0.0:7101' };
     const at = (more: Partial<ManagerOptions>) =>
-      managerSettings({ ...everywhere, ...more } as ManagerOptions).settings.at;
-    t.same(at({ expect: ['m1=m1.quorate:7101'] }), {
+      parseManagerOptions({ ...everywhere, ...more } as ManagerOptions).settings.at;
+    t.same(at({ initialCluster: ['m1=m1.quorate:7101'] }), {
       api: 'http://m1.quorate:7101',
       peer: 'm1.quorate:7201',
     });
@@ -130,24 +130,24 @@ t.test(
 t.test('each invalid option is reported, with what was expected', async (t) => {
   for (const [change, text] of [
     [{ name: 'my manager' }, /^--name "my manager": expected a letter or digit/],
-    [{ name: 'm4' }, /^--name m4 is not in --expect \(m1, m2, m3\)/],
-    [{ data: '' }, /^--data is missing/],
-    [{ expect: ['m1:7101'] }, /^--expect "m1:7101": expected NAME=HOST:PORT/],
-    [{ expect: ['m1=127.0.0.1'] }, /^--expect "m1=127.0.0.1"/],
-    [{ expect: ['m1=127.0.0.1:0'] }, /^--expect/],
-    [{ expect: ['m1=127.0.0.1:70000'] }, /^--expect/],
+    [{ name: 'm4' }, /^--name m4 is not in --initial-cluster \(m1, m2, m3\)/],
+    [{ dataDir: '' }, /^--data-dir is missing/],
+    [{ initialCluster: ['m1:7101'] }, /^--initial-cluster "m1:7101": expected NAME=HOST:PORT/],
+    [{ initialCluster: ['m1=127.0.0.1'] }, /^--initial-cluster "m1=127.0.0.1"/],
+    [{ initialCluster: ['m1=127.0.0.1:0'] }, /^--initial-cluster/],
+    [{ initialCluster: ['m1=127.0.0.1:70000'] }, /^--initial-cluster/],
     [
-      { expect: THREE.slice(0, 2) },
+      { initialCluster: THREE.slice(0, 2) },
       /names 2 managers: a cluster is founded by one, three or five \(an even number/,
     ],
     [
-      { expect: [1, 2, 3, 4, 5, 6, 7].map((id) => `m${id}=127.0.0.1:710${id}`) },
+      { initialCluster: [1, 2, 3, 4, 5, 6, 7].map((id) => `m${id}=127.0.0.1:710${id}`) },
       /names 7 managers.*more than five/,
     ],
-    [{ expect: [...THREE.slice(0, 2), 'm1=127.0.0.1:9'] }, /^--expect names m1 twice/],
+    [{ initialCluster: [...THREE.slice(0, 2), 'm1=127.0.0.1:9'] }, /^--initial-cluster names m1 twice/],
     [
-      { expect: [...THREE.slice(0, 2), 'm3=127.0.0.1:7101'] },
-      /^--expect gives http:\/\/127.0.0.1:7101 twice/,
+      { initialCluster: [...THREE.slice(0, 2), 'm3=127.0.0.1:7101'] },
+      /^--initial-cluster gives http:\/\/127.0.0.1:7101 twice/,
     ],
     [{ tlsCert: 'a.pem' }, /^--tls-cert and --tls-key belong together/],
     [{ tlsCert: 'a.pem', tlsKey: 'b.pem' }, /^--tls-cert: this manager does not use TLS/],
@@ -156,7 +156,7 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
       /^--tls-cert \/nowhere.pem and --tls-key b.pem cannot be used: .*\/nowhere.pem/,
     ],
     [
-      { expect: [], listen: '0.0.0.0:7101', insecure: true },
+      { initialCluster: [], listen: '0.0.0.0:7101', insecure: true },
       /^--advertise is missing.*give the one at which the others reach it/,
     ],
     [{ listen: '7101' }, /^--listen "7101": expected HOST:PORT/],
@@ -174,9 +174,9 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
       { electionTicks: '4' },
       /^--election-ticks 4 must be at least three times --heartbeat-ticks 2/,
     ],
-    [{ taskBytesMax: '999999999999999999' }, /^--task-bytes-max/],
-    [{ bodyBytesMax: '2048' }, /^--body-bytes-max 2048 must be at least --task-bytes-max/],
-    [{ expect: [], witness: true }, /^--witness needs --expect.*quorate join ADDRESS --witness/],
+    [{ maxTaskBytes: '999999999999999999' }, /^--max-task-bytes/],
+    [{ maxBodyBytes: '2048' }, /^--max-body-bytes 2048 must be at least --max-task-bytes/],
+    [{ initialCluster: [], witness: true }, /^--witness needs --initial-cluster.*quorate join ADDRESS --witness/],
     [{ backupEvery: '1h' }, /^--backup-every and --backup-to belong together/],
     [{ backupKeep: '3' }, /^--backup-every and --backup-to belong together/],
     [{ backupEvery: '60', backupTo: 'b' }, /^--backup-every "60": expected a duration/],
@@ -192,7 +192,7 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
   ] as [Partial<ManagerOptions>, RegExp][]) {
     let caught: unknown = null;
     try {
-      managerSettings({ ...GOOD, ...change } as ManagerOptions);
+      parseManagerOptions({ ...GOOD, ...change } as ManagerOptions);
     } catch (error) {
       caught = error;
     }

@@ -516,7 +516,7 @@ t.test(
     };
     t.match(await sendRequest({}), {
       code: 'managerOut',
-      text: /manager m2 is no longer a member of the cluster: it was removed.*quorate join --again/,
+      text: /manager m2 is no longer a member of the cluster: it was removed.*quorate join --rejoin/,
     });
     t.match(await sendRequest({ name: 'm3' }), {
       code: 'managerOut',

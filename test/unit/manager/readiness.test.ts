@@ -1,5 +1,5 @@
 /**
- * may-stop, /readyz and the end of a repair, in clusters where nothing else happens. Uses virtual
+ * ok-to-stop, /readyz and the end of a repair, in clusters where nothing else happens. Uses virtual
  * time.
  */
 import t from 'tap';

@@ -4,7 +4,7 @@ import type { QuorateError } from '../../../src/protocol/errors.js';
 import { VirtualCluster, succeeded } from './helpers.js';
 
 t.test('a full queue rejects submits at once, but reports still pass', async (t) => {
-  const sim = await VirtualCluster.open({ limits: { pendingCommandsMax: 100 } });
+  const sim = await VirtualCluster.open({ limits: { maxPendingCommands: 100 } });
   const { leader } = sim;
   const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 200 }));
   const codes: string[] = [];
@@ -62,7 +62,7 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open({
       managers: 3,
-      limits: { logBytesKept: 20_000 },
+      limits: { logRetentionBytes: 20_000 },
       raft: { maxTailBytes: 10_000, maxAppendBytes: 10_000 },
     });
     const [late] = sim.followers as [typeof sim.leader];
@@ -129,7 +129,7 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open({
       managers: 3,
-      limits: { logBytesKept: 20_000 },
+      limits: { logRetentionBytes: 20_000 },
       raft: { maxTailBytes: 10_000, maxAppendBytes: 10_000 },
     });
     const [late] = sim.followers as [typeof sim.leader];
@@ -212,8 +212,8 @@ t.test(
   'the log is compacted once the state is persisted, and a restart under load loses nothing',
   async (t) => {
     const sim = await VirtualCluster.open({
-      limits: { logBytesKept: 30_000 },
-      timing: { flushMs: 100 },
+      limits: { logRetentionBytes: 30_000 },
+      timing: { flushIntervalMs: 100 },
     });
     const { leader } = sim;
     for (let round = 0; round < 30; round += 1) {

@@ -10,7 +10,7 @@ import { until } from './process-helpers.js';
 import { serve } from './http-helpers.js';
 
 /** A server that accepts any token, and a function that connects to it. */
-async function closed(t: Test, connectionsMax: number) {
+async function closed(t: Test, maxConnections: number) {
   const known = new WeakSet<Socket>();
   const barrier: Pick<Gate, 'admit' | 'knows'> = {
     knows: (socket) => known.has(socket),
@@ -22,7 +22,7 @@ async function closed(t: Test, connectionsMax: number) {
   };
   const { server, port } = await serve(
     {},
-    { gate: barrier as Gate, limits: { ...DEFAULT_LIMITS, connectionsMax } },
+    { gate: barrier as Gate, limits: { ...DEFAULT_LIMITS, maxConnections } },
   );
   t.teardown(() => server.close(0));
   const tryConnect = async (): Promise<Socket> => {

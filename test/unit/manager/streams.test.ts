@@ -38,7 +38,7 @@ t.test(
           };
         },
       },
-      { limits: { ...DEFAULT_LIMITS, taskBytesMax: 4096 } },
+      { limits: { ...DEFAULT_LIMITS, maxTaskBytes: 4096 } },
     );
     const lines = (response: HttpResponse): SubmitResult[] =>
       response.text
@@ -208,7 +208,7 @@ t.test(
           return stream.lines;
         },
       },
-      { limits: { ...DEFAULT_LIMITS, watchersMax: 2 } },
+      { limits: { ...DEFAULT_LIMITS, maxWorkers: 2 } },
     );
     isProblem(
       t,

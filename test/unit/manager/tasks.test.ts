@@ -146,7 +146,7 @@ t.test('result fields that a report omits default to null, empty or false', asyn
 t.test(
   'a value that the log cannot hold is dropped from the result with a note, and the task still finishes',
   async (t) => {
-    const sim = await VirtualCluster.open({ limits: { taskBytesMax: 1000 } });
+    const sim = await VirtualCluster.open({ limits: { maxTaskBytes: 1000 } });
     const { leader } = sim;
     const { session } = await sim.wait(sim.register(leader, 'n1'));
     let deep: unknown = 1;
@@ -582,7 +582,7 @@ t.test(
 
 t.test('retention: finished tasks are forgotten by count and by age, oldest first', async (t) => {
   const sim = await VirtualCluster.open({
-    limits: { finishedCountMax: 500, finishedAgeMs: 60_000 },
+    limits: { maxFinishedTasks: 500, taskRetentionMs: 60_000 },
   });
   const { leader } = sim;
   const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 4000 }));
@@ -783,7 +783,7 @@ t.test('large arrays and long lists are split into bounded pieces', async (t) =>
 t.test(
   'a stale list makes progress through thousands of records whose tasks have finished since they were written',
   async (t) => {
-    const sim = await VirtualCluster.open({ timing: { flushMs: 3_600_000 } });
+    const sim = await VirtualCluster.open({ timing: { flushIntervalMs: 3_600_000 } });
     const { leader } = sim;
     const ids = Array.from({ length: 4200 }, (_, at) => `t${at}`);
     const submit = (of: readonly string[]) =>

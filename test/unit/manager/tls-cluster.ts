@@ -37,7 +37,7 @@ export async function startTlsCluster(
 
   async function startManager(name: string, token?: string): Promise<RunningManager> {
     const flags = {
-      data: join(root, name),
+      dataDir: join(root, name),
       name,
       tls: true,
       ...options,

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
 import t, { type Test } from 'tap';
-import { Doorway } from '../../../src/cli/lib/dashboard-proxy.js';
+import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
 import { createHttpCall } from '../../../src/client/http-call.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
@@ -81,7 +81,7 @@ async function open(
     Date.now(),
   );
   const flags = {
-    data: directory,
+    dataDir: directory,
     name: 'm1',
     tls: true,
     listen: `127.0.0.1:${await freePort()}`,
@@ -200,7 +200,7 @@ t.test('a manager that has its certificate restarts without its join token', asy
     throw new Error('the file is gone');
   };
   const again = await openManager(
-    { data: directory, name, tls: true, listen: api, listenPeer: peer },
+    { dataDir: directory, name, tls: true, listen: api, listenPeer: peer },
     { logger: () => silentLogger, stop: new Promise(() => {}), token },
   );
   t.teardown(() => again?.stop());
@@ -208,10 +208,10 @@ t.test('a manager that has its certificate restarts without its join token', asy
 });
 
 t.test(
-  'a disk prepared by `quorate init` bootstraps its cluster, although --expect names managers that cannot answer yet',
+  'a disk prepared by `quorate init` bootstraps its cluster, although --initial-cluster names managers that cannot answer yet',
   async (t) => {
     const { manager } = await open(t, {
-      expect: ['m1=127.0.0.1:1', 'm2=127.0.0.1:2', 'm3=127.0.0.1:3'],
+      initialCluster: ['m1=127.0.0.1:1', 'm2=127.0.0.1:2', 'm3=127.0.0.1:3'],
     });
     t.equal(manager.replica.members.managers.length, 1);
   },
@@ -421,7 +421,7 @@ t.test('a manager that was off for a year renews its own certificate', async (t)
     own: { key: pair.privateKey, certificate, chain: [] },
   });
   const flags = {
-    data: directory,
+    dataDir: directory,
     name,
     tls: true,
     listen: `127.0.0.1:${listen.api.port}`,
@@ -451,7 +451,7 @@ t.test('omitting a flag does not turn off TLS in a cluster that uses it', async 
   const { directory, listen } = manager.config;
   await manager.stop();
   const flags = {
-    data: directory,
+    dataDir: directory,
     name: 'm1',
     listen: `127.0.0.1:${listen.api.port}`,
     listenPeer: `127.0.0.1:${listen.peer.port}`,
@@ -561,7 +561,7 @@ t.test(
       requested.on('error', reject).end(JSON.stringify({ token }));
     });
     t.match(entered, [/; HttpOnly; Secure; SameSite=Strict$/]);
-    const proxy = new Doorway([manager.apiAddress], { token });
+    const proxy = new DashboardProxy([manager.apiAddress], { token });
     await proxy.listen(0);
     t.teardown(() => proxy.close());
     const address = new URL(proxy.address('lasting'));

@@ -126,7 +126,7 @@ t.test(
     t.match(await detail(), /option 'token' of QuorateClient.*--token-file FILE/);
     t.match(
       await detail(revoked.token),
-      /quorate tokens reset --data DIR/,
+      /quorate tokens reset --data-dir DIR/,
       'the error tells a locked-out admin what to do',
     );
     const plain = { method: 'GET' } as const;
@@ -155,7 +155,7 @@ t.test(
     );
     const [api, peer] = [await freePort(), await freePort()];
     const flags = {
-      data: directory,
+      dataDir: directory,
       name: 'm1',
       tokens: true,
       listen: `127.0.0.1:${api}`,

@@ -43,7 +43,7 @@ export class Trio {
     this.#directory = directory;
     this.#places = places;
     this.#options = {
-      expect: places.map(({ api }, at) => `m${at + 1}=127.0.0.1:${api}`),
+      initialCluster: places.map(({ api }, at) => `m${at + 1}=127.0.0.1:${api}`),
       ...options,
     };
   }
@@ -78,7 +78,7 @@ export class Trio {
       ...this.#options,
       name: `m${id}`,
       listenPeer: `127.0.0.1:${this.#places[id - 1]?.peer}`,
-      data: this.directoryOf(id),
+      dataDir: this.directoryOf(id),
     };
   }
 

@@ -171,7 +171,7 @@ t.test(
 t.test(
   'a witness compacts its log without applying it, catches up from metadata alone, and restarts from its disk',
   async (t) => {
-    const sim = await VirtualCluster.open({ ...WITNESS, limits: { logBytesKept: 4000 } });
+    const sim = await VirtualCluster.open({ ...WITNESS, limits: { logRetentionBytes: 4000 } });
     const witness = sim.manager(3);
     const load = async (name: string): Promise<void> => {
       for (let at = 0; at < 40; at += 1)
@@ -223,7 +223,7 @@ t.test(
 t.test(
   'a full manager that the others mistake for a witness accepts no empty entries or state, and never leads with them',
   async (t) => {
-    const sim = new VirtualCluster({ ...WITNESS, limits: { logBytesKept: 2000 } });
+    const sim = new VirtualCluster({ ...WITNESS, limits: { logRetentionBytes: 2000 } });
     const wrong = sim.manager(3);
     changed(wrong, { witness: false });
     for (const manager of sim.managers.slice(0, 2)) await sim.wait(sim.boot(manager));

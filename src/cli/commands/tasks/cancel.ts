@@ -1,16 +1,16 @@
 import type { Command } from 'commander';
-import { paintState } from '../../lib/output.js';
-import { type ChosenFlags, chosenVerb } from '../../lib/task-selection.js';
+import { colorizeState } from '../../lib/output.js';
+import { type SelectionFlags, createBulkCommand } from '../../lib/task-selection.js';
 
 export const command = (): Command =>
-  chosenVerb<ChosenFlags & { reason?: string }>({
+  createBulkCommand<SelectionFlags & { reason?: string }>({
     name: 'cancel',
     description:
-      'Cancel the given tasks, or all that match the flags. A waiting task is cancelled at once. A running one is stopped by its worker (SIGTERM, then SIGKILL after its grace).',
+      'Cancel the given tasks, or all that match the flags. A waiting task is cancelled at once. A running one is stopped by its worker (SIGTERM, then SIGKILL after its stop timeout).',
     states: ['pending', 'assigned', 'running'],
     done: 'cancelled',
     example: '--state pending --handler resize',
     act: (client, taskId, { reason }) => client.cancel(taskId, reason),
     line: (task) =>
-      `${task.id}  ${paintState(task.state)}${task.finishedAt === null ? ' (its worker is stopping it)' : ''}`,
+      `${task.id}  ${colorizeState(task.state)}${task.finishedAt === null ? ' (its worker is stopping it)' : ''}`,
   }).option('--reason <text>', 'the reason, which is stored with the task');

@@ -1,11 +1,11 @@
 import { type Command, Option } from 'commander';
 import type { TaskView } from '../../../protocol/schemas.js';
-import { dateMs } from '../../lib/date.js';
-import { type ClusterFlags, clusterVerb, withClient } from '../../lib/command.js';
-import { taskDetail, taskTable } from '../../lib/describe.js';
-import { id, integer } from '../../lib/parse.js';
-import { note, print, printJson } from '../../lib/output.js';
-import { addFilterOptions, type FilterFlags, filterOf, search } from '../../lib/task-filter.js';
+import { clusterNowMs } from '../../lib/date.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+import { formatTaskDetail, formatTaskTable } from '../../lib/describe.js';
+import { parseId, parseInteger } from '../../lib/parse.js';
+import { printStderr, print, printJson } from '../../lib/output.js';
+import { addFilterOptions, type FilterFlags, parseFilter, search } from '../../lib/task-filter.js';
 
 interface Flags extends ClusterFlags, FilterFlags {
   order?: 'newest' | 'oldest';
@@ -14,7 +14,7 @@ interface Flags extends ClusterFlags, FilterFlags {
 
 export const command = (): Command =>
   addFilterOptions(
-    clusterVerb(
+    createClusterCommand(
       'tasks',
       'List tasks, unfinished ones first, then newest first. Or show one task with its attempts and output.',
     ),
@@ -31,13 +31,13 @@ export const command = (): Command =>
     .action(async (taskId: string | undefined, flags: Flags) => {
       await withClient(flags, async (client) => {
         if (taskId !== undefined) {
-          const task = await client.getTask(id(taskId, 'task'));
+          const task = await client.getTask(parseId(taskId, 'task'));
           if (flags.json === true) printJson(task);
-          else print(taskDetail(task, dateMs()));
+          else print(formatTaskDetail(task, clusterNowMs()));
           return;
         }
-        const most = integer(flags.limit, '--limit', 0, 1_000_000_000);
-        const filter = filterOf(flags, dateMs());
+        const max = parseInteger(flags.limit, '--limit', 0, 1_000_000_000);
+        const filter = parseFilter(flags, clusterNowMs());
         const order = flags.order === undefined ? {} : { order: flags.order };
         const found: TaskView[] = [];
         let shown = 0;
@@ -45,9 +45,9 @@ export const command = (): Command =>
         for await (const task of search(client, {
           ...filter,
           ...order,
-          limit: most === 0 ? 1000 : Math.min(most + 1, 1000),
+          limit: max === 0 ? 1000 : Math.min(max + 1, 1000),
         })) {
-          if (most !== 0 && shown === most) {
+          if (max !== 0 && shown === max) {
             more = true;
             break;
           }
@@ -57,8 +57,8 @@ export const command = (): Command =>
         }
         if (flags.json === true) return;
         if (found.length === 0)
-          note(Object.keys(filter).length === 0 ? 'no tasks yet' : 'no such tasks');
-        else print(taskTable(found, dateMs()));
-        if (more) note(`the first ${most}; --limit 0 for all`);
+          printStderr(Object.keys(filter).length === 0 ? 'no tasks yet' : 'no such tasks');
+        else print(formatTaskTable(found, clusterNowMs()));
+        if (more) printStderr(`the first ${max}; --limit 0 for all`);
       });
     });

@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import type { LogPiece } from '../../../client/logs.js';
-import { type ClusterFlags, clusterVerb, withClient } from '../../lib/command.js';
-import { count, note, paint, printJson } from '../../lib/output.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+import { formatCount, printStderr, colorize, printJson } from '../../lib/output.js';
 import { UsageError } from '../../lib/exit.js';
-import { id, integer } from '../../lib/parse.js';
+import { parseId, parseInteger } from '../../lib/parse.js';
 
 interface Flags extends ClusterFlags {
   readonly follow?: boolean;
@@ -13,7 +13,7 @@ interface Flags extends ClusterFlags {
 }
 
 export const command = (): Command =>
-  clusterVerb('logs', 'Print the output of a task: its stdout to stdout, its stderr to stderr.')
+  createClusterCommand('logs', 'Print the output of a task: its stdout to stdout, its stderr to stderr.')
     .argument('<id>', 'the task')
     .option(
       '-f, --follow',
@@ -26,8 +26,8 @@ export const command = (): Command =>
       '\nThe last 64 KiB of the output stay with a finished task. To keep all of it on the node: quorate submit --log-retention 2d',
     )
     .action(async (taskId: string, flags: Flags) => {
-      const task = id(taskId, 'task');
-      const lines = flags.tail === undefined ? null : integer(flags.tail, '--tail', 0, LINES_MAX);
+      const task = parseId(taskId, 'task');
+      const lines = flags.tail === undefined ? null : parseInteger(flags.tail, '--tail', 0, MAX_LINES);
       if (lines !== null && flags.all === true)
         throw new UsageError(
           '--tail begins in the latest attempt, and --all with the first one: use one of them',
@@ -35,8 +35,8 @@ export const command = (): Command =>
       await withClient(flags, async (client) => {
         const { attempts, finishedAt, state } = await client.getTask(task);
         if (attempts.length === 0 && finishedAt === null)
-          note(
-            paint(
+          printStderr(
+            colorize(
               process.stderr,
               'dim',
               `${task} has not started; 'quorate explain ${task}' shows why`,
@@ -54,13 +54,13 @@ export const command = (): Command =>
           for await (const { bytes, ...piece } of pieces)
             printJson({ ...piece, text: bytes.toString() });
         else if (!(await printLog(task, pieces)) && finishedAt !== null)
-          note(paint(process.stderr, 'dim', `${task} has written nothing (${state})`));
+          printStderr(colorize(process.stderr, 'dim', `${task} has written nothing (${state})`));
       });
     });
 
 /** A manager returns at most this much of the end of a log, so it cannot have more lines either. */
-const LAST_BYTES = 65_536;
-const LINES_MAX = LAST_BYTES;
+const MAX_TAIL_BYTES = 65_536;
+const MAX_LINES = MAX_TAIL_BYTES;
 const NEWLINE = 0x0a;
 
 /** Returns the last lines of the current output, and with `follow` everything after them. */
@@ -70,18 +70,18 @@ async function* tail(
   lines: number,
   follow: boolean,
 ): AsyncGenerator<LogPiece> {
-  const there: LogPiece[] = [];
-  for await (const piece of client.logs(task, { last: LAST_BYTES })) there.push(piece);
-  const bytes = Buffer.concat(there.map((piece) => piece.bytes));
+  const chunks: LogPiece[] = [];
+  for await (const piece of client.logs(task, { last: MAX_TAIL_BYTES })) chunks.push(piece);
+  const bytes = Buffer.concat(chunks.map((piece) => piece.bytes));
   // A newline at the end belongs to the last line.
   let cut = bytes.at(-1) === NEWLINE ? bytes.length - 1 : bytes.length;
   for (let left = lines; left > 0 && cut > 0; left--) cut = bytes.lastIndexOf(NEWLINE, cut - 1);
   let skip = lines === 0 ? bytes.length : cut + 1;
-  for (const piece of there) {
+  for (const piece of chunks) {
     yield { ...piece, bytes: piece.bytes.subarray(skip) };
     skip = Math.max(0, skip - piece.bytes.length);
   }
-  const last = there.at(-1);
+  const last = chunks.at(-1);
   if (follow)
     yield* client.logs(task, { follow, ...(last === undefined ? {} : { after: last.next }) });
 }
@@ -95,13 +95,13 @@ export async function printLog(
   pieces: AsyncIterable<LogPiece>,
   to: LogPiece['stream'] | null = null,
 ): Promise<boolean> {
-  const say = (text: string): void => note(paint(process.stderr, 'dim', `${task}: ${text}`));
+  const report = (text: string): void => printStderr(colorize(process.stderr, 'dim', `${task}: ${text}`));
   let last: LogPiece | null = null;
   for await (const piece of pieces) {
     const { stream, bytes, attempt, epoch, nodeId, skipped, missing } = piece;
-    if (last !== null && last.epoch !== epoch) say(`attempt ${attempt}, on ${nodeId}`);
-    if (skipped > 0) say(`${count(skipped)} bytes before this are missing`);
-    if (missing !== null) say(missing);
+    if (last !== null && last.epoch !== epoch) report(`attempt ${attempt}, on ${nodeId}`);
+    if (skipped > 0) report(`${formatCount(skipped)} bytes before this are missing`);
+    if (missing !== null) report(missing);
     // Node.js writes to files, pipes and terminals synchronously, so stdout and stderr keep their
     // order if both go to the same place.
     if (bytes.length > 0) process[to ?? stream].write(bytes);

@@ -1,24 +1,24 @@
 import type { Command } from 'commander';
-import { type ClusterFlags, clusterVerb, withClient } from '../../lib/command.js';
-import { count, print, printJson } from '../../lib/output.js';
-import { durationMs } from '../../lib/parse.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+import { formatCount, print, printJson } from '../../lib/output.js';
+import { parseDurationFlag } from '../../lib/parse.js';
 import { ProgressBar } from '../../lib/progress.js';
 
 interface Flags extends ClusterFlags {
-  readonly older: string;
+  readonly olderThan: string;
 }
 
 export const command = (): Command =>
-  clusterVerb(
-    'forget',
+  createClusterCommand(
+    'purge',
     'Delete finished tasks with their results now, before their retention ends. This frees space on the disks of the managers.',
   )
     .requiredOption(
-      '--older <duration>',
+      '--older-than <duration>',
       'only tasks that finished at least this long ago: 2d, 12h; 0 for all',
     )
     .action(async (flags: Flags) => {
-      const olderThan = durationMs(flags.older, '--older');
+      const olderThan = parseDurationFlag(flags.olderThan, '--older-than');
       await withClient(flags, async (client) => {
         let purged = 0;
         const bar = new ProgressBar('deleting', () => ({
@@ -28,9 +28,9 @@ export const command = (): Command =>
         }));
         try {
           for (let more = true; more; ) {
-            const answer = await client.forgetTasks(olderThan);
-            purged += answer.purged;
-            more = answer.more;
+            const response = await client.forgetTasks(olderThan);
+            purged += response.purged;
+            more = response.more;
           }
         } finally {
           bar.stop();
@@ -40,7 +40,7 @@ export const command = (): Command =>
           print(
             purged === 0
               ? 'no task finished that long ago'
-              : `${count(purged)} finished ${purged === 1 ? 'task' : 'tasks'} deleted`,
+              : `${formatCount(purged)} finished ${purged === 1 ? 'task' : 'tasks'} deleted`,
           );
       });
     });

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
-import { pausingVerb } from './pause.js';
+import { createPauseCommand } from './pause.js';
 
 export const command = (): Command =>
-  pausingVerb(
+  createPauseCommand(
     'resume',
     'Start tasks again. A handler that was paused by name must be resumed by name.',
   );

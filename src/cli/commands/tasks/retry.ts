@@ -1,9 +1,9 @@
 import type { Command } from 'commander';
-import { paintState } from '../../lib/output.js';
-import { chosenVerb } from '../../lib/task-selection.js';
+import { colorizeState } from '../../lib/output.js';
+import { createBulkCommand } from '../../lib/task-selection.js';
 
 export const command = (): Command =>
-  chosenVerb({
+  createBulkCommand({
     name: 'retry',
     description:
       'Run failed or cancelled tasks again, with all their attempts: the given ones, or all that match the flags.',
@@ -11,5 +11,5 @@ export const command = (): Command =>
     done: 'tried again',
     example: '--state failed --handler resize --since 2h',
     act: (client, taskId) => client.retry(taskId),
-    line: (task) => `${task.id}  ${paintState(task.state)}`,
+    line: (task) => `${task.id}  ${colorizeState(task.state)}`,
   });

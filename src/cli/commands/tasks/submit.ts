@@ -12,25 +12,25 @@ import {
   type TaskOptions,
 } from '../../../model/model.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas.js';
-import { type ClusterFlags, clusterVerb, withClient } from '../../lib/command.js';
-import { EXIT, ExitWith, errorLine, exitCodeOf, UsageError } from '../../lib/exit.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+import { EXIT, ExitError, formatError, toExitCode, UsageError } from '../../lib/exit.js';
 import { uuidv7 } from '../../lib/ids.js';
 import {
-  count,
-  counted,
-  note,
-  outliveOutput,
-  paintState,
+  formatCount,
+  pluralize,
+  printStderr,
+  continueOnOutputError,
+  colorizeState,
   print,
   printJson,
 } from '../../lib/output.js';
-import { id, pairs } from '../../lib/parse.js';
+import { parseId, parsePairs } from '../../lib/parse.js';
 import {
   addTaskOptions,
   programOptions,
   type TaskFlags,
   taskDefaults,
-  taskRequest,
+  buildTaskRequest,
 } from '../../lib/task-flags.js';
 import { ProgressBar } from '../../lib/progress.js';
 
@@ -38,20 +38,20 @@ interface Flags extends ClusterFlags, TaskFlags {
   file?: string;
   wait?: boolean;
 }
-type Named = TaskRequest & { id: string };
+type IdentifiedRequest = TaskRequest & { id: string };
 
 /** The limits of one request, and how many requests are in flight at once. */
 const BATCH_TASKS = 500;
 const BATCH_BYTES = 4 << 20;
-const BATCHES_AT_ONCE = 4;
+const MAX_CONCURRENT_BATCHES = 4;
 /** How many tasks of --file --wait are polled at once. */
-const WAITS_AT_ONCE = 64;
-/** How many refusals are printed. Further ones are only counted. */
-const REFUSALS_SHOWN = 20;
+const MAX_CONCURRENT_WAITS = 64;
+/** How many errors are printed. Further ones are only counted. */
+const MAX_ERRORS_SHOWN = 20;
 
 export const command = (): Command =>
   addTaskOptions(
-    clusterVerb(
+    createClusterCommand(
       'submit',
       'Submit one task (a command after --, or a --handler), or many from a file of JSON lines. Returns when the cluster has stored them durably.',
     ),
@@ -68,7 +68,7 @@ export const command = (): Command =>
       '\nExamples:\n  quorate submit -- sha256sum /etc/hostname\n  quorate submit --handler sha256 --input \'{"path":"/etc/hostname"}\' --wait\n  quorate submit --file tasks.ndjson',
     )
     .action(async (argv: string[], flags: Flags) => {
-      if (flags.file === undefined) return submitOne(taskRequest(flags, argv, uuidv7), flags);
+      if (flags.file === undefined) return submitOne(buildTaskRequest(flags, argv, uuidv7), flags);
       for (const name of [
         'id',
         'handler',
@@ -82,16 +82,16 @@ export const command = (): Command =>
       ] as const)
         if (flags[name] !== undefined)
           throw new UsageError(`--${name} is for one task: with --file, set it in each line`);
-      outliveOutput('submitted tasks stay, and the rest continues');
+      continueOnOutputError('submitted tasks stay, and the rest continues');
       if (argv.length > 0)
         throw new UsageError('--file and a command were given: name one of them');
       return submitFile(flags.file, flags);
     });
 
-async function submitOne(request: Named, flags: Flags): Promise<void> {
+async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void> {
   await withClient(flags, async (client) => {
     const result = await client.submit(request);
-    outliveOutput(`task ${request.id} was submitted`);
+    continueOnOutputError(`task ${request.id} was submitted`);
     if (flags.wait !== true) {
       if (flags.json === true) printJson(result);
       else print(result.id);
@@ -102,18 +102,18 @@ async function submitOne(request: Named, flags: Flags): Promise<void> {
       total: null,
       note: '',
     }));
-    const stay = onLeaving(
+    const removeListeners = onInterrupt(
       bar,
       () =>
         `task ${result.id} continues: 'quorate tasks ${result.id}' shows it, 'quorate cancel ${result.id}' stops it`,
     );
     const task = await client.waitFor(result.id).finally(() => {
-      stay();
+      removeListeners();
       bar.stop();
     });
     if (flags.json === true) printJson(task);
-    else print(`${task.id}  ${paintState(task.state)}`);
-    if (task.state !== 'succeeded') throw new ExitWith(EXIT.failed);
+    else print(`${task.id}  ${colorizeState(task.state)}`);
+    if (task.state !== 'succeeded') throw new ExitError(EXIT.failed);
   });
 }
 
@@ -121,25 +121,25 @@ async function submitOne(request: Named, flags: Flags): Promise<void> {
  * Ctrl-C ends the wait, but not the tasks. This prints so, and then the signal ends the process.
  * Returns a function that undoes it.
  */
-function onLeaving(bar: ProgressBar, text: () => string): () => void {
-  const stay = (): void => {
+function onInterrupt(bar: ProgressBar, text: () => string): () => void {
+  const removeListeners = (): void => {
     process.off('SIGINT', leave).off('SIGTERM', leave);
   };
   const leave = (signal: NodeJS.Signals): void => {
-    stay();
+    removeListeners();
     bar.stop();
-    note(text());
+    printStderr(text());
     process.kill(process.pid, signal);
   };
   process.on('SIGINT', leave).on('SIGTERM', leave);
-  return stay;
+  return removeListeners;
 }
 
 interface Tally {
   read: number;
   accepted: number;
   existing: number;
-  refused: number;
+  rejected: number;
   finished: number;
   unsuccessful: number;
 }
@@ -149,20 +149,20 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
     read: 0,
     accepted: 0,
     existing: 0,
-    refused: 0,
+    rejected: 0,
     finished: 0,
     unsuccessful: 0,
   };
-  const refuse = (line: number, error: unknown): void => {
-    tally.refused += 1;
-    if (tally.refused <= REFUSALS_SHOWN)
-      bar.say(errorLine(error).replace(/: /, `: line ${line}: `));
-    if (tally.refused === REFUSALS_SHOWN + 1) bar.say('further refusals are only counted');
+  const rejectLine = (line: number, error: unknown): void => {
+    tally.rejected += 1;
+    if (tally.rejected <= MAX_ERRORS_SHOWN)
+      bar.log(formatError(error).replace(/: /, `: line ${line}: `));
+    if (tally.rejected === MAX_ERRORS_SHOWN + 1) bar.log('further errors are only counted');
   };
   const bar = new ProgressBar('submitted', () => ({
     done: tally.accepted + tally.existing,
     total: null,
-    note: tally.refused === 0 ? '' : `${count(tally.refused)} refused`,
+    note: tally.rejected === 0 ? '' : `${formatCount(tally.rejected)} refused`,
   }));
   let failure: unknown = null;
   try {
@@ -170,20 +170,20 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
       const ids: string[] = [];
       const inFlight = new Set<Promise<void>>();
       try {
-        for await (const batch of batches(
+        for await (const batch of readBatches(
           path,
           taskDefaults(flags),
-          { env: pairs(flags.env ?? [], '--env'), ...programOptions(flags) },
+          { env: parsePairs(flags.env ?? [], '--env'), ...programOptions(flags) },
           tally,
-          refuse,
+          rejectLine,
         )) {
-          const sent = send(client, batch, tally, refuse, flags, ids)
+          const sent = send(client, batch, tally, rejectLine, flags, ids)
             .catch((error: unknown) => {
               failure ??= error;
             })
             .finally(() => inFlight.delete(sent));
           inFlight.add(sent);
-          if (inFlight.size >= BATCHES_AT_ONCE) await Promise.race(inFlight);
+          if (inFlight.size >= MAX_CONCURRENT_BATCHES) await Promise.race(inFlight);
           if (failure !== null) break;
         }
       } finally {
@@ -196,35 +196,35 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
   }
   const waited =
     flags.wait === true && failure === null
-      ? `, ${count(tally.finished)} finished, ${count(tally.unsuccessful)} of them without success`
+      ? `, ${formatCount(tally.finished)} finished, ${formatCount(tally.unsuccessful)} of them without success`
       : '';
-  note(
-    `${counted(tally.read, 'line')} read, ${counted(tally.accepted, 'task')} submitted, ${count(tally.existing)} known before, ${count(tally.refused)} refused${waited}`,
+  printStderr(
+    `${pluralize(tally.read, 'line')} read, ${pluralize(tally.accepted, 'task')} submitted, ${formatCount(tally.existing)} known before, ${formatCount(tally.rejected)} refused${waited}`,
   );
   if (failure !== null) {
-    note(errorLine(failure));
-    if (exitCodeOf(failure) === EXIT.unreachable)
-      note('if every line has an id, it is safe to submit the same file again');
-    throw new ExitWith(exitCodeOf(failure));
+    printStderr(formatError(failure));
+    if (toExitCode(failure) === EXIT.unreachable)
+      printStderr('if every line has an id, it is safe to submit the same file again');
+    throw new ExitError(toExitCode(failure));
   }
-  if (tally.refused > 0 || tally.unsuccessful > 0) throw new ExitWith(EXIT.failed);
+  if (tally.rejected > 0 || tally.unsuccessful > 0) throw new ExitError(EXIT.failed);
 }
 
 interface Line {
   readonly number: number;
-  readonly task: Named;
+  readonly task: IdentifiedRequest;
 }
 
 /**
- * Reads the file in batches, so that it can be larger than memory. Refuses lines that are no task,
+ * Reads the file in batches, so that it can be larger than memory. Rejects lines that are no task,
  * with their number.
  */
-async function* batches(
+async function* readBatches(
   path: string,
   defaults: Omit<TaskRequest, 'run' | 'id'>,
-  ofCommands: CommandDefaults,
+  commandDefaults: CommandDefaults,
   tally: Tally,
-  refuse: (line: number, error: unknown) => void,
+  rejectLine: (line: number, error: unknown) => void,
 ): AsyncGenerator<Line[]> {
   const source = path === '-' ? process.stdin : createReadStream(path);
   const opened = new Promise<never>((_, reject) => {
@@ -246,10 +246,10 @@ async function* batches(
     if (next.value.trim() === '') continue;
     tally.read += 1;
     try {
-      batch.push({ number, task: taskOfLine(next.value, defaults, ofCommands) });
+      batch.push({ number, task: parseTaskLine(next.value, defaults, commandDefaults) });
       bytes += next.value.length;
     } catch (error) {
-      refuse(number, error);
+      rejectLine(number, error);
     }
     if (batch.length >= BATCH_TASKS || bytes >= BATCH_BYTES) {
       yield batch;
@@ -266,11 +266,11 @@ interface CommandDefaults extends Partial<ProgramOptions> {
 }
 
 /** Parses one line. Checks only what is needed here. The manager checks the rest. */
-export function taskOfLine(
+export function parseTaskLine(
   text: string,
   defaults: Omit<TaskRequest, 'run' | 'id'>,
-  ofCommands: CommandDefaults = { env: {} },
-): Named {
+  commandDefaults: CommandDefaults = { env: {} },
+): IdentifiedRequest {
   let value: unknown;
   try {
     value = JSON.parse(text);
@@ -284,13 +284,13 @@ export function taskOfLine(
     );
   }
   const task =
-    'submittedRevision' in value ? requestFrom(value as TaskView) : (value as TaskRequest);
-  const run = withDefaults(task.run, ofCommands);
-  return { ...defaults, ...task, run, id: task.id === undefined ? uuidv7() : id(task.id, 'id') };
+    'submittedRevision' in value ? toRequest(value as TaskView) : (value as TaskRequest);
+  const run = withDefaults(task.run, commandDefaults);
+  return { ...defaults, ...task, run, id: task.id === undefined ? uuidv7() : parseId(task.id, 'id') };
 }
 
 /** Turns a line of `quorate tasks --json` back into the request, without the results. */
-function requestFrom(view: TaskView): TaskRequest {
+function toRequest(view: TaskView): TaskRequest {
   const { submittedBy: _, ...options } = pickFields<TaskOptions>(TASK_OPTIONS, view as TaskOptions);
   const { cwd, ...run } = view.run as ExecRun;
   if (Object.values(run.env ?? {}).includes(HIDDEN))
@@ -324,7 +324,7 @@ async function send(
   client: Client,
   batch: readonly Line[],
   tally: Tally,
-  refuse: (line: number, error: unknown) => void,
+  rejectLine: (line: number, error: unknown) => void,
   flags: Flags,
   ids: string[],
 ): Promise<void> {
@@ -332,10 +332,10 @@ async function send(
     if (error instanceof TasksRefusedError) return error.results;
     throw error;
   });
-  for (const [at, result] of results.entries()) {
+  for (const [index, result] of results.entries()) {
     if (result.error !== null) {
-      refuse(
-        batch[at]?.number ?? 0,
+      rejectLine(
+        batch[index]?.number ?? 0,
         Object.assign(new Error(`${result.id}: ${result.error.detail}`), {
           code: result.error.code,
         }),
@@ -359,27 +359,27 @@ async function waitForAll(
   const bar = new ProgressBar('finished', () => ({
     done: tally.finished,
     total: ids.length,
-    note: tally.unsuccessful === 0 ? '' : `${count(tally.unsuccessful)} without success`,
+    note: tally.unsuccessful === 0 ? '' : `${formatCount(tally.unsuccessful)} without success`,
   }));
-  const stay = onLeaving(
+  const removeListeners = onInterrupt(
     bar,
     () =>
-      `${counted(ids.length - tally.finished, 'task')} not finished yet: 'quorate tasks' lists them, 'quorate cancel' stops them`,
+      `${pluralize(ids.length - tally.finished, 'task')} not finished yet: 'quorate tasks' lists them, 'quorate cancel' stops them`,
   );
   let next = 0;
-  const one = async (): Promise<void> => {
+  const processQueue = async (): Promise<void> => {
     for (let taskId = ids[next++]; taskId !== undefined; taskId = ids[next++]) {
       const task: TaskView = await client.waitFor(taskId);
       tally.finished += 1;
       if (task.state !== 'succeeded') tally.unsuccessful += 1;
       if (flags.json === true) printJson(task);
-      else print(`${task.id}  ${paintState(task.state)}`);
+      else print(`${task.id}  ${colorizeState(task.state)}`);
     }
   };
   try {
-    await Promise.all(Array.from({ length: Math.min(WAITS_AT_ONCE, ids.length) }, one));
+    await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_WAITS, ids.length) }, processQueue));
   } finally {
-    stay();
+    removeListeners();
     bar.stop();
   }
 }

@@ -1,7 +1,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { collect } from '../command.js';
 import { UsageError } from '../exit.js';
-import { type Entry, readSettings } from './file.js';
+import { type FileSetting, readSettings } from './file.js';
 
 /**
  * The settings of managers and workers. The flags define them, and the names in the environment and
@@ -18,7 +18,7 @@ export interface Setting {
   readonly key: string;
 }
 
-export const settingsOf = (command: Command): Setting[] =>
+export const listSettings = (command: Command): Setting[] =>
   command.options
     .filter(({ hidden, long }) => !hidden && long !== '--config')
     .map((option) => ({
@@ -29,18 +29,18 @@ export const settingsOf = (command: Command): Setting[] =>
     }));
 
 /** Where a value comes from. */
-export interface Origin {
+export interface SettingOrigin {
   readonly kind: 'flag' | 'environment' | 'file';
   /** The name that was used: --lease-ms, QUORATE_LEASE_MS, or leaseMs. */
   readonly name: string;
   /** FILE:LINE for a value in a file. */
-  readonly place: string | null;
+  readonly location: string | null;
 }
 
 export interface Configuration<Flags> {
   readonly flags: Flags;
   /** The origins by flag. A missing one means that the default is used. */
-  readonly origins: ReadonlyMap<string, Origin>;
+  readonly origins: ReadonlyMap<string, SettingOrigin>;
   /** The file that was read, or null. */
   readonly file: string | null;
 }
@@ -56,7 +56,7 @@ export function configurable<Flags>(
   command: Command,
   serve: (flags: Flags) => Promise<void>,
 ): Command {
-  for (const { option, flag } of settingsOf(command))
+  for (const { option, flag } of listSettings(command))
     if (option.isBoolean())
       command.addOption(
         new Option(
@@ -76,15 +76,15 @@ export function configurable<Flags>(
       '\nEach flag can also be set in the environment or in the file: --log-level is QUORATE_LOG_LEVEL, and logLevel in the file. See quorate config check.',
     )
     .action(async () => {
-      const origins = new Map<string, Origin>();
+      const origins = new Map<string, SettingOrigin>();
       try {
-        const { flags } = await configurationOf<Flags>(command, {
+        const { flags } = await loadConfiguration<Flags>(command, {
           file: command.opts<{ readonly config?: string }>().config,
           origins,
         });
         await serve(flags);
       } catch (error) {
-        if (error instanceof Error) error.message = inOwnWords(error.message, origins);
+        if (error instanceof Error) error.message = rewriteFlagNames(error.message, origins);
         throw error;
       }
     });
@@ -94,19 +94,19 @@ interface Sources {
   /** undefined for the default file, if it exists. */
   readonly file: string | undefined;
   readonly environment?: NodeJS.ProcessEnv;
-  /** Filled while the settings are read, for `inOwnWords`, because reading can throw. */
-  readonly origins?: Map<string, Origin>;
+  /** Filled while the settings are read, for `rewriteFlagNames`, because reading can throw. */
+  readonly origins?: Map<string, SettingOrigin>;
 }
 
 /**
  * Reads the settings of `command`, which must have parsed its flags. Errors name settings by their
  * flags.
  */
-export async function configurationOf<Flags>(
+export async function loadConfiguration<Flags>(
   command: Command,
   { file: named, environment = process.env, origins = new Map() }: Sources,
 ): Promise<Configuration<Flags>> {
-  const settings = settingsOf(command);
+  const settings = listSettings(command);
   const path = named ?? defaultFile(command);
   const entries = await readSettings(
     path,
@@ -118,14 +118,14 @@ export async function configurationOf<Flags>(
   for (const setting of settings) {
     const { flag, key } = setting;
     if (command.getOptionValueSource(key) === 'cli') {
-      origins.set(flag, { kind: 'flag', name: flag, place: null });
+      origins.set(flag, { kind: 'flag', name: flag, location: null });
       continue;
     }
-    const given =
-      inEnvironment(setting, environment[setting.variable]) ?? inFile(path, key, entries?.get(key));
-    if (given === null) continue;
-    origins.set(flag, given.origin);
-    flags[key] = valueFrom(setting, given.texts);
+    const provided =
+      readFromEnvironment(setting, environment[setting.variable]) ?? readFromFile(path, key, entries?.get(key));
+    if (provided === null) continue;
+    origins.set(flag, provided.origin);
+    flags[key] = parseValue(setting, provided.texts);
   }
   // The environment takes precedence, so QUORATE_TOKEN replaces a tokenFile in the file.
   if (origins.get('--token-file')?.kind === 'file' && environment['QUORATE_TOKEN'] !== undefined) {
@@ -135,26 +135,26 @@ export async function configurationOf<Flags>(
   return { flags: flags as Flags, origins, file: entries === null ? null : path };
 }
 
-interface Given {
+interface RawValue {
   readonly texts: readonly string[];
-  readonly origin: Origin;
+  readonly origin: SettingOrigin;
 }
 
-function inEnvironment({ option, variable }: Setting, text: string | undefined): Given | null {
+function readFromEnvironment({ option, variable }: Setting, text: string | undefined): RawValue | null {
   if (text === undefined) return null;
   return {
     texts: option.parseArg === collect ? text.split(',') : [text],
-    origin: { kind: 'environment', name: variable, place: null },
+    origin: { kind: 'environment', name: variable, location: null },
   };
 }
 
-const inFile = (path: string, key: string, entry: Entry | undefined): Given | null =>
+const readFromFile = (path: string, key: string, entry: FileSetting | undefined): RawValue | null =>
   entry === undefined
     ? null
-    : { texts: entry.texts, origin: { kind: 'file', name: key, place: `${path}:${entry.line}` } };
+    : { texts: entry.texts, origin: { kind: 'file', name: key, location: `${path}:${entry.line}` } };
 
 /** Parses the value like commander. */
-function valueFrom({ option, flag }: Setting, texts: readonly string[]): unknown {
+function parseValue({ option, flag }: Setting, texts: readonly string[]): unknown {
   if (option.isBoolean()) {
     const [text = ''] = texts;
     if (texts.length !== 1 || !/^(true|false)$/i.test(text))
@@ -178,12 +178,12 @@ function valueFrom({ option, flag }: Setting, texts: readonly string[]): unknown
  * Replaces the flags in an error message with the names and places that the person has used:
  * `quorate.yaml:7: leaseMs ...`.
  */
-export function inOwnWords(message: string, origins: ReadonlyMap<string, Origin>): string {
-  let place: string | null = null;
+export function rewriteFlagNames(message: string, origins: ReadonlyMap<string, SettingOrigin>): string {
+  let location: string | null = null;
   const text = message.replace(/(?<![\w-])--[a-z]+(?:-[a-z]+)*/g, (flag) => {
     const origin = origins.get(flag);
-    place ??= origin?.place ?? null;
+    location ??= origin?.location ?? null;
     return origin?.name ?? flag;
   });
-  return place === null ? text : `${place}: ${text}`;
+  return location === null ? text : `${location}: ${text}`;
 }

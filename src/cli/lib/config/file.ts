@@ -4,7 +4,7 @@ import { UsageError } from '../exit.js';
 import { nearest } from '../../../protocol/nearest.js';
 
 /** The value of a setting in a file. */
-export interface Entry {
+export interface FileSetting {
   /** As on a command line. A repeated flag has several texts. */
   readonly texts: readonly string[];
   readonly line: number;
@@ -18,62 +18,62 @@ export interface Entry {
 export async function readSettings(
   path: string,
   known: readonly string[],
-): Promise<ReadonlyMap<string, Entry> | null> {
+): Promise<ReadonlyMap<string, FileSetting> | null> {
   const text = read(path);
   if (text === null || text.trim() === '') return text === null ? null : new Map();
   // The parser is loaded only if there is a file.
   const { isAlias, isMap, isScalar, isSeq, LineCounter, parseDocument } = await import('./yaml.js');
   const lineCounter = new LineCounter();
   const document = parseDocument(text, { lineCounter, prettyErrors: false });
-  const refuse = (offset: number | undefined, reason: string): never => {
+  const fail = (offset: number | undefined, reason: string): never => {
     throw new UsageError(
       `${path}:${lineCounter.linePos(offset ?? 0).line}: ${reason}`,
       'invalidConfig',
     );
   };
   const [wrong] = [...document.errors, ...document.warnings];
-  if (wrong !== undefined) refuse(wrong.pos[0], `not YAML: ${wrong.message}`);
+  if (wrong !== undefined) fail(wrong.pos[0], `not YAML: ${wrong.message}`);
   const resolved = (node: unknown): unknown => {
     if (!isAlias(node)) return node;
     return (
       node.resolve(document) ??
-      refuse(
+      fail(
         node.range?.[0],
         'there is no anchor with this name; put a value that begins with * in quotes',
       )
     );
   };
   const root = document.contents;
-  const settings = new Map<string, Entry>();
+  const settings = new Map<string, FileSetting>();
   if (root === null || (isScalar(root) && root.value === null)) return settings;
   if (!isMap(root))
-    return refuse(root.range?.[0], 'expected one setting on each line, such as name: m1');
+    return fail(root.range?.[0], 'expected one setting on each line, such as name: m1');
 
   for (const { key, value } of root.items) {
     const offset = (key as Node).range?.[0];
     const name = isScalar(key) ? String(key.value) : '';
     if (!known.includes(name)) {
-      const meant = nearest(name, known);
-      refuse(
+      const suggestion = nearest(name, known);
+      fail(
         offset,
-        `there is no setting ${JSON.stringify(name.slice(0, 40))}${meant === null ? '' : `; did you mean ${meant}?`}`,
+        `there is no setting ${JSON.stringify(name.slice(0, 40))}${suggestion === null ? '' : `; did you mean ${suggestion}?`}`,
       );
     }
-    const textOf = (node: unknown): string => {
+    const toText = (node: unknown): string => {
       const scalar = resolved(node);
       if (!isScalar(scalar))
-        return refuse(offset, `${name}: expected a value, a list of values, or a map of them`);
+        return fail(offset, `${name}: expected a value, a list of values, or a map of them`);
       if (scalar.value === null || scalar.value === '')
-        refuse(offset, `${name} has no value: give it one, or leave the line out`);
+        fail(offset, `${name} has no value: give it one, or leave the line out`);
       // The original text, because YAML would change 0640 and 1e3.
       return scalar.type === 'PLAIN' ? (scalar.source as string) : String(scalar.value);
     };
     const content = resolved(value);
     const texts = isSeq(content)
-      ? content.items.map(textOf)
+      ? content.items.map(toText)
       : isMap(content)
-        ? content.items.map((pair) => `${textOf(pair.key)}=${textOf(pair.value)}`)
-        : [textOf(content)];
+        ? content.items.map((pair) => `${toText(pair.key)}=${toText(pair.value)}`)
+        : [toText(content)];
     settings.set(name, { texts, line: lineCounter.linePos(offset ?? 0).line });
   }
   return settings;

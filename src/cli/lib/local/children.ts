@@ -13,14 +13,14 @@ import { packageRoot } from '../../../package.js';
  */
 
 export const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
-const LINES_KEPT = 40;
+const MAX_STDERR_LINES = 40;
 
-export interface Exit {
+export interface ChildExit {
   readonly code: number | null;
   readonly signal: NodeJS.Signals | null;
 }
 
-export const exitText = ({ code, signal }: Exit): string =>
+export const formatExit = ({ code, signal }: ChildExit): string =>
   signal === null ? `exit code ${code ?? '?'}` : `killed by ${signal}`;
 
 /**
@@ -32,8 +32,8 @@ export class Child {
   readonly pid: number;
   /** The `ready` event of the process. Rejects with its last lines of stderr if it ends before. */
   readonly ready: Promise<Record<string, unknown>>;
-  readonly exited: Promise<Exit>;
-  exit: Exit | null = null;
+  readonly exited: Promise<ChildExit>;
+  exit: ChildExit | null = null;
   readonly #process: ChildProcess;
   readonly #lines: string[] = [];
 
@@ -62,7 +62,7 @@ export class Child {
     this.#process.stdin?.on('error', () => {});
     const keep = (line: string): void => {
       this.#lines.push(line);
-      if (this.#lines.length > LINES_KEPT) this.#lines.shift();
+      if (this.#lines.length > MAX_STDERR_LINES) this.#lines.shift();
       options.onLog?.(line);
     };
     createInterface({ input: this.#process.stderr as NodeJS.ReadableStream }).on('line', keep);
@@ -84,7 +84,7 @@ export class Child {
       );
       void this.exited.then((exit) =>
         reject(
-          new Error(`${name} ended before it was ready: ${exitText(exit)}${this.lastLines()}`),
+          new Error(`${name} ended before it was ready: ${formatExit(exit)}${this.lastLines()}`),
         ),
       );
     });
@@ -92,9 +92,9 @@ export class Child {
   }
 
   /** The last lines of its stderr, indented. */
-  lastLines(most = 5): string {
+  lastLines(max = 5): string {
     return this.#lines
-      .slice(-most)
+      .slice(-max)
       .map((line) => `\n    ${line}`)
       .join('');
   }
@@ -114,7 +114,7 @@ export class Child {
   }
 
   /** Sends SIGTERM, and SIGKILL after `graceMs`. `clean` means that the exit code was 0. */
-  async stop(graceMs = 20_000): Promise<{ readonly exit: Exit; readonly clean: boolean }> {
+  async stop(graceMs = 20_000): Promise<{ readonly exit: ChildExit; readonly clean: boolean }> {
     this.signal('SIGTERM');
     const timer = systemClock.after(graceMs, () => this.signal('SIGKILL'));
     const exit = await this.exited;
@@ -142,8 +142,8 @@ function parseEvent(line: string): Record<string, unknown> | null {
   }
 }
 
-export interface ManagerPlace {
-  /** m1 founds the cluster, and ids follow the order of the names. */
+export interface LocalManager {
+  /** m1 bootstraps the cluster, and ids follow the order of the names. */
   readonly serverId: number;
   readonly name: string;
   readonly peerPort: number;
@@ -157,31 +157,31 @@ export interface ManagerPlace {
  * manager, if that is not the peer port.
  */
 export function managerArgs(
-  places: readonly ManagerPlace[],
+  members: readonly LocalManager[],
   serverId: number,
   portTo?: (to: number) => number,
 ): string[] {
-  const own = places.find((place) => place.serverId === serverId) as ManagerPlace;
+  const own = members.find((member) => member.serverId === serverId) as LocalManager;
   const reach =
     portTo === undefined
       ? []
-      : places
-          .filter((place) => place !== own)
-          .map((place) => `${place.name}=127.0.0.1:${portTo(place.serverId)}`);
+      : members
+          .filter((member) => member !== own)
+          .map((member) => `${member.name}=127.0.0.1:${portTo(member.serverId)}`);
   return [
     'manager',
     '--name',
     own.name,
-    '--data',
+    '--data-dir',
     own.directory,
     '--listen-peer',
     `127.0.0.1:${own.peerPort}`,
-    '--expect',
-    places.map((place) => `${place.name}=127.0.0.1:${place.apiPort}`).join(','),
+    '--initial-cluster',
+    members.map((member) => `${member.name}=127.0.0.1:${member.apiPort}`).join(','),
     // A reserve file is not worth it for a short-lived cluster.
-    '--reserve-bytes-max',
+    '--max-reserve-bytes',
     '0',
-    ...reach.flatMap((one) => ['--reach', one]),
+    ...reach.flatMap((address) => ['--reach', address]),
   ];
 }
 
@@ -192,17 +192,17 @@ export const asChild = (args: readonly string[]): string[] => [...args, '--json'
  * Chooses free loopback ports for managers 1 to `total`, starting with the wanted ones if they are
  * free.
  */
-export async function placeManagers(
+export async function allocateManagers(
   total: number,
   directory: string,
-  wanted: { readonly api: number; readonly peer: number } | null,
-): Promise<ManagerPlace[]> {
+  requested: { readonly api: number; readonly peer: number } | null,
+): Promise<LocalManager[]> {
   const taken = new Set<number>();
-  const places: ManagerPlace[] = [];
+  const members: LocalManager[] = [];
   for (let serverId = 1; serverId <= total; serverId += 1) {
-    const apiPort = await freePort(taken, wanted === null ? null : wanted.api + serverId - 1);
-    const peerPort = await freePort(taken, wanted === null ? null : wanted.peer + serverId - 1);
-    places.push({
+    const apiPort = await freePort(taken, requested === null ? null : requested.api + serverId - 1);
+    const peerPort = await freePort(taken, requested === null ? null : requested.peer + serverId - 1);
+    members.push({
       serverId,
       name: `m${serverId}`,
       apiPort,
@@ -211,16 +211,16 @@ export async function placeManagers(
       directory: join(directory, `manager-${serverId}`),
     });
   }
-  return places;
+  return members;
 }
 
 /**
  * Finds a free port that will most likely stay free. It is below the range of ports for outgoing
  * connections, because one of those could take the port while a manager restarts.
  */
-export async function freePort(taken: Set<number>, wanted: number | null): Promise<number> {
+export async function freePort(taken: Set<number>, requested: number | null): Promise<number> {
   for (let round = 0; round < 200; round += 1) {
-    const port = round === 0 && wanted !== null ? wanted : randomInt(10_240, 32_000);
+    const port = round === 0 && requested !== null ? requested : randomInt(10_240, 32_000);
     if (taken.has(port)) continue;
     taken.add(port);
     if (await isFree(port)) return port;

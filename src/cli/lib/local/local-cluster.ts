@@ -8,12 +8,12 @@ import type { ClusterView } from '../../../protocol/schemas.js';
 import {
   asChild,
   Child,
-  type Exit,
-  exitText,
+  type ChildExit,
+  formatExit,
   MAIN,
-  type ManagerPlace,
+  type LocalManager,
   managerArgs,
-  placeManagers,
+  allocateManagers,
 } from './children.js';
 
 export interface LocalClusterOptions {
@@ -43,7 +43,7 @@ export interface LocalClusterOptions {
    * returns the port at which `from` reaches `to`.
    */
   readonly wire?: (
-    places: readonly ManagerPlace[],
+    members: readonly LocalManager[],
   ) => Promise<(from: number, to: number) => number>;
   /** Gets the lines that the processes write to stderr. */
   readonly onLog?: (name: string, line: string) => void;
@@ -57,7 +57,7 @@ const READY_MS = 60_000;
  * kill and start each process. All of them end with that program.
  */
 export class LocalCluster {
-  readonly places: readonly ManagerPlace[];
+  readonly places: readonly LocalManager[];
   readonly managers = new Map<number, Child>();
   readonly workers = new Map<string, Child>();
   /** The first admin token, as options for a client. Empty without TLS. */
@@ -75,17 +75,17 @@ export class LocalCluster {
    * Kubernetes do. Its exit is still reported.
    */
   restartOnExit = false;
-  /** The last answer of each manager, for error messages. */
-  #answers: string[] = [];
+  /** The last response of each manager, for error messages. */
+  #lastResponses: string[] = [];
 
   private constructor(
     options: LocalClusterOptions,
-    places: readonly ManagerPlace[],
+    members: readonly LocalManager[],
     portOf: ((from: number, to: number) => number) | null,
   ) {
     this.#options = options;
     this.#portOf = portOf;
-    this.places = places;
+    this.places = members;
     this.credentials =
       options.plainText === undefined
         ? { token: readFileSync(this.tokenFile('admin'), 'utf8').trim() }
@@ -96,11 +96,11 @@ export class LocalCluster {
   static async start(options: LocalClusterOptions): Promise<LocalCluster> {
     const { directory, mainOf } = options;
     const tls = options.plainText === undefined;
-    let places = await placeManagers(options.managers, directory, null);
+    let members = await allocateManagers(options.managers, directory, null);
     if (tls) {
-      places = places.map((place) => ({
-        ...place,
-        address: place.address.replace('http:', 'https:'),
+      members = members.map((member) => ({
+        ...member,
+        address: member.address.replace('http:', 'https:'),
       }));
       const files = [
         '--out',
@@ -111,16 +111,16 @@ export class LocalCluster {
       await promisify(execFile)(process.execPath, [
         mainOf?.('manager 1') ?? MAIN,
         'init',
-        '--data',
-        (places[0] as ManagerPlace).directory,
+        '--data-dir',
+        (members[0] as LocalManager).directory,
         ...files,
       ]);
     }
-    const cluster = new LocalCluster(options, places, (await options.wire?.(places)) ?? null);
+    const cluster = new LocalCluster(options, members, (await options.wire?.(members)) ?? null);
     try {
       if (tls) await cluster.#bootstrapWithTls();
-      else await Promise.all(places.map(({ serverId }) => cluster.startManager(serverId).ready));
-      await cluster.#opened();
+      else await Promise.all(members.map(({ serverId }) => cluster.startManager(serverId).ready));
+      await cluster.#waitUntilOpen();
       for (const node of options.workers) cluster.startWorker(node);
       await Promise.all([...cluster.workers.values()].map((child) => child.ready));
       return cluster;
@@ -158,13 +158,13 @@ export class LocalCluster {
   }
 
   get addresses(): string[] {
-    return this.places.map((place) => place.address);
+    return this.places.map((member) => member.address);
   }
 
   addressOf(serverId: number): string {
-    const place = this.places.find((each) => each.serverId === serverId);
-    if (place === undefined) throw new Error(`the cluster has no manager ${serverId}`);
-    return place.address;
+    const member = this.places.find((each) => each.serverId === serverId);
+    if (member === undefined) throw new Error(`the cluster has no manager ${serverId}`);
+    return member.address;
   }
 
   /** `main`: the command line of another build, this once. */
@@ -190,7 +190,7 @@ export class LocalCluster {
       node,
       '--managers',
       this.addresses.join(','),
-      '--state',
+      '--data-dir',
       this.#options.directory,
       ...this.tlsArgs('worker'),
       ...(this.#options.workerArgs ?? []),
@@ -227,16 +227,16 @@ export class LocalCluster {
   /** The cluster as its leader sees it, or null while no manager leads. */
   async view(): Promise<ClusterView | null> {
     const alive = this.places.filter(({ serverId }) => this.managers.get(serverId)?.alive === true);
-    this.#answers = [];
+    this.#lastResponses = [];
     const views = await Promise.all(
       alive.map(({ serverId, address }) =>
         this.client.clusterOf(address).then(
           (view) => {
-            this.#answers.push(`manager ${serverId} is ${view.role} in term ${view.term}`);
+            this.#lastResponses.push(`manager ${serverId} is ${view.role} in term ${view.term}`);
             return view;
           },
           (error: Error) => {
-            this.#answers.push(`manager ${serverId}: ${error.message}`);
+            this.#lastResponses.push(`manager ${serverId}: ${error.message}`);
             return null;
           },
         ),
@@ -254,19 +254,19 @@ export class LocalCluster {
       const view = await this.view();
       // By name: a manager whose disk was replaced has another server id than its place.
       const name = view?.managers.find((manager) => manager.serverId === view.serverId)?.name;
-      const place = this.places.find((each) => each.name === name);
-      if (place !== undefined) return place.serverId;
+      const member = this.places.find((each) => each.name === name);
+      if (member !== undefined) return member.serverId;
       this.assertNobodyDied();
       if (systemClock.nowMs() > untilMs)
         throw new Error(
-          `no manager leads after ${withinMs} ms: ${this.#answers.join('; ') || 'none of them runs'}${this.lastLines()}`,
+          `no manager leads after ${withinMs} ms: ${this.#lastResponses.join('; ') || 'none of them runs'}${this.lastLines()}`,
         );
       await sleep(systemClock, 20);
     }
   }
 
   /** Resolves when the cluster accepts tasks, and all managers vote. */
-  async #opened(): Promise<void> {
+  async #waitUntilOpen(): Promise<void> {
     const untilMs = systemClock.nowMs() + READY_MS;
     for (;;) {
       await this.leader();
@@ -289,7 +289,7 @@ export class LocalCluster {
     );
     if (dead?.exit)
       throw new Error(
-        `${dead.name} (pid ${dead.pid}) died: ${exitText(dead.exit)}${dead.lastLines()}`,
+        `${dead.name} (pid ${dead.pid}) died: ${formatExit(dead.exit)}${dead.lastLines()}`,
       );
   }
 
@@ -304,13 +304,13 @@ export class LocalCluster {
   async stopOne(
     child: Child,
     graceMs?: number,
-  ): Promise<{ readonly exit: Exit; readonly clean: boolean }> {
+  ): Promise<{ readonly exit: ChildExit; readonly clean: boolean }> {
     this.#stopped.add(child);
     return child.stop(graceMs);
   }
 
   /** Resolves when the child has ended by itself. */
-  async stopsItself(child: Child): Promise<Exit> {
+  async stopsItself(child: Child): Promise<ChildExit> {
     this.#killed.add(child);
     return child.exited;
   }
@@ -319,9 +319,9 @@ export class LocalCluster {
    * Stops all processes, workers first. Returns those that did not end cleanly. A process that was
    * killed on purpose counts as clean.
    */
-  async stop(): Promise<{ readonly name: string; readonly exit: Exit }[]> {
+  async stop(): Promise<{ readonly name: string; readonly exit: ChildExit }[]> {
     this.restartOnExit = false;
-    const unclean: { readonly name: string; readonly exit: Exit }[] = [];
+    const unclean: { readonly name: string; readonly exit: ChildExit }[] = [];
     const managers = new Set(this.managers.values());
     for (const group of [this.#all.filter((child) => !managers.has(child)), [...managers]]) {
       await Promise.all(
@@ -335,7 +335,7 @@ export class LocalCluster {
   }
 
   /** Stops all processes, and closes the client. */
-  async close(): Promise<{ readonly name: string; readonly exit: Exit }[]> {
+  async close(): Promise<{ readonly name: string; readonly exit: ChildExit }[]> {
     const unclean = await this.stop();
     await this.client.close();
     return unclean;

@@ -28,7 +28,7 @@ export default defineHandlers({
     return { sha256: hash.digest('hex') };
   },
 
-  /** {times}: fails this often, then succeeds. Shows what --attempts does. */
+  /** {times}: fails this often, then succeeds. Shows what --max-attempts does. */
   flaky: async (input: { readonly times?: number } | null, { attempt }) => {
     const times = input?.times ?? 1;
     if (attempt <= times) throw new Error(`attempt ${attempt} fails, as asked`);

@@ -283,8 +283,8 @@ export class Gate {
 function unknown(id: string, role: Role): QuorateError {
   const remedy =
     role === 'admin'
-      ? 'Ask another admin for a new one (quorate tokens make). If there is none, run quorate tokens reset --data DIR on the machine of the leader'
-      : `Ask an admin for a new one: quorate tokens make NAME --role ${role}`;
+      ? 'Ask another admin for a new one (quorate tokens create). If there is none, run quorate tokens reset --data-dir DIR on the machine of the leader'
+      : `Ask an admin for a new one: quorate tokens create NAME --role ${role}`;
   return new QuorateError(
     'tokenUnknown',
     `token ${id} is not valid: it was revoked, or has expired. ${remedy}`,

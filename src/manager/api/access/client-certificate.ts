@@ -149,7 +149,7 @@ export class CertificateVerifier {
     const status = wasRemoved(replica.members.book, id) ? 'was removed from' : 'is not a member of';
     return new QuorateError(
       'certificateForeign',
-      `${name} ${status} the cluster, so its certificate is not valid: run quorate join --again`,
+      `${name} ${status} the cluster, so its certificate is not valid: run quorate join --rejoin`,
     );
   }
 

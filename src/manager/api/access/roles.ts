@@ -71,7 +71,7 @@ export function refuseOtherNode(caller: Caller | null | undefined, nodeId: strin
 export const roleMissing = ({ name, role }: Caller, need: Need): QuorateError =>
   new QuorateError(
     'roleMissing',
-    `${name} has the role ${role}, and this needs ${need}${need === 'submit' ? ' (execute for programs and containers)' : ''}: ask for another token (quorate tokens make)`,
+    `${name} has the role ${role}, and this needs ${need}${need === 'submit' ? ' (execute for programs and containers)' : ''}: ask for another token (quorate tokens create)`,
   );
 
 /** Values of `env` are often secrets, so only the submitter and admins see them. */

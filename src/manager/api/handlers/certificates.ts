@@ -196,7 +196,7 @@ function requireMember(replica: Replica, caller: Caller, { name, joinSecret }: C
       : `a token obtains the certificate of server ${name} only while that server joins`;
   throw new QuorateError(
     'certificateForeign',
-    `${reason}: join as a new server with quorate join --again`,
+    `${reason}: join as a new server with quorate join --rejoin`,
   );
 }
 

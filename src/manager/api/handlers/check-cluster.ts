@@ -20,7 +20,7 @@ export function meetWorker(
       `this is cluster ${own.id} in timeline ${own.timeline}, and the worker belongs to ${known?.id} in timeline ${known?.timeline}`,
     );
   if (order !== 'newer') return;
-  const text = `this manager is in timeline ${own.timeline} of its cluster, but timeline ${known?.timeline} has begun: let it join again with quorate join --again`;
+  const text = `this manager is in timeline ${own.timeline} of its cluster, but timeline ${known?.timeline} has begun: let it join again with quorate join --rejoin`;
   over?.('eraOver', text);
   throw new QuorateError('eraOver', text);
 }

@@ -91,7 +91,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       const { overlap = 'allow', catchUp = 'latest' } = body;
       const request = requestOf(body);
       const bytes = checked(
-        { replica, taskBytesMax: config.limits.taskBytesMax },
+        { replica, maxTaskBytes: config.limits.maxTaskBytes },
         request,
         id as string as TaskId,
         caller,

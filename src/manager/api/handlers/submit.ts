@@ -30,7 +30,7 @@ const COMMAND_OVERHEAD = 64;
 export interface SubmitDeps {
   readonly replica: Replica;
   readonly ids: TaskIds;
-  readonly taskBytesMax: number;
+  readonly maxTaskBytes: number;
 }
 
 interface Refusal {
@@ -154,7 +154,7 @@ const idOf = (deps: SubmitDeps, request: TaskRequest): TaskId =>
 
 /** Returns the size of the task in bytes, or why it is refused. */
 export function checked(
-  deps: Pick<SubmitDeps, 'taskBytesMax' | 'replica'>,
+  deps: Pick<SubmitDeps, 'maxTaskBytes' | 'replica'>,
   request: TaskRequest,
   id: TaskId,
   caller: Caller | null,
@@ -179,10 +179,10 @@ export function checked(
       code: 'invalidRequest',
       detail: `task ${id}: it has a number that is too large for JSON (like 1e999): send it as a string`,
     };
-  if (largerThan(request, size, deps.taskBytesMax)) {
+  if (largerThan(request, size, deps.maxTaskBytes)) {
     return {
       code: 'bodyTooLarge',
-      detail: `task ${id} is larger than ${deps.taskBytesMax} bytes: put the data elsewhere, and its address into the task`,
+      detail: `task ${id} is larger than ${deps.maxTaskBytes} bytes: put the data elsewhere, and its address into the task`,
     };
   }
   const wrong = unfit(request);

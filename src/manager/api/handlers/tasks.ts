@@ -34,7 +34,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
   const submitDeps = {
     replica,
     ids: new TaskIds(clock, random),
-    taskBytesMax: config.limits.taskBytesMax,
+    maxTaskBytes: config.limits.maxTaskBytes,
   };
   const listSource = listSourceOf(replica, clock);
   const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);

@@ -29,7 +29,7 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
       case 'lastAdmin':
         throw new QuorateError(
           'lastAdmin',
-          `${outcome.name} is the last admin token that is valid for another day, and without it nobody could make tokens. Make another one first: quorate tokens make NAME --role admin`,
+          `${outcome.name} is the last admin token that is valid for another day, and without it nobody could make tokens. Make another one first: quorate tokens create NAME --role admin`,
         );
       case 'tokenNameConflict':
         throw new QuorateError(

@@ -116,7 +116,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       leading.recordHeartbeat(node.id, node.session);
       if (body.items.length === 0) return { verdicts: [], revision: replica.state.revision };
       const outcomes = await Promise.all(
-        reportPieces(body.items, config.limits.taskBytesMax, allowedResult).map(
+        reportPieces(body.items, config.limits.maxTaskBytes, allowedResult).map(
           ({ items, bytes }) =>
             replica.propose(
               [{ type: 'report', nodeId: node.id, session: toSession(body.session), items }],
@@ -173,10 +173,10 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       if (!replica.isLeader) throw replica.isStopping ? stoppingError() : replica.noLeader();
       if (!replica.leadershipConfirmed) await replica.read();
       const leading = leadershipOf(replica);
-      if (leading.watches.size >= config.limits.watchersMax)
+      if (leading.watches.size >= config.limits.maxWorkers)
         throw new QuorateError(
           'overloaded',
-          `${config.limits.watchersMax} workers are connected already`,
+          `${config.limits.maxWorkers} workers are connected already`,
           1000,
         );
       const node = sessionOf(replica, params.id, query.session, context.caller);

@@ -12,8 +12,8 @@ const DIGITS_UNCOUNTED = 4;
 const RETRY_MS = 500;
 
 /** Limits the memory for bodies. A request that exceeds it gets 429 before its body is read. */
-export function limitBodies(app: FastifyInstance, bodyBytesMax: number): void {
-  let left = LARGEST_AT_ONCE * bodyBytesMax;
+export function limitBodies(app: FastifyInstance, maxBodyBytes: number): void {
+  let left = LARGEST_AT_ONCE * maxBodyBytes;
   app.addHook('preParsing', (request, reply, payload, done) => {
     const { 'content-length': length, 'content-type': type } = request.headers;
     const chunked = request.headers['transfer-encoding'] !== undefined;
@@ -39,8 +39,8 @@ export function limitBodies(app: FastifyInstance, bodyBytesMax: number): void {
     });
     if (!chunked) {
       const bytes = Number(length);
-      // fastify refuses a body that is larger than bodyBytesMax.
-      const refused = bytes > bodyBytesMax ? null : hold(bytes);
+      // fastify refuses a body that is larger than maxBodyBytes.
+      const refused = bytes > maxBodyBytes ? null : hold(bytes);
       return refused === null ? done(null, payload) : done(refused);
     }
     const counted = new Transform({

@@ -37,12 +37,12 @@ export class Connections {
    */
   watch(
     server: Server,
-    connectionsMax: number,
+    maxConnections: number,
     secure: boolean,
     isKnown: ((socket: Socket) => boolean) | null,
   ): void {
-    server.maxConnections = connectionsMax;
-    const unknownMax = Math.ceil(connectionsMax * UNKNOWN_SHARE);
+    server.maxConnections = maxConnections;
+    const unknownMax = Math.ceil(maxConnections * UNKNOWN_SHARE);
     server.on(secure ? 'secureConnection' : 'connection', (socket: Socket) => {
       this.#all.add(socket);
       this.#unused.add(socket);

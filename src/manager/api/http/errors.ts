@@ -20,7 +20,7 @@ const BY_FASTIFY_CODE: { readonly [code: string]: ErrorCode } = {
 /**
  * Returns the problem document for an error, or null if the error is a bug, which must be logged.
  */
-export function problemOf(error: unknown, bodyBytesMax: number): Problem | null {
+export function problemOf(error: unknown, maxBodyBytes: number): Problem | null {
   if (error instanceof QuorateError)
     return problem(
       error.code,
@@ -37,7 +37,7 @@ export function problemOf(error: unknown, bodyBytesMax: number): Problem | null 
   if (known === 'bodyTooLarge')
     return problem(
       known,
-      `the body is larger than ${bodyBytesMax} bytes: send fewer tasks at once, or NDJSON, or raise --body-bytes-max`,
+      `the body is larger than ${maxBodyBytes} bytes: send fewer tasks at once, or NDJSON, or raise --max-body-bytes`,
     );
   if (known === 'unsupportedMediaType')
     return problem(

@@ -35,12 +35,12 @@ export class Replies {
   );
   readonly log: LimitedLog;
   readonly #clock: Clock;
-  readonly #bodyBytesMax: number;
+  readonly #maxBodyBytes: number;
 
-  constructor(logger: Logger, clock: Clock, bodyBytesMax: number) {
+  constructor(logger: Logger, clock: Clock, maxBodyBytes: number) {
     this.log = new LimitedLog(logger, clock);
     this.#clock = clock;
-    this.#bodyBytesMax = bodyBytesMax;
+    this.#maxBodyBytes = maxBodyBytes;
   }
 
   count(name: string, status: number): void {
@@ -99,6 +99,6 @@ export class Replies {
 
   /** Returns the problem document for an error, or null for an unexpected one. */
   known(error: unknown): Problem | null {
-    return problemOf(error, this.#bodyBytesMax);
+    return problemOf(error, this.#maxBodyBytes);
   }
 }

@@ -26,7 +26,7 @@ export interface RoutesOptions {
   readonly events: EventStreams;
   /** The open calls that must be aborted when the server closes. */
   readonly inFlight: Set<RequestContext>;
-  readonly taskBytesMax: number;
+  readonly maxTaskBytes: number;
   readonly clock: Clock;
 }
 
@@ -90,11 +90,11 @@ async function submitStream(
   reply: FastifyReply,
   body: Lines,
   context: RequestContext,
-  { handlers, replies, taskBytesMax, clock }: RoutesOptions,
+  { handlers, replies, maxTaskBytes, clock }: RoutesOptions,
 ): Promise<void> {
   context.track();
   const results = submitLines(body.payload, {
-    lineBytesMax: taskBytesMax,
+    lineBytesMax: maxTaskBytes,
     validate: validTask,
     clock,
     submit: async (tasks: TaskRequest[]) => {

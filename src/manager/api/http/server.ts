@@ -34,7 +34,7 @@ export interface HttpOptions extends OperationsOptions {
   /** Missing or null for plain HTTP. */
   readonly tls?: ServerTls | null;
   readonly guard: HttpGuard;
-  readonly limits: Pick<Limits, 'bodyBytesMax' | 'taskBytesMax' | 'connectionsMax' | 'watchersMax'>;
+  readonly limits: Pick<Limits, 'maxBodyBytes' | 'maxTaskBytes' | 'maxConnections' | 'maxWorkers'>;
   readonly listen: Endpoint;
   readonly logger: Logger;
   readonly clock: Clock;
@@ -74,10 +74,10 @@ export interface HttpServer {
  */
 export async function createHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { handlers, limits, logger, clock } = options;
-  const replies = new Replies(logger, clock, limits.bodyBytesMax);
+  const replies = new Replies(logger, clock, limits.maxBodyBytes);
   const count = (name: string, status: number): void => replies.count(name, status);
   const connections = new Connections(count);
-  const assignments = new AssignmentStreams(handlers.watchAssignments, replies, limits.watchersMax);
+  const assignments = new AssignmentStreams(handlers.watchAssignments, replies, limits.maxWorkers);
   const events = new EventStreams(handlers.watchEvents, replies, clock);
   const inFlight = new Set<RequestContext>();
   const { guard } = options;
@@ -93,7 +93,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   };
   const app = fastify({
     logger: false,
-    bodyLimit: limits.bodyBytesMax,
+    bodyLimit: limits.maxBodyBytes,
     // Limits for slow clients: 10 s for the headers, 5 minutes for a request (also with NDJSON), 90
     // s without a byte (long polls end after 60). requireHostHeader is off, because the guard below
     // refuses such requests with a problem document.
@@ -111,7 +111,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   const { gate = null } = options;
   connections.watch(
     app.server,
-    limits.connectionsMax,
+    limits.maxConnections,
     tls !== null,
     gate === null ? null : (socket) => gate.knows(socket),
   );
@@ -139,7 +139,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     else done();
   });
   admitRequests(app, gate);
-  limitBodies(app, limits.bodyBytesMax);
+  limitBodies(app, limits.maxBodyBytes);
   registerBodies(app);
   // Before the routes, which it collects.
   await registerOpenApi(app, options, count);
@@ -149,7 +149,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     assignments,
     events,
     inFlight,
-    taskBytesMax: limits.taskBytesMax,
+    maxTaskBytes: limits.maxTaskBytes,
     clock,
   });
   registerOperations(app, options, count);

@@ -48,7 +48,7 @@ export interface LinesOptions {
   readonly isWitness?: boolean;
   /** What this manager asks the workers. */
   readonly questions: Questions;
-  readonly limits: { readonly bodyBytesMax: number; readonly watchersMax: number };
+  readonly limits: { readonly maxBodyBytes: number; readonly maxWorkers: number };
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -436,7 +436,7 @@ export class LineServer {
   }
 
   #problem(name: string, error: unknown): object {
-    const known = problemOf(error, this.#options.limits.bodyBytesMax);
+    const known = problemOf(error, this.#options.limits.maxBodyBytes);
     if (known !== null) return known;
     const { message, stack } = error as Error;
     this.#log.log(`internal:${name}`, 'error', `${name} failed: ${message}`, { stack });

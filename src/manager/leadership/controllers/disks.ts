@@ -31,7 +31,7 @@ export function diskController(context: ControllerContext): Controller {
       }
       if (isAtLeast(context.diskLevel, 'short'))
         warnings.push(
-          `${context.diskLevel === 'out' ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate forget --older 2d, or larger disks.`,
+          `${context.diskLevel === 'out' ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate purge --older-than 2d, or larger disks.`,
         );
       return [];
     },

@@ -39,7 +39,7 @@ const isIndexFull = ({ finished, settings }: ClusterState): boolean =>
  * those older than `ageMs`.
  */
 export function taskRetentionController({ host }: ControllerContext): Controller {
-  const { finishedCountMax: maxCount, finishedAgeMs: ageMs } = host.config.limits;
+  const { maxFinishedTasks: maxCount, taskRetentionMs: ageMs } = host.config.limits;
   const lookup: RecordLookup = (key) => host.storage.getState(key);
   let nextAtMs: MonotonicTime = 0;
   return {
@@ -115,7 +115,7 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
           node.state === 'lost' &&
           node.updatedAt +
             downtimeSince(clockSegments, node.updatedAt) +
-            host.config.limits.lostNodeAgeMs <=
+            host.config.limits.lostNodeRetentionMs <=
             now.cluster
         )
           due.push(node);

@@ -9,7 +9,9 @@ import {
   DEFAULT_TIMING,
   type Endpoint,
   formatEndpoint,
+  formatDurationFlag,
   isAnyHost,
+  toFlag,
   type Limits,
   type ManagerSettings,
   type Timing,
@@ -20,7 +22,9 @@ import { isLoopback } from './api/http/host-check.js';
 import { readPem } from './keys/pem-files.js';
 import { parseEndpoint } from '../endpoint.js';
 
-/** Flags as text, in camel case: --lease-ms is leaseMs. */
+type OptionKey<Name> = Name extends `${infer Duration}Ms` ? Duration : Name;
+
+/** Flags as text, in camel case: --data-dir is dataDir. */
 export type ManagerOptions = {
   readonly name?: string | undefined;
   readonly dataDir?: string | undefined;
@@ -53,7 +57,7 @@ export type ManagerOptions = {
   readonly allowHost?: readonly string[] | undefined;
   /** Require a token from every caller of the API. */
   readonly tokens?: boolean | undefined;
-  readonly replaceAfterMs?: string | undefined;
+  readonly replaceAfter?: string | undefined;
   /** A duration, such as 1h. */
   readonly backupEvery?: string | undefined;
   readonly backupTo?: string | undefined;
@@ -65,7 +69,7 @@ export type ManagerOptions = {
    * book, for tunnels and tests.
    */
   readonly reach?: readonly string[] | undefined;
-} & { readonly [Name in keyof Timing | keyof Limits]?: string | undefined };
+} & { readonly [Name in OptionKey<keyof Timing | keyof Limits>]?: string | undefined };
 
 /** A manager in --initial-cluster. */
 export interface InitialMember {
@@ -165,7 +169,7 @@ export function parseManagerOptions(options: ManagerOptions): {
   }
   if (timing.leaseMs < 2 * timing.workerHeartbeatMs) {
     throw new ConfigError(
-      `--lease-ms ${timing.leaseMs} must be at least twice --worker-heartbeat-ms ${timing.workerHeartbeatMs}, or a node is lost after one lost report`,
+      `--lease ${formatDurationFlag(timing.leaseMs)} must be at least twice --worker-heartbeat ${formatDurationFlag(timing.workerHeartbeatMs)}, or a node is lost after one lost report`,
     );
   }
   if (limits.maxBodyBytes < limits.maxTaskBytes)
@@ -375,20 +379,22 @@ function parseNumbers<Of extends object>(
 ): Of {
   const values = { ...defaults };
   for (const name of Object.keys(bounds) as (keyof Of & string)[]) {
-    const text = options[name];
+    const isDuration = name.endsWith('Ms');
+    const text = options[isDuration ? name.slice(0, -2) : name];
     if (text === undefined) continue;
     const [minimum, maximum] = bounds[name];
-    const value =
-      typeof text === 'string' && /^\d{1,15}$/.test(text)
+    const value = isDuration
+      ? millisecondsOf(String(text))
+      : typeof text === 'string' && /^\d{1,15}$/.test(text)
         ? Number(text)
         : name.includes('Bytes')
           ? parseBytes(String(text))
           : Number.NaN;
     if (!(value >= minimum && value <= maximum)) {
-      const flag = name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
-      throw new ConfigError(
-        `--${flag}: expected a whole number from ${minimum} to ${maximum}, got ${quote(text)}`,
-      );
+      const expected = isDuration
+        ? `a duration with a unit, from ${formatDurationFlag(minimum)} to ${formatDurationFlag(maximum)}`
+        : `a whole number from ${minimum} to ${maximum}`;
+      throw new ConfigError(`${toFlag(name)}: expected ${expected}, got ${quote(text)}`);
     }
     (values as { [name: string]: unknown })[name] = value;
   }

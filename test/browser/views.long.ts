@@ -286,7 +286,7 @@ t.test(
       plainText: 'the browser does not trust the CA',
       managers: 1,
       workers: [],
-      managerArgs: ['--lease-ms', '600000'],
+      managerArgs: ['--lease', '10m'],
     });
     const address = cluster.local.addresses[0] as string;
     const call = createHttpCall();

@@ -41,7 +41,7 @@ export async function replaceDisks(
     managers: 3,
     workers: [],
     directory,
-    managerArgs: ['--replace-after-ms', '500'],
+    managerArgs: ['--replace-after', '500ms'],
   });
   cluster.restartOnExit = true;
   const client = new QuorateClient({

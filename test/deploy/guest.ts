@@ -94,7 +94,7 @@ export function buildGuest(baseTree: string, directory: string): void {
   // The only departure from the shipped units: time limits that an emulated processor can meet.
   write(
     'etc/systemd/system/quorate-manager.service.d/slow.conf',
-    '[Service]\nWatchdogSec=10min\nEnvironment=QUORATE_LEASE_MS=120000 QUORATE_WORKER_HEARTBEAT_MS=15000\n',
+    '[Service]\nWatchdogSec=10min\nEnvironment=QUORATE_LEASE=2m QUORATE_WORKER_HEARTBEAT=15s\n',
   );
   must('chroot', [root, 'systemctl', 'enable', 'systemd-networkd']);
   const kernel = readdirSync(join(root, 'boot')).find((name) =>

@@ -598,7 +598,7 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
   let offsetMs = 0;
   const clock: Clock = { ...systemClock, wallMs: () => Date.now() + offsetMs };
   // Longer than any pause that this machine could cause between two heartbeats.
-  const manager = await start({ ...options, leaseMs: '120000' }, clock);
+  const manager = await start({ ...options, lease: '2m' }, clock);
   t.teardown(() => manager.stop());
   await leads(manager);
   const base = manager.apiAddress;
@@ -647,7 +647,7 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
   // Silence is measured by the monotonic clock, so a silent node is lost regardless of the wall
   // clock.
   await manager.stop();
-  const again = await start({ ...options, leaseMs: '1500', workerHeartbeatMs: '300' }, clock);
+  const again = await start({ ...options, lease: '1500ms', workerHeartbeat: '300ms' }, clock);
   t.teardown(() => again.stop());
   await leads(again);
   await until(

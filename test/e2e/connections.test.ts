@@ -13,7 +13,7 @@ t.test(
     const cluster = await TestCluster.start(t, {
       managers: 1,
       workers: ['w1'],
-      managerArgs: ['--lease-ms', String(LEASE_MS), '--worker-heartbeat-ms', '500'],
+      managerArgs: ['--lease', `${LEASE_MS}ms`, '--worker-heartbeat', '500ms'],
     });
     const { client } = cluster;
     // Another task on the same worker, which must not be penalized.

@@ -38,7 +38,7 @@ const clock = { ...systemClock, wallMs: () => Date.now() + aheadMs };
 // The long timeouts keep silent nodes registered, and the leader in place on a slow machine.
 const { admin, clusterId, closing, joinManager, m1, managers } = await startTlsCluster(
   t,
-  { leaseMs: '600000', electionTicks: '100' },
+  { lease: '10m', electionTicks: '100' },
   clock,
 );
 const pair = generateKeyPairSync('ec', {

@@ -67,7 +67,7 @@ const FAILURES: readonly (readonly [name: string, args: string[], code: number, 
       1,
       'addressUnavailable',
     ],
-    ['a manager with a bad flag', [...manager, '--lease-ms', '1'], 2, 'invalidConfig'],
+    ['a manager with a bad flag', [...manager, '--lease', '1ms'], 2, 'invalidConfig'],
     ['a manager whose directory is a file', [...manager, '--data-dir', token], 1, 'storageOpenFailed'],
     [
       'a worker without its metrics address',

@@ -1,5 +1,5 @@
 import { Command, Option } from 'commander';
-import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../../manager/shared/config.js';
+import { DEFAULT_LIMITS, DEFAULT_TIMING, formatDurationFlag, toFlag } from '../../manager/shared/config.js';
 import type { ManagerOptions } from '../../manager/options.js';
 import { collect } from '../lib/command.js';
 import { configurable } from '../lib/config/configuration.js';
@@ -21,14 +21,14 @@ const STOP_MS = 15_000;
 
 /** Flags for limits and times that rarely need to change. */
 const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, string> = {
-  tickMs: 'the length of a Raft tick',
+  tick: 'the length of a Raft tick',
   electionTicks: 'ticks without a leader before an election',
   heartbeatTicks: "ticks between a leader's heartbeats",
-  workerHeartbeatMs: 'workers report at least this often',
-  leaseMs: 'a node is lost after being silent for this long',
-  writeTimeoutMs: 'a write waits this long for its commit',
-  flushIntervalMs: 'the longest delay before the state is written',
-  upgradeAfterMs: 'how long the previous release can come back after the last manager was upgraded',
+  workerHeartbeat: 'workers report at least this often',
+  lease: 'a node is lost after being silent for this long',
+  writeTimeout: 'a write waits this long for its commit',
+  flushInterval: 'the longest delay before the state is written',
+  upgradeAfter: 'how long the previous release can come back after the last manager was upgraded',
   maxTaskBytes: 'the maximum size of one task as JSON',
   maxBodyBytes: 'the maximum size of one request',
   maxPendingCommands: 'writes waiting for their commit, before 429',
@@ -38,8 +38,8 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
   maxFinishedTasks: 'finished tasks that are kept',
   maxReserveBytes:
     'the largest reserve file (1 % of the disk, more of a small one), which is deleted when the disk is full; 0 for none',
-  taskRetentionMs: 'how long finished tasks are kept',
-  lostNodeRetentionMs: 'how long lost nodes are listed',
+  taskRetention: 'how long finished tasks are kept',
+  lostNodeRetention: 'how long lost nodes are listed',
   logRetentionBytes: 'the part of the log that is kept for slow followers, at most 2 % of the disk',
 };
 
@@ -82,8 +82,8 @@ export function command(): Command {
       'with --initial-cluster: it votes and acknowledges writes, but stores no tasks (to join as a witness: quorate join --witness)',
     )
     .option(
-      '--replace-after-ms <n>',
-      'a manager with an empty disk replaces the one of the same name when that has been silent for this long (default: 60000)',
+      '--replace-after <duration>',
+      'a manager with an empty disk replaces the one of the same name when that has been silent for this long (default: 1m)',
     )
     .option(
       '--event-retention <age,size>',
@@ -125,11 +125,13 @@ export function command(): Command {
         .hideHelp(),
     );
   const defaults: Record<string, number> = { ...DEFAULT_TIMING, ...DEFAULT_LIMITS };
-  for (const [name, words] of Object.entries(TUNING)) {
+  for (const [name, description] of Object.entries(TUNING)) {
+    const isDuration = name.endsWith('Ms');
+    const value = defaults[name] as number;
     manager.addOption(
       new Option(
-        `--${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)} <n>`,
-        `${words} (default: ${defaults[name]})`,
+        `${toFlag(name)} <${isDuration ? 'duration' : 'n'}>`,
+        `${description} (default: ${isDuration ? formatDurationFlag(value) : value})`,
       ).helpGroup('Tuning:'),
     );
   }

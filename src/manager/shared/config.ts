@@ -147,3 +147,14 @@ export const DEFAULT_LIMITS: Limits = {
 export const isAnyHost = ({ host }: Endpoint): boolean => host === '0.0.0.0' || host === '::';
 export const formatEndpoint = ({ host, port }: Endpoint): string =>
   `${host.includes(':') ? `[${host}]` : host}:${port}`;
+
+/** The flag of a setting. Durations lose their unit: `writeTimeoutMs` is `--write-timeout`. */
+export const toFlag = (name: string): string =>
+  `--${name.replace(/Ms$/, '').replace(/[A-Z]/g, '-$&').toLowerCase()}`;
+
+/** Formats a duration exactly, as a flag takes it: `1500ms`, `6s`, `7d`. */
+export function formatDurationFlag(ms: number): string {
+  for (const [unit, unitMs] of Object.entries({ d: 86_400_000, h: 3_600_000, m: 60_000, s: 1000 }))
+    if (ms > 0 && ms % unitMs === 0) return `${ms / unitMs}${unit}`;
+  return `${ms}ms`;
+}

@@ -99,7 +99,7 @@ allowHost:
   - "two.example"
 name: &name 1e3
 listen: *name
-leaseMs: 6_000
+lease: 6_000
 `);
   const { flags } = await loadConfiguration<Record<string, unknown>>(manager(), {
     file: path,
@@ -110,7 +110,7 @@ leaseMs: 6_000
     allowHost: ['one.example', 'two.example'],
     name: '1e3',
     listen: '1e3',
-    leaseMs: '6_000',
+    lease: '6_000',
   });
   const several = await loadConfiguration<Record<string, unknown>>(manager(), {
     file: devNull,
@@ -124,7 +124,7 @@ t.test(
   async (t) => {
     const known = listSettings(manager()).map(({ key }) => key);
     const cases: Record<string, RegExp> = {
-      'name: m1\nlease-ms: 7': /:2: there is no setting "lease-ms"; did you mean leaseMs\?$/,
+      'name: m1\ndata-dir: 7': /:2: there is no setting "data-dir"; did you mean dataDir\?$/,
       'name: m1\n\ntoken: secret': /:3: there is no setting "token"; did you mean tokenFile\?$/,
       'quux: secret': /:1: there is no setting "quux"$/,
       'name: m1\nname: m2': /:2: not YAML: /,
@@ -167,28 +167,28 @@ t.test(
 
 t.test('an error about a flag names the setting as the user wrote it', async (t) => {
   const origins = new Map<string, SettingOrigin>([
-    ['--lease-ms', { kind: 'file', name: 'leaseMs', location: 'quorate.yaml:7' }],
+    ['--lease', { kind: 'file', name: 'lease', location: 'quorate.yaml:7' }],
     [
-      '--worker-heartbeat-ms',
-      { kind: 'environment', name: 'QUORATE_WORKER_HEARTBEAT_MS', location: null },
+      '--worker-heartbeat',
+      { kind: 'environment', name: 'QUORATE_WORKER_HEARTBEAT', location: null },
     ],
   ]);
   t.equal(
     rewriteFlagNames(
-      '--lease-ms 3 must be at least twice --worker-heartbeat-ms 2; see --listen',
+      '--lease 3ms must be at least twice --worker-heartbeat 2ms; see --listen',
       origins,
     ),
-    'quorate.yaml:7: leaseMs 3 must be at least twice QUORATE_WORKER_HEARTBEAT_MS 2; see --listen',
+    'quorate.yaml:7: lease 3ms must be at least twice QUORATE_WORKER_HEARTBEAT 2; see --listen',
   );
   t.equal(rewriteFlagNames('no flag at all', origins), 'no flag at all');
 });
 
 t.test('a misspelled setting is matched to the closest known name', async (t) => {
-  const known = ['name', 'data', 'leaseMs', 'tokenFile', 'tlsCert', 'tlsKey'];
-  const meant = ['LEASE_MS', 'leasMs', 'token', 'tls-key', 'dta', 'x', 'nothing'].map((word) =>
+  const known = ['name', 'data', 'lease', 'tokenFile', 'tlsCert', 'tlsKey'];
+  const meant = ['LEASE', 'leas', 'token', 'tls-key', 'dta', 'x', 'nothing'].map((word) =>
     nearest(word, known),
   );
-  t.strictSame(meant, ['leaseMs', 'leaseMs', 'tokenFile', 'tlsKey', 'data', null, null]);
+  t.strictSame(meant, ['lease', 'lease', 'tokenFile', 'tlsKey', 'data', null, null]);
 });
 
 function quorate(
@@ -251,19 +251,19 @@ t.test(
 t.test('quorate config check prints the effective settings, and no token', async (t) => {
   const secret = `quorate_manager_01234567_abcdefgh_${'s'.repeat(40)}_${'a'.repeat(32)}`;
   const path = file(
-    `name: m1\ndataDir: ${join(folder, 'none')}\ninitialCluster: { m1: 10.0.0.1:7101 }\nleaseMs: 9000\n`,
+    `name: m1\ndataDir: ${join(folder, 'none')}\ninitialCluster: { m1: 10.0.0.1:7101 }\nlease: 9s\n`,
   );
   const good = quorate(t, ['config', 'check', path], {
-    QUORATE_TICK_MS: '40',
+    QUORATE_TICK: '40ms',
     QUORATE_TOKEN: secret,
-    QUORATE_TICKMS: '1',
+    QUORATE_TICKS: '1',
   });
   t.equal(good.status, 0);
-  t.match(good.stdout, new RegExp(`\\nleaseMs +9000 +${path}:4\\n`));
-  t.match(good.stdout, /\ntickMs +40 +QUORATE_TICK_MS\n/);
-  t.match(good.stdout, /\nflushIntervalMs +1500 +default\n/);
+  t.match(good.stdout, new RegExp(`\\nlease +9s +${path}:4\\n`));
+  t.match(good.stdout, /\ntick +40ms +QUORATE_TICK\n/);
+  t.match(good.stdout, /\nflushInterval +1500ms +default\n/);
   t.match(good.stdout, /\nManager m1 serves https:\/\/10\.0\.0\.1:7101 \(TLS, /);
-  t.match(good.stderr, /QUORATE_TICKMS has no effect; did you mean QUORATE_TICK_MS\?/);
+  t.match(good.stderr, /QUORATE_TICKS has no effect; did you mean QUORATE_TICK\?/);
   t.notMatch(good.stdout + good.stderr, /ssss/);
 
   const workers = file(
@@ -273,15 +273,15 @@ t.test('quorate config check prints the effective settings, and no token', async
     status: 0,
     stdout: /Worker build-1 connects to https:\/\/10\.0\.0\.1:7101, https:\/\/10\.0\.0\.2:7101,/,
   });
-  const bad = file('name: m1\ndataDir: /nowhere\nleaseMs: 2000\n');
+  const bad = file('name: m1\ndataDir: /nowhere\nlease: 2s\n');
   t.match(quorate(t, ['config', 'check', bad]), {
     status: 2,
-    stdout: new RegExp(`\nleaseMs +2000 +${bad}:3\n`),
-    stderr: `error [invalidConfig]: ${bad}:3: leaseMs 2000 must be at least twice --worker-heartbeat-ms 1500`,
+    stdout: new RegExp(`\nlease +2s +${bad}:3\n`),
+    stderr: `error [invalidConfig]: ${bad}:3: lease 2s must be at least twice --worker-heartbeat 1500ms`,
   });
   t.match(
     quorate(t, ['manager', '--config', bad]),
-    { status: 2, stdout: '', stderr: `error [invalidConfig]: ${bad}:3: leaseMs 2000` },
+    { status: 2, stdout: '', stderr: `error [invalidConfig]: ${bad}:3: lease 2s` },
     'a real start reports the same error',
   );
   const mistaken = file(`tokenFile: ${secret}\nmanagers: http://127.0.0.1:7101`);

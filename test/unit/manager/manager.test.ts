@@ -158,7 +158,7 @@ t.test(
 t.test(
   'an empty disk takes over the name of a silent manager; the old disk learns that it was removed, and keeps its data',
   async (t) => {
-    const trio = await Trio.make(3, { replaceAfterMs: '300' });
+    const trio = await Trio.make(3, { replaceAfter: '300ms' });
     const { follower } = trio;
     const old = `${trio.directoryOf(follower)}.old`;
     await trio.submit(await trio.leads(), tasks('a', 3));

@@ -1,7 +1,8 @@
 import { resolve } from 'node:path';
 import t from 'tap';
+import { command } from '../../../src/cli/commands/manager.js';
 import { type ManagerOptions, parseManagerOptions } from '../../../src/manager/options.js';
-import { ConfigError, DEFAULT_LIMITS, DEFAULT_TIMING } from '../../../src/manager/shared/config.js';
+import { ConfigError, DEFAULT_LIMITS, DEFAULT_TIMING, toFlag } from '../../../src/manager/shared/config.js';
 
 const THREE = ['m1=127.0.0.1:7101', 'm2=127.0.0.1:7102', 'm3=localhost:7103'];
 const GOOD: ManagerOptions = { name: 'm1', dataDir: './data', initialCluster: THREE };
@@ -53,10 +54,10 @@ t.test('valid options are turned into settings', async (t) => {
   t.match(
     parseManagerOptions({
       ...GOOD,
-      leaseMs: '9000',
+      lease: '9s',
       maxTaskBytes: '2048',
-      tickMs: '20',
-      replaceAfterMs: '5',
+      tick: '20ms',
+      replaceAfter: '5ms',
     }).settings,
     {
       timing: { leaseMs: 9000, tickMs: 20, flushIntervalMs: DEFAULT_TIMING.flushIntervalMs },
@@ -166,10 +167,11 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
     ],
     [{ advertise: 'a b' }, /^--advertise/],
     [{ label: ['zone'] }, /^--label "zone": expected NAME=VALUE/],
-    [{ leaseMs: 'long' }, /^--lease-ms: expected a whole number from 200 to 600000, got "long"/],
-    [{ leaseMs: '-5' }, /^--lease-ms/],
-    [{ leaseMs: '1e4' }, /^--lease-ms/],
-    [{ leaseMs: '1000' }, /^--lease-ms 1000 must be at least twice --worker-heartbeat-ms 1500/],
+    [{ lease: 'long' }, /^--lease: expected a duration with a unit, from 200ms to 10m, got "long"/],
+    [{ lease: '9000' }, /^--lease: expected a duration with a unit/],
+    [{ lease: '-5' }, /^--lease/],
+    [{ lease: '1e4' }, /^--lease/],
+    [{ lease: '1s' }, /^--lease 1s must be at least twice --worker-heartbeat 1500ms/],
     [
       { electionTicks: '4' },
       /^--election-ticks 4 must be at least three times --heartbeat-ticks 2/,
@@ -188,7 +190,7 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
       { backupEvery: '1h', backupTo: 'b', backupKeep: '0' },
       /^--backup-keep: expected a whole number/,
     ],
-    [{ replaceAfterMs: 'never' }, /^--replace-after-ms: expected a whole number/],
+    [{ replaceAfter: 'never' }, /^--replace-after: expected a duration/],
   ] as [Partial<ManagerOptions>, RegExp][]) {
     let caught: unknown = null;
     try {
@@ -198,5 +200,16 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
     }
     t.ok(caught instanceof ConfigError && caught.code === 'invalidConfig', JSON.stringify(change));
     t.match((caught as Error | null)?.message, text);
+  }
+});
+
+t.test('every duration flag has no unit in its name, and takes one in its value', async (t) => {
+  const manager = command();
+  t.same(manager.options.filter(({ long }) => long?.endsWith('-ms')), []);
+  for (const [name, ms] of Object.entries({ ...DEFAULT_TIMING, ...DEFAULT_LIMITS })) {
+    if (!name.endsWith('Ms')) continue;
+    manager.parseOptions([toFlag(name), `${ms / 500}s`]);
+    const { timing, limits } = parseManagerOptions({ ...GOOD, ...manager.opts() }).settings;
+    t.has({ ...timing, ...limits }, { [name]: 2 * ms }, name);
   }
 });

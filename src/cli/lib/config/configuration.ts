@@ -10,11 +10,11 @@ import { type FileSetting, readSettings } from './file.js';
 
 export interface Setting {
   readonly option: Option;
-  /** --lease-ms */
+  /** --lease */
   readonly flag: string;
-  /** QUORATE_LEASE_MS */
+  /** QUORATE_LEASE */
   readonly variable: string;
-  /** leaseMs, in the file and in the result of commander. */
+  /** lease, in the file and in the result of commander. */
   readonly key: string;
 }
 
@@ -31,7 +31,7 @@ export const listSettings = (command: Command): Setting[] =>
 /** Where a value comes from. */
 export interface SettingOrigin {
   readonly kind: 'flag' | 'environment' | 'file';
-  /** The name that was used: --lease-ms, QUORATE_LEASE_MS, or leaseMs. */
+  /** The name that was used: --lease, QUORATE_LEASE, or lease. */
   readonly name: string;
   /** FILE:LINE for a value in a file. */
   readonly location: string | null;
@@ -176,7 +176,7 @@ function parseValue({ option, flag }: Setting, texts: readonly string[]): unknow
 
 /**
  * Replaces the flags in an error message with the names and places that the person has used:
- * `quorate.yaml:7: leaseMs ...`.
+ * `quorate.yaml:7: lease ...`.
  */
 export function rewriteFlagNames(message: string, origins: ReadonlyMap<string, SettingOrigin>): string {
   let location: string | null = null;

@@ -14,7 +14,7 @@ else await (await import('./program.js')).run(process.argv.slice(2));
 
 function write(text: string): void {
   process.stdout.on('error', async (error) =>
-    (await import('./lib/output.js')).endWithoutOutput(error),
+    (await import('./lib/output.js')).exitOnOutputError(error),
   );
   process.stdout.write(text);
 }

@@ -21,14 +21,14 @@ const STOP_MS = 15_000;
 
 /** Flags for limits and times that rarely need to change. */
 const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, string> = {
-  tick: 'the length of a Raft tick',
+  tickMs: 'the length of a Raft tick',
   electionTicks: 'ticks without a leader before an election',
   heartbeatTicks: "ticks between a leader's heartbeats",
-  workerHeartbeat: 'workers report at least this often',
-  lease: 'a node is lost after being silent for this long',
-  writeTimeout: 'a write waits this long for its commit',
-  flushInterval: 'the longest delay before the state is written',
-  upgradeAfter: 'how long the previous release can come back after the last manager was upgraded',
+  workerHeartbeatMs: 'workers report at least this often',
+  leaseMs: 'a node is lost after being silent for this long',
+  writeTimeoutMs: 'a write waits this long for its commit',
+  flushIntervalMs: 'the longest delay before the state is written',
+  upgradeAfterMs: 'how long the previous release can come back after the last manager was upgraded',
   maxTaskBytes: 'the maximum size of one task as JSON',
   maxBodyBytes: 'the maximum size of one request',
   maxPendingCommands: 'writes waiting for their commit, before 429',
@@ -38,8 +38,8 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
   maxFinishedTasks: 'finished tasks that are kept',
   maxReserveBytes:
     'the largest reserve file (1 % of the disk, more of a small one), which is deleted when the disk is full; 0 for none',
-  taskRetention: 'how long finished tasks are kept',
-  lostNodeRetention: 'how long lost nodes are listed',
+  taskRetentionMs: 'how long finished tasks are kept',
+  lostNodeRetentionMs: 'how long lost nodes are listed',
   logRetentionBytes: 'the part of the log that is kept for slow followers, at most 2 % of the disk',
 };
 
@@ -145,9 +145,9 @@ export function command(): Command {
 
 /** For `quorate config check`: makes all checks of the manager that need no network. */
 export async function check(flags: Flags): Promise<string> {
-  const { managerSettings } = await import('../../manager/options.js');
+  const { parseManagerOptions } = await import('../../manager/options.js');
   const { inspectDirectory } = await import('../../manager/bootstrap/enter.js');
-  const { settings, expected } = managerSettings(flags);
+  const { settings, expected } = parseManagerOptions(flags);
   await inspectDirectory(settings, { expected, token: () => readCredentials(flags.tokenFile).token });
   const { name, directory, at, tls, tokens } = settings;
   return `Manager ${name} serves ${at.api} (${tls === true ? 'TLS' : 'no TLS'}, ${tokens === true ? 'callers need a token' : 'every caller is allowed'}), other managers reach it at ${at.peer}, and its data is in ${directory}.`;

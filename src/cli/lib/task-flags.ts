@@ -196,14 +196,14 @@ export function addTaskOptions(command: Command): Command {
       '--child-timeout <duration>',
       'how long processes that the command has started may run after its end (default: 5s)',
     );
-  for (const { flag, about: description } of Object.values(OPTION_FLAGS)) command.option(flag, description);
+  for (const { flag, description } of Object.values(OPTION_FLAGS)) command.option(flag, description);
   return command;
 }
 
 /** Returns only options that were given, because the manager has the defaults. */
 function parseOptions(values: OptionValues): Partial<TaskRequest> {
   const options: Record<string, unknown> = {};
-  for (const [name, { flag, read: parse }] of Object.entries(OPTION_FLAGS)) {
+  for (const [name, { flag, parse }] of Object.entries(OPTION_FLAGS)) {
     const option = new Option(flag);
     const text = values[option.attributeName() as keyof OptionValues];
     if (text !== undefined) options[name] = parse(text, option.long as string);

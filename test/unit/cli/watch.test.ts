@@ -35,7 +35,7 @@ t.test(
     );
     await doorway.listen(0);
     t.teardown(() => doorway.close());
-    const [lasting, once] = [doorway.address('lasting'), doorway.address('once')];
+    const [lasting, once] = [doorway.address('reusable'), doorway.address('once')];
     const base = new URL(lasting).origin;
     const enter = (address: string) => sendRequest(base, 'GET', new URL(address).pathname);
     isProblem(t, await sendRequest(base, 'GET', '/v1/overview'), 'tokenMissing', /open the address/);

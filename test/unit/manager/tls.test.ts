@@ -564,7 +564,7 @@ t.test(
     const proxy = new DashboardProxy([manager.apiAddress], { token });
     await proxy.listen(0);
     t.teardown(() => proxy.close());
-    const address = new URL(proxy.address('lasting'));
+    const address = new URL(proxy.address('reusable'));
     const { headers } = await sendRequest(address.origin, 'GET', address.pathname);
     const cookie = headers['set-cookie']?.[0]?.split(';')[0] ?? '';
     t.match(await sendRequest(address.origin, 'GET', '/v1/caller', undefined, { cookie }), {

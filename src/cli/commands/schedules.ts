@@ -100,7 +100,7 @@ function add(): Command {
     .addOption(
       new Option(
         '--catch-up <which>',
-        'which missed due times are made up for: one, if it is less than an hour ago (default), or all',
+        'which missed due times are made up for: the latest, if it is less than an hour ago (default), or all',
       ).choices(['latest', 'all']),
     );
   addTaskOptions(subcommand);
@@ -229,6 +229,6 @@ function description(schedule: ScheduleView): string {
     ],
     ['overlap', overlap],
     ['catchUp', catchUp],
-    ['tasks', `${formatCount(submitted)}, skipped ${formatCount(skipped)}, left out ${formatCount(missedRuns)}`],
+    ['tasks', `${formatCount(submitted)}, skipped ${formatCount(skipped)}, missed ${formatCount(missedRuns)}`],
   ]);
 }

@@ -89,7 +89,7 @@ function findMixed(path: string): string[] {
     if (clocks.size > 1) found.push(node.getText());
     node.forEachChild(visit);
   };
-  if (/Ms\b|Time\b/.test(file.text)) visit(file);
+  if (/(Ms|Time|At|Until|[dD]eadline|\bat)\b/.test(file.text)) visit(file);
   return found;
 }
 

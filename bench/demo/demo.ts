@@ -245,7 +245,7 @@ class Demo {
           run: { type: 'handler', name: 'probe' },
           resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 },
           maxAttempts: 20,
-          backoffMs: 50,
+          backoff: { delay: 50 },
         });
         this.#probes.push({ sentMs, answeredMs: systemClock.nowMs() });
         this.#acknowledged.add(result.id);

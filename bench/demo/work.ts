@@ -63,7 +63,7 @@ export const getTask = ({ id, path, kind }: Piece): TaskRequest => ({
       : { type: 'exec', argv: ['sha256sum', path] },
   resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 },
   maxAttempts: 20,
-  backoffMs: 50,
+  backoff: { delay: 50 },
 });
 
 /**

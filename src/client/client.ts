@@ -28,6 +28,7 @@ import { Managers } from './managers.js';
 import { codeOf, TasksRefusedError } from './errors.js';
 import { type Caller, execute } from './retry.js';
 import { TaskWaiter, type WaitOptions } from './wait.js';
+import { toMilliseconds } from '../protocol/durations.js';
 
 export interface ClientOptions {
   /**
@@ -45,7 +46,7 @@ export interface ClientOptions {
 }
 
 export interface GetTaskOptions {
-  readonly waitMs?: number;
+  readonly wait?: number | string;
   readonly consistency?: 'linearizable' | 'stale';
 }
 export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;
@@ -86,7 +87,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       timeoutMs: this.timeoutMs,
       attemptMs: this.#attemptMs,
       poll: (id, waitMs, limits) =>
-        this.#operate('getTask', { params: { id }, query: { waitMs }, body: null }, limits),
+        this.#operate('getTask', { params: { id }, query: { wait: waitMs }, body: null }, limits),
     });
     this.#caller = { call: this.#call, managers: this.#managers, clock: this.#clock, random };
     this.#batcher = new SubmitBatcher({
@@ -148,8 +149,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       'getTask',
       { params: { id }, query: { ...options }, body: null },
       {
-        attemptMs: this.#attemptMs + (options.waitMs ?? 0),
-        timeoutMs: this.timeoutMs + (options.waitMs ?? 0),
+        attemptMs: this.#attemptMs + (toMilliseconds(options.wait ?? 0) || 0),
+        timeoutMs: this.timeoutMs + (toMilliseconds(options.wait ?? 0) || 0),
       },
     );
   }
@@ -204,7 +205,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   logs(id: string, options: LogOptions = {}): AsyncGenerator<LogPiece, void, undefined> {
     const ask = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => {
-      const { waitMs = 0 } = query;
+      const waitMs = toMilliseconds(query.wait ?? 0) || 0;
       const limits = {
         attemptMs: this.#attemptMs + waitMs,
         timeoutMs: this.timeoutMs + waitMs,
@@ -271,7 +272,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * Deletes tasks that finished more than `olderThan` ago, with their results. If the response has
    * `more`, call it again.
    */
-  forgetTasks(olderThan: number): Promise<AnswerOf<'forgetTasks'>> {
+  forgetTasks(olderThan: number | string): Promise<AnswerOf<'forgetTasks'>> {
     return this.#operate('forgetTasks', { params: {}, query: {}, body: { olderThan } });
   }
 

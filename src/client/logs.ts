@@ -57,7 +57,7 @@ export async function* readLog(
           ? {}
           : { from: -last }
         : { ...place, consistency: 'stale' as const }),
-      ...(follow ? { waitMs: WAIT_MS } : {}),
+      ...(follow ? { wait: WAIT_MS } : {}),
     };
     const page = await ask(query, signal);
     const { attempt, epoch, nodeId, missing, next } = page;

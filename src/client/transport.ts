@@ -23,7 +23,7 @@ export interface HttpCallOptions {
   /** The most connections to each manager for short calls (default 128). Further calls wait. */
   readonly connections?: number;
   /**
-   * The most connections to each manager for long polls (`waitMs`), which must not block short
+   * The most connections to each manager for long polls (`wait`), which must not block short
    * calls (default 256).
    */
   readonly waitingConnections?: number;
@@ -169,7 +169,7 @@ export class HttpTransport implements CallPort {
         address,
         stream !== null
           ? 'stream'
-          : (input.query as { readonly waitMs?: number }).waitMs === undefined
+          : (input.query as { readonly wait?: number }).wait === undefined
             ? 'short'
             : 'poll',
       );

@@ -179,15 +179,12 @@ export const TASK_OPTIONS = {
   priority: 0,
   ...PLACEMENT_OPTIONS,
   /**
-   * The delay before attempt n + 1 is backoffMs x 2^(n-1), limited to backoffMaxMs but never less
-   * than backoffMs.
+   * The wait before attempt n + 1 is delay x 2^(n-1) ms, at most maxDelay but at least delay.
+   * jitter (0 .. 1) is its random part: 0.5 gives between half of the wait and all of it.
    */
-  backoffMs: 1000,
-  backoffMaxMs: 60_000,
+  backoff: { delay: 1000, maxDelay: 60_000, jitter: 0 },
   /** A program that ends with one of these codes is not retried. */
   nonRetryableExitCodes: [] as readonly number[],
-  /** 0 .. 1, the random part of each delay. 0.5 gives between half of the delay and all of it. */
-  backoffJitter: 0,
   ...TIME_OPTIONS,
   /** The task does not start for this many milliseconds after the submit. */
   delay: 0,

@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { ROLES } from '../model/access.js';
-import { Id, Labels } from './schemas.js';
+import { Duration, Id, Labels } from './schemas.js';
 
 const closed = { additionalProperties: false } as const;
 const RoleSchema = Type.Enum([...ROLES]);
@@ -32,6 +32,7 @@ export const CreateTokenBodySchema = Type.Object(
     name: Id,
     role: RoleSchema,
     expiresAt: Type.Optional(TimeOrNull),
+    ttl: Type.Optional(Duration('ttl', 'The lifetime, instead of expiresAt')),
     secret: Type.Optional(TokenSecret),
     labels: Type.Optional(Labels),
   },

@@ -19,3 +19,24 @@ export function millisecondsOf(text: string): number {
   const whole = Math.round(total);
   return Number.isSafeInteger(whole) ? whole : Number.NaN;
 }
+
+/** A duration of a request in milliseconds, or NaN if its text is invalid. */
+export const toMilliseconds = (duration: number | string): number =>
+  typeof duration === 'number' ? duration : millisecondsOf(duration);
+
+/** The maximum of each duration in a request. */
+export const MAX_DURATIONS = {
+  'backoff.delay': '1d',
+  'backoff.maxDelay': '1d',
+  'run.childTimeout': '1h',
+  'unique.ttl': '36500d',
+  delay: '36500d',
+  every: '36500d',
+  logRetention: '36500d',
+  olderThan: '36500d',
+  stopTimeout: '1h',
+  timeout: '365d',
+  ttl: '36500d',
+  wait: '60s',
+};
+export type DurationField = keyof typeof MAX_DURATIONS;

@@ -2,6 +2,7 @@ import { type Static, type TSchema, Type } from 'typebox';
 import {
   ClusterVersionSchema,
   ClusterViewSchema,
+  Duration,
   ExplanationSchema,
   Id,
   LeaderResponseSchema,
@@ -126,7 +127,7 @@ export const contracts = {
     params: byId,
     query: Type.Object(
       {
-        waitMs: Type.Optional(Type.Integer({ minimum: 0, maximum: 60_000 })),
+        wait: Type.Optional(Duration('wait', 'How long to wait for the task to finish')),
         consistency: Consistency,
       },
       closed,

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { AttemptResultSchema, TaskStateSchema } from './schemas.js';
+import { AttemptResultSchema, Duration, TaskStateSchema } from './schemas.js';
 
 const closed = { additionalProperties: false } as const;
 const Offset = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
@@ -77,13 +77,7 @@ export const LogQuerySchema = Type.Object(
           'How many bytes of its output to skip. A negative number counts from the current end. Default: 0',
       }),
     ),
-    waitMs: Type.Optional(
-      Type.Integer({
-        minimum: 0,
-        maximum: 60_000,
-        description: 'How long the answer can wait for new output',
-      }),
-    ),
+    wait: Type.Optional(Duration('wait', 'How long to wait for new output')),
     consistency: Type.Optional(Type.Enum(['linearizable', 'stale'])),
   },
   closed,

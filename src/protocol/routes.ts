@@ -47,7 +47,7 @@ export const routes = {
     path: '/v1/tasks/:id',
     where: 'any',
     role: 'read',
-    summary: 'One task; waitMs holds the answer until it is finished',
+    summary: 'One task; `wait` holds the answer until it is finished',
   },
   getLog: {
     method: 'GET',
@@ -55,7 +55,7 @@ export const routes = {
     where: 'any',
     role: 'read',
     summary:
-      'A piece of the output of a task, while it runs and afterwards. `next` has the position of the next piece. With waitMs the answer waits for new output',
+      'A piece of the output of a task, while it runs and afterwards. `next` has the position of the next piece. With `wait` the answer waits for new output',
   },
   cancelTask: {
     method: 'POST',

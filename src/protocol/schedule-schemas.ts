@@ -37,7 +37,7 @@ export const ScheduleBodySchema = Type.Object(
         description: 'The time zone for cron, such as Europe/Berlin (default: UTC)',
       }),
     ),
-    every: Type.Optional(Duration('The interval between due times, at least 1s')),
+    every: Type.Optional(Duration('every', 'The interval between due times, at least 1s')),
     at: Type.Optional(Time('The only due time')),
     overlap: Type.Optional(OverlapSchema),
     catchUp: Type.Optional(CatchUpSchema),

@@ -7,6 +7,7 @@ import {
 } from '../model/ids.js';
 import type { Constraint, ContainerOptions, TaskOptions, SerializedError } from '../model/model.js';
 import { IMAGE_CHARS_MAX } from './image-name.js';
+import { type DurationField, MAX_DURATIONS, toMilliseconds } from './durations.js';
 
 const closed = { additionalProperties: false } as const;
 export const Id = Type.String({ pattern: ID_PATTERN, maxLength: 128 });
@@ -17,13 +18,19 @@ const Label = Type.String({
 });
 const LabelValue = Type.String({ maxLength: 256 });
 export const Labels = Type.Record(Label, LabelValue, { maxProperties: 64, ...closed });
-const Milliseconds = (maximum: number, description: string) =>
-  Type.Integer({ minimum: 0, maximum, description });
-const DAY_MS = 86_400_000;
 /** 9999-12-31T23:59:59.999Z */
 const YEAR_9999_MS = 253_402_300_799_999;
-/** 100 years. */
-export const MAX_DURATION_MS = 36_500 * DAY_MS;
+/** The schema checks a number; the handler checks a string (handlers/task-options.ts). */
+export const Duration = (field: DurationField, description: string) =>
+  Type.Union(
+    [
+      Type.Integer({ minimum: 0, maximum: toMilliseconds(MAX_DURATIONS[field]) }),
+      Type.String({ maxLength: 64 }),
+    ],
+    {
+      description: `${description}: milliseconds, or a string like 30s or 1h30m. At most ${MAX_DURATIONS[field]}`,
+    },
+  );
 export { MAX_JSON_DEPTH } from '../model/model.js';
 
 export const ResourcesSchema = Type.Object(
@@ -110,10 +117,7 @@ export const RunSchema = Type.Union([
       stopSignal: Type.Optional(Type.String({ pattern: STOP_SIGNAL_PATTERN })),
       mergeOutput: Type.Optional(Type.Boolean()),
       childTimeout: Type.Optional(
-        Milliseconds(
-          3_600_000,
-          'How long processes that the program has started may run after its end',
-        ),
+        Duration('run.childTimeout', 'How long child processes may outlive the program'),
       ),
     },
     closed,
@@ -149,13 +153,6 @@ export const Time = (description: string) =>
     },
   );
 
-export const Duration = (description: string) =>
-  Type.Union(
-    [Type.Integer({ minimum: 0, maximum: MAX_DURATION_MS }), Type.String({ maxLength: 64 })],
-    {
-      description: `${description}: milliseconds, or a text like 90s, 10m or 1h30m`,
-    },
-  );
 const UniqueKey = Type.String({ minLength: 1, maxLength: 256 });
 const OnConflict = Type.Enum(['reject', 'ignore', 'replace'], {
   description:
@@ -175,10 +172,13 @@ const OptionSchemas = {
     maximum: 1000,
     description: 'How many attempts there are in all',
   }),
-  backoffMs: Milliseconds(DAY_MS, 'The pause before the second attempt. Doubles with each'),
-  backoffMaxMs: Milliseconds(
-    DAY_MS,
-    'The longest pause. If it is not longer than backoffMs, all are the same',
+  backoff: Type.Partial(
+    Type.Object({
+      delay: Duration('backoff.delay', 'The wait before the second attempt. Doubles with each'),
+      maxDelay: Duration('backoff.maxDelay', 'The longest wait, but never less than delay'),
+      jitter: Type.Number({ minimum: 0, maximum: 1, description: 'The random share of each wait' }),
+    }),
+    closed,
   ),
   nonRetryableExitCodes: Type.Unsafe<readonly number[]>(
     Type.Array(Type.Integer({ minimum: 1, maximum: 255 }), {
@@ -186,13 +186,8 @@ const OptionSchemas = {
       description: 'A program that ends with one of these is not tried again',
     }),
   ),
-  backoffJitter: Type.Number({
-    minimum: 0,
-    maximum: 1,
-    description: 'The random share of each pause',
-  }),
   runAt: Time('The earliest start'),
-  delay: Duration('The time between the submit and the earliest start'),
+  delay: Duration('delay', 'The time between the submit and the earliest start'),
   startDeadline: Time('The task fails if it has not started by then'),
   deadline: Time('The task is stopped and fails if it has not ended by then'),
   unique: Type.Union(
@@ -202,7 +197,7 @@ const OptionSchemas = {
         {
           key: UniqueKey,
           ttl: Type.Optional(
-            Duration('How long the key stays taken after the submit, even if the task has ended'),
+            Duration('unique.ttl', 'The minimum time for which the key is held after the submit'),
           ),
           onConflict: Type.Optional(OnConflict),
         },
@@ -223,9 +218,10 @@ const OptionSchemas = {
         'Names of secrets of the worker. A program gets them as variables, a handler as context.secrets',
     }),
   ),
-  timeout: Milliseconds(365 * DAY_MS, 'The longest run of one attempt, or 0 for no limit'),
-  stopTimeout: Milliseconds(3_600_000, 'The time between the request to stop and SIGKILL'),
+  timeout: Duration('timeout', 'The longest run of one attempt, or 0 for no limit'),
+  stopTimeout: Duration('stopTimeout', 'The time between the request to stop and SIGKILL'),
   logRetention: Duration(
+    'logRetention',
     'How long the whole log of each attempt stays on its node after its end, if there is enough space',
   ),
 } satisfies SchemasOf<Omit<TaskOptions, 'submittedBy'>>;
@@ -237,6 +233,9 @@ const OptionViewSchemas = {
   constraints: Type.Unsafe<readonly Constraint[]>(Type.Array(ConstraintSchema)),
   runAt: Type.Integer(),
   delay: Type.Integer(),
+  backoff: Type.Object({ delay: Type.Integer(), maxDelay: Type.Integer(), jitter: Type.Number() }),
+  timeout: Type.Integer(),
+  stopTimeout: Type.Integer(),
   logRetention: Type.Integer(),
   unique: Type.Union([
     Type.Object({ key: Type.String(), ttl: Type.Integer(), onConflict: OnConflict }),
@@ -419,9 +418,8 @@ export const PauseBodySchema = Type.Object({ handler: Type.Optional(Id) }, close
 const PausesSchema = Type.Array(
   Type.Object({ handler: Nullable(Type.String()), pausedAt: Type.Number() }),
 );
-/** `olderThan` is the least time since the tasks finished. */
 export const PurgeBodySchema = Type.Object(
-  { olderThan: Type.Integer({ minimum: 0, maximum: MAX_DURATION_MS }) },
+  { olderThan: Duration('olderThan', 'The minimum time since the tasks finished') },
   closed,
 );
 export const PurgeResponseSchema = Type.Object({ purged: Type.Integer(), more: Type.Boolean() });

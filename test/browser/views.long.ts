@@ -98,7 +98,7 @@ t.test('every view of a busy cluster', async (t) => {
       'report',
       'quarterly',
       { ms: 200, fail: 'connect ECONNREFUSED 10.0.4.9:5432' },
-      { maxAttempts: 4, backoffMs: 300 },
+      { maxAttempts: 4, backoff: { delay: 300 } },
     ),
   ]);
   await cluster.settle();

@@ -205,8 +205,8 @@ function getPath(dice: RandomSource, { path }: Route, contract: Contract): strin
   const text = (): string => (dice.chance(0.75) ? dice.one(IDS) : dice.one(JUNK_TEXT));
   const filled = path.replace(/:\w+/g, () => encoded(text()));
   const query = fitting(dice, contract.query) as Record<string, unknown>;
-  // waitMs would only slow the run down.
-  delete query['waitMs'];
+  // wait would only slow the run down.
+  delete query['wait'];
   if (dice.chance(0.2))
     query[dice.one(['limit', 'cursor', 'consistency', 'session', 'state', 'x'])] =
       dice.one(JUNK_TEXT);

@@ -280,11 +280,11 @@ t.test('invalid requests', async (t) => {
     [
       'an absurd wait',
       'GET',
-      '/v1/tasks/before?waitMs=99999999',
+      '/v1/tasks/before?wait=99999999',
       '',
       400,
       'invalidRequest',
-      /query\.waitMs/,
+      /query\.wait/,
     ],
     ['an absurd limit', 'GET', '/v1/tasks?limit=-1', '', 400, 'invalidRequest', /query\.limit/],
     [
@@ -676,7 +676,7 @@ t.test('a stop ends streams with their last line, and the port is free again', a
     ),
   );
   t.ok(results.every(({ body }) => (body as SubmitResult).error === null));
-  const polling = ask(manager.apiAddress, 'GET', '/v1/tasks/t1?waitMs=60000');
+  const polling = ask(manager.apiAddress, 'GET', '/v1/tasks/t1?wait=60000');
   await until(() => manager.replica.stats.waiters === 1, 'somebody waits');
   await Promise.all([manager.stop(), manager.stop()]);
   t.match((await polling).status, /200|503/, 'the long poll was answered, not cut off');

@@ -272,7 +272,7 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
     add(name, needsLeader, sent, closed(response));
   };
   for (const path of may('getTask') ? ['/v1/tasks/pending', '/v1/tasks/pending/log'] : []) {
-    const sent = begin(caller, manager, 'GET', `${path}?waitMs=60000`).end();
+    const sent = begin(caller, manager, 'GET', `${path}?wait=60000`).end();
     add(
       path,
       true,

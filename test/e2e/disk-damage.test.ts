@@ -37,7 +37,7 @@ t.test(
           id,
           run: { type: 'handler' as const, name: 'digest', input: { text: id } },
           maxAttempts: 1000,
-          backoffMs: 10,
+          backoff: { delay: 10 },
         };
       });
       for (const { id } of await cluster.client.submitMany(tasks)) cluster.acknowledged.add(id);

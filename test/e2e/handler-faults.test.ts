@@ -121,7 +121,7 @@ t.test(
       id: 'poison',
       run: { type: 'handler', name: 'deadly' },
       maxAttempts: 1000,
-      backoffMs: 0,
+      backoff: { delay: 0 },
     });
     for (const death of ['the first', 'the second']) {
       t.match(await local.workers.get('w1')?.exited, { signal: 'SIGKILL' }, death);

@@ -154,7 +154,7 @@ t.test('typed handlers, over a real manager', async (t) => {
     "run rethrows the handler's error with its message, code, cause and stack",
     async (t) => {
       const error = (await client
-        .run('breaks', { nonRetryable: false }, { maxAttempts: 2, backoffMs: 0 })
+        .run('breaks', { nonRetryable: false }, { maxAttempts: 2, backoff: { delay: 0 } })
         .catch((thrown: unknown) => thrown)) as TaskFailedError;
       t.match(error, {
         message: 'the file did not open',
@@ -172,7 +172,7 @@ t.test('typed handlers, over a real manager', async (t) => {
       );
       t.match(
         await client
-          .run('breaks', { nonRetryable: true }, { maxAttempts: 5, backoffMs: 0 })
+          .run('breaks', { nonRetryable: true }, { maxAttempts: 5, backoff: { delay: 0 } })
           .catch((thrown: unknown) => thrown),
         {
           message: 'this file will never open',

@@ -69,7 +69,7 @@ class Load {
       id,
       run: { type: 'handler' as const, name: 'digest', input: { text: id } },
       maxAttempts: 1000,
-      backoffMs: 10,
+      backoff: { delay: 10 },
     };
   }
 

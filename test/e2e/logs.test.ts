@@ -118,7 +118,7 @@ t.test('logs of tasks', async (t) => {
   await t.test('continue across attempts', async (t) => {
     const { env, give } = signs(t);
     const script = `${UNTIL}if [ "$QUORATE_ATTEMPT" = 1 ]; then echo first; until_there read; echo no more; exit 1; fi; echo second`;
-    await client.submit({ id: 'retried', run: sh(script, env), maxAttempts: 2, backoffMs: 0 });
+    await client.submit({ id: 'retried', run: sh(script, env), maxAttempts: 2, backoff: { delay: 0 } });
     const following = cluster.startCli('logs', '-f', 'retried');
     await waitFor(
       'the first attempt',
@@ -134,7 +134,7 @@ t.test('logs of tasks', async (t) => {
     t.equal((await cluster.cli('logs', 'retried')).stdout, 'second\n', 'the latest attempt');
     t.equal((await cluster.cli('logs', '--all', 'retried')).stdout, 'first\nno more\nsecond\n');
 
-    await client.submit({ id: 'silent', run: sh('exit 1'), maxAttempts: 2, backoffMs: 0 });
+    await client.submit({ id: 'silent', run: sh('exit 1'), maxAttempts: 2, backoff: { delay: 0 } });
     await client.waitFor('silent');
     t.match(await cluster.cli('logs', '--all', 'silent'), {
       code: 0,

@@ -24,7 +24,7 @@ t.test('a rolling restart: each leader hands over, and nothing is lost', async (
         id,
         run: { type: 'handler', name: 'digest', input: { text: id } },
         maxAttempts: 1000,
-        backoffMs: 10,
+        backoff: { delay: 10 },
       });
       longestMs = Math.max(longestMs, systemClock.nowMs() - sentMs);
       cluster.acknowledged.add(result.id);

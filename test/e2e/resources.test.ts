@@ -118,7 +118,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
     run: { type: 'exec', argv: ['sh', '-c', script] },
     devices: { gpu: 2 },
     maxAttempts: 3,
-    backoffMs: 0,
+    backoff: { delay: 0 },
     stopTimeout: 0,
   });
   const lines = () =>

@@ -67,7 +67,7 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
         id,
         run: { type: 'handler' as const, name: 'digest', input: { text } },
         maxAttempts: 1000,
-        backoffMs: 10,
+        backoff: { delay: 10 },
       };
     });
     for (const { id, error } of await client.submitMany(tasks)) {

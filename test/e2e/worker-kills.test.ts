@@ -40,7 +40,7 @@ t.test(
           id,
           run: { type: 'handler', name: 'stuckFirst' },
           maxAttempts: 3,
-          backoffMs: 0,
+          backoff: { delay: 0 },
         })),
       );
       await waitFor('all tasks to run on the doomed node', async () => {
@@ -104,7 +104,7 @@ t.test(
         ],
       },
       maxAttempts: 1,
-      backoffMs: 60_000,
+      backoff: { delay: 60_000 },
     });
     const file = join(temporary(t), 'end');
     const quick = await client.submit({

@@ -234,7 +234,7 @@ export class Workload {
           every: random.pick([1000, 1500, 5000]),
           overlap: random.pick(['allow', 'skip', 'replace']),
           catchUp: random.pick(['latest', 'all']),
-          task: { run, maxAttempts: 5, backoffMs: 50 },
+          task: { run, maxAttempts: 5, backoff: { delay: 50 } },
         });
       } else if (what === 'pause') await client.pauseSchedule(id);
       else if (what === 'resume') await client.resumeSchedule(id);
@@ -397,7 +397,7 @@ export class Workload {
       case 'getWait':
         return this.#see(
           id,
-          () => client.getTask(id, { waitMs: random.between(0, 3000 / plan.haste) }),
+          () => client.getTask(id, { wait: random.between(0, 3000 / plan.haste) }),
           who,
           committed,
         );
@@ -673,8 +673,7 @@ export class Workload {
       id: `${this.name}-${this.#tasks++}`,
       run: { type: 'handler', name: 'work', input },
       maxAttempts: random.between(1, 5),
-      backoffMs: random.pick([0, 50, 500 / haste]),
-      backoffMaxMs: 2000 / haste,
+      backoff: { delay: random.pick([0, 50, 500 / haste]), maxDelay: 2000 / haste },
       timeout: drawn === 'hang' || random.chance(0.2) ? random.between(300, 4000 / haste) : 0,
       stopTimeout: random.pick([50, 500 / haste]),
       ...(random.chance(0.3) ? { priority: random.between(-3, 3) } : {}),
@@ -721,7 +720,7 @@ export class Workload {
           onConflict,
         },
       };
-    if (what === 'delay') return { delay: soon(1, 3000), backoffJitter: 0.5 };
+    if (what === 'delay') return { delay: soon(1, 3000), backoff: { jitter: 0.5 } };
     // `nowMs` is 0 until a block has set the cluster time.
     if (what === 'nothing' || nowMs === 0) return {};
     return {

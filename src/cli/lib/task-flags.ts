@@ -41,18 +41,18 @@ const OPTION_FLAGS = {
     description: 'the maximum number of attempts (default: 3, or 1 for run)',
     parse: (text, flag) => parseInteger(text, flag, 1, 1000),
   },
-  backoffMs: {
+  'backoff.delay': {
     flag: '--backoff <duration>',
     description: 'the pause before the second attempt; doubles with each (default: 1s)',
     parse: parseDurationFlag,
   },
-  backoffMaxMs: {
+  'backoff.maxDelay': {
     flag: '--max-backoff <duration>',
     description:
       'the longest pause between attempts; if it is not longer than --backoff, all are the same (default: 1m)',
     parse: parseDurationFlag,
   },
-  backoffJitter: {
+  'backoff.jitter': {
     flag: '--backoff-jitter <share>',
     description:
       'the random share of each pause, from 0 to 1, so that tasks that failed together are not retried together (default: 0)',
@@ -101,8 +101,8 @@ const OPTION_FLAGS = {
   },
 } as const satisfies {
   readonly [Name in Exclude<
-    keyof TaskOptions,
-    'resources' | 'constraints' | 'unique' | 'labels' | 'devices' | 'secrets' | 'submittedBy'
+    keyof TaskOptions | `backoff.${keyof TaskOptions['backoff']}`,
+    'backoff' | 'resources' | 'constraints' | 'unique' | 'labels' | 'devices' | 'secrets' | 'submittedBy'
   >]: OptionFlag;
 };
 
@@ -206,7 +206,10 @@ function parseOptions(values: OptionValues): Partial<TaskRequest> {
   for (const [name, { flag, parse }] of Object.entries(OPTION_FLAGS)) {
     const option = new Option(flag);
     const text = values[option.attributeName() as keyof OptionValues];
-    if (text !== undefined) options[name] = parse(text, option.long as string);
+    if (text === undefined) continue;
+    const parsed = parse(text, option.long as string);
+    const [field, key] = name.split('.') as [string, string?];
+    options[field] = key === undefined ? parsed : { ...(options[field] as object), [key]: parsed };
   }
   return options;
 }

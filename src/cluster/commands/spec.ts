@@ -32,7 +32,7 @@ import {
  * may not import.
  */
 export interface SpecRequest
-  extends Partial<Omit<TaskOptions, 'resources' | 'constraints' | 'submittedBy'>> {
+  extends Partial<Omit<TaskOptions, 'backoff' | 'resources' | 'constraints' | 'submittedBy'>> {
   readonly run:
     | (Partial<ProgramOptions> & {
         readonly type: 'exec';
@@ -46,6 +46,7 @@ export interface SpecRequest
         readonly mounts?: readonly (Omit<Mount, 'readOnly'> & Partial<Mount>)[];
       })
     | { readonly type: 'handler'; readonly name: string; readonly input?: unknown };
+  readonly backoff?: Partial<TaskOptions['backoff']>;
   readonly resources?: { readonly [Name in keyof Resources]?: number };
   readonly constraints?: readonly {
     readonly label: string;
@@ -59,7 +60,7 @@ export interface SpecRequest
  * an input that JSON cannot hold.
  */
 export function specFromRequest(request: SpecRequest, id: TaskId, submittedBy = ''): TaskSpec {
-  const { resources, constraints, devices, secrets } = request;
+  const { backoff, resources, constraints, devices, secrets } = request;
   const blank: Mutable<TaskSpec> = { ...BLANK_SPEC, id, run: runFromRequest(request.run) };
   const spec = assignFields<TaskOptions, Mutable<TaskSpec>>(
     blank,
@@ -67,6 +68,7 @@ export function specFromRequest(request: SpecRequest, id: TaskId, submittedBy = 
     request as Partial<TaskOptions>,
   );
   if (submittedBy !== '') spec.submittedBy = submittedBy;
+  if (backoff !== undefined) spec.backoff = pickFields(TASK_OPTIONS.backoff, backoff);
   if (resources !== undefined) spec.resources = pickFields(TASK_OPTIONS.resources, resources);
   if (constraints !== undefined)
     spec.constraints = constraints.map(({ label, operator, values }) => ({

@@ -231,11 +231,11 @@ const hasNonRetryableExit = (
 
 /** The delay in milliseconds before the next attempt. */
 function computeBackoff({ spec, attempt, idHash: hash, epoch: seed }: TaskEntry): number {
-  const { backoffMs, backoffMaxMs, backoffJitter } = spec;
-  const delayMs = Math.min(backoffMs * 2 ** (attempt - 1), Math.max(backoffMs, backoffMaxMs));
-  return backoffJitter === 0
+  const { delay, maxDelay, jitter } = spec.backoff;
+  const delayMs = Math.min(delay * 2 ** (attempt - 1), Math.max(delay, maxDelay));
+  return jitter === 0
     ? delayMs
-    : Math.round(delayMs * (1 - backoffJitter * seededRandom(hash, seed)));
+    : Math.round(delayMs * (1 - jitter * seededRandom(hash, seed)));
 }
 
 /**

@@ -61,7 +61,7 @@ async function read(
     await untilSeen();
     const page: LogPage | null = await ask('getLog', {
       params: { id },
-      query: { ...place, waitMs: WAIT_MS },
+      query: { ...place, wait: WAIT_MS },
     }).catch(() => null);
     if (signal.aborted) return;
     if (page !== null) {

@@ -30,9 +30,9 @@ t.test('the defaults that a manager applies are given in --help', async (t) => {
   const values = {
     '--priority': spec.priority,
     '--max-attempts': spec.maxAttempts,
-    '--backoff': spec.backoffMs,
-    '--max-backoff': spec.backoffMaxMs,
-    '--backoff-jitter': spec.backoffJitter,
+    '--backoff': spec.backoff.delay,
+    '--max-backoff': spec.backoff.maxDelay,
+    '--backoff-jitter': spec.backoff.jitter,
     '--run-at': spec.runAt,
     '--delay': spec.delay,
     '--start-deadline': spec.startDeadline,

@@ -230,7 +230,7 @@ export class FakeCluster {
     return served;
   }
 
-  /** Holds a call with waitMs until its task is finished, or its manager dies. */
+  /** Holds a call with `wait` until its task is finished, or its manager dies. */
   async #poll(
     address: string,
     { params, query }: CallInput<'getTask'>,
@@ -240,7 +240,7 @@ export class FakeCluster {
     readonly sent: boolean;
     readonly reason: string;
   } | null> {
-    const untilMs = this.#clock.nowMs() + (query.waitMs ?? 0);
+    const untilMs = this.#clock.nowMs() + Number(query.wait ?? 0);
     const deadlineMs = this.#clock.nowMs() + options.timeoutMs;
     this.polling++;
     try {

@@ -76,9 +76,9 @@ t.test('the URL of a call is built from the route table, and encoded', async (t)
   t.equal(
     targetOf('getTask', {
       params: { id: 'a/b ?#é' },
-      query: { waitMs: 5, consistency: undefined },
+      query: { wait: 5, consistency: undefined },
     }),
-    '/v1/tasks/a%2Fb%20%3F%23%C3%A9?waitMs=5',
+    '/v1/tasks/a%2Fb%20%3F%23%C3%A9?wait=5',
   );
   t.equal(targetOf('cancelTask', { params: { id: 'x' }, query: {} }), '/v1/tasks/x/cancel');
   t.equal(
@@ -331,7 +331,7 @@ t.test('connections are limited and reused, and aborting a queued call closes no
   const poll = call.call(
     address,
     'getTask',
-    { params: { id: 'x' }, query: { waitMs: 1000 }, body: null },
+    { params: { id: 'x' }, query: { wait: 1000 }, body: null },
     { timeoutMs: PATIENCE_MS },
   );
   await condition('the waiting call arrives beside the full pool', () => held.length === 5);

@@ -31,7 +31,7 @@ t.test(
     const c = new Cluster();
     const startDeadline = c.at + 100;
     c.register('n', { capacity: { slots: 1 } });
-    c.submit('begun', { startDeadline, backoffMs: 0 });
+    c.submit('begun', { startDeadline, backoff: { delay: 0 } });
     c.submit('waits', { startDeadline });
     c.place();
     c.report('begun', 'running');
@@ -57,7 +57,7 @@ t.test(
   async (t) => {
     const c = new Cluster();
     c.register('n');
-    c.submit('a', { startDeadline: c.at + 100, backoffMs: 200 });
+    c.submit('a', { startDeadline: c.at + 100, backoff: { delay: 200 } });
     c.place();
     c.report('a', 'failed');
     t.equal(nextDueMs(c.state), c.at + 200);

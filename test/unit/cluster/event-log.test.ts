@@ -38,7 +38,7 @@ t.test(
   'each change records the actor, the action, the object and its previous state',
   async (t) => {
     const cluster = new Cluster();
-    cluster.submit('a', { maxAttempts: 2, backoffMs: 0 });
+    cluster.submit('a', { maxAttempts: 2, backoff: { delay: 0 } });
     cluster.apply(submit('b'), {
       ...submit('c'),
       task: { ...(submit('c') as Extract<Command, { type: 'submit' }>).task, submittedBy: 'ci' },

@@ -9,7 +9,7 @@ import { Cluster } from './helpers.js';
 function afterDeath(ids: readonly string[], ranMs = 1000): Cluster {
   const c = new Cluster();
   dies(c);
-  for (const id of ids) c.submit(id, { backoffMs: 0, maxAttempts: 4 });
+  for (const id of ids) c.submit(id, { backoff: { delay: 0 }, maxAttempts: 4 });
   c.place();
   for (const id of ids) c.report(id, 'running');
   c.wait(ranMs);
@@ -75,12 +75,12 @@ t.test(
   async (t) => {
     const c = new Cluster();
     dies(c);
-    for (const id of ['a', 'poison', 'b']) c.submit(id, { backoffMs: 0, maxAttempts: 4 });
+    for (const id of ['a', 'poison', 'b']) c.submit(id, { backoff: { delay: 0 }, maxAttempts: 4 });
     c.place();
     goesSilent(c);
     dies(c);
     t.match(c.task('a'), { state: 'pending', attempt: 1, quarantinedUntil: 0 });
-    c.submit('new', { backoffMs: 0 });
+    c.submit('new', { backoff: { delay: 0 } });
     t.same(c.place(), { a: 'n', poison: 'n', b: 'n', new: 'n' }, 'they run together as usual');
     goesSilent(c);
     dies(c);

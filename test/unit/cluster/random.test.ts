@@ -121,8 +121,8 @@ function commandOf(replica: Replica, what: Step): Command {
         { priority: 3 },
         { resources: { slots: 2 } },
         { constraints: [{ label: 'zone', operator: 'in' as const, values: ['z1'] }] },
-        { maxAttempts: 12, backoffMs: 0 },
-        { maxAttempts: 2, backoffMs: 70, timeout: 0 },
+        { maxAttempts: 12, backoff: { delay: 0 } },
+        { maxAttempts: 2, backoff: { delay: 70 }, timeout: 0 },
         { delay: 60 },
         { startDeadline: state.nowMs + 60 },
         { deadline: state.nowMs + 120, startDeadline: state.nowMs + 90 },
@@ -132,7 +132,7 @@ function commandOf(replica: Replica, what: Step): Command {
       ];
       return submit(TASKS[what.task] as string, {
         run: handler,
-        backoffMs: 30,
+        backoff: { delay: 30 },
         timeout: 9,
         ...kinds[what.kind],
       });
@@ -313,10 +313,10 @@ class Promises {
     ) {
       assert.equal(
         task.backoffUntil,
-        task.spec.backoffMs === 0
+        task.spec.backoff.delay === 0
           ? 0
           : (last.finishedAt as number) +
-              Math.min(task.spec.backoffMs * 2 ** (task.attempt - 1), task.spec.backoffMaxMs),
+              Math.min(task.spec.backoff.delay * 2 ** (task.attempt - 1), task.spec.backoff.maxDelay),
       );
     }
   }
@@ -538,8 +538,7 @@ t.test('any command that decodes gets an outcome', async (t) => {
     resources,
     constraints: fc.array(constraint, { maxLength: 2 }),
     maxAttempts: number,
-    backoffMs: number,
-    backoffMaxMs: number,
+    backoff: fc.record({ delay: number, maxDelay: number, jitter: fc.constant(0) }),
     timeout: number,
     stopTimeout: number,
     delay: number,

@@ -22,7 +22,7 @@ t.test(
   async (t) => {
     const c = new Cluster();
     c.register('n', { capacity: { slots: 1 } });
-    c.submit('a', { maxAttempts: 2, backoffMs: 0 });
+    c.submit('a', { maxAttempts: 2, backoff: { delay: 0 } });
     for (let attempt = 1; attempt <= 2; attempt++) {
       c.place();
       c.report('a', 'failed');
@@ -44,7 +44,7 @@ t.test(
     t.match(c.state.counts, { pending: 2, failed: 0 });
     c.one(retry('a'), 'ok');
     t.equal(c.state.counts.pending, 2, 'two requests cause one retry');
-    t.match(c.one(submit('a', { maxAttempts: 2, backoffMs: 0 }), 'existing'), {
+    t.match(c.one(submit('a', { maxAttempts: 2, backoff: { delay: 0 } }), 'existing'), {
       state: 'pending',
       revision: submittedRevision,
     });
@@ -116,7 +116,7 @@ t.test(
 t.test('retrying a task in backoff ends the backoff', async (t) => {
   const c = new Cluster();
   c.register('n');
-  c.submit('a', { backoffMs: 60_000 });
+  c.submit('a', { backoff: { delay: 60_000 } });
   c.place();
   c.report('a', 'failed');
   t.same(c.place(), {});
@@ -135,7 +135,7 @@ t.test(
     const ids = Array.from({ length: 200 }, (_, at) => `t${at}`);
     c.register('n', { capacity: { slots: 400 } });
     c.apply(
-      ...ids.map((id) => submit(id, { backoffMs: 1000, backoffMaxMs: 0, backoffJitter: 0.5 })),
+      ...ids.map((id) => submit(id, { backoff: { delay: 1000, maxDelay: 0, jitter: 0.5 } })),
     );
     c.place();
     const epochs = ids.map((id) => c.task(id).epoch);
@@ -169,7 +169,7 @@ t.test(
 t.test('the backoff is constant if its maximum is no larger than its first value', async (t) => {
   const c = new Cluster();
   c.register('n');
-  c.submit('a', { backoffMs: 120_000, maxAttempts: 9 });
+  c.submit('a', { backoff: { delay: 120_000 }, maxAttempts: 9 });
   for (let attempt = 1; attempt <= 3; attempt++) {
     c.place();
     c.report('a', 'failed');
@@ -197,7 +197,7 @@ t.test(
   async (t) => {
     const c = new Cluster();
     c.register('n');
-    c.submit('a', { nonRetryableExitCodes: [64, 78], backoffMs: 0 });
+    c.submit('a', { nonRetryableExitCodes: [64, 78], backoff: { delay: 0 } });
     c.place();
     c.report('a', 'failed', { exitCode: 1 });
     c.place();

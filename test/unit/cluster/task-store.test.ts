@@ -322,7 +322,7 @@ t.test(
               submit(`t${from + at}`, {
                 run: handler,
                 maxAttempts: 2,
-                backoffMs: 1500,
+                backoff: { delay: 1500 },
                 ...(at % 5 === 0 ? KINDS[at % 6] : kind),
               }),
             ),
@@ -353,7 +353,7 @@ t.test(
             submit(`t${now.pick % Math.max(1, next)}`, {
               run: handler,
               maxAttempts: 2,
-              backoffMs: 1500,
+              backoff: { delay: 1500 },
             }),
           );
         else if (now.do === 'explain') {

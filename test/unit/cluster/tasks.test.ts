@@ -147,8 +147,7 @@ t.test(
       resources: { cpuMillis: 100, memoryMiB: 10, slots: 2 },
       constraints: [{ label: 'zone', operator: 'in', values: ['a', 'b'] }],
       maxAttempts: 2,
-      backoffMs: 10,
-      backoffMaxMs: 20,
+      backoff: { delay: 10, maxDelay: 20 },
       timeout: 30,
       stopTimeout: 40,
     } as const;
@@ -172,8 +171,8 @@ t.test(
       { constraints: [{ label: 'zone', operator: 'notIn', values: ['a', 'b'] }] },
       { constraints: [{ label: 'zones', operator: 'in', values: ['a', 'b'] }] },
       { maxAttempts: 3 },
-      { backoffMs: 11 },
-      { backoffMaxMs: 21 },
+      { backoff: { delay: 11 } },
+      { backoff: { maxDelay: 21 } },
       { timeout: 31 },
       { stopTimeout: 41 },
     ] as const;
@@ -282,7 +281,7 @@ t.test(
   'an attempt that its worker returns does not count and causes no backoff, but uses up its epoch',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { maxAttempts: 2, backoffMs: 1000 });
+    c.submit('a', { maxAttempts: 2, backoff: { delay: 1000 } });
     c.register('n');
     for (let round = 1; round <= 12; round++) {
       t.same(c.place(), { a: 'n' });
@@ -388,7 +387,7 @@ t.test(
   'a report that is not for the current attempt gets the right verdict and has no effect (P3)',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { backoffMs: 0, maxAttempts: 1000 });
+    c.submit('a', { backoff: { delay: 0 }, maxAttempts: 1000 });
     c.submit('b');
     c.register('m');
     c.register('n', { capacity: { slots: 0 } });
@@ -532,7 +531,7 @@ t.test(
       for (const end of ['failed', 'timedOut', 'cancelled'] as const) {
         const c = new Cluster();
         c.register('n');
-        c.submit('a', { backoffMs, backoffMaxMs, maxAttempts: waits.length + 1 });
+        c.submit('a', { backoff: { delay: backoffMs, maxDelay: backoffMaxMs }, maxAttempts: waits.length + 1 });
         for (const wait of waits) {
           t.same(c.place(), { a: 'n' });
           c.report('a', end);
@@ -564,7 +563,7 @@ t.test(
     }
     const c = new Cluster();
     c.register('n');
-    c.submit('a', { backoffMs: 86_400_000, backoffMaxMs: 86_400_000, maxAttempts: 1000 });
+    c.submit('a', { backoff: { delay: 86_400_000, maxDelay: 86_400_000 }, maxAttempts: 1000 });
     for (let n = 1; n < 40; n++) {
       c.place();
       c.report('a', 'failed', { exitCode: n });
@@ -585,7 +584,7 @@ t.test(
   'a lost attempt counts and is retried at once, but a second loss in a row causes a backoff',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { maxAttempts: 5, backoffMs: 100 });
+    c.submit('a', { maxAttempts: 5, backoff: { delay: 100 } });
     const lose = (state: string, n: number, waitMs: number): void => {
       const { session: of } = c.register('n');
       t.same(c.place(), { a: 'n' });
@@ -610,7 +609,7 @@ t.test(
   'two workers competing for one node do not quickly use up the attempts of its tasks',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { maxAttempts: 4, backoffMs: 1000 });
+    c.submit('a', { maxAttempts: 4, backoff: { delay: 1000 } });
     for (let at = 0; at < 50; at++) {
       c.wait(10).register('n', { incarnation: at % 2 === 0 ? 'one' : 'two' });
       c.place();
@@ -626,7 +625,7 @@ t.test(
 
 t.test('a requeued task keeps its age, and is placed before tasks submitted later', async (t) => {
   const c = new Cluster();
-  for (const id of ['a', 'b', 'c', 'd']) c.submit(id, { backoffMs: 10 });
+  for (const id of ['a', 'b', 'c', 'd']) c.submit(id, { backoff: { delay: 10 } });
   c.submit('urgent', { priority: 1 });
   c.register('n', { capacity: { slots: 3 } });
   t.same(Object.keys(c.place()), ['urgent', 'a', 'b']);
@@ -647,7 +646,7 @@ t.test('a timeout ends the attempt it was meant for, and no other', async (t) =>
     epoch: epoch(of),
   });
   c.one(over('a', 1), 'stale');
-  c.submit('a', { timeout: 50, backoffMs: 0, maxAttempts: 2 });
+  c.submit('a', { timeout: 50, backoff: { delay: 0 }, maxAttempts: 2 });
   c.submit('endless');
   c.one(over('a', 0), 'stale');
   c.register('n');
@@ -756,7 +755,7 @@ t.test(
 t.test('time never runs backwards', async (t) => {
   const c = new Cluster();
   c.register('n');
-  c.submit('a', { backoffMs: 100 });
+  c.submit('a', { backoff: { delay: 100 } });
   c.place();
   c.report('a', 'failed');
   c.wait(200).one({ type: 'tick' }, 'ok');

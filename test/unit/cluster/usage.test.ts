@@ -63,7 +63,7 @@ t.test('a unique key counts until it expires', async () => {
 t.test('failed attempts do not make a full state grow', async (t) => {
   const c = new Cluster();
   c.register('n');
-  c.submit('a', { maxAttempts: 13, backoffMs: 0 });
+  c.submit('a', { maxAttempts: 13, backoff: { delay: 0 } });
   leaveSpace(c, 0);
   const error = 'e'.repeat(60_000);
   for (let attempt = 1; attempt <= 13; attempt++) {

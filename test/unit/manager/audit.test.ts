@@ -42,7 +42,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   },
   cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
   retryTask: { input: named('a'), told: 'retry task.pending a' },
-  forgetTasks: { input: { body: { olderThan: 0 } }, told: 'forget cluster.changed ' },
+  forgetTasks: { input: { body: { olderThan: 0 } }, told: 'purge cluster.changed ' },
   updateSettings: {
     input: { body: { maxStateBytes: 2 ** 28 } },
     told: 'updateSettings settings.changed ',
@@ -69,8 +69,8 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
     },
     told: 'removeToken token.removed ci',
   },
-  changeAuthority: { input: {}, told: 'addCa authority.changed ' },
-  pruneCas: { input: {}, told: 'pruneCas authorities.changed ' },
+  changeAuthority: { input: {}, told: 'addCa ca.changed ' },
+  pruneCas: { input: {}, told: 'pruneCas cas.changed ' },
   setRecoveryKey: {
     input: { body: { publicKey: makeRecoveryKey().publicKey } },
     told: 'setRecoveryKey recoveryKey.changed ',
@@ -142,7 +142,7 @@ t.test('each route that changes something is recorded with its caller', async (t
     ),
   );
   t.notOk(
-    seen.some(({ kind }) => /token|authorit|Key/.test(kind)),
+    seen.some(({ kind }) => /token|^cas?$|Key/.test(kind)),
     'changes of access rights are visible to admins only',
   );
 });

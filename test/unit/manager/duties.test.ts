@@ -30,7 +30,7 @@ t.test(
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 4 }));
     for (const id of ['done-1', 'done-2', 'fails', 'runs-on'])
       await sim.wait(
-        sim.submit(leader, { id, maxAttempts: 2, backoffMs: 2000, timeout: 1000, stopTimeout: 0 }),
+        sim.submit(leader, { id, maxAttempts: 2, backoff: { delay: 2000 }, timeout: 1000, stopTimeout: 0 }),
       );
     await sim.until(() => task('runs-on')?.state === 'assigned', 'all are assigned');
     const epochs = ['done-1', 'done-2', 'fails', 'runs-on'].map((id) => task(id)?.epoch as number);
@@ -149,7 +149,7 @@ for (const [name, hours] of [
       const old = sim.leader;
       const { session } = await sim.wait(sim.register(old, 'n1', { slots: 2 }));
       const submitted = ['done', 'retried'].map((id) =>
-        sim.submit(old, { id, maxAttempts: 2, backoffMs: 60_000, backoffMaxMs: 60_000 }),
+        sim.submit(old, { id, maxAttempts: 2, backoff: { delay: 60_000, maxDelay: 60_000 } }),
       );
       await sim.wait(Promise.all(submitted));
       const task = (manager: VirtualManager, id: string) =>

@@ -70,7 +70,7 @@ t.test(
         params: route.path.includes(':id') ? input.params : {},
         query:
           name === 'getTask'
-            ? { waitMs: 5, consistency: 'stale' }
+            ? { wait: 5, consistency: 'stale' }
             : name === 'listTasks'
               ? { limit: 5 }
               : {},
@@ -164,20 +164,20 @@ t.test('a request rejected before its handler gets a problem with a precise deta
     [
       'wrong query',
       'GET',
-      '/v1/tasks/a?waitMs=soon',
+      '/v1/tasks?limit=soon',
       undefined,
       {},
       'invalidRequest',
-      /^query\.waitMs: expected an integer, got "soon"/,
+      /^query\.limit: expected an integer, got "soon"/,
     ],
     [
       'query out of range',
       'GET',
-      '/v1/tasks/a?waitMs=600000',
+      '/v1/tasks/a?wait=600000',
       undefined,
       {},
       'invalidRequest',
-      /^query\.waitMs: .* from 0 to 60000/,
+      /^query\.wait: .* from 0 to 60000/,
     ],
     [
       'query given twice',
@@ -563,7 +563,7 @@ t.test(
     const submitting = sendRequest(base, 'POST', '/v1/tasks', JSON.stringify(TASK), {
       connection: 'keep-alive',
     });
-    const polling = sendRequest(base, 'GET', '/v1/tasks/a?waitMs=60000');
+    const polling = sendRequest(base, 'GET', '/v1/tasks/a?wait=60000');
     const idle = connect(port, '127.0.0.1');
     let idleEnded = false;
     idle

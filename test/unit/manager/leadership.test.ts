@@ -37,7 +37,7 @@ t.test(
 
     const waits = sim.call(two, 'getTask', {
       params: { id: 'through-a-follower' },
-      query: { waitMs: 60_000 },
+      query: { wait: 60_000 },
     });
     const acknowledged: string[] = [];
     const unknown: string[] = [];

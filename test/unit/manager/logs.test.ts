@@ -55,7 +55,7 @@ const log = (
   sim: VirtualCluster,
   manager: VirtualManager,
   id: string,
-  query: Partial<LogOffset> & { waitMs?: number; consistency?: 'stale' } = {},
+  query: Partial<LogOffset> & { wait?: number; consistency?: 'stale' } = {},
 ): Promise<LogPage> => sim.wait(sim.call(manager, 'getLog', { params: { id }, query }));
 const program = { run: { type: 'exec' as const, argv: ['make'] } };
 const ended = (taskId: string, epoch: number, state: string, result: object): unknown => ({
@@ -95,7 +95,7 @@ t.test(
     t.match(await log(sim, far, 'a'), { state: 'pending', ...empty });
     const waiting = sim.call(far, 'getLog', {
       params: { id: 'a' },
-      query: { epoch: 0, waitMs: 20_000 },
+      query: { epoch: 0, wait: 20_000 },
     });
     const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
     worker.written.set(1, 'one');
@@ -113,7 +113,7 @@ t.test(
     t.match(await sim.wait(waiting, 5000), first, 'it waits for the attempt');
     for (const manager of sim.managers) t.match(await log(sim, manager, 'a'), first);
     t.match(
-      await log(sim, near, 'a', { epoch, from: 3, waitMs: 500 }),
+      await log(sim, near, 'a', { epoch, from: 3, wait: 500 }),
       { output: '', next: { epoch, from: 3 } },
       'nothing new',
     );
@@ -135,7 +135,7 @@ t.test(
     const { leader } = sim;
     const worker = new FakeWorker();
     worker.connect(leader);
-    const { session, begin } = await started(sim, 'a', { maxAttempts: 3, backoffMs: 0 });
+    const { session, begin } = await started(sim, 'a', { maxAttempts: 3, backoff: { delay: 0 } });
     const first = await begin();
     worker.written.set(first, 'first');
     worker.ended.add(first);
@@ -144,7 +144,7 @@ t.test(
     t.match(page, { attempt: 1, output: 'first', next: { epoch: first + 1, from: 0 } });
     const waiting = sim.call(leader, 'getLog', {
       params: { id: 'a' },
-      query: { ...page.next, waitMs: 20_000 },
+      query: { ...page.next, wait: 20_000 },
     });
     await sim.wait(
       sim.report(leader, 'n1', session, [
@@ -264,7 +264,7 @@ t.test(
     const epoch = await begin();
     const missing = 'node n1 does not answer: the output of attempt 1 is not available now';
     t.match(
-      await log(sim, leader, 'a', { waitMs: 20_000 }),
+      await log(sim, leader, 'a', { wait: 20_000 }),
       { output: '', missing, next: { epoch, from: 0 } },
       'reported without waiting',
     );

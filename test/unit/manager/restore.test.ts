@@ -154,7 +154,7 @@ t.test(
     await client.submit({ id: 'done', run });
     await client.waitFor('done');
     for (const id of ['running', 'waiting'])
-      await client.submit({ id, run, maxAttempts: 3, backoffMs: 0 });
+      await client.submit({ id, run, maxAttempts: 3, backoff: { delay: 0 } });
     await until(() => started.includes('running'), 'a task runs');
 
     const backup = await createTestBackup(fixture);

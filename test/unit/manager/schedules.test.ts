@@ -108,7 +108,7 @@ t.test('an invalid schedule is rejected, with the field and the reason', async (
     /^schedule\.timeZone: it can only be used with cron/,
   );
   await rejected({ every: 999 }, /^schedule\.every: 999 is not an interval of a second or more/);
-  await rejected({ every: '99999999999999999999d' }, /^schedule\.every/);
+  await rejected({ every: '99999999999999999999d' }, /^every is .* 36500d at most/);
   await rejected({ at: '2026-12-24T18:00:00Z' }, /^schedule\.at: this time has passed already/);
   await rejected({ at: '2027-02-30T18:00:00Z' }, /^schedule\.at: .*is not a valid time/);
   await rejected({}, /^schedule\.cron: give one of cron, every and at, not none/);

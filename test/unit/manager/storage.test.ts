@@ -171,7 +171,7 @@ t.test(
     await sim.wait(sim.boot(late));
     const wait = sim.call(late, 'getTask', {
       params: { id: 'awaited' },
-      query: { consistency: 'stale', waitMs: WAIT_MS },
+      query: { consistency: 'stale', wait: WAIT_MS },
     });
     const startedAt = late.process.clock.nowMs();
     wait.catch(() => undefined);

@@ -48,7 +48,7 @@ t.test(
       (await sim.wait(sim.call(leader, 'getTask', { params: { id: 'a' } }))).state,
       'running',
     );
-    const wait = sim.call(leader, 'getTask', { params: { id: 'a' }, query: { waitMs: 30_000 } });
+    const wait = sim.call(leader, 'getTask', { params: { id: 'a' }, query: { wait: 30_000 } });
     await sim.elapse(100);
     await sim.wait(sim.report(leader, 'n1', session, [succeeded('a', epoch, { x: 1 })]));
     t.match(
@@ -640,7 +640,7 @@ t.test(
         timeout: 2000,
         stopTimeout: 1000,
         maxAttempts: 2,
-        backoffMs: 3000,
+        backoff: { delay: 3000 },
       }),
     );
     const task = () => sim.leader.replica.state.tasks.get('a' as never);

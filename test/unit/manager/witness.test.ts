@@ -109,7 +109,7 @@ t.test(
     // A long poll lasts until the task finishes, not just for the write timeout.
     await sim.elapse(10);
     const { epoch } = (await sendRequest('getTask', { params: { id: 'a' } })) as { epoch: number };
-    const poll = sim.call(witness, 'getTask', { params: { id: 'a' }, query: { waitMs: 60_000 } });
+    const poll = sim.call(witness, 'getTask', { params: { id: 'a' }, query: { wait: 60_000 } });
     await sim.elapse(100);
     t.match(sim.called.at(-1), { address: first.config.at.api, route: 'getTask' });
     t.ok((sim.called.at(-1)?.timeoutMs ?? 0) > 60_000);

@@ -150,8 +150,8 @@ t.test('a plan uses only ready nodes, and only tasks that are due', async (t) =>
   for (const id of ['drained', 'lost', 'ready']) c.register(id, { capacity: { slots: 1 } });
   c.one({ type: 'setDraining', nodeId: nodeId('drained'), draining: true }, 'ok');
   c.one({ type: 'loseNode', nodeId: nodeId('lost'), session: session(2), reason: 'silent' }, 'ok');
-  c.submit('a', { backoffMs: 100 });
-  c.submit('b', { backoffMs: 50 });
+  c.submit('a', { backoff: { delay: 100 } });
+  c.submit('b', { backoff: { delay: 50 } });
   t.same(c.place(), { a: 'ready' });
   t.equal(nextDueMs(c.state), null);
   c.report('a', 'failed');
@@ -430,7 +430,7 @@ t.test('explain says why a task waits, and what would help', async (t) => {
   const why = (id: string) => explain(c.state, c.task(id));
   c.submit('a', {
     constraints: [{ label: 'zone', operator: 'in', values: ['x', 'y'] }],
-    backoffMs: 40,
+    backoff: { delay: 40 },
   });
   t.match(why('a'), {
     state: 'pending',

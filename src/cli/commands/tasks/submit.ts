@@ -286,7 +286,9 @@ export function parseTaskLine(
   const task =
     'submittedRevision' in value ? toRequest(value as TaskView) : (value as TaskRequest);
   const run = withDefaults(task.run, commandDefaults);
-  return { ...defaults, ...task, run, id: task.id === undefined ? uuidv7() : parseId(task.id, 'id') };
+  const merged =
+    task.backoff?.constructor === Object ? { backoff: { ...defaults.backoff, ...task.backoff } } : {};
+  return { ...defaults, ...task, ...merged, run, id: task.id === undefined ? uuidv7() : parseId(task.id, 'id') };
 }
 
 /** Turns a line of `quorate tasks --json` back into the request, without the results. */

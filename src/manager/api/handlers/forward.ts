@@ -4,6 +4,7 @@ import { type AnsweringRoute, routes } from '../../../protocol/routes.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { CallContext } from '../api.js';
 import type { HandlersOptions } from './options.js';
+import { requireDuration } from './task-options.js';
 
 /**
  * Forwards a call to the leader. Refuses it if it was forwarded already, or if no leader is known.
@@ -20,7 +21,7 @@ export async function forward<Name extends AnsweringRoute>(
   if (context.forwarded || leader === null || leader.id === config.serverId)
     throw replica.noLeader();
   // A long poll: the leader can take this long to answer.
-  const { waitMs = 0 } = input.query as { readonly waitMs?: number };
+  const waitMs = requireDuration('wait', (input.query as { wait?: number | string }).wait);
   const result = await call.call(leader.api, name, input, {
     timeoutMs: withinMs + waitMs,
     forwarded: true,

@@ -10,6 +10,7 @@ import type { CallContext, Handlers } from '../api.js';
 import type { Unanswered } from '../workers/requests.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, taskOf } from './reads.js';
+import { requireDuration } from './task-options.js';
 
 /** Each reader can have 64 KiB in memory. */
 const READERS_MAX = 500;
@@ -105,7 +106,8 @@ export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> 
       readers += 1;
       try {
         await untilConsistent(replica, query.consistency);
-        const { epoch, from = 0, waitMs = 0 } = query;
+        const { epoch, from = 0 } = query;
+        const waitMs = requireDuration('wait', query.wait);
         const latest = epoch ?? (await taskAt(id, { epoch: 0, from: 0 })).epoch;
         return await read(id, { epoch: latest, from }, waitMs, context);
       } finally {
@@ -222,7 +224,7 @@ async function ask(
     const leftMs = Math.max(0, Math.floor(untilMs - clock.nowMs()));
     const input = {
       params: { id },
-      query: { epoch, from, waitMs: leftMs, consistency: 'stale' as const },
+      query: { epoch, from, wait: leftMs, consistency: 'stale' as const },
       body: null,
     };
     const limits = {

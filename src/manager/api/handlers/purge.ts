@@ -2,6 +2,7 @@ import { expiredUpTo, purgeStepEnd } from '../../leadership/controllers/retentio
 import type { Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
+import { requireDuration } from './task-options.js';
 
 /** The longest call. The caller repeats it for the rest. */
 const CALL_MS = 1000;
@@ -9,6 +10,7 @@ const CALL_MS = 1000;
 export function forgetHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'forgetTasks'> {
   return {
     forgetTasks: async ({ body: { olderThan } }, { caller }) => {
+      const minAgeMs = requireDuration('olderThan', olderThan);
       const untilMs = clock.nowMs() + CALL_MS;
       let purged = 0;
       while (true) {
@@ -19,7 +21,7 @@ export function forgetHandlers({ replica, clock }: HandlersOptions): Pick<Handle
         const upTo = expiredUpTo(
           state,
           (key) => replica.storagePort.getState(key),
-          olderThan,
+          minAgeMs,
           leadership.time.nowMs(),
           most,
         );

@@ -14,7 +14,7 @@ import { type Caller, shownTo } from '../access/roles.js';
 import type { Handlers } from '../api.js';
 import { cursorAt, madeUp, placeOf } from './cursors.js';
 import type { HandlersOptions } from './options.js';
-import { DURATION_TEXT, durationMs, TIME_TEXT, timeMs } from './task-options.js';
+import { requireDuration, TIME_TEXT, timeMs } from './task-options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent, leadershipOf, PAGE_DEFAULT } from './reads.js';
 import { scheduleNotFound, stateFullError } from './errors.js';
@@ -170,11 +170,11 @@ function timetableOf({ cron, timeZone, every, at }: ScheduleBody): Trigger {
   if (cron !== undefined)
     return { type: 'cron', pattern: cron.trim(), timeZone: timeZone ?? 'UTC' };
   if (every !== undefined) {
-    const everyMs = durationMs(every);
+    const everyMs = requireDuration('every', every);
     if (!(everyMs >= EVERY_LEAST_MS))
       throw wrong(
         'every',
-        `${JSON.stringify(every)} is not an interval of a second or more: ${DURATION_TEXT}`,
+        `${JSON.stringify(every)} is not an interval of a second or more`,
       );
     return { type: 'every', everyMs };
   }

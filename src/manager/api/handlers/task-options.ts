@@ -1,14 +1,15 @@
 import { type ClockSegment, toClusterTime } from '../../../model/dates.js';
 import {
-  type TaskOptions,
+  TASK_OPTIONS,
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
-  type TimeOption,
   type Unique,
 } from '../../../model/model.js';
 import type { WallTime } from '../../../model/time.js';
-import { millisecondsOf } from '../../../protocol/durations.js';
-import { MAX_DURATION_MS, type TaskRequest } from '../../../protocol/schemas.js';
+import { type DurationField, MAX_DURATIONS, toMilliseconds } from '../../../protocol/durations.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import type { SpecRequest } from '../../../cluster/commands/spec.js';
+import type { TaskRequest } from '../../../protocol/schemas.js';
 import { compileComparison } from '../../../cluster/codec/fields.js';
 
 /**
@@ -16,7 +17,7 @@ import { compileComparison } from '../../../cluster/codec/fields.js';
  * milliseconds.
  */
 
-type Given = Pick<TaskOptions, TimeOption | 'delay' | 'logRetention' | 'unique'>;
+type Given = Omit<SpecRequest, 'resources' | 'constraints'>;
 
 const hasSameTimes = compileComparison(TIME_OPTIONS);
 const NO_TIMES = {};
@@ -26,9 +27,14 @@ export function givenOptions(
   request: TaskRequest,
   stretches: readonly ClockSegment[] = [],
 ): Partial<Given> | null {
-  const { delay, logRetention, unique } = request;
+  const { run, backoff, delay, logRetention, timeout, stopTimeout, unique } = request;
+  const childTimeout = run.type === 'exec' ? run.childTimeout : undefined;
   // PERF: called for each submitted task.
   if (
+    typeof timeout !== 'string' &&
+    typeof stopTimeout !== 'string' &&
+    childTimeout === undefined &&
+    backoff === undefined &&
     delay === undefined &&
     logRetention === undefined &&
     unique === undefined &&
@@ -42,8 +48,18 @@ export function givenOptions(
     const dateMs = timeMs(time);
     given[name] = dateMs === 0 ? 0 : toClusterTime(stretches, dateMs);
   }
-  if (delay !== undefined) given.delay = durationMs(delay);
-  if (logRetention !== undefined) given.logRetention = durationMs(logRetention);
+  if (delay !== undefined) given.delay = toMilliseconds(delay);
+  if (logRetention !== undefined) given.logRetention = toMilliseconds(logRetention);
+  if (timeout !== undefined) given.timeout = toMilliseconds(timeout);
+  if (stopTimeout !== undefined) given.stopTimeout = toMilliseconds(stopTimeout);
+  if (run.type === 'exec' && childTimeout !== undefined)
+    given.run = { ...run, childTimeout: toMilliseconds(childTimeout) };
+  if (backoff !== undefined)
+    given.backoff = {
+      ...backoff,
+      delay: toMilliseconds(backoff.delay ?? TASK_OPTIONS.backoff.delay),
+      maxDelay: toMilliseconds(backoff.maxDelay ?? TASK_OPTIONS.backoff.maxDelay),
+    };
   if (unique !== undefined) given.unique = uniqueOf(unique);
   return given;
 }
@@ -55,18 +71,22 @@ export function optionsFlaw(request: TaskRequest): string | null {
   for (const name of TIME_OPTION_NAMES)
     if (Number.isNaN(given[name]))
       return `${name} is ${JSON.stringify(request[name])}: ${TIME_TEXT}`;
-  const { delay = 0, logRetention = 0, runAt = 0, startDeadline = 0, deadline = 0, unique } = given;
-  if (!(delay <= MAX_DURATION_MS))
-    return `delay is ${JSON.stringify(request.delay)}: ${DURATION_TEXT}`;
-  if (!(logRetention <= MAX_DURATION_MS))
-    return `logRetention is ${JSON.stringify(request.logRetention)}: ${DURATION_TEXT}`;
-  if (!((unique?.ttl ?? 0) <= MAX_DURATION_MS))
-    return `unique.ttl is ${JSON.stringify((request.unique as Partial<Unique>).ttl)}: ${DURATION_TEXT}`;
+  const { runAt = 0, startDeadline = 0, deadline = 0 } = given;
   if (startDeadline !== 0 && startDeadline <= runAt)
     return 'startDeadline is not after runAt: the task could never start';
   if (deadline !== 0 && deadline <= runAt)
     return 'deadline is not after runAt: the task could never end in time';
-  return null;
+  const { run, backoff, unique } = request;
+  return (
+    validateDuration('delay', request.delay) ??
+    validateDuration('timeout', request.timeout) ??
+    validateDuration('stopTimeout', request.stopTimeout) ??
+    validateDuration('logRetention', request.logRetention) ??
+    validateDuration('backoff.delay', backoff?.delay) ??
+    validateDuration('backoff.maxDelay', backoff?.maxDelay) ??
+    validateDuration('unique.ttl', typeof unique === 'object' ? unique?.ttl : 0) ??
+    validateDuration('run.childTimeout', run.type === 'exec' ? run.childTimeout : 0)
+  );
 }
 
 function uniqueOf(given: NonNullable<TaskRequest['unique']> | null): Unique | null {
@@ -76,12 +96,22 @@ function uniqueOf(given: NonNullable<TaskRequest['unique']> | null): Unique | nu
     ttl: time = 0,
     onConflict = 'reject',
   } = typeof given === 'string' ? { key: given } : given;
-  return { key, ttl: durationMs(time), onConflict };
+  return { key, ttl: toMilliseconds(time), onConflict };
 }
 
-export const durationMs = (given: number | string): number =>
-  typeof given === 'number' ? given : millisecondsOf(given);
-export const DURATION_TEXT = 'give milliseconds, or a text like 90s, 10m or 1h30m; 36500d at most';
+/** Numbers have been checked by the schema. */
+function validateDuration(field: DurationField, value: number | string = 0): string | null {
+  const max = MAX_DURATIONS[field];
+  if (typeof value === 'number' || toMilliseconds(value) <= toMilliseconds(max)) return null;
+  return `${field} is ${JSON.stringify(value)}: give milliseconds, or a text like 90s, 10m or 1h30m; ${max} at most`;
+}
+
+/** Returns milliseconds. Throws QuorateError `invalidRequest`. */
+export function requireDuration(field: DurationField, value: number | string = 0): number {
+  const error = validateDuration(field, value);
+  if (error !== null) throw new QuorateError('invalidRequest', error);
+  return toMilliseconds(value);
+}
 
 export const TIME_TEXT =
   'give milliseconds since 1970 (seconds are too few), or a time with its offset, like 2026-12-24T18:00:00+01:00';

@@ -20,6 +20,7 @@ import { submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
+import { requireDuration } from './task-options.js';
 
 type TaskHandlers = Pick<
   Handlers,
@@ -75,17 +76,18 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     getTask: async ({ params, query }, context) => {
       await untilConsistent(replica, query.consistency);
       const task = taskOf(replica, params.id);
-      if ((query.waitMs ?? 0) === 0 || FINISHED.has(task.state))
+      const waitMs = requireDuration('wait', query.wait);
+      if (waitMs === 0 || FINISHED.has(task.state))
         return shown(context.caller, taskView(task));
       const waiters = replica.waiters.finished;
       if (waiters.full)
         throw new QuorateError(
           'overloaded',
-          `${waiters.size} calls are waiting for tasks here already: ask again without waitMs`,
+          `${waiters.size} calls are waiting for tasks here already: ask again without wait`,
           1000,
         );
       // There is no await between taskOf() and wait(), so no change is missed.
-      await waiters.wait(toTaskId(params.id), query.waitMs ?? 0, context.signal);
+      await waiters.wait(toTaskId(params.id), waitMs, context.signal);
       if (replica.isReplacing) await replica.read();
       return shown(context.caller, taskView(taskOf(replica, params.id)));
     },

@@ -12,6 +12,7 @@ import { authorityWord } from './certificates.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent } from './reads.js';
+import { requireDuration } from './task-options.js';
 
 type TokenHandlers = Pick<Handlers, 'getCaller' | 'listTokens' | 'makeToken' | 'revokeToken'>;
 
@@ -53,7 +54,10 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
       return { tokens: [...revocableTokens(replica.state).values()].map(viewOf) };
     },
 
-    makeToken: async ({ body: { name, role, secret, expiresAt = null, labels } }, { caller }) => {
+    makeToken: async ({ body: { name, role, secret, expiresAt = null, ttl, labels } }, { caller }) => {
+      if (ttl !== undefined && expiresAt !== null)
+        throw new QuorateError('invalidRequest', 'body.ttl: give ttl or expiresAt, not both');
+      const createdAt = Math.round(replica.dateMs());
       if (labels !== undefined && role !== 'worker')
         throw new QuorateError(
           'invalidRequest',
@@ -68,8 +72,8 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
         {
           name,
           role,
-          createdAt: Math.round(replica.dateMs()),
-          expiresAt,
+          createdAt,
+          expiresAt: ttl === undefined ? expiresAt : createdAt + requireDuration('ttl', ttl),
           ...(labels === undefined ? {} : { labels }),
         },
         secret,

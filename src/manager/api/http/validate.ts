@@ -259,7 +259,7 @@ export function shallowText(text: string, depthMax = TEXT_DEPTH_MAX): boolean {
  */
 export function queryCoercion(schema: TSchema): (query: { [name: string]: unknown }) => void {
   const numbers = Object.entries((schema as Loose).properties ?? {})
-    .filter(([, field]) => field.type === 'integer' || field.type === 'number')
+    .filter(([, field]) => (field.anyOf ?? [field]).some(({ type }) => type === 'integer' || type === 'number'))
     .map(([name]) => name);
   return (query) => {
     for (const name of numbers) {

@@ -48,11 +48,11 @@ export const MAX_LOGINS_PER_TOKEN = 20;
 /** Limited, because one record holds all tokens. */
 export const MAX_TOKENS = 1000;
 
-/** The authority that signs the certificates of a cluster. Texts are PEM. */
+/** The CA that signs the certificates of a cluster. Texts are PEM. */
 export interface CertificateAuthority {
   readonly certificate: string;
   /**
-   * The same certificate signed by the authority before it, for machines that trust only that one;
+   * The same certificate signed by the CA before it, for machines that trust only that one;
    * null if there is none.
    */
   readonly crossSigned: string | null;

@@ -7,11 +7,11 @@ import type { ClusterVersion } from './versions.js';
 import type { ClusterSettings } from './settings.js';
 
 /**
- * A change of the cluster in the log. One log entry has a Block of commands. `apply` checks each
+ * A change of the cluster in the log. One log entry has a CommandBatch. `apply` checks each
  * command against the current state: one that does not fit any more gets an outcome, never an
  * error.
  *
- * `actor` is the caller, for the record of changes (event.ts), or absent if the managers decided
+ * `actor` is the caller, for the event log (event.ts), or absent if the managers decided
  * it. A submit has the caller in its task, and a report comes from the worker of its node.
  *
  * `handlersOnly` marks a caller that may not change programs, containers or their schedules.
@@ -62,7 +62,7 @@ type CommandBody =
    */
   | { readonly type: 'removeNode'; readonly nodeId: NodeId; readonly session?: Session }
   | { readonly type: 'timeoutAttempt'; readonly taskId: TaskId; readonly epoch: Epoch }
-  /** Forgets tasks that finished up to this finishedSeq. */
+  /** Purges tasks that finished up to this finishedSeq. */
   | { readonly type: 'purge'; readonly upTo: number }
   /** `dueAt` is the first due time, or null if the schedule already has this trigger. */
   | {
@@ -81,7 +81,7 @@ type CommandBody =
       readonly dueAt: number | null;
     }
   /**
-   * Submits the tasks of a due schedule. The leader computes `nextMs`, the next due time, because
+   * Submits the tasks of a due schedule. The leader computes `nextDueAt`, the next due time, because
    * managers may differ in their time zone data.
    */
   | {
@@ -109,13 +109,13 @@ type CommandBody =
       };
     }
   /**
-   * Adds an authority, which signs from now on. `after` is the certificate of the current one, or
+   * Adds a CA, which signs from now on. `after` is the certificate of the current one, or
    * null for the first.
    */
   | { readonly type: 'addCa'; readonly ca: CertificateAuthority; readonly after: string | null }
-  /** Removes all authorities but the newest. */
+  /** Removes all CAs but the newest. */
   | { readonly type: 'pruneCas' }
-  /** Sets the public key with which backups encrypt the authorities. */
+  /** Sets the public key with which backups encrypt the CAs. */
   | { readonly type: 'setRecoveryKey'; readonly publicKey: string }
   /** Records a change of something that is not in this state, such as a manager. */
   | { readonly type: 'note'; readonly action: string; readonly kind: string; readonly id: string }
@@ -167,7 +167,7 @@ export type ReportItem =
  */
 export type ReportVerdict = 'accepted' | 'superseded' | 'unknown';
 
-/** The answer to a command. Outcomes with a revision mean success. */
+/** The response to a command. Outcomes with a revision mean success. */
 export type Outcome =
   | {
       readonly code: 'submitted';

@@ -16,7 +16,7 @@ export interface ClockSegment {
 
 const FIRST: ClockSegment = { startAt: 0, downtimeMs: 0, aheadMs: 0 };
 
-/** The current stretch. The list is empty if the date was never corrected. */
+/** The current segment. The list is empty if the date was never corrected. */
 export const lastClockSegment = (segments: readonly ClockSegment[]): ClockSegment =>
   segments[segments.length - 1] ?? FIRST;
 
@@ -30,11 +30,11 @@ export function toWallTime(segments: readonly ClockSegment[], timeMs: ClusterTim
 
 /** Converts a date to a time of the cluster. */
 export function toClusterTime(segments: readonly ClockSegment[], dateMs: WallTime): ClusterTime {
-  const at =
+  const segment =
     segments.findLast(({ startAt, aheadMs }) => (dateMs as number) - aheadMs >= startAt) ??
     segments[0] ??
     FIRST;
-  return (dateMs as number) - at.aheadMs;
+  return (dateMs as number) - segment.aheadMs;
 }
 
 /** How long all managers were off after this time, in milliseconds. */

@@ -4,7 +4,7 @@ import type { Command } from './command.js';
 import type { TaskState } from './model.js';
 
 /**
- * The states that each kind of thing can change to in the record of changes. `changed` means that
+ * The states that each kind of entity can change to in the event log. `changed` means that
  * its state stayed the same. Filters accept only these.
  */
 const STATES = {

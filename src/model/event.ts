@@ -3,12 +3,12 @@ import type { ClusterTime } from './time.js';
 import type { TaskState } from './model.js';
 
 /**
- * An entry of the record of changes: who did what to which thing. It never holds inputs, outputs or
+ * An entry of the event log: who did what to which entity. It never holds inputs, outputs or
  * values of `env`.
  */
 export interface Event {
   readonly revision: Revision;
-  /** Its number among the changes of its revision, from 0. */
+  /** Its index among the events of its revision, from 0. */
   readonly index: number;
   /** The cluster's time. */
   readonly at: ClusterTime;
@@ -24,17 +24,17 @@ export interface Event {
   readonly id: string;
   /** The node where the task runs or last ran; null if there is none. */
   readonly node: string | null;
-  /** The handler that the task runs; null for a program, and for other things. */
+  /** The handler that the task runs; null for a program, and for other entities. */
   readonly handler: string | null;
   /**
-   * States of the thing. null before it exists and after it was removed. Both are null if it has no
+   * States of the entity. null before it exists and after it was removed. Both are null if it has no
    * states, or if the request changed nothing.
    */
   readonly before: string | null;
   readonly after: string | null;
 }
 
-/** A position in the record of changes: that of a change, or between two. */
+/** A position in the event log: that of an event, or between two. */
 export interface EventPosition {
   readonly revision: number;
   readonly index: number;
@@ -50,7 +50,7 @@ export const formatWorkerActor = (node: string): string => `worker ${node}`;
 /** Names of tokens have no spaces; names of workers and managers do. */
 export const isUserActor = (actor: string): boolean => !actor.includes(' ');
 
-/** Codes of task states in a packed change. 0 means none. */
+/** Codes of task states in a packed event. 0 means none. */
 export const TASK_STATE_CODES: Readonly<Record<TaskState, number>> = {
   pending: 1,
   assigned: 2,
@@ -61,7 +61,7 @@ export const TASK_STATE_CODES: Readonly<Record<TaskState, number>> = {
 };
 
 /**
- * The type of a change: `task.succeeded`, `node.lost`, `token.removed`; `task.changed` if the state
+ * The type of an event: `task.succeeded`, `node.lost`, `token.removed`; `task.changed` if the state
  * stayed the same, as when a running task is cancelled.
  */
 export function getEventType({ kind, before, after }: Pick<Event, 'kind' | 'before' | 'after'>): string {

@@ -12,7 +12,7 @@ export type ScheduleId = Name<'ScheduleId'>;
 export type Epoch = Count<'Epoch'>;
 /**
  * The number of a node's registration. Grows with every registration in the cluster. Reports under
- * an older session are refused.
+ * an older session are rejected.
  */
 export type Session = Count<'Session'>;
 /** The log index of the last applied command. */

@@ -102,7 +102,7 @@ export interface Constraint {
  * `{ ...NEW_TASK, spec }`, takes V8 three microseconds.
  */
 
-/** At most one alive task in the cluster may have this key, whatever it runs. */
+/** At most one unfinished task in the cluster may have this key, whatever it runs. */
 export interface Unique {
   readonly key: string;
   /**
@@ -111,8 +111,8 @@ export interface Unique {
    */
   readonly ttl: number;
   /**
-   * What happens to a submit while the key is taken. reject: it is refused. ignore:
-   * the answer names the task that has the key. replace: that task is cancelled.
+   * What happens to a submit while the key is taken. reject: it is rejected. ignore:
+   * the response names the task that has the key. replace: that task is cancelled.
    */
   readonly onConflict: 'reject' | 'ignore' | 'replace';
 }
@@ -133,7 +133,7 @@ export const RUN_OPTIONS = {
   /** 1 .. 1000 attempts in all. */
   maxAttempts: 3,
   /**
-   * How many milliseconds the node keeps the whole output after an attempt has ended. With 0 only
+   * How many milliseconds the node keeps the whole output after an attempt has finished. With 0 only
    * the last 64 KiB stay, in the result.
    */
   logRetention: 0,
@@ -162,7 +162,7 @@ export const TIME_OPTIONS = {
   runAt: 0 as ClusterTime,
   /** The task fails if it has not begun by this time. Later attempts may begin after it. */
   startDeadline: 0 as ClusterTime,
-  /** The task fails, and is stopped, if it has not ended by this time. */
+  /** The task fails, and is stopped, if it has not finished by this time. */
   deadline: 0 as ClusterTime,
 };
 export type TimeOption = keyof typeof TIME_OPTIONS;
@@ -214,7 +214,7 @@ export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 
 
 /**
  * How an attempt ended. lost: its node was lost or removed, or came back without it. released: its
- * worker was shut down and returned it.
+ * worker was shut down and released it.
  */
 export type AttemptOutcome = 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released' | 'lost';
 
@@ -291,7 +291,7 @@ export const TASK_TIMES = {
   backoffUntil: 0 as ClusterTime,
   /**
    * Until this time it runs only on a node without other tasks, because it may have killed its
-   * worker (commands/quarantine.ts). 0 if it is no suspect.
+   * worker (commands/quarantine.ts). 0 if it is not quarantined.
    */
   quarantinedUntil: 0 as ClusterTime,
   /**
@@ -305,14 +305,14 @@ export const TASK_TIMES = {
 /** The fields of a task that change, as they are after the submit. Only apply changes them. */
 export const NEW_TASK = {
   state: 'pending' as TaskState,
-  /** The number of attempts so far, with the current one and without returned ones. */
+  /** The number of attempts so far, with the current one and without released ones. */
   attempt: 0,
   /** The epoch of the current or last attempt. */
   epoch: 0 as Epoch,
   nodeId: null as NodeId | null,
   cancelRequested: false,
   ...TASK_TIMES,
-  /** Its number among finished tasks; 0 while it is alive. */
+  /** Its index among finished tasks; 0 while it is unfinished. */
   finishedSeq: 0,
   /** The last 10 attempts. */
   attempts: NO_ATTEMPTS,
@@ -343,7 +343,7 @@ export const BLANK_TASK: Task = {
   queuedSeq: 0,
 };
 
-/** A unique key that stays taken after its task has ended. */
+/** A unique key that stays taken after its task has finished. */
 export interface RetainedKey {
   readonly key: string;
   readonly expiresAt: ClusterTime;
@@ -357,7 +357,7 @@ export interface RetainedKey {
 export type NodeState = 'ready' | 'draining' | 'lost';
 
 /**
- * How many alive tasks share a record. PERF: 16 take about 5 KiB, which a single change has to
+ * How many unfinished tasks share a record. PERF: 16 take about 5 KiB, which a single change has to
  * write.
  */
 export const TASKS_PER_UNFINISHED_PACK = 16;
@@ -366,7 +366,7 @@ export const TASKS_PER_UNFINISHED_PACK = 16;
 export interface Capabilities {
   /** Programs of the machine. */
   readonly programs: boolean;
-  /** Containers, if its engine answers. Absent means false. */
+  /** Containers, if its engine responds. Absent means false. */
   readonly containers?: boolean;
   /** Names of handlers, sorted. */
   readonly handlers: string[];
@@ -382,7 +382,7 @@ export const NODE_SPEC = {
   devices: {} as { readonly [kind: string]: readonly string[] },
   /** Names of its secrets, sorted. */
   secrets: [] as readonly string[],
-  /** Whether the node enforces the memory and processor time of programs. */
+  /** Whether the node enforces the memory and CPU time of programs. */
   limits: false,
   /** HOST:PORT of its metrics, or null. */
   metrics: null as string | null,

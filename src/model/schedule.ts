@@ -12,8 +12,8 @@ export type Trigger =
   | { readonly type: 'once'; readonly at: WallTime };
 
 /**
- * What happens at a due time while the last task is still alive. skip: nothing. replace: that task
- * is cancelled, and the new one runs when it has ended.
+ * What happens at a due time while the last task is still unfinished. skip: nothing. replace: that task
+ * is cancelled, and the new one runs when it has finished.
  */
 export type Overlap = 'allow' | 'skip' | 'replace';
 
@@ -23,7 +23,7 @@ export interface ScheduleSpec {
   readonly trigger: Trigger;
   readonly overlap: Overlap;
   /**
-   * Which due times are made up for if no manager led at the time. latest: the newest of the last
+   * Which due times are caught up if no manager led at the time. latest: the newest of the last
    * hour. all: the oldest 100.
    */
   readonly catchUp: 'latest' | 'all';
@@ -43,7 +43,7 @@ export const NEW_SCHEDULE = {
   lastTaskId: null as TaskId | null,
   /** How many tasks it has submitted. */
   submitted: 0,
-  /** How many due times were skipped because the last task was alive. */
+  /** How many due times were skipped because the last task was unfinished. */
   skipped: 0,
   /** How many missed due times were dropped because there were too many. */
   missedRuns: 0,

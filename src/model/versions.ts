@@ -27,9 +27,7 @@ export interface ClusterVersion {
   readonly number: number;
   /** The oldest release that can read the log. */
   readonly release: string;
-  /**
-   * The version that takes effect at `at` (cluster time) because all managers know it, or null.
-   */
+  /** The version that takes effect at `at` (cluster time) because all managers know it, or null. */
   readonly next: { readonly number: number; readonly at: ClusterTime } | null;
 }
 

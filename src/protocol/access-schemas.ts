@@ -83,10 +83,7 @@ export const RecordCertificateBodySchema = Type.Object(
   closed,
 );
 
-/**
- * `chain` has cross-signed certificates of newer authorities, which must be sent after the
- * certificate.
- */
+/** `chain` has cross-signed certificates of newer CAs, which must be sent after the certificate. */
 export const CertificateResponseSchema = Type.Object({
   certificate: Type.String(),
   chain: Type.Array(Type.String()),

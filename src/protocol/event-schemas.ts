@@ -5,7 +5,7 @@ import { Id } from './schemas.js';
 const TextOrNull = Type.Union([Type.String(), Type.Null()]);
 
 /**
- * One change: who did what to which thing. `type` names the event: task.succeeded, node.lost,
+ * An event: who did what to which entity. `type` names the event: task.succeeded, node.lost,
  * token.removed.
  */
 export const AuditEventSchema = Type.Object({
@@ -26,7 +26,7 @@ export type AuditEvent = Static<typeof AuditEventSchema>;
 
 const FilterText = Type.Optional(Type.String({ minLength: 1, maxLength: 256 }));
 
-/** The filters of a list or stream of changes. All given ones must match. */
+/** The filters of a list or stream of events. All given ones must match. */
 export const EventFilterFields = {
   actor: FilterText,
   action: Type.Optional(Type.Unsafe<EventAction>(Type.String({ minLength: 1, maxLength: 256 }))),

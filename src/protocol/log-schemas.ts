@@ -18,11 +18,11 @@ const LogOffsetSchema = Type.Object({ epoch: Offset, from: Offset }, closed);
 export type LogOffset = Static<typeof LogOffsetSchema>;
 
 /**
- * A piece of the log of a task. The log is the output of all attempts in order. A piece belongs to
+ * A chunk of the log of a task. The log is the output of all attempts in order. A chunk belongs to
  * one attempt.
  */
 export const LogPageSchema = Type.Object({
-  /** The state of the task, as the answering manager knows it. */
+  /** The state of the task, as the responding manager knows it. */
   state: TaskStateSchema,
   /** The attempt of the output. 0, 0 and null if there was no attempt yet. */
   attempt: Type.Integer(),
@@ -42,15 +42,15 @@ export const LogPageSchema = Type.Object({
 });
 export type LogPage = Static<typeof LogPageSchema>;
 
-/** The question of a manager to a worker. `from` can be negative, as in a query. */
+/** The request of a manager to a worker. `from` can be negative, as in a query. */
 export interface LogRequest extends LogOffset {
   readonly taskId: string;
-  /** How long the answer can wait for new output. */
+  /** How long the response can wait for new output. */
   readonly waitMs: number;
 }
 
 /**
- * `over` means that the attempt has ended, and this is the end of its output. null means that the
+ * `finished` means that the attempt has finished, and this is the end of its output. null means that the
  * worker has no output of this attempt.
  */
 export const LogResponseSchema = Type.Union([

@@ -27,7 +27,7 @@ export const ManagerIdentitySchema = Type.Object({
   peer: Type.String(),
   api: Type.String(),
   /**
-   * For a manager without a cluster: the manager that will found it, those of --initial-cluster, and what
+   * For a manager without a cluster: the manager that will bootstrap it, those of --initial-cluster, and what
    * this one waits for.
    */
   bootstrapper: Nullable(Type.String()),

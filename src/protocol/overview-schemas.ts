@@ -5,7 +5,7 @@ import { ClusterViewSchema } from './schemas.js';
 const Counts = Type.Array(Type.Integer());
 
 /**
- * The first page of the dashboard. The size of this answer depends only on the number of nodes.
+ * The first page of the dashboard. The size of this response depends only on the number of nodes.
  * Times are milliseconds since 1970.
  */
 export const OverviewSchema = Type.Object({
@@ -22,7 +22,7 @@ export const OverviewSchema = Type.Object({
   ),
   cluster: ClusterViewSchema,
   managers: Type.Union([Type.Array(ManagerViewSchema), Type.Null()], {
-    description: 'As the leader knows them, or null if another manager answers',
+    description: 'As the leader knows them, or null if another manager responds',
   }),
   nodes: Type.Object(
     {
@@ -42,13 +42,13 @@ export const OverviewSchema = Type.Object({
       stepMs: Type.Integer(),
       startAt: Type.Number({ description: 'The beginning of the first step' }),
       completeSince: Type.Number({
-        description: 'Tasks that ended earlier are not counted yet, or were deleted',
+        description: 'Tasks that finished earlier are not counted yet, or were deleted',
       }),
       succeeded: Counts,
       failed: Counts,
       cancelled: Counts,
     },
-    { description: 'How many tasks ended in each step' },
+    { description: 'How many tasks finished in each step' },
   ),
 });
 export type Overview = Static<typeof OverviewSchema>;

@@ -6,11 +6,11 @@ import { omitTimeOptions } from '../model/model.js';
 const closed = { additionalProperties: false } as const;
 const OverlapSchema = Type.Enum(['allow', 'skip', 'replace'], {
   description:
-    'What happens at a due time while the previous task is not finished. allow: both run. skip: the new one is skipped. replace: the previous one is cancelled, and the new one runs when it has ended',
+    'What happens at a due time while the previous task is not finished. allow: both run. skip: the new one is skipped. replace: the previous one is cancelled, and the new one runs when it has finished',
 });
 const CatchUpSchema = Type.Enum(['latest', 'all'], {
   description:
-    'Which missed due times are made up for. latest: the newest of the last hour. all: the oldest 100',
+    'Which missed due times are caught up. latest: the newest of the last hour. all: the oldest 100',
 });
 
 /** The options of a task, without those that make sense for a single task only. */
@@ -73,7 +73,7 @@ export const ScheduleViewSchema = Type.Object({
   }),
   missedRuns: Type.Integer({
     description:
-      'Missed due times that were not made up for. At most 1,000 are counted for each outage',
+      'Missed due times that were not caught up. At most 1,000 are counted for each outage',
   }),
   createdAt: Type.Number(),
   revision: Type.Integer(),

@@ -156,7 +156,7 @@ export const Time = (description: string) =>
 const UniqueKey = Type.String({ minLength: 1, maxLength: 256 });
 const OnConflict = Type.Enum(['reject', 'ignore', 'replace'], {
   description:
-    'reject: this one is refused. ignore: the answer names the one that has the key. replace: that one is cancelled, and this one runs when it has ended',
+    'reject: this one is rejected. ignore: the response names the one that has the key. replace: that one is cancelled, and this one runs when it has finished',
 });
 
 /** The schemas of the options of a task (TASK_OPTIONS in model/model.ts). */
@@ -189,7 +189,7 @@ const OptionSchemas = {
   runAt: Time('The earliest start'),
   delay: Duration('delay', 'The time between the submit and the earliest start'),
   startDeadline: Time('The task fails if it has not started by then'),
-  deadline: Time('The task is stopped and fails if it has not ended by then'),
+  deadline: Time('The task is stopped and fails if it has not finished by then'),
   unique: Type.Union(
     [
       UniqueKey,
@@ -206,7 +206,7 @@ const OptionSchemas = {
       Type.Null(),
     ],
     {
-      description: 'At most one task with this key is alive at a time',
+      description: 'At most one task with this key is unfinished at a time',
     },
   ),
   labels: Labels,
@@ -274,7 +274,7 @@ export const TaskStateSchema = Type.Enum([
 
 /**
  * The result for each submitted task. `existing` means that it was submitted before. `error` is set
- * if it was refused, which does not affect the others.
+ * if it was rejected, which does not affect the others.
  */
 export const SubmitResultSchema = Type.Object({
   id: Type.String(),
@@ -376,7 +376,7 @@ export const NodeViewSchema = Type.Object({
   secrets: Type.Unsafe<readonly string[]>(Type.Array(Type.String())),
   limits: Type.Boolean({
     description:
-      'Whether programs are limited to the memory and processor time that they asked for',
+      'Whether programs are limited to the memory and CPU time that they asked for',
   }),
   /** HOST:PORT of the metrics of its worker, or null. */
   metrics: Nullable(Type.String()),
@@ -466,7 +466,7 @@ export const ClusterViewSchema = Type.Object({
   }),
   nodes: Type.Object({ ready: Type.Integer(), draining: Type.Integer(), lost: Type.Integer() }),
   paused: PausesSchema,
-  /** The disk with the data directory of the answering manager, or null if not known. */
+  /** The disk with the data directory of the responding manager, or null if not known. */
   disk: Nullable(
     Type.Object({
       freeBytes: Type.Number(),
@@ -552,7 +552,7 @@ export const ProblemSchema = Type.Object({
 });
 
 /**
- * For http_sd_configs of Prometheus, which refuses the whole answer if one value is not a string.
+ * For http_sd_configs of Prometheus, which rejects the whole response if one value is not a string.
  */
 export const TargetsResponseSchema = Type.Array(
   Type.Object({

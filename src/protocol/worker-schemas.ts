@@ -25,7 +25,7 @@ export const HeldAttemptSchema = Type.Object({
 
 export const RegisterBodySchema = Type.Object({
   /**
-   * The cluster of the worker's last registration. Managers of another cluster or an old timeline refuse
+   * The cluster of the worker's last registration. Managers of another cluster or an old timeline reject
    * the worker.
    */
   cluster: Type.Optional(ClusterRefSchema),
@@ -41,7 +41,7 @@ export const RegisterBodySchema = Type.Object({
     Type.Unsafe<readonly string[]>(Type.Array(SecretName, { maxItems: 10_000 })),
   ),
   /**
-   * Whether programs are limited to the memory and processor time that they asked for. Default:
+   * Whether programs are limited to the memory and CPU time that they asked for. Default:
    * false.
    */
   limits: Type.Optional(Type.Boolean()),
@@ -49,13 +49,13 @@ export const RegisterBodySchema = Type.Object({
   metrics: Type.Optional(Type.String({ pattern: '^[^\\s/@]+:\\d{1,5}$', maxLength: 300 })),
   /**
    * KEY.START: the key stays the same over restarts of the worker, and the second part is new each
-   * time. The registration is refused (nodeTaken) if a connected worker with another key serves the
+   * time. The registration is rejected (nodeTaken) if a connected worker with another key serves the
    * node. An incarnation without a dot always takes the node over.
    */
   incarnation: Id,
   held: Type.Array(HeldAttemptSchema, { maxItems: 100_000 }),
   /**
-   * The session of this worker's last registration. Missing at its start. Refused
+   * The session of this worker's last registration. Missing at its start. Rejected
    * (sessionSuperseded) if another worker has registered the node since.
    */
   session: Type.Optional(Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER })),
@@ -90,7 +90,7 @@ export const ReportItemSchema = Type.Union([
     epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
     /**
      * released: the worker could not finish the attempt, for example because it stops. The task
-     * does not lose a try.
+     * does not lose an attempt.
      */
     state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released']),
     result: Type.Optional(ReportedResultSchema),

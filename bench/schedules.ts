@@ -53,7 +53,7 @@ async function put(count: number, getBody: (at: number) => ScheduleBody): Promis
         progress(
           `schedules: ${next.toLocaleString('en-US')} of ${count.toLocaleString('en-US')} made`,
         );
-      await client.putSchedule(getBody(next++));
+      await client.upsertSchedule(getBody(next++));
     }
   };
   await Promise.all(Array.from({ length: CALLERS }, caller));

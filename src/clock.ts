@@ -22,7 +22,7 @@ export interface Timer {
 }
 
 /** Timers of Node.js with a longer time (25 days) fire at once. */
-const TIMER_MS_MAX = 0x7fff_ffff;
+const MAX_TIMER_MS = 0x7fff_ffff;
 
 export const systemClock: Clock = {
   nowMs: () => performance.now(),
@@ -31,9 +31,9 @@ export const systemClock: Clock = {
     let handle: ReturnType<typeof setTimeout>;
     const wait = (left: number): void => {
       handle =
-        left <= TIMER_MS_MAX
+        left <= MAX_TIMER_MS
           ? setTimeout(call, left)
-          : setTimeout(() => wait(left - TIMER_MS_MAX), TIMER_MS_MAX);
+          : setTimeout(() => wait(left - MAX_TIMER_MS), MAX_TIMER_MS);
     };
     // Node.js 22 and later warn about a negative time.
     wait(Math.max(0, ms));

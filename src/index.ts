@@ -14,10 +14,10 @@ export { type ErrorCode, QuorateError } from './protocol/errors.js';
 export type { ScheduleView } from './protocol/schedule-schemas.js';
 export type { NodeView, SubmitResult, TaskRequest, TaskView } from './protocol/schemas.js';
 export { type WaitOptions, WaitTimeoutError } from './client/wait.js';
-export type { JobRequest } from './client/handler-types.js';
-export { TaskFailedError, TasksRefusedError } from './client/errors.js';
+export type { TypedTaskRequest } from './client/handler-types.js';
+export { TaskFailedError, TasksRejectedError } from './client/errors.js';
 export {
-  type JobOptions,
+  type TaskOptions,
   QuorateClient,
   type QuorateClientOptions,
   type ScheduleOptions,

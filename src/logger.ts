@@ -22,7 +22,7 @@ export function stderrLogger(
   // Errors are handled in the callback of each write.
   if (!stream.listeners('error').includes(ignore)) stream.on('error', ignore);
   /** `weight` is the number of lines that are lost if a write fails. */
-  const create = (level: LogLevel, weight: number): ForeignLogger =>
+  const create = (level: LogLevel, weight: number): ExternalLogger =>
     pino(
       {
         level,
@@ -44,7 +44,7 @@ export function stderrLogger(
     }
   };
   // Not pino's child loggers, which write a field twice if a call repeats it.
-  return foreignLogger(create(minimum, 1), fields);
+  return adaptLogger(create(minimum, 1), fields);
 }
 
 const ignore = (): void => {};
@@ -52,7 +52,7 @@ const ignore = (): void => {};
 export const silentLogger: Logger = { log() {}, child: () => silentLogger };
 
 /** The common methods of `console`, pino, bunyan and winston. */
-export interface ForeignLogger {
+export interface ExternalLogger {
   debug(...args: unknown[]): void;
   info(...args: unknown[]): void;
   warn(...args: unknown[]): void;
@@ -60,12 +60,12 @@ export interface ForeignLogger {
 }
 
 /** Adapts another logger to our interface. Without one, warnings and errors go to stderr. */
-export function anyLogger(given: Logger | ForeignLogger | undefined): Logger {
-  if (given === undefined) return stderrLogger('warn');
-  return 'info' in given ? foreignLogger(given, {}) : given;
+export function toLogger(logger: Logger | ExternalLogger | undefined): Logger {
+  if (logger === undefined) return stderrLogger('warn');
+  return 'info' in logger ? adaptLogger(logger, {}) : logger;
 }
 
-function foreignLogger(to: ForeignLogger, fields: Record<string, unknown>): Logger {
+function adaptLogger(to: ExternalLogger, fields: Record<string, unknown>): Logger {
   // pino and bunyan expect the fields first. They can be recognized by `child` and a missing `log`.
   const fieldsFirst = 'child' in to && !('log' in to);
   return {
@@ -74,6 +74,6 @@ function foreignLogger(to: ForeignLogger, fields: Record<string, unknown>): Logg
       if (fieldsFirst) to[level](all, message);
       else to[level](message, all);
     },
-    child: (more) => foreignLogger(to, { ...fields, ...more }),
+    child: (more) => adaptLogger(to, { ...fields, ...more }),
   };
 }

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 
 /** The folder of this package's package.json, also when the code runs from the bundled program. */
 export function packageRoot(): string {
-  const folder = folderAbove();
+  const folder = findPackageRoot();
   if (folder === null)
     throw new Error(
       `no package.json above ${import.meta.dirname}: the installation is incomplete. Install Quorate again`,
@@ -13,14 +13,14 @@ export function packageRoot(): string {
 
 /** Returns `unknown` if an application has bundled this package. */
 export function packageVersion(): string {
-  const folder = folderAbove();
+  const folder = findPackageRoot();
   return folder === null
     ? 'unknown'
     : (JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as { version: string })
         .version;
 }
 
-function folderAbove(): string | null {
+function findPackageRoot(): string | null {
   for (let folder = import.meta.dirname; ; folder = dirname(folder)) {
     if (existsSync(join(folder, 'package.json'))) return folder;
     if (dirname(folder) === folder) return null;

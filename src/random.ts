@@ -22,12 +22,12 @@ export const jitter = (random: Random, ms: number): number => ms / 2 + fraction(
 export function uuidBytes(random: Random): Uint8Array {
   const bytes = new Uint8Array(16);
   const view = new DataView(bytes.buffer);
-  for (let at = 0; at < 16; at += 4) view.setUint32(at, random.uint32());
+  for (let index = 0; index < 16; index += 4) view.setUint32(index, random.uint32());
   return bytes;
 }
 
 const LETTERS = 'abcdefghjkmnpqrstuvwxyz23456789';
 
 /** A random word without letters that are easily confused. */
-export const wordOf = (random: Random, length: number): string =>
+export const randomString = (random: Random, length: number): string =>
   Array.from({ length }, () => LETTERS[Math.floor(fraction(random) * LETTERS.length)]).join('');

@@ -321,7 +321,7 @@ class Demo {
     await this.#until(
       `manager ${leader} catches up`,
       async () =>
-        ((await cluster.client.clusterOf(cluster.addressOf(leader)).catch(() => null))?.revision ??
+        ((await cluster.client.clusterAt(cluster.addressOf(leader)).catch(() => null))?.revision ??
           -1) >= revision,
     );
     this.#say(`manager ${leader} has caught up with revision ${formatCount(revision)}`);

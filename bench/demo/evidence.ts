@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
-import { createHttpCall } from '../../src/client/index.js';
+import { createHttpTransport } from '../../src/client/index.js';
 import type { TaskView } from '../../src/protocol/schemas.js';
 import type { Evidence, JournalLine, TaskRecord } from './verdict.js';
 import { getDigest } from './work.js';
@@ -22,7 +22,7 @@ export const getRecord = (task: TaskView): TaskRecord => ({
 /** Whether every manager responds and all are at the same revision. */
 export async function sameRevision(cluster: LocalCluster): Promise<boolean> {
   const views = await Promise.all(
-    cluster.addresses.map((address) => cluster.client.clusterOf(address).catch(() => null)),
+    cluster.addresses.map((address) => cluster.client.clusterAt(address).catch(() => null)),
   );
   return views.every((view) => view !== null && view.revision === views[0]?.revision);
 }
@@ -32,7 +32,7 @@ export async function sameRevision(cluster: LocalCluster): Promise<boolean> {
  * leader.
  */
 export async function everyView(cluster: LocalCluster): Promise<Evidence['managers']> {
-  const call = createHttpCall(cluster.credentials);
+  const call = createHttpTransport(cluster.credentials);
   try {
     return await Promise.all(
       cluster.places.map(async ({ serverId, address }) => {
@@ -51,15 +51,15 @@ export async function everyView(cluster: LocalCluster): Promise<Evidence['manage
           );
           if (page.kind !== 'ok')
             throw new Error(
-              `manager ${serverId} could not list its tasks: ${page.kind === 'refused' ? page.problem.detail : page.reason}`,
+              `manager ${serverId} could not list its tasks: ${page.kind === 'rejected' ? page.problem.detail : page.reason}`,
             );
-          for (const task of page.answer.tasks) tasks.push(getRecord(task));
-          cursor = page.answer.cursor;
+          for (const task of page.response.tasks) tasks.push(getRecord(task));
+          cursor = page.response.cursor;
         } while (cursor !== null);
         return {
           serverId,
           tasks,
-          succeeded: (await cluster.client.clusterOf(address)).tasks.succeeded,
+          succeeded: (await cluster.client.clusterAt(address)).tasks.succeeded,
         };
       }),
     );

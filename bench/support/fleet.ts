@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type buildConnector, Client } from 'undici';
-import { trustOf } from '../../src/client/trust.js';
+import { createTrust } from '../../src/client/trust.js';
 import { bearer } from '../../src/protocol/token.js';
 import { cpuMs } from './cpu-time.js';
 import type { FleetCommand } from './fleet-load.js';
@@ -183,7 +183,7 @@ export class Fleet {
           address,
           token === undefined
             ? {}
-            : { connect: (await trustOf(token)(address)) as buildConnector.BuildOptions },
+            : { connect: (await createTrust(token)(address)) as buildConnector.BuildOptions },
         );
         this.#callers.set(address, caller);
       }

@@ -5,7 +5,7 @@
  */
 import { connect, type Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
-import { trustOf } from '../../src/client/trust.js';
+import { createTrust } from '../../src/client/trust.js';
 import { serve } from './processes.js';
 
 export interface HttpLoad {
@@ -58,7 +58,7 @@ export function percentile(sorted: readonly number[], share: number): number {
 export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
   const url = new URL(load.address);
   const { token } = load;
-  const tls = token === undefined ? null : await trustOf(token)(load.address);
+  const tls = token === undefined ? null : await createTrust(token)(load.address);
   const head = `POST ${PATH[load.kind]} HTTP/1.1\r\nHost: ${url.host}\r\nContent-Type: application/json\r\n${token === undefined ? '' : `Authorization: Bearer ${token}\r\n`}Content-Length: `;
   const latencies: number[] = [];
   let next = 0;

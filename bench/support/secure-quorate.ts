@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createHttpCall } from '../../src/client/http-call.js';
+import { createHttpTransport } from '../../src/client/http-call.js';
 import { Client } from '../../src/client/client.js';
 import { packageRoot } from '../../test/package-root.js';
 import { end, freePorts, remove, type Started, start, temporary, waitFor } from './processes.js';
@@ -25,8 +25,8 @@ export class SecureQuorate implements BenchCluster {
     this.#directory = directory;
     this.addresses = ports.slice(0, MANAGERS).map((port) => `https://127.0.0.1:${port}`);
     this.token = token;
-    this.#call = createHttpCall({ token });
-    this.#client = new Client({ managers: this.addresses, call: this.#call, timeoutMs: READY_MS });
+    this.#call = createHttpTransport({ token });
+    this.#client = new Client({ managers: this.addresses, transport: this.#call, timeoutMs: READY_MS });
   }
 
   static async start(nodeFlags: readonly string[] = []): Promise<SecureQuorate> {

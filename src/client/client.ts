@@ -1,10 +1,10 @@
 import { type Clock, systemClock } from '../clock.js';
-import type { Calls } from '../protocol/transport.js';
+import type { UnaryTransport } from '../protocol/transport.js';
 import type { AuditEvent } from '../protocol/event-schemas.js';
 import type { EventView } from '../protocol/events.js';
 import type { CreatedToken, CreateTokenBody } from '../protocol/access-schemas.js';
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
-import type { AnswerOf, CallInput, QueryOf } from '../protocol/http.js';
+import type { ResponseOf, RequestInput, QueryOf } from '../protocol/http.js';
 import type { ManagersResponse, ManagerView } from '../protocol/manager-schemas.js';
 import type { Overview } from '../protocol/overview-schemas.js';
 import type { RouteName } from '../protocol/routes.js';
@@ -19,14 +19,14 @@ import type {
   TaskView,
 } from '../protocol/schemas.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
-import { type Random, systemRandom, wordOf } from '../random.js';
+import { type Random, systemRandom, randomString } from '../random.js';
 import { type EventOptions, follow } from './events.js';
-import type { AnyRun, ByHandler, NamedTask, ScheduleOf } from './handler-types.js';
-import { roughBytes, SubmitBatcher } from './submit-batcher.js';
-import { type LogOptions, type LogPiece, readLog } from './logs.js';
+import type { AnyRun, ByHandler, TaskWithId, ScheduleOf } from './handler-types.js';
+import { estimateBytes, SubmitBatcher } from './submit-batcher.js';
+import { type LogOptions, type LogChunk, readLog } from './logs.js';
 import { Managers } from './managers.js';
-import { codeOf, TasksRefusedError } from './errors.js';
-import { type Caller, execute } from './retry.js';
+import { toErrorCode, TasksRejectedError } from './errors.js';
+import { type RetryContext, execute } from './retry.js';
 import { TaskWaiter, type WaitOptions } from './wait.js';
 import { toMilliseconds } from '../protocol/durations.js';
 
@@ -40,7 +40,7 @@ export interface ClientOptions {
   /** The limit for one attempt at one manager (default 5000). */
   readonly attemptMs?: number;
   /** The transport. close() does not close it. */
-  readonly call: Calls;
+  readonly transport: UnaryTransport;
   readonly clock?: Clock;
   readonly random?: Random;
 }
@@ -50,19 +50,19 @@ export interface GetTaskOptions {
   readonly consistency?: 'linearizable' | 'stale';
 }
 export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;
-export type TaskList = AnswerOf<'listTasks'>;
-export type NodeList = AnswerOf<'listNodes'>;
+export type TaskList = ResponseOf<'listTasks'>;
+export type NodeList = ResponseOf<'listNodes'>;
 
 /**
  * A client of the cluster over a given transport. It finds the leader, repeats calls that failed,
- * and sends concurrent submits in one request. If the cluster refuses a call, the error is a
+ * and sends concurrent submits in one request. If the cluster rejects a call, the error is a
  * QuorateError with a stable `code`.
  */
 export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
-  readonly #call: Calls;
+  readonly #transport: UnaryTransport;
   readonly #clock: Clock;
   readonly #managers: Managers;
-  readonly #caller: Caller;
+  readonly #caller: RetryContext;
   /** The limit for one operation with all its retries. */
   readonly timeoutMs: number;
   readonly #attemptMs: number;
@@ -71,14 +71,14 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   #learned = false;
 
   constructor(options: ClientOptions) {
-    this.#call = options.call;
+    this.#transport = options.transport;
     this.#clock = options.clock ?? systemClock;
     const random = options.random ?? systemRandom;
     this.timeoutMs = options.timeoutMs ?? 30_000;
     this.#attemptMs = options.attemptMs ?? 5000;
     this.#managers = new Managers({
       addresses: options.managers,
-      call: this.#call,
+      transport: this.#transport,
       clock: this.#clock,
       random,
     });
@@ -87,9 +87,9 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       timeoutMs: this.timeoutMs,
       attemptMs: this.#attemptMs,
       poll: (id, waitMs, limits) =>
-        this.#operate('getTask', { params: { id }, query: { wait: waitMs }, body: null }, limits),
+        this.#request('getTask', { params: { id }, query: { wait: waitMs }, body: null }, limits),
     });
-    this.#caller = { call: this.#call, managers: this.#managers, clock: this.#clock, random };
+    this.#caller = { transport: this.#transport, managers: this.#managers, clock: this.#clock, random };
     this.#batcher = new SubmitBatcher({
       caller: this.#caller,
       timeoutMs: this.timeoutMs,
@@ -101,13 +101,13 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * Submits one task. Resolves when it is committed. Concurrent calls share a request, but each has
    * its own outcome.
    */
-  submit(task: NamedTask<Run>): Promise<SubmitResult> {
+  submit(task: TaskWithId<Run>): Promise<SubmitResult> {
     return new Promise((resolve, reject) => {
       this.#enqueue(
         task,
         (result) => {
           if (result.error === null) resolve(result);
-          else reject(new QuorateError(codeOf(result.error), result.error.detail));
+          else reject(new QuorateError(toErrorCode(result.error), result.error.detail));
         },
         reject,
       );
@@ -115,27 +115,27 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Submits tasks in order, and resolves with one result for each. Rejects with TasksRefusedError
+   * Submits tasks in order, and resolves with one result for each. Rejects with TasksRejectedError
    * if some were rejected, or if the outcome of some is unknown.
    */
-  submitMany(tasks: readonly NamedTask<Run>[]): Promise<SubmitResult[]> {
+  submitMany(tasks: readonly TaskWithId<Run>[]): Promise<SubmitResult[]> {
     if (!Array.isArray(tasks))
       return Promise.reject(
-        new QuorateError('invalidRequest', `tasks: expected an array, got ${kindOf(tasks)}`),
+        new QuorateError('invalidRequest', `tasks: expected an array, got ${describeType(tasks)}`),
       );
     return new Promise((resolve, reject) => {
       const results = new Array<SubmitResult>(tasks.length);
       let left = tasks.length;
       const done = (): void => {
-        if (results.some(({ error }) => error !== null)) reject(new TasksRefusedError(results));
+        if (results.some(({ error }) => error !== null)) reject(new TasksRejectedError(results));
         else resolve(results);
       };
       if (left === 0) done();
-      for (let at = 0; at < tasks.length; at++) {
+      for (let index = 0; index < tasks.length; index++) {
         this.#enqueue(
-          tasks[at] as NamedTask<Run>,
+          tasks[index] as TaskWithId<Run>,
           (result) => {
-            results[at] = result;
+            results[index] = result;
             if (--left === 0) done();
           },
           reject,
@@ -145,7 +145,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   getTask(id: string, options: GetTaskOptions = {}): Promise<TaskView> {
-    return this.#operate(
+    return this.#request(
       'getTask',
       { params: { id }, query: { ...options }, body: null },
       {
@@ -166,20 +166,20 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   listTasks(filter: TaskFilter<Name> = {}): Promise<TaskList> {
-    return this.#operate('listTasks', { params: {}, query: filter, body: null });
+    return this.#request('listTasks', { params: {}, query: filter, body: null });
   }
 
   /**
-   * Iterates over all matching tasks, page by page. `reached` gets the progress of the search: the
+   * Iterates over all matching tasks, page by page. `onProgress` gets the progress of the search: the
    * time of the last task that was checked.
    */
   async *tasks(
     filter: Omit<TaskFilter<Name>, 'cursor'> = {},
-    reached: (timeMs: number) => void = () => {},
+    onProgress: (timeMs: number) => void = () => {},
   ): AsyncIterable<TaskView> {
     let page = await this.listTasks(filter);
     for (;;) {
-      if (page.lastScannedAt !== null) reached(page.lastScannedAt);
+      if (page.lastScannedAt !== null) onProgress(page.lastScannedAt);
       yield* page.tasks;
       if (page.cursor === null) return;
       page = await this.listTasks({ ...filter, cursor: page.cursor });
@@ -203,26 +203,26 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * process[stream].write(bytes)`. With `follow` it continues over failovers and attempts until the
    * task is finished. A reader that is too slow learns how many bytes it has missed.
    */
-  logs(id: string, options: LogOptions = {}): AsyncGenerator<LogPiece, void, undefined> {
-    const ask = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => {
+  logs(id: string, options: LogOptions = {}): AsyncGenerator<LogChunk, void, undefined> {
+    const fetchPage = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => {
       const waitMs = toMilliseconds(query.wait ?? 0) || 0;
       const limits = {
         attemptMs: this.#attemptMs + waitMs,
         timeoutMs: this.timeoutMs + waitMs,
         ...(signal === undefined ? {} : { signal }),
       };
-      return this.#operate('getLog', { params: { id }, query, body: null }, limits);
+      return this.#request('getLog', { params: { id }, query, body: null }, limits);
     };
-    return readLog(ask, options, this.#clock);
+    return readLog(fetchPage, options, this.#clock);
   }
 
   /** The event log and their callers, newest first, page by page. */
-  async *changes(
-    filter: Omit<ByHandler<QueryOf<'listChanges'>, Name>, 'cursor'> = {},
+  async *audit(
+    filter: Omit<ByHandler<QueryOf<'listAuditEvents'>, Name>, 'cursor'> = {},
   ): AsyncIterable<AuditEvent> {
     let cursor: string | null = null;
     do {
-      const page: AnswerOf<'listChanges'> = await this.#operate('listChanges', {
+      const page: ResponseOf<'listAuditEvents'> = await this.#request('listAuditEvents', {
         params: {},
         query: cursor === null ? filter : { ...filter, cursor },
         body: null,
@@ -234,17 +234,17 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   async cancel(id: string, reason?: string): Promise<TaskView> {
     const input = { params: { id }, query: {}, body: reason === undefined ? {} : { reason } };
-    const executed = await execute(this.#caller, 'cancelTask', input, {
+    const result = await execute(this.#caller, 'cancelTask', input, {
       timeoutMs: this.timeoutMs,
       attemptMs: this.#attemptMs,
     });
-    if (executed.kind === 'ok') return executed.answer;
-    if (executed.ambiguous && executed.problem.code === 'taskFinished') {
+    if (result.kind === 'ok') return result.response;
+    if (result.ambiguous && result.problem.code === 'taskFinished') {
       // An earlier attempt of this call may have cancelled the task.
       const task = await this.getTask(id);
       if (task.state === 'cancelled') return task;
     }
-    throw errorOf(executed.problem);
+    throw toError(result.problem);
   }
 
   /**
@@ -252,36 +252,36 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * attempts, the next one starts at once.
    */
   async retry(id: string): Promise<TaskView> {
-    const executed = await execute(
+    const result = await execute(
       this.#caller,
       'retryTask',
       { params: { id }, query: {}, body: null },
       { timeoutMs: this.timeoutMs, attemptMs: this.#attemptMs },
     );
-    if (executed.kind === 'ok') return executed.answer;
+    if (result.kind === 'ok') return result.response;
     // The task may have succeeded after an earlier attempt of this call.
-    if (executed.ambiguous && executed.problem.code === 'taskFinished') return this.getTask(id);
-    throw errorOf(executed.problem);
+    if (result.ambiguous && result.problem.code === 'taskFinished') return this.getTask(id);
+    throw toError(result.problem);
   }
 
   explain(id: string): Promise<Explanation> {
-    return this.#operate('explainTask', { params: { id }, query: {}, body: null });
+    return this.#request('explainTask', { params: { id }, query: {}, body: null });
   }
 
   /**
    * Deletes tasks that finished more than `olderThan` ago, with their results. If the response has
    * `more`, call it again.
    */
-  forgetTasks(olderThan: number | string): Promise<AnswerOf<'forgetTasks'>> {
-    return this.#operate('forgetTasks', { params: {}, query: {}, body: { olderThan } });
+  purgeTasks(olderThan: number | string): Promise<ResponseOf<'purgeTasks'>> {
+    return this.#request('purgeTasks', { params: {}, query: {}, body: { olderThan } });
   }
 
   /**
    * Returns the configured limit for the size of the state, the limit in effect, and the current
    * size, all in bytes.
    */
-  getSettings(): Promise<AnswerOf<'getSettings'>> {
-    return this.#operate('getSettings', { params: {}, query: {}, body: null });
+  getSettings(): Promise<ResponseOf<'getSettings'>> {
+    return this.#request('getSettings', { params: {}, query: {}, body: null });
   }
 
   /**
@@ -290,16 +290,16 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   updateSettings(settings: {
     readonly maxStateBytes: number;
-  }): Promise<AnswerOf<'updateSettings'>> {
-    return this.#operate('updateSettings', { params: {}, query: {}, body: settings });
+  }): Promise<ResponseOf<'updateSettings'>> {
+    return this.#request('updateSettings', { params: {}, query: {}, body: settings });
   }
 
   /**
    * Lets the newest cluster version that all managers know take effect now. The previous release
    * cannot come back afterwards.
    */
-  finishUpgrade(): Promise<AnswerOf<'finishUpgrade'>> {
-    return this.#operate('finishUpgrade', { params: {}, query: {}, body: null });
+  finishUpgrade(): Promise<ResponseOf<'finishUpgrade'>> {
+    return this.#request('finishUpgrade', { params: {}, query: {}, body: null });
   }
 
   /**
@@ -307,7 +307,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * with everything that is paused.
    */
   pause(handler?: Name): Promise<PausesResponse> {
-    return this.#operate('pause', {
+    return this.#request('pause', {
       params: {},
       query: {},
       body: handler === undefined ? {} : { handler },
@@ -316,7 +316,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   /** Starts tasks again. A handler that was paused by name must be resumed by name. */
   resume(handler?: Name): Promise<PausesResponse> {
-    return this.#operate('resume', {
+    return this.#request('resume', {
       params: {},
       query: {},
       body: handler === undefined ? {} : { handler },
@@ -328,7 +328,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const nodes: NodeView[] = [];
     let cursor: string | null = null;
     do {
-      const page: NodeList = await this.#operate('listNodes', {
+      const page: NodeList = await this.#request('listNodes', {
         params: {},
         query: cursor === null ? {} : { cursor },
         body: null,
@@ -344,7 +344,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const schedules: ScheduleView[] = [];
     let cursor: string | null = null;
     do {
-      const page: AnswerOf<'listSchedules'> = await this.#operate('listSchedules', {
+      const page: ResponseOf<'listSchedules'> = await this.#request('listSchedules', {
         params: {},
         query: cursor === null ? { limit: 1000 } : { limit: 1000, cursor },
         body: null,
@@ -356,12 +356,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   getSchedule(id: string): Promise<ScheduleView> {
-    return this.#operate('getSchedule', { params: { id }, query: {}, body: null });
+    return this.#request('getSchedule', { params: { id }, query: {}, body: null });
   }
 
   /** Creates or changes the schedule with this id. Idempotent. */
-  putSchedule(schedule: ScheduleOf<Run>): Promise<ScheduleView> {
-    return this.#operate('putSchedule', { params: {}, query: {}, body: schedule });
+  upsertSchedule(schedule: ScheduleOf<Run>): Promise<ScheduleView> {
+    return this.#request('upsertSchedule', { params: {}, query: {}, body: schedule });
   }
 
   /** Removes the schedule. Its tasks continue. */
@@ -370,24 +370,24 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   pauseSchedule(id: string): Promise<ScheduleView> {
-    return this.#operate('pauseSchedule', { params: { id }, query: {}, body: null });
+    return this.#request('pauseSchedule', { params: { id }, query: {}, body: null });
   }
 
   /** The schedule continues with its next due time. */
   resumeSchedule(id: string): Promise<ScheduleView> {
-    return this.#operate('resumeSchedule', { params: { id }, query: {}, body: null });
+    return this.#request('resumeSchedule', { params: { id }, query: {}, body: null });
   }
 
   getNode(id: string): Promise<NodeView> {
-    return this.#operate('getNode', { params: { id }, query: {}, body: null });
+    return this.#request('getNode', { params: { id }, query: {}, body: null });
   }
 
   drain(id: string): Promise<NodeView> {
-    return this.#operate('drainNode', { params: { id }, query: {}, body: null });
+    return this.#request('drainNode', { params: { id }, query: {}, body: null });
   }
 
   undrain(id: string): Promise<NodeView> {
-    return this.#operate('undrainNode', { params: { id }, query: {}, body: null });
+    return this.#request('undrainNode', { params: { id }, query: {}, body: null });
   }
 
   /**
@@ -402,53 +402,53 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   async #remove(
     route: 'removeNode' | 'removeSchedule',
     id: string,
-    gone: ErrorCode,
+    notFoundCode: ErrorCode,
   ): Promise<void> {
-    const executed = await execute(
+    const result = await execute(
       this.#caller,
       route,
       { params: { id }, query: {}, body: null },
       { timeoutMs: this.timeoutMs, attemptMs: this.#attemptMs },
     );
-    if (executed.kind === 'ok' || (executed.ambiguous && executed.problem.code === gone)) return;
-    throw errorOf(executed.problem);
+    if (result.kind === 'ok' || (result.ambiguous && result.problem.code === notFoundCode)) return;
+    throw toError(result.problem);
   }
 
   /** The state of the cluster as the dashboard's first page shows it. */
   overview(): Promise<Overview> {
-    return this.#operate('getOverview', { params: {}, query: {}, body: null });
+    return this.#request('getOverview', { params: {}, query: {}, body: null });
   }
 
   /** The managers of the cluster, as its leader knows them. */
   listManagers(): Promise<ManagersResponse> {
-    return this.#operate('listManagers', { params: {}, query: {}, body: null });
+    return this.#request('listManagers', { params: {}, query: {}, body: null });
   }
 
   /** Resolves when the removal is committed. The manager itself may run for a moment longer. */
   async removeManager(name: string): Promise<void> {
     const input = { params: { id: name }, query: {}, body: null };
-    const executed = await execute(this.#caller, 'removeManager', input, {
+    const result = await execute(this.#caller, 'removeManager', input, {
       timeoutMs: this.timeoutMs,
       attemptMs: this.#attemptMs,
     });
     // A leader that removes itself may not answer. The next attempt then does not find it.
     if (
-      executed.kind === 'refused' &&
-      !(executed.ambiguous && executed.problem.code === 'managerNotFound')
+      result.kind === 'rejected' &&
+      !(result.ambiguous && result.problem.code === 'managerNotFound')
     )
-      throw errorOf(executed.problem);
+      throw toError(result.problem);
   }
 
   promoteManager(name: string): Promise<ManagerView> {
-    return this.#operate('promoteManager', { params: { id: name }, query: {}, body: null });
+    return this.#request('promoteManager', { params: { id: name }, query: {}, body: null });
   }
 
   demoteManager(name: string): Promise<ManagerView> {
-    return this.#operate('demoteManager', { params: { id: name }, query: {}, body: null });
+    return this.#request('demoteManager', { params: { id: name }, query: {}, body: null });
   }
 
   transferLeadership(name: string): Promise<ManagerView> {
-    return this.#operate('transferLeadership', { params: { id: name }, query: {}, body: null });
+    return this.#request('transferLeadership', { params: { id: name }, query: {}, body: null });
   }
 
   /**
@@ -459,24 +459,24 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     name: string,
     to: { readonly peer: string; readonly api: string },
   ): Promise<ManagerView> {
-    return this.#operate('moveManager', { params: { id: name }, query: {}, body: to });
+    return this.#request('moveManager', { params: { id: name }, query: {}, body: to });
   }
 
   /** The tokens of the cluster, without their secrets. */
-  listTokens(): Promise<AnswerOf<'listTokens'>> {
-    return this.#operate('listTokens', { params: {}, query: {}, body: null });
+  listTokens(): Promise<ResponseOf<'listTokens'>> {
+    return this.#request('listTokens', { params: {}, query: {}, body: null });
   }
 
   /**
    * Creates a token. Only the response has its text. Retries return the same token; to repeat the
    * call after `outcomeUnknown`, pass a random `secret` of your own.
    */
-  makeToken(wanted: CreateTokenBody): Promise<CreatedToken> {
+  createToken(request: CreateTokenBody): Promise<CreatedToken> {
     // Not the client's own source of randomness, which may be seeded.
-    return this.#operate('makeToken', {
+    return this.#request('createToken', {
       params: {},
       query: {},
-      body: { ...wanted, secret: wanted.secret ?? wordOf(systemRandom, SECRET_LENGTH) },
+      body: { ...request, secret: request.secret ?? randomString(systemRandom, SECRET_LENGTH) },
     });
   }
 
@@ -487,82 +487,82 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   async revokeToken(
     id: string,
-  ): Promise<AnswerOf<'revokeToken'> | { readonly revision: null; readonly schedules: null }> {
-    const executed = await execute(
+  ): Promise<ResponseOf<'revokeToken'> | { readonly revision: null; readonly schedules: null }> {
+    const result = await execute(
       this.#caller,
       'revokeToken',
       { params: { id }, query: {}, body: null },
       { timeoutMs: this.timeoutMs, attemptMs: this.#attemptMs },
     );
-    if (executed.kind === 'ok') return executed.answer;
-    if (executed.ambiguous && executed.problem.code === 'tokenNotFound')
+    if (result.kind === 'ok') return result.response;
+    if (result.ambiguous && result.problem.code === 'tokenNotFound')
       return { revision: null, schedules: null };
-    throw errorOf(executed.problem);
+    throw toError(result.problem);
   }
 
   /** The certificates of the cluster's CAs, newest last. */
-  authorities(): Promise<AnswerOf<'getAuthority'>> {
-    return this.#operate('getAuthority', { params: {}, query: {}, body: null });
+  getCa(): Promise<ResponseOf<'getCa'>> {
+    return this.#request('getCa', { params: {}, query: {}, body: null });
   }
 
   /**
    * Creates a new CA that signs certificates from now on. A repeated call can create one
    * more than needed, which does no harm.
    */
-  changeAuthority(): Promise<AnswerOf<'changeAuthority'>> {
-    return this.#operate('changeAuthority', { params: {}, query: {}, body: null });
+  rotateCa(): Promise<ResponseOf<'rotateCa'>> {
+    return this.#request('rotateCa', { params: {}, query: {}, body: null });
   }
 
   /** Removes all CAs but the newest. */
-  pruneCas(): Promise<AnswerOf<'pruneCas'>> {
-    return this.#operate('pruneCas', { params: {}, query: {}, body: null });
+  pruneCas(): Promise<ResponseOf<'pruneCas'>> {
+    return this.#request('pruneCas', { params: {}, query: {}, body: null });
   }
 
   /**
    * From now on backups contain the CA, encrypted for this recovery key. `publicKey` is its
    * public half.
    */
-  setRecoveryKey(publicKey: string): Promise<AnswerOf<'setRecoveryKey'>> {
-    return this.#operate('setRecoveryKey', { params: {}, query: {}, body: { publicKey } });
+  setRecoveryKey(publicKey: string): Promise<ResponseOf<'setRecoveryKey'>> {
+    return this.#request('setRecoveryKey', { params: {}, query: {}, body: { publicKey } });
   }
 
   /** The name and role of this client's token. */
-  whoAmI(): Promise<AnswerOf<'getCaller'>> {
-    return this.#operate('getCaller', { params: {}, query: {}, body: null });
+  whoAmI(): Promise<ResponseOf<'whoAmI'>> {
+    return this.#request('whoAmI', { params: {}, query: {}, body: null });
   }
 
   /** Whether the cluster keeps its quorum if this manager stops now. */
-  mayStop(name: string): Promise<AnswerOf<'mayStopManager'>> {
-    return this.#operate('mayStopManager', { params: { id: name }, query: {}, body: null });
+  okToStop(name: string): Promise<ResponseOf<'okToStopManager'>> {
+    return this.#request('okToStopManager', { params: { id: name }, query: {}, body: null });
   }
 
   /** The cluster as its leader sees it. Without a leader, as any manager sees it. */
   async cluster(): Promise<ClusterView> {
     const managers = this.#managers;
     if (managers.target === null) await managers.find(Math.min(1000, this.timeoutMs));
-    const asked = managers.target;
-    const view = await this.#operate('getCluster', { params: {}, query: {}, body: null });
+    const queried = managers.target;
+    const view = await this.#request('getCluster', { params: {}, query: {}, body: null });
     if (view.role === 'leader') return view;
     // The target may have lost leadership and still answer. Without this check it would stay the
     // target.
     await managers.check();
-    return managers.target === null || managers.target === asked
+    return managers.target === null || managers.target === queried
       ? view
-      : this.#operate('getCluster', { params: {}, query: {}, body: null });
+      : this.#request('getCluster', { params: {}, query: {}, body: null });
   }
 
   /** The cluster as the manager at `address` sees it. Does not retry. */
-  async clusterOf(address: string): Promise<ClusterView> {
+  async clusterAt(address: string): Promise<ClusterView> {
     this.#checkOpen();
-    const result = await this.#call.call(
+    const result = await this.#transport.call(
       address,
       'getCluster',
       { params: {}, query: {}, body: null },
       { timeoutMs: this.#attemptMs },
     );
-    if (result.kind === 'ok') return result.answer;
-    if (result.kind === 'refused') throw errorOf(result.problem);
-    if (result.lasting !== undefined) throw errorOf(result.lasting);
+    if (result.kind === 'ok') return result.response;
+    if (result.kind === 'rejected') throw toError(result.problem);
+    if (result.permanent !== undefined) throw toError(result.permanent);
     throw new QuorateError(
       'noLeader',
       `the manager at ${address} could not be reached: ${result.reason}`,
@@ -572,8 +572,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /** The leader, from the response with the highest term. */
   async leader(): Promise<LeaderResponse> {
     this.#checkOpen();
-    const asked = this.#managers.addresses.map((address) =>
-      this.#call.call(
+    const queried = this.#managers.addresses.map((address) =>
+      this.#transport.call(
         address,
         'getLeader',
         { params: {}, query: {}, body: null },
@@ -581,11 +581,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       ),
     );
     let best: LeaderResponse | null = null;
-    for (const result of await Promise.all(asked)) {
+    for (const result of await Promise.all(queried)) {
       if (result.kind !== 'ok') continue;
-      const { leader, term } = result.answer;
+      const { leader, term } = result.response;
       if (best === null || term > best.term || (term === best.term && leader !== null))
-        best = result.answer;
+        best = result.response;
     }
     if (best === null)
       throw new QuorateError(
@@ -615,7 +615,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   #enqueue(
-    task: NamedTask,
+    task: TaskWithId,
     settle: (result: SubmitResult) => void,
     fail: (error: unknown) => void,
   ): void {
@@ -625,30 +625,30 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
         state: null,
         existing: false,
         revision: 0,
-        error: { code: 'invalidRequest', detail: `task: expected an object, got ${kindOf(task)}` },
+        error: { code: 'invalidRequest', detail: `task: expected an object, got ${describeType(task)}` },
       });
       return;
     }
-    this.#batcher.add({ task, bytes: roughBytes(task), settle, fail });
+    this.#batcher.add({ task, bytes: estimateBytes(task), settle, fail });
   }
 
-  async #operate<Name extends RouteName>(
+  async #request<Name extends RouteName>(
     name: Name,
-    input: CallInput<Name>,
+    input: RequestInput<Name>,
     limits?: {
       readonly attemptMs: number;
       readonly timeoutMs: number;
       readonly signal?: AbortSignal;
     },
-  ): Promise<AnswerOf<Name>> {
-    const executed = await execute(this.#caller, name, input, {
+  ): Promise<ResponseOf<Name>> {
+    const result = await execute(this.#caller, name, input, {
       timeoutMs: this.timeoutMs,
       attemptMs: this.#attemptMs,
       ...limits,
     });
-    if (executed.kind === 'refused') throw errorOf(executed.problem);
+    if (result.kind === 'rejected') throw toError(result.problem);
     this.#learnManagers();
-    return executed.answer;
+    return result.response;
   }
 
   /**
@@ -658,7 +658,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     if (this.#learned) return;
     this.#learned = true;
     if (this.#managers.addresses.length > 1 || this.#managers.target === null) return;
-    void this.#call
+    void this.#transport
       .call(
         this.#managers.target,
         'getCluster',
@@ -667,13 +667,13 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       )
       .then((result) => {
         if (result.kind === 'ok')
-          this.#managers.learn(result.answer.managers.map((manager) => manager.address));
+          this.#managers.learn(result.response.managers.map((manager) => manager.address));
       });
   }
 }
 
 /** Callers without TypeScript can pass anything. */
-const kindOf = (value: unknown): string =>
+const describeType = (value: unknown): string =>
   value === null ? 'null' : Array.isArray(value) ? 'an array' : typeof value;
-const errorOf = (problem: Problem): QuorateError =>
+const toError = (problem: Problem): QuorateError =>
   new QuorateError(problem.code, problem.detail, problem.retryAfterMs ?? null);

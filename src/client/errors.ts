@@ -3,25 +3,25 @@ import { ERROR_STATUS, type ErrorCode, QuorateError } from '../protocol/errors.j
 import type { SubmitResult, TaskView } from '../protocol/schemas.js';
 
 /** The code of a rejected task. A code that this release does not know becomes `internal`. */
-export const codeOf = ({ code }: { readonly code: string }): ErrorCode =>
+export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>
   Object.hasOwn(ERROR_STATUS, code) ? (code as ErrorCode) : 'internal';
 
 /**
  * Some tasks of a submitMany() were rejected, and the others were accepted. `code` is that of the
- * first refusal.
+ * first rejection.
  */
-export class TasksRefusedError extends QuorateError {
+export class TasksRejectedError extends QuorateError {
   /** One result for each task, in the same order. `error` is null for an accepted task. */
   readonly results: readonly SubmitResult[];
   constructor(results: readonly SubmitResult[]) {
-    const refused = results.filter(({ error }) => error !== null);
-    const { id, error } = refused[0] as SubmitResult;
+    const rejected = results.filter(({ error }) => error !== null);
+    const { id, error } = rejected[0] as SubmitResult;
     const { detail } = error as NonNullable<typeof error>;
     super(
-      codeOf(error as NonNullable<typeof error>),
-      `${refused.length} of ${results.length} tasks were refused. The first, ${id || 'without an id'}: ${detail}`,
+      toErrorCode(error as NonNullable<typeof error>),
+      `${rejected.length} of ${results.length} tasks were rejected. The first, ${id || 'without an id'}: ${detail}`,
     );
-    this.name = 'TasksRefusedError';
+    this.name = 'TasksRejectedError';
     this.results = results;
   }
 }
@@ -42,7 +42,7 @@ export class TaskFailedError extends Error {
   constructor(task: TaskView) {
     const [first, ...causes] = task.result?.errors ?? [];
     const text = task.result?.error ?? `task ${task.id} ${task.state}`;
-    super(first?.message ?? text, causes.length === 0 ? undefined : { cause: causeOf(causes) });
+    super(first?.message ?? text, causes.length === 0 ? undefined : { cause: toCause(causes) });
     this.name = 'TaskFailedError';
     this.code =
       first?.code ??
@@ -61,9 +61,9 @@ export class TaskFailedError extends Error {
 }
 
 /** The causes get short stacks, because the stack of the TaskFailedError has all of them. */
-function causeOf([first, ...causes]: readonly SerializedError[]): Error {
+function toCause([first, ...causes]: readonly SerializedError[]): Error {
   const { name, message, code } = first as SerializedError;
-  const error = new Error(message, causes.length === 0 ? undefined : { cause: causeOf(causes) });
+  const error = new Error(message, causes.length === 0 ? undefined : { cause: toCause(causes) });
   error.name = name;
   error.stack = `${name}: ${message}`;
   return code === null ? error : Object.assign(error, { code });

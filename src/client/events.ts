@@ -4,7 +4,7 @@ import { CompactedError, type ErrorCode, type Problem, QuorateError } from '../p
 import type { QueryOf } from '../protocol/http.js';
 import { jitter } from '../random.js';
 import { sleep } from '../clock.js';
-import type { Caller } from './retry.js';
+import type { RetryContext } from './retry.js';
 
 /** An event must match all given options. */
 export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'follow'> {
@@ -23,8 +23,8 @@ const ELSEWHERE: ReadonlySet<ErrorCode> = new Set([
   'noLeader',
   'overloaded',
   'shuttingDown',
-  'notFounded',
-  'eraOver',
+  'notBootstrapped',
+  'staleTimeline',
   'outcomeUnknown',
 ]);
 
@@ -32,34 +32,34 @@ const ELSEWHERE: ReadonlySet<ErrorCode> = new Set([
  * The events of the cluster. When a connection ends, the next one continues after the last event,
  * at another manager.
  *
- * @throws CompactedError if the wanted events were deleted; QuorateError if no manager has served
+ * @throws CompactedError if the requested events were deleted; QuorateError if no manager has served
  * for `timeoutMs`; the signal's reason.
  */
 export async function* follow(
-  { call, managers, clock, random }: Caller,
+  { transport, managers, clock, random }: RetryContext,
   options: EventOptions,
   timeoutMs: number,
 ): AsyncGenerator<EventView, void, undefined> {
   const { types, signal, follow: follows = true, ...query } = options;
-  if (call.follow === undefined)
+  if (transport.follow === undefined)
     throw new QuorateError(
       'invalidRequest',
       'the transport of this client cannot read events: it has no method `follow`',
     );
   const { after: _, since: _since, ...filter } = query;
-  const wanted = {
+  const baseQuery = {
     ...filter,
     ...(types === undefined ? {} : { type: types.join(',') }),
     ...(follows ? {} : { follow: 'no' as const }),
   };
   const begin = query.since === undefined ? {} : { since: query.since };
   let { after } = options;
-  let servedMs = clock.nowMs();
+  let servedAt = clock.nowMs();
   let status = 'no manager was asked';
   for (;;) {
     signal?.throwIfAborted();
     if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
-    if (clock.nowMs() - servedMs > timeoutMs)
+    if (clock.nowMs() - servedAt > timeoutMs)
       throw new QuorateError('noLeader', `no manager serves events: ${status}`);
     const reading = new AbortController();
     const abort = (): void => reading.abort();
@@ -68,30 +68,30 @@ export async function* follow(
       const address = managers.next();
       const input = {
         params: {},
-        query: { ...wanted, ...(after === undefined ? begin : { after }) },
+        query: { ...baseQuery, ...(after === undefined ? begin : { after }) },
         body: null,
       };
-      const result = await call.follow(address, input, {
+      const result = await transport.follow(address, input, {
         silenceMs: SILENCE_MS,
         signal: reading.signal,
       });
       if (result.kind === 'ok') {
-        if (managers.addresses.length === 1) learn({ call, managers }, address);
+        if (managers.addresses.length === 1) learn({ transport, managers }, address);
         for await (const line of result.lines) {
-          servedMs = clock.nowMs();
+          servedAt = clock.nowMs();
           after = line.cursor;
           if (isEvent(line)) yield line;
           else if (line.type === 'end' && line.reason === 'upToDate') return;
-          else if (line.type === 'end' && line.reason === 'compacted') throw lost(line);
+          else if (line.type === 'end' && line.reason === 'compacted') throw toCompactedError(line);
         }
         status = `the stream from ${address} ended`;
       } else {
-        if (result.kind === 'refused' && !ELSEWHERE.has(result.problem.code))
-          throw errorOf(result.problem);
-        if (result.kind === 'unreachable') managers.unanswered(address, result);
-        const lasting = managers.refusalSince(servedMs);
-        if (lasting !== null) throw errorOf(lasting);
-        status = `${address}: ${result.kind === 'refused' ? result.problem.detail : result.reason}`;
+        if (result.kind === 'rejected' && !RETRYABLE_CODES.has(result.problem.code))
+          throw toError(result.problem);
+        if (result.kind === 'unreachable') managers.markUnreachable(address, result);
+        const permanent = managers.permanentErrorSince(servedAt);
+        if (permanent !== null) throw toError(permanent);
+        status = `${address}: ${result.kind === 'rejected' ? result.problem.detail : result.reason}`;
       }
     } finally {
       signal?.removeEventListener('abort', abort);
@@ -102,22 +102,22 @@ export async function* follow(
 }
 
 /** A reader with a single address would fail with that manager, so it asks for the others. */
-function learn({ call, managers }: Pick<Caller, 'call' | 'managers'>, address: string): void {
-  void call
+function learn({ transport, managers }: Pick<RetryContext, 'transport' | 'managers'>, address: string): void {
+  void transport
     .call(address, 'getCluster', { params: {}, query: {}, body: null }, { timeoutMs: SILENCE_MS })
     .then((result) => {
       if (result.kind === 'ok')
-        managers.learn(result.answer.managers.map((manager) => manager.address));
+        managers.learn(result.response.managers.map((manager) => manager.address));
     });
 }
 
-const lost = ({ cursor }: EventLine): CompactedError =>
+const toCompactedError = ({ cursor }: EventLine): CompactedError =>
   new CompactedError(
     `this reader was too slow: events that it had not read were deleted. The next ones begin after ${cursor}`,
     cursor,
   );
 
-const errorOf = ({ code, detail, retryAfterMs, cursor }: Problem): QuorateError =>
+const toError = ({ code, detail, retryAfterMs, cursor }: Problem): QuorateError =>
   code === 'compacted' && cursor !== undefined
     ? new CompactedError(detail, cursor)
     : new QuorateError(code, detail, retryAfterMs ?? null);

@@ -1,14 +1,14 @@
 import { X509Certificate } from 'node:crypto';
-import type { CallResult } from '../protocol/transport.js';
+import type { RequestResult } from '../protocol/transport.js';
 import { QuorateError } from '../protocol/errors.js';
-import type { CallInput } from '../protocol/http.js';
+import type { RequestInput } from '../protocol/http.js';
 import { HttpTransport } from './transport.js';
 
-const ANSWER_MS = 5000;
-const BYTES_MAX = 256 << 10;
+const TIMEOUT_MS = 5000;
+const MAX_BYTES = 256 << 10;
 
 /** The first 128 bits of the certificate's SHA-256 in hexadecimal digits, as in a token. */
-export const fingerprintOf = (certificate: string): string =>
+export const computeFingerprint = (certificate: string): string =>
   new X509Certificate(certificate).fingerprint256.replaceAll(':', '').toLowerCase().slice(0, 32);
 
 /**
@@ -16,29 +16,29 @@ export const fingerprintOf = (certificate: string): string =>
  * rest of the response, and sends nothing secret. Rejects if the manager has no such certificate: it
  * belongs to another cluster, or this is an attack.
  */
-export async function authorityAt(
+export async function fetchCa(
   address: string,
   fingerprint: string,
   signal: AbortSignal = new AbortController().signal,
 ): Promise<string> {
-  const result = await callUnverified(address, 'getAuthority', { timeoutMs: ANSWER_MS, signal });
+  const result = await callUnverified(address, 'getCa', { timeoutMs: TIMEOUT_MS, signal });
   if (result.kind === 'unreachable')
-    throw result.lasting === undefined
+    throw result.permanent === undefined
       ? new Error(result.reason)
-      : new QuorateError(result.lasting.code, result.reason);
-  if (result.kind === 'refused')
+      : new QuorateError(result.permanent.code, result.reason);
+  if (result.kind === 'rejected')
     throw new Error(
       `${address} did not return the authorities of its cluster (${result.problem.code})`,
     );
   // An untrusted server can send any JSON.
-  const certificates: unknown = result.answer?.certificates;
+  const certificates: unknown = result.response?.certificates;
   const found = (Array.isArray(certificates) ? certificates : []).find(
-    (each) => isCertificate(each) && fingerprintOf(each) === fingerprint,
+    (each) => isCertificate(each) && computeFingerprint(each) === fingerprint,
   );
   // Only the certificate that was checked: the text could hold more.
   if (found !== undefined) return new X509Certificate(found).toString();
   throw new QuorateError(
-    'certificateForeign',
+    'certificateUntrusted',
     `${address} does not know the authority that the token names (${fingerprint}): it belongs to another cluster, or its cluster has removed that authority, and you need a new token`,
   );
 }
@@ -47,19 +47,19 @@ export async function authorityAt(
  * Reads a public route without credentials, and without checking the server's certificate. The
  * response can be any JSON. Never rejects.
  */
-export async function callUnverified<Name extends 'getAuthority' | 'getLeader'>(
+export async function callUnverified<Name extends 'getCa' | 'getLeader'>(
   address: string,
   name: Name,
   limits: { readonly timeoutMs: number; readonly signal?: AbortSignal },
-): Promise<CallResult<Name>> {
+): Promise<RequestResult<Name>> {
   const transport = new HttpTransport(
-    { answerBytesMax: BYTES_MAX, connectTimeoutMs: ANSWER_MS },
+    { maxResponseBytes: MAX_BYTES, connectTimeoutMs: TIMEOUT_MS },
     () => async () => ({ rejectUnauthorized: false }),
   );
   const result = await transport.call(
     address,
     name,
-    { params: {}, query: {}, body: null } as CallInput<Name>,
+    { params: {}, query: {}, body: null } as RequestInput<Name>,
     limits,
   );
   await transport.close();

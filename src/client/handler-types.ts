@@ -16,16 +16,16 @@ type HandlerRun<Name, Input> = {
  * What a task can run if the workers have these handlers: a program, a container, or a handler with
  * its type of input.
  */
-export type RunOf<Jobs extends Handlers> =
+export type RunOf<HandlerMap extends Handlers> =
   | Exclude<AnyRun, { type: 'handler' }>
-  | { [Name in NameOf<Jobs>]: HandlerRun<Name, InputOf<Jobs, Name>> }[NameOf<Jobs>];
+  | { [Name in NameOf<HandlerMap>]: HandlerRun<Name, InputOf<HandlerMap, Name>> }[NameOf<HandlerMap>];
 
 /** A task of which `run` has this type. */
 export type RequestOf<Run> = Omit<TaskRequest, 'run'> & { readonly run: Run };
 /** What `QuorateClient<Jobs>` submits. */
-export type JobRequest<Jobs extends Handlers> = RequestOf<RunOf<Jobs>>;
+export type TypedTaskRequest<HandlerMap extends Handlers> = RequestOf<RunOf<HandlerMap>>;
 /** A task with an id, so that a repeated submit is the same task. */
-export type NamedTask<Run = AnyRun> = RequestOf<Run> & { readonly id: string };
+export type TaskWithId<Run = AnyRun> = RequestOf<Run> & { readonly id: string };
 export type ScheduleOf<Run> = Omit<ScheduleBody, 'task'> & {
   readonly task: Omit<ScheduledTask, 'run'> & { readonly run: Run };
 };

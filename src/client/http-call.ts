@@ -1,19 +1,19 @@
-import type { CallPort } from '../protocol/transport.js';
-import { type Download, type HttpCallOptions, HttpTransport } from './transport.js';
-import { trustOf } from './trust.js';
+import type { Transport } from '../protocol/transport.js';
+import { type Download, type HttpTransportOptions, HttpTransport } from './transport.js';
+import { createTrust } from './trust.js';
 
-export type { HttpCallOptions };
+export type { HttpTransportOptions };
 
-const createTransport = (options: HttpCallOptions): HttpTransport =>
-  new HttpTransport(options, (signal) => options.trust ?? trustOf(options.token, signal));
+const createTransport = (options: HttpTransportOptions): HttpTransport =>
+  new HttpTransport(options, (signal) => options.trust ?? createTrust(options.token, signal));
 
 /**
- * Creates a CallPort over HTTP/1.1 with keep-alive connections. Idle connections do not keep the
+ * Creates a Transport over HTTP/1.1 with keep-alive connections. Idle connections do not keep the
  * process running.
  */
-export function createHttpCall(
-  options: HttpCallOptions = {},
-): Required<CallPort> & Pick<HttpTransport, 'reconnect'> {
+export function createHttpTransport(
+  options: HttpTransportOptions = {},
+): Required<Transport> & Pick<HttpTransport, 'reconnect'> {
   return createTransport(options);
 }
 
@@ -25,7 +25,7 @@ export function download(
   address: string,
   name: 'getBackup',
   silenceMs: number,
-  options: HttpCallOptions = {},
+  options: HttpTransportOptions = {},
 ): Promise<Download> {
   return createTransport(options).download(
     address,

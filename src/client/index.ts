@@ -1,5 +1,5 @@
 export type { Clock, Timer } from '../clock.js';
-export type { CallPort, CallResult } from '../protocol/transport.js';
+export type { Transport, RequestResult } from '../protocol/transport.js';
 export type { EventKind, EventType, EventAction } from '../model/event-types.js';
 export type { AuditEvent } from '../protocol/event-schemas.js';
 export type { EventView } from '../protocol/events.js';
@@ -24,14 +24,14 @@ export type {
 } from './client.js';
 export { type WaitOptions, WaitTimeoutError } from './wait.js';
 export {
-  type JobOptions,
+  type TaskOptions,
   QuorateClient,
   type QuorateClientOptions,
   type ScheduleOptions,
 } from './quorate-client.js';
-export { TaskFailedError, TasksRefusedError } from './errors.js';
-export type { JobRequest } from './handler-types.js';
+export { TaskFailedError, TasksRejectedError } from './errors.js';
+export type { TypedTaskRequest } from './handler-types.js';
 export type { EventOptions } from './events.js';
-export type { LogOptions, LogPiece, LogOffset } from './logs.js';
-export { createHttpCall, type HttpCallOptions } from './http-call.js';
+export type { LogOptions, LogChunk, LogOffset } from './logs.js';
+export { createHttpTransport, type HttpTransportOptions } from './http-call.js';
 export { AddressError } from './managers.js';

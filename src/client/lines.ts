@@ -9,7 +9,7 @@ export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line>
     readonly onDrained: () => void;
     readonly onLeft: () => void;
   };
-  #at = 0;
+  #index = 0;
   #full = false;
   #ended = false;
   #waiting: ((result: IteratorResult<Line>) => void) | null = null;
@@ -31,7 +31,7 @@ export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line>
       return;
     }
     this.#queued.push(line);
-    if (!this.#full && this.#queued.length - this.#at >= QUEUED_LINES_MAX) {
+    if (!this.#full && this.#queued.length - this.#index >= MAX_QUEUED_LINES) {
       this.#full = true;
       this.#hooks.onFull();
     }
@@ -47,11 +47,11 @@ export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line>
   }
 
   next(): Promise<IteratorResult<Line>> {
-    if (this.#at < this.#queued.length) {
-      const value = this.#queued[this.#at++] as Line;
-      if (this.#at === this.#queued.length) {
+    if (this.#index < this.#queued.length) {
+      const value = this.#queued[this.#index++] as Line;
+      if (this.#index === this.#queued.length) {
         this.#queued.length = 0;
-        this.#at = 0;
+        this.#index = 0;
         if (this.#full) {
           this.#full = false;
           this.#hooks.onDrained();
@@ -67,7 +67,7 @@ export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line>
 
   return(): Promise<IteratorResult<Line>> {
     this.#queued.length = 0;
-    this.#at = 0;
+    this.#index = 0;
     this.end();
     this.#hooks.onLeft();
     return Promise.resolve({ done: true, value: undefined });
@@ -78,4 +78,4 @@ export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line>
   }
 }
 
-const QUEUED_LINES_MAX = 64;
+const MAX_QUEUED_LINES = 64;

@@ -1,7 +1,7 @@
 import { type Clock, sleep } from '../clock.js';
 import type { LogPage, LogOffset } from '../protocol/log-schemas.js';
 import type { QueryOf } from '../protocol/http.js';
-import { piecesOf } from './output.js';
+import { splitByStream } from './output.js';
 
 export type { LogOffset };
 
@@ -12,7 +12,7 @@ export interface LogOptions {
    */
   readonly follow?: boolean;
   /**
-   * Where to begin: the `next` of a piece, or `{ epoch: 0, from: 0 }` for the first attempt.
+   * Where to begin: the `next` of a chunk, or `{ epoch: 0, from: 0 }` for the first attempt.
    * Default: the beginning of the latest attempt.
    */
   readonly after?: LogOffset;
@@ -22,9 +22,9 @@ export interface LogOptions {
 }
 
 /** Some bytes that an attempt wrote to one stream, or the notice of a gap. */
-export interface LogPiece {
+export interface LogChunk {
   readonly stream: 'stdout' | 'stderr';
-  /** Empty if the piece only has a notice in `missing`. */
+  /** Empty if the chunk only has a notice in `missing`. */
   readonly bytes: Buffer;
   readonly attempt: number;
   readonly epoch: number;
@@ -33,33 +33,33 @@ export interface LogPiece {
   readonly skipped: number;
   /** Why a part of the output may be missing, or null. */
   readonly missing: string | null;
-  /** The position after this piece, for `after`. Also works in another client. */
+  /** The position after this chunk, for `after`. Also works in another client. */
   readonly next: LogOffset;
 }
 
 const WAIT_MS = 10_000;
-const AGAIN_MS = 1000;
+const RETRY_MS = 1000;
 
-/** `ask` gets a page from any manager. */
+/** `fetchPage` gets a page from any manager. */
 export async function* readLog(
-  ask: (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => Promise<LogPage>,
+  fetchPage: (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => Promise<LogPage>,
   { follow = false, after, last, signal }: LogOptions,
   clock: Clock,
-): AsyncGenerator<LogPiece, void, undefined> {
-  let place = after ?? null;
+): AsyncGenerator<LogChunk, void, undefined> {
+  let position = after ?? null;
   let reported: string | null = null;
   for (;;) {
     signal?.throwIfAborted();
     // Only the first page needs the leader, to find the latest attempt.
     const query = {
-      ...(place === null
+      ...(position === null
         ? last === undefined
           ? {}
           : { from: -last }
-        : { ...place, consistency: 'stale' as const }),
+        : { ...position, consistency: 'stale' as const }),
       ...(follow ? { wait: WAIT_MS } : {}),
     };
-    const page = await ask(query, signal);
+    const page = await fetchPage(query, signal);
     const { attempt, epoch, nodeId, missing, next } = page;
     let { from } = page;
     if (missing !== null && missing !== reported)
@@ -71,12 +71,12 @@ export async function* readLog(
         nodeId,
         skipped: 0,
         missing,
-        next: place ?? { epoch, from: 0 },
+        next: position ?? { epoch, from: 0 },
       };
     reported = missing;
     let skipped =
-      epoch === place?.epoch ? from - place.from : place === null && last !== undefined ? 0 : from;
-    for (const { stream, bytes } of piecesOf(page)) {
+      epoch === position?.epoch ? from - position.from : position === null && last !== undefined ? 0 : from;
+    for (const { stream, bytes } of splitByStream(page)) {
       from += bytes.length;
       yield {
         stream,
@@ -91,9 +91,9 @@ export async function* readLog(
       skipped = 0;
     }
     if (next === null) return;
-    const isSame = next.epoch === place?.epoch && next.from === place.from;
+    const isSame = next.epoch === position?.epoch && next.from === position.from;
     if (isSame && !follow) return;
-    if (isSame && missing !== null) await sleep(clock, AGAIN_MS);
-    place = next;
+    if (isSame && missing !== null) await sleep(clock, RETRY_MS);
+    position = next;
   }
 }

@@ -1,6 +1,6 @@
 import type { Clock, Timer } from '../clock.js';
-import type { Calls, CallResult, Unreachable } from '../protocol/transport.js';
-import { type ClusterMark, compareClusters } from '../protocol/timeline.js';
+import type { UnaryTransport, RequestResult, Unreachable } from '../protocol/transport.js';
+import { type ClusterRef, compareClusters } from '../protocol/timeline.js';
 import type { Problem } from '../protocol/errors.js';
 import { jitter, type Random } from '../random.js';
 
@@ -10,10 +10,10 @@ import { jitter, type Random } from '../random.js';
  * finds the new leader some ten milliseconds later.
  */
 const SEARCH_MS = 30;
-const SEARCH_MS_MAX = 500;
+const MAX_SEARCH_MS = 500;
 const SEARCH_FAST_MS = 3000;
 
-const ASK_TIMEOUT_MS = 1000;
+const PROBE_TIMEOUT_MS = 1000;
 /**
  * After a leader failed, other managers may still name it. They are ignored for this long, unless
  * the term is newer.
@@ -28,23 +28,23 @@ const DISTRUST_SELF_MS = 25;
  * After this long without a leader, an older term is accepted: a cluster that was set up again
  * starts at term 1.
  */
-const FORGET_TERM_MS = 5000;
-const REFUSED_REST_MS = 250;
-const ADDRESSES_MAX = 32;
+const TERM_RESET_MS = 5000;
+const CONNECT_BACKOFF_MS = 250;
+const MAX_ADDRESSES = 32;
 
 /** What the client knows of one manager. */
 interface ManagerState {
   readonly address: string;
-  asking: boolean;
+  probing: boolean;
   /** The manager is not asked before this time. */
-  restsUntilMs: number;
+  nextProbeAt: number;
   /** Its last response or error, for error messages. */
   status: string;
   /** When the last try ended without a response. -Infinity if there was a response, or no try yet. */
-  silentMs: number;
+  unreachableAt: number;
   /** Why the manager can never answer, or null. */
-  lasting: Problem | null;
-  failedMs: number;
+  permanent: Problem | null;
+  failedAt: number;
   failedTerm: number;
 }
 
@@ -99,31 +99,31 @@ export class Managers {
   /** The highest known term. */
   term = 0;
   /** The cluster of these managers, or null before the first response. */
-  cluster: ClusterMark | null = null;
+  cluster: ClusterRef | null = null;
   closed = false;
-  readonly #call: Calls;
+  readonly #transport: UnaryTransport;
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #managers = new Map<string, ManagerState>();
   readonly #waiters = new Set<Waiter>();
-  #lostMs: number | null;
+  #leaderLostAt: number | null;
   #polling = false;
-  #turn = 0;
+  #nextIndex = 0;
   #checking: Promise<void> | null = null;
 
   constructor(options: {
     readonly addresses: readonly string[];
-    readonly call: Calls;
+    readonly transport: UnaryTransport;
     readonly clock: Clock;
     readonly random: Random;
   }) {
-    this.#call = options.call;
+    this.#transport = options.transport;
     this.#clock = options.clock;
     this.#random = options.random;
-    this.#lostMs = null;
+    this.#leaderLostAt = null;
     checkAddresses(options.addresses);
     this.learn(options.addresses);
-    this.#turn = options.random.uint32() % this.#managers.size;
+    this.#nextIndex = options.random.uint32() % this.#managers.size;
   }
 
   get addresses(): string[] {
@@ -131,55 +131,55 @@ export class Managers {
   }
 
   learn(addresses: readonly string[]): void {
-    for (const address of addresses) this.#stateOf(address);
+    for (const address of addresses) this.#getState(address);
   }
 
   /** Reports that the cluster answered a call to `address`. */
   succeeded(address: string): void {
-    this.#lostMs = null;
+    this.#leaderLostAt = null;
     if (this.target === null) this.#setTarget(address);
   }
 
   /** Reports that `address` could not serve a call, because it knows no leader or shuts down. */
   failed(address: string, status: string): void {
-    const manager = this.#stateOf(address);
+    const manager = this.#getState(address);
     if (manager !== null) {
       manager.status = status;
-      manager.silentMs = Number.NEGATIVE_INFINITY;
-      manager.failedMs = this.#clock.nowMs();
+      manager.unreachableAt = Number.NEGATIVE_INFINITY;
+      manager.failedAt = this.#clock.nowMs();
       manager.failedTerm = this.term;
     }
     if (this.target === address) {
       this.target = null;
-      this.#lostMs ??= this.#clock.nowMs();
+      this.#leaderLostAt ??= this.#clock.nowMs();
     }
   }
 
   /** Reports that `address` did not answer. */
-  unanswered(address: string, { reason, lasting }: Unreachable): void {
+  markUnreachable(address: string, { reason, permanent }: Unreachable): void {
     this.failed(address, `not reached (${reason})`);
     const manager = this.#managers.get(address);
     if (manager === undefined) return;
-    manager.silentMs = this.#clock.nowMs();
-    manager.lasting = lasting ?? null;
+    manager.unreachableAt = this.#clock.nowMs();
+    manager.permanent = permanent ?? null;
   }
 
   /**
-   * Returns a lasting problem if every manager was tried after `sinceMs`, none answered, and at
+   * Returns a permanent problem if every manager was tried after `sinceMs`, none answered, and at
    * least one never will. Otherwise returns null.
    */
-  refusalSince(sinceMs: number): Problem | null {
-    let refusal: Problem | null = null;
-    for (const { silentMs, lasting } of this.#managers.values()) {
-      if (silentMs <= sinceMs) return null;
-      refusal ??= lasting;
+  permanentErrorSince(sinceMs: number): Problem | null {
+    let rejection: Problem | null = null;
+    for (const { unreachableAt, permanent } of this.#managers.values()) {
+      if (unreachableAt <= sinceMs) return null;
+      rejection ??= permanent;
     }
-    return refusal;
+    return rejection;
   }
 
   /**
    * Asks all managers until one names a leader, and resolves with it. Resolves with null after
-   * `timeoutMs` (null for no limit), after close(), and when refusalSince() has a reason to stop.
+   * `timeoutMs` (null for no limit), after close(), and when permanentErrorSince() has a reason to stop.
    */
   find(timeoutMs: number | null): Promise<string | null> {
     if (this.target !== null || this.closed)
@@ -204,7 +204,7 @@ export class Managers {
   check(): Promise<void> {
     this.#checking ??= new Promise<void>((resolve) => {
       const timer = this.#clock.after(CHECK_MS, resolve);
-      void Promise.all([...this.#managers.values()].map((manager) => this.#ask(manager))).then(
+      void Promise.all([...this.#managers.values()].map((manager) => this.#probe(manager))).then(
         () => {
           timer.cancel();
           resolve();
@@ -221,11 +221,11 @@ export class Managers {
    */
   next(): string {
     const addresses = this.addresses;
-    return addresses[this.#turn++ % addresses.length] as string;
+    return addresses[this.#nextIndex++ % addresses.length] as string;
   }
 
   get searching(): boolean {
-    return this.target === null && this.#lostMs !== null;
+    return this.target === null && this.#leaderLostAt !== null;
   }
 
   /** The last response or error of each manager, for error messages. */
@@ -247,9 +247,9 @@ export class Managers {
     }
     this.#polling = true;
     const nowMs = this.#clock.nowMs();
-    this.#lostMs ??= nowMs;
-    for (const manager of this.#managers.values()) void this.#ask(manager);
-    this.#clock.after(jitter(this.#random, searchPauseMs(nowMs - this.#lostMs)), () =>
+    this.#leaderLostAt ??= nowMs;
+    for (const manager of this.#managers.values()) void this.#probe(manager);
+    this.#clock.after(jitter(this.#random, searchPauseMs(nowMs - this.#leaderLostAt)), () =>
       this.#search(),
     );
   }
@@ -258,40 +258,40 @@ export class Managers {
    * Each manager has one question at a time, and its own timeout, so one that hangs does not delay
    * the others.
    */
-  async #ask(manager: ManagerState): Promise<void> {
-    if (manager.asking || this.closed || this.#clock.nowMs() < manager.restsUntilMs) return;
-    manager.asking = true;
+  async #probe(manager: ManagerState): Promise<void> {
+    if (manager.probing || this.closed || this.#clock.nowMs() < manager.nextProbeAt) return;
+    manager.probing = true;
     const query = this.cluster === null ? {} : { cluster: this.cluster.id };
-    const result = await this.#call.call(
+    const result = await this.#transport.call(
       manager.address,
       'getLeader',
       { params: {}, query, body: null },
-      { timeoutMs: ASK_TIMEOUT_MS },
+      { timeoutMs: PROBE_TIMEOUT_MS },
     );
-    manager.asking = false;
-    this.#onAnswer(manager, result);
+    manager.probing = false;
+    this.#onResponse(manager, result);
   }
 
-  #onAnswer(manager: ManagerState, result: CallResult<'getLeader'>): void {
-    manager.silentMs =
+  #onResponse(manager: ManagerState, result: RequestResult<'getLeader'>): void {
+    manager.unreachableAt =
       result.kind === 'unreachable' ? this.#clock.nowMs() : Number.NEGATIVE_INFINITY;
     if (result.kind === 'unreachable') {
       manager.status = `not reached (${result.reason})`;
-      manager.lasting = result.lasting ?? null;
-      this.#wake(null, ({ sinceMs }) => this.refusalSince(sinceMs) !== null);
+      manager.permanent = result.permanent ?? null;
+      this.#wake(null, ({ sinceMs }) => this.permanentErrorSince(sinceMs) !== null);
       // No process listens there. It needs time to start, and rejected connections are expensive.
       if (!result.sent)
-        manager.restsUntilMs = this.#clock.nowMs() + jitter(this.#random, REFUSED_REST_MS);
-    } else if (result.kind === 'refused')
+        manager.nextProbeAt = this.#clock.nowMs() + jitter(this.#random, CONNECT_BACKOFF_MS);
+    } else if (result.kind === 'rejected')
       manager.status = `${result.problem.code} (${result.problem.detail})`;
-    else if (!this.#isOurs(result.answer.cluster)) {
-      const { id, timeline } = result.answer.cluster;
+    else if (!this.#isOurs(result.response.cluster)) {
+      const { id, timeline } = result.response.cluster;
       manager.status = `belongs to cluster ${id} in timeline ${timeline}, not to ${this.cluster?.id} in timeline ${this.cluster?.timeline}`;
-    } else if (result.answer.leader === null)
-      manager.status = `knows no leader in term ${result.answer.term}`;
+    } else if (result.response.leader === null)
+      manager.status = `knows no leader in term ${result.response.term}`;
     else {
-      manager.status = `says ${result.answer.leader.address} leads term ${result.answer.term}`;
-      this.#onLeaderNamed(result.answer.leader.address, result.answer.term, manager);
+      manager.status = `says ${result.response.leader.address} leads term ${result.response.term}`;
+      this.#onLeaderNamed(result.response.leader.address, result.response.term, manager);
     }
   }
 
@@ -299,7 +299,7 @@ export class Managers {
    * The first cluster that answers counts. Later only a newer timeline of the same cluster can replace
    * it.
    */
-  #isOurs(cluster: ClusterMark): boolean {
+  #isOurs(cluster: ClusterRef): boolean {
     const order = this.cluster === null ? 'newer' : compareClusters(this.cluster, cluster);
     if (order === 'newer') {
       this.cluster = cluster;
@@ -309,15 +309,15 @@ export class Managers {
     return order === 'newer' || order === 'same';
   }
 
-  #onLeaderNamed(leader: string, term: number, by: ManagerState): void {
+  #onLeaderNamed(leader: string, term: number, reporter: ManagerState): void {
     const nowMs = this.#clock.nowMs();
-    if (term < this.term && (this.#lostMs === null || nowMs - this.#lostMs < FORGET_TERM_MS))
+    if (term < this.term && (this.#leaderLostAt === null || nowMs - this.#leaderLostAt < TERM_RESET_MS))
       return;
-    const manager = this.#stateOf(leader);
+    const manager = this.#getState(leader);
     if (manager === null) return;
     if (
       term <= manager.failedTerm &&
-      nowMs - manager.failedMs < (manager === by ? DISTRUST_SELF_MS : DISTRUST_OTHERS_MS)
+      nowMs - manager.failedAt < (manager === reporter ? DISTRUST_SELF_MS : DISTRUST_OTHERS_MS)
     )
       return;
     this.term = term;
@@ -329,27 +329,27 @@ export class Managers {
     this.#wake(address);
   }
 
-  #wake(address: string | null, which = (_waiter: Waiter): boolean => true): void {
-    for (const waiter of [...this.#waiters].filter(which)) {
+  #wake(address: string | null, matches = (_waiter: Waiter): boolean => true): void {
+    for (const waiter of [...this.#waiters].filter(matches)) {
       this.#waiters.delete(waiter);
       waiter.timer?.cancel();
       waiter.resolve(address);
     }
   }
 
-  #stateOf(given: string): ManagerState | null {
-    const address = given.replace(/\/+$/, '');
+  #getState(url: string): ManagerState | null {
+    const address = url.replace(/\/+$/, '');
     let manager = this.#managers.get(address);
     if (manager === undefined) {
-      if (this.#managers.size >= ADDRESSES_MAX) return null;
+      if (this.#managers.size >= MAX_ADDRESSES) return null;
       manager = {
         address,
-        asking: false,
-        restsUntilMs: 0,
+        probing: false,
+        nextProbeAt: 0,
         status: 'not asked yet',
-        silentMs: Number.NEGATIVE_INFINITY,
-        lasting: null,
-        failedMs: Number.NEGATIVE_INFINITY,
+        unreachableAt: Number.NEGATIVE_INFINITY,
+        permanent: null,
+        failedAt: Number.NEGATIVE_INFINITY,
         failedTerm: 0,
       };
       this.#managers.set(address, manager);
@@ -363,4 +363,4 @@ const CHECK_MS = 300;
 const searchPauseMs = (lostMs: number): number =>
   lostMs < SEARCH_FAST_MS
     ? SEARCH_MS
-    : Math.min(SEARCH_MS_MAX, SEARCH_MS * 2 ** (1 + (lostMs - SEARCH_FAST_MS) / 1000));
+    : Math.min(MAX_SEARCH_MS, SEARCH_MS * 2 ** (1 + (lostMs - SEARCH_FAST_MS) / 1000));

@@ -5,31 +5,31 @@ import type { AttemptResult } from '../model/model.js';
  * The bytes of stdout and stderr as they are in results and logs: see NO_RESULT in
  * model/model.ts.
  */
-export type Written = Pick<AttemptResult, 'output' | 'outputSegments' | 'outputBase64'>;
+export type EncodedOutput = Pick<AttemptResult, 'output' | 'outputSegments' | 'outputBase64'>;
 
-/** `turns` has the lengths in bytes of alternating parts: stdout, stderr, stdout... */
-export const writtenOf = (bytes: Buffer, turns: readonly number[]): Written => ({
+/** `segments` has the lengths in bytes of alternating parts: stdout, stderr, stdout... */
+export const encodeOutput = (bytes: Buffer, segments: readonly number[]): EncodedOutput => ({
   output: bytes.toString(),
-  outputSegments: turns.length > 1 ? turns : [],
+  outputSegments: segments.length > 1 ? segments : [],
   outputBase64: isUtf8(bytes) ? null : bytes.toString('base64'),
 });
 
-export const bytesOf = ({ output, outputBase64 }: Written): Buffer =>
+export const decodeOutput = ({ output, outputBase64 }: EncodedOutput): Buffer =>
   outputBase64 === null ? Buffer.from(output) : Buffer.from(outputBase64, 'base64');
 
 /** Leaves out the first `skipped` bytes. */
-export function writtenBehind(written: Written, skipped: number): Written {
-  if (skipped === 0) return written;
-  const bytes = bytesOf(written);
-  const turns = written.outputSegments.length === 0 ? [bytes.length] : written.outputSegments;
-  return writtenOf(bytes.subarray(skipped), turnsBetween(turns, skipped, bytes.length));
+export function skipOutput(encoded: EncodedOutput, skipped: number): EncodedOutput {
+  if (skipped === 0) return encoded;
+  const bytes = decodeOutput(encoded);
+  const segments = encoded.outputSegments.length === 0 ? [bytes.length] : encoded.outputSegments;
+  return encodeOutput(bytes.subarray(skipped), sliceSegments(segments, skipped, bytes.length));
 }
 
-/** The turns of the bytes between two positions. */
-export function turnsBetween(turns: readonly number[], from: number, to: number): number[] {
+/** The segments of the bytes between two positions. */
+export function sliceSegments(segments: readonly number[], from: number, to: number): number[] {
   const between: number[] = [];
   let position = 0;
-  for (const length of turns) {
+  for (const length of segments) {
     if (position >= to) break;
     between.push(Math.max(0, Math.min(to, position + length) - Math.max(from, position)));
     position += length;
@@ -39,17 +39,17 @@ export function turnsBetween(turns: readonly number[], from: number, to: number)
 }
 
 /** Splits the bytes by stream, in the order in which they were written. */
-export function piecesOf(
-  written: Written,
+export function splitByStream(
+  encoded: EncodedOutput,
 ): { readonly stream: 'stdout' | 'stderr'; readonly bytes: Buffer }[] {
-  const bytes = bytesOf(written);
+  const bytes = decodeOutput(encoded);
   let from = 0;
-  const turns = written.outputSegments.length === 0 ? [bytes.length] : written.outputSegments;
-  return turns.flatMap((length, turn) => {
+  const segments = encoded.outputSegments.length === 0 ? [bytes.length] : encoded.outputSegments;
+  return segments.flatMap((length, index) => {
     const piece = bytes.subarray(from, from + length);
     from += length;
     return length === 0
       ? []
-      : [{ stream: turn % 2 === 0 ? ('stdout' as const) : ('stderr' as const), bytes: piece }];
+      : [{ stream: index % 2 === 0 ? ('stdout' as const) : ('stderr' as const), bytes: piece }];
   });
 }

@@ -1,6 +1,6 @@
 import { v7 } from 'uuid';
 import { type Clock, systemClock } from '../clock.js';
-import type { Calls } from '../protocol/transport.js';
+import type { UnaryTransport } from '../protocol/transport.js';
 import {
   type Handlers,
   type InputOf,
@@ -12,65 +12,65 @@ import type { ScheduleBody, ScheduledTask, ScheduleView } from '../protocol/sche
 import type { SubmitResult, TaskRequest } from '../protocol/schemas.js';
 import { type Random, systemRandom, uuidBytes } from '../random.js';
 import { Client, type ClientOptions } from './client.js';
-import type { AnyRun, NamedTask, RequestOf, RunOf } from './handler-types.js';
-import { createHttpCall } from './http-call.js';
+import type { AnyRun, TaskWithId, RequestOf, RunOf } from './handler-types.js';
+import { createHttpTransport } from './http-call.js';
 import { TaskFailedError } from './errors.js';
 
-export interface QuorateClientOptions<Jobs extends Handlers = Handlers>
-  extends Omit<ClientOptions, 'call'> {
+export interface QuorateClientOptions<HandlerMap extends Handlers = Handlers>
+  extends Omit<ClientOptions, 'transport'> {
   /**
    * The handlers of the workers, as passed to `defineHandlers`. With them the client checks inputs
    * before it sends them.
    */
-  readonly jobs?: Jobs;
+  readonly handlers?: HandlerMap;
   /**
    * A transport that close() does not close. Default: HTTP connections that belong to this client.
    */
-  readonly call?: Calls;
+  readonly transport?: UnaryTransport;
   /**
-   * The token, if the managers require one: `quorate tokens create`. Not used together with `call`.
+   * The token, if the managers require one: `quorate tokens create`. Not used together with `transport`.
    */
   readonly token?: string | undefined;
 }
 
 /** The options of a task, without what it runs. */
-export type JobOptions = Omit<TaskRequest, 'run'>;
+export type TaskOptions = Omit<TaskRequest, 'run'>;
 
-/** The trigger of a schedule (one of `cron`, `every` and `at`), and the options of its tasks. */
+/** The trigger of a schedule (one of `cron`, `every` and `index`), and the options of its tasks. */
 export type ScheduleOptions = Omit<ScheduleBody, 'id' | 'task'> & Omit<ScheduledTask, 'run'>;
 
 /** An input that can be undefined can be left out. */
-type Given<Input, Options> = undefined extends Input
+type HandlerArgs<Input, Options> = undefined extends Input
   ? [input?: Input, options?: Options]
   : [input: Input, options?: Options];
 
 /**
  * The client for programs. It has its own HTTP connections, and gives an id to tasks without one.
- * `QuorateClient<typeof jobs>` knows the handlers of the workers: an unknown name or a wrong input
- * does not compile, and results have their types. `Run` follows from `Jobs`. It is a parameter so
+ * `QuorateClient<typeof handlers>` knows the handlers of the workers: an unknown name or a wrong input
+ * does not compile, and results have their types. `Run` follows from `HandlerMap`. It is a parameter so
  * that a typed client can be passed as a plain `QuorateClient`.
  */
 export class QuorateClient<
-  Jobs extends Handlers = Handlers,
-  Run extends AnyRun = RunOf<Jobs>,
-> extends Client<NameOf<Jobs>, Run> {
-  readonly #ownCall: Calls | null;
+  HandlerMap extends Handlers = Handlers,
+  Run extends AnyRun = RunOf<HandlerMap>,
+> extends Client<NameOf<HandlerMap>, Run> {
+  readonly #ownTransport: UnaryTransport | null;
   readonly #clock: Clock;
   readonly #random: Random;
-  readonly #jobs: Jobs | null;
+  readonly #handlers: HandlerMap | null;
   #lastIdMs = 0;
   #idSeq = 0;
 
-  constructor(options: QuorateClientOptions<Jobs>) {
-    const ownCall =
-      options.call === undefined
-        ? createHttpCall(options.token === undefined ? {} : { token: options.token })
+  constructor(options: QuorateClientOptions<HandlerMap>) {
+    const ownTransport =
+      options.transport === undefined
+        ? createHttpTransport(options.token === undefined ? {} : { token: options.token })
         : null;
-    super({ ...options, call: options.call ?? (ownCall as Calls) });
-    this.#ownCall = ownCall;
+    super({ ...options, transport: options.transport ?? (ownTransport as UnaryTransport) });
+    this.#ownTransport = ownTransport;
     this.#clock = options.clock ?? systemClock;
     this.#random = options.random ?? systemRandom;
-    this.#jobs = options.jobs ?? null;
+    this.#handlers = options.handlers ?? null;
   }
 
   /**
@@ -82,28 +82,28 @@ export class QuorateClient<
    * outcomeUnknown (submit again with the same id); InvalidInputError.
    */
   override submit(task: RequestOf<Run>): Promise<SubmitResult>;
-  override submit<Name extends NameOf<Jobs>>(
+  override submit<Name extends NameOf<HandlerMap>>(
     name: Name,
-    ...given: Given<InputOf<Jobs, Name>, JobOptions>
+    ...args: HandlerArgs<InputOf<HandlerMap, Name>, TaskOptions>
   ): Promise<SubmitResult>;
   override submit(
-    what: RequestOf<Run> | string,
+    taskOrName: RequestOf<Run> | string,
     input?: unknown,
-    options?: JobOptions,
+    options?: TaskOptions,
   ): Promise<SubmitResult> {
-    return typeof what === 'string'
-      ? this.#submitJob(what, input, options)
-      : super.submit(this.#named(what));
+    return typeof taskOrName === 'string'
+      ? this.#submitHandler(taskOrName, input, options)
+      : super.submit(this.#withId(taskOrName));
   }
 
   /**
-   * Submits tasks in order, and resolves with one result for each. Rejects with TasksRefusedError
+   * Submits tasks in order, and resolves with one result for each. Rejects with TasksRejectedError
    * if some were rejected, or if the outcome of some is unknown. Then it is safe to submit them
    * again with the same ids, so give ids to tasks that must not get lost.
    */
   override submitMany(tasks: readonly RequestOf<Run>[]): Promise<SubmitResult[]> {
     return super.submitMany(
-      Array.isArray(tasks) ? tasks.map((task) => this.#named(task)) : (tasks as never),
+      Array.isArray(tasks) ? tasks.map((task) => this.#withId(task)) : (tasks as never),
     );
   }
 
@@ -114,17 +114,17 @@ export class QuorateClient<
    * @throws TaskFailedError as the handler threw; the signal's reason; and what submit() and
    * waitFor() throw.
    */
-  async run<Name extends NameOf<Jobs>>(
+  async run<Name extends NameOf<HandlerMap>>(
     name: Name,
-    ...[input, options]: Given<InputOf<Jobs, Name>, JobOptions & { readonly signal?: AbortSignal }>
-  ): Promise<ResultOf<Jobs, Name>> {
+    ...[input, options]: HandlerArgs<InputOf<HandlerMap, Name>, TaskOptions & { readonly signal?: AbortSignal }>
+  ): Promise<ResultOf<HandlerMap, Name>> {
     const { signal, ...rest } = options ?? {};
     signal?.throwIfAborted();
-    const { id } = await this.#submitJob(name, input, rest);
+    const { id } = await this.#submitHandler(name, input, rest);
     try {
       const task = await this.waitFor(id, signal === undefined ? {} : { signal });
       if (task.state !== 'succeeded') throw new TaskFailedError(task);
-      return (task.result?.value ?? null) as ResultOf<Jobs, Name>;
+      return (task.result?.value ?? null) as ResultOf<HandlerMap, Name>;
     } catch (error) {
       // The caller gets the reason of its abort, even if the task has ended meanwhile or cannot be
       // cancelled.
@@ -141,44 +141,44 @@ export class QuorateClient<
    * @throws QuorateError invalidRequest: a pattern that never comes due, an unknown time zone;
    * InvalidInputError.
    */
-  async schedule<Name extends NameOf<Jobs>>(
+  async schedule<Name extends NameOf<HandlerMap>>(
     id: string,
     name: Name,
-    input: InputOf<Jobs, Name>,
+    input: InputOf<HandlerMap, Name>,
     options: ScheduleOptions,
   ): Promise<ScheduleView> {
-    const { cron, timeZone, every, at, overlap, catchUp, ...task } = options;
+    const { cron, timeZone, every, at: index, overlap, catchUp, ...task } = options;
     await this.#check(name, input);
-    const trigger = { cron, timeZone, every, at, overlap, catchUp };
-    const given = Object.fromEntries(
+    const trigger = { cron, timeZone, every, at: index, overlap, catchUp };
+    const args = Object.fromEntries(
       Object.entries(trigger).filter(([, value]) => value !== undefined),
     ) as Omit<ScheduleBody, 'id' | 'task'>;
-    return this.putSchedule({ id, ...given, task: { ...task, run: runOf(name, input) as Run } });
+    return this.upsertSchedule({ id, ...args, task: { ...task, run: toHandlerRun(name, input) as Run } });
   }
 
   override async close(): Promise<void> {
     await super.close();
-    await this.#ownCall?.close();
+    await this.#ownTransport?.close();
   }
 
-  async #submitJob(name: string, input: unknown, options: JobOptions = {}): Promise<SubmitResult> {
+  async #submitHandler(name: string, input: unknown, options: TaskOptions = {}): Promise<SubmitResult> {
     await this.#check(name, input);
-    return super.submit(this.#named({ ...options, run: runOf(name, input) as Run }));
+    return super.submit(this.#withId({ ...options, run: toHandlerRun(name, input) as Run }));
   }
 
-  /** Rejects an input that the worker would refuse, if this client knows the handlers. */
+  /** Rejects an input that the worker would reject, if this client knows the handlers. */
   async #check(name: string, input: unknown): Promise<void> {
     const handler =
-      this.#jobs !== null && Object.hasOwn(this.#jobs, name) ? this.#jobs[name] : undefined;
+      this.#handlers !== null && Object.hasOwn(this.#handlers, name) ? this.#handlers[name] : undefined;
     // The worker gets the input as JSON, where a Date is a string.
     if (typeof handler === 'object') await withInput(name, handler.input, asJson(input), () => {});
   }
 
-  /** Adds an id if there is none. The client refuses a value that is not an object. */
-  #named(task: RequestOf<Run>): NamedTask<Run> {
+  /** Adds an id if there is none. The client rejects a value that is not an object. */
+  #withId(task: RequestOf<Run>): TaskWithId<Run> {
     const nameless =
       typeof task === 'object' && task !== null && !Array.isArray(task) && task.id === undefined;
-    return (nameless ? { ...task, id: this.#newId() } : task) as NamedTask<Run>;
+    return (nameless ? { ...task, id: this.#newId() } : task) as TaskWithId<Run>;
   }
 
   /** Returns a UUID v7. Each is larger than the previous one of this client. */
@@ -192,7 +192,7 @@ export class QuorateClient<
   }
 }
 
-const runOf = (name: string, input: unknown): AnyRun => ({
+const toHandlerRun = (name: string, input: unknown): AnyRun => ({
   type: 'handler',
   name,
   ...(input === undefined ? {} : { input }),

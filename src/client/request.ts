@@ -1,10 +1,10 @@
 import { type Problem, problem } from '../protocol/errors.js';
-import type { CallInput } from '../protocol/http.js';
+import type { RequestInput } from '../protocol/http.js';
 import { type Route, type RouteName, routes } from '../protocol/routes.js';
-import { messageOf } from './response.js';
+import { errorMessage } from './response.js';
 
 /** An encoded HTTP request. */
-export interface Outgoing {
+export interface EncodedRequest {
   readonly kind: 'request';
   readonly method: Route['method'];
   /** Path and query. */
@@ -15,10 +15,10 @@ export interface Outgoing {
 }
 
 /** Returns the request of a call, or why its input cannot be encoded. */
-export function requestOf<Name extends RouteName>(
+export function encodeRequest<Name extends RouteName>(
   name: Name,
-  input: CallInput<Name>,
-): Outgoing | { readonly kind: 'refused'; readonly problem: Problem } {
+  input: RequestInput<Name>,
+): EncodedRequest | { readonly kind: 'rejected'; readonly problem: Problem } {
   const { method, label } = compiled[name];
   let body: string | null = null;
   if (input.body !== null) {
@@ -26,20 +26,20 @@ export function requestOf<Name extends RouteName>(
       body = JSON.stringify(input.body) ?? null;
     } catch (error) {
       return {
-        kind: 'refused',
+        kind: 'rejected',
         problem: problem(
           'invalidRequest',
-          `the body of ${label} cannot be written as JSON: ${messageOf(error)}`,
+          `the body of ${label} cannot be written as JSON: ${errorMessage(error)}`,
         ),
       };
     }
   }
   try {
-    return { kind: 'request', method, target: targetOf(name, input), body, label };
+    return { kind: 'request', method, target: encodeTarget(name, input), body, label };
   } catch {
     // encodeURIComponent throws a URIError for half of a surrogate pair.
     return {
-      kind: 'refused',
+      kind: 'rejected',
       problem: problem(
         'invalidRequest',
         `${label}: an id or a value is not valid Unicode: it has half of a surrogate pair`,
@@ -77,15 +77,15 @@ function compile(route: Route): CompiledRoute {
 }
 
 /** The encoded path and query of a call. */
-export function targetOf(
+export function encodeTarget(
   name: RouteName,
   input: { readonly params: unknown; readonly query: unknown },
 ): string {
   const route = compiled[name];
   const params = input.params as Record<string, string>;
   let target = route.parts[0] as string;
-  for (let at = 0; at < route.names.length; at++)
-    target += encodeURIComponent(String(params[route.names[at] as string])) + route.parts[at + 1];
+  for (let index = 0; index < route.names.length; index++)
+    target += encodeURIComponent(String(params[route.names[index] as string])) + route.parts[index + 1];
   const query = input.query as Record<string, unknown>;
   let separator = '?';
   for (const key of Object.keys(query)) {

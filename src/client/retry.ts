@@ -1,19 +1,19 @@
 import type { Clock } from '../clock.js';
-import type { Calls, CallResult } from '../protocol/transport.js';
+import type { UnaryTransport, RequestResult } from '../protocol/transport.js';
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
-import type { AnswerOf, CallInput } from '../protocol/http.js';
+import type { ResponseOf, RequestInput } from '../protocol/http.js';
 import { type RouteName, routes } from '../protocol/routes.js';
 import { jitter, type Random } from '../random.js';
 import type { Managers } from './managers.js';
 
-export interface Caller {
-  readonly call: Calls;
+export interface RetryContext {
+  readonly transport: UnaryTransport;
   readonly managers: Managers;
   readonly clock: Clock;
   readonly random: Random;
 }
 
-export interface CallLimits {
+export interface RetryLimits {
   /** The limit for the whole operation, with all retries and pauses. */
   readonly timeoutMs: number;
   /** The limit for one attempt at one manager. */
@@ -22,11 +22,11 @@ export interface CallLimits {
 }
 
 /** `ambiguous` means that an earlier attempt had no response, and may have been carried out. */
-export type Executed<Name extends RouteName> =
-  | { readonly kind: 'ok'; readonly answer: AnswerOf<Name>; readonly ambiguous: boolean }
-  | { readonly kind: 'refused'; readonly problem: Problem; readonly ambiguous: boolean };
+export type OperationResult<Name extends RouteName> =
+  | { readonly kind: 'ok'; readonly response: ResponseOf<Name>; readonly ambiguous: boolean }
+  | { readonly kind: 'rejected'; readonly problem: Problem; readonly ambiguous: boolean };
 
-/** How often a call that waits for its answer checks for a newer leader. */
+/** How often a call that waits for its response checks for a newer leader. */
 const CHECK_LEADER_MS = 750;
 /**
  * After this long without a known leader, the call goes to any manager, which may reach a leader
@@ -34,7 +34,7 @@ const CHECK_LEADER_MS = 750;
  */
 const FIND_MS = 1000;
 /**
- * If the time left was shorter than this, a missing answer does not mean that the manager failed.
+ * If the time left was shorter than this, a missing response does not mean that the manager failed.
  */
 const FAIR_ATTEMPT_MS = 250;
 
@@ -47,14 +47,14 @@ const FAIR_ATTEMPT_MS = 250;
  * out; the signal's reason when aborted.
  */
 export async function execute<Name extends RouteName>(
-  caller: Caller,
+  caller: RetryContext,
   name: Name,
-  input: CallInput<Name>,
-  limits: CallLimits,
-): Promise<Executed<Name>> {
+  input: RequestInput<Name>,
+  limits: RetryLimits,
+): Promise<OperationResult<Name>> {
   const { managers, clock } = caller;
-  const startedMs = clock.nowMs();
-  const deadlineMs = startedMs + limits.timeoutMs;
+  const startedAt = clock.nowMs();
+  const deadlineAt = startedAt + limits.timeoutMs;
   const leaderless =
     routes[name].where === 'local' ||
     (input.query as { readonly consistency?: string }).consistency === 'stale';
@@ -65,14 +65,14 @@ export async function execute<Name extends RouteName>(
     limits.signal?.throwIfAborted();
     const address =
       managers.target ??
-      (leaderless ? null : await managers.find(Math.min(FIND_MS, deadlineMs - clock.nowMs()))) ??
+      (leaderless ? null : await managers.find(Math.min(FIND_MS, deadlineAt - clock.nowMs()))) ??
       managers.next();
     if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
-    const leftMs = deadlineMs - clock.nowMs();
+    const leftMs = deadlineAt - clock.nowMs();
     if (leftMs <= 0 && attempt > 0) break;
     if (leftMs <= 0 && managers.target === null && !leaderless) break;
-    const lasting = managers.refusalSince(startedMs);
-    if (lasting !== null) return { kind: 'refused', problem: lasting, ambiguous };
+    const permanent = managers.permanentErrorSince(startedAt);
+    if (permanent !== null) return { kind: 'rejected', problem: permanent, ambiguous };
     const result = await attemptAt(
       caller,
       address,
@@ -92,26 +92,26 @@ export async function execute<Name extends RouteName>(
     }
     let waitMs = 0;
     if (result.kind === 'unreachable') {
-      if (attempt === 0 || leftMs >= FAIR_ATTEMPT_MS || clock.nowMs() < deadlineMs) {
+      if (attempt === 0 || leftMs >= FAIR_ATTEMPT_MS || clock.nowMs() < deadlineAt) {
         last = `${address}: ${result.reason}`;
-        managers.unanswered(address, result);
+        managers.markUnreachable(address, result);
       }
       code = 'noLeader';
       if (result.sent) ambiguous = true;
     } else {
-      const refusal = result.problem;
-      if (!RETRIED.has(refusal.code)) {
+      const rejection = result.problem;
+      if (!RETRYABLE_CODES.has(rejection.code)) {
         if (!leaderless) managers.succeeded(address);
-        return { kind: 'refused', problem: refusal, ambiguous };
+        return { kind: 'rejected', problem: rejection, ambiguous };
       }
-      last = `${address}: ${refusal.code}: ${refusal.detail}`;
-      code = refusal.code === 'overloaded' ? 'overloaded' : 'noLeader';
-      if (refusal.code === 'overloaded') {
-        waitMs = Math.max(MIN_WAIT_MS, refusal.retryAfterMs ?? 50 * 2 ** Math.min(attempt, 5));
+      last = `${address}: ${rejection.code}: ${rejection.detail}`;
+      code = rejection.code === 'overloaded' ? 'overloaded' : 'noLeader';
+      if (rejection.code === 'overloaded') {
+        waitMs = Math.max(MIN_WAIT_MS, rejection.retryAfterMs ?? 50 * 2 ** Math.min(attempt, 5));
         waitMs += jitter(caller.random, waitMs);
       } else {
-        managers.failed(address, `${refusal.code} (${refusal.detail})`);
-        if (refusal.code === 'outcomeUnknown') ambiguous = true;
+        managers.failed(address, `${rejection.code} (${rejection.detail})`);
+        if (rejection.code === 'outcomeUnknown') ambiguous = true;
       }
     }
     // find() limits the rate of calls that need a leader. For the others there is a pause after
@@ -119,66 +119,66 @@ export async function execute<Name extends RouteName>(
     if (leaderless && attempt % managers.addresses.length === managers.addresses.length - 1)
       waitMs = jitter(caller.random, 100);
     if (waitMs > 0)
-      await pause(clock, Math.min(waitMs, Math.max(0, deadlineMs - clock.nowMs())), limits.signal);
+      await pause(clock, Math.min(waitMs, Math.max(0, deadlineAt - clock.nowMs())), limits.signal);
   }
   limits.signal?.throwIfAborted();
   const write = routes[name].method !== 'GET';
-  const what = `${routes[name].method} ${routes[name].path} did not succeed within ${limits.timeoutMs} ms. Last: ${last}. Managers: ${managers.summary()}.`;
+  const summary = `${routes[name].method} ${routes[name].path} did not succeed within ${limits.timeoutMs} ms. Last: ${last}. Managers: ${managers.summary()}.`;
   if (write && ambiguous)
     throw new QuorateError(
       'outcomeUnknown',
-      `${what} It may have been carried out: repeating it with the same id is safe.`,
+      `${summary} It may have been carried out: repeating it with the same id is safe.`,
     );
   throw new QuorateError(
     code,
-    `${what} ${code === 'overloaded' ? 'Send less, or try again later.' : 'Check that a majority of the managers runs and can be reached.'}`,
+    `${summary} ${code === 'overloaded' ? 'Send less, or try again later.' : 'Check that a majority of the managers runs and can be reached.'}`,
   );
 }
 
-const RETRIED: ReadonlySet<ErrorCode> = new Set([
+const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set([
   'overloaded',
   'noLeader',
   'outcomeUnknown',
   'shuttingDown',
-  'notFounded',
+  'notBootstrapped',
   'wrongCluster',
-  'eraOver',
+  'staleTimeline',
 ]);
 const MIN_WAIT_MS = 25;
 
-type AttemptResult<Name extends RouteName> = CallResult<Name> | { readonly kind: 'moved' };
+type AttemptResult<Name extends RouteName> = RequestResult<Name> | { readonly kind: 'moved' };
 
 /**
  * One attempt at one manager. Ends early if another manager has become the leader, because the
  * connection to a dead leader can stay half-open.
  */
 function attemptAt<Name extends RouteName>(
-  caller: Caller,
+  caller: RetryContext,
   address: string,
   name: Name,
-  input: CallInput<Name>,
+  input: RequestInput<Name>,
   timeoutMs: number,
   signal: AbortSignal | undefined,
 ): Promise<AttemptResult<Name>> {
   const { managers, clock } = caller;
-  const calling = caller.call.call(
+  const pending = caller.transport.call(
     address,
     name,
     input,
     signal === undefined ? { timeoutMs } : { timeoutMs, signal },
   );
-  if (timeoutMs <= CHECK_LEADER_MS) return calling;
+  if (timeoutMs <= CHECK_LEADER_MS) return pending;
   return new Promise((resolve) => {
-    let answered = false;
+    let responded = false;
     const checkLeader = async (): Promise<void> => {
       await managers.check();
-      if (answered) return;
+      if (responded) return;
       if (managers.target !== null && managers.target !== address) resolve({ kind: 'moved' });
       else timer = clock.after(CHECK_LEADER_MS, checkLeader);
     };
     let timer = clock.after(CHECK_LEADER_MS, checkLeader);
-    void calling.then((result) => {
-      answered = true;
+    void pending.then((result) => {
+      responded = true;
       timer.cancel();
       resolve(result);
     });

@@ -25,7 +25,7 @@ export class Semaphore {
    * Resolves to true when the caller may run: it must then call release(). Resolves to false if the
    * deadline or the signal comes first.
    */
-  acquire(deadlineMs: number, signal: AbortSignal | undefined): Promise<boolean> {
+  acquire(deadlineAt: number, signal: AbortSignal | undefined): Promise<boolean> {
     if (this.#acquired < this.#max) {
       this.#acquired++;
       return Promise.resolve(true);
@@ -39,8 +39,8 @@ export class Semaphore {
       };
       const giveUp = (): void => settle(false);
       const waiter: Waiter = { gone: false, admit: () => settle(true) };
-      const timer = Number.isFinite(deadlineMs)
-        ? this.#clock.after(Math.max(0, deadlineMs - this.#clock.nowMs()), giveUp)
+      const timer = Number.isFinite(deadlineAt)
+        ? this.#clock.after(Math.max(0, deadlineAt - this.#clock.nowMs()), giveUp)
         : null;
       signal?.addEventListener('abort', giveUp);
       this.#waiters.push(waiter);

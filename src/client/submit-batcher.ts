@@ -1,7 +1,7 @@
 import type { Clock } from '../clock.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas.js';
-import { type Caller, execute } from './retry.js';
+import { type RetryContext, execute } from './retry.js';
 
 /** A task whose caller waits for the outcome. */
 export interface Submission {
@@ -13,16 +13,16 @@ export interface Submission {
   readonly fail: (error: unknown) => void;
 }
 
-const TASKS_MAX = 1000;
-const BYTES_MAX = 4 << 20;
+const MAX_BATCH_TASKS = 1000;
+const MAX_BYTES = 4 << 20;
 /**
  * With fewer tasks than this in flight the next request does not wait, so that a single submit is
  * as fast next to another one as alone.
  */
-const GATHER_BEHIND = 4;
+const BATCHING_THRESHOLD = 4;
 
 export interface SubmitBatcherOptions {
-  readonly caller: Caller;
+  readonly caller: RetryContext;
   readonly timeoutMs: number;
   readonly attemptMs: number;
 }
@@ -68,11 +68,11 @@ export class SubmitBatcher {
   }
 
   /**
-   * Schedules the next request. Callers that just got their answer may submit again at once, and
+   * Schedules the next request. Callers that just got their response may submit again at once, and
    * can share it.
    */
   #schedule(): void {
-    if (this.#scheduled || this.#queue.length === 0 || this.#inFlight >= GATHER_BEHIND) return;
+    if (this.#scheduled || this.#queue.length === 0 || this.#inFlight >= BATCHING_THRESHOLD) return;
     this.#scheduled = true;
     this.#clock.soon(() => {
       this.#scheduled = false;
@@ -81,7 +81,7 @@ export class SubmitBatcher {
   }
 
   #sendBatches(): void {
-    while (this.#queue.length > 0 && this.#inFlight < GATHER_BEHIND) {
+    while (this.#queue.length > 0 && this.#inFlight < BATCHING_THRESHOLD) {
       const batch = this.#takeBatch();
       this.#inFlight += batch.length;
       void this.#send(batch).then(() => {
@@ -94,9 +94,9 @@ export class SubmitBatcher {
   #takeBatch(): Submission[] {
     let count = 0;
     let bytes = 0;
-    while (count < this.#queue.length && count < TASKS_MAX) {
+    while (count < this.#queue.length && count < MAX_BATCH_TASKS) {
       bytes += (this.#queue[count] as Submission).bytes;
-      if (count > 0 && bytes > BYTES_MAX) break;
+      if (count > 0 && bytes > MAX_BYTES) break;
       count++;
     }
     if (count === this.#queue.length) {
@@ -116,26 +116,26 @@ export class SubmitBatcher {
     this.stats.tasks += batch.length;
     try {
       const { caller, timeoutMs, attemptMs } = this.#options;
-      const executed = await execute(
+      const result = await execute(
         caller,
         'submitTasks',
         { params: {}, query: {}, body: batch.map((submission) => submission.task) },
         { timeoutMs, attemptMs },
       );
-      if (executed.kind === 'ok') {
-        const results = 'results' in executed.answer ? executed.answer.results : [executed.answer];
+      if (result.kind === 'ok') {
+        const results = 'results' in result.response ? result.response.results : [result.response];
         if (results.length !== batch.length)
           throw new QuorateError(
             'internal',
             `a manager answered ${batch.length} tasks with ${results.length} results`,
           );
-        for (let at = 0; at < batch.length; at++)
-          (batch[at] as Submission).settle(
-            ownResult(results[at] as SubmitResult, executed.ambiguous),
+        for (let index = 0; index < batch.length; index++)
+          (batch[index] as Submission).settle(
+            ownResult(results[index] as SubmitResult, result.ambiguous),
           );
         return;
       }
-      const { code, detail, retryAfterMs } = executed.problem;
+      const { code, detail, retryAfterMs } = result.problem;
       const invalid = code === 'invalidRequest' || code === 'bodyTooLarge';
       if (invalid && batch.length > 1) {
         const half = batch.length >> 1;
@@ -159,7 +159,7 @@ export class SubmitBatcher {
 
 /**
  * If an earlier attempt had no response, it may have submitted this task, which has finished since.
- * That is no refusal.
+ * That is no rejection.
  */
 function ownResult(result: SubmitResult, ambiguous: boolean): SubmitResult {
   return ambiguous && result.error?.code === 'taskFinished'
@@ -171,23 +171,23 @@ function ownResult(result: SubmitResult, ambiguous: boolean): SubmitResult {
  * The approximate length of `value` as JSON, without escapes and wide characters. Stops when it
  * exceeds `budget`, or nests deeper than a manager accepts.
  */
-export function roughBytes(value: unknown, budget = BYTES_MAX, depth = 0): number {
+export function estimateBytes(value: unknown, budget = MAX_BYTES, depth = 0): number {
   if (typeof value === 'string') return value.length + 2;
-  if (typeof value !== 'object' || value === null || depth > DEPTH_MAX) return 8;
+  if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return 8;
   let bytes = 2;
   if (Array.isArray(value)) {
     for (const item of value) {
-      bytes += 1 + roughBytes(item, budget - bytes, depth + 1);
+      bytes += 1 + estimateBytes(item, budget - bytes, depth + 1);
       if (bytes >= budget) return bytes;
     }
     return bytes;
   }
   for (const key in value) {
     bytes += key.length + 4;
-    bytes += roughBytes((value as Record<string, unknown>)[key], budget - bytes, depth + 1);
+    bytes += estimateBytes((value as Record<string, unknown>)[key], budget - bytes, depth + 1);
     if (bytes >= budget) return bytes;
   }
   return bytes;
 }
 
-const DEPTH_MAX = 200;
+const MAX_DEPTH = 200;

@@ -1,35 +1,35 @@
 import { type ClientRequest, type IncomingMessage, request as httpRequest } from 'node:http';
 import { type Clock, systemClock } from '../clock.js';
 import type {
-  CallOptions,
-  CallPort,
-  CallResult,
-  Watched,
+  RequestOptions,
+  Transport,
+  RequestResult,
+  StreamResult,
   WatchOptions,
 } from '../protocol/transport.js';
 import { problem } from '../protocol/errors.js';
 import type { EventLine } from '../protocol/events.js';
-import type { CallInput } from '../protocol/http.js';
+import type { RequestInput } from '../protocol/http.js';
 import { LineSplitter } from '../protocol/ndjson.js';
 import { FORWARDED_HEADER, type RouteName } from '../protocol/routes.js';
 import { bearer } from '../protocol/token.js';
 import type { AssignmentUpdate } from '../protocol/worker-schemas.js';
-import { broken, readAnswer, unreachable } from './response.js';
+import { toUnreachable, parseResponse, unreachable } from './response.js';
 import { LineQueue } from './lines.js';
 import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
-import { type Outgoing, requestOf } from './request.js';
+import { type EncodedRequest, encodeRequest } from './request.js';
 
-export interface HttpCallOptions {
+export interface HttpTransportOptions {
   /** The most connections to each manager for short calls (default 128). Further calls wait. */
-  readonly connections?: number;
+  readonly maxConnections?: number;
   /**
    * The most connections to each manager for long polls (`wait`), which must not block short
    * calls (default 256).
    */
-  readonly waitingConnections?: number;
+  readonly maxPollConnections?: number;
   readonly connectTimeoutMs?: number;
-  readonly answerBytesMax?: number;
-  readonly lineBytesMax?: number;
+  readonly maxResponseBytes?: number;
+  readonly maxLineBytes?: number;
   readonly clock?: Clock;
   /** The token, if the managers require one: `quorate tokens create`. */
   readonly token?: string;
@@ -42,23 +42,23 @@ export interface HttpCallOptions {
   readonly onDate?: (date: string | undefined) => void;
 }
 
-type Failure = Exclude<CallResult<RouteName>, { readonly kind: 'ok' }>;
+type Failure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
 /** `bytes` rejects if the response is incomplete. */
 export type Download = { readonly kind: 'ok'; readonly bytes: AsyncIterable<Uint8Array> } | Failure;
 
 /**
- * A CallPort on node:http (decision 0033). Each request has its own timeout, because a socket does
+ * A Transport on node:http (decision 0033). Each request has its own timeout, because a socket does
  * not always notice that its peer is gone.
  */
-export class HttpTransport implements CallPort {
-  readonly #options: HttpCallOptions & PoolOptions;
+export class HttpTransport implements Transport {
+  readonly #options: HttpTransportOptions & PoolOptions;
   readonly #pools = new Map<string, ConnectionPool>();
   readonly #closing = new AbortController();
   #generation = 0;
 
   /** The signal that `createTrust` receives is aborted by close(). */
   constructor(
-    options: Omit<HttpCallOptions, 'trust'>,
+    options: Omit<HttpTransportOptions, 'trust'>,
     createTrust: (signal: AbortSignal) => Trust,
   ) {
     const { connectTimeoutMs = 2000, clock = systemClock } = options;
@@ -73,32 +73,32 @@ export class HttpTransport implements CallPort {
   call<Name extends RouteName>(
     address: string,
     name: Name,
-    input: CallInput<Name>,
-    options: CallOptions,
-  ): Promise<CallResult<Name>> {
-    return this.#request<Name, CallResult<Name>>(address, name, input, options, null);
+    input: RequestInput<Name>,
+    options: RequestOptions,
+  ): Promise<RequestResult<Name>> {
+    return this.#request<Name, RequestResult<Name>>(address, name, input, options, null);
   }
 
   watch(
     address: string,
-    input: CallInput<'watchAssignments'>,
+    input: RequestInput<'watchAssignments'>,
     options: WatchOptions,
-  ): Promise<Watched<AssignmentUpdate>> {
+  ): Promise<StreamResult<AssignmentUpdate>> {
     return this.#stream(address, 'watchAssignments', input, options);
   }
 
   follow(
     address: string,
-    input: CallInput<'watchEvents'>,
+    input: RequestInput<'watchEvents'>,
     options: WatchOptions,
-  ): Promise<Watched<EventLine>> {
+  ): Promise<StreamResult<EventLine>> {
     return this.#stream(address, 'watchEvents', input, options);
   }
 
   download<Name extends RouteName>(
     address: string,
     name: Name,
-    input: CallInput<Name>,
+    input: RequestInput<Name>,
     silenceMs: number,
   ): Promise<Download> {
     return this.#request<Name, Download>(
@@ -130,18 +130,18 @@ export class HttpTransport implements CallPort {
   #stream<Name extends RouteName, Line>(
     address: string,
     name: Name,
-    input: CallInput<Name>,
+    input: RequestInput<Name>,
     options: WatchOptions,
-  ): Promise<Watched<Line>> {
-    const { clock, lineBytesMax = 64 << 20 } = this.#options;
-    return this.#request<Name, Watched<Line>>(
+  ): Promise<StreamResult<Line>> {
+    const { clock, maxLineBytes = 64 << 20 } = this.#options;
+    return this.#request<Name, StreamResult<Line>>(
       address,
       name,
       input,
       { ...options, timeoutMs: options.silenceMs },
       (response) => ({
         kind: 'ok',
-        lines: readLines(response, clock, options.silenceMs, lineBytesMax),
+        lines: readLines(response, clock, options.silenceMs, maxLineBytes),
       }),
     );
   }
@@ -153,14 +153,14 @@ export class HttpTransport implements CallPort {
   #request<Name extends RouteName, Result>(
     address: string,
     name: Name,
-    input: CallInput<Name>,
-    options: CallOptions,
+    input: RequestInput<Name>,
+    options: RequestOptions,
     stream: ((response: IncomingMessage) => Result) | null,
   ): Promise<Result | Failure> {
-    const { clock, onDate, answerBytesMax = 256 << 20 } = this.#options;
+    const { clock, onDate, maxResponseBytes = 256 << 20 } = this.#options;
     const { signal, timeoutMs } = options;
-    const outgoing = requestOf(name, input);
-    if (outgoing.kind === 'refused') return Promise.resolve(outgoing);
+    const outgoing = encodeRequest(name, input);
+    if (outgoing.kind === 'rejected') return Promise.resolve(outgoing);
     if (this.#closing.signal.aborted) return Promise.resolve(unreachable(false, 'closed'));
     if (signal?.aborted === true) return Promise.resolve(unreachable(false, 'aborted'));
     let pool: ConnectionPool;
@@ -174,7 +174,7 @@ export class HttpTransport implements CallPort {
             : 'poll',
       );
     } catch (error) {
-      return Promise.resolve(broken(false, error, address));
+      return Promise.resolve(toUnreachable(false, error, address));
     }
     return new Promise((resolve) => {
       let request: ClientRequest | null = null;
@@ -183,7 +183,7 @@ export class HttpTransport implements CallPort {
         signal?.removeEventListener('abort', onAbort);
       };
       const fail = (error: unknown): void => {
-        resolve(broken(request?.socket != null, error, address));
+        resolve(toUnreachable(request?.socket != null, error, address));
         cleanUp();
         pool.cancel(start);
         request?.destroy();
@@ -204,18 +204,18 @@ export class HttpTransport implements CallPort {
         response.on('data', (chunk: Buffer) => {
           chunks.push(chunk);
           bytes += chunk.length;
-          if (bytes <= answerBytesMax) return;
+          if (bytes <= maxResponseBytes) return;
           resolve({
-            kind: 'refused',
+            kind: 'rejected',
             problem: problem(
               'internal',
-              `${label}: the response is larger than ${answerBytesMax} bytes`,
+              `${label}: the response is larger than ${maxResponseBytes} bytes`,
             ),
           });
           response.destroy();
         });
         response.on('end', () =>
-          resolve(readAnswer(label, statusCode, chunks, bytes) as Result | Failure),
+          resolve(parseResponse(label, statusCode, chunks, bytes) as Result | Failure),
         );
       };
       const start = (): void => {
@@ -240,8 +240,8 @@ export class HttpTransport implements CallPort {
   /** Throws if a header has an invalid character. */
   #send(
     { agent, url }: ConnectionPool,
-    { method, target, body }: Outgoing,
-    options: CallOptions,
+    { method, target, body }: EncodedRequest,
+    options: RequestOptions,
   ): ClientRequest {
     const { token } = this.#options;
     const authorization = options.authorization ?? (token === undefined ? null : bearer(token));
@@ -258,10 +258,10 @@ export class HttpTransport implements CallPort {
     const key = `${this.#generation} ${kind} ${address}`;
     let pool = this.#pools.get(key);
     if (pool === undefined) {
-      const { connections = 128, waitingConnections = 256 } = this.#options;
+      const { maxConnections = 128, maxPollConnections = 256 } = this.#options;
       pool = new ConnectionPool(
         address,
-        { short: connections, poll: waitingConnections, stream: null }[kind],
+        { short: maxConnections, poll: maxPollConnections, stream: null }[kind],
         this.#options,
       );
       this.#pools.set(key, pool);

@@ -1,5 +1,5 @@
 import type { PeerCertificate } from 'node:tls';
-import { certifiedAs } from '../protocol/certificate-subject.js';
+import { parseCertificateSubject } from '../protocol/certificate-subject.js';
 import { QuorateError } from '../protocol/errors.js';
 import { parseToken } from '../protocol/token.js';
 import type { TlsOptions, Trust } from './pool.js';
@@ -17,9 +17,9 @@ export const CLUSTER_NAME = 'manager.quorate.internal';
  * a certificate is a manager, whatever its address is.
  */
 export function isManager(_host: string, certificate: PeerCertificate): Error | undefined {
-  if (certifiedAs(certificate.subjectaltname)?.kind === 'manager') return undefined;
+  if (parseCertificateSubject(certificate.subjectaltname)?.kind === 'manager') return undefined;
   return new QuorateError(
-    'certificateForeign',
+    'certificateUntrusted',
     'the certificate of the server is not that of a manager',
   );
 }
@@ -29,22 +29,22 @@ export function isManager(_host: string, certificate: PeerCertificate): Error | 
  * Without such a token, trusts the CAs of the system. `signal` ends the requests for that
  * certificate.
  */
-export function trustOf(token: string | undefined, signal?: AbortSignal): Trust {
-  const authority = token === undefined ? null : (parseToken(token)?.authority ?? null);
-  if (authority === null) return () => Promise.resolve({});
+export function createTrust(token: string | undefined, signal?: AbortSignal): Trust {
+  const fingerprint = token === undefined ? null : (parseToken(token)?.caFingerprint ?? null);
+  if (fingerprint === null) return () => Promise.resolve({});
   let found: string | null = null;
   // By address, so that one manager that is down does not fail the calls to the others.
-  const asking = new Map<string, Promise<string>>();
+  const pending = new Map<string, Promise<string>>();
   return async (address) => {
     if (found === null) {
-      const asked =
-        asking.get(address) ??
-        import('./fetch-ca.js').then(({ authorityAt }) => authorityAt(address, authority, signal));
-      asking.set(address, asked);
+      const request =
+        pending.get(address) ??
+        import('./fetch-ca.js').then(({ fetchCa }) => fetchCa(address, fingerprint, signal));
+      pending.set(address, request);
       try {
-        found = await asked;
+        found = await request;
       } finally {
-        asking.delete(address);
+        pending.delete(address);
       }
     }
     return { ca: [found], servername: CLUSTER_NAME, checkServerIdentity: isManager };

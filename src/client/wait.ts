@@ -2,7 +2,7 @@ import { setMaxListeners } from 'node:events';
 import type { Clock } from '../clock.js';
 import { type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { TaskView } from '../protocol/schemas.js';
-import type { CallLimits } from './retry.js';
+import type { RetryLimits } from './retry.js';
 import { Semaphore } from './semaphore.js';
 
 export interface WaitOptions {
@@ -30,7 +30,7 @@ export class WaitTimeoutError extends Error {
 const POLL_MS = 20_000;
 /** Polls are short while other waiters have none, so that every waiter gets its turn. */
 const SHORT_POLL_MS = 1000;
-const POLLS_MAX = 200;
+const MAX_POLLS = 200;
 /** How much later than its deadline a wait may end. */
 const LATE_MS = 500;
 const FINISHED: ReadonlySet<string> = new Set(['succeeded', 'failed', 'cancelled']);
@@ -41,7 +41,7 @@ interface WaiterOptions {
   readonly timeoutMs: number;
   readonly attemptMs: number;
   /** Long-polls a task: answers when it is finished, or after `waitMs`. */
-  readonly poll: (id: string, waitMs: number, limits: CallLimits) => Promise<TaskView>;
+  readonly poll: (id: string, waitMs: number, limits: RetryLimits) => Promise<TaskView>;
 }
 
 /** Waits for the end of tasks, with a limited number of long polls at a time. */
@@ -51,26 +51,26 @@ export class TaskWaiter {
 
   constructor(options: WaiterOptions) {
     this.#options = options;
-    this.#polls = new Semaphore(POLLS_MAX, options.clock);
+    this.#polls = new Semaphore(MAX_POLLS, options.clock);
   }
 
   /** See Client.waitFor. */
   async waitFor(id: string, { signal, timeoutMs }: WaitOptions): Promise<TaskView> {
     const polls = this.#polls;
     const { clock, attemptMs, poll } = this.#options;
-    const deadlineMs =
+    const deadlineAt =
       timeoutMs === undefined ? Number.POSITIVE_INFINITY : clock.nowMs() + timeoutMs;
     // A program can use one signal for many waits: that is no leak.
     if (signal instanceof AbortSignal) setMaxListeners(Number.MAX_SAFE_INTEGER, signal);
     let task: TaskView | null = null;
     for (;;) {
       signal?.throwIfAborted();
-      if (!(await polls.acquire(deadlineMs, signal))) {
+      if (!(await polls.acquire(deadlineAt, signal))) {
         signal?.throwIfAborted();
         throw new WaitTimeoutError(id, timeoutMs as number, task);
       }
       try {
-        const leftMs = deadlineMs - clock.nowMs();
+        const leftMs = deadlineAt - clock.nowMs();
         if (leftMs <= 0 && task !== null) throw new WaitTimeoutError(id, timeoutMs as number, task);
         const waitMs = Math.max(
           0,
@@ -85,7 +85,7 @@ export class TaskWaiter {
         if (
           error instanceof QuorateError &&
           TIMED_OUT.has(error.code) &&
-          clock.nowMs() >= deadlineMs
+          clock.nowMs() >= deadlineAt
         )
           throw new WaitTimeoutError(id, timeoutMs as number, task);
         throw error;

@@ -1,11 +1,11 @@
 import type { Problem } from '../protocol/errors.js';
-import type { AnswerOf, BodyOf, ParamsOf, QueryOf } from '../protocol/http.js';
-import { type AnsweringRoute, routes } from '../protocol/routes.js';
+import type { ResponseOf, BodyOf, ParamsOf, QueryOf } from '../protocol/http.js';
+import { type JsonRoute, routes } from '../protocol/routes.js';
 
 /**
- * The code is `unreachable` without an answer, otherwise that of the problem (protocol/errors.ts).
+ * The code is `unreachable` without a response, otherwise that of the problem (protocol/errors.ts).
  */
-export class Refused extends Error {
+export class ApiError extends Error {
   readonly code: string;
   constructor(code: string, detail: string) {
     super(detail);
@@ -13,33 +13,33 @@ export class Refused extends Error {
   }
 }
 
-export interface Given<Name extends AnsweringRoute> {
+export interface ApiInput<Name extends JsonRoute> {
   readonly params?: ParamsOf<Name>;
   readonly query?: QueryOf<Name>;
   readonly body?: BodyOf<Name>;
 }
 
-const ANSWER_MS = 30_000;
+const TIMEOUT_MS = 30_000;
 
-export const queryText = (query: object): string => {
-  const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== '');
-  return given.length === 0
+export const formatQuery = (query: object): string => {
+  const input = Object.entries(query).filter(([, value]) => value !== undefined && value !== '');
+  return input.length === 0
     ? ''
-    : `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}`;
+    : `?${new URLSearchParams(input.map(([name, value]) => [name, String(value)]))}`;
 };
 
-/** Calls the manager that served this page. Rejects with Refused. */
-export async function ask<Name extends AnsweringRoute>(
+/** Calls the manager that served this page. Rejects with ApiError. */
+export async function callApi<Name extends JsonRoute>(
   name: Name,
-  { params, query, body }: Given<Name> = {},
-): Promise<AnswerOf<Name>> {
+  { params, query, body }: ApiInput<Name> = {},
+): Promise<ResponseOf<Name>> {
   const { method, path } = routes[name];
   const { id = '' } = (params ?? {}) as { readonly id?: string };
   return request(
     method,
-    path.replace(':id', encodeURIComponent(id)) + queryText(query ?? {}),
+    path.replace(':id', encodeURIComponent(id)) + formatQuery(query ?? {}),
     body ?? undefined,
-  ) as Promise<AnswerOf<Name>>;
+  ) as Promise<ResponseOf<Name>>;
 }
 
 export async function request(method: string, url: string, body?: unknown): Promise<unknown> {
@@ -50,13 +50,13 @@ export async function request(method: string, url: string, body?: unknown): Prom
   const response = await fetch(url, {
     method,
     ...json,
-    signal: AbortSignal.timeout(ANSWER_MS),
+    signal: AbortSignal.timeout(TIMEOUT_MS),
   }).catch((error: Error) => {
-    throw new Refused('unreachable', `no answer: ${error.message}`);
+    throw new ApiError('unreachable', `no response: ${error.message}`);
   });
-  const answer = await response.json().catch(() => null);
-  if (response.ok) return answer;
-  const { code = 'unreachable', detail = `status ${response.status}` } = (answer ??
+  const data = await response.json().catch(() => null);
+  if (response.ok) return data;
+  const { code = 'unreachable', detail = `status ${response.status}` } = (data ??
     {}) as Partial<Problem>;
-  throw new Refused(code, detail);
+  throw new ApiError(code, detail);
 }

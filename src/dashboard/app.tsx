@@ -1,70 +1,70 @@
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
 import type { EventView } from '../protocol/events.js';
 import type { Overview } from '../protocol/overview-schemas.js';
-import { linkTo, usePlace } from './router.js';
-import { ask, type Refused, request } from './api.js';
+import { linkTo, useLocation } from './router.js';
+import { callApi, type ApiError, request } from './api.js';
 import { follow } from './follow.js';
-import { useAnswer, useRepeated } from './hooks.js';
-import type { Seen } from './view-props.js';
-import { duration, heardDate } from './text.js';
-import { Enter } from './views/login.js';
+import { useQuery, usePolling } from './hooks.js';
+import type { ViewProps } from './view-props.js';
+import { duration, syncClock } from './text.js';
+import { Login } from './views/login.js';
 import { Failures } from './views/failures.js';
-import { Now } from './views/overview.js';
+import { OverviewPage } from './views/overview.js';
 import { Schedules } from './views/schedules.js';
 import { Task } from './views/task.js';
 import { Tasks } from './views/tasks.js';
 
-const LOOK_MS = 2000;
-const EVENTS_KEPT = 30;
+const POLL_MS = 2000;
+const MAX_EVENTS = 30;
 /**
  * The types of events that are listed. Ordinary events of tasks are not: there can be thousands a
  * second.
  */
-const NEWS =
+const EVENT_TYPES =
   'task.failed,node.ready,node.draining,node.lost,node.removed,handler,cluster.paused,cluster.active,schedule.active,schedule.paused,schedule.removed,manager,timeline';
 /** Errors that another token can fix. */
-const OUTSIDE: ReadonlySet<string> = new Set([
+const AUTH_ERRORS: ReadonlySet<string> = new Set([
   'tokenMissing',
-  'tokenUnknown',
-  'tokenForeign',
-  'roleMissing',
+  'tokenInvalid',
+  'tokenWrongCluster',
+  'permissionDenied',
 ]);
 
 const VIEWS = [
-  { name: 'Now', path: [] },
+  { name: 'Overview', path: [] },
   { name: 'Tasks', path: ['tasks'] },
   { name: 'Failures', path: ['failures'] },
   { name: 'Schedules', path: ['schedules'] },
 ] as const;
 
 export function App() {
-  const place = usePlace();
-  const { overview, error, since, again } = useOverview();
-  const caller = useAnswer('getCaller', {}, 0);
-  const entered = overview !== null;
-  const { events, live } = useNews(entered);
-  if (error !== null && OUTSIDE.has(error.code))
+  const route = useLocation();
+  const { overview, error, since, refresh } = useOverview();
+  const caller = useQuery('whoAmI', {}, 0);
+  const loggedIn = overview !== null;
+  const { events, live } = useRecentEvents(loggedIn);
+  if (error !== null && AUTH_ERRORS.has(error.code))
     return (
-      <Enter
+      <Login
         why={error}
         done={() => {
-          caller.again();
-          void again();
+          caller.refresh();
+          void refresh();
         }}
       />
     );
   if (overview === null)
     return (
       <main class="alone">
-        <p role="status">{error === null ? 'Loading…' : `No answer yet: ${error.message}`}</p>
+        <p role="status">{error === null ? 'Loading…' : `No response yet: ${error.message}`}</p>
       </main>
     );
-  const [view = '', id] = place.path;
-  const seen: Seen = {
+  const [view = '', id] = route.path;
+  const props: ViewProps = {
     overview,
     events,
-    role: caller.answer?.role ?? (caller.answer === null ? 'read' : null),
-    name: caller.answer?.name ?? '',
+    role: caller.response?.role ?? (caller.response === null ? 'read' : null),
+    name: caller.response?.name ?? '',
   };
   const leader = overview.cluster.managers.find(
     ({ serverId }) => serverId === overview.cluster.leader,
@@ -104,18 +104,18 @@ export function App() {
                 : `live, ${leader.name} leads`
               : 'connecting'}
         </span>
-        {caller.answer?.role != null && <Leave name={caller.answer.name} />}
+        {caller.response?.role != null && <LogoutButton name={caller.response.name} />}
       </header>
-      <Trouble error={error} since={since} managers={overview.cluster.managers} />
+      <StaleBanner error={error} since={since} managers={overview.cluster.managers} />
       <main id="content" tabIndex={-1}>
-        {view === '' && <Now {...seen} />}
-        {view === 'tasks' && id === undefined && <Tasks {...seen} query={place.query} />}
-        {view === 'tasks' && id !== undefined && <Task {...seen} id={id} key={id} />}
-        {view === 'failures' && <Failures {...seen} query={place.query} />}
-        {view === 'schedules' && <Schedules {...seen} />}
+        {view === '' && <OverviewPage {...props} />}
+        {view === 'tasks' && id === undefined && <Tasks {...props} query={route.query} />}
+        {view === 'tasks' && id !== undefined && <Task {...props} id={id} key={id} />}
+        {view === 'failures' && <Failures {...props} query={route.query} />}
+        {view === 'schedules' && <Schedules {...props} />}
         {!['', 'tasks', 'failures', 'schedules'].includes(view) && (
           <p>
-            There is no such view. <a href={linkTo([])}>Now</a>
+            There is no such view. <a href={linkTo([])}>Overview</a>
           </p>
         )}
       </main>
@@ -123,7 +123,7 @@ export function App() {
   );
 }
 
-function Leave({ name }: { readonly name: string }) {
+function LogoutButton({ name }: { readonly name: string }) {
   return (
     <button
       type="button"
@@ -142,12 +142,12 @@ function Leave({ name }: { readonly name: string }) {
 }
 
 /** Warns that the page shows old data. */
-function Trouble({
+function StaleBanner({
   error,
   since,
   managers,
 }: {
-  readonly error: Refused | null;
+  readonly error: ApiError | null;
   readonly since: number;
   readonly managers: Overview['cluster']['managers'];
 }) {
@@ -184,40 +184,40 @@ function Trouble({
 function useOverview() {
   const [state, setState] = useState<{
     readonly overview: Overview | null;
-    readonly error: Refused | null;
+    readonly error: ApiError | null;
   }>({ overview: null, error: null });
   const since = useRef(Date.now());
-  const again = useCallback(async (): Promise<void> => {
+  const refresh = useCallback(async (): Promise<void> => {
     try {
-      const overview = await ask('getOverview');
-      heardDate(overview.at);
+      const overview = await callApi('getOverview');
+      syncClock(overview.at);
       since.current = Date.now();
       setState({ overview, error: null });
     } catch (failed) {
-      const error = failed as Refused;
-      const stale = OUTSIDE.has(error.code)
+      const error = failed as ApiError;
+      const stale = AUTH_ERRORS.has(error.code)
         ? null
-        : await ask('getOverview', { query: { consistency: 'stale' } }).catch(() => null);
+        : await callApi('getOverview', { query: { consistency: 'stale' } }).catch(() => null);
       setState((before) => ({ overview: stale ?? before.overview, error }));
     }
   }, []);
-  useRepeated(again, LOOK_MS);
-  return { ...state, since: since.current, again };
+  usePolling(refresh, POLL_MS);
+  return { ...state, since: since.current, refresh };
 }
 
 /**
  * Returns recent events, newest first. A hidden page has no connection, and continues after its
  * last event when it is visible again.
  */
-function useNews(entered: boolean): {
+function useRecentEvents(loggedIn: boolean): {
   readonly events: readonly EventView[];
   readonly live: boolean;
 } {
   const [events, setEvents] = useState<readonly EventView[]>([]);
   const [live, setLive] = useState(false);
   useEffect(() => {
-    if (!entered) return;
-    const over = new AbortController();
+    if (!loggedIn) return;
+    const controller = new AbortController();
     const add = (some: readonly EventView[]): void =>
       setEvents((before) => {
         const last = before[0];
@@ -227,13 +227,13 @@ function useNews(entered: boolean): {
             revision > last.revision ||
             (revision === last.revision && index > last.index),
         );
-        return [...later.slice(-EVENTS_KEPT).reverse(), ...before].slice(0, EVENTS_KEPT);
+        return [...later.slice(-MAX_EVENTS).reverse(), ...before].slice(0, MAX_EVENTS);
       });
-    ask('listChanges', { query: { type: NEWS, limit: EVENTS_KEPT } })
+    callApi('listAuditEvents', { query: { type: EVENT_TYPES, limit: MAX_EVENTS } })
       .then(({ events }) => add(events.map((change) => ({ ...change, cursor: '' })).reverse()))
       .catch(() => {})
-      .finally(() => void follow({ type: NEWS }, { told: add, live: setLive }, over.signal));
-    return () => over.abort();
-  }, [entered]);
+      .finally(() => void follow({ type: EVENT_TYPES }, { onEvents: add, live: setLive }, controller.signal));
+    return () => controller.abort();
+  }, [loggedIn]);
   return { events, live };
 }

@@ -1,16 +1,16 @@
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
 import { LineSplitter } from '../protocol/ndjson.js';
 import { routes } from '../protocol/routes.js';
-import { queryText } from './api.js';
-import { untilSeen } from './hooks.js';
+import { formatQuery } from './api.js';
+import { untilVisible } from './hooks.js';
 
 /** A stream without data for this long is broken, because a heartbeat comes every 5 s. */
 const SILENCE_MS = 12_000;
-const AGAIN_MS = 1000;
+const RETRY_MS = 1000;
 
-export interface Follower {
+export interface StreamListener {
   /** Called with new events, in order. */
-  told(events: readonly EventView[]): void;
+  onEvents(events: readonly EventView[]): void;
   /**
    * Called with true when data arrives, and with false when the stream breaks. It then continues
    * after the last event.
@@ -24,12 +24,12 @@ export interface Follower {
  */
 export async function follow(
   filter: { readonly type?: string; readonly task?: string },
-  follower: Follower,
+  listener: StreamListener,
   signal: AbortSignal,
 ): Promise<void> {
   let after: string | undefined;
   while (!signal.aborted) {
-    await untilSeen();
+    await untilVisible();
     const broken = new AbortController();
     const stop = (): void => broken.abort();
     const hidden = (): void => {
@@ -39,7 +39,7 @@ export async function follow(
     document.addEventListener('visibilitychange', hidden);
     let silence = setTimeout(stop, SILENCE_MS);
     try {
-      const response = await fetch(`${routes.watchEvents.path}${queryText({ ...filter, after })}`, {
+      const response = await fetch(`${routes.watchEvents.path}${formatQuery({ ...filter, after })}`, {
         signal: broken.signal,
       });
       if (response.status === 410)
@@ -59,9 +59,9 @@ export async function follow(
             .map(({ text }) => JSON.parse(text as string) as EventLine);
           if (lines.length === 0) continue;
           after = lines.at(-1)?.cursor ?? after;
-          follower.live(true);
+          listener.live(true);
           const events = lines.filter(isEvent);
-          if (events.length > 0) follower.told(events);
+          if (events.length > 0) listener.onEvents(events);
         }
       }
     } catch {
@@ -73,7 +73,7 @@ export async function follow(
     }
     if (signal.aborted) return;
     if (document.hidden) continue;
-    follower.live(false);
-    await new Promise((resolve) => setTimeout(resolve, AGAIN_MS));
+    listener.live(false);
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
 }

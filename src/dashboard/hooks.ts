@@ -1,21 +1,21 @@
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
-import type { AnswerOf } from '../protocol/http.js';
-import type { AnsweringRoute } from '../protocol/routes.js';
-import { ask, type Given, Refused } from './api.js';
+import type { ResponseOf } from '../protocol/http.js';
+import type { JsonRoute } from '../protocol/routes.js';
+import { callApi, type ApiInput, ApiError } from './api.js';
 
-export interface Asked<Answer> {
-  /** The last answer, or null before the first. It is kept while later requests fail. */
-  readonly answer: Answer | null;
+export interface QueryState<Data> {
+  /** The last response, or null before the first. It is kept while later requests fail. */
+  readonly response: Data | null;
   /** The error of the last request, or null if it succeeded. */
-  readonly error: Refused | null;
-  again(): void;
+  readonly error: ApiError | null;
+  refresh(): void;
 }
 
 /**
  * Waits until the page is visible. Browsers limit the connections to one manager over all tabs, so
  * hidden pages use none.
  */
-export const untilSeen = async (): Promise<void> => {
+export const untilVisible = async (): Promise<void> => {
   while (document.hidden)
     await new Promise((resolve) =>
       document.addEventListener('visibilitychange', resolve, { once: true }),
@@ -23,64 +23,64 @@ export const untilSeen = async (): Promise<void> => {
 };
 
 /** Calls `work` now, and then every `everyMs` while the page is visible. 0: only once. */
-export function useRepeated(work: () => Promise<unknown>, everyMs: number): void {
+export function usePolling(work: () => Promise<unknown>, everyMs: number): void {
   useEffect(() => {
     let timer = 0;
-    let over = false;
-    const turn = async (): Promise<void> => {
+    let stopped = false;
+    const poll = async (): Promise<void> => {
       clearTimeout(timer);
       if (!document.hidden) await work();
-      if (!over && everyMs > 0) timer = window.setTimeout(turn, everyMs);
+      if (!stopped && everyMs > 0) timer = window.setTimeout(poll, everyMs);
     };
-    const seen = (): void => {
-      if (!document.hidden) void turn();
+    const onVisible = (): void => {
+      if (!document.hidden) void poll();
     };
-    void turn();
-    document.addEventListener('visibilitychange', seen);
+    void poll();
+    document.addEventListener('visibilitychange', onVisible);
     return () => {
-      over = true;
+      stopped = true;
       clearTimeout(timer);
-      document.removeEventListener('visibilitychange', seen);
+      document.removeEventListener('visibilitychange', onVisible);
     };
   }, [work, everyMs]);
 }
 
 /** Calls the API, and repeats it every `everyMs`. */
-export function useAnswer<Name extends AnsweringRoute>(
+export function useQuery<Name extends JsonRoute>(
   name: Name,
-  given: Given<Name>,
+  input: ApiInput<Name>,
   everyMs: number,
-): Asked<AnswerOf<Name>> {
-  const key = JSON.stringify(given);
+): QueryState<ResponseOf<Name>> {
+  const key = JSON.stringify(input);
   const [state, setState] = useState<{
     readonly key: string;
-    readonly answer: AnswerOf<Name> | null;
-    readonly error: Refused | null;
+    readonly response: ResponseOf<Name> | null;
+    readonly error: ApiError | null;
   }>({
     key,
-    answer: null,
+    response: null,
     error: null,
   });
   const latest = useRef(0);
-  const again = useCallback(async (): Promise<void> => {
-    const turn = ++latest.current;
+  const refresh = useCallback(async (): Promise<void> => {
+    const sequence = ++latest.current;
     try {
-      const answer = await ask(name, JSON.parse(key) as Given<Name>);
-      if (turn === latest.current) setState({ key, answer, error: null });
+      const response = await callApi(name, JSON.parse(key) as ApiInput<Name>);
+      if (sequence === latest.current) setState({ key, response, error: null });
     } catch (error) {
-      if (turn === latest.current)
+      if (sequence === latest.current)
         setState((before) => ({
           key,
-          answer: before.key === key ? before.answer : null,
-          error: error as Refused,
+          response: before.key === key ? before.response : null,
+          error: error as ApiError,
         }));
     }
   }, [name, key]);
-  useRepeated(again, everyMs);
+  usePolling(refresh, everyMs);
   return {
-    answer: state.key === key ? state.answer : null,
+    response: state.key === key ? state.response : null,
     error: state.key === key ? state.error : null,
-    again: () => void again(),
+    refresh: () => void refresh(),
   };
 }
 
@@ -106,7 +106,7 @@ export function useAction(done: () => void): {
         (error: unknown) =>
           setState({
             busy: false,
-            error: error instanceof Refused ? error.message : String(error),
+            error: error instanceof ApiError ? error.message : String(error),
           }),
       );
     },

@@ -4,13 +4,13 @@ import { useEffect, useState } from 'preact/hooks';
  * The view and its filters, stored in the address after the #, so that a link shows others the
  * same.
  */
-export interface Place {
+export interface HashLocation {
   /** For example `tasks`, or `tasks` and an id. */
   readonly path: readonly string[];
   readonly query: { readonly [name: string]: string };
 }
 
-const read = (): Place => {
+const read = (): HashLocation => {
   const [path = '', query = ''] = location.hash.replace(/^#\/?/, '').split('?', 2);
   return {
     path: path
@@ -25,18 +25,18 @@ export function linkTo(
   path: readonly string[],
   query: { readonly [name: string]: string | undefined } = {},
 ): string {
-  const given = Object.entries(query).filter(
+  const input = Object.entries(query).filter(
     (each): each is [string, string] => each[1] !== undefined && each[1] !== '',
   );
-  return `#/${path.map(encodeURIComponent).join('/')}${given.length === 0 ? '' : `?${new URLSearchParams(given)}`}`;
+  return `#/${path.map(encodeURIComponent).join('/')}${input.length === 0 ? '' : `?${new URLSearchParams(input)}`}`;
 }
 
-export function usePlace(): Place {
-  const [place, setPlace] = useState(read);
+export function useLocation(): HashLocation {
+  const [route, setRoute] = useState(read);
   useEffect(() => {
-    const onChange = (): void => setPlace(read());
+    const onChange = (): void => setRoute(read());
     addEventListener('hashchange', onChange);
     return () => removeEventListener('hashchange', onChange);
   }, []);
-  return place;
+  return route;
 }

@@ -3,7 +3,7 @@ import type { EventView } from '../protocol/events.js';
 
 const NUMBER = new Intl.NumberFormat('en');
 export const count = (value: number): string => NUMBER.format(value);
-export const counted = (value: number, one: string, many = `${one}s`): string =>
+export const pluralize = (value: number, one: string, many = `${one}s`): string =>
   `${count(value)} ${value === 1 ? one : many}`;
 
 /** For example 0.2 s, 14 s, 3 min, 5 h, 12 d. */
@@ -22,24 +22,24 @@ export function memory(miB: number): string {
 
 /** The difference between the clock of the cluster and that of this machine. */
 let aheadMs = 0;
-export const heardDate = (atMs: number): void => {
+export const syncClock = (atMs: number): void => {
   aheadMs = atMs - Date.now();
 };
-export const dateMs = (): number => Date.now() + aheadMs;
+export const clusterNow = (): number => Date.now() + aheadMs;
 
-export const clockTime = (atMs: number, seconds = false): string =>
+export const formatTime = (atMs: number, seconds = false): string =>
   new Date(atMs).toLocaleTimeString('en-GB', {
     hour: '2-digit',
     minute: '2-digit',
     ...(seconds ? { second: '2-digit' } : {}),
   });
-export const dayTime = (atMs: number): string =>
+export const formatDayTime = (atMs: number): string =>
   new Date(atMs).toLocaleString('en-GB', { weekday: 'short', hour: '2-digit', minute: '2-digit' });
-export const fullTime = (atMs: number): string =>
+export const formatDateTime = (atMs: number): string =>
   new Date(atMs).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });
 
 /** Describes in one line what a task runs. */
-export function runText(run: unknown): string {
+export function formatRun(run: unknown): string {
   const {
     type,
     argv = [],
@@ -65,12 +65,12 @@ export function runText(run: unknown): string {
 }
 
 /** The roles of people. Each includes the ones before it. */
-const PEOPLE: readonly Role[] = ROLES.slice(0, ROLES.indexOf('admin') + 1);
+const USER_ROLES: readonly Role[] = ROLES.slice(0, ROLES.indexOf('admin') + 1);
 /** `role` is null if the managers require no tokens. */
-export const mayDo = (role: Role | null, need: Role): boolean =>
-  role === null || PEOPLE.indexOf(role) >= PEOPLE.indexOf(need);
+export const hasRole = (role: Role | null, need: Role): boolean =>
+  role === null || USER_ROLES.indexOf(role) >= USER_ROLES.indexOf(need);
 
-const DID: { readonly [type: string]: string } = {
+const EVENT_TEXT: { readonly [type: string]: string } = {
   'task.failed': 'failed',
   'node.ready': 'is ready',
   'node.draining': 'is draining: it gets no new tasks',
@@ -87,7 +87,7 @@ const DID: { readonly [type: string]: string } = {
 };
 
 /** Describes what happened. */
-export const didText = ({ type, action }: EventView): string =>
+export const describeEvent = ({ type, action }: EventView): string =>
   type === 'manager.changed'
     ? action.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
-    : (DID[type] ?? type);
+    : (EVENT_TEXT[type] ?? type);

@@ -3,7 +3,7 @@ import type { EventView } from '../protocol/events.js';
 import type { Overview } from '../protocol/overview-schemas.js';
 
 /** The properties of all views. */
-export interface Seen {
+export interface ViewProps {
   readonly overview: Overview;
   /** Recent events, newest first. */
   readonly events: readonly EventView[];

@@ -6,10 +6,10 @@ import { DEFAULT_OPTIONS } from '../../raft/raft-types.js';
 import { openLevelStorage } from '../../storage/level-storage.js';
 import { recordBoot, PeerStore } from '../../storage/peer-book.js';
 import type { Storage } from '../../storage/storage.js';
-import { createHttpCall } from '../client/http-call.js';
+import { createHttpTransport } from '../client/http-call.js';
 import { type Clock, systemClock } from '../clock.js';
 import { type Logger, stderrLogger } from '../logger.js';
-import { type Random, systemRandom, uuidBytes, wordOf } from '../random.js';
+import { type Random, systemRandom, uuidBytes, randomString } from '../random.js';
 import type { ManagerConfig } from './shared/config.js';
 import { scheduleBackups } from './backup/schedule.js';
 import { Gate } from './api/access/authorizer.js';
@@ -159,14 +159,14 @@ export async function startManager(
     // Its own address book may already say that it was removed, even if no other manager can be
     // reached.
     const out = explainRemoval(directory, config.serverId, config.name);
-    if (out !== null) throw new RetiredError('managerOut', out);
+    if (out !== null) throw new RetiredError('managerRemoved', out);
     if (book.rejection !== null) throw new RetiredError(book.rejection.code, book.rejection.text);
     const transport = createTcpTransport({
       clusterId: config.clusterId,
       serverId: config.serverId,
       name: config.name,
       start: recordBoot(config.directory, (previous) =>
-        nextBoot(previous, book.seen.get(config.serverId), wordOf(random, 12)),
+        nextBoot(previous, book.seen.get(config.serverId), randomString(random, 12)),
       ),
       addresses: config.at,
       members: directory,
@@ -225,7 +225,7 @@ export async function startManager(
     running = true;
     closers.push(() => replica.stop());
 
-    const call = createHttpCall({ clock, ...(ring === null ? {} : { trust: ring.trust }) });
+    const call = createHttpTransport({ clock, ...(ring === null ? {} : { trust: ring.trust }) });
     closers.push(() => call.close());
     const addresses = (options.hints ?? []).filter((address) => address !== config.at.api);
     closers.push(

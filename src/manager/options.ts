@@ -16,7 +16,7 @@ import {
   type ManagerSettings,
   type Timing,
 } from './shared/config.js';
-import { millisecondsOf } from '../protocol/durations.js';
+import { parseDurationMs } from '../protocol/durations.js';
 import { parseBytes } from '../protocol/sizes.js';
 import { isLoopback } from './api/http/host-check.js';
 import { readPem } from './keys/pem-files.js';
@@ -331,7 +331,7 @@ function parseBackupPlan(options: ManagerOptions, data: string): Pick<ManagerSet
   if (backupEvery === undefined && backupTo === undefined && backupKeep === undefined) return {};
   if (backupEvery === undefined || backupTo === undefined)
     throw new ConfigError('--backup-every and --backup-to belong together: give both');
-  const everyMs = millisecondsOf(backupEvery);
+  const everyMs = parseDurationMs(backupEvery);
   if (!(everyMs >= MIN_BACKUP_INTERVAL_MS))
     throw new ConfigError(
       `--backup-every ${quote(backupEvery)}: expected a duration of at least a second, such as 1h`,
@@ -354,7 +354,7 @@ function parseRetention(text: string): Retention {
   let retention = DEFAULT_EVENT_RETENTION;
   for (const part of text.split(',')) {
     const bytesMax = parseBytes(part.trim());
-    const ageMs = millisecondsOf(part.trim());
+    const ageMs = parseDurationMs(part.trim());
     if (!(ageMs > 0 || bytesMax >= MIB))
       throw new ConfigError(
         `--event-retention ${quote(text)}: expected an age, a size of at least 1MiB, or both, such as 7d,1GiB`,

@@ -66,7 +66,7 @@ type CommandBody =
   | { readonly type: 'purge'; readonly upTo: number }
   /** `dueAt` is the first due time, or null if the schedule already has this trigger. */
   | {
-      readonly type: 'putSchedule';
+      readonly type: 'upsertSchedule';
       readonly schedule: ScheduleSpec;
       readonly dueAt: number | null;
     }
@@ -188,13 +188,13 @@ export type Outcome =
   | { readonly code: 'taskConflict'; readonly taskId: TaskId }
   /** Task `holder` has the unique key. */
   | {
-      readonly code: 'uniqueTaken';
+      readonly code: 'uniqueConflict';
       readonly taskId: TaskId;
       readonly key: string;
       readonly holder: TaskId;
     }
   /** The task could not begin or end in time. */
-  | { readonly code: 'deadlinePassed'; readonly taskId: TaskId; readonly deadline: Deadline }
+  | { readonly code: 'deadlineExceeded'; readonly taskId: TaskId; readonly deadline: Deadline }
   | {
       readonly code: 'registered';
       readonly session: Session;

@@ -62,7 +62,7 @@ const ACTIONS: Readonly<Record<EventAction, true>> = {
   removeNode: true,
   timeoutAttempt: true,
   purge: true,
-  putSchedule: true,
+  upsertSchedule: true,
   removeSchedule: true,
   pauseSchedule: true,
   resumeSchedule: true,

@@ -1,8 +1,8 @@
 /**
- * The owner of a certificate from the cluster's authority. The certificate has it as a URI:
+ * The owner of a certificate from the cluster's CA. The certificate has it as a URI:
  * `quorate:CLUSTER/manager/3`, `quorate:CLUSTER/worker/build-1/TOKEN`.
  */
-export interface CertifiedAs {
+export interface CertificateSubject {
   readonly clusterId: string;
   readonly kind: 'manager' | 'worker';
   /** The server id of a manager, the node id of a worker. */
@@ -14,19 +14,19 @@ export interface CertifiedAs {
   readonly token: string;
 }
 
-export const nameInCertificate = ({ clusterId, kind, name, token }: CertifiedAs): string =>
+export const formatCertificateSubject = ({ clusterId, kind, name, token }: CertificateSubject): string =>
   `quorate:${clusterId}/${kind}/${name}${token === '' ? '' : `/${token}`}`;
 
 /**
  * Parses the alternative names of a certificate, in the format of Node.js. Returns null if the
- * certificate is not from a cluster's authority.
+ * certificate is not from a cluster's CA.
  */
-export function certifiedAs(alternativeNames: string | undefined): CertifiedAs | null {
+export function parseCertificateSubject(alternativeNames: string | undefined): CertificateSubject | null {
   const [, clusterId, kind, name, token = ''] =
     /(?:^|, )URI:quorate:([^/,"]+)\/(manager|worker)\/([^/,"]+)(?:\/([^/,"]+))?(?:,|$)/.exec(
       alternativeNames ?? '',
     ) ?? [];
   return name === undefined
     ? null
-    : { clusterId: clusterId as string, kind: kind as CertifiedAs['kind'], name, token };
+    : { clusterId: clusterId as string, kind: kind as CertificateSubject['kind'], name, token };
 }

@@ -9,20 +9,20 @@ export const ERROR_STATUS = {
   /** This manager requires a token, and the request has none. */
   tokenMissing: 401,
   /** The token was revoked, has expired, or never existed. */
-  tokenUnknown: 401,
+  tokenInvalid: 401,
   /** The token belongs to another cluster. */
-  tokenForeign: 401,
+  tokenWrongCluster: 401,
   /**
-   * The certificate is not from the authority of this cluster, or belongs to another node or
+   * The certificate is not from the CA of this cluster, or belongs to another node or
    * manager.
    */
-  certificateForeign: 401,
+  certificateUntrusted: 401,
   /** The worker's join token was revoked, or its node was removed or has a new worker. */
   certificateRevoked: 401,
   /** The certificate has expired, or is not valid yet. */
   certificateTime: 401,
   /** The token does not allow this. */
-  roleMissing: 403,
+  permissionDenied: 403,
   /** http:// for a manager with TLS, or https:// for one without. */
   wrongScheme: 400,
   tokenNotFound: 404,
@@ -35,10 +35,10 @@ export const ERROR_STATUS = {
   taskConflict: 409,
   taskFinished: 409,
   /** Another task has the unique key. */
-  uniqueTaken: 409,
+  uniqueConflict: 409,
   tooManyPauses: 409,
   /** The task could not start or end before its deadline, and was not accepted. */
-  deadlinePassed: 409,
+  deadlineExceeded: 409,
   nodeNotFound: 404,
   /**
    * The node has a newer registration. The worker must stop, or register again if the incarnation
@@ -49,30 +49,30 @@ export const ERROR_STATUS = {
    * The node belongs to another worker or join token. The worker must use another id, or wait if
    * there is a `Retry-After`.
    */
-  nodeTaken: 409,
+  nodeConflict: 409,
   managerNotFound: 404,
   /** Another manager has this name or address. */
-  nameTaken: 409,
-  addressTaken: 409,
+  nameConflict: 409,
+  addressConflict: 409,
   tooManyManagers: 409,
   /** The request needs a newer cluster version than the one in effect. Nothing was taken. */
   upgradeUnfinished: 409,
   /** Only one change of the membership can run at a time. */
-  changeUnderWay: 409,
+  membershipChangeInProgress: 409,
   /** The remaining voters that can be reached would be no majority. */
   quorumAtRisk: 409,
-  /** This manager does not belong to the wanted cluster, or belongs to an old timeline of it. */
+  /** This manager does not belong to the requested cluster, or belongs to an old timeline of it. */
   wrongCluster: 409,
-  eraOver: 409,
+  staleTimeline: 409,
   /** The cursor belongs to another timeline of the cluster. The list must begin again. */
   cursorExpired: 410,
-  /** The wanted events were deleted or undone. `cursor` is the position to begin again. */
+  /** The requested events were deleted or undone. `cursor` is the position to begin again. */
   compacted: 410,
   /**
-   * The cluster is not founded yet, or this manager has not joined it yet. The request was not
+   * The cluster is not bootstrapped yet, or this manager has not joined it yet. The request was not
    * accepted.
    */
-  notFounded: 503,
+  notBootstrapped: 503,
   /**
    * A limit of this manager is reached. `Retry-After` has the pause before the next try. The
    * request was not accepted.
@@ -99,25 +99,25 @@ export const ERROR_STATUS = {
 export type ErrorCode = keyof typeof ERROR_STATUS;
 
 /** How to pass a token, for error messages. Programs and people at a terminal both see them. */
-export const GIVE_TOKEN =
+export const TOKEN_HINT =
   "the option 'token' of QuorateClient and Worker; on the command line --token-file FILE, or quorate login";
 
 /**
- * Refusals that depend on the caller's token or address, not on its request. Another try cannot
+ * Rejections that depend on the caller's token or address, not on its request. Another try cannot
  * succeed until a person changes these.
  */
-const LASTING: ReadonlySet<string> = new Set<ErrorCode>([
+const PERMANENT_CODES: ReadonlySet<string> = new Set<ErrorCode>([
   'tokenMissing',
-  'tokenUnknown',
-  'tokenForeign',
-  'certificateForeign',
+  'tokenInvalid',
+  'tokenWrongCluster',
+  'certificateUntrusted',
   'certificateRevoked',
-  'roleMissing',
+  'permissionDenied',
   'wrongScheme',
 ]);
-export const isLasting = (code: string): code is ErrorCode => LASTING.has(code);
+export const isPermanent = (code: string): code is ErrorCode => PERMANENT_CODES.has(code);
 
-/** The body of every error answer. */
+/** The body of every error response. */
 export interface Problem {
   readonly type: string;
   readonly title: string;
@@ -156,12 +156,12 @@ const TITLE: Record<ErrorCode, string> = {
   bodyTooLarge: 'The request body is too large',
   unsupportedMediaType: 'The content type is not supported',
   tokenMissing: 'A token is needed',
-  tokenUnknown: 'The token is not valid',
-  tokenForeign: 'The token belongs to another cluster',
-  certificateForeign: 'The certificate does not belong to this cluster',
+  tokenInvalid: 'The token is not valid',
+  tokenWrongCluster: 'The token belongs to another cluster',
+  certificateUntrusted: 'The certificate does not belong to this cluster',
   certificateRevoked: 'The certificate was revoked',
   certificateTime: 'The certificate has expired or is not valid yet',
-  roleMissing: 'The token does not allow this',
+  permissionDenied: 'The token does not allow this',
   wrongScheme: 'The address begins with the wrong scheme',
   tokenNotFound: 'There is no such token',
   lastAdmin: 'This is the last admin token',
@@ -171,24 +171,24 @@ const TITLE: Record<ErrorCode, string> = {
   scheduleNotFound: 'There is no such schedule',
   taskConflict: 'The task id is taken by a different task',
   taskFinished: 'The task is already finished',
-  uniqueTaken: 'Another task has the unique key',
+  uniqueConflict: 'Another task has the unique key',
   tooManyPauses: 'Too many handlers are paused',
-  deadlinePassed: 'The deadline of the task is over',
+  deadlineExceeded: 'The deadline of the task is over',
   nodeNotFound: 'There is no such node',
-  nodeTaken: 'Another worker serves this node',
+  nodeConflict: 'Another worker serves this node',
   sessionSuperseded: 'Another registration took over this node',
   managerNotFound: 'There is no such manager',
-  nameTaken: 'Another manager has that name',
-  addressTaken: 'Another manager has that address',
+  nameConflict: 'Another manager has that name',
+  addressConflict: 'Another manager has that address',
   tooManyManagers: 'The cluster has too many managers',
   upgradeUnfinished: 'The upgrade of the cluster is not finished',
-  changeUnderWay: 'The membership is changing already',
+  membershipChangeInProgress: 'The membership is changing already',
   quorumAtRisk: 'The cluster would lose its quorum',
   wrongCluster: 'This is another cluster',
-  eraOver: 'This timeline of the cluster is over',
+  staleTimeline: 'This timeline of the cluster is over',
   cursorExpired: 'The cursor belongs to another timeline',
   compacted: 'These events were deleted',
-  notFounded: 'The cluster is not founded yet',
+  notBootstrapped: 'The cluster is not bootstrapped yet',
   overloaded: 'The manager is at its limits',
   stateFull: 'The state of the cluster is at its size limit',
   storageNearlyFull: 'The disks of the managers are nearly full',
@@ -219,7 +219,7 @@ export class QuorateError extends Error {
 }
 
 /**
- * The wanted events were deleted. `cursor` is the position to begin again. The events before it are
+ * The requested events were deleted. `cursor` is the position to begin again. The events before it are
  * lost for this reader.
  */
 export class CompactedError extends QuorateError {

@@ -5,7 +5,7 @@ export interface HandlerContext {
   readonly taskId: string;
   /**
    * The fencing token of this attempt. Each assignment in the cluster has a larger one. Pass it to
-   * systems that must refuse writes of older attempts.
+   * systems that must reject writes of older attempts.
    */
   readonly epoch: number;
   /** 1 for the first try. */
@@ -65,25 +65,25 @@ export interface CheckedHandler<Schema extends AnySchema = AnySchema> {
 }
 export type Handlers = { readonly [name: string]: Handler | CheckedHandler };
 
-export type NameOf<Jobs extends Handlers> = Extract<keyof Jobs, string>;
+export type NameOf<HandlerMap extends Handlers> = Extract<keyof HandlerMap, string>;
 /** The type of the input that a client sends to this handler. */
-export type InputOf<Jobs extends Handlers, Name extends keyof Jobs> = Taken<Jobs[Name]>;
-type Taken<Entry> = Entry extends { readonly input: infer Schema extends AnySchema }
+export type InputOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = HandlerInput<HandlerMap[Name]>;
+type HandlerInput<Entry> = Entry extends { readonly input: infer Schema extends AnySchema }
   ? TypesOf<Schema>['input']
   : Entry extends (input: infer Input, context: HandlerContext) => unknown
     ? Input
     : never;
 /** The type of the result that a client gets from this handler. */
-export type ResultOf<Jobs extends Handlers, Name extends keyof Jobs> = Given<Jobs[Name]>;
-type Given<Entry> = Entry extends { readonly run: (...given: never[]) => infer Result }
+export type ResultOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = HandlerResult<HandlerMap[Name]>;
+type HandlerResult<Entry> = Entry extends { readonly run: (...args: never[]) => infer Result }
   ? AsJson<Awaited<Result>>
-  : Entry extends (...given: never[]) => infer Result
+  : Entry extends (...args: never[]) => infer Result
     ? AsJson<Awaited<Result>>
     : never;
 
 // biome-ignore lint/suspicious/noConfusingVoidType: a handler that returns nothing has this type
 type Nothing = undefined | void;
-type Unwritten = ((...given: never[]) => unknown) | symbol;
+type Unserializable = ((...args: never[]) => unknown) | symbol;
 /**
  * The type of a value after it was written as JSON and parsed: a Date is a string, and undefined is
  * null.
@@ -94,7 +94,7 @@ export type AsJson<Value> = 0 extends 1 & Value
     ? unknown
     : Value extends string | number | boolean | null
       ? Value
-      : Value extends Nothing | Unwritten
+      : Value extends Nothing | Unserializable
         ? null
         : Value extends { toJSON(): infer Written }
           ? AsJson<Written>
@@ -102,15 +102,15 @@ export type AsJson<Value> = 0 extends 1 & Value
             ? { [At in keyof Value]: AsJson<Value[At]> }
             : Value extends object
               ? {
-                  [Key in keyof Value as Value[Key] extends Unwritten ? never : Key]:
+                  [Key in keyof Value as Value[Key] extends Unserializable ? never : Key]:
                     | AsJson<Exclude<Value[Key], undefined>>
                     | Extract<Value[Key], undefined>;
                 }
               : never;
 
 /**
- * The schema of a handler refused an input. The task fails at once, because another try would be
- * refused, too.
+ * The schema of a handler rejected an input. The task fails at once, because another try would be
+ * rejected, too.
  */
 export class InvalidInputError extends Error {
   readonly code = 'invalidInput';
@@ -135,19 +135,19 @@ export function withInput(
 ): unknown {
   const result = schema['~standard'].validate(input);
   return 'then' in result
-    ? result.then((late) => next(checkedValue(name, late)))
-    : next(checkedValue(name, result));
+    ? result.then((resolved) => next(unwrapResult(name, resolved)))
+    : next(unwrapResult(name, result));
 }
 
-const ISSUES_SHOWN = 5;
+const MAX_SHOWN_ISSUES = 5;
 
-function checkedValue(name: string, result: StandardResult<unknown>): unknown {
+function unwrapResult(name: string, result: StandardResult<unknown>): unknown {
   if (result.issues === undefined) return result.value;
   const { issues } = result;
-  const shown = issues.slice(0, ISSUES_SHOWN).map(({ message, path = [] }) => {
+  const shown = issues.slice(0, MAX_SHOWN_ISSUES).map(({ message, path = [] }) => {
     const keys = path.map((part) => String(typeof part === 'object' ? part.key : part));
     return keys.length === 0 ? message : `${keys.join('.')}: ${message}`;
   });
-  const more = issues.length > ISSUES_SHOWN ? `, and ${issues.length - ISSUES_SHOWN} more` : '';
+  const more = issues.length > MAX_SHOWN_ISSUES ? `, and ${issues.length - MAX_SHOWN_ISSUES} more` : '';
   throw new InvalidInputError(`the input of '${name}' is not valid: ${shown.join('; ')}${more}`);
 }

@@ -57,14 +57,14 @@ import {
 } from './schedule-schemas.js';
 import type { RouteName } from './routes.js';
 
-/** The schemas of the requests and answers of a route. */
+/** The schemas of the requests and responses of a route. */
 export interface Contract {
   readonly params: TSchema;
   readonly query: TSchema;
   /** null if the route has no body. */
   readonly body: TSchema | null;
-  /** null if the answer is a stream. */
-  readonly answer: TSchema | null;
+  /** null if the response is a stream. */
+  readonly response: TSchema | null;
 }
 
 const closed = { additionalProperties: false } as const;
@@ -108,12 +108,12 @@ const TaskQuerySchema = Type.Object(
  * OpenAPI document are derived from it.
  */
 export const contracts = {
-  submitTasks: { params: none, query: none, body: SubmitBodySchema, answer: SubmitResponseSchema },
+  submitTasks: { params: none, query: none, body: SubmitBodySchema, response: SubmitResponseSchema },
   listTasks: {
     params: none,
     query: TaskQuerySchema,
     body: null,
-    answer: Type.Object({
+    response: Type.Object({
       tasks: Type.Array(TaskViewSchema),
       cursor: Type.Union([Type.String(), Type.Null()]),
       lastScannedAt: Type.Union([Type.Number(), Type.Null()], {
@@ -133,63 +133,63 @@ export const contracts = {
       closed,
     ),
     body: null,
-    answer: TaskViewSchema,
+    response: TaskViewSchema,
   },
   cancelTask: {
     params: byId,
     query: none,
     body: Type.Object({ reason: Type.Optional(Type.String({ maxLength: 1024 })) }, closed),
-    answer: TaskViewSchema,
+    response: TaskViewSchema,
   },
-  retryTask: { params: byId, query: none, body: null, answer: TaskViewSchema },
-  getLog: { params: byId, query: LogQuerySchema, body: null, answer: LogPageSchema },
-  explainTask: { params: byId, query: none, body: null, answer: ExplanationSchema },
-  forgetTasks: { params: none, query: none, body: PurgeBodySchema, answer: PurgeResponseSchema },
-  pause: { params: none, query: none, body: PauseBodySchema, answer: PausesResponseSchema },
-  resume: { params: none, query: none, body: PauseBodySchema, answer: PausesResponseSchema },
+  retryTask: { params: byId, query: none, body: null, response: TaskViewSchema },
+  getLog: { params: byId, query: LogQuerySchema, body: null, response: LogPageSchema },
+  explainTask: { params: byId, query: none, body: null, response: ExplanationSchema },
+  purgeTasks: { params: none, query: none, body: PurgeBodySchema, response: PurgeResponseSchema },
+  pause: { params: none, query: none, body: PauseBodySchema, response: PausesResponseSchema },
+  resume: { params: none, query: none, body: PauseBodySchema, response: PausesResponseSchema },
   listSchedules: {
     params: none,
     query: Type.Object({ limit: Limit, cursor: Cursor, consistency: Consistency }, closed),
     body: null,
-    answer: SchedulesResponseSchema,
+    response: SchedulesResponseSchema,
   },
-  getSchedule: { params: byId, query: read, body: null, answer: ScheduleViewSchema },
-  putSchedule: { params: none, query: none, body: ScheduleBodySchema, answer: ScheduleViewSchema },
+  getSchedule: { params: byId, query: read, body: null, response: ScheduleViewSchema },
+  upsertSchedule: { params: none, query: none, body: ScheduleBodySchema, response: ScheduleViewSchema },
   removeSchedule: {
     params: byId,
     query: none,
     body: null,
-    answer: Type.Object({ revision: Type.Integer() }),
+    response: Type.Object({ revision: Type.Integer() }),
   },
-  pauseSchedule: { params: byId, query: none, body: null, answer: ScheduleViewSchema },
-  resumeSchedule: { params: byId, query: none, body: null, answer: ScheduleViewSchema },
-  getCalendar: { params: none, query: read, body: null, answer: CalendarSchema },
+  pauseSchedule: { params: byId, query: none, body: null, response: ScheduleViewSchema },
+  resumeSchedule: { params: byId, query: none, body: null, response: ScheduleViewSchema },
+  getCalendar: { params: none, query: read, body: null, response: CalendarSchema },
   listNodes: {
     params: none,
     query: Type.Object({ limit: Limit, cursor: Cursor, consistency: Consistency }, closed),
     body: null,
-    answer: Type.Object({
+    response: Type.Object({
       nodes: Type.Array(NodeViewSchema),
       cursor: Type.Union([Type.String(), Type.Null()]),
       revision: Type.Integer(),
     }),
   },
-  getNode: { params: byId, query: read, body: null, answer: NodeViewSchema },
+  getNode: { params: byId, query: read, body: null, response: NodeViewSchema },
   registerNode: {
     params: none,
     query: none,
     body: RegisterBodySchema,
-    answer: RegisterResponseSchema,
+    response: RegisterResponseSchema,
   },
-  drainNode: { params: byId, query: none, body: null, answer: NodeViewSchema },
-  undrainNode: { params: byId, query: none, body: null, answer: NodeViewSchema },
+  drainNode: { params: byId, query: none, body: null, response: NodeViewSchema },
+  undrainNode: { params: byId, query: none, body: null, response: NodeViewSchema },
   removeNode: {
     params: byId,
     query: none,
     body: null,
-    answer: Type.Object({ revision: Type.Integer() }),
+    response: Type.Object({ revision: Type.Integer() }),
   },
-  reportNode: { params: byId, query: none, body: ReportsBodySchema, answer: ReportsResponseSchema },
+  reportNode: { params: byId, query: none, body: ReportsBodySchema, response: ReportsResponseSchema },
   leaveNode: {
     params: byId,
     query: none,
@@ -197,13 +197,13 @@ export const contracts = {
       { session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }) },
       closed,
     ),
-    answer: Type.Object({ revision: Type.Integer() }),
+    response: Type.Object({ revision: Type.Integer() }),
   },
-  beatNodes: {
+  heartbeatNodes: {
     params: none,
     query: none,
     body: HeartbeatsBodySchema,
-    answer: Type.Object({ revision: Type.Integer() }),
+    response: Type.Object({ revision: Type.Integer() }),
   },
   watchAssignments: {
     params: byId,
@@ -212,38 +212,38 @@ export const contracts = {
       closed,
     ),
     body: null,
-    answer: null,
+    response: null,
   },
   getLeader: {
     params: none,
     query: Type.Object({ cluster: Type.Optional(Type.String({ maxLength: 128 })) }, closed),
     body: null,
-    answer: LeaderResponseSchema,
+    response: LeaderResponseSchema,
   },
-  getManager: { params: none, query: none, body: null, answer: ManagerIdentitySchema },
-  listManagers: { params: none, query: none, body: null, answer: ManagersResponseSchema },
-  joinCluster: { params: none, query: none, body: JoinBodySchema, answer: JoinResponseSchema },
-  removeManager: { params: byId, query: none, body: null, answer: ManagerViewSchema },
-  promoteManager: { params: byId, query: none, body: null, answer: ManagerViewSchema },
-  demoteManager: { params: byId, query: none, body: null, answer: ManagerViewSchema },
+  getManager: { params: none, query: none, body: null, response: ManagerIdentitySchema },
+  listManagers: { params: none, query: none, body: null, response: ManagersResponseSchema },
+  joinCluster: { params: none, query: none, body: JoinBodySchema, response: JoinResponseSchema },
+  removeManager: { params: byId, query: none, body: null, response: ManagerViewSchema },
+  promoteManager: { params: byId, query: none, body: null, response: ManagerViewSchema },
+  demoteManager: { params: byId, query: none, body: null, response: ManagerViewSchema },
   moveManager: {
     params: byId,
     query: none,
     body: MoveManagerBodySchema,
-    answer: ManagerViewSchema,
+    response: ManagerViewSchema,
   },
-  transferLeadership: { params: byId, query: none, body: null, answer: ManagerViewSchema },
-  mayStopManager: { params: byId, query: none, body: null, answer: OkToStopResponseSchema },
-  getSettings: { params: none, query: none, body: null, answer: SettingsViewSchema },
+  transferLeadership: { params: byId, query: none, body: null, response: ManagerViewSchema },
+  okToStopManager: { params: byId, query: none, body: null, response: OkToStopResponseSchema },
+  getSettings: { params: none, query: none, body: null, response: SettingsViewSchema },
   updateSettings: {
     params: none,
     query: none,
     body: SettingsBodySchema,
-    answer: SettingsViewSchema,
+    response: SettingsViewSchema,
   },
-  finishUpgrade: { params: none, query: none, body: null, answer: ClusterVersionSchema },
-  getCluster: { params: none, query: none, body: null, answer: ClusterViewSchema },
-  getOverview: { params: none, query: read, body: null, answer: OverviewSchema },
+  finishUpgrade: { params: none, query: none, body: null, response: ClusterVersionSchema },
+  getCluster: { params: none, query: none, body: null, response: ClusterViewSchema },
+  getOverview: { params: none, query: read, body: null, response: OverviewSchema },
   listFailures: {
     params: none,
     query: Type.Object(
@@ -257,17 +257,17 @@ export const contracts = {
       closed,
     ),
     body: null,
-    answer: FailuresResponseSchema,
+    response: FailuresResponseSchema,
   },
-  listTargets: { params: none, query: none, body: null, answer: TargetsResponseSchema },
-  getBackup: { params: none, query: none, body: null, answer: null },
+  listTargets: { params: none, query: none, body: null, response: TargetsResponseSchema },
+  getBackup: { params: none, query: none, body: null, response: null },
   setRecoveryKey: {
     params: none,
     query: none,
     body: RecoveryKeyBodySchema,
-    answer: Type.Object({ revision: Type.Integer() }),
+    response: Type.Object({ revision: Type.Integer() }),
   },
-  listChanges: {
+  listAuditEvents: {
     params: none,
     query: Type.Object(
       {
@@ -282,7 +282,7 @@ export const contracts = {
       closed,
     ),
     body: null,
-    answer: AuditResponseSchema,
+    response: AuditResponseSchema,
   },
   watchEvents: {
     params: none,
@@ -298,38 +298,38 @@ export const contracts = {
       closed,
     ),
     body: null,
-    answer: null,
+    response: null,
   },
   createLogin: {
     params: none,
     query: none,
     body: null,
-    answer: Type.Object({ credential: Type.String(), expiresAt: Type.Integer() }),
+    response: Type.Object({ credential: Type.String(), expiresAt: Type.Integer() }),
   },
-  deleteLogin: { params: none, query: none, body: null, answer: Type.Object({}) },
-  getCaller: { params: none, query: none, body: null, answer: CallerSchema },
-  getAuthority: { params: none, query: none, body: null, answer: CaResponseSchema },
-  certify: { params: none, query: none, body: CertificateBodySchema, answer: CertificateResponseSchema },
+  deleteLogin: { params: none, query: none, body: null, response: Type.Object({}) },
+  whoAmI: { params: none, query: none, body: null, response: CallerSchema },
+  getCa: { params: none, query: none, body: null, response: CaResponseSchema },
+  issueCertificate: { params: none, query: none, body: CertificateBodySchema, response: CertificateResponseSchema },
   recordCertificate: {
     params: none,
     query: none,
     body: RecordCertificateBodySchema,
-    answer: Type.Object({ revision: Type.Integer() }),
+    response: Type.Object({ revision: Type.Integer() }),
   },
-  changeAuthority: { params: none, query: none, body: null, answer: CaResponseSchema },
-  pruneCas: { params: none, query: none, body: null, answer: CaResponseSchema },
+  rotateCa: { params: none, query: none, body: null, response: CaResponseSchema },
+  pruneCas: { params: none, query: none, body: null, response: CaResponseSchema },
   listTokens: {
     params: none,
     query: none,
     body: null,
-    answer: Type.Object({ tokens: Type.Array(TokenViewSchema) }),
+    response: Type.Object({ tokens: Type.Array(TokenViewSchema) }),
   },
-  makeToken: { params: none, query: none, body: CreateTokenBodySchema, answer: CreatedTokenSchema },
+  createToken: { params: none, query: none, body: CreateTokenBodySchema, response: CreatedTokenSchema },
   revokeToken: {
     params: byId,
     query: none,
     body: null,
-    answer: Type.Object({ revision: Type.Integer(), schedules: Type.Array(Type.String()) }),
+    response: Type.Object({ revision: Type.Integer(), schedules: Type.Array(Type.String()) }),
   },
 } as const satisfies Record<RouteName, Contract>;
 
@@ -339,11 +339,11 @@ export type QueryOf<Name extends RouteName> = Static<Contracts[Name]['query']>;
 export type BodyOf<Name extends RouteName> = Contracts[Name]['body'] extends TSchema
   ? Static<Contracts[Name]['body']>
   : null;
-export type AnswerOf<Name extends RouteName> = Contracts[Name]['answer'] extends TSchema
-  ? Static<Contracts[Name]['answer']>
+export type ResponseOf<Name extends RouteName> = Contracts[Name]['response'] extends TSchema
+  ? Static<Contracts[Name]['response']>
   : never;
 
-export interface CallInput<Name extends RouteName> {
+export interface RequestInput<Name extends RouteName> {
   readonly params: ParamsOf<Name>;
   readonly query: QueryOf<Name>;
   readonly body: BodyOf<Name>;

@@ -9,27 +9,27 @@ const PART = '[a-z0-9]+(?:(?:\\.|__?|-+)[a-z0-9]+)*';
 const NAME = new RegExp(`^(?:${HOST}/)?${PART}(?:/${PART})*$`);
 const TAG = /^\w[\w.-]{0,127}$/;
 const DIGEST = /^[A-Za-z][A-Za-z0-9]*(?:[-_+.][A-Za-z][A-Za-z0-9]*)*:[0-9a-fA-F]{32,}$/;
-export const IMAGE_CHARS_MAX = 512;
-const NAME_CHARS_MAX = 255;
+export const MAX_IMAGE_CHARS = 512;
+const MAX_NAME_CHARS = 255;
 
 /**
  * Returns what is wrong with the name of an image, or null for a valid one (`alpine`,
  * `ghcr.io/team/app:1.2`, `app@sha256:...`).
  */
-export function imageNameFlaw(image: string): string | null {
+export function validateImageName(image: string): string | null {
   const shown = JSON.stringify(image.slice(0, 200));
   if (/^\w+:\/\//.test(image))
-    return `${shown} is no name of an image: leave out ${image.slice(0, image.indexOf('//') + 2)}`;
+    return `${shown} is not a valid image name: leave out ${image.slice(0, image.indexOf('//') + 2)}`;
   const at = image.indexOf('@');
   if (at >= 0 && !DIGEST.test(image.slice(at + 1)))
-    return `${shown} is no name of an image: behind @ a digest is expected, like sha256:...`;
+    return `${shown} is not a valid image name: expected a digest after @, like sha256:...`;
   const named = at < 0 ? image : image.slice(0, at);
   const colon = named.indexOf(':', named.lastIndexOf('/') + 1);
   if (colon >= 0 && !TAG.test(named.slice(colon + 1)))
-    return `${shown} is no name of an image: its tag is up to 128 letters, digits, _ . and -`;
+    return `${shown} is not a valid image name: its tag is up to 128 letters, digits, _ . and -`;
   const name = colon < 0 ? named : named.slice(0, colon);
-  if (name.length <= NAME_CHARS_MAX && NAME.test(name)) return null;
+  if (name.length <= MAX_NAME_CHARS && NAME.test(name)) return null;
   if (name !== name.toLowerCase() && NAME.test(name.toLowerCase()))
-    return `${shown} is no name of an image: it is written in lower case`;
-  return `${shown} is no name of an image: expected one like alpine:3.20 or registry.example/team/app`;
+    return `${shown} is not a valid image name: it must be lowercase`;
+  return `${shown} is not a valid image name: expected one like alpine:3.20 or registry.example/team/app`;
 }

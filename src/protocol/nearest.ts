@@ -5,18 +5,18 @@ import { distance as editDistance } from 'fastest-levenshtein';
  * and separators.
  */
 export function nearest(word: string, known: readonly string[]): string | null {
-  const wanted = bare(word);
+  const target = normalize(word);
   let found: string | null = null;
   // At most a third of the letters may differ.
-  let least = Math.floor(wanted.length / 3) + 1;
-  for (const each of known) {
-    const name = bare(each);
-    const distance = wanted.length > 3 && name.startsWith(wanted) ? 1 : editDistance(wanted, name);
-    if (distance >= least) continue;
-    least = distance;
-    found = each;
+  let minDistance = Math.floor(target.length / 3) + 1;
+  for (const candidate of known) {
+    const name = normalize(candidate);
+    const distance = target.length > 3 && name.startsWith(target) ? 1 : editDistance(target, name);
+    if (distance >= minDistance) continue;
+    minDistance = distance;
+    found = candidate;
   }
   return found;
 }
 
-const bare = (word: string): string => word.toLowerCase().replace(/[^a-z0-9]/g, '');
+const normalize = (word: string): string => word.toLowerCase().replace(/[^a-z0-9]/g, '');

@@ -1,7 +1,7 @@
 import type { Role } from '../model/access.js';
 
 /**
- * A route of the API. Paths appear only in this file. The schemas of requests and answers are in
+ * A route of the API. Paths appear only in this file. The schemas of requests and responses are in
  * http.ts, under the same names. They are separate because a command needs only the routes, and
  * loading the schemas takes longer than its request.
  */
@@ -20,11 +20,11 @@ export interface Route {
    * known: any valid token. certificate: the token of a machine, or its certificate, even if that
    * has expired.
    */
-  readonly role: Need;
+  readonly role: RequiredRole;
   readonly summary: string;
 }
 
-export type Need = Role | 'anybody' | 'known' | 'certificate';
+export type RequiredRole = Role | 'anybody' | 'known' | 'certificate';
 
 export const routes = {
   submitTasks: {
@@ -40,14 +40,14 @@ export const routes = {
     where: 'any',
     role: 'read',
     summary:
-      'List tasks: alive ones in the order of submission, then finished ones, newest first; `order` is for both. A page has what was found within some milliseconds, at most limit; the last one has no cursor',
+      'List tasks: unfinished ones in the order of submission, then finished ones, newest first; `order` is for both. A page has what was found within some milliseconds, at most limit; the last one has no cursor',
   },
   getTask: {
     method: 'GET',
     path: '/v1/tasks/:id',
     where: 'any',
     role: 'read',
-    summary: 'One task; `wait` holds the answer until it is finished',
+    summary: 'One task; `wait` holds the response until it is finished',
   },
   getLog: {
     method: 'GET',
@@ -55,7 +55,7 @@ export const routes = {
     where: 'any',
     role: 'read',
     summary:
-      'A piece of the output of a task, while it runs and afterwards. `next` has the position of the next piece. With `wait` the answer waits for new output',
+      'A chunk of the output of a task, while it runs and afterwards. `next` has the position of the next chunk. With `wait` the response waits for new output',
   },
   cancelTask: {
     method: 'POST',
@@ -79,13 +79,13 @@ export const routes = {
     role: 'read',
     summary: 'Why a task does not run, with the reason for each node',
   },
-  forgetTasks: {
+  purgeTasks: {
     method: 'POST',
-    path: '/v1/tasks/forget',
+    path: '/v1/tasks/purge',
     where: 'leader',
     role: 'operate',
     summary:
-      'Delete tasks that finished more than `olderThan` ago, with their results. If the answer has `more`, call it again',
+      'Delete tasks that finished more than `olderThan` ago, with their results. If the response has `more`, call it again',
   },
   pause: {
     method: 'POST',
@@ -115,7 +115,7 @@ export const routes = {
     role: 'read',
     summary: 'One schedule, with its next due times',
   },
-  putSchedule: {
+  upsertSchedule: {
     method: 'POST',
     path: '/v1/schedules',
     where: 'leader',
@@ -208,9 +208,9 @@ export const routes = {
     summary:
       'A worker that stops removes its node from the registry. A draining node stays listed as lost, and is still draining when it comes back',
   },
-  beatNodes: {
+  heartbeatNodes: {
     method: 'POST',
-    path: '/v1/beats',
+    path: '/v1/heartbeats',
     where: 'leader',
     role: 'worker',
     summary:
@@ -286,9 +286,9 @@ export const routes = {
     role: 'operate',
     summary: 'Hand leadership to this manager',
   },
-  mayStopManager: {
+  okToStopManager: {
     method: 'GET',
-    path: '/v1/managers/:id/may-stop',
+    path: '/v1/managers/:id/ok-to-stop',
     where: 'leader',
     role: 'read',
     summary: 'Whether the cluster keeps working if this manager stops now',
@@ -360,15 +360,15 @@ export const routes = {
     where: 'leader',
     role: 'admin',
     summary:
-      'Set a new recovery key, for which backups encrypt the authority. The cluster gets only its public half',
+      'Set a new recovery key, for which backups encrypt the CA. The cluster gets only its public half',
   },
-  listChanges: {
+  listAuditEvents: {
     method: 'GET',
-    path: '/v1/changes',
+    path: '/v1/audit',
     where: 'any',
     role: 'read',
     summary:
-      'The record of changes: who did what to which task, node or other thing, newest first. Only admins see changes of tokens and authorities',
+      'The event log: who did what to which task, node or other thing, newest first. Only admins see changes of tokens and CAs',
   },
   watchEvents: {
     method: 'GET',
@@ -393,22 +393,22 @@ export const routes = {
     role: 'read',
     summary: 'End the login in the header `authorization: Login CREDENTIAL`',
   },
-  getCaller: {
+  whoAmI: {
     method: 'GET',
-    path: '/v1/caller',
+    path: '/v1/whoami',
     where: 'leader',
     role: 'known',
     summary: 'The name and role of the token of this request',
   },
-  getAuthority: {
+  getCa: {
     method: 'GET',
-    path: '/v1/authority',
+    path: '/v1/ca',
     where: 'local',
     role: 'anybody',
     summary:
-      'The certificates of the authorities of this cluster, newest last. Compare their fingerprints before you trust them',
+      'The certificates of the CAs of this cluster, newest last. Compare their fingerprints before you trust them',
   },
-  certify: {
+  issueCertificate: {
     method: 'POST',
     path: '/v1/certificates',
     where: 'leader',
@@ -422,20 +422,20 @@ export const routes = {
     role: 'manager',
     summary: 'A manager reports a certificate that it issued to itself, for the audit log',
   },
-  changeAuthority: {
+  rotateCa: {
     method: 'POST',
-    path: '/v1/authority',
+    path: '/v1/ca',
     where: 'leader',
     role: 'admin',
     summary:
-      'Create a new authority, which signs from now on. Earlier ones stay trusted until they are removed',
+      'Create a new CA, which signs from now on. Earlier ones stay trusted until they are removed',
   },
   pruneCas: {
     method: 'DELETE',
-    path: '/v1/authority/before',
+    path: '/v1/ca/previous',
     where: 'leader',
     role: 'admin',
-    summary: 'Remove all authorities but the newest',
+    summary: 'Remove all CAs but the newest',
   },
   listTokens: {
     method: 'GET',
@@ -444,12 +444,12 @@ export const routes = {
     role: 'admin',
     summary: 'The tokens of the cluster, without their secrets',
   },
-  makeToken: {
+  createToken: {
     method: 'POST',
     path: '/v1/tokens',
     where: 'leader',
     role: 'admin',
-    summary: 'Make a token. Only this answer has its secret text',
+    summary: 'Make a token. Only this response has its secret text',
   },
   revokeToken: {
     method: 'DELETE',
@@ -463,7 +463,7 @@ export const routes = {
 
 export type RouteName = keyof typeof routes;
 /** The routes that answer with a JSON value, not with a stream. */
-export type AnsweringRoute = Exclude<RouteName, 'watchAssignments' | 'watchEvents' | 'getBackup'>;
+export type JsonRoute = Exclude<RouteName, 'watchAssignments' | 'watchEvents' | 'getBackup'>;
 
 /**
  * A follower that forwards a request to the leader sets this header to 1, so that it is not

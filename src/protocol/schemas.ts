@@ -6,7 +6,7 @@ import {
   SECRET_NAME_PATTERN,
 } from '../model/ids.js';
 import type { Constraint, ContainerOptions, TaskOptions, SerializedError } from '../model/model.js';
-import { IMAGE_CHARS_MAX } from './image-name.js';
+import { MAX_IMAGE_CHARS } from './image-name.js';
 import { type DurationField, MAX_DURATIONS, toMilliseconds } from './durations.js';
 
 const closed = { additionalProperties: false } as const;
@@ -125,7 +125,7 @@ export const RunSchema = Type.Union([
   Type.Object(
     {
       type: Type.Literal('container'),
-      image: Type.String({ minLength: 1, maxLength: IMAGE_CHARS_MAX }),
+      image: Type.String({ minLength: 1, maxLength: MAX_IMAGE_CHARS }),
       ...Type.Partial(Type.Object(ContainerSchemas)).properties,
     },
     closed,

@@ -1,33 +1,33 @@
 /**
  * A timeline of the cluster. `recover` and `restore` begin a new one. Two timelines with the same number and
- * different words were begun independently.
+ * different nonces were begun independently.
  */
 export interface Timeline {
   readonly number: number;
   readonly word: string;
 }
 
-export const eraText = ({ number, word }: Timeline): string => `${number}.${word}`;
+export const formatTimeline = ({ number, word }: Timeline): string => `${number}.${word}`;
 
 /** Returns null if the text is not a timeline. */
-export function parseEra(text: string): Timeline | null {
+export function parseTimeline(text: string): Timeline | null {
   const match = /^(\d{1,15})\.([a-z0-9]{1,32})$/.exec(text);
   return match === null ? null : { number: Number(match[1]), word: match[2] as string };
 }
 
 /** older: `theirs` began before `ours`. stranger: both were begun independently. */
-export function compareEras(ours: Timeline, theirs: Timeline): 'same' | 'older' | 'newer' | 'stranger' {
+export function compareTimelines(ours: Timeline, theirs: Timeline): 'same' | 'older' | 'newer' | 'stranger' {
   if (theirs.number !== ours.number) return theirs.number < ours.number ? 'older' : 'newer';
   return theirs.word === ours.word ? 'same' : 'stranger';
 }
 
 /**
- * A cluster and its newest known timeline. Clients and workers remember it, and refuse managers of any
+ * A cluster and its newest known timeline. Clients and workers remember it, and reject managers of any
  * other.
  */
-export interface ClusterMark {
+export interface ClusterRef {
   readonly id: string;
-  /** In the format of `eraText`. */
+  /** In the format of `formatTimeline`. */
   readonly timeline: string;
 }
 
@@ -36,11 +36,11 @@ export interface ClusterMark {
  * independently.
  */
 export function compareClusters(
-  known: ClusterMark,
-  other: ClusterMark,
+  known: ClusterRef,
+  other: ClusterRef,
 ): 'same' | 'newer' | 'older' | 'other' {
-  const [ours, theirs] = [parseEra(known.timeline), parseEra(other.timeline)];
+  const [ours, theirs] = [parseTimeline(known.timeline), parseTimeline(other.timeline)];
   if (known.id !== other.id || ours === null || theirs === null) return 'other';
-  const order = compareEras(ours, theirs);
+  const order = compareTimelines(ours, theirs);
   return order === 'stranger' ? 'other' : order;
 }

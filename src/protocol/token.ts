@@ -3,17 +3,17 @@ import { ROLES, type Role } from '../model/access.js';
 /**
  * The parts of a token: `quorate_ROLE_CLUSTER_ID_SECRET`, and `_AUTHORITY` if the cluster has TLS.
  */
-export interface TokenText {
+export interface ParsedToken {
   readonly role: Role;
   /** Eight hexadecimal digits that are computed from the cluster's id. */
   readonly cluster: string;
   readonly id: string;
   readonly secret: string;
   /**
-   * The first 32 hexadecimal digits of the SHA-256 of the authority's certificate. With it a client
+   * The first 32 hexadecimal digits of the SHA-256 of the CA's certificate. With it a client
    * can check a manager at the first contact.
    */
-  readonly authority: string | null;
+  readonly caFingerprint: string | null;
 }
 
 /** 40 characters out of 31 are 198 random bits. */
@@ -24,15 +24,15 @@ const TOKEN = new RegExp(
 );
 
 /** Returns null if the text is not a token. */
-export function parseToken(text: string): TokenText | null {
-  const [, role, cluster, id, secret, authority = null] = TOKEN.exec(text) ?? [];
+export function parseToken(text: string): ParsedToken | null {
+  const [, role, cluster, id, secret, caFingerprint = null] = TOKEN.exec(text) ?? [];
   return secret === undefined
     ? null
-    : { role: role as Role, cluster: cluster as string, id: id as string, secret, authority };
+    : { role: role as Role, cluster: cluster as string, id: id as string, secret, caFingerprint };
 }
 
-export const tokenText = ({ role, cluster, id, secret, authority }: TokenText): string =>
-  `quorate_${role}_${cluster}_${id}_${secret}${authority === null ? '' : `_${authority}`}`;
+export const formatToken = ({ role, cluster, id, secret, caFingerprint }: ParsedToken): string =>
+  `quorate_${role}_${cluster}_${id}_${secret}${caFingerprint === null ? '' : `_${caFingerprint}`}`;
 
 /** The authorization header with a token (RFC 6750). */
 export const bearer = (token: string): string => `Bearer ${token}`;

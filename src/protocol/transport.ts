@@ -1,5 +1,5 @@
 import type { EventLine } from './events.js';
-import type { AnswerOf, CallInput } from './http.js';
+import type { ResponseOf, RequestInput } from './http.js';
 import type { RouteName } from './routes.js';
 import type { Problem } from './errors.js';
 import type { AssignmentUpdate } from './worker-schemas.js';
@@ -14,16 +14,16 @@ export interface Unreachable {
    * Set if another try cannot succeed, because the manager belongs to another cluster or does not
    * use TLS.
    */
-  readonly lasting?: Problem;
+  readonly permanent?: Problem;
 }
 
-/** refused: the manager answered with a problem document. */
-export type CallResult<Name extends RouteName> =
-  | { readonly kind: 'ok'; readonly answer: AnswerOf<Name> }
-  | { readonly kind: 'refused'; readonly problem: Problem }
+/** rejected: the manager answered with a problem document. */
+export type RequestResult<Name extends RouteName> =
+  | { readonly kind: 'ok'; readonly response: ResponseOf<Name> }
+  | { readonly kind: 'rejected'; readonly problem: Problem }
   | Unreachable;
 
-export interface CallOptions {
+export interface RequestOptions {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal;
   readonly forwarded?: boolean;
@@ -34,9 +34,9 @@ export interface CallOptions {
   readonly authorization?: string | null;
 }
 
-export type Watched<Line> =
+export type StreamResult<Line> =
   | { readonly kind: 'ok'; readonly lines: AsyncIterable<Line> }
-  | { readonly kind: 'refused'; readonly problem: Problem }
+  | { readonly kind: 'rejected'; readonly problem: Problem }
   | Unreachable;
 
 export interface WatchOptions {
@@ -50,30 +50,30 @@ export interface WatchOptions {
  * (src/client/http-call.ts). The simulation has one with a faulty network. `address` is a base URL
  * such as http://127.0.0.1:7101. The methods never reject.
  */
-export interface CallPort {
+export interface Transport {
   call<Name extends RouteName>(
     address: string,
     route: Name,
-    input: CallInput<Name>,
-    options: CallOptions,
-  ): Promise<CallResult<Name>>;
+    input: RequestInput<Name>,
+    options: RequestOptions,
+  ): Promise<RequestResult<Name>>;
   /**
    * Opens the stream of watchAssignments. The iterable ends with the stream, also after an error,
    * or after `silenceMs` without a byte.
    */
   watch(
     address: string,
-    input: CallInput<'watchAssignments'>,
+    input: RequestInput<'watchAssignments'>,
     options: WatchOptions,
-  ): Promise<Watched<AssignmentUpdate>>;
+  ): Promise<StreamResult<AssignmentUpdate>>;
   /** Opens the stream of watchEvents. Optional, because only readers of events need it. */
   follow?(
     address: string,
-    input: CallInput<'watchEvents'>,
+    input: RequestInput<'watchEvents'>,
     options: WatchOptions,
-  ): Promise<Watched<EventLine>>;
+  ): Promise<StreamResult<EventLine>>;
   close(): Promise<void>;
 }
 
 /** The part of the port that clients need. */
-export type Calls = Omit<CallPort, 'watch'>;
+export type UnaryTransport = Omit<Transport, 'watch'>;

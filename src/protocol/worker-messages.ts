@@ -1,6 +1,6 @@
-import type { ClusterMark } from './timeline.js';
+import type { ClusterRef } from './timeline.js';
 import type { Problem } from './errors.js';
-import type { CallInput } from './http.js';
+import type { RequestInput } from './http.js';
 import type { LogResponse, LogRequest } from './log-schemas.js';
 import type { AssignmentUpdate } from './worker-schemas.js';
 
@@ -22,9 +22,9 @@ export type WorkerRoute = (typeof WORKER_ROUTES)[number];
 
 export type FromWorker =
   /** Requests a `leader` message; also a keepalive. The other fields are from the registration. */
-  | { readonly hello: true; readonly cluster?: ClusterMark; readonly node?: string }
+  | { readonly hello: true; readonly cluster?: ClusterRef; readonly node?: string }
   /** The worker chooses the `id`, and the response has the same one. */
-  | { readonly id: number; readonly call: WorkerRoute; readonly input: CallInput<WorkerRoute> }
+  | { readonly id: number; readonly call: WorkerRoute; readonly input: RequestInput<WorkerRoute> }
   /** Ends the stream with this id. */
   | { readonly stop: number }
   /** `ack` counts the assignment updates received here. A lost worker started no later ones. */

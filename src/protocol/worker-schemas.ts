@@ -49,7 +49,7 @@ export const RegisterBodySchema = Type.Object({
   metrics: Type.Optional(Type.String({ pattern: '^[^\\s/@]+:\\d{1,5}$', maxLength: 300 })),
   /**
    * KEY.START: the key stays the same over restarts of the worker, and the second part is new each
-   * time. The registration is rejected (nodeTaken) if a connected worker with another key serves the
+   * time. The registration is rejected (nodeConflict) if a connected worker with another key serves the
    * node. An incarnation without a dot always takes the node over.
    */
   incarnation: Id,

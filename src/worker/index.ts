@@ -1,7 +1,7 @@
 export { AddressError } from '../client/managers.js';
 export type { Clock, Timer } from '../clock.js';
 export type { Logger, LogLevel } from '../logger.js';
-export type { CallPort, CallResult } from '../protocol/transport.js';
+export type { Transport, RequestResult } from '../protocol/transport.js';
 export { type ErrorCode, QuorateError } from '../protocol/errors.js';
 export {
   type CheckedHandler,

@@ -1,6 +1,6 @@
 import type { Clock } from '../clock.js';
 import type { Endpoint } from '../endpoint.js';
-import type { ForeignLogger, Logger } from '../logger.js';
+import type { ExternalLogger, Logger } from '../logger.js';
 import { millisecondsOf } from '../protocol/durations.js';
 import type { Handlers } from '../protocol/handlers.js';
 import type { Random } from '../random.js';
@@ -83,7 +83,7 @@ export interface WorkerOptions {
   readonly clock?: Clock;
   readonly random?: Random;
   /** `console`, pino or a similar logger. Default: warnings and errors go to stderr. */
-  readonly logger?: Logger | ForeignLogger;
+  readonly logger?: Logger | ExternalLogger;
   /**
    * The directory for the worker's identity, which lets it keep its node across restarts. With
    * null, each start is a new worker. Default: QUORATE_DATA_DIR, else /var/lib/quorate for root and

@@ -2,7 +2,7 @@ import { checkAddresses } from '../client/managers.js';
 import { pause } from '../client/retry.js';
 import { type Clock, systemClock } from '../clock.js';
 import type { Endpoint } from '../endpoint.js';
-import { anyLogger, type Logger } from '../logger.js';
+import { toLogger, type Logger } from '../logger.js';
 import { QuorateError } from '../protocol/errors.js';
 import { type Random, systemRandom } from '../random.js';
 import { Attempts, type AttemptStats, type Executors } from './task/attempts.js';
@@ -88,7 +88,7 @@ export class Worker {
     this.#options = options;
     checkAddresses(options.managers);
     this.#clock = options.clock ?? systemClock;
-    this.#logger = anyLogger(options.logger).child({ nodeId: options.nodeId });
+    this.#logger = toLogger(options.logger).child({ nodeId: options.nodeId });
     this.#random = options.random ?? systemRandom;
     this.#identity = options.identity ?? createIdentity(options.nodeId, this.#random);
     this.#connection = options.connection ?? null;

@@ -6,7 +6,7 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Page } from 'playwright-core';
 import t from 'tap';
-import { createHttpCall } from '../../src/client/http-call.js';
+import { createHttpTransport } from '../../src/client/http-call.js';
 import { readConsoleKey } from '../../src/manager/keys/console.js';
 import type { Overview } from '../../src/protocol/overview-schemas.js';
 import { TestCluster, waitFor } from '../e2e/cluster.js';
@@ -102,18 +102,18 @@ t.test('every view of a busy cluster', async (t) => {
     ),
   ]);
   await cluster.settle();
-  await client.putSchedule({
+  await client.upsertSchedule({
     id: 'nightly-report',
     cron: '30 2 * * *',
     timeZone: 'Europe/Berlin',
     task: { run: { type: 'handler', name: 'report' } },
   });
-  await client.putSchedule({
+  await client.upsertSchedule({
     id: 'thumbnails',
     cron: '*/15 7-19 * * 1-5',
     task: { run: { type: 'handler', name: 'thumbnail' } },
   });
-  await client.putSchedule({
+  await client.upsertSchedule({
     id: 'clean-up',
     cron: '0 4,12 * * 6',
     task: { run: { type: 'handler', name: 'report' } },
@@ -239,11 +239,11 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   t.teardown(() => trio.close());
   const key = readConsoleKey(trio.directoryOf(1));
   if (key === null) throw new Error('the manager left no key');
-  const call = createHttpCall({ token: key.token });
+  const call = createHttpTransport({ token: key.token });
   t.teardown(() => call.close());
   const created = await call.call(
     key.address,
-    'makeToken',
+    'createToken',
     { ...EMPTY_INPUT, body: { name: 'ann', role: 'read' } },
     { timeoutMs: 60_000 },
   );
@@ -259,9 +259,9 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   await page.keyboard.press('Enter');
   await page.getByRole('alert').getByText('this is not a valid token').waitFor();
   await screenshot(page, 'enter');
-  await page.getByLabel('Token').fill(created.answer.token);
+  await page.getByLabel('Token').fill(created.response.token);
   await page.keyboard.press('Enter');
-  await page.getByText('Why it waits').waitFor();
+  await page.getByText('Scheduling').waitFor();
   t.equal(await page.getByRole('button', { name: 'Cancel' }).count(), 0);
   t.notMatch(
     String(await page.evaluate('document.cookie')),
@@ -289,7 +289,7 @@ t.test(
       managerArgs: ['--lease', '10m'],
     });
     const address = cluster.local.addresses[0] as string;
-    const call = createHttpCall();
+    const call = createHttpTransport();
     t.teardown(() => call.close());
     const names = Array.from(
       { length: NODES },

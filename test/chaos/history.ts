@@ -2,10 +2,10 @@ import { appendFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { createHttpCall } from '../../src/client/http-call.js';
+import { createHttpTransport } from '../../src/client/http-call.js';
 import { LocalCluster, type LocalClusterOptions } from '../../src/cli/lib/local/local-cluster.js';
 import { sleep, systemClock } from '../../src/clock.js';
-import type { CallPort } from '../../src/protocol/transport.js';
+import type { Transport } from '../../src/protocol/transport.js';
 import { fraction, type Random } from '../../src/random.js';
 import { type Operation, toLine } from '../history/history.js';
 import { judge, type Judgement } from '../history/judge.js';
@@ -106,7 +106,7 @@ class Run implements Stage {
   readsOfSleepers = 0;
   readonly #options: HistoryRunOptions;
   readonly #random: Random;
-  readonly #call: CallPort;
+  readonly #call: Transport;
   readonly #startedUs = nowUs();
   /** Operations that each manager has answered. */
   readonly #answered = new Map<number, number>();
@@ -119,7 +119,7 @@ class Run implements Stage {
 
   constructor(cluster: LocalCluster, links: Links, options: HistoryRunOptions) {
     this.cluster = cluster;
-    this.#call = createHttpCall(cluster.credentials);
+    this.#call = createHttpTransport(cluster.credentials);
     this.links = links;
     this.#options = options;
     this.#random = seededRandom(options.seed);

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import { type ConnectionOptions, connect } from 'node:tls';
-import { trustOf } from '../../src/client/trust.js';
+import { createTrust } from '../../src/client/trust.js';
 import { bearer } from '../../src/protocol/token.js';
 
 /**
@@ -18,7 +18,7 @@ export class Pipeline {
   /** Connects with TLS. The manager must not be frozen before its first response. */
   static async open(address: string, token: string): Promise<Pipeline> {
     const { hostname, port, host } = new URL(address);
-    const tls = (await trustOf(token)(address)) as ConnectionOptions;
+    const tls = (await createTrust(token)(address)) as ConnectionOptions;
     return new Pipeline(
       connect({ ...tls, host: hostname, port: Number(port) }).setNoDelay(),
       `host: ${host}\r\nauthorization: ${bearer(token)}`,

@@ -1,4 +1,4 @@
-import type { CallPort, CallResult } from '../../src/protocol/transport.js';
+import type { Transport, RequestResult } from '../../src/protocol/transport.js';
 import type { ClusterView } from '../../src/protocol/schemas.js';
 import type { Operation } from '../history/history.js';
 import type { Pipeline } from './pipeline.js';
@@ -14,7 +14,7 @@ export type Observed =
   | { readonly ok: false | null };
 
 export async function ask(
-  call: CallPort,
+  call: Transport,
   address: string,
   name: Name,
   id: string,
@@ -32,13 +32,13 @@ export async function ask(
         limits,
       );
       // The same task exists and has finished. There are no workers here, so it was cancelled.
-      if (result.kind === 'refused' && result.problem.code === 'taskFinished')
+      if (result.kind === 'rejected' && result.problem.code === 'taskFinished')
         return { ok: true, output: { result: 'existing', cancelled: true } };
       if (result.kind !== 'ok') return rejected(result, 'taskConflict', { result: 'conflict' });
-      const [one] = 'results' in result.answer ? result.answer.results : [result.answer];
+      const [one] = 'results' in result.response ? result.response.results : [result.response];
       if (one?.error?.code === 'taskConflict') return { ok: true, output: { result: 'conflict' } };
       if (one === undefined || one.error !== null)
-        throw new Error(`a submit was answered with ${JSON.stringify(result.answer)}`);
+        throw new Error(`a submit was answered with ${JSON.stringify(result.response)}`);
       return {
         ok: true,
         output: one.existing
@@ -54,7 +54,7 @@ export async function ask(
         limits,
       );
       if (result.kind !== 'ok') return onlyRead(rejected(result, 'taskNotFound', { found: false }));
-      return seen(result.answer);
+      return seen(result.response);
     }
     case 'cancel': {
       const result = await call.call(
@@ -75,7 +75,7 @@ export async function ask(
         limits,
       );
       return result.kind === 'ok'
-        ? { ok: true, output: { revision: result.answer.revision } }
+        ? { ok: true, output: { revision: result.response.revision } }
         : { ok: false };
     }
   }
@@ -93,7 +93,7 @@ export async function read(pipeline: Pipeline, id: string, timeoutMs: number): P
 
 /** A manager's own view of the cluster, or null if it does not respond. */
 export async function getView(
-  call: CallPort,
+  call: Transport,
   address: string,
   timeoutMs: number,
 ): Promise<ClusterView | null> {
@@ -103,7 +103,7 @@ export async function getView(
     { params: {}, query: {}, body: null },
     { timeoutMs },
   );
-  return result.kind === 'ok' ? result.answer : null;
+  return result.kind === 'ok' ? result.response : null;
 }
 
 function seen(task: unknown): Observed {
@@ -122,15 +122,15 @@ function seen(task: unknown): Observed {
  * Otherwise the outcome is unknown.
  */
 function rejected(
-  result: Exclude<CallResult<'submitTasks'>, { readonly kind: 'ok' }>,
+  result: Exclude<RequestResult<'submitTasks'>, { readonly kind: 'ok' }>,
   expected: string,
   output: NonNullable<Operation['output']>,
 ): Observed {
   if (result.kind === 'unreachable') return { ok: result.sent ? null : false };
   const { code, detail } = result.problem;
   if (code === expected) return { ok: true, output };
-  // notFounded: right after the founding, a new leader may not know yet that the cluster is open.
-  if (['noLeader', 'notFounded', 'overloaded', 'shuttingDown'].includes(code)) return { ok: false };
+  // notBootstrapped: right after the founding, a new leader may not know yet that the cluster is open.
+  if (['noLeader', 'notBootstrapped', 'overloaded', 'shuttingDown'].includes(code)) return { ok: false };
   if (code === 'outcomeUnknown') return { ok: null };
   throw new Error(`an operation was refused: ${code}: ${detail}`);
 }

@@ -256,7 +256,7 @@ export class TestCluster {
       `manager ${serverId} to catch up with revision ${revision}`,
       async () => {
         const view = await this.local.client
-          .clusterOf(this.local.addressOf(serverId))
+          .clusterAt(this.local.addressOf(serverId))
           .catch(() => null);
         if (view !== null) last = `it is at revision ${view.revision} as ${view.role}`;
         return view !== null && view.revision >= revision;

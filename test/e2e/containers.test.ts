@@ -192,7 +192,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     t.comment(`${asked.length} tasks in ${Math.round(performance.now() - started)} ms`);
     await t.rejects(client.submit(task('x', { image: 'Alpine' })), {
       code: 'invalidRequest',
-      message: /run\.image: "Alpine" is no name of an image: it is written in lower case/,
+      message: /run\.image: "Alpine" is not a valid image name: it must be lowercase/,
     });
     await noneLeft();
   });

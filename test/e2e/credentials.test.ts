@@ -118,11 +118,11 @@ async function send(
 async function issue(node: string, server: string, ttlMs: number) {
   const expiresAt = clock.wallMs() + ttlMs;
   const tokens = await Promise.all(
-    ROLES.map((role) => admin.makeToken({ name: `${node}-${role}`, role, expiresAt })),
+    ROLES.map((role) => admin.createToken({ name: `${node}-${role}`, role, expiresAt })),
   );
   const getToken = (role: Role) => tokens[ROLES.indexOf(role)] as (typeof tokens)[number];
   const joiner = withToken('worker', getToken('worker').token);
-  await send(joiner, m1, 'POST', routes.certify.path, {
+  await send(joiner, m1, 'POST', routes.issueCertificate.path, {
     kind: 'worker',
     name: node,
     publicKey: pair.publicKey,
@@ -170,11 +170,11 @@ function expected(
   const roles = ALLOWED_ROLES[route];
   if (
     roles === 'anybody' ||
-    (route === 'certify' && rejection === 'certificateTime' && holder !== '')
+    (route === 'issueCertificate' && rejection === 'certificateTime' && holder !== '')
   )
     return 'ok';
   const needsCertificate = roles === WORK && kind === 'token' && role !== 'admin';
-  return rejection ?? (roles.includes(role) && !needsCertificate ? 'ok' : 'roleMissing');
+  return rejection ?? (roles.includes(role) && !needsCertificate ? 'ok' : 'permissionDenied');
 }
 
 /** Returns the responses that differ from the expected ones. */
@@ -198,12 +198,12 @@ async function walk(
   // Followers forward this call, so the leader's decision applies at once.
   compare(
     'forwarded',
-    'getCaller',
-    getCode(await send(caller, manager, 'GET', routes.getCaller.path)),
+    'whoAmI',
+    getCode(await send(caller, manager, 'GET', routes.whoAmI.path)),
   );
   if (rejection !== undefined)
     await until(
-      async () => (await knock('getCaller')) !== 'ok',
+      async () => (await knock('whoAmI')) !== 'ok',
       `${manager.config.name} to reject the ${caller.kind}`,
       MAX_WAIT_MS,
     );
@@ -212,8 +212,8 @@ async function walk(
   compare('/metrics', 'listTargets', getCode(await send(caller, manager, 'GET', '/metrics')));
   compare(
     'new connection',
-    'getCaller',
-    await knock('getCaller', {
+    'whoAmI',
+    await knock('whoAmI', {
       ...caller,
       agent: new Agent({ ...caller.agent.options, keepAlive: false }),
     }),
@@ -222,8 +222,8 @@ async function walk(
   if (caller.holder !== '')
     compare(
       'renewal',
-      'certify',
-      getCode(await send(caller, manager, 'POST', routes.certify.path, renewal)),
+      'issueCertificate',
+      getCode(await send(caller, manager, 'POST', routes.issueCertificate.path, renewal)),
     );
   return wrong;
 }
@@ -339,7 +339,7 @@ async function skipHours(hours: number): Promise<void> {
 async function rotateCa(): Promise<void> {
   const keyrings = () => managers.map(({ config }) => readKeyring(config.directory));
   const { publicKey } = new X509Certificate(
-    (await admin.changeAuthority()).certificates.at(-1) as string,
+    (await admin.rotateCa()).certificates.at(-1) as string,
   );
   await until(
     () =>
@@ -371,7 +371,7 @@ await until(
 );
 await admin.submit({ id: 'pending', ...TASK });
 
-const ofTokens = { token: 'tokenUnknown', login: 'tokenUnknown' } as const;
+const ofTokens = { token: 'tokenInvalid', login: 'tokenInvalid' } as const;
 const ofCertificates = (code: ErrorCode) => ({
   workerCertificate: code,
   managerCertificate: code,
@@ -386,7 +386,7 @@ const STATES: readonly State[] = [
       await admin.removeManager('m4');
       await m4.stop();
     },
-    rejected: { ...ofCertificates('certificateForeign'), workerCertificate: 'certificateRevoked' },
+    rejected: { ...ofCertificates('certificateUntrusted'), workerCertificate: 'certificateRevoked' },
   },
   {
     name: 'revoked',
@@ -396,22 +396,22 @@ const STATES: readonly State[] = [
   {
     name: 'logged out',
     enter: ({ login }) => send(login, managers[1] as RunningManager, 'DELETE', '/session'),
-    rejected: { login: 'tokenUnknown' },
+    rejected: { login: 'tokenInvalid' },
   },
-  { name: 'CA rotated', enter: rotateCa, rejected: ofCertificates('certificateForeign') },
+  { name: 'CA rotated', enter: rotateCa, rejected: ofCertificates('certificateUntrusted') },
   {
     name: 'expired',
     ttlHours: 1,
     enter: () => skipHours(2),
     rejected: { ...ofTokens, ...ofCertificates('certificateTime') },
   },
-  { name: 'a day later', enter: () => skipHours(25), rejected: { login: 'tokenUnknown' } },
+  { name: 'a day later', enter: () => skipHours(25), rejected: { login: 'tokenInvalid' } },
 ];
 
 t.test(
   'an open request writes nothing after its token is revoked, and an SDK reader learns why its events end',
   async (t) => {
-    const { id, token } = await admin.makeToken({ name: 'slow', role: 'submit' });
+    const { id, token } = await admin.createToken({ name: 'slow', role: 'submit' });
     const caller = withToken('submit', token);
     const events = closing(new QuorateClient({ managers: [m1.apiAddress], token })).events({
       since: 1,
@@ -431,9 +431,9 @@ t.test(
     const responses = Promise.all(requests.map(responseTo));
     await admin.revokeToken(id);
     for (const sent of requests) sent.end(JSON.stringify({ id: 'late', ...TASK }));
-    for (const response of await responses) t.equal(getCode(response), 'tokenUnknown');
+    for (const response of await responses) t.equal(getCode(response), 'tokenInvalid');
     await t.rejects(admin.getTask('late'), { code: 'taskNotFound' });
-    await t.rejects(events.next(), { code: 'tokenUnknown' });
+    await t.rejects(events.next(), { code: 'tokenInvalid' });
   },
 );
 

@@ -26,14 +26,14 @@ const getExamples = (document: string): [string, string][] =>
 /** Declarations that the other blocks assume from the surrounding text. */
 const AROUND = `
 import type { Static as StaticOf, TSchema as AnySchema } from 'typebox';
-import type { QuorateClient as Client, Worker as AnyWorker, JobRequest as Request, StandardSchema as Standard } from 'quorate';
+import type { QuorateClient as Client, Worker as AnyWorker, TypedTaskRequest as Request, StandardSchema as Standard } from 'quorate';
 import type { jobs as theirs } from './bullmq/jobs.js';
 declare global {
   const { defineHandlers, QuorateClient }: typeof import('quorate');
   const { Value }: typeof import('typebox/value');
   type Static<Schema extends AnySchema> = StaticOf<Schema>;
   type TSchema = AnySchema;
-  type JobRequest<Jobs> = Request<Jobs>;
+  type TypedTaskRequest<Jobs> = Request<Jobs>;
   type StandardSchema<Output> = Standard<Output>;
   const jobs: typeof theirs;
   const client: Client;

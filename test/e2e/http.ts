@@ -2,7 +2,7 @@ import { request as httpRequest, type IncomingMessage } from 'node:http';
 import { request as httpsRequest, type RequestOptions } from 'node:https';
 import { buffer } from 'node:stream/consumers';
 import type { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
-import { trustOf } from '../../src/client/trust.js';
+import { createTrust } from '../../src/client/trust.js';
 import { bearer } from '../../src/protocol/token.js';
 
 export type Credentials = LocalCluster['credentials'];
@@ -20,7 +20,7 @@ export async function fetchWith(
   const { origin, protocol } = new URL(url);
   const [request, tls] =
     protocol === 'https:'
-      ? [httpsRequest, (await trustOf(token)(origin)) as RequestOptions]
+      ? [httpsRequest, (await createTrust(token)(origin)) as RequestOptions]
       : [httpRequest, {}];
   const options = {
     ...tls,

@@ -95,7 +95,7 @@ t.test('typed handlers, over a real manager', async (t) => {
   const worker = new Worker({ nodeId: 'w', managers, handlers: jobs, logger: silentLogger });
   await worker.start();
   const client = new QuorateClient<typeof jobs>({ managers });
-  const careful = new QuorateClient({ managers, jobs });
+  const careful = new QuorateClient({ managers, handlers: jobs });
   t.teardown(async () => {
     await Promise.all([client.close(), careful.close()]);
     await worker.close();

@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
-import type { LogPiece } from '../../src/client/index.js';
+import type { LogChunk } from '../../src/client/index.js';
 import { EXIT } from '../../src/cli/lib/exit.js';
 import { TestCluster, temporary, waitFor } from './cluster.js';
 
@@ -16,8 +16,8 @@ const sh = (script: string, env: Record<string, string> = {}) => ({
 /** A shell function that waits until the test creates a file. */
 const UNTIL = 'until_there() { until [ -e "$DIR/$1" ]; do sleep 0.05; done; }; ';
 
-async function all(pieces: AsyncIterable<LogPiece>): Promise<LogPiece[]> {
-  const found: LogPiece[] = [];
+async function all(pieces: AsyncIterable<LogChunk>): Promise<LogChunk[]> {
+  const found: LogChunk[] = [];
   for await (const piece of pieces) found.push(piece);
   return found;
 }
@@ -188,7 +188,7 @@ t.test('logs of tasks', async (t) => {
       const size = 300_000_000;
       await client.submit({ id: 'huge', run: sh(`head -c ${size} /dev/zero | tr '\\0' x`) });
       const reading = client.logs('huge', { follow: true });
-      const first = (await reading.next()).value as LogPiece;
+      const first = (await reading.next()).value as LogChunk;
       t.match(await client.waitFor('huge'), {
         state: 'succeeded',
         result: { outputOffset: size - 65_536, outputTruncated: true },

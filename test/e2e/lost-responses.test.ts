@@ -21,8 +21,8 @@ await t.test('a token is created once, and revoked without an error', async (t) 
   t.equal(created.code, 0, created.stderr);
   t.ok(await isValid(created.stdout));
   await t.rejects(
-    client.makeToken({ name: 'a', role: 'read' }),
-    { code: 'nameTaken' },
+    client.createToken({ name: 'a', role: 'read' }),
+    { code: 'nameConflict' },
     'another caller does not get it',
   );
   proxy.dropResponse(/^DELETE/);
@@ -56,7 +56,7 @@ await t.test(
     const unlucky = new QuorateClient({ managers: [proxy.address] });
     t.teardown(() => unlucky.close());
     proxy.dropResponse(/^POST/);
-    t.ok(await isValid((await unlucky.makeToken({ name: 'c', role: 'read' })).token));
+    t.ok(await isValid((await unlucky.createToken({ name: 'c', role: 'read' })).token));
     await client.pause();
     const { id } = await client.submit('digest', { text: 'a' });
     await client.cancel(id);

@@ -121,7 +121,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   });
   t.match(await operator.run('managers', 'add', 'm1'), {
     code: 5,
-    stderr: /nameTaken.*m1 is alive/,
+    stderr: /nameConflict.*m1 is alive/,
   });
   await operator.run('join', first, '--data-dir', operator.dataOf('m2'));
   operator.start('m2');
@@ -134,7 +134,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   const another = operator.start('m2', 'm4');
   await waitFor(
     'a second m2 to be refused',
-    () => /"code":"nameTaken"/.test(another.stderr()),
+    () => /"code":"nameConflict"/.test(another.stderr()),
     another.stderr,
   );
   t.match(
@@ -188,7 +188,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   t.match(await removed, { code: 0 }, 'the leader itself is removed, and may not answer any more');
   t.match(await operator.start('m1').done, {
     code: OUT,
-    stderr: /managerOut.*manager m1 is no longer a member of the cluster: it was removed/,
+    stderr: /managerRemoved.*manager m1 is no longer a member of the cluster: it was removed/,
   });
   const second = (addresses[1] as string).replace('https://', '');
   t.match(await operator.run('join', second, '--data-dir', operator.dataOf('m1')), {

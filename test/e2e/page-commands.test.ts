@@ -236,7 +236,7 @@ t.test(
       Promise.all(
         credentials.map((flags) =>
           terminal.run(
-            `curl -sk --retry 5 -o /dev/null -w '%{http_code}' ${flags} https://${getApi(place)}/v1/caller`,
+            `curl -sk --retry 5 -o /dev/null -w '%{http_code}' ${flags} https://${getApi(place)}/v1/whoami`,
           ),
         ),
       );

@@ -86,7 +86,7 @@ for (const tls of [false, true]) {
     if (tls) {
       t.equal((await copy.listTokens()).tokens.length, 1, 'it has only the new token');
       await t.rejects(fetchWith(local.credentials, `${address}/v1/tasks`), {
-        code: 'certificateForeign',
+        code: 'certificateUntrusted',
       });
       const headers = {
         authorization: `Bearer ${readFileSync(local.tokenFile('admin'), 'utf8').trim()}`,
@@ -98,7 +98,7 @@ for (const tls of [false, true]) {
       );
     }
     const env = tls
-      ? { QUORATE_TOKEN: (await copy.makeToken({ name: 'workers', role: 'worker' })).token }
+      ? { QUORATE_TOKEN: (await copy.createToken({ name: 'workers', role: 'worker' })).token }
       : {};
     const worker = startCli(t, ['worker', '--node', 'w1', '--allow', 'handlers'], {
       managers: [address],

@@ -109,13 +109,13 @@ t.test(
     const blank = ['--data-dir', join(folder, 'm4')];
     const plain = `http://${api[0]}`;
     for (const verb of [['status'], ['tasks']])
-      await rejected('certificateForeign', 1, [...verb, '--request-timeout', '1h'], {
+      await rejected('certificateUntrusted', 1, [...verb, '--request-timeout', '1h'], {
         QUORATE_TOKEN_FILE: stranger,
       });
-    await rejected('certificateForeign', 1, ['tasks', '--request-timeout', '1h']);
+    await rejected('certificateUntrusted', 1, ['tasks', '--request-timeout', '1h']);
     await rejected('wrongScheme', 2, ['tasks', '--request-timeout', '1h', '--managers', plain]);
-    await rejected('roleMissing', 1, ['join', api[0] as string, ...blank, '--token-file', work]);
-    await rejected('certificateForeign', 1, [
+    await rejected('permissionDenied', 1, ['join', api[0] as string, ...blank, '--token-file', work]);
+    await rejected('certificateUntrusted', 1, [
       'join',
       api[0] as string,
       ...blank,
@@ -123,7 +123,7 @@ t.test(
       stranger,
     ]);
     await rejected('wrongScheme', 2, ['join', api[0] as string, ...blank]);
-    await rejected('roleMissing', 1, [
+    await rejected('permissionDenied', 1, [
       'manager',
       ...blank,
       '--name',
@@ -142,7 +142,7 @@ t.test(
       [400, { code: 'wrongScheme', detail: new RegExp(`https://${api[0]}`) }],
       'curl gets the explanation too',
     );
-    const lost = [[stranger, 'certificateForeign'] as const, [lead, 'roleMissing'] as const].map(
+    const lost = [[stranger, 'certificateUntrusted'] as const, [lead, 'permissionDenied'] as const].map(
       async ([token, code], at) => {
         const { code: exit, stderr } = await cli(t, [
           'worker',
@@ -170,7 +170,7 @@ t.test(
     });
     t.match(await login(work), {
       code: 1,
-      stderr: /error \[roleMissing\]: worker has the role worker, and this needs read/,
+      stderr: /error \[permissionDenied\]: worker has the role worker, and this needs read/,
     });
 
     t.match(await cli(t, ['ca', 'rotate'], admin), { code: 0, stdout: /\nno .*\nyes / });
@@ -248,7 +248,7 @@ t.test(
     t.match(await cli(t, ['ca', 'prune'], newer), { code: 0 });
     t.match(
       await worker.done,
-      { code: 1, stderr: /\nerror \[certificateForeign\]: the managers reject this worker/ },
+      { code: 1, stderr: /\nerror \[certificateUntrusted\]: the managers reject this worker/ },
       'it trusts only the old certificate authority',
     );
     const leads =

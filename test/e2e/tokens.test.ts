@@ -83,7 +83,7 @@ t.test(
     t.match(await cli(t, ['run', '--', 'echo', 'hello'], as(run)), { code: 0, stdout: 'hello\n' });
     t.match(await cli(t, ['run', '--', 'echo', 'hello'], as(see)), {
       code: 1,
-      stderr: /roleMissing/,
+      stderr: /permissionDenied/,
     });
     t.match(
       await cli(t, ['run', '--', 'echo', 'hello'], {
@@ -102,7 +102,7 @@ t.test(
     t.match(await cli(t, [...join2, '--token-file', work]), {
       code: 1,
       stderr:
-        /^error \[roleMissing\]: token a-worker has the role worker; to join it needs the role manager/,
+        /^error \[permissionDenied\]: token a-worker has the role worker; to join it needs the role manager/,
     });
     t.match(await cli(t, ['tasks', '--managers', `https://127.0.0.1:${first}`, '--request-timeout', '1h']), {
       code: 2,
@@ -135,7 +135,7 @@ t.test(
     t.match(await cli(t, ['tokens', 'revoke', 'a-worker'], as(stranger)), { code: 0 });
     t.match(await worker.done, {
       code: 1,
-      stderr: /\nerror \[tokenUnknown\]: the managers reject this worker: [^\n]*revoked/,
+      stderr: /\nerror \[tokenInvalid\]: the managers reject this worker: [^\n]*revoked/,
     });
     for (const { process } of [manager, more, worker])
       t.notMatch(process.spawnargs.join(' '), /quorate_/, 'no token appears in the process list');

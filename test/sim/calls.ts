@@ -1,10 +1,10 @@
 import type { Timer } from '../../src/clock.js';
 import type { CallContext, Handlers } from '../../src/manager/api/api.js';
 import type { LineServer } from '../../src/manager/api/workers/gateway.js';
-import type { CallPort, CallResult, Watched, WatchOptions } from '../../src/protocol/transport.js';
+import type { Transport, RequestResult, StreamResult, WatchOptions } from '../../src/protocol/transport.js';
 import { CompactedError, type Problem, QuorateError, problem } from '../../src/protocol/errors.js';
 import type { EventLine } from '../../src/protocol/events.js';
-import type { CallInput } from '../../src/protocol/http.js';
+import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
 import { serializeUpdate } from '../../src/manager/leadership/assignment-update.js';
 import type { AssignmentUpdate } from '../../src/protocol/worker-schemas.js';
@@ -42,7 +42,7 @@ type AnyHandler = (
 ) => Promise<unknown>;
 
 /** One machine's access to the managers. Simulates HTTP's JSON round trip and connection faults. */
-export class SimCallPort implements CallPort {
+export class SimCallPort implements Transport {
   readonly #network: Network;
   readonly #process: Process;
   readonly #endpoint: string;
@@ -68,13 +68,13 @@ export class SimCallPort implements CallPort {
   call<Name extends RouteName>(
     address: string,
     route: Name,
-    input: CallInput<Name>,
+    input: RequestInput<Name>,
     options: {
       readonly timeoutMs: number;
       readonly signal?: AbortSignal;
       readonly forwarded?: boolean;
     },
-  ): Promise<CallResult<Name>> {
+  ): Promise<RequestResult<Name>> {
     return new Promise((resolve) => {
       let timer: Timer | null = null;
       const connection = new Connection(
@@ -109,7 +109,7 @@ export class SimCallPort implements CallPort {
                 JSON.stringify(this.#hooks.answered(server.endpoint, route, response)),
                 (text) => {
                   timer?.cancel();
-                  resolve({ kind: 'ok', answer: JSON.parse(text) } as CallResult<Name>);
+                  resolve({ kind: 'ok', response: JSON.parse(text) } as RequestResult<Name>);
                 },
               );
             },
@@ -117,7 +117,7 @@ export class SimCallPort implements CallPort {
               const body = this.#problemOf(server.endpoint, route, error);
               connection.answer(JSON.stringify(body), (text) => {
                 timer?.cancel();
-                resolve({ kind: 'refused', problem: JSON.parse(text) as Problem });
+                resolve({ kind: 'rejected', problem: JSON.parse(text) as Problem });
               });
             },
           )
@@ -128,9 +128,9 @@ export class SimCallPort implements CallPort {
 
   watch(
     address: string,
-    input: CallInput<'watchAssignments'>,
+    input: RequestInput<'watchAssignments'>,
     options: WatchOptions,
-  ): Promise<Watched<AssignmentUpdate>> {
+  ): Promise<StreamResult<AssignmentUpdate>> {
     const parse = (text: string): AssignmentUpdate[] => [JSON.parse(text) as AssignmentUpdate];
     return this.#stream(
       address,
@@ -145,9 +145,9 @@ export class SimCallPort implements CallPort {
 
   follow(
     address: string,
-    input: CallInput<'watchEvents'>,
+    input: RequestInput<'watchEvents'>,
     options: WatchOptions,
-  ): Promise<Watched<EventLine>> {
+  ): Promise<StreamResult<EventLine>> {
     const parse = (text: string): EventLine[] => JSON.parse(text) as EventLine[];
     return this.#stream(
       address,
@@ -164,16 +164,16 @@ export class SimCallPort implements CallPort {
   #stream<Name extends 'watchAssignments' | 'watchEvents', Opened, Line>(
     address: string,
     route: Name,
-    input: CallInput<Name>,
+    input: RequestInput<Name>,
     options: WatchOptions,
     open: (
       handlers: Handlers,
-      input: CallInput<Name>,
+      input: RequestInput<Name>,
       context: CallContext,
     ) => Promise<AsyncIterable<Opened>>,
     getText: (opened: Opened) => string,
     parse: (text: string) => Line[],
-  ): Promise<Watched<Line>> {
+  ): Promise<StreamResult<Line>> {
     return new Promise((resolve) => {
       const lines = new LineQueue<Line>(
         this.#process,
@@ -200,7 +200,7 @@ export class SimCallPort implements CallPort {
           try {
             source = await open(
               server.handlers as Handlers,
-              parsed as CallInput<Name>,
+              parsed as RequestInput<Name>,
               connection.context(false),
             );
           } catch (error) {
@@ -208,7 +208,7 @@ export class SimCallPort implements CallPort {
               JSON.stringify(this.#problemOf(server.endpoint, route, error)),
               (text) => {
                 lines.end();
-                resolve({ kind: 'refused', problem: JSON.parse(text) as Problem });
+                resolve({ kind: 'rejected', problem: JSON.parse(text) as Problem });
               },
             );
             return;
@@ -337,7 +337,7 @@ class Connection {
     });
     network.scheduler.note(text);
     if (server === null || !server.process.alive || server.handlers === null) {
-      this.#caller.at(network.latencyMs(this.#from, this.#from), 'refused', () =>
+      this.#caller.at(network.latencyMs(this.#from, this.#from), 'rejected', () =>
         this.breakNow('connection refused'),
       );
       return;

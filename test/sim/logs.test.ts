@@ -3,7 +3,7 @@
  * skipped. Runs in virtual time.
  */
 import t from 'tap';
-import { type LogPiece, QuorateClient, type TaskView } from '../../src/client/index.js';
+import { type LogChunk, QuorateClient, type TaskView } from '../../src/client/index.js';
 import { fail } from './failure.js';
 import { Scenario } from './story.js';
 import { logLine } from './workers.js';
@@ -28,15 +28,15 @@ function follow(seed: number): Promise<Seen> {
   const process = world.newProcess('reader');
   const client = new QuorateClient({
     managers: world.addresses,
-    call: world.callPort(process, 'reader'),
+    transport: world.callPort(process, 'reader'),
     clock: process.clock,
     random: random.fork('reader'),
     timeoutMs: 60_000,
     attemptMs: 2000,
   });
   const read = new Map<number, number>();
-  let last: LogPiece | null = null;
-  const saw = (piece: LogPiece): void => {
+  let last: LogChunk | null = null;
+  const saw = (piece: LogChunk): void => {
     const { epoch, bytes, next, skipped } = piece;
     const from = next.from - bytes.length;
     const before = last?.epoch === epoch ? last.next.from : 0;

@@ -4,7 +4,7 @@ import { Bootstrapper } from '../../src/manager/bootstrap/bootstrapper.js';
 import { parseAddressBook } from '../../src/manager/members/address-book.js';
 import type { Logger } from '../../src/logger.js';
 import { QuorateError } from '../../src/protocol/errors.js';
-import { type CallInput, contracts } from '../../src/protocol/http.js';
+import { type RequestInput, contracts } from '../../src/protocol/http.js';
 import type { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { SimManager } from './box.js';
@@ -47,7 +47,7 @@ export async function joinCluster(
 function bootstrapHandlers(bootstrapper: Bootstrapper): Handlers {
   const response =
     (route: string) =>
-    async (input: CallInput<'getLeader'>): Promise<unknown> => {
+    async (input: RequestInput<'getLeader'>): Promise<unknown> => {
       if (route === 'getManager') return bootstrapper.identity;
       if (route === 'getLeader' && input.query.cluster !== undefined)
         bootstrapper.clusterRequested(input.query.cluster);

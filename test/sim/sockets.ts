@@ -2,7 +2,7 @@ import type { Clock } from '../../src/clock.js';
 import type { Handlers } from '../../src/manager/api/api.js';
 import type { AcceptedLine } from '../../src/manager/api/workers/gateway.js';
 import { QuorateError } from '../../src/protocol/errors.js';
-import type { CallInput } from '../../src/protocol/http.js';
+import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
 import type { Dial, Socket, SocketEvents } from '../../src/protocol/worker-messages.js';
 import type { Random } from '../../src/random.js';
@@ -78,7 +78,7 @@ class SimSocket implements Socket {
     this.#events = events;
     network.stats.lines++;
     if (server === null || !server.process.alive || server.lines === null) {
-      worker.at(network.latencyMs(from, from), 'refused', () => this.#broken('connection refused'));
+      worker.at(network.latencyMs(from, from), 'rejected', () => this.#broken('connection refused'));
       return;
     }
     const to = server.endpoint;
@@ -212,7 +212,7 @@ export function checkedHandlers(handlers: Handlers, endpoint: string, hooks: Cal
   const checked =
     (name: RouteName, handle: AnyHandler): AnyHandler =>
     async (input, context) => {
-      const complaint = requestViolation(name, input as CallInput<RouteName>);
+      const complaint = requestViolation(name, input as RequestInput<RouteName>);
       if (complaint !== null)
         throw hooks.broken(
           new SimFailure(

@@ -25,7 +25,7 @@ function getChecks(name: RouteName): Checks {
       params: compile(contract.params),
       query: compile(contract.query),
       body: contract.body === null ? null : compile(contract.body),
-      answer: contract.answer === null ? null : compile(contract.answer),
+      answer: contract.response === null ? null : compile(contract.response),
     };
     compiled.set(name, checks);
   }

@@ -1,10 +1,10 @@
 import {
   type QuorateClient,
   QuorateError,
-  TasksRefusedError,
+  TasksRejectedError,
   WaitTimeoutError,
 } from '../../src/client/index.js';
-import type { CallPort } from '../../src/protocol/transport.js';
+import type { Transport } from '../../src/protocol/transport.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas.js';
 import { toWallTime } from '../../src/model/dates.js';
 import { canonical } from './checkers/ledger.js';
@@ -75,7 +75,7 @@ const OUTAGE = new Set([
   'outcomeUnknown',
   'overloaded',
   'shuttingDown',
-  'notFounded',
+  'notBootstrapped',
   'storageNearlyFull',
 ]);
 /** The only operations that a nearly full disk may refuse. */
@@ -124,7 +124,7 @@ export class Workload {
   /** A separate random stream for task options. */
   readonly #optionsRandom: SimRandom;
   readonly #known: Known[] = [];
-  readonly #port: CallPort;
+  readonly #port: Transport;
   /** The id of the task acknowledged most recently. */
   #newest: string | null = null;
   #count = 0;
@@ -135,7 +135,7 @@ export class Workload {
     name: string,
     process: Process,
     client: QuorateClient,
-    port: CallPort,
+    port: Transport,
     random: SimRandom,
   ) {
     this.#world = world;
@@ -196,12 +196,12 @@ export class Workload {
         if (output.kind === 'ok') {
           this.#acknowledged(
             { request, acknowledged: false, disputed: false },
-            output.answer as SubmitResult,
+            output.response as SubmitResult,
             who,
           );
           stats.news++;
         } else if (
-          output.kind === 'refused' &&
+          output.kind === 'rejected' &&
           (output.problem.code === 'upgradeUnfinished' || output.problem.code === 'invalidRequest')
         )
           stats.newsRefused++;
@@ -229,7 +229,7 @@ export class Workload {
       if (what === 'put') {
         const input: WorkInput = { ms: random.pick([0, 50, 3000]), fate: 'ok' };
         const run = { type: 'handler', name: 'work', input } as const;
-        await client.putSchedule({
+        await client.upsertSchedule({
           id,
           every: random.pick([1000, 1500, 5000]),
           overlap: random.pick(['allow', 'skip', 'replace']),
@@ -343,7 +343,7 @@ export class Workload {
         const results = await client
           .submitMany(entries.map((entry) => entry.request))
           .catch((error: unknown) =>
-            error instanceof TasksRefusedError ? error.results : Promise.reject(error),
+            error instanceof TasksRejectedError ? error.results : Promise.reject(error),
           );
         if (results.length !== entries.length)
           fail(
@@ -510,11 +510,11 @@ export class Workload {
           { timeoutMs: 5000 },
         );
         if (result.kind === 'ok')
-          oracle.reads.saw(asked, result.answer, committed, raft.committed.length, who);
-        else if (result.kind === 'refused' && result.problem.code === 'taskNotFound')
+          oracle.reads.saw(asked, result.response, committed, raft.committed.length, who);
+        else if (result.kind === 'rejected' && result.problem.code === 'taskNotFound')
           oracle.reads.saw(asked, null, committed, raft.committed.length, who);
         else if (
-          result.kind === 'refused' &&
+          result.kind === 'rejected' &&
           (!OUTAGE.has(result.problem.code) || result.problem.code === 'storageNearlyFull')
         )
           fail('client', `${who} got ${result.problem.code}: ${result.problem.detail}`);
@@ -530,9 +530,9 @@ export class Workload {
           { params: {}, query: {}, body: entry.request },
           { timeoutMs: 5000 },
         );
-        if (result.kind === 'ok') this.#acknowledged(entry, result.answer as SubmitResult, who);
+        if (result.kind === 'ok') this.#acknowledged(entry, result.response as SubmitResult, who);
         else if (
-          result.kind === 'refused' &&
+          result.kind === 'rejected' &&
           !OUTAGE.has(result.problem.code) &&
           !mayReject(entry.request, result.problem.code)
         )
@@ -737,8 +737,8 @@ export class Workload {
  */
 function mayReject({ unique, startDeadline, deadline }: TaskRequest, code: string): boolean {
   return (
-    (code === 'uniqueTaken' && unique !== undefined) ||
-    (code === 'deadlinePassed' && (startDeadline !== undefined || deadline !== undefined))
+    (code === 'uniqueConflict' && unique !== undefined) ||
+    (code === 'deadlineExceeded' && (startDeadline !== undefined || deadline !== undefined))
   );
 }
 

@@ -178,7 +178,7 @@ export class World {
       const port = this.callPort(process, process.name);
       const client = new QuorateClient({
         managers: number % 2 === 0 ? [random.pick(this.addresses)] : this.addresses,
-        call: port,
+        transport: port,
         clock: process.clock,
         random: random.fork(process.name),
         timeoutMs: plan.clientTimeoutMs,

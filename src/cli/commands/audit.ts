@@ -54,7 +54,7 @@ export const command = (): Command =>
         let shown = 0;
         let more = false;
         const limit = max === 0 ? 1000 : Math.min(max + 1, 1000);
-        for await (const change of client.changes({
+        for await (const change of client.audit({
           ...filter,
           ...since,
           ...(people ? { of: 'people' } : {}),

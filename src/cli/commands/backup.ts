@@ -100,11 +100,11 @@ async function downloadBackup(flags: ClusterFlags): Promise<AsyncIterable<Uint8A
   for (const address of managers) {
     const response = await download(address, 'getBackup', idleTimeoutMs, credentials);
     if (response.kind === 'ok') return response.bytes;
-    if (response.kind === 'refused')
+    if (response.kind === 'rejected')
       rejection = new QuorateError(response.problem.code, response.problem.detail);
     else
       rejection ??= new QuorateError(
-        response.lasting?.code ?? 'noLeader',
+        response.permanent?.code ?? 'noLeader',
         `the manager at ${address} could not be reached: ${response.reason}`,
       );
   }

@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { fingerprintOf } from '../../client/fetch-ca.js';
+import { computeFingerprint } from '../../client/fetch-ca.js';
 import { parseToken } from '../../protocol/token.js';
 import { type ClusterFlags, createClusterCommand, resolveTarget, mergeFlags, withClient } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
@@ -13,13 +13,13 @@ export function command(): Command {
   const ca = createClusterCommand(
     'ca',
     'Show the CAs that sign the certificates of managers and workers.',
-  ).action((flags: ClusterFlags) => show(flags, (client) => client.authorities()));
+  ).action((flags: ClusterFlags) => show(flags, (client) => client.getCa()));
   ca.addCommand(
     createClusterCommand(
       'rotate',
       'Create a new CA, which signs from now on. Certificates of the earlier ones stay valid.',
     ).action((_flags: ClusterFlags, self: Command) =>
-      show(mergeFlags(self), (client) => client.changeAuthority()),
+      show(mergeFlags(self), (client) => client.rotateCa()),
     ),
   );
   ca.addCommand(
@@ -29,7 +29,7 @@ export function command(): Command {
     ).action((_flags: ClusterFlags, self: Command) => {
       const flags = mergeFlags(self);
       return show(flags, async (client) => {
-        assertNoLockout(resolveTarget(flags).pass, (await client.authorities()).certificates);
+        assertNoLockout(resolveTarget(flags).pass, (await client.getCa()).certificates);
         return client.pruneCas();
       });
     }),
@@ -39,9 +39,9 @@ export function command(): Command {
 
 /** Without the CA that its token names, this command could not connect any more. */
 function assertNoLockout({ token }: Credentials, certificates: readonly string[]): void {
-  const named = token === undefined ? null : (parseToken(token)?.authority ?? null);
+  const named = token === undefined ? null : (parseToken(token)?.caFingerprint ?? null);
   const newest = certificates.at(-1);
-  if (named === null || newest === undefined || fingerprintOf(newest) === named) return;
+  if (named === null || newest === undefined || computeFingerprint(newest) === named) return;
   throw new UsageError(
     'your token names a CA that would be removed, and would not work any more: first make a new token with quorate tokens create NAME --role admin --out FILE, and log in with it',
   );

@@ -1,5 +1,5 @@
 import { Command } from 'commander';
-import { createHttpCall } from '../../client/http-call.js';
+import { createHttpTransport } from '../../client/http-call.js';
 import { writeJoinToken } from '../../manager/bootstrap/enter.js';
 import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.js';
 import { createJoinIntent } from '../../manager/bootstrap/join-intent.js';
@@ -35,7 +35,7 @@ export const command = (): Command =>
     .addHelpText('after', '\nThen: quorate manager --data-dir DIRECTORY --name NAME --listen HOST:PORT')
     .action(async (address: string, { dataDir, rejoin, witness, tokenFile, json }: Flags) => {
       const credentials = readCredentials(tokenFile);
-      const call = createHttpCall(credentials);
+      const call = createHttpTransport(credentials);
       try {
         const [first = ''] = parseManagerAddresses(address, 'ADDRESS', baseUrlFor(credentials));
         const intent = await createJoinIntent(call, first, witness === true, systemRandom);

@@ -1,5 +1,5 @@
 import { Command, Option } from 'commander';
-import { createHttpCall } from '../../client/http-call.js';
+import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { jsonOption } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
@@ -57,8 +57,8 @@ async function addContext(
     context ?? new URL(provided[0] as string).host.replace(/[^A-Za-z0-9._:-]/g, ''),
     'context',
   );
-  const call = createHttpCall(credentials);
-  const client = new Client({ managers: provided, timeoutMs: parseDurationFlag(requestTimeout, '--request-timeout'), call });
+  const call = createHttpTransport(credentials);
+  const client = new Client({ managers: provided, timeoutMs: parseDurationFlag(requestTimeout, '--request-timeout'), transport: call });
   try {
     const caller = await client.whoAmI();
     // Stores all managers, because any of them can be down later. Fails here if the token may not

@@ -113,7 +113,7 @@ async function until(client: Client, done: (response: ManagersResponse) => boole
     if (systemClock.nowMs() > untilMs) {
       printStderr(
         formatErrorMessage(
-          'changeUnderWay',
+          'membershipChangeInProgress',
           'the change was accepted, but is not finished yet; check it with quorate managers',
         ),
       );
@@ -138,7 +138,7 @@ const add = (): Command =>
         const holder = managers.find((manager) => manager.name === name && isConnected(manager));
         if (holder !== undefined)
           throw new QuorateError(
-            'nameTaken',
+            'nameConflict',
             `${name} is alive at ${holder.api}. Choose another name`,
           );
         const through = managers.find(({ role }) => role === 'leader') ?? managers.find(isConnected);
@@ -188,7 +188,7 @@ const okToStop = (): Command =>
       const untilMs = systemClock.nowMs() + parseDurationFlag(wait, '--wait');
       await withClient(flags, async (client) => {
         for (;;) {
-          const response = await client.mayStop(parseId(name, 'manager'));
+          const response = await client.okToStop(parseId(name, 'manager'));
           if (!response.ok && systemClock.nowMs() < untilMs) {
             await sleep(systemClock, POLL_MS);
             continue;

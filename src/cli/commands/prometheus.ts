@@ -1,7 +1,7 @@
 import { copyFileSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Client } from '../../client/client.js';
-import { systemRandom, wordOf } from '../../random.js';
+import { systemRandom, randomString } from '../../random.js';
 import { updateContextManagers } from '../lib/contexts.js';
 import { createTokenFile } from '../lib/token-file.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
@@ -39,7 +39,7 @@ async function write(client: Client, folder: string): Promise<string[]> {
   const { role } = await client.whoAmI();
   const addresses = managers.map(({ api }) => new URL(api).origin);
   const hasTls = addresses.some((address) => address.startsWith('https:'));
-  const { certificates } = hasTls ? await client.authorities() : { certificates: [] };
+  const { certificates } = hasTls ? await client.getCa() : { certificates: [] };
   mkdirSync(folder, { recursive: true });
   const path = (name: string): string => join(folder, name);
   // An existing token is kept, because a running Prometheus may use it.
@@ -48,8 +48,8 @@ async function write(client: Client, folder: string): Promise<string[]> {
     try {
       file.write(
         (
-          await client.makeToken({
-            name: `prometheus-${wordOf(systemRandom, 4)}`,
+          await client.createToken({
+            name: `prometheus-${randomString(systemRandom, 4)}`,
             role: 'metrics',
             expiresAt: null,
           })

@@ -133,7 +133,7 @@ function add(): Command {
     );
     const common = mergeFlags(self);
     await withClient(common, async (client) => {
-      const schedule = await client.putSchedule({
+      const schedule = await client.upsertSchedule({
         id: parseId(scheduleId, 'schedule'),
         ...trigger,
         task,

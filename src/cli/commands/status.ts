@@ -4,7 +4,7 @@ import type { ClusterView } from '../../protocol/schemas.js';
 import { updateContextManagers } from '../lib/contexts.js';
 import { type ClusterFlags, createClusterCommand, resolveTarget, withClient } from '../lib/command.js';
 import { formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
-import { isLasting } from '../../protocol/errors.js';
+import { isPermanent } from '../../protocol/errors.js';
 import { toErrorCode, EXIT, ExitError, formatError, formatErrorMessage } from '../lib/exit.js';
 import { formatCount, formatMemory, printStderr, colorize, colorizeState, print, printJson } from '../lib/output.js';
 import { formatFields, formatTable } from '../lib/table.js';
@@ -34,7 +34,7 @@ export const command = (): Command =>
       }
       if (best === null) {
         const first = statuses[0];
-        const rejected = statuses.find(({ thrown }) => isLasting(toErrorCode(thrown)));
+        const rejected = statuses.find(({ thrown }) => isPermanent(toErrorCode(thrown)));
         if (rejected !== undefined) throw rejected.thrown;
         printStderr(
           formatErrorMessage(
@@ -60,7 +60,7 @@ export const command = (): Command =>
 async function queryManagers(client: Client, known: readonly string[]): Promise<StatusResult[]> {
   const requests = new Map<string, Promise<StatusResult>>();
   const query = (address: string): Promise<StatusResult> => {
-    const request = client.clusterOf(address).then(
+    const request = client.clusterAt(address).then(
       (view): StatusResult => ({ address, view, error: null, thrown: null }),
       (error: unknown): StatusResult => ({
         address,

@@ -1,10 +1,10 @@
 import { type Command, Option } from 'commander';
-import { createHttpCall } from '../../client/http-call.js';
+import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { clusterNowMs } from '../lib/date.js';
 import { ROLES, type Role } from '../../model/access.js';
 import type { CreatedToken } from '../../protocol/access-schemas.js';
-import { systemRandom, wordOf } from '../../random.js';
+import { systemRandom, randomString } from '../../random.js';
 import { withPendingSecret } from '../lib/pending-secret.js';
 import { createTokenFile, outOption } from '../lib/token-file.js';
 import { type ClusterFlags, createClusterCommand, collect, mergeFlags, withClient } from '../lib/command.js';
@@ -90,7 +90,7 @@ const create = (): Command =>
       await withPendingSecret([flags.managers, name, role, ttl, label], (secret) =>
         withClient(flags, (client) =>
           show(flags.json === true, out, () =>
-            client.makeToken({ name: parseId(name, 'token'), role, expiresAt, ...fixed, secret }),
+            client.createToken({ name: parseId(name, 'token'), role, expiresAt, ...fixed, secret }),
           ),
         ),
       );
@@ -148,11 +148,11 @@ const reset = (): Command =>
           throw new UsageError(
             `--data-dir ${dataDir}: the key of a running manager with --tokens is not there, or you may not read it: run this as the user of the manager`,
           );
-        const call = createHttpCall({ token: key.token });
+        const call = createHttpTransport({ token: key.token });
         const client = new Client({
           managers: [key.address],
           timeoutMs: parseDurationFlag(mergeFlags(self).requestTimeout, '--request-timeout'),
-          call,
+          transport: call,
         });
         try {
           const own = await call.call(
@@ -162,13 +162,13 @@ const reset = (): Command =>
             { timeoutMs: client.timeoutMs },
           );
           const { leader } = await client.leader();
-          if (own.kind === 'ok' && leader !== null && own.answer.serverId !== leader.serverId)
+          if (own.kind === 'ok' && leader !== null && own.response.serverId !== leader.serverId)
             throw new UsageError(
               `the manager of ${dataDir} does not lead: run this on the machine of ${leader.address}`,
             );
-          const name = `admin-${wordOf(systemRandom, 4)}`;
+          const name = `admin-${randomString(systemRandom, 4)}`;
           await show(mergeFlags(self).json === true, out, () =>
-            client.makeToken({ name, role: 'admin', expiresAt: null }),
+            client.createToken({ name, role: 'admin', expiresAt: null }),
           );
         } finally {
           await client.close();

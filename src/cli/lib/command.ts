@@ -1,5 +1,5 @@
 import { Command, Option } from 'commander';
-import { createHttpCall } from '../../client/http-call.js';
+import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { systemClock } from '../../clock.js';
 import { EXIT, ExitError, formatError, toExitCode } from './exit.js';
@@ -111,8 +111,8 @@ export async function withClient<T>(
 ): Promise<T> {
   const { managers, pass: credentials } = resolveTarget(flags);
   const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
-  const call = createHttpCall({ ...credentials, onDate: readDate });
-  const client = new Client({ managers, timeoutMs, call });
+  const call = createHttpTransport({ ...credentials, onDate: readDate });
+  const client = new Client({ managers, timeoutMs, transport: call });
   const notice = systemClock.after(SILENT_MS, () => {
     const status = client.withoutLeader;
     if (status !== null)

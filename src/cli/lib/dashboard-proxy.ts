@@ -9,11 +9,11 @@ import {
 import { request as secureRequest } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { parseCookie, stringifySetCookie } from 'cookie';
-import { type Trust, trustOf } from '../../client/trust.js';
+import { type Trust, createTrust } from '../../client/trust.js';
 import { systemClock } from '../../clock.js';
 import { type ErrorCode, problem } from '../../protocol/errors.js';
 import { bearer } from '../../protocol/token.js';
-import { systemRandom, wordOf } from '../../random.js';
+import { systemRandom, randomString } from '../../random.js';
 import type { Credentials } from './token-file.js';
 
 const KEY_LENGTH = 32;
@@ -35,7 +35,7 @@ export class DashboardProxy {
   readonly #trust: Trust;
   readonly #server: Server;
   /** The value of the cookie that a browser must send. */
-  #secret = wordOf(systemRandom, KEY_LENGTH);
+  #secret = randomString(systemRandom, KEY_LENGTH);
   /** The keys in addresses that set this cookie. Some work only once. */
   readonly #keys = new Map<string, 'reusable' | 'once'>();
   #managerIndex = 0;
@@ -43,7 +43,7 @@ export class DashboardProxy {
   constructor(managers: readonly string[], { token }: Credentials) {
     this.#managers = managers;
     this.#authorization = token === undefined ? null : bearer(token);
-    this.#trust = trustOf(token);
+    this.#trust = createTrust(token);
     this.#server = createServer((request, reply) => {
       this.#serve(request, reply).catch((error: Error) => sendError(reply, 'internal', error.message));
     });
@@ -62,7 +62,7 @@ export class DashboardProxy {
    * `once`, because other users can see it.
    */
   address(validity: 'reusable' | 'once'): string {
-    const key = wordOf(systemRandom, KEY_LENGTH);
+    const key = randomString(systemRandom, KEY_LENGTH);
     this.#keys.set(key, validity);
     return `http://${this.#host}${ENTER}${key}`;
   }
@@ -123,7 +123,7 @@ export class DashboardProxy {
     if (validity === undefined) {
       sendError(
         reply,
-        'tokenUnknown',
+        'tokenInvalid',
         'this address was used already, or belongs to an earlier start: open the one that quorate dashboard has printed',
       );
       return;
@@ -143,7 +143,7 @@ export class DashboardProxy {
 
   /** Invalidates the cookie, and ends the streams that were opened with it. */
   #logOut(reply: ServerResponse): void {
-    this.#secret = wordOf(systemRandom, KEY_LENGTH);
+    this.#secret = randomString(systemRandom, KEY_LENGTH);
     reply
       .writeHead(200, { 'content-type': 'application/json', connection: 'close' })
       .end('{}', () => this.#server.closeAllConnections());

@@ -77,20 +77,20 @@ export function toExitCode(error: unknown): number {
       return EXIT.notFound;
     case 'taskConflict':
     case 'taskFinished':
-    case 'deadlinePassed':
-    case 'uniqueTaken':
+    case 'deadlineExceeded':
+    case 'uniqueConflict':
     case 'tooManyPauses':
     case 'sessionSuperseded':
-    case 'nameTaken':
-    case 'addressTaken':
-    case 'changeUnderWay':
+    case 'nameConflict':
+    case 'addressConflict':
+    case 'membershipChangeInProgress':
     case 'upgradeUnfinished':
     case 'quorumAtRisk':
     case 'lastAdmin':
       return EXIT.conflict;
     case 'noLeader':
     case 'shuttingDown':
-    case 'notFounded':
+    case 'notBootstrapped':
     case 'outcomeUnknown':
     case 'overloaded':
       return EXIT.unreachable;
@@ -101,8 +101,8 @@ export function toExitCode(error: unknown): number {
 
 /** The error codes after which a manager must not be restarted unchanged. */
 const NO_RESTART_CODES: ReadonlySet<string> = new Set<FatalCode>([
-  'managerOut',
-  'eraOver',
+  'managerRemoved',
+  'staleTimeline',
   'diskRolledBack',
   'diskCopied',
   'versionTooOld',
@@ -117,7 +117,7 @@ const OWN_CODES = [
   'stopTimeout',
   'outputFailed',
   'systemError',
-  'managerOut',
+  'managerRemoved',
   'diskRolledBack',
   'diskCopied',
   'versionTooOld',

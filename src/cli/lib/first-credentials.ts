@@ -1,4 +1,4 @@
-import { fingerprintOf } from '../../client/fetch-ca.js';
+import { computeFingerprint } from '../../client/fetch-ca.js';
 import { systemClock } from '../../clock.js';
 import { saveInitialRecoveryKey, createInitialToken } from '../../manager/bootstrap/initial-access.js';
 import { readKeyring } from '../../manager/keys/keyring.js';
@@ -29,7 +29,7 @@ export async function withFirstCredentials<
     throw error;
   }
   const { directory, clusterId } = created;
-  const authority = fingerprintOf(readKeyring(directory)?.cas[0]?.certificate as string);
+  const authority = computeFingerprint(readKeyring(directory)?.cas[0]?.certificate as string);
   const token = createInitialToken(
     systemRandom,
     directory,

@@ -5,7 +5,7 @@ import {
   isId,
   SECRET_NAME_PATTERN,
 } from '../../model/ids.js';
-import { millisecondsOf } from '../../protocol/durations.js';
+import { parseDurationMs } from '../../protocol/durations.js';
 import { parseBytes } from '../../protocol/sizes.js';
 import type { TaskRequest } from '../../protocol/schemas.js';
 import { UsageError } from './exit.js';
@@ -14,7 +14,7 @@ import { UsageError } from './exit.js';
 
 /** Parses 250ms, 30s, 5m, 2h, 1d, 1m30s or 0 into milliseconds. */
 export function parseDurationFlag(text: string, flag: string): number {
-  const ms = millisecondsOf(text);
+  const ms = parseDurationMs(text);
   if (Number.isNaN(ms))
     throw new UsageError(
       `${flag} ${text}: not a duration; write it with a unit, such as 250ms, 30s, 5m or 1h30m`,

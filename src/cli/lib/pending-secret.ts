@@ -1,7 +1,7 @@
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { SECRET_LENGTH } from '../../protocol/token.js';
-import { systemRandom, wordOf } from '../../random.js';
+import { systemRandom, randomString } from '../../random.js';
 import { toErrorCode } from './exit.js';
 import { configDirectory } from './contexts.js';
 
@@ -22,7 +22,7 @@ export async function withPendingSecret(
   );
   const stored = await readFile(file, 'utf8').catch(() => '');
   const isRepeated = stored.length === SECRET_LENGTH;
-  const secret = isRepeated ? stored : wordOf(systemRandom, SECRET_LENGTH);
+  const secret = isRepeated ? stored : randomString(systemRandom, SECRET_LENGTH);
   const remove = (): Promise<void> => rm(file).catch(() => {});
   if (!isRepeated)
     await mkdir(configDirectory(), { recursive: true, mode: 0o700 })

@@ -46,7 +46,7 @@ function read(file: string): string {
 export const baseUrlFor =
   ({ token }: Credentials) =>
   (address: string): string =>
-    `${token !== undefined && parseToken(token)?.authority != null ? 'https' : 'http'}://${address}`;
+    `${token !== undefined && parseToken(token)?.caFingerprint != null ? 'https' : 'http'}://${address}`;
 
 /**
  * Opens the file before the token is made, because a token that cannot be written would be lost.

@@ -84,7 +84,7 @@ const OBJECT_COMMANDS: ReadonlySet<unknown> = new Set<
   'removeNode',
   'timeoutAttempt',
   'purge',
-  'putSchedule',
+  'upsertSchedule',
   'removeSchedule',
   'pauseSchedule',
   'resumeSchedule',

@@ -10,7 +10,7 @@ import { anyPlaceable, releaseDue } from '../state/queue.js';
 import { report } from './reports.js';
 import {
   pauseSchedule,
-  putSchedule,
+  upsertSchedule,
   removeSchedule,
   resumeSchedule,
   runSchedule,
@@ -91,8 +91,8 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
       return timeoutAttempt(context, command.taskId, command.epoch);
     case 'purge':
       return purgeTasks(context, command.upTo);
-    case 'putSchedule':
-      return putSchedule(context, command);
+    case 'upsertSchedule':
+      return upsertSchedule(context, command);
     case 'removeSchedule':
       return removeSchedule(context, command);
     case 'pauseSchedule':

@@ -13,7 +13,7 @@ export function rejectUnlessHandler({ state, lookup }: ApplyContext, command: Co
     case 'cancel':
     case 'retry':
       return check('task', command.taskId, findTask(state, command.taskId, lookup)?.spec);
-    case 'putSchedule':
+    case 'upsertSchedule':
       return check('schedule', command.schedule.id, state.schedules.get(command.schedule.id)?.task);
     case 'removeSchedule':
     case 'pauseSchedule':

@@ -30,14 +30,14 @@ export function retryTask(context: ApplyContext, id: TaskId): Outcome {
   const retried: Task = { ...finished, state: 'pending', finishedAt: null, result: null };
   if (isOverdue(retried, state.nowMs))
     return {
-      code: 'deadlinePassed',
+      code: 'deadlineExceeded',
       taskId: id,
       deadline: nextDeadline(retried)?.deadline as Deadline,
     };
   const { unique } = finished.spec;
   const holder = unique === null ? null : state.uniqueKeys.getHolder(unique.key, state.nowMs);
   if (unique !== null && holder !== null && holder.taskId !== id)
-    return { code: 'uniqueTaken', taskId: id, key: unique.key, holder: holder.taskId };
+    return { code: 'uniqueConflict', taskId: id, key: unique.key, holder: holder.taskId };
   const spaceError = checkSpace(state, taskBytes(finished));
   if (spaceError !== null) return spaceError;
   state.counts[finished.state]--;

@@ -24,9 +24,9 @@ type CommandOf<Type extends Command['type']> = Extract<Command, { type: Type }>;
  * program may send its schedules at each start. With a new trigger, due times before the change
  * no longer count.
  */
-export function putSchedule(
+export function upsertSchedule(
   { state, index }: ApplyContext,
-  { schedule: requested, dueAt }: CommandOf<'putSchedule'>,
+  { schedule: requested, dueAt }: CommandOf<'upsertSchedule'>,
 ): Outcome {
   const spec = completeSchedule(requested);
   const existing = state.schedules.get(spec.id);

@@ -36,7 +36,7 @@ export function submit(context: ApplyContext, spec: TaskSpec): Outcome {
   }
   const missed =
     spec.startDeadline === 0 && spec.deadline === 0 ? null : missedDeadline(spec, state.nowMs);
-  if (missed !== null) return { code: 'deadlinePassed', taskId: spec.id, deadline: missed };
+  if (missed !== null) return { code: 'deadlineExceeded', taskId: spec.id, deadline: missed };
   const spaceError = checkSpace(state, specBytes(spec));
   // A rejected task must not cancel the one that it would replace.
   if (spaceError !== null && spec.unique?.onConflict === 'replace') return spaceError;

@@ -13,7 +13,7 @@ export function uniqueConflict(context: ApplyContext, { id, unique, run }: TaskS
   const taskId = state.uniqueKeys.getWaiter(key) ?? holder.taskId;
   switch (onConflict) {
     case 'reject':
-      return { code: 'uniqueTaken', taskId: id, key, holder: taskId };
+      return { code: 'uniqueConflict', taskId: id, key, holder: taskId };
     case 'ignore': {
       const existing = holder.retained ?? state.tasks.get(taskId);
       return existing === undefined
@@ -27,7 +27,7 @@ export function uniqueConflict(context: ApplyContext, { id, unique, run }: TaskS
         run.type === 'handler' &&
         state.tasks.get(taskId)?.spec.run.type !== 'handler'
       )
-        return { code: 'uniqueTaken', taskId: id, key, holder: taskId };
+        return { code: 'uniqueConflict', taskId: id, key, holder: taskId };
       if (holder.retained === null)
         cancel(context, taskId, `replaced by task ${id}, which has the same unique key`);
       return null;

@@ -1,7 +1,7 @@
 import type { ComponentChildren } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import { linkTo } from '../router.js';
-import { dateMs, duration, fullTime } from '../text.js';
+import { clusterNow, duration, formatDateTime } from '../text.js';
 
 /** The state of a task, node or manager, as a word with a colour. */
 export const State = ({ of }: { readonly of: string }) => (
@@ -12,8 +12,8 @@ export const State = ({ of }: { readonly of: string }) => (
 );
 
 export const Ago = ({ at }: { readonly at: number }) => (
-  <time dateTime={new Date(at).toISOString()} title={fullTime(at)}>
-    {duration(dateMs() - at)} ago
+  <time dateTime={new Date(at).toISOString()} title={formatDateTime(at)}>
+    {duration(clusterNow() - at)} ago
   </time>
 );
 
@@ -24,7 +24,7 @@ export const TaskLink = ({ id }: { readonly id: string }) => (
 );
 
 /** A button for what cannot be undone: it must be clicked twice. */
-export function Twice({
+export function ConfirmButton({
   text,
   disabled = false,
   act,
@@ -33,23 +33,23 @@ export function Twice({
   readonly disabled?: boolean;
   readonly act: () => void;
 }) {
-  const [asked, setAsked] = useState(false);
+  const [confirming, setConfirming] = useState(false);
   useEffect(() => {
-    if (!asked) return;
-    const timer = setTimeout(() => setAsked(false), 4000);
+    if (!confirming) return;
+    const timer = setTimeout(() => setConfirming(false), 4000);
     return () => clearTimeout(timer);
-  }, [asked]);
+  }, [confirming]);
   return (
     <button
       type="button"
       disabled={disabled}
-      class={asked ? 'sure' : ''}
+      class={confirming ? 'sure' : ''}
       onClick={() => {
-        if (asked) act();
-        setAsked(!asked);
+        if (confirming) act();
+        setConfirming(!confirming);
       }}
     >
-      {asked ? `${text}: are you sure?` : text}
+      {confirming ? `${text}: are you sure?` : text}
     </button>
   );
 }
@@ -71,7 +71,7 @@ export const Section = ({
   </section>
 );
 
-export const Failed = ({
+export const ErrorMessage = ({
   error,
 }: {
   readonly error: { readonly message: string } | string | null;

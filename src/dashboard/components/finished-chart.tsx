@@ -1,9 +1,9 @@
 import { useState } from 'preact/hooks';
 import type { Overview } from '../../protocol/overview-schemas.js';
-import { clockTime, count } from '../text.js';
+import { formatTime, count } from '../text.js';
 
 /** Minutes in a bar. */
-const JOIN = 5;
+const MINUTES_PER_BAR = 5;
 const HEIGHT = 72;
 const FAILED_HEIGHT = 28;
 const STEP = 10;
@@ -12,24 +12,24 @@ const STEP = 10;
  * Sums up the counts of each bar. The first `skip` are left out, so that bars begin at multiples of
  * five minutes.
  */
-const joined = (counts: readonly number[], skip: number): number[] =>
-  Array.from({ length: Math.ceil((counts.length - skip) / JOIN) }, (_, at) =>
-    counts.slice(skip + at * JOIN, skip + (at + 1) * JOIN).reduce((sum, each) => sum + each, 0),
+const merge = (counts: readonly number[], skip: number): number[] =>
+  Array.from({ length: Math.ceil((counts.length - skip) / MINUTES_PER_BAR) }, (_, at) =>
+    counts.slice(skip + at * MINUTES_PER_BAR, skip + (at + 1) * MINUTES_PER_BAR).reduce((sum, each) => sum + each, 0),
   );
 
 /**
  * Shows ended tasks in bars of five minutes. Failures have their own scale below, so that three
  * among ten thousand are visible.
  */
-export function EndedChart({ finished }: { readonly finished: Overview['finished'] }) {
+export function FinishedChart({ finished }: { readonly finished: Overview['finished'] }) {
   const [chosen, setChosen] = useState<number | null>(null);
-  const skip = (JOIN - (Math.round(finished.startAt / finished.stepMs) % JOIN)) % JOIN;
-  const failed = joined(finished.failed, skip);
-  const succeeded = joined(finished.succeeded, skip);
+  const skip = (MINUTES_PER_BAR - (Math.round(finished.startAt / finished.stepMs) % MINUTES_PER_BAR)) % MINUTES_PER_BAR;
+  const failed = merge(finished.failed, skip);
+  const succeeded = merge(finished.succeeded, skip);
   const most = Math.max(1, ...succeeded);
   const mostFailed = Math.max(1, ...failed);
   const bars = failed.length;
-  const at = (bar: number): number => finished.startAt + (skip + bar * JOIN) * finished.stepMs;
+  const at = (bar: number): number => finished.startAt + (skip + bar * MINUTES_PER_BAR) * finished.stepMs;
   const move = (by: number): void =>
     setChosen(Math.min(bars - 1, Math.max(0, (chosen ?? bars) + by)));
   const bar = (counts: readonly number[], max: number, height: number, top: number, name: string) =>
@@ -47,7 +47,7 @@ export function EndedChart({ finished }: { readonly finished: Overview['finished
       );
     });
   const hours = Array.from({ length: bars }, (_, index) => index).filter(
-    (index) => new Date(at(index)).getMinutes() < JOIN,
+    (index) => new Date(at(index)).getMinutes() < MINUTES_PER_BAR,
   );
   return (
     <figure class="ended">
@@ -88,7 +88,7 @@ export function EndedChart({ finished }: { readonly finished: Overview['finished
       <div class="hours" aria-hidden="true">
         {hours.map((index) => (
           <span key={index} style={{ left: `${(index / bars) * 100}%` }}>
-            {clockTime(at(index))}
+            {formatTime(at(index))}
           </span>
         ))}
       </div>
@@ -97,7 +97,7 @@ export function EndedChart({ finished }: { readonly finished: Overview['finished
           ? succeeded.every((each) => each === 0) && failed.every((each) => each === 0)
             ? 'No task has ended yet.'
             : `At most ${count(Math.max(...succeeded))} succeeded and ${count(Math.max(0, ...failed))} failed in five minutes.`
-          : `${clockTime(at(chosen))} to ${clockTime(at(chosen + 1))}: ${count(succeeded[chosen] ?? 0)} succeeded, ${count(failed[chosen] ?? 0)} failed.`}
+          : `${formatTime(at(chosen))} to ${formatTime(at(chosen + 1))}: ${count(succeeded[chosen] ?? 0)} succeeded, ${count(failed[chosen] ?? 0)} failed.`}
       </figcaption>
     </figure>
   );

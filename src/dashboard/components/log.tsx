@@ -1,14 +1,14 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { LogPage, LogOffset } from '../../protocol/log-schemas.js';
-import { ask } from '../api.js';
-import { untilSeen } from '../hooks.js';
+import { callApi } from '../api.js';
+import { untilVisible } from '../hooks.js';
 import { count } from '../text.js';
 import { Section } from './common.js';
 
 const WAIT_MS = 10_000;
-const AGAIN_MS = 1000;
+const RETRY_MS = 1000;
 /** Only the end of longer output is shown: `quorate logs` prints all of it. */
-const LETTERS_MAX = 200_000;
+const MAX_CHARS = 200_000;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: terminal colours begin with one
 const COLOURS = /\u001b\[[0-9;?]*[ -/]*[@-~]/g;
 
@@ -19,11 +19,11 @@ export function Log({ id }: { readonly id: string }) {
   const box = useRef<HTMLPreElement>(null);
   const atEnd = useRef(true);
   useEffect(() => {
-    const over = new AbortController();
+    const controller = new AbortController();
     const add = (more: string): void =>
-      setText((before) => (before + more.replace(COLOURS, '')).slice(-LETTERS_MAX));
-    void read(id, over.signal, add, setMissing);
-    return () => over.abort();
+      setText((before) => (before + more.replace(COLOURS, '')).slice(-MAX_CHARS));
+    void read(id, controller.signal, add, setMissing);
+    return () => controller.abort();
   }, [id]);
   useEffect(() => {
     if (atEnd.current) box.current?.scrollTo(0, box.current.scrollHeight);
@@ -55,28 +55,28 @@ async function read(
   add: (text: string) => void,
   miss: (why: string | null) => void,
 ): Promise<void> {
-  let place: LogOffset = { epoch: 0, from: 0 };
+  let position: LogOffset = { epoch: 0, from: 0 };
   let last = 0;
   while (!signal.aborted) {
-    await untilSeen();
-    const page: LogPage | null = await ask('getLog', {
+    await untilVisible();
+    const page: LogPage | null = await callApi('getLog', {
       params: { id },
-      query: { ...place, wait: WAIT_MS },
+      query: { ...position, wait: WAIT_MS },
     }).catch(() => null);
     if (signal.aborted) return;
     if (page !== null) {
       const { attempt, epoch, nodeId, from, output, missing, next } = page;
-      const gone = from - (epoch === place.epoch ? place.from : 0);
+      const gone = from - (epoch === position.epoch ? position.from : 0);
       if (epoch !== last && last !== 0) add(`\n--- attempt ${attempt}, on ${nodeId}\n`);
       if (gone > 0) add(`--- ${count(gone)} bytes before this are not available any more\n`);
       if (output !== '') add(output);
-      if (output !== '' || epoch !== place.epoch) last = epoch;
+      if (output !== '' || epoch !== position.epoch) last = epoch;
       miss(missing);
       if (next === null) return;
-      const same = next.epoch === place.epoch && next.from === place.from;
-      place = next;
+      const same = next.epoch === position.epoch && next.from === position.from;
+      position = next;
       if (!same || missing === null) continue;
     }
-    await new Promise((resolve) => setTimeout(resolve, AGAIN_MS));
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
 }

@@ -1,7 +1,7 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import type { Overview } from '../../protocol/overview-schemas.js';
 import { linkTo } from '../router.js';
-import { counted } from '../text.js';
+import { pluralize } from '../text.js';
 
 interface Tile {
   readonly id: string;
@@ -11,24 +11,24 @@ interface Tile {
 }
 
 /** With more nodes there is no room for names. */
-const NAMED_MAX = 60;
+const MAX_NAMED_NODES = 60;
 const STATES = { r: 'ready', d: 'draining', l: 'lost' } as const;
 const byName = new Intl.Collator('en', { numeric: true });
 
 const text = ({ id, state, tasks, utilization }: Tile): string =>
-  `${id}: ${state === 'ready' ? '' : `${state}, `}${counted(tasks, 'task')}, ${utilization}% full`;
+  `${id}: ${state === 'ready' ? '' : `${state}, `}${pluralize(tasks, 'task')}, ${utilization}% full`;
 
 /** Shows each node as a tile, filled by its load. */
-export function NodeField({ nodes }: { readonly nodes: Overview['nodes'] }) {
+export function NodeGrid({ nodes }: { readonly nodes: Overview['nodes'] }) {
   const tiles = nodes.ids.map(
-    (id, at): Tile => ({
+    (id, index): Tile => ({
       id,
-      state: STATES[nodes.states[at] as keyof typeof STATES],
-      tasks: nodes.tasks[at] ?? 0,
-      utilization: nodes.utilization[at] ?? 0,
+      state: STATES[nodes.states[index] as keyof typeof STATES],
+      tasks: nodes.tasks[index] ?? 0,
+      utilization: nodes.utilization[index] ?? 0,
     }),
   );
-  if (tiles.length > NAMED_MAX) return <Canvas tiles={tiles} />;
+  if (tiles.length > MAX_NAMED_NODES) return <Canvas tiles={tiles} />;
   tiles.sort((a, b) => byName.compare(a.id, b.id));
   return (
     <ul class="nodes">
@@ -38,7 +38,7 @@ export function NodeField({ nodes }: { readonly nodes: Overview['nodes'] }) {
             <b>{tile.id}</b>
             <span>{tile.state === 'ready' ? `${tile.utilization}%` : tile.state}</span>
             <i aria-hidden="true" style={{ '--filled': `${tile.utilization}%` }} />
-            <small>{counted(tile.tasks, 'task')}</small>
+            <small>{pluralize(tile.tasks, 'task')}</small>
           </a>
         </li>
       ))}
@@ -47,7 +47,7 @@ export function NodeField({ nodes }: { readonly nodes: Overview['nodes'] }) {
 }
 
 const GAP = 2;
-const TALL = 260;
+const MAX_HEIGHT = 260;
 
 /** PERF: 5,000 elements take longer than a frame, 5,000 rectangles on a canvas two milliseconds. */
 function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
@@ -78,12 +78,12 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
         ref={canvas}
         role="img"
         tabIndex={0}
-        aria-label={`${counted(tiles.length, 'node')}, ${busy} of them at least 90% full. Use the arrow keys to select a node, and Enter to show its tasks.`}
+        aria-label={`${pluralize(tiles.length, 'node')}, ${busy} of them at least 90% full. Use the arrow keys to select a node, and Enter to show its tasks.`}
         onPointerMove={({ offsetX, offsetY }) => {
-          const at =
+          const index =
             Math.floor(offsetY / (side + GAP)) * across +
             Math.min(across - 1, Math.floor(offsetX / (side + GAP)));
-          setChosen(at < tiles.length ? at : null);
+          setChosen(index < tiles.length ? index : null);
         }}
         onPointerLeave={() => setChosen(null)}
         onClick={() =>
@@ -103,7 +103,7 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
       />
       <p aria-live="polite">
         {tile === undefined
-          ? `${busy} of ${counted(tiles.length, 'node')} are at least 90% full.`
+          ? `${busy} of ${pluralize(tiles.length, 'node')} are at least 90% full.`
           : text(tile)}
       </p>
     </div>
@@ -114,7 +114,7 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
 function layout(count: number, width: number): { readonly side: number; readonly across: number } {
   for (let side = 24; side > 3; side--) {
     const across = Math.max(1, Math.floor((width + GAP) / (side + GAP)));
-    if (Math.ceil(count / across) * (side + GAP) <= TALL) return { side, across };
+    if (Math.ceil(count / across) * (side + GAP) <= MAX_HEIGHT) return { side, across };
   }
   return { side: 3, across: Math.max(1, Math.floor((width + GAP) / (3 + GAP))) };
 }
@@ -148,15 +148,15 @@ function draw(
   ];
   context.setTransform(scale, 0, 0, scale, 0, 0);
   context.clearRect(0, 0, width, height);
-  for (const [at, { state, utilization }] of tiles.entries()) {
-    const x = (at % across) * (side + GAP);
-    const y = Math.floor(at / across) * (side + GAP);
+  for (const [index, { state, utilization }] of tiles.entries()) {
+    const x = (index % across) * (side + GAP);
+    const y = Math.floor(index / across) * (side + GAP);
     const tall = Math.round((side * utilization) / 100);
     context.fillStyle = state === 'lost' ? lost : empty;
     context.fillRect(x, y, side, side);
     context.fillStyle = state === 'draining' ? draining : full;
     if (state !== 'lost') context.fillRect(x, y + side - tall, side, tall);
-    if (at !== chosen) continue;
+    if (index !== chosen) continue;
     context.strokeStyle = text;
     context.lineWidth = 2;
     context.strokeRect(x, y, side, side);

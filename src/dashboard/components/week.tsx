@@ -1,20 +1,20 @@
 import type { Calendar } from '../../protocol/schedule-schemas.js';
-import { useAnswer } from '../hooks.js';
-import { counted, dateMs, dayTime } from '../text.js';
-import { Failed, Section } from './common.js';
+import { useQuery } from '../hooks.js';
+import { pluralize, clusterNow, formatDayTime } from '../text.js';
+import { ErrorMessage, Section } from './common.js';
 
 const LEVELS = 5;
 const HOURS = Array.from({ length: 24 }, (_, hour) => hour);
 
 /** Shows how much will run in each hour of the next seven days. */
 export function Week() {
-  const { answer, error } = useAnswer('getCalendar', {}, 60_000);
-  if (answer === null) return <Failed error={error} />;
-  const { startAt, stepMs, occurrences, counted: known, schedules } = answer;
+  const { response, error } = useQuery('getCalendar', {}, 60_000);
+  if (response === null) return <ErrorMessage error={error} />;
+  const { startAt, stepMs, occurrences, counted: known, schedules } = response;
   const most = Math.max(1, ...occurrences);
   const days = new Map<string, (number | undefined)[]>();
-  for (const [at, due] of occurrences.entries()) {
-    const date = new Date(startAt + at * stepMs);
+  for (const [index, due] of occurrences.entries()) {
+    const date = new Date(startAt + index * stepMs);
     const day = date.toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric' });
     const hours = days.get(day) ?? HOURS.map(() => undefined);
     hours[date.getHours()] = due;
@@ -25,7 +25,7 @@ export function Week() {
       title="The next seven days"
       aside={known < schedules ? `${known} of ${schedules} schedules` : 'runs in each hour'}
     >
-      <p>{gapText(answer)}</p>
+      <p>{formatLongestGap(response)}</p>
       <table class="week">
         <thead>
           <tr>
@@ -49,7 +49,7 @@ export function Week() {
                       ? 'out'
                       : `l${due === 0 ? 0 : Math.ceil((due / most) * LEVELS)}`
                   }
-                  title={due === undefined ? '' : `${day}, ${hour}:00: ${counted(due, 'run')}`}
+                  title={due === undefined ? '' : `${day}, ${hour}:00: ${pluralize(due, 'run')}`}
                 >
                   <span class="hidden">{due}</span>
                 </td>
@@ -63,15 +63,15 @@ export function Week() {
 }
 
 /** Names the longest time without a run, from now on. Only the rest of the current hour counts. */
-function gapText({ startAt, stepMs, occurrences }: Calendar): string {
-  const nowMs = dateMs();
+function formatLongestGap({ startAt, stepMs, occurrences }: Calendar): string {
+  const nowMs = clusterNow();
   let best = { startAt: 0, toMs: 0 };
   let beganMs = nowMs;
-  for (const [at, due] of occurrences.entries()) {
-    const toMs = startAt + (at + 1) * stepMs;
+  for (const [index, due] of occurrences.entries()) {
+    const toMs = startAt + (index + 1) * stepMs;
     if (due > 0) beganMs = toMs;
     else if (toMs - beganMs > best.toMs - best.startAt) best = { startAt: beganMs, toMs };
   }
   if (best.toMs - best.startAt < stepMs) return 'There is a run in every hour.';
-  return `The longest time without a run is from ${dayTime(best.startAt)} to ${dayTime(best.toMs)}.`;
+  return `The longest time without a run is from ${formatDayTime(best.startAt)} to ${formatDayTime(best.toMs)}.`;
 }

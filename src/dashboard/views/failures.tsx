@@ -1,15 +1,15 @@
 import { useCallback, useRef, useState } from 'preact/hooks';
 import type { ErrorGroupView } from '../../protocol/overview-schemas.js';
 import { linkTo } from '../router.js';
-import type { Seen } from '../view-props.js';
-import { ask, type Refused } from '../api.js';
-import { useRepeated } from '../hooks.js';
-import { Ago, Failed, TaskLink, Twice } from '../components/common.js';
-import { count, counted, dateMs, mayDo } from '../text.js';
+import type { ViewProps } from '../view-props.js';
+import { callApi, type ApiError } from '../api.js';
+import { usePolling } from '../hooks.js';
+import { Ago, ErrorMessage, TaskLink, ConfirmButton } from '../components/common.js';
+import { count, pluralize, clusterNow, hasRole } from '../text.js';
 
-const LOOK_MS = 10_000;
+const POLL_MS = 10_000;
 /** Only the newest failures are read. */
-const FAILURES_MAX = 20_000;
+const MAX_FAILURES = 20_000;
 const SPANS = { '1h': 3_600_000, '6h': 21_600_000, '1d': 86_400_000, '7d': 604_800_000 } as const;
 const SPAN_TEXT = {
   '1h': 'last hour',
@@ -18,21 +18,21 @@ const SPAN_TEXT = {
   '7d': 'last 7 days',
 } as const;
 
-/** Adds a page to the families: one family can be on several pages. */
-function joined(families: Map<string, ErrorGroupView>, page: readonly ErrorGroupView[]): void {
-  for (const family of page) {
-    const key = `${family.what}\n${family.error}`;
+/** Adds a page to the families: one group can be on several pages. */
+function merge(families: Map<string, ErrorGroupView>, page: readonly ErrorGroupView[]): void {
+  for (const group of page) {
+    const key = `${group.what}\n${group.error}`;
     const known = families.get(key);
     families.set(
       key,
       known === undefined
-        ? family
+        ? group
         : {
             ...known,
-            count: known.count + family.count,
-            firstSeenAt: Math.min(known.firstSeenAt, family.firstSeenAt),
-            lastSeenAt: Math.max(known.lastSeenAt, family.lastSeenAt),
-            ids: [...known.ids, ...family.ids],
+            count: known.count + group.count,
+            firstSeenAt: Math.min(known.firstSeenAt, group.firstSeenAt),
+            lastSeenAt: Math.max(known.lastSeenAt, group.lastSeenAt),
+            ids: [...known.ids, ...group.ids],
           },
     );
   }
@@ -41,7 +41,7 @@ function joined(families: Map<string, ErrorGroupView>, page: readonly ErrorGroup
 export function Failures({
   role,
   query,
-}: Seen & { readonly query: { readonly [name: string]: string } }) {
+}: ViewProps & { readonly query: { readonly [name: string]: string } }) {
   const span =
     query['since'] !== undefined && query['since'] in SPANS
       ? (query['since'] as keyof typeof SPANS)
@@ -50,29 +50,29 @@ export function Failures({
   const [state, setState] = useState<{
     readonly groups: readonly ErrorGroupView[];
     readonly whole: boolean;
-    readonly error: Refused | null;
+    readonly error: ApiError | null;
   } | null>(null);
-  const turn = useRef(0);
-  const look = useCallback(async (): Promise<void> => {
-    const ours = ++turn.current;
+  const sequence = useRef(0);
+  const load = useCallback(async (): Promise<void> => {
+    const ours = ++sequence.current;
     const families = new Map<string, ErrorGroupView>();
-    const since = Math.round(dateMs() - SPANS[span]);
+    const since = Math.round(clusterNow() - SPANS[span]);
     let seen = 0;
     let cursor: string | null = null;
     try {
       do {
-        const page: Awaited<ReturnType<typeof ask<'listFailures'>>> = await ask('listFailures', {
+        const page: Awaited<ReturnType<typeof callApi<'listFailures'>>> = await callApi('listFailures', {
           query: {
             since,
             ...(handler === undefined ? {} : { handler }),
             ...(cursor === null ? {} : { cursor }),
           },
         });
-        if (ours !== turn.current) return;
-        joined(families, page.groups);
+        if (ours !== sequence.current) return;
+        merge(families, page.groups);
         seen += page.groups.reduce((sum, each) => sum + each.count, 0);
         cursor = page.cursor;
-      } while (cursor !== null && seen < FAILURES_MAX);
+      } while (cursor !== null && seen < MAX_FAILURES);
       setState({
         groups: [...families.values()].sort((a, b) => b.count - a.count),
         whole: cursor === null,
@@ -82,11 +82,11 @@ export function Failures({
       setState((before) => ({
         groups: before?.groups ?? [],
         whole: before?.whole ?? true,
-        error: error as Refused,
+        error: error as ApiError,
       }));
     }
   }, [span, handler]);
-  useRepeated(look, LOOK_MS);
+  usePolling(load, POLL_MS);
   const total = state?.groups.reduce((sum, each) => sum + each.count, 0) ?? 0;
   return (
     <>
@@ -103,7 +103,7 @@ export function Failures({
         ))}
         {handler !== undefined && <a href={linkTo(['failures'], { since: span })}>{handler} ×</a>}
       </nav>
-      <Failed error={state?.error ?? null} />
+      <ErrorMessage error={state?.error ?? null} />
       {state === null ? (
         <p role="status">Loading…</p>
       ) : state.groups.length === 0 ? (
@@ -111,15 +111,15 @@ export function Failures({
       ) : (
         <>
           <p class="quiet">
-            {counted(total, 'failure')} of {counted(state.groups.length, 'kind')}
+            {pluralize(total, 'failure')} of {pluralize(state.groups.length, 'kind')}
             {state.whole ? '.' : '. There are older ones.'}
           </p>
-          {state.groups.map((family) => (
-            <Family
-              key={`${family.what}\n${family.error}`}
-              family={family}
-              may={mayDo(role, 'submit')}
-              again={look}
+          {state.groups.map((group) => (
+            <GroupCard
+              key={`${group.what}\n${group.error}`}
+              group={group}
+              canSubmit={hasRole(role, 'submit')}
+              refresh={load}
             />
           ))}
         </>
@@ -128,84 +128,84 @@ export function Failures({
   );
 }
 
-const AT_ONCE = 6;
+const CONCURRENCY = 6;
 const SHOWN = 5;
 
-function Family({
-  family,
-  may,
-  again,
+function GroupCard({
+  group,
+  canSubmit,
+  refresh,
 }: {
-  readonly family: ErrorGroupView;
-  readonly may: boolean;
-  readonly again: () => Promise<void>;
+  readonly group: ErrorGroupView;
+  readonly canSubmit: boolean;
+  readonly refresh: () => Promise<void>;
 }) {
   const [latest, setRetried] = useState<{
     readonly done: number;
-    readonly refused: number;
+    readonly rejected: number;
     readonly of: number;
     readonly why: string;
     readonly lastSeenAt: number;
   } | null>(null);
   // What failed again since then can be retried again.
-  const retried = latest !== null && family.lastSeenAt <= latest.lastSeenAt ? latest : null;
+  const retried = latest !== null && group.lastSeenAt <= latest.lastSeenAt ? latest : null;
   const retry = async (): Promise<void> => {
-    const { ids, lastSeenAt } = family;
+    const { ids, lastSeenAt } = group;
     const left = [...ids];
-    const now = { done: 0, refused: 0, of: ids.length, why: '', lastSeenAt };
+    const now = { done: 0, rejected: 0, of: ids.length, why: '', lastSeenAt };
     const work = async (): Promise<void> => {
       for (let id = left.shift(); id !== undefined; id = left.shift()) {
         try {
-          await ask('retryTask', { params: { id } });
+          await callApi('retryTask', { params: { id } });
           now.done++;
         } catch (error) {
-          now.refused++;
-          now.why = (error as Refused).message;
+          now.rejected++;
+          now.why = (error as ApiError).message;
         }
-        if ((now.done + now.refused) % 20 === 0 || left.length === 0) setRetried({ ...now });
+        if ((now.done + now.rejected) % 20 === 0 || left.length === 0) setRetried({ ...now });
       }
     };
-    await Promise.all(Array.from({ length: AT_ONCE }, work));
+    await Promise.all(Array.from({ length: CONCURRENCY }, work));
     setRetried({ ...now });
-    await again();
+    await refresh();
   };
   return (
     <article class="family">
-      <b class="number">{count(family.count)}</b>
+      <b class="number">{count(group.count)}</b>
       <div>
-        <h2>{family.what}</h2>
-        <p>{family.error}</p>
+        <h2>{group.what}</h2>
+        <p>{group.error}</p>
         <details>
           <summary>
-            {family.count > 1 && (
+            {group.count > 1 && (
               <>
-                First <Ago at={family.firstSeenAt} />, last{' '}
+                First <Ago at={group.firstSeenAt} />, last{' '}
               </>
             )}
-            <Ago at={family.lastSeenAt} />
+            <Ago at={group.lastSeenAt} />
           </summary>
-          <p>{family.sample}</p>
+          <p>{group.sample}</p>
           <ul>
-            {family.ids.slice(0, SHOWN).map((id) => (
+            {group.ids.slice(0, SHOWN).map((id) => (
               <li key={id}>
                 <TaskLink id={id} />
               </li>
             ))}
-            {family.ids.length > SHOWN && (
-              <li>and {counted(family.ids.length - SHOWN, 'other')}</li>
+            {group.ids.length > SHOWN && (
+              <li>and {pluralize(group.ids.length - SHOWN, 'other')}</li>
             )}
           </ul>
         </details>
         {retried !== null && (
           <p role="status">
             {count(retried.done)} of {count(retried.of)} wait for another try.
-            {retried.refused > 0 && ` ${count(retried.refused)} were refused: ${retried.why}`}
+            {retried.rejected > 0 && ` ${count(retried.rejected)} were rejected: ${retried.why}`}
           </p>
         )}
       </div>
-      {may && retried === null && (
-        <Twice
-          text={family.count === 1 ? 'Try again' : `Try all ${count(family.count)} again`}
+      {canSubmit && retried === null && (
+        <ConfirmButton
+          text={group.count === 1 ? 'Try again' : `Try all ${count(group.count)} again`}
           act={() => void retry()}
         />
       )}

@@ -1,10 +1,10 @@
 import { useState } from 'preact/hooks';
-import { type Refused, request } from '../api.js';
+import { type ApiError, request } from '../api.js';
 import { useAction } from '../hooks.js';
-import { Failed } from '../components/common.js';
+import { ErrorMessage } from '../components/common.js';
 
 /** Asks for a token. The manager exchanges it for a cookie that scripts cannot read. */
-export function Enter({ why, done }: { readonly why: Refused; readonly done: () => void }) {
+export function Login({ why, done }: { readonly why: ApiError; readonly done: () => void }) {
   const [token, setToken] = useState('');
   const enter = useAction(done);
   return (
@@ -33,7 +33,7 @@ export function Enter({ why, done }: { readonly why: Refused; readonly done: () 
           Enter
         </button>
       </form>
-      <Failed error={enter.error} />
+      <ErrorMessage error={enter.error} />
       <p class="quiet">
         An admin can make one that only reads: <code>quorate tokens create NAME --role read</code>. On
         a machine that is logged in, <code>quorate dashboard</code> needs none.

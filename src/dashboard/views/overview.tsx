@@ -1,30 +1,30 @@
 import type { EventView } from '../../protocol/events.js';
 import type { Overview } from '../../protocol/overview-schemas.js';
 import { linkTo } from '../router.js';
-import type { Seen } from '../view-props.js';
-import { EndedChart } from '../components/finished-chart.js';
-import { NodeField } from '../components/node-grid.js';
+import type { ViewProps } from '../view-props.js';
+import { FinishedChart } from '../components/finished-chart.js';
+import { NodeGrid } from '../components/node-grid.js';
 import { Section, State, TaskLink } from '../components/common.js';
-import { clockTime, count, counted, didText } from '../text.js';
+import { formatTime, count, pluralize, describeEvent } from '../text.js';
 
 const HOUR_STEPS = 60;
 const lastHour = (counts: readonly number[]): number =>
   counts.slice(-HOUR_STEPS).reduce((sum, each) => sum + each, 0);
 
-export function Now({ overview, events }: Seen) {
+export function OverviewPage({ overview, events }: ViewProps) {
   const { cluster, nodes, finished, alerts } = overview;
   const { tasks } = cluster;
   return (
     <>
-      <h1 class="hidden">Now</h1>
+      <h1 class="hidden">Overview</h1>
       <Section title="Needs attention">
         {alerts.length === 0 ? (
           <p class="well">
-            Nothing. {counted(cluster.managers.length, 'manager')} and{' '}
-            {counted(cluster.nodes.ready, 'node')} are healthy.
+            Nothing. {pluralize(cluster.managers.length, 'manager')} and{' '}
+            {pluralize(cluster.nodes.ready, 'node')} are healthy.
           </p>
         ) : (
-          <ul class="wanting">
+          <ul class="alerts">
             {alerts.map(({ level, text, about }) => (
               <li key={text} class={level}>
                 {text} {about !== null && <a href={`#/${about}`}>See why</a>}
@@ -55,16 +55,16 @@ export function Now({ overview, events }: Seen) {
           link={linkTo(['failures'])}
         />
       </dl>
-      <Section title="Ended tasks" aside="the last six hours">
-        <EndedChart finished={finished} />
+      <Section title="Finished tasks" aside="the last six hours">
+        <FinishedChart finished={finished} />
       </Section>
-      <Section title="Nodes" aside={nodeText(cluster.nodes)}>
+      <Section title="Nodes" aside={formatNodeCounts(cluster.nodes)}>
         {nodes.ids.length === 0 ? (
           <p class="quiet">
             None yet. Start a worker: <code>quorate worker --managers {location.origin}</code>
           </p>
         ) : (
-          <NodeField nodes={nodes} />
+          <NodeGrid nodes={nodes} />
         )}
       </Section>
       <div class="beside">
@@ -72,7 +72,7 @@ export function Now({ overview, events }: Seen) {
           <Managers overview={overview} />
         </Section>
         <Section title="Recent events">
-          {events.length === 0 ? <p class="quiet">None.</p> : <News events={events.slice(0, 10)} />}
+          {events.length === 0 ? <p class="quiet">None.</p> : <EventList events={events.slice(0, 10)} />}
         </Section>
       </div>
     </>
@@ -96,7 +96,7 @@ const Figure = ({
   </div>
 );
 
-const nodeText = ({ ready, draining, lost }: Overview['cluster']['nodes']): string =>
+const formatNodeCounts = ({ ready, draining, lost }: Overview['cluster']['nodes']): string =>
   [
     `${count(ready)} ready`,
     draining > 0 && `${count(draining)} draining`,
@@ -136,11 +136,11 @@ function Managers({ overview: { managers, cluster } }: { readonly overview: Over
   );
 }
 
-const News = ({ events }: { readonly events: readonly EventView[] }) => (
+const EventList = ({ events }: { readonly events: readonly EventView[] }) => (
   <ol class="news">
     {events.map((event) => (
       <li key={`${event.revision}.${event.index}`}>
-        <time dateTime={new Date(event.at).toISOString()}>{clockTime(event.at)}</time>
+        <time dateTime={new Date(event.at).toISOString()}>{formatTime(event.at)}</time>
         <span>
           {event.kind === 'task' ? (
             <>
@@ -149,7 +149,7 @@ const News = ({ events }: { readonly events: readonly EventView[] }) => (
           ) : (
             `${event.kind === 'cluster' ? 'The cluster' : `${event.kind[0]?.toUpperCase()}${event.kind.slice(1)} ${event.id}`}`
           )}{' '}
-          {didText(event)}
+          {describeEvent(event)}
           {event.kind === 'task' && event.node !== null && ` on ${event.node}`}
           {event.actor !== null &&
             event.kind !== 'task' &&

@@ -1,24 +1,24 @@
 import type { ScheduleView } from '../../protocol/schedule-schemas.js';
-import type { Seen } from '../view-props.js';
-import { ask } from '../api.js';
-import { useAction, useAnswer } from '../hooks.js';
+import type { ViewProps } from '../view-props.js';
+import { callApi } from '../api.js';
+import { useAction, useQuery } from '../hooks.js';
 import { Week } from '../components/week.js';
-import { Ago, Failed, State, TaskLink } from '../components/common.js';
-import { count, dateMs, duration, fullTime, mayDo, runText } from '../text.js';
+import { Ago, ErrorMessage, State, TaskLink } from '../components/common.js';
+import { count, clusterNow, duration, formatDateTime, hasRole, formatRun } from '../text.js';
 
 const LIMIT = 500;
 
-export function Schedules({ role }: Seen) {
-  const { answer, error, again } = useAnswer('listSchedules', { query: { limit: LIMIT } }, 5000);
-  const act = useAction(again);
-  const schedules = [...(answer?.schedules ?? [])].sort(
+export function Schedules({ role }: ViewProps) {
+  const { response, error, refresh } = useQuery('listSchedules', { query: { limit: LIMIT } }, 5000);
+  const act = useAction(refresh);
+  const schedules = [...(response?.schedules ?? [])].sort(
     (a, b) => (a.next[0] ?? Number.POSITIVE_INFINITY) - (b.next[0] ?? Number.POSITIVE_INFINITY),
   );
   return (
     <>
       <h1>Schedules</h1>
-      <Failed error={error ?? act.error} />
-      {answer !== null && schedules.length === 0 && (
+      <ErrorMessage error={error ?? act.error} />
+      {response !== null && schedules.length === 0 && (
         <p class="quiet">
           None yet. Create one with <code>quorate schedules add</code>.
         </p>
@@ -51,12 +51,12 @@ export function Schedules({ role }: Seen) {
                     ) : next[0] === undefined ? (
                       'over'
                     ) : (
-                      <time title={fullTime(next[0])}>in {duration(next[0] - dateMs())}</time>
+                      <time title={formatDateTime(next[0])}>in {duration(next[0] - clusterNow())}</time>
                     )}
                   </td>
-                  <td class="wide">{whenText(schedule)}</td>
+                  <td class="wide">{formatTrigger(schedule)}</td>
                   <td class="wide run">
-                    <code>{runText(task.run)}</code>
+                    <code>{formatRun(task.run)}</code>
                   </td>
                   <td class="wide">
                     {lastTaskId === null ? '–' : <TaskLink id={lastTaskId} />}{' '}
@@ -64,13 +64,13 @@ export function Schedules({ role }: Seen) {
                   </td>
                   <td class="number wide">{count(submitted)}</td>
                   <td class="number">
-                    {mayDo(role, 'submit') && (
+                    {hasRole(role, 'submit') && (
                       <button
                         type="button"
                         disabled={act.busy}
                         onClick={() =>
                           act.run(() =>
-                            ask(paused ? 'resumeSchedule' : 'pauseSchedule', { params }),
+                            callApi(paused ? 'resumeSchedule' : 'pauseSchedule', { params }),
                           )
                         }
                       >
@@ -85,14 +85,14 @@ export function Schedules({ role }: Seen) {
         </table>
       )}
       {schedules.length > 0 && <Week />}
-      {answer?.cursor != null && (
+      {response?.cursor != null && (
         <p class="quiet">Only the first {LIMIT} are shown: quorate schedules lists all.</p>
       )}
     </>
   );
 }
 
-function whenText({ cron, timeZone, every, at }: ScheduleView): string {
+function formatTrigger({ cron, timeZone, every, at }: ScheduleView): string {
   if (cron !== null) return `${cron}${timeZone === 'UTC' ? ' UTC' : ` ${timeZone}`}`;
-  return every === null ? `once, ${fullTime(at ?? 0)}` : `every ${duration(every)}`;
+  return every === null ? `once, ${formatDateTime(at ?? 0)}` : `every ${duration(every)}`;
 }

@@ -1,15 +1,15 @@
-import { useAnswer } from '../hooks.js';
-import { Failed, Section } from '../components/common.js';
+import { useQuery } from '../hooks.js';
+import { ErrorMessage, Section } from '../components/common.js';
 
 const SHOWN = 20;
 
 /** Explains why a task waits: what is before it, and what is missing on each node. */
-export function Waiting({ id }: { readonly id: string }) {
-  const { answer, error } = useAnswer('explainTask', { params: { id } }, 5000);
-  if (answer === null) return <Failed error={error} />;
-  const { summary, unblock, nodes, start } = answer;
+export function Scheduling({ id }: { readonly id: string }) {
+  const { response, error } = useQuery('explainTask', { params: { id } }, 5000);
+  if (response === null) return <ErrorMessage error={error} />;
+  const { summary, unblock, nodes, start } = response;
   return (
-    <Section title="Why it waits">
+    <Section title="Scheduling">
       {start !== null && (
         <p class="start">
           {start.fromMs === null ? 'When it starts: ' : 'It will probably start '}

@@ -1,65 +1,65 @@
 import { useEffect } from 'preact/hooks';
 import type { TaskView } from '../../protocol/schemas.js';
 import { linkTo } from '../router.js';
-import type { Seen } from '../view-props.js';
-import { ask } from '../api.js';
+import type { ViewProps } from '../view-props.js';
+import { callApi } from '../api.js';
 import { follow } from '../follow.js';
-import { useAction, useAnswer } from '../hooks.js';
+import { useAction, useQuery } from '../hooks.js';
 import { Log } from '../components/log.js';
-import { Ago, Failed, Section, State, Twice } from '../components/common.js';
-import { clockTime, counted, dateMs, duration, fullTime, mayDo, memory, runText } from '../text.js';
-import { Waiting } from './scheduling.js';
+import { Ago, ErrorMessage, Section, State, ConfirmButton } from '../components/common.js';
+import { formatTime, pluralize, clusterNow, duration, formatDateTime, hasRole, memory, formatRun } from '../text.js';
+import { Scheduling } from './scheduling.js';
 
-const LOOK_MS = 5000;
+const POLL_MS = 5000;
 const SECONDS_BELOW_MS = 600_000;
-const ENDED: ReadonlySet<string> = new Set(['succeeded', 'failed', 'cancelled']);
+const FINISHED: ReadonlySet<string> = new Set(['succeeded', 'failed', 'cancelled']);
 
-export function Task({ id, role }: Seen & { readonly id: string }) {
+export function Task({ id, role }: ViewProps & { readonly id: string }) {
   const {
-    answer: task,
+    response: task,
     error,
-    again,
-  } = useAnswer('getTask', { params: { id }, query: {} }, LOOK_MS);
-  const act = useAction(again);
+    refresh,
+  } = useQuery('getTask', { params: { id }, query: {} }, POLL_MS);
+  const act = useAction(refresh);
   useEffect(() => {
-    const over = new AbortController();
-    void follow({ task: id }, { told: again, live: () => {} }, over.signal);
-    return () => over.abort();
+    const controller = new AbortController();
+    void follow({ task: id }, { onEvents: refresh, live: () => {} }, controller.signal);
+    return () => controller.abort();
   }, [id]);
   if (task === null)
-    return error === null ? <p role="status">Loading…</p> : <Failed error={error} />;
-  const may = mayDo(role, 'submit');
+    return error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />;
+  const canSubmit = hasRole(role, 'submit');
   const params = { id };
   return (
     <>
       <div class="title">
         <h1 class="id">{id}</h1>
         <State of={task.state} />
-        {may && !ENDED.has(task.state) && (
-          <Twice
+        {canSubmit && !FINISHED.has(task.state) && (
+          <ConfirmButton
             text="Cancel"
             disabled={act.busy || task.cancelRequested}
             act={() =>
               act.run(() =>
-                ask('cancelTask', { params, body: { reason: 'cancelled in the dashboard' } }),
+                callApi('cancelTask', { params, body: { reason: 'cancelled in the dashboard' } }),
               )
             }
           />
         )}
-        {may && (task.state === 'failed' || task.state === 'cancelled') && (
+        {canSubmit && (task.state === 'failed' || task.state === 'cancelled') && (
           <button
             type="button"
             class="first"
             disabled={act.busy}
-            onClick={() => act.run(() => ask('retryTask', { params }))}
+            onClick={() => act.run(() => callApi('retryTask', { params }))}
           >
             Try again
           </button>
         )}
       </div>
-      <Failed error={act.error} />
-      <pre class="command">{runText(task.run)}</pre>
-      {task.state === 'pending' && <Waiting id={id} />}
+      <ErrorMessage error={act.error} />
+      <pre class="command">{formatRun(task.run)}</pre>
+      {task.state === 'pending' && <Scheduling id={id} />}
       {task.attempts.length > 0 && (
         <Section title="Attempts" aside={`${task.attempt} of ${task.maxAttempts}`}>
           <Attempts task={task} />
@@ -68,7 +68,7 @@ export function Task({ id, role }: Seen & { readonly id: string }) {
       <Result task={task} />
       {task.attempts.length > 0 && <Log id={id} key={task.retriedAt} />}
       <Section title="Details">
-        <Facts task={task} />
+        <Details task={task} />
       </Section>
     </>
   );
@@ -80,7 +80,7 @@ function Attempts({
 }: {
   readonly task: TaskView;
 }) {
-  const untilMs = finishedAt ?? dateMs();
+  const untilMs = finishedAt ?? clusterNow();
   // Most of a long wait is left out, otherwise the attempts would be too thin to see.
   const firstMs = attempts[0]?.assignedAt ?? submittedAt;
   const fromMs = Math.max(submittedAt, firstMs - (untilMs - firstMs) / 4);
@@ -110,9 +110,9 @@ function Attempts({
           </div>
         ))}
         <p>
-          <span>{clockTime(fromMs, spanMs < SECONDS_BELOW_MS)}</span>
+          <span>{formatTime(fromMs, spanMs < SECONDS_BELOW_MS)}</span>
           <span>
-            {finishedAt === null ? 'now' : clockTime(untilMs, spanMs < SECONDS_BELOW_MS)}
+            {finishedAt === null ? 'now' : formatTime(untilMs, spanMs < SECONDS_BELOW_MS)}
           </span>
         </p>
       </div>
@@ -135,7 +135,7 @@ function Attempts({
                 <td>
                   <State of={outcome ?? (startedAt === null ? 'assigned' : 'running')} />
                 </td>
-                <td class="number">{duration((finishedAt ?? dateMs()) - assignedAt)}</td>
+                <td class="number">{duration((finishedAt ?? clusterNow()) - assignedAt)}</td>
                 <td class="wide">{reason}</td>
               </tr>
             ),
@@ -170,7 +170,7 @@ function Result({ task: { result, progress, finishedAt } }: { readonly task: Tas
   );
 }
 
-function Facts({ task }: { readonly task: TaskView }) {
+function Details({ task }: { readonly task: TaskView }) {
   const {
     resources,
     submittedAt,
@@ -188,7 +188,7 @@ function Facts({ task }: { readonly task: TaskView }) {
     [
       'Submitted',
       <>
-        {fullTime(submittedAt)}, <Ago at={submittedAt} />
+        {formatDateTime(submittedAt)}, <Ago at={submittedAt} />
         {submittedBy !== '' && ` by ${submittedBy}`}
       </>,
     ],
@@ -196,16 +196,16 @@ function Facts({ task }: { readonly task: TaskView }) {
   if (finishedAt !== null)
     rows.push([
       'Ended',
-      `${fullTime(finishedAt)}, after ${duration(finishedAt - submittedAt)}`,
+      `${formatDateTime(finishedAt)}, after ${duration(finishedAt - submittedAt)}`,
     ]);
   if (result !== null && (result.exitCode !== null || result.signal !== null))
     rows.push(['Ended with', result.signal ?? `exit code ${result.exitCode}`]);
   rows.push([
     'Takes',
-    `${resources.cpuMillis / 1000} cores, ${memory(resources.memoryMiB)}, ${counted(resources.slots, 'slot')}`,
+    `${resources.cpuMillis / 1000} cores, ${memory(resources.memoryMiB)}, ${pluralize(resources.slots, 'slot')}`,
   ]);
-  const wanted = Object.entries(devices).map(([kind, many]) => `${many} ${kind}`);
-  if (wanted.length > 0) rows.push(['Devices', wanted.join(', ')]);
+  const requested = Object.entries(devices).map(([kind, many]) => `${many} ${kind}`);
+  if (requested.length > 0) rows.push(['Devices', requested.join(', ')]);
   if (secrets.length > 0) rows.push(['Secrets', secrets.join(', ')]);
   if (priority !== 0) rows.push(['Priority', priority]);
   if (timeout > 0) rows.push(['Time limit', duration(timeout)]);

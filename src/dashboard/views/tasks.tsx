@@ -2,11 +2,11 @@ import { useState } from 'preact/hooks';
 import type { TaskView } from '../../protocol/schemas.js';
 import type { QueryOf } from '../../protocol/http.js';
 import { linkTo } from '../router.js';
-import type { Seen } from '../view-props.js';
-import { ask } from '../api.js';
-import { useAction, useAnswer } from '../hooks.js';
-import { Ago, Failed, State, TaskLink } from '../components/common.js';
-import { count, duration, runText } from '../text.js';
+import type { ViewProps } from '../view-props.js';
+import { callApi } from '../api.js';
+import { useAction, useQuery } from '../hooks.js';
+import { Ago, ErrorMessage, State, TaskLink } from '../components/common.js';
+import { count, duration, formatRun } from '../text.js';
 
 const PAGE = 50;
 const STATES = ['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancelled'] as const;
@@ -16,23 +16,23 @@ type Query = QueryOf<'listTasks'>;
 export function Tasks({
   overview,
   query,
-}: Seen & { readonly query: { readonly [name: string]: string } }) {
+}: ViewProps & { readonly query: { readonly [name: string]: string } }) {
   const { state, handler, nodeId, text } = query;
-  const wanted = {
+  const requested = {
     ...(state === undefined ? {} : { state }),
     ...(handler === undefined ? {} : { handler }),
     ...(nodeId === undefined ? {} : { nodeId }),
     ...(text === undefined ? {} : { text }),
   };
-  const chosen = { ...wanted, order: 'newest', limit: PAGE } as Query;
-  const { answer, error } = useAnswer('listTasks', { query: chosen }, 3000);
+  const chosen = { ...requested, order: 'newest', limit: PAGE } as Query;
+  const { response, error } = useQuery('listTasks', { query: chosen }, 3000);
   const { tasks } = overview.cluster;
   return (
     <>
       <h1>Tasks</h1>
       <form
         class="filter"
-        key={JSON.stringify(wanted)}
+        key={JSON.stringify(requested)}
         onSubmit={(event) => {
           event.preventDefault();
           location.assign(
@@ -82,12 +82,12 @@ export function Tasks({
         </label>
         <button type="submit">Show</button>
       </form>
-      <Failed error={error} />
-      {answer !== null && (
+      <ErrorMessage error={error} />
+      {response !== null && (
         <More
-          key={JSON.stringify(wanted)}
-          first={answer.tasks}
-          cursor={answer.cursor}
+          key={JSON.stringify(requested)}
+          first={response.tasks}
+          cursor={response.cursor}
           query={chosen}
         />
       )}
@@ -129,7 +129,7 @@ function More({
           disabled={more.busy}
           onClick={() =>
             more.run(async () => {
-              const page = await ask('listTasks', { query: { ...query, cursor: next } });
+              const page = await callApi('listTasks', { query: { ...query, cursor: next } });
               setLater({ tasks: [...(later?.tasks ?? []), ...page.tasks], cursor: page.cursor });
             })
           }
@@ -137,7 +137,7 @@ function More({
           {more.busy ? 'Loading…' : 'Older tasks'}
         </button>
       )}
-      <Failed error={more.error} />
+      <ErrorMessage error={more.error} />
     </>
   );
 }
@@ -172,7 +172,7 @@ const TaskTable = ({ tasks }: { readonly tasks: readonly TaskView[] }) => (
               )}
             </td>
             <td class="wide run">
-              <code>{runText(run)}</code>
+              <code>{formatRun(run)}</code>
             </td>
             <td class="wide">{nodeId ?? '–'}</td>
             <td class="number wide">

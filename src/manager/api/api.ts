@@ -1,6 +1,6 @@
 import type { EventLine } from '../../protocol/events.js';
-import type { AnswerOf, CallInput } from '../../protocol/http.js';
-import type { AnsweringRoute } from '../../protocol/routes.js';
+import type { ResponseOf, RequestInput } from '../../protocol/http.js';
+import type { JsonRoute } from '../../protocol/routes.js';
 import type { AssignmentUpdate } from '../../protocol/worker-schemas.js';
 import type { Caller } from './access/roles.js';
 
@@ -18,17 +18,17 @@ export interface CallContext {
  * thrown QuorateError. The simulation calls the same functions.
  */
 export type Handlers = {
-  readonly [Name in AnsweringRoute]: (
-    input: CallInput<Name>,
+  readonly [Name in JsonRoute]: (
+    input: RequestInput<Name>,
     context: CallContext,
-  ) => Promise<AnswerOf<Name>>;
+  ) => Promise<ResponseOf<Name>>;
 } & {
   /**
    * Each item has one or more lines. The stream ends when `context.signal` aborts, or after a line
    * with the reason. Rejects if it is refused before the first line.
    */
   readonly watchEvents: (
-    input: CallInput<'watchEvents'>,
+    input: RequestInput<'watchEvents'>,
     context: CallContext,
   ) => Promise<AsyncIterable<readonly EventLine[]>>;
   /**
@@ -36,12 +36,12 @@ export type Handlers = {
    * Rejects if it is refused before the first line.
    */
   readonly watchAssignments: (
-    input: CallInput<'watchAssignments'>,
+    input: RequestInput<'watchAssignments'>,
     context: CallContext,
   ) => Promise<AsyncIterable<AssignmentUpdate>>;
   /** The bytes of a backup file. The backup ends when the reader stops. */
   readonly getBackup: (
-    input: CallInput<'getBackup'>,
+    input: RequestInput<'getBackup'>,
     context: CallContext,
   ) => Promise<AsyncIterable<Uint8Array>>;
 };

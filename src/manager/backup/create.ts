@@ -10,7 +10,7 @@ import {
   RECORD_VERSION,
 } from '../../cluster/codec/records.js';
 import { createState } from '../../cluster/state/state.js';
-import { eraText } from '../../protocol/timeline.js';
+import { formatTimeline } from '../../protocol/timeline.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { sealFor } from '../keys/recovery-key.js';
 import { parseAddressBook } from '../members/address-book.js';
@@ -79,7 +79,7 @@ function headOf(
     format: BACKUP_FORMAT,
     recordVersion: RECORD_VERSION,
     ...of,
-    timeline: eraText(parseAddressBook(meta.configuration).timeline),
+    timeline: formatTimeline(parseAddressBook(meta.configuration).timeline),
     meta,
     tasks: counts,
     ...(version === undefined ? {} : { clusterVersion: version.number }),

@@ -10,7 +10,7 @@ export const BACKUP_FORMAT = 1;
 export interface BackupHead {
   readonly format: number;
   readonly clusterId: string;
-  /** The text of `eraText`. */
+  /** The text of `formatTimeline`. */
   readonly timeline: string;
   /** Milliseconds since 1970, by the clock of the manager that made it. */
   readonly createdAt: WallTime;

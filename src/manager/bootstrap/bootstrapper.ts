@@ -3,10 +3,10 @@ import { serverId, type ServerId } from '../../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { type Clock, sleep } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import type { CallPort } from '../../protocol/transport.js';
+import type { Transport } from '../../protocol/transport.js';
 import { type Problem, problem } from '../../protocol/errors.js';
 import type { ManagerIdentity } from '../../protocol/manager-schemas.js';
-import { jitter, type Random, wordOf } from '../../random.js';
+import { jitter, type Random, randomString } from '../../random.js';
 import { joinKeyOf } from '../keys/token.js';
 import { encodeAddressBook } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';
@@ -49,7 +49,7 @@ export interface BootstrapperOptions {
   readonly intent: BootstrapIntent | null;
   /** Must be durable when it returns. */
   readonly save: (intent: BootstrapIntent) => void;
-  readonly transport: CallPort;
+  readonly transport: Transport;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
@@ -74,7 +74,7 @@ export class Bootstrapper {
     this.#options = options;
     this.#log = new LimitedLog(options.logger, options.clock);
     this.#intent = intent ?? {
-      key: wordOf(random, 24),
+      key: randomString(random, 24),
       newClusterId: null,
       joinTarget: null,
       bootstrapper: null,
@@ -102,7 +102,7 @@ export class Bootstrapper {
   /** The response to every other request meanwhile. */
   get rejection(): Problem {
     return problem(
-      'notFounded',
+      'notBootstrapped',
       `this manager belongs to no cluster yet: ${this.#waitsFor}. The request had no effect`,
       1000,
     );
@@ -164,7 +164,7 @@ export class Bootstrapper {
         return null;
       case 'bootstrap':
         // After a crash during bootstrapping, continue with the same cluster id.
-        return this.#createCluster(newClusterId ?? wordOf(random, 20), identities as ManagerIdentity[]);
+        return this.#createCluster(newClusterId ?? randomString(random, 20), identities as ManagerIdentity[]);
       case 'wait':
         this.#reportWait(decision.text);
         return null;
@@ -180,7 +180,7 @@ export class Bootstrapper {
         : [{ name: settings.name, ...settings.at }, ...others].sort((a, b) =>
             a.name < b.name ? -1 : 1,
           );
-    const book = createAddressBook({ number: 1, word: wordOf(random, 8) }, this.#request(), initialManagers);
+    const book = createAddressBook({ number: 1, word: randomString(random, 8) }, this.#request(), initialManagers);
     logger.log('info', 'this manager bootstraps a cluster', {
       cluster: clusterId,
       expected: initialManagers.map(({ name }) => name),
@@ -210,7 +210,7 @@ export class Bootstrapper {
         { timeoutMs: JOIN_TIMEOUT_MS },
       );
       if (result.kind === 'ok') {
-        const { serverId: id, book } = result.answer;
+        const { serverId: id, book } = result.response;
         return {
           clusterId,
           serverId: serverId(id),
@@ -220,7 +220,7 @@ export class Bootstrapper {
       }
       if (result.kind === 'unreachable')
         others.push(`${address} does not respond (${result.reason})`);
-      else if (result.problem.code === 'notFounded')
+      else if (result.problem.code === 'notBootstrapped')
         others.push(`${address} has not joined it yet either`);
       else rejection = result.problem;
     }
@@ -251,7 +251,7 @@ export class Bootstrapper {
       { params: {}, query: {}, body: null },
       { timeoutMs: REQUEST_TIMEOUT_MS },
     );
-    return result.kind === 'ok' ? result.answer : null;
+    return result.kind === 'ok' ? result.response : null;
   }
 
   /** `rejection` is the error code if waiting does not help and a person must act, else null. */

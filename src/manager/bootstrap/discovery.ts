@@ -1,6 +1,6 @@
 import { serverId } from '../../../raft/ids.js';
 import type { Clock, Timer } from '../../clock.js';
-import type { CallPort } from '../../protocol/transport.js';
+import type { Transport } from '../../protocol/transport.js';
 import type { Members } from '../members/members.js';
 
 const SEARCH_MS = 1000;
@@ -12,7 +12,7 @@ export interface DiscoveryOptions {
   readonly clusterId: string;
   readonly members: Members;
   readonly silentMs: (server: ReturnType<typeof serverId>) => number;
-  readonly transport: CallPort;
+  readonly transport: Transport;
   readonly clock: Clock;
 }
 
@@ -40,13 +40,13 @@ export function startDiscovery({
     );
     if (
       result.kind !== 'ok' ||
-      result.answer.clusterId !== clusterId ||
-      result.answer.serverId === null
+      result.response.clusterId !== clusterId ||
+      result.response.serverId === null
     )
       return;
-    members.learnAddresses(serverId(result.answer.serverId), {
-      peer: result.answer.peer,
-      api: result.answer.api,
+    members.learnAddresses(serverId(result.response.serverId), {
+      peer: result.response.peer,
+      api: result.response.api,
     });
   };
   const poll = async (): Promise<void> => {

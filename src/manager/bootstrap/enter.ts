@@ -5,7 +5,7 @@ import { readIdentity } from '../../../storage/peek.js';
 import { PeerStore } from '../../../storage/peer-book.js';
 import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
 import { StorageError } from '../../../storage/storage.js';
-import { createHttpCall } from '../../client/http-call.js';
+import { createHttpTransport } from '../../client/http-call.js';
 import { sleep, systemClock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import { systemRandom } from '../../random.js';
@@ -15,8 +15,8 @@ import { parseAddressBook, findManager } from '../members/address-book.js';
 import { ConfigError, type ManagerConfig, type ManagerSettings } from '../shared/config.js';
 import { listenError } from '../shared/listen-error.js';
 import { Bootstrapper, type BootstrapperOptions, type BootstrapIntent, type ClusterIdentity } from './bootstrapper.js';
-import type { CallPort } from '../../protocol/transport.js';
-import { isLasting, QuorateError } from '../../protocol/errors.js';
+import type { Transport } from '../../protocol/transport.js';
+import { isPermanent, QuorateError } from '../../protocol/errors.js';
 import { createJoinIntent } from './join-intent.js';
 import { serveBootstrap } from './bootstrap-server.js';
 
@@ -94,7 +94,7 @@ export async function enterCluster(
     throw openFailed(settings.directory, error);
   });
   options.onWait?.();
-  const transport = createHttpCall({ clock: systemClock, ...(token === undefined ? {} : { token }) });
+  const transport = createHttpTransport({ clock: systemClock, ...(token === undefined ? {} : { token }) });
   // With TLS, blank managers cannot authenticate each other, so they do not bootstrap a cluster
   // together: they join one.
   if (hasNoCluster(intent) && settings.tls === true) {
@@ -159,7 +159,7 @@ function withIdentity(
 
 /** Polls the initial managers until one reports its cluster. Resolves with null if stopped. */
 async function findCluster(
-  transport: CallPort,
+  transport: Transport,
   { name, directory, witness }: ManagerSettings,
   {
     expected,
@@ -183,7 +183,7 @@ async function findCluster(
         writeIntent(directory, intent);
         return intent;
       } catch (error) {
-        if (error instanceof QuorateError && isLasting(error.code)) permanentError = error;
+        if (error instanceof QuorateError && isPermanent(error.code)) permanentError = error;
         reason = (error as Error).message;
       }
     }

@@ -1,37 +1,37 @@
-import type { CallPort } from '../../protocol/transport.js';
-import { isLasting, QuorateError } from '../../protocol/errors.js';
-import { type Random, wordOf } from '../../random.js';
+import type { Transport } from '../../protocol/transport.js';
+import { isPermanent, QuorateError } from '../../protocol/errors.js';
+import { type Random, randomString } from '../../random.js';
 import type { BootstrapIntent } from './bootstrapper.js';
 
 const REQUEST_TIMEOUT_MS = 5000;
 
 /** Creates the intent to join the cluster at `address`. Rejects with a QuorateError. */
 export async function createJoinIntent(
-  transport: CallPort,
+  transport: Transport,
   address: string,
   witness: boolean,
   random: Random,
 ): Promise<BootstrapIntent> {
   const input = { params: {}, query: {}, body: null };
   const result = await transport.call(address, 'getManager', input, { timeoutMs: REQUEST_TIMEOUT_MS });
-  if (result.kind === 'refused') throw new QuorateError(result.problem.code, result.problem.detail);
+  if (result.kind === 'rejected') throw new QuorateError(result.problem.code, result.problem.detail);
   if (result.kind === 'unreachable')
     throw new QuorateError(
-      result.lasting?.code ?? 'noLeader',
-      result.lasting?.detail ?? `no manager responds at ${address} (${result.reason})`,
+      result.permanent?.code ?? 'noLeader',
+      result.permanent?.detail ?? `no manager responds at ${address} (${result.reason})`,
     );
-  const { clusterId, name } = result.answer;
+  const { clusterId, name } = result.response;
   if (clusterId === null)
     throw new QuorateError(
-      'notFounded',
+      'notBootstrapped',
       `${name} at ${address} belongs to no cluster yet: give the address of a manager that does`,
     );
   await checkToken(transport, address);
   // This manager may be down when the new one starts.
   const all = await transport.call(address, 'listManagers', input, { timeoutMs: REQUEST_TIMEOUT_MS });
-  const others = all.kind === 'ok' ? all.answer.managers.map(({ api }) => api) : [];
+  const others = all.kind === 'ok' ? all.response.managers.map(({ api }) => api) : [];
   return {
-    key: wordOf(random, 24),
+    key: randomString(random, 24),
     newClusterId: null,
     joinTarget: { clusterId, addresses: [...new Set([address, ...others])] },
     bootstrapper: null,
@@ -40,14 +40,14 @@ export async function createJoinIntent(
 }
 
 /** Fails early if the token does not allow joining. Cannot check without a leader. */
-async function checkToken(transport: CallPort, address: string): Promise<void> {
+async function checkToken(transport: Transport, address: string): Promise<void> {
   const result = await transport.call(
     address,
-    'getCaller',
+    'whoAmI',
     { params: {}, query: {}, body: null },
     { timeoutMs: REQUEST_TIMEOUT_MS },
   );
-  if (result.kind === 'refused' && isLasting(result.problem.code)) {
+  if (result.kind === 'rejected' && isPermanent(result.problem.code)) {
     const { code, detail } = result.problem;
     throw new QuorateError(
       code,
@@ -57,10 +57,10 @@ async function checkToken(transport: CallPort, address: string): Promise<void> {
     );
   }
   if (result.kind !== 'ok') return;
-  const { name, role } = result.answer;
+  const { name, role } = result.response;
   if (role !== null && role !== 'manager' && role !== 'admin')
     throw new QuorateError(
-      'roleMissing',
+      'permissionDenied',
       `token ${name} has the role ${role}; to join it needs the role manager: quorate tokens create NAME --role manager`,
     );
 }

@@ -1,11 +1,11 @@
 import { chmodSync } from 'node:fs';
-import { fingerprintOf } from '../../client/fetch-ca.js';
-import { createHttpCall } from '../../client/http-call.js';
-import { trustOf } from '../../client/trust.js';
+import { computeFingerprint } from '../../client/fetch-ca.js';
+import { createHttpTransport } from '../../client/http-call.js';
+import { createTrust } from '../../client/trust.js';
 import { type Clock, sleep, type Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import type { CallPort, Unreachable } from '../../protocol/transport.js';
-import { isLasting, type Problem, QuorateError } from '../../protocol/errors.js';
+import type { Transport, Unreachable } from '../../protocol/transport.js';
+import { isPermanent, type Problem, QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
 import type { Random } from '../../random.js';
 import { makeAuthority } from '../keys/certificates.js';
@@ -27,7 +27,7 @@ export function createInitialCa(
 ): string {
   const ca = makeAuthority(random, clusterId, nowMs, null);
   writeKeyring(directory, { cas: [ca], own: null });
-  return fingerprintOf(ca.certificate);
+  return computeFingerprint(ca.certificate);
 }
 
 export interface KeyringSource {
@@ -52,7 +52,7 @@ export function requireKeyring(
   token: KeyringSource['token'],
 ): ReturnType<typeof readKeyring> {
   const stored = readKeyring(directory);
-  if (stored === null && parseToken(token() ?? '')?.authority == null)
+  if (stored === null && parseToken(token() ?? '')?.caFingerprint == null)
     throw new ConfigError(formatKeysMissing(directory));
   return stored;
 }
@@ -108,9 +108,9 @@ export async function openKeyring(
       requestCertificate: async (local, publicKey) => {
         const joinToken = local.isCertified ? undefined : token();
         const secret = local.isCertified ? undefined : joinSecret();
-        const transport = createHttpCall({
+        const transport = createHttpTransport({
           clock,
-          trust: local.isCertified ? local.trust : trustOf(joinToken),
+          trust: local.isCertified ? local.trust : createTrust(joinToken),
           ...(joinToken === undefined ? {} : { token: joinToken }),
         });
         try {
@@ -127,13 +127,13 @@ export async function openKeyring(
               } as const;
               const result = await transport.call(
                 address,
-                'certify',
+                'issueCertificate',
                 { params: {}, query: {}, body },
                 { timeoutMs: REQUEST_TIMEOUT_MS },
               );
-              if (result.kind === 'ok') return result.answer;
-              const rejection = result.kind === 'refused' ? result.problem : result.lasting;
-              if (rejection !== undefined && isLasting(rejection.code)) permanentError = rejection;
+              if (result.kind === 'ok') return result.response;
+              const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
+              if (rejection !== undefined && isPermanent(rejection.code)) permanentError = rejection;
               reason = `${address}: ${rejection?.detail ?? (result as Unreachable).reason}`;
             }
             if (permanentError !== null) throw new QuorateError(permanentError.code, permanentError.detail);
@@ -158,7 +158,7 @@ const formatKeysMissing = (directory: string): string =>
 
 export interface KeyringSyncOptions {
   readonly replica: Replica;
-  readonly transport: CallPort;
+  readonly transport: Transport;
   /** Writes a certificate of this manager to the audit log. */
   readonly record: (serial: string) => Promise<unknown>;
   readonly clock: Clock;
@@ -214,14 +214,14 @@ export function syncCas(
 /** A witness has no state, so it asks the leader. Returns none if the leader does not respond. */
 async function fetchCas(
   { leader }: Replica,
-  transport: CallPort,
+  transport: Transport,
 ): Promise<Keyring['cas']> {
   if (leader === null) return [];
   const result = await transport.call(
     leader.api,
-    'getAuthority',
+    'getCa',
     { params: {}, query: {}, body: null },
     { timeoutMs: REQUEST_TIMEOUT_MS },
   );
-  return result.kind === 'ok' ? result.answer.certificates.map(withoutKey) : [];
+  return result.kind === 'ok' ? result.response.certificates.map(withoutKey) : [];
 }

@@ -34,8 +34,8 @@ async function probe(
   timeoutMs: number,
 ): Promise<{ readonly clusterId: string; readonly hasLeader: boolean } | null> {
   const result = await callUnverified(address, 'getLeader', { timeoutMs });
-  if (result.kind !== 'ok' || typeof result.answer?.cluster?.id !== 'string') return null;
-  return { clusterId: result.answer.cluster.id, hasLeader: result.answer.leader != null };
+  if (result.kind !== 'ok' || typeof result.response?.cluster?.id !== 'string') return null;
+  return { clusterId: result.response.cluster.id, hasLeader: result.response.leader != null };
 }
 
 /** Rejects with ClusterRunningError if a manager knows a leader, or a quorum responds. */

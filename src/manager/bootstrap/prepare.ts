@@ -14,7 +14,7 @@ import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
 import { StorageError } from '../../../storage/storage.js';
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { type Random, wordOf } from '../../random.js';
+import { type Random, randomString } from '../../random.js';
 import { ConfigError } from '../shared/config.js';
 import { readIntent, writeIntent } from './enter.js';
 import type { BootstrapIntent } from './bootstrapper.js';
@@ -26,8 +26,8 @@ import type { BootstrapIntent } from './bootstrapper.js';
 
 /** The intent of a disk to bootstrap a new cluster alone. */
 export const createInitIntent = (random: Random): BootstrapIntent => ({
-  key: wordOf(random, 24),
-  newClusterId: wordOf(random, 20),
+  key: randomString(random, 24),
+  newClusterId: randomString(random, 20),
   joinTarget: null,
   bootstrapper: null,
   witness: false,

@@ -6,7 +6,7 @@ import { readIdentity } from '../../../storage/peek.js';
 import { PeerStore } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import { createState } from '../../cluster/state/state.js';
-import { eraText } from '../../protocol/timeline.js';
+import { formatTimeline } from '../../protocol/timeline.js';
 import type { Random } from '../../random.js';
 import { hasJoined, type ManagerEntry } from '../members/address-book.js';
 import { restoreState } from '../replica/snapshots.js';
@@ -75,7 +75,7 @@ export class Recovery {
         clusterId,
         name: self.name,
         api: self.api,
-        timeline: eraText(book.timeline),
+        timeline: formatTimeline(book.timeline),
         lastIndex: storage.recovered.lastIndex,
         tasks: tasks.size,
         finished: counts.succeeded + counts.failed + counts.cancelled,
@@ -92,7 +92,7 @@ export class Recovery {
   async begin(random: Random): Promise<string> {
     const { timeline, known } = await beginTimeline(this.#storage, random);
     new PeerStore(this.#directory).reset(known);
-    return eraText(timeline);
+    return formatTimeline(timeline);
   }
 
   close(): Promise<void> {

@@ -14,8 +14,8 @@ import type { CertificateAuthority } from '../../model/access.js';
 import type { Command } from '../../model/command.js';
 import { getNewestVersion, VERSIONS } from '../../model/versions.js';
 import type { WallTime } from '../../model/time.js';
-import { eraText } from '../../protocol/timeline.js';
-import { type Random, uuidBytes, wordOf } from '../../random.js';
+import { formatTimeline } from '../../protocol/timeline.js';
+import { type Random, uuidBytes, randomString } from '../../random.js';
 import type { Backup } from '../backup/file.js';
 import { BackupError, type BackupHead } from '../backup/header.js';
 import { unseal } from '../keys/recovery-key.js';
@@ -85,7 +85,7 @@ export async function restore(
     );
   const isIndependent = takeOver === undefined;
   if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
-  const clusterId = isIndependent ? wordOf(random, 20) : originId;
+  const clusterId = isIndependent ? randomString(random, 20) : originId;
   const cas = takeOver?.cas ?? null;
   const directory = await ensureEmptyDirectory(path);
   const oldBook = parseAddressBook(meta.configuration);
@@ -94,7 +94,7 @@ export async function restore(
   // The time makes the latest restore the newest timeline.
   const timeline = {
     number: Math.max(oldBook.timeline.number + 1, Math.floor(wallMs / 1000)),
-    word: wordOf(random, 8),
+    word: randomString(random, 8),
   };
   const book = encodeAddressBook({
     timeline,
@@ -152,7 +152,7 @@ export async function restore(
       }),
     },
   );
-  return { directory, clusterId, timeline: eraText(timeline) };
+  return { directory, clusterId, timeline: formatTimeline(timeline) };
 }
 
 /** Uses addresses at which nothing listens. The manager reports its own when it first starts. */
@@ -166,7 +166,7 @@ function createPlaceholderEntry(id: ServerId, name: string, tls: boolean, random
     labels: {},
     witness: false,
     votes: true,
-    key: wordOf(random, 24),
+    key: randomString(random, 24),
     replaces: 0,
   };
 }

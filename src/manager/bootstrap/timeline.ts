@@ -13,7 +13,7 @@ import type { Storage } from '../../../storage/storage.js';
 import { encodeBatch } from '../../cluster/codec/command-batch.js';
 import type { Command } from '../../model/command.js';
 import type { Timeline } from '../../protocol/timeline.js';
-import { type Random, wordOf } from '../../random.js';
+import { type Random, randomString } from '../../random.js';
 import {
   type AddressBook,
   parseAddressBook,
@@ -60,7 +60,7 @@ export async function beginTimeline(
   if ('error' in inspected) throw new Error(`no timeline can begin from this disk: it ${inspected.error}`);
   const { lastIndex, hardState } = storage.recovered;
   const { self } = inspected;
-  const timeline = { number: inspected.book.timeline.number + 1, word: wordOf(random, 8) };
+  const timeline = { number: inspected.book.timeline.number + 1, word: randomString(random, 8) };
   const book = encodeAddressBook({
     ...inspected.book,
     timeline,

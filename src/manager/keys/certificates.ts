@@ -42,7 +42,7 @@ import {
 import { isIP } from 'node:net';
 import type { CertificateAuthority } from '../../model/access.js';
 import type { WallTime } from '../../model/time.js';
-import { type CertifiedAs, nameInCertificate } from '../../protocol/certificate-subject.js';
+import { type CertificateSubject, formatCertificateSubject } from '../../protocol/certificate-subject.js';
 import type { Random } from '../../random.js';
 
 /**
@@ -111,7 +111,7 @@ export function certify(
     hosts,
     nowMs,
   }: {
-    readonly holder: CertifiedAs;
+    readonly holder: CertificateSubject;
     readonly publicKey: string;
     readonly hosts: readonly string[];
     readonly nowMs: WallTime;
@@ -120,7 +120,7 @@ export function certify(
   const key = parsePublicKey(publicKey);
   const serves = holder.kind === 'manager';
   const names = [
-    new GeneralName({ uniformResourceIdentifier: nameInCertificate(holder) }),
+    new GeneralName({ uniformResourceIdentifier: formatCertificateSubject(holder) }),
     ...hosts.map(
       (host) =>
         new GeneralName(

@@ -1,5 +1,5 @@
 import type { Token } from '../../model/access.js';
-import { parseToken, type TokenText, tokenText } from '../../protocol/token.js';
+import { parseToken, type ParsedToken, formatToken } from '../../protocol/token.js';
 import type { Random } from '../../random.js';
 import { readSecret, writeSecret } from './secrets.js';
 import { newToken } from './token.js';
@@ -31,13 +31,13 @@ export function newConsoleKey(
     { clusterId, authority: null },
     { role: 'admin', name: 'console', createdAt: 0, expiresAt: null },
   );
-  const parts = parseToken(text) as TokenText;
+  const parts = parseToken(text) as ParsedToken;
   return {
     token,
     write: (directory, address, authority) =>
       writeSecret(directory, CONSOLE, {
         address,
-        token: tokenText({ ...parts, authority }),
+        token: formatToken({ ...parts, caFingerprint: authority }),
       } satisfies ConsoleKey),
   };
 }

@@ -5,7 +5,7 @@ import type { Clock, Timer } from '../../clock.js';
 import type { CertificateAuthority } from '../../model/access.js';
 import type { Logger } from '../../logger.js';
 import type { CertificateResponse } from '../../protocol/access-schemas.js';
-import { type CertifiedAs, certifiedAs } from '../../protocol/certificate-subject.js';
+import { type CertificateSubject, parseCertificateSubject } from '../../protocol/certificate-subject.js';
 import type { Random } from '../../random.js';
 import { CERTIFICATE_MS, certify } from './certificates.js';
 import { readSecret, writeSecret } from './secrets.js';
@@ -32,7 +32,7 @@ export interface StoredKeyring {
 
 export interface KeyringOptions {
   readonly directory: string;
-  readonly holder: CertifiedAs;
+  readonly holder: CertificateSubject;
   /** Names and addresses at which this manager is reached. */
   readonly hosts: readonly string[];
   readonly clock: Clock;
@@ -70,7 +70,7 @@ export class Keyring {
     const holder =
       kept.own === null
         ? null
-        : certifiedAs(new X509Certificate(kept.own.certificate).subjectAltName);
+        : parseCertificateSubject(new X509Certificate(kept.own.certificate).subjectAltName);
     this.#stored =
       holder?.name === options.holder.name ? kept : { cas: kept.cas, own: null };
   }

@@ -1,4 +1,4 @@
-import { type Random, wordOf } from '../../random.js';
+import { type Random, randomString } from '../../random.js';
 import { hashOf } from './token.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 
@@ -7,7 +7,7 @@ export function newLogin(
   random: Random,
   tokenId: string,
 ): { readonly credential: string; readonly hash: string } {
-  const secret = wordOf(random, SECRET_LENGTH);
+  const secret = randomString(random, SECRET_LENGTH);
   return { credential: `${tokenId}.${secret}`, hash: hashOf(secret) };
 }
 

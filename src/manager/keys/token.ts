@@ -1,7 +1,7 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import type { Token } from '../../model/access.js';
-import { SECRET_LENGTH, type TokenText, tokenText } from '../../protocol/token.js';
-import { type Random, wordOf } from '../../random.js';
+import { SECRET_LENGTH, type ParsedToken, formatToken } from '../../protocol/token.js';
+import { type Random, randomString } from '../../random.js';
 
 const ID_LENGTH = 8;
 
@@ -16,13 +16,13 @@ export function newToken(
   random: Random,
   { clusterId, authority }: { readonly clusterId: string; readonly authority: string | null },
   token: Omit<Token, 'id' | 'hash'>,
-  secret = wordOf(random, SECRET_LENGTH),
+  secret = randomString(random, SECRET_LENGTH),
 ): NewToken {
   // A repeated request gets the same id, and so finds its token.
   const digest = createHash('sha256').update(`${token.name} ${token.role} ${secret}`).digest();
   const id = digest.readUIntBE(0, 5).toString(32).padStart(ID_LENGTH, '0');
   return {
-    text: tokenText({ role: token.role, cluster: clusterDigest(clusterId), id, secret, authority }),
+    text: formatToken({ role: token.role, cluster: clusterDigest(clusterId), id, secret, caFingerprint: authority }),
     token: { ...token, id, hash: hashOf(secret) },
   };
 }
@@ -39,7 +39,7 @@ export const joinKeyOf = (secret: string): string =>
   createHash('sha256').update(secret).digest('hex').slice(0, 32);
 
 /** Compares in constant time. */
-export function hasSecret({ hash }: Token, { secret }: TokenText): boolean {
+export function hasSecret({ hash }: Token, { secret }: ParsedToken): boolean {
   const wanted = Buffer.from(hash, 'base64url');
   const given = createHash('sha256').update(secret).digest();
   return wanted.length === given.length && timingSafeEqual(wanted, given);

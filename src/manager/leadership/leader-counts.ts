@@ -1,4 +1,4 @@
-import { EndCounts } from '../../metrics/counts.js';
+import { OutcomeCounts } from '../../metrics/counts.js';
 import { createHistogram, TASK_BUCKETS } from '../../metrics/page.js';
 
 /**
@@ -7,7 +7,7 @@ import { createHistogram, TASK_BUCKETS } from '../../metrics/page.js';
  * manager catches up.
  */
 export class LeaderCounts {
-  readonly ends = new EndCounts({ succeeded: 0, failed: 0, cancelled: 0 });
+  readonly ends = new OutcomeCounts({ succeeded: 0, failed: 0, cancelled: 0 });
   readonly waitSeconds = createHistogram(
     'task_wait_duration_seconds',
     'Time from when a task could run until it was assigned to a node, for each attempt',

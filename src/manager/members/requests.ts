@@ -86,7 +86,7 @@ export const join =
     );
     if (conflicting !== undefined)
       return rejected(
-        'addressTaken',
+        'addressConflict',
         `${conflicting.name} already uses the address ${conflicting.peer === request.peer ? conflicting.peer : conflicting.api}: give ${request.name} another one`,
       );
     if (holder === null && book.managers.length >= MAX_MANAGERS)
@@ -129,19 +129,19 @@ function checkReplace(
   const silentMs = health.silentMs(id);
   if (silentMs === 0)
     return rejected(
-      'nameTaken',
+      'nameConflict',
       `${name} is alive at ${api}, connected for ${formatSeconds(health.connectedMs(id))}. Give this manager another --name, or stop the other one permanently first`,
     );
   const other = book.managers.find((entry) => entry.replaces !== 0);
   if (other !== undefined && other.name !== name)
     return rejected(
-      'changeUnderWay',
+      'membershipChangeInProgress',
       `the disk of ${other.name} is being replaced; ${name} must wait until that is done`,
       true,
     );
   if (silentMs < replaceAfterMs) {
     return rejected(
-      'nameTaken',
+      'nameConflict',
       `the manager at ${api} has the name ${name}. It has been silent for ${formatSeconds(silentMs)}; in ${formatSeconds(replaceAfterMs - silentMs + 999)} it can be replaced`,
       true,
     );
@@ -237,7 +237,7 @@ export const move =
       (other) => other.name !== entry.name && (other.peer === to.peer || other.api === to.api),
     );
     if (conflicting !== undefined)
-      return rejected('addressTaken', `${conflicting.name} already uses that address: choose another one`);
+      return rejected('addressConflict', `${conflicting.name} already uses that address: choose another one`);
     const manager = { ...entry, peer: to.peer, api: to.api };
     const managers = book.managers.map((other) => (other === entry ? manager : other));
     return {
@@ -305,7 +305,7 @@ export function checkOkToStop(
     book.managers.some(({ replaces }) => replaces !== 0);
   if (busy)
     return rejected(
-      'changeUnderWay',
+      'membershipChangeInProgress',
       'the membership is being changed: try again in a few seconds',
       true,
     );

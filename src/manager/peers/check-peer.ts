@@ -1,7 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
 import { parseAddressBook, wasRemoved, NO_TIMELINE } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
-import { compareEras, eraText } from '../../protocol/timeline.js';
+import { compareTimelines, formatTimeline } from '../../protocol/timeline.js';
 import type { Handshake, RejectionCode } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
 
@@ -30,25 +30,25 @@ export function checkPeer(
   const { timeline } = members.book;
   const peerTimeline = handshake.book.text === '' ? NO_TIMELINE : parseAddressBook({ book: handshake.book.text }).timeline;
   if (timeline.number > 0 && peerTimeline.number > 0) {
-    const order = compareEras(timeline, peerTimeline);
+    const order = compareTimelines(timeline, peerTimeline);
     if (order === 'older')
       return [
-        'eraOver',
-        `timeline ${eraText(peerTimeline)} of this cluster is over: it was recovered or restored, and is now in timeline ${eraText(timeline)}. ${HOW_TO_REJOIN}`,
+        'staleTimeline',
+        `timeline ${formatTimeline(peerTimeline)} of this cluster is over: it was recovered or restored, and is now in timeline ${formatTimeline(timeline)}. ${HOW_TO_REJOIN}`,
       ];
     if (order === 'stranger')
       return [
         'timelineConflict',
-        `this cluster was recovered twice, into timeline ${eraText(timeline)} and timeline ${eraText(peerTimeline)}. Keep one of them, and let the managers of the other join again`,
+        `this cluster was recovered twice, into timeline ${formatTimeline(timeline)} and timeline ${formatTimeline(peerTimeline)}. Keep one of them, and let the managers of the other join again`,
       ];
     if (order === 'newer') {
       context.onRetired(
-        'eraOver',
-        `manager ${name} is in timeline ${eraText(peerTimeline)}: timeline ${eraText(timeline)} is over. ${HOW_TO_REJOIN}`,
+        'staleTimeline',
+        `manager ${name} is in timeline ${formatTimeline(peerTimeline)}: timeline ${formatTimeline(timeline)} is over. ${HOW_TO_REJOIN}`,
       );
       return [
         'timelineConflict',
-        `manager ${members.getName(self)} is still in timeline ${eraText(timeline)}, and stops now`,
+        `manager ${members.getName(self)} is still in timeline ${formatTimeline(timeline)}, and stops now`,
       ];
     }
   }
@@ -59,7 +59,7 @@ export function checkPeer(
     const removal = explainRemoval(members, server, name);
     return removal === null
       ? ['unknownPeer', `manager ${name} is not in the address book of this manager yet`]
-      : ['managerOut', removal];
+      : ['managerRemoved', removal];
   }
   switch (boots.check(server, handshake.start)) {
     case 'older':

@@ -34,15 +34,15 @@ export type RejectionCode =
   | 'wrongCluster'
   | 'wrongServer'
   | 'unknownPeer'
-  | 'managerOut'
-  | 'eraOver'
+  | 'managerRemoved'
+  | 'staleTimeline'
   | 'timelineConflict'
   | 'diskRolledBack'
   | 'diskCopied'
   | 'diskUnproven'
   | 'versionTooOld'
   | 'certificateMissing'
-  | 'certificateForeign'
+  | 'certificateUntrusted'
   | 'certificateTime'
   | 'stillConnected'
   | 'shuttingDown';
@@ -52,8 +52,8 @@ export type RejectionCode =
  * other managers may not know that its disk is an old copy, and would count its votes.
  */
 const FATAL_CODES = [
-  'managerOut',
-  'eraOver',
+  'managerRemoved',
+  'staleTimeline',
   'diskRolledBack',
   'diskCopied',
   'versionTooOld',

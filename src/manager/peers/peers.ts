@@ -85,7 +85,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
       if (options.members.entry(id) !== null) continue;
       link.close();
       links.delete(id);
-      server?.drop(id, 'managerOut');
+      server?.drop(id, 'managerRemoved');
     }
     context.boots.purge((id) => wasRemoved(options.members.book, id));
   };

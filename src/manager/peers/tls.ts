@@ -1,7 +1,7 @@
 import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../../clock.js';
 import { isTimeError, timeErrorText } from '../keys/certificate-time.js';
-import { certifiedAs } from '../../protocol/certificate-subject.js';
+import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
 import type { RejectionCode } from './handshake.js';
 
 /** Certificates for mutual TLS on the peer port. Servers and clients use the same ones. */
@@ -29,18 +29,18 @@ export function checkCertificate(
     if (isTimeError(code))
       return ['certificateTime', timeErrorText('its certificate', certificate, clock)];
     return [
-      'certificateForeign',
+      'certificateUntrusted',
       `its certificate was not signed by the CA of cluster ${clusterId} (${code})`,
     ];
   }
-  const holder = certifiedAs(certificate.subjectAltName);
+  const holder = parseCertificateSubject(certificate.subjectAltName);
   if (
     holder?.kind !== 'manager' ||
     holder.clusterId !== clusterId ||
     holder.name !== String(serverId)
   )
     return [
-      'certificateForeign',
+      'certificateUntrusted',
       `its certificate belongs to ${holder === null ? 'no manager' : `${holder.kind === 'manager' ? 'the manager with the server id' : holder.kind} ${holder.name} of cluster ${holder.clusterId}`}, not to the manager with the server id ${serverId}`,
     ];
   return null;

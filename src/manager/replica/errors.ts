@@ -18,7 +18,7 @@ export function noLeaderError(leader: ManagerEntry | null): QuorateError {
 /** While the cluster is being bootstrapped, tasks would be on one or two disks only. */
 export const bootstrappingError = (minVoters: number): QuorateError =>
   new QuorateError(
-    'notFounded',
+    'notBootstrapped',
     `the cluster is being bootstrapped, and accepts no work until ${minVoters} managers vote. The request had no effect: send it again`,
     500,
   );

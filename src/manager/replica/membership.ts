@@ -169,7 +169,7 @@ export class Membership {
           'the membership could not be changed in time, because another change is in progress or too few managers can be reached: try again';
         this.#settle(pending, {
           code: 'rejected',
-          reason: pending.proposed === null ? 'changeUnderWay' : 'outcomeUnknown',
+          reason: pending.proposed === null ? 'membershipChangeInProgress' : 'outcomeUnknown',
           text,
           isTemporary: true,
         });

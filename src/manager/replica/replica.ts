@@ -193,7 +193,7 @@ export class Replica {
 
   /**
    * Resolves with one outcome for each command, in order, when they are applied here. `bytes` is
-   * their approximate size as JSON. Rejects with a QuorateError: after noLeader, notFounded,
+   * their approximate size as JSON. Rejects with a QuorateError: after noLeader, notBootstrapped,
    * overloaded, storageNearlyFull and shuttingDown the commands had no effect; after outcomeUnknown
    * they may have one.
    */

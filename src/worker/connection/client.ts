@@ -1,9 +1,9 @@
 import { LineQueue } from '../../client/lines.js';
 import type { Clock } from '../../clock.js';
-import type { CallPort, CallResult } from '../../protocol/transport.js';
-import type { ClusterMark } from '../../protocol/timeline.js';
+import type { Transport, RequestResult } from '../../protocol/transport.js';
+import type { ClusterRef } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
-import type { AnswerOf, CallInput } from '../../protocol/http.js';
+import type { ResponseOf, RequestInput } from '../../protocol/http.js';
 import type { FromManager, FromWorker, WorkerRoute } from '../../protocol/worker-messages.js';
 import type { LogResponse, LogRequest } from '../../protocol/log-schemas.js';
 import type { AssignmentUpdate } from '../../protocol/worker-schemas.js';
@@ -21,7 +21,7 @@ type Unreachable = {
   readonly sent: boolean;
   readonly reason: string;
 };
-type WatchResult = Awaited<ReturnType<CallPort['watch']>>;
+type WatchResult = Awaited<ReturnType<Transport['watch']>>;
 
 /**
  * The main thread's side of the connections. It matches responses to calls by their ids. Timeouts
@@ -84,7 +84,7 @@ export class ConnectionClient implements ConnectionPort {
         this.#status = event.text;
         this.#permanentError = event.permanentError;
         // The worker can choose another name at once.
-        if (event.permanentError?.code === 'nodeTaken') this.#resolveLeaderWaiters(null);
+        if (event.permanentError?.code === 'nodeConflict') this.#resolveLeaderWaiters(null);
     }
   }
 
@@ -110,7 +110,7 @@ export class ConnectionClient implements ConnectionPort {
     this.#post({ type: 'failed', address, status });
   }
 
-  addManagers(addresses: readonly string[], cluster: ClusterMark | null = null): void {
+  addManagers(addresses: readonly string[], cluster: ClusterRef | null = null): void {
     this.#post({ type: 'addManagers', addresses, cluster });
   }
 
@@ -133,9 +133,9 @@ export class ConnectionClient implements ConnectionPort {
   call<Name extends RouteName>(
     address: string,
     route: Name,
-    input: CallInput<Name>,
+    input: RequestInput<Name>,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
-  ): Promise<CallResult<Name>> {
+  ): Promise<RequestResult<Name>> {
     return new Promise((resolve) => {
       const { signal } = options;
       if (this.#closed || signal?.aborted === true) {
@@ -143,7 +143,7 @@ export class ConnectionClient implements ConnectionPort {
         return;
       }
       const id = ++this.#lastId;
-      const settle = (result: CallResult<Name>): void => {
+      const settle = (result: RequestResult<Name>): void => {
         this.#pending.delete(id);
         signal?.removeEventListener('abort', onAbort);
         resolve(result);
@@ -154,15 +154,15 @@ export class ConnectionClient implements ConnectionPort {
       };
       this.#pending.set(id, {
         onMessage: (message) => {
-          if ('response' in message) settle({ kind: 'ok', answer: message.response as AnswerOf<Name> });
-          else if ('problem' in message) settle({ kind: 'refused', problem: message.problem });
+          if ('response' in message) settle({ kind: 'ok', response: message.response as ResponseOf<Name> });
+          else if ('problem' in message) settle({ kind: 'rejected', problem: message.problem });
         },
         onError: (sent, reason) => settle(unreachable(sent, reason)),
       });
       signal?.addEventListener('abort', onAbort);
       this.#send(
         address,
-        { id, call: route as WorkerRoute, input: input as CallInput<WorkerRoute> },
+        { id, call: route as WorkerRoute, input: input as RequestInput<WorkerRoute> },
         options.timeoutMs,
       );
     });
@@ -171,11 +171,11 @@ export class ConnectionClient implements ConnectionPort {
   callSync<Name extends RouteName>(
     address: string,
     route: Name,
-    inputs: readonly CallInput<Name>[],
+    inputs: readonly RequestInput<Name>[],
     timeoutMs: number,
-  ): AnswerOf<Name>[] {
+  ): ResponseOf<Name>[] {
     const pendingIds = new Set<number>();
-    const responses: AnswerOf<Name>[] = [];
+    const responses: ResponseOf<Name>[] = [];
     for (const input of inputs) {
       const id = ++this.#lastId;
       const done = (): void => {
@@ -184,12 +184,12 @@ export class ConnectionClient implements ConnectionPort {
       pendingIds.add(id);
       const onMessage = (message: ResponseMessage): void => {
         done();
-        if ('response' in message) responses.push(message.response as AnswerOf<Name>);
+        if ('response' in message) responses.push(message.response as ResponseOf<Name>);
       };
       this.#pending.set(id, { onMessage, onError: done });
       this.#send(
         address,
-        { id, call: route as WorkerRoute, input: input as CallInput<WorkerRoute> },
+        { id, call: route as WorkerRoute, input: input as RequestInput<WorkerRoute> },
         timeoutMs,
       );
     }
@@ -205,7 +205,7 @@ export class ConnectionClient implements ConnectionPort {
 
   watch(
     address: string,
-    input: CallInput<'watchAssignments'>,
+    input: RequestInput<'watchAssignments'>,
     options: { readonly silenceMs: number; readonly signal: AbortSignal },
   ): Promise<WatchResult> {
     return new Promise((resolve) => {
@@ -237,7 +237,7 @@ export class ConnectionClient implements ConnectionPort {
           else if ('response' in message) resolve({ kind: 'ok', lines: updates });
           else {
             if ('problem' in message)
-              resolve({ kind: 'refused', problem: message.problem as Problem });
+              resolve({ kind: 'rejected', problem: message.problem as Problem });
             finish('ended');
           }
         },

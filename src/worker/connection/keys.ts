@@ -2,12 +2,12 @@ import { createPublicKey, generateKeyPair, X509Certificate } from 'node:crypto';
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
 import { promisify } from 'node:util';
-import { createHttpCall } from '../../client/http-call.js';
-import { CLUSTER_NAME, isManager, type TlsOptions, trustOf } from '../../client/trust.js';
+import { createHttpTransport } from '../../client/http-call.js';
+import { CLUSTER_NAME, isManager, type TlsOptions, createTrust } from '../../client/trust.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { WallTime } from '../../model/time.js';
 import type { Unreachable } from '../../protocol/transport.js';
-import { type ErrorCode, isLasting, QuorateError } from '../../protocol/errors.js';
+import { type ErrorCode, isPermanent, QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
 
 /** The credentials of a worker. */
@@ -101,14 +101,14 @@ export class WorkerKeys {
 
   /** Records a rejected connection. If the certificate was the cause, the retry replaces it. */
   onRejected(tls: TlsOptions, code: ErrorCode): void {
-    if (tls !== this.#current?.tls || !(isLasting(code) || code === 'certificateTime')) return;
+    if (tls !== this.#current?.tls || !(isPermanent(code) || code === 'certificateTime')) return;
     this.#rejection = code;
     if (code === 'certificateRevoked' && this.#privateKey === tls.key && this.#hasJoinToken)
       this.#privateKey = null;
   }
 
   get #needsToken(): boolean {
-    return this.#rejection !== null && isLasting(this.#rejection) && this.#hasJoinToken;
+    return this.#rejection !== null && isPermanent(this.#rejection) && this.#hasJoinToken;
   }
 
   #hasWrongDates({ validAt, expiresAt }: ParsedKeys): boolean {
@@ -129,17 +129,17 @@ export class WorkerKeys {
     const current = this.#current;
     const address = this.#address;
     if (current === null) return;
-    const transport = createHttpCall({ clock: this.#clock, trust: async () => current.tls });
+    const transport = createHttpTransport({ clock: this.#clock, trust: async () => current.tls });
     try {
       const result = await transport.call(
         address,
-        'getAuthority',
+        'getCa',
         { params: {}, query: {}, body: null },
         { timeoutMs: REQUEST_TIMEOUT_MS },
       );
       if (
         result.kind === 'ok' &&
-        (this.#isRenewalDue(current) || result.answer.certificates.join() !== current.cas.join())
+        (this.#isRenewalDue(current) || result.response.certificates.join() !== current.cas.join())
       )
         await this.#renew(address);
     } finally {
@@ -148,7 +148,7 @@ export class WorkerKeys {
   }
 
   get #hasJoinToken(): boolean {
-    return this.#credentials.token !== null && parseToken(this.#credentials.token)?.authority != null;
+    return this.#credentials.token !== null && parseToken(this.#credentials.token)?.caFingerprint != null;
   }
 
   #isRenewalDue(current: ParsedKeys): boolean {
@@ -172,29 +172,29 @@ export class WorkerKeys {
     ).privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
     const key = this.#privateKey;
     const publicKey = createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
-    const transport = createHttpCall({
+    const transport = createHttpTransport({
       clock: this.#clock,
       ...(current === null
-        ? { trust: trustOf(token ?? undefined), ...(token === null ? {} : { token }) }
+        ? { trust: createTrust(token ?? undefined), ...(token === null ? {} : { token }) }
         : { trust: async () => current.tls }),
     });
     try {
       const result = await transport.call(
         address,
-        'certify',
+        'issueCertificate',
         { params: {}, query: {}, body: { kind: 'worker', name: nodeId, publicKey } },
         { timeoutMs: REQUEST_TIMEOUT_MS },
       );
       if (result.kind !== 'ok') {
-        const rejection = result.kind === 'refused' ? result.problem : result.lasting;
+        const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
         if (rejection === undefined) throw new Error((result as Unreachable).reason);
         if (current !== null) this.onRejected(current.tls, rejection.code);
         // The token may have expired long ago, while other managers still accept the certificate.
-        else if (isLasting(rejection.code) && this.#rejection !== 'certificateRevoked')
+        else if (isPermanent(rejection.code) && this.#rejection !== 'certificateRevoked')
           this.#rejection = null;
         throw new QuorateError(rejection.code, rejection.detail, rejection.retryAfterMs ?? null);
       }
-      const { certificate, chain, cas } = result.answer;
+      const { certificate, chain, cas } = result.response;
       const issued = { nodeId, key, certificate, chain, cas };
       this.#current = parse(issued);
       this.#privateKey = key;

@@ -1,5 +1,5 @@
 import type { Clock, Timer } from '../../clock.js';
-import type { ClusterMark } from '../../protocol/timeline.js';
+import type { ClusterRef } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
 import type {
   ManagerRequest,
@@ -20,7 +20,7 @@ export type ConnectionCommand =
   | {
       readonly type: 'addManagers';
       readonly addresses: readonly string[];
-      readonly cluster: ClusterMark | null;
+      readonly cluster: ClusterRef | null;
     }
   /** `timeoutMs` applies to the first response. With `stream`, more responses follow. */
   | {
@@ -119,7 +119,7 @@ export class ManagerConnections {
   readonly #connections = new Map<string, Connection>();
   #heartbeat: { readonly config: HeartbeatConfig; timer: Timer } | null = null;
   #target: string | null = null;
-  #cluster: ClusterMark | null = null;
+  #cluster: ClusterRef | null = null;
   /** The node of the worker. Every manager is told, because each can have requests. */
   #node: string | null = null;
   #probeTimer: Timer;
@@ -172,7 +172,7 @@ export class ManagerConnections {
   }
 
   /** Tells every manager, because one that was cut off may still run in an old timeline. */
-  #announceCluster(cluster: ClusterMark | null): void {
+  #announceCluster(cluster: ClusterRef | null): void {
     if (cluster === null || (cluster.id === this.#cluster?.id && cluster.timeline === this.#cluster.timeline))
       return;
     this.#cluster = cluster;

@@ -1,7 +1,7 @@
-import type { CallPort } from '../../protocol/transport.js';
-import type { ClusterMark } from '../../protocol/timeline.js';
+import type { Transport } from '../../protocol/transport.js';
+import type { ClusterRef } from '../../protocol/timeline.js';
 import type { Problem } from '../../protocol/errors.js';
-import type { AnswerOf, CallInput } from '../../protocol/http.js';
+import type { ResponseOf, RequestInput } from '../../protocol/http.js';
 import type { LogResponse, LogRequest } from '../../protocol/log-schemas.js';
 import type { RouteName } from '../../protocol/routes.js';
 
@@ -9,13 +9,13 @@ import type { RouteName } from '../../protocol/routes.js';
  * The port through which a worker reaches the managers. The real one keeps WebSockets open. The
  * simulation has one with a faulty network. Addresses are base URLs such as http://127.0.0.1:7101.
  */
-export interface ConnectionPort extends CallPort {
+export interface ConnectionPort extends Transport {
   /** Resolves to the manager to register with, or to null on timeout or close. */
   findLeader(timeoutMs: number): Promise<string | null>;
   /** Records why a manager could not serve this worker, and the `leader` that it suggested. */
   markFailed(address: string, status: string, leader?: string | null): void;
   /** Adds managers of the same cluster, and after a registration the cluster itself. */
-  addManagers(addresses: readonly string[], cluster?: ClusterMark): void;
+  addManagers(addresses: readonly string[], cluster?: ClusterRef): void;
   /** Starts heartbeats, which continue while the main loop is blocked. null stops them. */
   setHeartbeat(config: HeartbeatConfig | null): void;
   /** Sets the handler for log requests from managers. It must not reject. */
@@ -27,9 +27,9 @@ export interface ConnectionPort extends CallPort {
   callSync?<Name extends RouteName>(
     address: string,
     route: Name,
-    inputs: readonly CallInput<Name>[],
+    inputs: readonly RequestInput<Name>[],
     timeoutMs: number,
-  ): AnswerOf<Name>[];
+  ): ResponseOf<Name>[];
   /** The last status of each manager, for a log line. */
   summary(): string;
   /** Why the managers permanently reject this worker, or null. */

@@ -3,7 +3,7 @@ import type { Clock } from '../../clock.js';
 import type { Capabilities, Resources } from '../../model/model.js';
 import type { Logger } from '../../logger.js';
 import { QuorateError } from '../../protocol/errors.js';
-import type { ClusterMark } from '../../protocol/timeline.js';
+import type { ClusterRef } from '../../protocol/timeline.js';
 import type { BodyOf } from '../../protocol/http.js';
 import type { AssignmentUpdate, RegisterResponse } from '../../protocol/worker-schemas.js';
 import { jitter, type Random } from '../../random.js';
@@ -91,7 +91,7 @@ export class Session {
   /** The number of the last registration, or null before the first. */
   #session: number | null = null;
   /** The worker's cluster and its latest timeline. The worker never registers with another. */
-  #cluster: ClusterMark | null = null;
+  #cluster: ClusterRef | null = null;
   /** The worker wants no more assignments. */
   #leaving = false;
   /** The worker has changed its node spec. */
@@ -116,7 +116,7 @@ export class Session {
   }
 
   /** The cluster that the worker belongs to, or null before the first registration. */
-  get clusterMark(): ClusterMark | null {
+  get clusterMark(): ClusterRef | null {
     return this.#cluster;
   }
 
@@ -214,7 +214,7 @@ export class Session {
       const leader = await this.#connection.findLeader(waitMs);
       if (leader !== null || this.#closing.signal.aborted) return leader;
       const rejection = this.#connection.permanentError();
-      if (rejection?.code === 'nodeTaken' && this.#session === null) {
+      if (rejection?.code === 'nodeConflict' && this.#session === null) {
         this.#rename(rejection.detail);
         continue;
       }
@@ -233,7 +233,7 @@ export class Session {
   #rename(reason: string): void {
     const { nodeId } = this.#options;
     this.#options.onNodeConflict(reason);
-    if (this.#options.nodeId === nodeId) throw new QuorateError('nodeTaken', reason);
+    if (this.#options.nodeId === nodeId) throw new QuorateError('nodeConflict', reason);
   }
 
   #pause(ms: number): Promise<void> {
@@ -277,8 +277,8 @@ export class Session {
     );
     if (this.#closing.signal.aborted) return null;
     if (result.kind === 'ok') {
-      this.#onRegistered(leader, result.answer, body.held);
-      return result.answer;
+      this.#onRegistered(leader, result.response, body.held);
+      return result.response;
     }
     if (result.kind === 'unreachable') this.#connection.markFailed(leader, `not reached (${result.reason})`);
     else {
@@ -290,9 +290,9 @@ export class Session {
       );
       if (code === 'invalidRequest' || code === 'bodyTooLarge')
         this.#fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
-      else if (code === 'nodeTaken' && retryAfterMs === undefined) this.#rename(detail);
+      else if (code === 'nodeConflict' && retryAfterMs === undefined) this.#rename(detail);
       else if (code === 'sessionSuperseded') await this.#checkTakeover();
-      else if (code === 'overloaded' || code === 'nodeTaken' || code === 'stateFull')
+      else if (code === 'overloaded' || code === 'nodeConflict' || code === 'stateFull')
         await this.#pause(2 * (retryAfterMs ?? RETRY_MS));
       else {
         this.#connection.markFailed(leader, `${code} (${detail})`);
@@ -476,11 +476,11 @@ export class Session {
       );
       if (signal.aborted) return;
       if (result.kind === 'ok') {
-        if (result.answer.incarnation !== incarnation)
-          this.#stopTakenOver(result.answer.incarnation);
+        if (result.response.incarnation !== incarnation)
+          this.#stopTakenOver(result.response.incarnation);
         return;
       }
-      if (result.kind === 'refused' && result.problem.code === 'nodeNotFound') return;
+      if (result.kind === 'rejected' && result.problem.code === 'nodeNotFound') return;
       this.#connection.markFailed(
         leader,
         result.kind === 'unreachable'

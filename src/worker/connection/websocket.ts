@@ -1,6 +1,6 @@
 import { WebSocket } from 'ws';
-import { lastingProblem, messageOf } from '../../client/response.js';
-import { isLasting, type Problem, problem } from '../../protocol/errors.js';
+import { toPermanentProblem, errorMessage } from '../../client/response.js';
+import { isPermanent, type Problem, problem } from '../../protocol/errors.js';
 import type { TlsOptions } from '../../client/trust.js';
 import {
   type Dial,
@@ -33,14 +33,14 @@ interface DialEvents extends SocketEvents {
 /** Reports why the connection is closed. */
 function reportRejection(events: DialEvents, { code, detail, retryAfterMs }: Problem): void {
   events.onRejected?.(code);
-  const isPermanent = isLasting(code) || (code === 'nodeTaken' && retryAfterMs === undefined);
-  events.onClosed(`${code}: ${detail}`, isPermanent ? problem(code, detail) : undefined);
+  const permanent = isPermanent(code) || (code === 'nodeConflict' && retryAfterMs === undefined);
+  events.onClosed(`${code}: ${detail}`, permanent ? problem(code, detail) : undefined);
 }
 
 /** Reports why no connection was made. */
 function reportFailure(events: DialEvents, error: Error, address: string): void {
-  const permanentError = lastingProblem(error, address);
-  if (permanentError === null) events.onClosed(messageOf(error));
+  const permanentError = toPermanentProblem(error, address);
+  if (permanentError === null) events.onClosed(errorMessage(error));
   else reportRejection(events, permanentError);
 }
 

@@ -1,4 +1,4 @@
-import { turnsBetween, type Written, writtenOf } from '../../client/output.js';
+import { sliceSegments, type EncodedOutput, encodeOutput } from '../../client/output.js';
 import type { Clock } from '../../clock.js';
 import type { AttemptResult } from '../../model/model.js';
 import type { LogResponse } from '../../protocol/log-schemas.js';
@@ -106,7 +106,7 @@ export class OutputRing {
     return {
       from,
       bytes,
-      segments: turnsBetween(this.#segments, from - this.#droppedBytes, to - this.#droppedBytes),
+      segments: sliceSegments(this.#segments, from - this.#droppedBytes, to - this.#droppedBytes),
     };
   }
 
@@ -134,7 +134,7 @@ export class OutputRing {
   }
 }
 
-type OutputFields = Written & Pick<AttemptResult, 'outputOffset' | 'outputTruncated'>;
+type OutputFields = EncodedOutput & Pick<AttemptResult, 'outputOffset' | 'outputTruncated'>;
 
 /** Stores the first `total` bytes of an attempt's output, beyond what fits in memory. */
 export interface OutputStore {
@@ -222,7 +222,7 @@ export class AttemptOutput {
   result(): OutputFields {
     this.#flush();
     const { from, bytes, segments } = this.#ring.output();
-    return { ...writtenOf(bytes, segments), outputOffset: from, outputTruncated: from > 0 };
+    return { ...encodeOutput(bytes, segments), outputOffset: from, outputTruncated: from > 0 };
   }
 
   /** The attempt has finished. Later writes are ignored. */
@@ -296,7 +296,7 @@ export function toLogResponse(chunk: OutputChunk, isComplete: (to: number) => bo
   const end = chunk.from + chunk.bytes.length;
   const whole = isComplete(end) ? chunk : trimPartialCharacter(chunk);
   const to = whole.from + whole.bytes.length;
-  return { ...writtenOf(whole.bytes, whole.segments), from: whole.from, to, finished: isComplete(to) };
+  return { ...encodeOutput(whole.bytes, whole.segments), from: whole.from, to, finished: isComplete(to) };
 }
 
 /** Cuts off an incomplete character (UTF-8) at the end. The next chunk has all of it. */

@@ -3,7 +3,7 @@ import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../clock.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { Logger } from '../../logger.js';
-import { EndCounts } from '../../metrics/counts.js';
+import { OutcomeCounts } from '../../metrics/counts.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
 import {
   type ExecutionOutcome,
@@ -89,7 +89,7 @@ export class Attempts {
     released: 0,
     superseded: 0,
   };
-  readonly ends = new EndCounts({
+  readonly ends = new OutcomeCounts({
     succeeded: 0,
     failed: 0,
     timedOut: 0,

@@ -1,4 +1,4 @@
-import type { BodyOf, CallInput } from '../../protocol/http.js';
+import type { BodyOf, RequestInput } from '../../protocol/http.js';
 import type { ConnectionPort } from '../connection/port.js';
 import type { Outbox } from './reports.js';
 
@@ -28,7 +28,7 @@ export function sendLastReport(
   );
   const session = registered?.session ?? registration.session;
   if (session === undefined) return;
-  const reports: CallInput<'reportNode'>[] = [];
+  const reports: RequestInput<'reportNode'>[] = [];
   while (outbox.size > 0)
     reports.push({
       params: { id: registration.id },

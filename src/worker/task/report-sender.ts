@@ -1,7 +1,7 @@
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import type { CallResult } from '../../protocol/transport.js';
+import type { RequestResult } from '../../protocol/transport.js';
 import type { RegisterResponse, ReportsResponse } from '../../protocol/worker-schemas.js';
 import { jitter, type Random } from '../../random.js';
 import type { Attempts } from './attempts.js';
@@ -77,8 +77,8 @@ export class ReportSender {
         timeoutMs: TIMEOUT_MS,
         signal,
       });
-      if (result.kind === 'ok' && result.answer.verdicts.length === items.length) {
-        this.#onResponse(items, result.answer);
+      if (result.kind === 'ok' && result.response.verdicts.length === items.length) {
+        this.#onResponse(items, result.response);
         failures = 0;
         continue;
       }
@@ -91,7 +91,7 @@ export class ReportSender {
         return 'lost';
       }
       const retryAfterMs =
-        result.kind === 'refused' ? (result.problem.retryAfterMs ?? RETRY_MS) : RETRY_MS;
+        result.kind === 'rejected' ? (result.problem.retryAfterMs ?? RETRY_MS) : RETRY_MS;
       await pause(clock, retryAfterMs + jitter(random, retryAfterMs), signal);
     }
     return 'lost';
@@ -122,7 +122,7 @@ export class ReportSender {
   #onFailure(
     leader: string,
     items: readonly ReportItem[],
-    result: CallResult<'reportNode'>,
+    result: RequestResult<'reportNode'>,
   ): ReportsEnd | null {
     const { connection, logger } = this.#options;
     if (result.kind === 'unreachable') {
@@ -130,7 +130,7 @@ export class ReportSender {
       return 'lost';
     }
     if (result.kind === 'ok') {
-      const { verdicts } = result.answer;
+      const { verdicts } = result.response;
       logger.log('error', 'a manager answered a report with the wrong number of verdicts', {
         leader,
         items: items.length,

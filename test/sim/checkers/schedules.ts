@@ -38,7 +38,7 @@ export class ScheduleChecker {
   #command(command: Command, outcome: Outcome, atMs: number, index: number): void {
     if (outcome.code !== 'ok' && outcome.code !== 'scheduleRun') return;
     switch (command.type) {
-      case 'putSchedule': {
+      case 'upsertSchedule': {
         const { id, trigger, catchUp } = command.schedule;
         if (trigger.type !== 'every') return;
         const known = this.#accounts.get(id);

@@ -85,7 +85,7 @@ export class TaskOptionsChecker {
         return;
       case 'retry': {
         const task = this.#tasks.get(command.taskId);
-        if (outcome.code === 'uniqueTaken')
+        if (outcome.code === 'uniqueConflict')
           this.#checkKeyHolder(outcome.holder, outcome.key, command.taskId, index);
         if (outcome.code === 'ok' && task !== undefined && !task.alive)
           this.#retried.push({ id: command.taskId, finishedSeq: task.finishedSeq });
@@ -97,11 +97,11 @@ export class TaskOptionsChecker {
 
   #submit(spec: TaskSpec, outcome: Outcome, index: number): void {
     const { id, unique } = spec;
-    if (outcome.code === 'uniqueTaken')
+    if (outcome.code === 'uniqueConflict')
       this.#checkKeyHolder(outcome.holder, outcome.key, id, index);
     if (outcome.code === 'existing' && outcome.taskId !== id)
       this.#checkKeyHolder(outcome.taskId, unique?.key ?? '', id, index);
-    if (outcome.code === 'deadlinePassed') {
+    if (outcome.code === 'deadlineExceeded') {
       const soonestMs = Math.max(this.#atMs, spec.runAt, this.#atMs + spec.delay);
       if (spec[outcome.deadline] === 0 || spec[outcome.deadline] > soonestMs)
         fail(

@@ -3,7 +3,7 @@
  */
 import t from 'tap';
 import { sparkline, formatTop } from '../../../src/cli/commands/top.js';
-import { createHttpCall } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import type { Overview } from '../../../src/protocol/overview-schemas.js';
@@ -20,18 +20,18 @@ t.test(
     t.teardown(() => trio.close());
     const key = readConsoleKey(trio.directoryOf(1));
     if (key === null) throw new Error('the manager left no key');
-    const call = createHttpCall({ token: key.token });
+    const call = createHttpTransport({ token: key.token });
     t.teardown(() => call.close());
     const made = await call.call(
       key.address,
-      'makeToken',
+      'createToken',
       { ...EMPTY_INPUT, body: { name: 'ann', role: 'submit' } },
       { timeoutMs: 60_000 },
     );
     if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
     const doorway = new DashboardProxy(
       ['http://127.0.0.1:1', ...[1, 2, 3].map((id) => trio.addressOf(id))],
-      { token: made.answer.token },
+      { token: made.response.token },
     );
     await doorway.listen(0);
     t.teardown(() => doorway.close());
@@ -39,10 +39,10 @@ t.test(
     const base = new URL(lasting).origin;
     const enter = (address: string) => sendRequest(base, 'GET', new URL(address).pathname);
     isProblem(t, await sendRequest(base, 'GET', '/v1/overview'), 'tokenMissing', /open the address/);
-    isProblem(t, await enter(`${base}/enter/letmein`), 'tokenUnknown', /earlier start/);
+    isProblem(t, await enter(`${base}/enter/letmein`), 'tokenInvalid', /earlier start/);
     const entered = await enter(once);
     t.match(entered, { status: 303, headers: { location: '/' } });
-    isProblem(t, await enter(once), 'tokenUnknown', /used already/);
+    isProblem(t, await enter(once), 'tokenInvalid', /used already/);
     t.match(await enter(lasting), { status: 303 });
     t.match(await enter(lasting), { status: 303 }, 'a lasting link can be used repeatedly');
     const [set = ''] = entered.headers['set-cookie'] ?? [];

@@ -1,6 +1,6 @@
 import t from 'tap';
 import { QuorateClient, QuorateError, WaitTimeoutError } from '../../../src/client/index.js';
-import { SubmitBatcher, roughBytes } from '../../../src/client/submit-batcher.js';
+import { SubmitBatcher, estimateBytes } from '../../../src/client/submit-batcher.js';
 import { Managers } from '../../../src/client/managers.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
@@ -21,7 +21,7 @@ function setUp(
   const cluster = new FakeCluster(clock);
   const client = new QuorateClient({
     managers: cluster.addresses,
-    call: cluster.port(),
+    transport: cluster.port(),
     clock,
     random: seededRandom(1),
     ...options,
@@ -164,7 +164,7 @@ t.test(
       { id: 'm3', run },
     ]);
     await t.rejects(many, {
-      name: 'TasksRefusedError',
+      name: 'TasksRejectedError',
       code: 'invalidRequest',
       message: /^2 of 4 tasks were refused\. The first, m2: task\.priority: expected/,
       results: [
@@ -190,7 +190,7 @@ t.test(
       await t.rejects(client.submit(given as never), error);
       const mixed = client.submitMany([{ id: 'm4', run }, given as never]);
       await t.rejects(mixed, {
-        name: 'TasksRefusedError',
+        name: 'TasksRejectedError',
         results: [{ id: 'm4', error: null }, { error: { code: 'invalidRequest' } }],
       });
     }
@@ -234,7 +234,7 @@ t.test('submitMany: sends requests of at most 1000 tasks and 4 MiB, in order', a
   );
   const circle: unknown[] = [];
   for (let at = 0; at < 10; at++) circle.push(circle);
-  t.ok(roughBytes(circle) < 10 << 20, 'a circular value is measured only up to the limit');
+  t.ok(estimateBytes(circle) < 10 << 20, 'a circular value is measured only up to the limit');
 });
 
 t.test(
@@ -245,7 +245,7 @@ t.test(
       const cluster = new FakeCluster(clock);
       const client = new QuorateClient({
         managers: cluster.addresses,
-        call: cluster.port(),
+        transport: cluster.port(),
         clock,
         random: seededRandom(seed),
       });
@@ -509,7 +509,7 @@ t.test(
     t.match(await client.leader(), { leader: { address: 'http://m2:1' }, term: 2 });
     for (const address of cluster.addresses) cluster.down.add(address);
     await t.rejects(client.leader(), { code: 'noLeader', message: /m1.*m2.*m3/ });
-    await t.rejects(client.clusterOf('http://m1:1'), { code: 'noLeader', message: /ECONNREFUSED/ });
+    await t.rejects(client.clusterAt('http://m1:1'), { code: 'noLeader', message: /ECONNREFUSED/ });
   },
 );
 
@@ -526,7 +526,7 @@ t.test('close: rejects pending calls and stops all activity', async (t) => {
   await t.rejects(client.submit({ id: 'c', run }), { code: 'shuttingDown' });
   await t.rejects(client.getTask('c'), { code: 'shuttingDown' });
   await t.rejects(client.leader(), { code: 'shuttingDown' });
-  await t.rejects(client.clusterOf('http://m1:1'), { code: 'shuttingDown' });
+  await t.rejects(client.clusterAt('http://m1:1'), { code: 'shuttingDown' });
   await clock.advance(5000);
   t.equal(clock.pending, 0);
 });
@@ -538,7 +538,7 @@ t.test(
     const cluster = new FakeCluster(clock);
     const managers = new Managers({
       addresses: cluster.addresses,
-      call: cluster.port(),
+      transport: cluster.port(),
       clock,
       random: seededRandom(3),
     });
@@ -566,7 +566,7 @@ t.test(
       message: /^managers: [^@]*$/,
     });
     t.throws(
-      () => new Managers({ addresses: [], call: cluster.port(), clock, random: seededRandom(3) }),
+      () => new Managers({ addresses: [], transport: cluster.port(), clock, random: seededRandom(3) }),
       TypeError,
     );
     cluster.term = 7;
@@ -607,15 +607,15 @@ t.test('a frozen manager does not slow down the search for the leader', async (t
 t.test('joiner: outcomes that do not match their tasks are given to no caller', async (t) => {
   const { clock, cluster } = setUp();
   cluster.intercept = ({ name }) =>
-    name === 'submitTasks' ? { kind: 'ok', answer: { results: [] } as never } : null;
+    name === 'submitTasks' ? { kind: 'ok', response: { results: [] } as never } : null;
   const managers = new Managers({
     addresses: cluster.addresses,
-    call: cluster.port(),
+    transport: cluster.port(),
     clock,
     random: seededRandom(3),
   });
   const joiner = new SubmitBatcher({
-    caller: { call: cluster.port(), managers, clock, random: seededRandom(4) },
+    caller: { transport: cluster.port(), managers, clock, random: seededRandom(4) },
     timeoutMs: 1000,
     attemptMs: 1000,
   });
@@ -668,11 +668,11 @@ t.test(
   'an error that a retry cannot fix ends the operation at once, unless another manager answers',
   async (t) => {
     const { clock, cluster, client } = setUp();
-    const lasting = problem('certificateForeign', 'it is of another cluster');
+    const lasting = problem('certificateUntrusted', 'it is of another cluster');
     const foreign = new Set(cluster.addresses);
     cluster.intercept = ({ address }) =>
       foreign.has(address)
-        ? { kind: 'unreachable', sent: false, reason: lasting.detail, lasting }
+        ? { kind: 'unreachable', sent: false, reason: lasting.detail, permanent: lasting }
         : null;
     cluster.down.add('http://m3:1');
     const tasks: readonly (() => Promise<unknown>)[] = [
@@ -683,7 +683,7 @@ t.test(
       const asked = outcome(ask());
       const tookMs = await clock.until(() => asked.done, 'it ends', 60_000);
       t.ok(tookMs < 500, `${tookMs} ms`);
-      t.match(asked.error, { code: 'certificateForeign', message: /of another cluster/ });
+      t.match(asked.error, { code: 'certificateUntrusted', message: /of another cluster/ });
     }
     cluster.down.delete('http://m3:1');
     foreign.delete('http://m3:1');

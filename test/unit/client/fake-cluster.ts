@@ -1,8 +1,8 @@
-import type { ClusterMark } from '../../../src/protocol/timeline.js';
+import type { ClusterRef } from '../../../src/protocol/timeline.js';
 import type { Clock } from '../../../src/clock.js';
-import type { CallPort, CallResult } from '../../../src/protocol/transport.js';
+import type { Transport, RequestResult } from '../../../src/protocol/transport.js';
 import { type ErrorCode, problem } from '../../../src/protocol/errors.js';
-import type { AnswerOf, CallInput } from '../../../src/protocol/http.js';
+import type { ResponseOf, RequestInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../../src/protocol/schemas.js';
 import type {
@@ -48,7 +48,7 @@ export interface Call {
  * How a test intercepts a call: a replacement result, 'hang' (no answer), 'lose' (executed, but the
  * answer is lost), or null (no interference).
  */
-export type Interceptor = (call: Call) => CallResult<RouteName> | 'hang' | 'lose' | null;
+export type Interceptor = (call: Call) => RequestResult<RouteName> | 'hang' | 'lose' | null;
 
 /**
  * Three fake managers with shared state and fault injection, for tests of clients and workers.
@@ -67,9 +67,9 @@ export class FakeCluster {
   leader: string | null = 'http://m1:1';
   term = 1;
   revision = 10;
-  cluster: ClusterMark = { id: 'fake', timeline: '1.a' };
+  cluster: ClusterRef = { id: 'fake', timeline: '1.a' };
   /** Managers that belong to another cluster, or to another timeline of it. */
-  readonly strangers = new Map<string, ClusterMark>();
+  readonly strangers = new Map<string, ClusterRef>();
   heartbeatMs = 1500;
   leaseMs = 6000;
   epoch = 0;
@@ -188,7 +188,7 @@ export class FakeCluster {
     );
   }
 
-  port(): CallPort {
+  port(): Transport {
     return {
       call: (address, name, input, options) => this.#call(address, name, input, options),
       watch: (address, input, options) => this.#watch(address, input, options),
@@ -199,9 +199,9 @@ export class FakeCluster {
   async #call<Name extends RouteName>(
     address: string,
     name: Name,
-    input: CallInput<Name>,
+    input: RequestInput<Name>,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
-  ): Promise<CallResult<Name>> {
+  ): Promise<RequestResult<Name>> {
     const call: Call = { address, name, input };
     this.calls.push(call);
     // The request takes one event loop turn to arrive.
@@ -220,9 +220,9 @@ export class FakeCluster {
         });
       });
     }
-    if (intercept !== null) return intercept as CallResult<Name>;
+    if (intercept !== null) return intercept as RequestResult<Name>;
     if (name === 'getTask') {
-      const stay = await this.#poll(address, input as CallInput<'getTask'>, options);
+      const stay = await this.#poll(address, input as RequestInput<'getTask'>, options);
       if (stay !== null) return stay;
     }
     const served = this.#serve(address, name, input);
@@ -233,7 +233,7 @@ export class FakeCluster {
   /** Holds a call with `wait` until its task is finished, or its manager dies. */
   async #poll(
     address: string,
-    { params, query }: CallInput<'getTask'>,
+    { params, query }: RequestInput<'getTask'>,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
   ): Promise<{
     readonly kind: 'unreachable';
@@ -264,14 +264,14 @@ export class FakeCluster {
   #serve<Name extends RouteName>(
     address: string,
     name: Name,
-    input: CallInput<Name>,
-  ): CallResult<Name> {
-    const answer = (value: unknown): CallResult<Name> => ({
+    input: RequestInput<Name>,
+  ): RequestResult<Name> {
+    const answer = (value: unknown): RequestResult<Name> => ({
       kind: 'ok',
-      answer: value as AnswerOf<Name>,
+      response: value as ResponseOf<Name>,
     });
-    const refuse = (code: ErrorCode, detail: string): CallResult<Name> => ({
-      kind: 'refused',
+    const refuse = (code: ErrorCode, detail: string): RequestResult<Name> => ({
+      kind: 'rejected',
       problem: problem(code, detail),
     });
     const { params, body } = input as {
@@ -333,7 +333,7 @@ export class FakeCluster {
         return answer(this.#register(body as RegisterBody));
       }
       case 'reportNode':
-        return this.#report(params.id, body as ReportsBody) as CallResult<Name>;
+        return this.#report(params.id, body as ReportsBody) as RequestResult<Name>;
       case 'getCluster':
         return answer({
           serverId: this.addresses.indexOf(address) + 1,
@@ -382,7 +382,7 @@ export class FakeCluster {
     };
   }
 
-  #register(body: RegisterBody): AnswerOf<'registerNode'> {
+  #register(body: RegisterBody): ResponseOf<'registerNode'> {
     const known = this.nodes.get(body.id);
     const same = known?.incarnation === body.incarnation;
     const keep =
@@ -418,15 +418,15 @@ export class FakeCluster {
     };
   }
 
-  #clusterOf(address: string): ClusterMark {
+  #clusterOf(address: string): ClusterRef {
     return this.strangers.get(address) ?? this.cluster;
   }
 
-  #report(id: string, body: ReportsBody): CallResult<'reportNode'> {
+  #report(id: string, body: ReportsBody): RequestResult<'reportNode'> {
     const node = this.nodes.get(id);
-    if (node === undefined) return { kind: 'refused', problem: problem('nodeNotFound', id) };
+    if (node === undefined) return { kind: 'rejected', problem: problem('nodeNotFound', id) };
     if (node.session !== body.session)
-      return { kind: 'refused', problem: problem('sessionSuperseded', id) };
+      return { kind: 'rejected', problem: problem('sessionSuperseded', id) };
     if (body.items.length > 0) this.revision++;
     const verdicts = body.items.map((item) => {
       if (!node.assigned.has(item.epoch))
@@ -440,14 +440,14 @@ export class FakeCluster {
       }
       return 'accepted' as const;
     });
-    return { kind: 'ok', answer: { verdicts, revision: this.revision } };
+    return { kind: 'ok', response: { verdicts, revision: this.revision } };
   }
 
   async #watch(
     address: string,
-    input: CallInput<'watchAssignments'>,
+    input: RequestInput<'watchAssignments'>,
     options: { readonly silenceMs: number; readonly signal: AbortSignal },
-  ): ReturnType<CallPort['watch']> {
+  ): ReturnType<Transport['watch']> {
     this.calls.push({ address, name: 'watchAssignments', input });
     await new Promise<void>((resolve) => setImmediate(resolve));
     if (options.signal.aborted) return { kind: 'unreachable', sent: false, reason: 'aborted' };
@@ -455,12 +455,12 @@ export class FakeCluster {
     const intercept = this.intercept({ address, name: 'watchAssignments', input });
     if (intercept !== null && typeof intercept === 'object' && intercept.kind !== 'ok')
       return intercept;
-    if (this.leader !== address) return { kind: 'refused', problem: problem('noLeader', address) };
+    if (this.leader !== address) return { kind: 'rejected', problem: problem('noLeader', address) };
     const node = this.nodes.get(input.params.id);
     if (node === undefined)
-      return { kind: 'refused', problem: problem('nodeNotFound', input.params.id) };
+      return { kind: 'rejected', problem: problem('nodeNotFound', input.params.id) };
     if (node.session !== input.query.session)
-      return { kind: 'refused', problem: problem('sessionSuperseded', input.params.id) };
+      return { kind: 'rejected', problem: problem('sessionSuperseded', input.params.id) };
     const lines = new LineQueue<AssignmentUpdate>({
       onFull: () => {},
       onDrained: () => {},
@@ -487,7 +487,7 @@ export const refusal = (
   code: ErrorCode,
   detail = 'as the test wants it',
   retryAfterMs?: number,
-): CallResult<RouteName> => ({
-  kind: 'refused',
+): RequestResult<RouteName> => ({
+  kind: 'rejected',
   problem: problem(code, detail, retryAfterMs),
 });

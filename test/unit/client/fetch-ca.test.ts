@@ -3,8 +3,8 @@ import { once } from 'node:events';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import t from 'tap';
-import { fingerprintOf } from '../../../src/client/fetch-ca.js';
-import { createHttpCall } from '../../../src/client/http-call.js';
+import { computeFingerprint } from '../../../src/client/fetch-ca.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { certify, makeAuthority } from '../../../src/manager/keys/certificates.js';
 import { newToken } from '../../../src/manager/keys/token.js';
 import { systemRandom } from '../../../src/random.js';
@@ -28,7 +28,7 @@ t.test(
     });
     const { text: token } = newToken(
       systemRandom,
-      { clusterId, authority: fingerprintOf(real.certificate) },
+      { clusterId, authority: computeFingerprint(real.certificate) },
       { name: 'x', role: 'read', createdAt: 0, expiresAt: null },
     );
     let body: unknown;
@@ -43,7 +43,7 @@ t.test(
       { certificates: [1, null, 'x', other.certificate] },
       { certificates: [`${real.certificate}\n${other.certificate}`] },
     ]) {
-      const call = createHttpCall({ token, connectTimeoutMs: 90_000 });
+      const call = createHttpTransport({ token, connectTimeoutMs: 90_000 });
       const result = await call.call(
         `https://127.0.0.1:${(server.address() as AddressInfo).port}`,
         'getLeader',
@@ -51,7 +51,7 @@ t.test(
         { timeoutMs: 90_000 },
       );
       await call.close();
-      t.match(result, { sent: false, lasting: { code: 'certificateForeign' } });
+      t.match(result, { sent: false, lasting: { code: 'certificateUntrusted' } });
     }
   },
 );

@@ -2,8 +2,8 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import t, { type Test } from 'tap';
-import { createHttpCall } from '../../../src/client/http-call.js';
-import { targetOf } from '../../../src/client/request.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
+import { encodeTarget } from '../../../src/client/request.js';
 import { LineSplitter } from '../../../src/protocol/ndjson.js';
 import { newToken } from '../../../src/manager/keys/token.js';
 import { systemRandom } from '../../../src/random.js';
@@ -45,8 +45,8 @@ async function listen(
   return { address: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, server, sockets };
 }
 
-const open = (t: Test, options: Parameters<typeof createHttpCall>[0] = {}) => {
-  const call = createHttpCall({ connectTimeoutMs: PATIENCE_MS, ...options });
+const open = (t: Test, options: Parameters<typeof createHttpTransport>[0] = {}) => {
+  const call = createHttpTransport({ connectTimeoutMs: PATIENCE_MS, ...options });
   t.teardown(() => call.close());
   return call;
 };
@@ -74,22 +74,22 @@ async function condition(
 
 t.test('the URL of a call is built from the route table, and encoded', async (t) => {
   t.equal(
-    targetOf('getTask', {
+    encodeTarget('getTask', {
       params: { id: 'a/b ?#é' },
       query: { wait: 5, consistency: undefined },
     }),
     '/v1/tasks/a%2Fb%20%3F%23%C3%A9?wait=5',
   );
-  t.equal(targetOf('cancelTask', { params: { id: 'x' }, query: {} }), '/v1/tasks/x/cancel');
+  t.equal(encodeTarget('cancelTask', { params: { id: 'x' }, query: {} }), '/v1/tasks/x/cancel');
   t.equal(
-    targetOf('watchAssignments', { params: { id: 'n' }, query: { session: 3 } }),
+    encodeTarget('watchAssignments', { params: { id: 'n' }, query: { session: 3 } }),
     '/v1/nodes/n/assignments?session=3',
   );
   t.equal(
-    targetOf('listTasks', { params: {}, query: { cursor: 'a&b=c', limit: 2 } }),
+    encodeTarget('listTasks', { params: {}, query: { cursor: 'a&b=c', limit: 2 } }),
     '/v1/tasks?cursor=a%26b%3Dc&limit=2',
   );
-  t.equal(targetOf('submitTasks', { params: {}, query: {} }), '/v1/tasks');
+  t.equal(encodeTarget('submitTasks', { params: {}, query: {} }), '/v1/tasks');
 });
 
 t.test(
@@ -98,7 +98,7 @@ t.test(
     const call = open(t);
     const input = { params: { id: 'a\ud800' }, query: {}, body: null };
     const refused = {
-      kind: 'refused',
+      kind: 'rejected',
       problem: {
         code: 'invalidRequest',
         detail: /^GET \/v1\/tasks\/:id: .*half of a surrogate pair/,
@@ -131,7 +131,7 @@ t.test('method, headers and body reach the server, and its answer is returned', 
     ),
     {
       kind: 'ok',
-      answer: { ok: '/v1/tasks' },
+      response: { ok: '/v1/tasks' },
     },
   );
   t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), {
@@ -185,7 +185,7 @@ t.test('a refusal is returned as a problem, and any other answer is described', 
   });
   const call = open(t);
   const ask = () => call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS });
-  t.same(await ask(), { kind: 'refused', problem: problem('overloaded', 'full', 70) });
+  t.same(await ask(), { kind: 'rejected', problem: problem('overloaded', 'full', 70) });
   for (const expected of [
     /status 502.*bad gateway/,
     /status 404.*nothing here/,
@@ -193,7 +193,7 @@ t.test('a refusal is returned as a problem, and any other answer is described', 
     /not JSON.*hello/,
     /not JSON/,
   ]) {
-    t.match(await ask(), { kind: 'refused', problem: { code: 'internal', detail: expected } });
+    t.match(await ask(), { kind: 'rejected', problem: { code: 'internal', detail: expected } });
   }
   const circle: Record<string, unknown> = {};
   circle['self'] = circle;
@@ -204,7 +204,7 @@ t.test('a refusal is returned as a problem, and any other answer is described', 
     { timeoutMs: PATIENCE_MS },
   );
   t.match(bad, {
-    kind: 'refused',
+    kind: 'rejected',
     problem: { code: 'invalidRequest', detail: /cannot be written as JSON/ },
   });
 });
@@ -317,7 +317,7 @@ t.test('connections are limited and reused, and aborting a queued call closes no
     else json(response, 200, { n: connections });
   });
   server.on('connection', () => connections++);
-  const call = open(t, { connections: 4 });
+  const call = open(t, { maxConnections: 4 });
   const post = (timeoutMs: number) =>
     call.call(address, 'drainNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs });
   const first = [post(PATIENCE_MS), post(PATIENCE_MS), post(PATIENCE_MS), post(PATIENCE_MS)];
@@ -413,14 +413,14 @@ t.test(
       }
     });
     const clock = new ManualClock();
-    const call = open(t, { lineBytesMax: 4096, clock });
+    const call = open(t, { maxLineBytes: 4096, clock });
     const watch = (session: number, signal = new AbortController().signal, at = address) =>
       call.watch(
         at,
         { params: { id: 'n' }, query: { session }, body: null },
         { silenceMs: 300, signal },
       );
-    t.same(await watch(1), { kind: 'refused', problem: problem('sessionSuperseded', 'another') });
+    t.same(await watch(1), { kind: 'rejected', problem: problem('sessionSuperseded', 'another') });
     const unheard = watch(2);
     await condition('the request arrives', () => came.includes('2'));
     await clock.advance(300);
@@ -527,7 +527,7 @@ t.test(
     );
     t.teardown(() => void server.close());
     await once(server, 'listening');
-    const call = createHttpCall({ token, clock: new ManualClock() });
+    const call = createHttpTransport({ token, clock: new ManualClock() });
     const result = call.call(
       `https://127.0.0.1:${(server.address() as AddressInfo).port}`,
       'getLeader',
@@ -546,7 +546,7 @@ t.test('a failed request frees its connection, however it fails', async (t) => {
     else if (request.url?.endsWith('cut')) response.write('{', () => response.destroy());
     else json(response, 200, {});
   });
-  const call = open(t, { connections: 1, answerBytesMax: 100 });
+  const call = open(t, { maxConnections: 1, maxResponseBytes: 100 });
   const get = (id: string, options = {}, at = address) =>
     call.call(
       at,

@@ -107,8 +107,8 @@ t.test(
     c.one(retry('unwanted'), 'ok');
     t.equal(c.stateOf('unwanted'), 'pending');
     c.wait(10).one({ type: 'tick' }, 'ok');
-    t.match(c.one(retry('late'), 'deadlinePassed'), { deadline: 'startDeadline' });
-    t.match(c.one(retry('too-slow'), 'deadlinePassed'), { deadline: 'deadline' });
+    t.match(c.one(retry('late'), 'deadlineExceeded'), { deadline: 'startDeadline' });
+    t.match(c.one(retry('too-slow'), 'deadlineExceeded'), { deadline: 'deadline' });
     t.equal(c.state.counts.failed, 2);
   },
 );

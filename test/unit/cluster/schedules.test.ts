@@ -22,7 +22,7 @@ class Story extends Cluster {
       task: { ...BLANK_SPEC },
       ...more,
     };
-    return this.one({ type: 'putSchedule', schedule, dueAt }, 'ok');
+    return this.one({ type: 'upsertSchedule', schedule, dueAt }, 'ok');
   }
 
   run(

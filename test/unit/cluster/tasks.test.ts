@@ -830,11 +830,11 @@ t.test(
     const c = new Cluster();
     const soon = c.at + 100;
     for (const deadline of ['startDeadline', 'deadline'] as const) {
-      t.match(c.one(submit('late', { [deadline]: c.at }), 'deadlinePassed'), {
+      t.match(c.one(submit('late', { [deadline]: c.at }), 'deadlineExceeded'), {
         taskId: 'late',
         deadline,
       });
-      c.one(submit('late', { [deadline]: soon, delay: 100 }), 'deadlinePassed');
+      c.one(submit('late', { [deadline]: soon, delay: 100 }), 'deadlineExceeded');
       c.one(submit(deadline, { [deadline]: soon, delay: 99 }), 'submitted');
     }
     c.wait(100);
@@ -850,7 +850,7 @@ t.test('a taken unique key and too many pauses have their own outcomes', async (
   const c = new Cluster();
   const unique = { key: 'k', ttl: 0, onConflict: 'reject' } as const;
   c.submit('a', { unique });
-  c.one(submit('b', { unique }), 'uniqueTaken');
+  c.one(submit('b', { unique }), 'uniqueConflict');
   const pauses = Array.from(
     { length: MAX_PAUSES + 1 },
     (_, at): Command => ({ type: 'pause', handler: `h${at}` }),
@@ -883,7 +883,7 @@ t.test('schedule commands have their own outcomes', async (t) => {
     catchUp: 'latest',
     task: { ...BLANK_SPEC },
   } as const;
-  const { revision } = c.one({ type: 'putSchedule', schedule, dueAt: c.at + 5 }, 'ok');
+  const { revision } = c.one({ type: 'upsertSchedule', schedule, dueAt: c.at + 5 }, 'ok');
   const runs = [{ dueAt: c.at + 5, taskId: taskId('nightly:1') }];
   t.match(
     c
@@ -902,8 +902,8 @@ t.test('the tests have covered every outcome code', async (t) => {
     submitted: true,
     existing: true,
     taskConflict: true,
-    deadlinePassed: true,
-    uniqueTaken: true,
+    deadlineExceeded: true,
+    uniqueConflict: true,
     tooManyPauses: true,
     permissionDenied: true,
     registered: true,

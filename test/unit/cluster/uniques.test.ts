@@ -17,13 +17,13 @@ t.test('reject: a second task is rejected until the first has finished', async (
   const c = new Cluster();
   c.register('n');
   c.submit('a', unique());
-  t.match(c.one(submit('b', unique()), 'uniqueTaken'), { taskId: 'b', key: 'k', holder: 'a' });
+  t.match(c.one(submit('b', unique()), 'uniqueConflict'), { taskId: 'b', key: 'k', holder: 'a' });
   c.one(submit('a', unique()), 'existing');
   c.submit('other', unique('reject', 0, 'another key'));
   c.place();
-  c.one(submit('b', unique()), 'uniqueTaken');
+  c.one(submit('b', unique()), 'uniqueConflict');
   c.report('a', 'failed');
-  c.one(submit('b', unique()), 'uniqueTaken');
+  c.one(submit('b', unique()), 'uniqueConflict');
   c.wait(1000).one({ type: 'tick' }, 'ok');
   c.place();
   c.report('a', 'succeeded');
@@ -63,7 +63,7 @@ t.test(
       explain(c.state, c.task('c')).summary,
       /It waits until task b has ended, which has its unique key/,
     );
-    t.match(c.one(submit('x', unique()), 'uniqueTaken'), { holder: 'c' });
+    t.match(c.one(submit('x', unique()), 'uniqueConflict'), { holder: 'c' });
     c.submit('d', { ...unique('replace'), delay: 50 });
     t.equal(c.stateOf('c'), 'cancelled');
     c.report('b', 'cancelled');
@@ -83,7 +83,7 @@ t.test(
     c.place();
     c.submit('b', unique('replace'));
     c.one(cancel('b'), 'ok');
-    t.match(c.one(submit('c', unique()), 'uniqueTaken'), { holder: 'a' });
+    t.match(c.one(submit('c', unique()), 'uniqueConflict'), { holder: 'a' });
     c.report('a', 'succeeded');
     c.submit('c', unique());
   },
@@ -97,7 +97,7 @@ t.test(
     const { revision } = c.submit('a', unique('reject', 1000));
     c.place();
     c.wait(10).report('a', 'succeeded');
-    t.match(c.one(submit('b', unique()), 'uniqueTaken'), { holder: 'a' });
+    t.match(c.one(submit('b', unique()), 'uniqueConflict'), { holder: 'a' });
     t.same(c.one(submit('b', unique('ignore')), 'existing'), {
       code: 'existing',
       taskId: 'a',
@@ -105,7 +105,7 @@ t.test(
       revision,
     });
     c.one({ type: 'purge', upTo: 1 }, 'ok');
-    c.wait(989).one(submit('b', unique()), 'uniqueTaken');
+    c.wait(989).one(submit('b', unique()), 'uniqueConflict');
     c.wait(1).submit('b', unique('reject', 1000));
     c.place();
     c.report('b', 'succeeded');
@@ -127,5 +127,5 @@ t.test('a failed task cannot be retried while another task holds its key', async
   c.one({ type: 'retry', taskId: taskId('a') }, 'ok');
   c.one(cancel('a'), 'ok');
   c.wait(1000).submit('b', unique());
-  t.match(c.one({ type: 'retry', taskId: taskId('a') }, 'uniqueTaken'), { holder: 'b' });
+  t.match(c.one({ type: 'retry', taskId: taskId('a') }, 'uniqueConflict'), { holder: 'b' });
 });

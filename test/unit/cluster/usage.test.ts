@@ -85,16 +85,16 @@ t.test('schedules count, and runs that do not fit stay due', async (t) => {
     task: BLANK_SPEC,
   } as const;
   const runs = [0, 1].map((n) => ({ dueAt: c.at + 1000 * n, taskId: taskId(`s:${n}`) }));
-  const { revision } = c.one({ type: 'putSchedule', schedule, dueAt: c.at }, 'ok');
+  const { revision } = c.one({ type: 'upsertSchedule', schedule, dueAt: c.at }, 'ok');
   leaveSpace(c, 0);
-  c.one({ type: 'putSchedule', schedule, dueAt: null }, 'ok');
+  c.one({ type: 'upsertSchedule', schedule, dueAt: null }, 'ok');
   c.one(
-    { type: 'putSchedule', schedule: { ...schedule, id: scheduleId('t') }, dueAt: c.at },
+    { type: 'upsertSchedule', schedule: { ...schedule, id: scheduleId('t') }, dueAt: c.at },
     'stateFull',
   );
   c.one(
     {
-      type: 'putSchedule',
+      type: 'upsertSchedule',
       schedule: { ...schedule, task: { ...BLANK_SPEC, labels: { a: 'b' } } },
       dueAt: null,
     },

@@ -13,7 +13,7 @@ import { packageRoot } from '../../package-root.js';
  * error.
  */
 const SNIPPETS = `
-import { defineHandlers, QuorateClient, type HandlerContext, type JobRequest, type TaskRequest } from 'quorate';
+import { defineHandlers, QuorateClient, type HandlerContext, type TypedTaskRequest, type TaskRequest } from 'quorate';
 import * as v from 'valibot';
 import { z } from 'zod';
 
@@ -48,7 +48,7 @@ await client.schedule('nightly', 'resize', { path: 'a.jpg' }, { cron: '30 2 * * 
 export const used = [count, nothing, pair];
 await client.submitMany([{ run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } }, priority: 3 }, { run: { type: 'exec', argv: ['true'] } }]);
 await client.submitMany([{ run: { type: 'handler', name: 'report' } }, { id: 'x', run: { type: 'handler', name: 'count', input: 'text' } }]);
-const reports: JobRequest<typeof jobs>[] = [1, 2].map((priority) => ({ priority, run: { type: 'handler', name: 'report' } }));
+const reports: TypedTaskRequest<typeof jobs>[] = [1, 2].map((priority) => ({ priority, run: { type: 'handler', name: 'report' } }));
 await client.submitMany(reports);
 await client.pause('resize');
 await client.pause();
@@ -56,7 +56,7 @@ await client.resume('resize');
 await client.listTasks({ handler: 'resize', state: 'failed' });
 client.events({ types: ['task', 'task.succeeded'], handler: 'resize' });
 client.changes({ verb: 'submit', handler: 'resize' });
-await client.putSchedule({ id: 'nightly', every: '1h', task: { run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } } } });
+await client.upsertSchedule({ id: 'nightly', every: '1h', task: { run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } } } });
 
 await client.run('resise', { path: 'a.jpg' }); // TS2345
 await client.run('resize', { path: 7 }); // TS2322
@@ -72,7 +72,7 @@ await client.submit({ run: { type: 'handler', name: 'resise', input: { path: 'a.
 await client.submitMany([{ run: { type: 'handler', name: 'resise', input: { path: 'a.jpg' } } }]); // TS2820
 await client.submitMany([{ run: { type: 'handler', name: 'resize', input: { path: 1 } } }]); // TS2322
 await client.submitMany([{ run: { type: 'handler', name: 'resize' } }]); // TS2322
-await client.putSchedule({ id: 'nightly', every: '1h', task: { run: { type: 'handler', name: 'resise' } } }); // TS2820
+await client.upsertSchedule({ id: 'nightly', every: '1h', task: { run: { type: 'handler', name: 'resise' } } }); // TS2820
 await client.pause('resise'); // TS2345
 await client.resume('resise'); // TS2345
 await client.listTasks({ handler: 'resise' }); // TS2820

@@ -8,7 +8,7 @@ import { makeAuthority } from '../../../src/manager/keys/certificates.js';
 import { makeRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import type { Caller } from '../../../src/manager/api/access/roles.js';
 import { EVENT_TYPES, EVENT_ACTIONS } from '../../../src/model/event-types.js';
-import type { AnsweringRoute, routes } from '../../../src/protocol/routes.js';
+import type { JsonRoute, routes } from '../../../src/protocol/routes.js';
 import { type VirtualManager, VirtualCluster } from './helpers.js';
 
 /** Routes that are called by processes, not by people. */
@@ -16,13 +16,13 @@ type Machine =
   | 'registerNode'
   | 'reportNode'
   | 'leaveNode'
-  | 'beatNodes'
+  | 'heartbeatNodes'
   | 'joinCluster'
-  | 'certify'
+  | 'issueCertificate'
   | 'recordCertificate';
 type Change = {
-  [Name in AnsweringRoute]: (typeof routes)[Name]['method'] extends 'GET' ? never : Name;
-}[AnsweringRoute];
+  [Name in JsonRoute]: (typeof routes)[Name]['method'] extends 'GET' ? never : Name;
+}[JsonRoute];
 type ByPeople = Exclude<Change, Machine | 'createLogin' | 'deleteLogin'>;
 
 interface Step {
@@ -42,7 +42,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   },
   cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
   retryTask: { input: named('a'), told: 'retry task.pending a' },
-  forgetTasks: { input: { body: { olderThan: 0 } }, told: 'purge cluster.changed ' },
+  purgeTasks: { input: { body: { olderThan: 0 } }, told: 'purge cluster.changed ' },
   updateSettings: {
     input: { body: { maxStateBytes: 2 ** 28 } },
     told: 'updateSettings settings.changed ',
@@ -50,9 +50,9 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   finishUpgrade: { input: {}, told: 'setVersion version.changed 1' },
   pause: { input: { body: { handler: 'work' } }, told: 'pause handler.paused work' },
   resume: { input: { body: { handler: 'work' } }, told: 'resume handler.active work' },
-  putSchedule: {
+  upsertSchedule: {
     input: { body: { id: 's', every: '1h', task: { run: work } } },
-    told: 'putSchedule schedule.active s',
+    told: 'upsertSchedule schedule.active s',
   },
   pauseSchedule: { input: named('s'), told: 'pauseSchedule schedule.paused s' },
   resumeSchedule: { input: named('s'), told: 'resumeSchedule schedule.active s' },
@@ -60,7 +60,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   drainNode: { input: named('n1'), told: 'setDraining node.draining n1' },
   undrainNode: { input: named('n1'), told: 'setDraining node.ready n1' },
   removeNode: { input: named('n1'), told: 'removeNode node.removed n1' },
-  makeToken: { input: { body: { name: 'ci', role: 'submit' } }, told: 'putToken token.submit ci' },
+  createToken: { input: { body: { name: 'ci', role: 'submit' } }, told: 'putToken token.submit ci' },
   revokeToken: {
     input: {
       get params() {
@@ -69,7 +69,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
     },
     told: 'removeToken token.removed ci',
   },
-  changeAuthority: { input: {}, told: 'addCa ca.changed ' },
+  rotateCa: { input: {}, told: 'addCa ca.changed ' },
   pruneCas: { input: {}, told: 'pruneCas cas.changed ' },
   setRecoveryKey: {
     input: { body: { publicKey: makeRecoveryKey().publicKey } },
@@ -116,12 +116,12 @@ t.test('each route that changes something is recorded with its caller', async (t
     const code = await sim.codeOf(sim.call(leader, route, input, { caller: boss }));
     if (!route.endsWith('Manager') && route !== 'transferLeadership') t.equal(code, 'ok', route);
     const { events } = await sim.wait(
-      sim.call(leader, 'listChanges', { query: { actor: 'boss', limit: 1 } }, { caller: boss }),
+      sim.call(leader, 'listAuditEvents', { query: { actor: 'boss', limit: 1 } }, { caller: boss }),
     );
     t.equal(events.map(({ action, type, id }) => `${action} ${type} ${id}`)[0], reported, route);
   }
   const { events } = await sim.wait(
-    sim.call(leader, 'listChanges', { query: { of: 'people' } }, { caller: boss }),
+    sim.call(leader, 'listAuditEvents', { query: { of: 'people' } }, { caller: boss }),
   );
   for (const { type, action } of events)
     t.ok(
@@ -136,7 +136,7 @@ t.test('each route that changes something is recorded with its caller', async (t
   const { events: seen } = await sim.wait(
     sim.call(
       leader,
-      'listChanges',
+      'listAuditEvents',
       { query: { of: 'people' } },
       { caller: { ...boss, role: 'operate' } },
     ),

@@ -5,7 +5,7 @@
 import fc from 'fast-check';
 import t from 'tap';
 import { createJoinIntent } from '../../../src/manager/bootstrap/join-intent.js';
-import type { CallPort } from '../../../src/protocol/transport.js';
+import type { Transport } from '../../../src/protocol/transport.js';
 import { systemRandom } from '../../../src/random.js';
 import {
   type PeerState,
@@ -83,8 +83,8 @@ t.test(
       call: async (_address: string, route: string) =>
         responses[route] === undefined
           ? { kind: 'unreachable', sent: false, reason: 'gone' }
-          : { kind: 'ok', answer: responses[route] },
-    } as unknown as CallPort;
+          : { kind: 'ok', response: responses[route] },
+    } as unknown as Transport;
     t.match(await createJoinIntent(call, 'http://m1', false, systemRandom), {
       joinTarget: { clusterId: 'c', addresses: ['http://m1', 'http://m2'] },
       witness: false,
@@ -96,7 +96,7 @@ t.test(
       'without a leader there is no list',
     );
     Object.assign(responses, { getManager: { name: 'm1', clusterId: null } });
-    await t.rejects(createJoinIntent(call, 'http://m1', false, systemRandom), { code: 'notFounded' });
+    await t.rejects(createJoinIntent(call, 'http://m1', false, systemRandom), { code: 'notBootstrapped' });
   },
 );
 

@@ -24,7 +24,7 @@ t.test(
       expiresAt: null,
     });
     const replica = { state, leadershipConfirmed: true, propose: async () => [{ code: 'ok' }] };
-    const { certify } = certificateHandlers({
+    const { issueCertificate } = certificateHandlers({
       replica,
       config: { clusterId: 'c' },
       clock,
@@ -41,7 +41,7 @@ t.test(
     } as const;
     const outcomes: string[] = [];
     const requests = Array.from({ length: 101 }, (_, at) =>
-      certify(
+      issueCertificate(
         { params: {}, query: {}, body: { kind: 'worker', name: `n${at}`, publicKey } },
         context,
       ).then(

@@ -6,7 +6,7 @@ import { connect, createServer } from 'node:tls';
 import type { CertificateAuthority } from '../../../src/model/access.js';
 import { certify, makeAuthority } from '../../../src/manager/keys/certificates.js';
 import { chainOf } from '../../../src/manager/keys/keyring.js';
-import { certifiedAs } from '../../../src/protocol/certificate-subject.js';
+import { parseCertificateSubject } from '../../../src/protocol/certificate-subject.js';
 import { systemRandom } from '../../../src/random.js';
 
 const DAY_MS = 86_400_000;
@@ -101,7 +101,7 @@ t.test(
   'a certificate names its holder, and is valid from a day before it was issued',
   async (t) => {
     const certificate = new X509Certificate(by(first));
-    t.same(certifiedAs(certificate.subjectAltName), holder);
+    t.same(parseCertificateSubject(certificate.subjectAltName), holder);
     t.equal(certificate.checkHost('m3.example'), 'm3.example');
     t.equal(certificate.checkIP('10.0.0.3'), '10.0.0.3');
     t.equal(certificate.ca, false);
@@ -114,7 +114,7 @@ t.test(
         nowMs,
       }),
     );
-    t.same(certifiedAs(worker.subjectAltName), {
+    t.same(parseCertificateSubject(worker.subjectAltName), {
       clusterId: 'c1',
       kind: 'worker',
       name: 'n:1',

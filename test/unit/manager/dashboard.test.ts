@@ -2,7 +2,7 @@
 import { get } from 'node:http';
 import { gunzipSync } from 'node:zlib';
 import t from 'tap';
-import { createHttpCall } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { MAX_LOGINS_PER_TOKEN } from '../../../src/model/access.js';
 import { sessionOf } from '../../../src/manager/api/http/session.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
@@ -69,17 +69,17 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   t.teardown(() => trio.close());
   const key = readConsoleKey(trio.directoryOf(1));
   if (key === null) throw new Error('the manager left no key');
-  const call = createHttpCall({ token: key.token });
+  const call = createHttpTransport({ token: key.token });
   t.teardown(() => call.close());
   const created = await call.call(
     key.address,
-    'makeToken',
+    'createToken',
     { params: {}, query: {}, body: { name: 'ann', role: 'submit' } },
     { timeoutMs: 60_000 },
   );
   if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
   const base = trio.at(1).apiAddress;
-  const { token } = created.answer;
+  const { token } = created.response;
   isProblem(t, await sendRequest(base, 'GET', '/v1/overview'), 'tokenMissing', /requires a token/);
   isProblem(
     t,
@@ -95,7 +95,7 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
       '/session',
       JSON.stringify({ token: `${token.slice(0, -1)}${token.endsWith('a') ? 'b' : 'a'}` }),
     ),
-    'tokenUnknown',
+    'tokenInvalid',
     /./,
   );
   const entered = await sendRequest(base, 'POST', '/session', JSON.stringify({ token }), { origin: base });
@@ -157,7 +157,7 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   isProblem(
     t,
     await sendRequest(base, 'GET', '/v1/tasks', undefined, { cookie }),
-    'tokenUnknown',
+    'tokenInvalid',
     /login has ended/,
     'a copy of the cookie',
   );

@@ -74,7 +74,7 @@ t.test(
       every: 1000,
       task: { run: { type: 'handler', name: 'nobody' } },
     };
-    await sim.wait(sim.call(sim.leader, 'putSchedule', { body: schedule }));
+    await sim.wait(sim.call(sim.leader, 'upsertSchedule', { body: schedule }));
     const scheduled = (): number =>
       sim.leader.replica.state.schedules.get('often' as never)?.submitted ?? 0;
     const getState = (id: string): string | undefined =>
@@ -119,11 +119,11 @@ t.test(
       { state: 'pending' },
       'reads still work',
     );
-    t.same(await sim.wait(sim.call(sim.leader, 'forgetTasks', { body: { olderThan: 60_000 } })), {
+    t.same(await sim.wait(sim.call(sim.leader, 'purgeTasks', { body: { olderThan: 60_000 } })), {
       purged: 0,
       more: false,
     });
-    t.same(await sim.wait(sim.call(sim.leader, 'forgetTasks', { body: { olderThan: 1000 } })), {
+    t.same(await sim.wait(sim.call(sim.leader, 'purgeTasks', { body: { olderThan: 1000 } })), {
       purged: 2,
       more: false,
     });

@@ -97,8 +97,8 @@ t.test(
       await rejected(path({ type: 'node,task.sucseeded' })),
       /"task.sucseeded" is unknown. Did you mean task.succeeded\?/,
     );
-    t.match(await rejected('/v1/changes?action=sumbit'), /"sumbit" is unknown. Did you mean submit\?/);
-    t.match(await rejected('/v1/changes?action=xyz'), /There are submit, cancel/);
+    t.match(await rejected('/v1/audit?action=sumbit'), /"sumbit" is unknown. Did you mean submit\?/);
+    t.match(await rejected('/v1/audit?action=xyz'), /There are submit, cancel/);
     const [timeline] = (all[0] as EventLine).cursor.split(':') as [string];
     const [number, nonce] = timeline.split('.') as [string, string];
     const old = JSON.parse(

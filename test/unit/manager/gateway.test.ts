@@ -246,13 +246,13 @@ t.test('a worker that is no longer authorized is told so, and its line is closed
   say({ id: 2, call: 'registerNode', input: register });
   await settle();
   t.notOk(state.closed);
-  rejection = new QuorateError('certificateForeign', 'the authority was dropped');
+  rejection = new QuorateError('certificateUntrusted', 'the authority was dropped');
   say({ id: 3, call: 'registerNode', input: register });
   await settle();
   t.match(received, [
     { id: 1, response: { session: 1 } },
     { id: 2, problem: { code: 'noLeader' } },
-    { id: 3, problem: { code: 'certificateForeign' } },
+    { id: 3, problem: { code: 'certificateUntrusted' } },
   ]);
   t.ok(state.closed);
 });
@@ -386,7 +386,7 @@ t.test('a heartbeat confirms received messages, but never more than were sent', 
   }
   const { connect, leading } = setUp({
     watchAssignments: async () => Object.assign(three(), { received: () => (received += 1) }),
-    beatNodes: async () => ({ revision: 1 }),
+    heartbeatNodes: async () => ({ revision: 1 }),
   });
   leading.word = { term: 1, address: 'http://a:1', ready: true };
   const { say } = connect();
@@ -410,7 +410,7 @@ t.test('a heartbeat confirms received messages, but never more than were sent', 
 t.test('heartbeats from many lines are forwarded in one call', async (t) => {
   const calls: { body: { heartbeats: unknown[] } }[] = [];
   const { clock, connect } = setUp({
-    beatNodes: async (input: (typeof calls)[number]) => {
+    heartbeatNodes: async (input: (typeof calls)[number]) => {
       calls.push(input);
       throw new QuorateError('noLeader', 'nobody counts silence now');
     },

@@ -15,10 +15,10 @@ import type {
   PeerTransport,
   TransportEvents,
 } from '../../../src/manager/peers/transport.js';
-import type { CallPort } from '../../../src/protocol/transport.js';
+import type { Transport } from '../../../src/protocol/transport.js';
 import { problem, QuorateError } from '../../../src/protocol/errors.js';
-import type { CallInput } from '../../../src/protocol/http.js';
-import type { AnsweringRoute, RouteName } from '../../../src/protocol/routes.js';
+import type { RequestInput } from '../../../src/protocol/http.js';
+import type { JsonRoute, RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
 import type { AssignmentUpdate, RegisterResponse } from '../../../src/protocol/worker-schemas.js';
 import type { RaftOptions } from '../../../raft/raft-types.js';
@@ -66,7 +66,7 @@ export interface VirtualClusterOptions {
 }
 type Step = 'append' | 'acknowledge' | 'flush' | 'write';
 
-type Unary = AnsweringRoute;
+type Unary = JsonRoute;
 
 /**
  * Managers without HTTP, on virtual time. The loop, Raft core, state machine and storage engine are
@@ -342,7 +342,7 @@ export class VirtualCluster {
   }
 
   /** Calls another manager's handlers, with half a millisecond of latency. */
-  #callPort(): CallPort {
+  #callPort(): Transport {
     return {
       call: async (address, route, input, options) => {
         this.called.push({ address, route, timeoutMs: options.timeoutMs, signal: options.signal });
@@ -354,12 +354,12 @@ export class VirtualCluster {
           return { kind: 'unreachable', sent: false, reason: 'connection refused' };
         try {
           const handler = target.handlers[route as Unary] as (
-            input: CallInput<RouteName>,
+            input: RequestInput<RouteName>,
             context: CallContext,
           ) => Promise<never>;
           return {
             kind: 'ok',
-            answer: await handler(input as never, {
+            response: await handler(input as never, {
               forwarded: options.forwarded ?? false,
               signal: new AbortController().signal,
             }),
@@ -367,7 +367,7 @@ export class VirtualCluster {
         } catch (error) {
           if (!(error instanceof QuorateError)) throw error;
           return {
-            kind: 'refused',
+            kind: 'rejected',
             problem: problem(error.code, error.message, error.retryAfterMs ?? undefined),
           };
         }

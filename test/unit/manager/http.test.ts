@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import t from 'tap';
-import { createHttpCall } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { LARGEST_AT_ONCE } from '../../../src/manager/api/http/body-budget.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { HttpGuard } from '../../../src/manager/api/http/host-check.js';
@@ -27,15 +27,15 @@ t.test(
         throw new QuorateError('taskNotFound', 'there is no task t1');
       },
     });
-    const call = createHttpCall();
+    const call = createHttpTransport();
     const input = {
       params: { id: 't1' },
       session: 3,
       body: {
         submitTasks: TASK,
         cancelTask: { reason: 'why' },
-        putSchedule: { id: 's', every: '1h', task: { run: { type: 'handler', name: 'report' } } },
-        forgetTasks: { olderThan: 60_000 },
+        upsertSchedule: { id: 's', every: '1h', task: { run: { type: 'handler', name: 'report' } } },
+        purgeTasks: { olderThan: 60_000 },
         updateSettings: { maxStateBytes: 2 ** 28 },
         pause: { handler: 'resize' },
         resume: {},
@@ -47,7 +47,7 @@ t.test(
         },
         reportNode: { session: 1, items: [] },
         leaveNode: { session: 1 },
-        beatNodes: { heartbeats: [{ nodeId: 'n', session: 1, blockedMs: 0 }] },
+        heartbeatNodes: { heartbeats: [{ nodeId: 'n', session: 1, blockedMs: 0 }] },
         joinCluster: {
           clusterId: 'c',
           name: 'm4',
@@ -59,7 +59,7 @@ t.test(
         },
         moveManager: { peer: 'm4:7201', api: 'http://m4:7101' },
         setRecoveryKey: { publicKey: 'abc=' },
-        makeToken: { name: 'n', role: 'read' },
+        createToken: { name: 'n', role: 'read' },
         certify: { kind: 'worker', name: 'n', publicKey: '-----BEGIN PUBLIC KEY-----' },
         recordCertificate: { serial: 'A'.repeat(32) },
       } as Record<string, unknown>,
@@ -85,11 +85,11 @@ t.test(
       t.same(actual?.input, provided, `${name}: input`);
       t.equal(actual?.context.forwarded, name === 'submitTasks', `${name}: forwarded`);
       if (name === 'getTask')
-        t.match(result, { kind: 'refused', problem: { code: 'taskNotFound', status: 404 } });
+        t.match(result, { kind: 'rejected', problem: { code: 'taskNotFound', status: 404 } });
       else
         t.match(
           result,
-          { kind: 'ok', answer: name === 'submitTasks' ? taken(undefined) : { answerOf: name } },
+          { kind: 'ok', response: name === 'submitTasks' ? taken(undefined) : { answerOf: name } },
           `${name}: answer`,
         );
     }
@@ -554,7 +554,7 @@ t.test(
       },
       watchAssignments: async () => pushed().lines,
     });
-    const call = createHttpCall();
+    const call = createHttpTransport();
     const watched = await call.watch(
       base,
       { params: { id: 'n' }, query: { session: 1 }, body: null },

@@ -53,7 +53,7 @@ const getRequests = (
       return lines[Symbol.asyncIterator]().next();
     },
   ],
-  listChanges: eachConsistency((query) => sim.call(manager, 'listChanges', { query })),
+  listAuditEvents: eachConsistency((query) => sim.call(manager, 'listAuditEvents', { query })),
   watchEvents: [{}, { since: 0 }, { since: 0, follow: 'no' as const }].map(
     (query) => async () => {
       const lines = await manager.handlers.watchEvents(
@@ -75,11 +75,11 @@ const getRequests = (
         { forwarded: false, signal: new AbortController().signal },
       ),
   ],
-  getCaller: [() => sim.call(manager, 'getCaller', {})],
-  getAuthority: [() => sim.call(manager, 'getAuthority', {})],
+  whoAmI: [() => sim.call(manager, 'whoAmI', {})],
+  getCa: [() => sim.call(manager, 'getCa', {})],
   listTokens: [() => sim.call(manager, 'listTokens', {})],
   getSettings: [() => sim.call(manager, 'getSettings', {})],
-  mayStopManager: [() => sim.call(manager, 'mayStopManager', { params: { id: 'm1' } })],
+  okToStopManager: [() => sim.call(manager, 'okToStopManager', { params: { id: 'm1' } })],
 });
 
 function eachConsistency(

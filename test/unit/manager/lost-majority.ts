@@ -51,12 +51,12 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
         });
         reply =
           response.kind === 'ok'
-            ? `${response.answer.clusterId} ${response.answer.waitsFor}`
+            ? `${response.response.clusterId} ${response.response.waitsFor}`
             : JSON.stringify(response);
         return (
           response.kind === 'ok' &&
-          response.answer.clusterId === null &&
-          response.answer.waitsFor?.includes(clusterId) === true
+          response.response.clusterId === null &&
+          response.response.waitsFor?.includes(clusterId) === true
         );
       };
       await until(waits, () => `${what}: m${id} to wait for cluster ${clusterId}: ${reply}`);
@@ -89,7 +89,7 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
     );
     t.match(
       await back?.failed,
-      { code: 'eraOver' },
+      { code: 'staleTimeline' },
       `${what}: an old disk is told that its timeline is over, and stops`,
     );
     await trio.close();

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from 'tap';
 import { systemClock } from '../../../src/clock.js';
-import { createHttpCall } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { silentLogger } from '../../../src/logger.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
@@ -78,7 +78,7 @@ t.test(
         { timeoutMs: CALL_MS },
       ),
       {
-        kind: 'refused',
+        kind: 'rejected',
         problem: { code: 'noLeader', status: 503 },
       },
     );
@@ -91,7 +91,7 @@ t.test(
   async (t) => {
     const ports = await Promise.all([freePort(), freePort(), freePort()]);
     const directory = await mkdtemp(join(tmpdir(), 'quorate-asked-'));
-    const call = createHttpCall();
+    const call = createHttpTransport();
     let stop = (): void => {};
     const stopped = new Promise<void>((resolve) => {
       stop = resolve;
@@ -128,7 +128,7 @@ t.test(
         'older',
       );
     });
-    t.match(rejected, /^notFounded: /, 'a worker gets no line, and is told why');
+    t.match(rejected, /^notBootstrapped: /, 'a worker gets no line, and is told why');
     await call.call(
       getAddress(1),
       'getLeader',
@@ -179,7 +179,7 @@ t.test(
     await trio.stop(follower);
     const back = await trio.start(follower, { dataDir: old }, logger);
     t.match(await back.failed, {
-      code: 'managerOut',
+      code: 'managerRemoved',
       message: new RegExp(`manager m${follower} has no place .* belongs to another disk`),
     });
     await back.stop();
@@ -202,7 +202,7 @@ t.test(
       { params: { id: `m${follower}` }, query: {}, body: null },
       () => true,
     );
-    t.match(await removed.failed, { code: 'managerOut', message: /it was removed/ });
+    t.match(await removed.failed, { code: 'managerRemoved', message: /it was removed/ });
     trio.running.delete(follower);
     await trio.submit(await trio.leads(), tasks('after', 3));
     t.equal(trio.at(trio.leader as number).replica.status().configuration.voters.length, 2);

@@ -6,13 +6,13 @@ import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:cryp
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
-import { createHttpCall } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
 import type { CertificateAuthority } from '../../../src/model/access.js';
 import { silentLogger } from '../../../src/logger.js';
 import { certify } from '../../../src/manager/keys/certificates.js';
 import { Keyring, readKeyring } from '../../../src/manager/keys/keyring.js';
-import type { CallPort } from '../../../src/protocol/transport.js';
+import type { Transport } from '../../../src/protocol/transport.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import { systemRandom as random } from '../../../src/random.js';
 import { systemClock } from '../../../src/clock.js';
@@ -52,9 +52,9 @@ const request = (kind: string, name: string, key = newKey()) => ({
 });
 type Keys = { readonly key: string; readonly certificate: string };
 const getKeys = (name: string): Keys => readKeyring(join(root, name))?.own as Keys;
-const withKeys = ({ key, certificate: cert }: Keys): CallPort =>
+const withKeys = ({ key, certificate: cert }: Keys): Transport =>
   closing(
-    createHttpCall({
+    createHttpTransport({
       trust: async () => ({
         ca: [newestCa().certificate],
         cert,
@@ -67,7 +67,7 @@ const withKeys = ({ key, certificate: cert }: Keys): CallPort =>
 
 /** Returns the distinct results at all three managers: `ok`, or error codes. */
 async function results(
-  call: CallPort,
+  call: Transport,
   route: RouteName,
   body: unknown = null,
   authorization: string | null = null,
@@ -81,7 +81,7 @@ async function results(
       });
       if (
         result.kind === 'unreachable' ||
-        (result.kind === 'refused' && result.problem.status === 503)
+        (result.kind === 'rejected' && result.problem.status === 503)
       )
         return false;
       codes.add(result.kind === 'ok' ? 'ok' : result.problem.code);
@@ -125,7 +125,7 @@ async function requesterOf({ certificate }: Keys): Promise<string | null> {
   const { serialNumber } = new X509Certificate(certificate);
   let requester: string | null = null;
   await until(async () => {
-    for await (const { id, actor } of admin.changes({ action: 'issueCertificate' }))
+    for await (const { id, actor } of admin.audit({ action: 'issueCertificate' }))
       if (id.endsWith(serialNumber)) requester = actor;
     return requester !== null;
   }, 'an audit entry');
@@ -137,8 +137,8 @@ t.test('a token obtains no certificate for a stranger, nor for a member', async 
   for (const token of [managerToken, adminToken])
     for (const name of ['99', '1', '2'])
       t.equal(
-        await results(withToken(token), 'certify', { ...request('manager', name), joinSecret }),
-        'certificateForeign',
+        await results(withToken(token), 'issueCertificate', { ...request('manager', name), joinSecret }),
+        'certificateUntrusted',
       );
 });
 
@@ -150,7 +150,7 @@ t.test('only current members forward and renew', async (t) => {
   );
   const removed = withKeys(getKeys('m4'));
   t.equal(await results(removed, 'listTokens', null, AS_ADMIN), 'ok');
-  t.equal(await results(removed, 'certify', request('manager', '4')), 'ok');
+  t.equal(await results(removed, 'issueCertificate', request('manager', '4')), 'ok');
   await admin.removeManager('m4');
   await m4.stop();
   await until(
@@ -169,13 +169,13 @@ t.test('only current members forward and renew', async (t) => {
     }),
   });
   for (const [name, call] of Object.entries({ 4: removed, 99: stranger })) {
-    t.equal(await results(call, 'listTokens', null, AS_ADMIN), 'certificateForeign');
-    t.equal(await results(call, 'certify', request('manager', name)), 'certificateForeign');
+    t.equal(await results(call, 'listTokens', null, AS_ADMIN), 'certificateUntrusted');
+    t.equal(await results(call, 'issueCertificate', request('manager', name)), 'certificateUntrusted');
   }
 });
 
 t.test('workers outlive their expired token, and are revoked by node or by token', async (t) => {
-  const { id, token } = await admin.makeToken({
+  const { id, token } = await admin.createToken({
     name: 'brief',
     role: 'worker',
     expiresAt: Date.now() + DAY_MS,
@@ -195,29 +195,29 @@ t.test('workers outlive their expired token, and are revoked by node or by token
     const keys = workerKeys(name);
     const call = withKeys(keys);
     t.equal(await requesterOf(keys), 'brief');
-    t.equal(await results(call, 'certify', request('worker', name, keys.key)), 'ok');
+    t.equal(await results(call, 'issueCertificate', request('worker', name, keys.key)), 'ok');
     await revoke();
     t.equal(
-      await results(call, 'certify', request('worker', name, keys.key)),
+      await results(call, 'issueCertificate', request('worker', name, keys.key)),
       'certificateRevoked',
     );
-    t.equal(await results(call, 'beatNodes', { heartbeats: [] }), 'certificateRevoked');
+    t.equal(await results(call, 'heartbeatNodes', { heartbeats: [] }), 'certificateRevoked');
   }
 });
 
 t.test('no token takes a living node, and a replaced machine comes back', async (t) => {
-  const { token: ours } = await admin.makeToken({ name: 'ours', role: 'worker' });
-  const { token: theirs } = await admin.makeToken({ name: 'theirs', role: 'worker' });
+  const { token: ours } = await admin.createToken({ name: 'ours', role: 'worker' });
+  const { token: theirs } = await admin.createToken({ name: 'theirs', role: 'worker' });
   const first = await startWorker(t, 'n', ours, 'first');
   const { incarnation, capacity } = await admin.getNode('n');
   for (const token of [ours, theirs])
-    t.equal(await results(withToken(token), 'certify', request('worker', 'n')), 'nodeTaken');
+    t.equal(await results(withToken(token), 'issueCertificate', request('worker', 'n')), 'nodeConflict');
   for (const token of [ours, theirs, managerToken])
     t.equal(
       await results(withToken(token), 'registerNode', { id: 'n', incarnation, capacity, held: [] }),
-      'roleMissing',
+      'permissionDenied',
     );
-  await results(withToken(theirs), 'certify', request('worker', 'n', workerKeys('first').key));
+  await results(withToken(theirs), 'issueCertificate', request('worker', 'n', workerKeys('first').key));
   t.equal(
     (await admin.getNode('n')).joinToken?.name,
     'ours',
@@ -227,7 +227,7 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
   await first.close();
   t.match((await startWorker(t, 'n', theirs, 'stranger')).nodeId, /^n-/);
   t.equal((await startWorker(t, 'n', ours, 'replacement')).nodeId, 'n');
-  t.equal(await results(withKeys(workerKeys('first')), 'getCaller'), 'certificateRevoked');
+  t.equal(await results(withKeys(workerKeys('first')), 'whoAmI'), 'certificateRevoked');
 
   const before = workerKeys('replacement');
   await admin.removeNode('n');
@@ -236,7 +236,7 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
     'the worker to join again with its token',
   );
   t.equal(
-    await results(withKeys(before), 'getCaller'),
+    await results(withKeys(before), 'whoAmI'),
     'certificateRevoked',
     'that does not revive its old certificate',
   );
@@ -245,7 +245,7 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
 t.test(
   'the replacement of a dead worker waits until the node is lost, and keeps its name',
   async (t) => {
-    const { token } = await admin.makeToken({ name: 'machines', role: 'worker' });
+    const { token } = await admin.createToken({ name: 'machines', role: 'worker' });
     await (await startWorker(t, 'dead', token, 'dead')).close();
     const registration = {
       id: 'dead',
@@ -256,14 +256,14 @@ t.test(
     t.equal(await results(withKeys(workerKeys('dead')), 'registerNode', registration), 'ok');
     t.equal((await startWorker(t, 'dead', token, 'successor')).nodeId, 'dead');
     const events: string[] = [];
-    for await (const { type, actor } of admin.changes({ node: 'dead' }))
+    for await (const { type, actor } of admin.audit({ node: 'dead' }))
       if (actor === null) events.push(type);
     t.same(events, ['node.lost']);
   },
 );
 
 t.test('workers that start together under one name all get a node', async (t) => {
-  const { token } = await admin.makeToken({ name: 'pods', role: 'worker' });
+  const { token } = await admin.createToken({ name: 'pods', role: 'worker' });
   const workers = await Promise.all(
     [1, 2, 3, 4].map((index) => startWorker(t, 'pod', token, `pod${index}`)),
   );
@@ -271,7 +271,7 @@ t.test('workers that start together under one name all get a node', async (t) =>
 });
 
 t.test('a worker renews a certificate that is dated in the future, or has expired', async (t) => {
-  const { id, token } = await admin.makeToken({ name: 'clocks', role: 'worker' });
+  const { id, token } = await admin.createToken({ name: 'clocks', role: 'worker' });
   await (await startWorker(t, 'c', token, 'c')).close();
   for (const days of [10, -400]) {
     const keys = workerKeys('c');
@@ -330,7 +330,7 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
   const old = withKeys(getKeys('m2'));
   t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'ok');
   const { publicKey } = new X509Certificate(
-    (await admin.changeAuthority()).certificates.at(-1) as string,
+    (await admin.rotateCa()).certificates.at(-1) as string,
   );
   await until(
     () => names.every((name) => new X509Certificate(getKeys(name).certificate).verify(publicKey)),
@@ -342,10 +342,10 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
     () => names.every((name) => readKeyring(join(root, name))?.cas.length === 1),
     'the old CA to be dropped',
   );
-  t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'certificateForeign');
-  t.equal(await results(old, 'certify', request('manager', '2')), 'certificateForeign');
+  t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'certificateUntrusted');
+  t.equal(await results(old, 'issueCertificate', request('manager', '2')), 'certificateUntrusted');
   t.equal(
-    await results(withKeys(getKeys('m2')), 'certify', request('manager', '2')),
+    await results(withKeys(getKeys('m2')), 'issueCertificate', request('manager', '2')),
     'ok',
     'managers still forward and replicate',
   );

@@ -14,7 +14,7 @@ import {
   type ManagerEntry,
 } from '../../../src/manager/members/address-book.js';
 import { Members } from '../../../src/manager/members/members.js';
-import { compareEras, parseEra } from '../../../src/protocol/timeline.js';
+import { compareTimelines, parseTimeline } from '../../../src/protocol/timeline.js';
 import {
   type ProbedHealth,
   createAddressBook,
@@ -192,20 +192,20 @@ t.test(
     );
     t.match(join(request('m4', { key: 'other' }), 60_000)(next, facts()), {
       code: 'rejected',
-      reason: 'nameTaken',
+      reason: 'nameConflict',
       text: /m4 is alive at http:\/\/m4:7101, connected for 90 s/,
       isTemporary: false,
     });
     t.match(join(request('m5', { peer: 'm2:7201' }), 0)(now, facts()), {
       code: 'rejected',
-      reason: 'addressTaken',
+      reason: 'addressConflict',
       text: /m2/,
     });
 
     const fresh = request('m3', { key: 'new disk' });
     t.match(join(fresh, 60_000)(now, facts([3], 20_000)), {
       code: 'rejected',
-      reason: 'nameTaken',
+      reason: 'nameConflict',
       text: /silent for 20 s; in 40 s/,
       isTemporary: true,
     });
@@ -227,7 +227,7 @@ t.test(
     ]);
     t.match(
       join(fresh, 60_000)(configuration([1, 2, 3], busy, { learners: ids(4) }), facts([3])),
-      { code: 'rejected', reason: 'changeUnderWay' },
+      { code: 'rejected', reason: 'membershipChangeInProgress' },
       'one at a time',
     );
   },
@@ -301,7 +301,7 @@ t.test(
     });
     t.match(move(serverId(2), { peer: 'm3:7201', api: 'http://b:2' })(now, facts()), {
       code: 'rejected',
-      reason: 'addressTaken',
+      reason: 'addressConflict',
     });
 
     const away = { peer: 'b:1', api: 'http://b:2' };
@@ -335,7 +335,7 @@ t.test(
       'a manager that is already down does not affect the quorum',
     );
     t.match(checkOkToStop({ ...now, outgoing: ids(1) }, 'm1', facts()), {
-      reason: 'changeUnderWay',
+      reason: 'membershipChangeInProgress',
     });
     const witnessed = configuration(
       [1, 2, 3],
@@ -346,12 +346,12 @@ t.test(
 );
 
 t.test('timelines are parsed and compared', async (t) => {
-  t.same(parseEra('2.abc'), { number: 2, word: 'abc' });
-  for (const text of ['', '2', '2.', 'x.y', '2.a b']) t.equal(parseEra(text), null, text);
-  t.equal(compareEras(TIMELINE, TIMELINE), 'same');
-  t.equal(compareEras({ number: 2, word: 'b' }, TIMELINE), 'older');
-  t.equal(compareEras(TIMELINE, { number: 2, word: 'b' }), 'newer');
-  t.equal(compareEras(TIMELINE, { number: 1, word: 'b' }), 'stranger');
+  t.same(parseTimeline('2.abc'), { number: 2, word: 'abc' });
+  for (const text of ['', '2', '2.', 'x.y', '2.a b']) t.equal(parseTimeline(text), null, text);
+  t.equal(compareTimelines(TIMELINE, TIMELINE), 'same');
+  t.equal(compareTimelines({ number: 2, word: 'b' }, TIMELINE), 'older');
+  t.equal(compareTimelines(TIMELINE, { number: 2, word: 'b' }), 'newer');
+  t.equal(compareTimelines(TIMELINE, { number: 1, word: 'b' }), 'stranger');
 });
 
 t.test(

@@ -368,7 +368,7 @@ t.test(
       'a timeline from a separate recovery is rejected',
     );
     t.same(overrides, []);
-    t.equal(await sim.codeOf(register({ id: 'virtual', timeline: '3.new' })), 'eraOver');
-    t.same(overrides, ['eraOver']);
+    t.equal(await sim.codeOf(register({ id: 'virtual', timeline: '3.new' })), 'staleTimeline');
+    t.same(overrides, ['staleTimeline']);
   },
 );

@@ -164,7 +164,7 @@ t.test(
         ]),
       ],
       [
-        'eraOver',
+        'staleTimeline',
         Buffer.concat([
           PREAMBLE,
           frame(
@@ -515,11 +515,11 @@ t.test(
       return raw.answer();
     };
     t.match(await sendRequest({}), {
-      code: 'managerOut',
+      code: 'managerRemoved',
       text: /manager m2 is no longer a member of the cluster: it was removed.*quorate join --rejoin/,
     });
     t.match(await sendRequest({ name: 'm3' }), {
-      code: 'managerOut',
+      code: 'managerRemoved',
       text: /its name belongs to another disk/,
     });
     t.match(
@@ -527,14 +527,14 @@ t.test(
         serverId: 3,
         book: { index: 1, text: bookWith({ timeline: { number: 1, word: 'old' } }) },
       }),
-      { code: 'eraOver' },
+      { code: 'staleTimeline' },
     );
     t.same(overrides, []);
     t.match(
       await sendRequest({ book: { index: 1, text: bookWith({ timeline: { number: 3, word: 'new' } }) } }),
       { code: 'timelineConflict' },
     );
-    t.same(overrides, ['eraOver'], 'this manager has to stop');
+    t.same(overrides, ['staleTimeline'], 'this manager has to stop');
     await transport.close();
   },
 );

@@ -22,7 +22,7 @@ async function open(witnesses: number[] = []) {
     healthy,
     faulty,
     mayStop: ({ config }: VirtualManager) =>
-      sim.wait(sim.call(sim.leader, 'mayStopManager', { params: { id: config.name } })),
+      sim.wait(sim.call(sim.leader, 'okToStopManager', { params: { id: config.name } })),
     problemOf: ({ replica, process }: VirtualManager) =>
       sim.wait(new Readiness(replica, process.clock).check()),
   };

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import t, { type Test } from 'tap';
 import { readIdentity } from '../../../storage/peek.js';
-import { createHttpCall, download } from '../../../src/client/http-call.js';
+import { createHttpTransport, download } from '../../../src/client/http-call.js';
 import { Client } from '../../../src/client/client.js';
 import { silentLogger } from '../../../src/logger.js';
 import { type Backup, openBackup, saveBackup } from '../../../src/manager/backup/file.js';
@@ -75,8 +75,8 @@ async function open(t: Test): Promise<Fixture> {
   saveInitialRecoveryKey(directory, recovery.publicKey);
   const [api, peer] = [await freePort(), await freePort()];
   const address = `https://127.0.0.1:${api}`;
-  const call = createHttpCall({ token });
-  const client = new Client({ managers: [address], call, timeoutMs: 60_000 });
+  const call = createHttpTransport({ token });
+  const client = new Client({ managers: [address], transport: call, timeoutMs: 60_000 });
   t.teardown(async () => {
     await client.close();
     await call.close();

@@ -19,7 +19,7 @@ const SLOW: VirtualClusterOptions = {
 };
 
 const put = (sim: VirtualCluster, body: Partial<ScheduleBody>): Promise<ScheduleView> =>
-  sim.wait(sim.call(sim.leader, 'putSchedule', { body: { id: 'nightly', task: TASK, ...body } }));
+  sim.wait(sim.call(sim.leader, 'upsertSchedule', { body: { id: 'nightly', task: TASK, ...body } }));
 /** The ids of all tasks, as the leader knows them. */
 const tasks = async (sim: VirtualCluster): Promise<string[]> =>
   (await sim.wait(sim.call(sim.leader, 'listTasks', { query: { limit: 1000 } }))).tasks

@@ -112,16 +112,16 @@ t.test('dropping a CA ends the open connections that relied on it', async (t) =>
   keys.tls = getKeys(1, { by: next }).tls;
   for (const listener of listeners) listener();
   received.length = 0;
-  await until(() => /peer port was rejected \(certificateForeign/.test(logs()), logs);
+  await until(() => /peer port was rejected \(certificateUntrusted/.test(logs()), logs);
   t.same(received, []);
 });
 
 for (const [what, keys, code] of [
-  ['the certificate of another server', getKeys(3), /certificateForeign.*server id 3/],
+  ['the certificate of another server', getKeys(3), /certificateUntrusted.*server id 3/],
   [
     'a certificate of another authority',
     getKeys(2, { by: makeAuthority(systemRandom, 'c', Date.now(), null) }),
-    /certificateForeign.*not signed by the CA/,
+    /certificateUntrusted.*not signed by the CA/,
   ],
   [
     'one that is over its time',

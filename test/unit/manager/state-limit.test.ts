@@ -39,7 +39,7 @@ t.test('a due schedule waits for space without writing to the log', async (t) =>
   const { leader } = sim;
   await sim.wait(sim.call(leader, 'updateSettings', { body: { maxStateBytes: MEBI } }));
   await sim.wait(
-    sim.call(leader, 'putSchedule', {
+    sim.call(leader, 'upsertSchedule', {
       body: { id: 's', every: '2s', task: { run: runOf(300_000) } },
     }),
   );
@@ -49,7 +49,7 @@ t.test('a due schedule waits for space without writing to the log', async (t) =>
   });
   t.equal(
     await sim.codeOf(
-      sim.call(leader, 'putSchedule', {
+      sim.call(leader, 'upsertSchedule', {
         body: { id: 't', every: '2s', task: { run: runOf(300_000) } },
       }),
     ),

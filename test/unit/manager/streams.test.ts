@@ -3,7 +3,7 @@ import { request as httpRequest } from 'node:http';
 import { connect } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 import t from 'tap';
-import { createHttpCall } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import type { CallContext } from '../../../src/manager/api/api.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
@@ -217,7 +217,7 @@ t.test(
       /gone/,
     );
 
-    const call = createHttpCall();
+    const call = createHttpTransport();
     const open = async (): Promise<{
       lines: AsyncIterator<AssignmentUpdate>;
       leave: AbortController;

@@ -445,8 +445,8 @@ t.test('a cluster that is being bootstrapped accepts no work until it has three 
     });
   };
   reported(1, 3);
-  t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'notFounded');
-  t.equal(await sim.codeOf(sim.register(sim.leader, 'n1')), 'notFounded');
+  t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'notBootstrapped');
+  t.equal(await sim.codeOf(sim.register(sim.leader, 'n1')), 'notBootstrapped');
   t.equal(sim.leader.replica.state.tasks.size, 0);
   t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings, [
     /being founded.*before 3 managers vote/,
@@ -465,7 +465,7 @@ t.test('a cursor is valid for one timeline only', async (t) => {
       );
     return codes;
   };
-  const expected = ['ok', 'cursorExpired', 'cursorExpired', 'eraOver'];
+  const expected = ['ok', 'cursorExpired', 'cursorExpired', 'staleTimeline'];
   t.same(await responses('a:7:7', 'listTasks'), expected);
   t.same(await responses('n:n1', 'listNodes'), expected);
 });

@@ -9,9 +9,9 @@ import { createInitialCa } from '../../../src/manager/bootstrap/keyring.js';
 import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
-import { createHttpCall } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { silentLogger } from '../../../src/logger.js';
-import type { CallPort } from '../../../src/protocol/transport.js';
+import type { Transport } from '../../../src/protocol/transport.js';
 import { systemRandom as random } from '../../../src/random.js';
 import { systemClock } from '../../../src/clock.js';
 import { freePort, until } from './process-helpers.js';
@@ -61,8 +61,8 @@ export async function startTlsCluster(
   const adminToken = createInitialToken(random, join(root, 'm1'), { clusterId, authority: ca }, Date.now());
   const m1 = await startManager('m1');
   const admin = closing(new QuorateClient({ managers: [m1.apiAddress], token: adminToken }));
-  const managerToken = (await admin.makeToken({ name: 'managers', role: 'manager' })).token;
-  const withToken = (token: string): CallPort => closing(createHttpCall({ token }));
+  const managerToken = (await admin.createToken({ name: 'managers', role: 'manager' })).token;
+  const withToken = (token: string): Transport => closing(createHttpTransport({ token }));
 
   async function joinManager(name: string, isWitness = false): Promise<RunningManager> {
     await prepareDirectory(

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { connect } from 'node:tls';
 import t, { type Test } from 'tap';
 import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
-import { createHttpCall } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
 import { type Clock, systemClock } from '../../../src/clock.js';
@@ -27,9 +27,9 @@ import {
 import { writeKeyring, readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { type OpenOptions, openManager } from '../../../src/manager/open.js';
-import type { Calls, CallResult, Unreachable } from '../../../src/protocol/transport.js';
-import type { CertifiedAs } from '../../../src/protocol/certificate-subject.js';
-import type { CallInput } from '../../../src/protocol/http.js';
+import type { UnaryTransport, RequestResult, Unreachable } from '../../../src/protocol/transport.js';
+import type { CertificateSubject } from '../../../src/protocol/certificate-subject.js';
+import type { RequestInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import { systemRandom } from '../../../src/random.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
@@ -51,13 +51,13 @@ interface Fixture {
   readonly authority: CertificateAuthority;
   readonly clusterId: string;
   /** Returns `code: detail` for a rejection, or 'in' if the caller is admitted. */
-  ask<Name extends RouteName>(how: Calls, name: Name, input: CallInput<Name>): Promise<string>;
-  withToken(token: string): Calls;
+  ask<Name extends RouteName>(how: UnaryTransport, name: Name, input: RequestInput<Name>): Promise<string>;
+  withToken(token: string): UnaryTransport;
   /** Presents a certificate from this cluster's CA, unless another is given. */
   certified(
-    holder: Partial<CertifiedAs>,
+    holder: Partial<CertificateSubject>,
     more?: { readonly actor?: CertificateAuthority; readonly at?: number },
-  ): Calls;
+  ): UnaryTransport;
   make(
     role: 'worker' | 'manager' | 'admin',
     name?: string,
@@ -101,11 +101,11 @@ async function open(
     'the first token and the authority',
   );
   const ca = readKeyring(directory)?.cas.at(-1) as CertificateAuthority;
-  const closed = (call: Calls): Calls => {
+  const closed = (call: UnaryTransport): UnaryTransport => {
     t.teardown(() => call.close());
     return call;
   };
-  const withToken = (token: string): Calls => closed(createHttpCall({ token }));
+  const withToken = (token: string): UnaryTransport => closed(createHttpTransport({ token }));
   const leader = withToken(admin);
   return {
     manager,
@@ -113,11 +113,11 @@ async function open(
     clusterId,
     withToken,
     async ask(how, name, input) {
-      const result: CallResult<typeof name> = await how.call(manager.apiAddress, name, input, {
+      const result: RequestResult<typeof name> = await how.call(manager.apiAddress, name, input, {
         timeoutMs: 20_000,
       });
       if (result.kind === 'ok') return 'in';
-      const rejection = result.kind === 'refused' ? result.problem : result.lasting;
+      const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
       return rejection === undefined
         ? (result as Unreachable).reason
         : `${rejection.code}: ${rejection.detail}`;
@@ -155,22 +155,22 @@ async function open(
         [{ type: 'issueCertificate', id: 'test', worker }],
         256,
       );
-      return closed(createHttpCall({ trust: () => claimed.then(() => tls) }));
+      return closed(createHttpTransport({ trust: () => claimed.then(() => tls) }));
     },
     async make(role, name = `a-${role}`) {
       const created = await leader.call(
         manager.apiAddress,
-        'makeToken',
+        'createToken',
         { params: {}, query: {}, body: { name, role } },
         { timeoutMs: 20_000 },
       );
       if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
-      return created.answer;
+      return created.response;
     },
   };
 }
 
-const registration = (id: string): CallInput<'registerNode'> => ({
+const registration = (id: string): RequestInput<'registerNode'> => ({
   params: {},
   query: {},
   body: {
@@ -182,7 +182,7 @@ const registration = (id: string): CallInput<'registerNode'> => ({
     capabilities: { programs: true, handlers: [] },
   },
 });
-const forNode = (name: string, kind: 'worker' | 'manager' = 'worker'): CallInput<'certify'> => ({
+const forNode = (name: string, kind: 'worker' | 'manager' = 'worker'): RequestInput<'issueCertificate'> => ({
   params: {},
   query: {},
   body: { kind, name, publicKey: pair.publicKey },
@@ -222,19 +222,19 @@ t.test("a worker's certificate is valid for its own node only", async (t) => {
   t.equal(await sendRequest(certified({}), 'registerNode', registration('n1')), 'in');
   t.match(
     await sendRequest(certified({}), 'registerNode', registration('n2')),
-    /^certificateForeign: .*node n1.*node n2/,
+    /^certificateUntrusted: .*node n1.*node n2/,
   );
   t.match(
-    await sendRequest(certified({}), 'certify', forNode('n2')),
-    /^certificateForeign/,
+    await sendRequest(certified({}), 'issueCertificate', forNode('n2')),
+    /^certificateUntrusted/,
     'it cannot get a certificate for another node',
   );
   t.match(
-    await sendRequest(certified({}), 'certify', forNode('1', 'manager')),
-    /^roleMissing/,
+    await sendRequest(certified({}), 'issueCertificate', forNode('1', 'manager')),
+    /^permissionDenied/,
     "it cannot get a manager's certificate",
   );
-  t.match(await sendRequest(certified({}), 'listTasks', EMPTY_INPUT), /^roleMissing/);
+  t.match(await sendRequest(certified({}), 'listTasks', EMPTY_INPUT), /^permissionDenied/);
 });
 
 t.test('certificates of another CA or cluster are rejected', async (t) => {
@@ -242,19 +242,19 @@ t.test('certificates of another CA or cluster are rejected', async (t) => {
   const stranger = makeAuthority(systemRandom, clusterId, Date.now(), null);
   t.match(
     await sendRequest(certified({}, { actor: stranger }), 'registerNode', registration('n1')),
-    /^certificateForeign: .*authority/,
+    /^certificateUntrusted: .*authority/,
   );
   t.match(
     await sendRequest(certified({ clusterId: 'another' }), 'registerNode', registration('n1')),
-    /^certificateForeign/,
+    /^certificateUntrusted/,
   );
   t.match(
     await sendRequest(
       certified({ kind: 'manager', name: '1' }, { actor: stranger }),
-      'certify',
+      'issueCertificate',
       forNode('1', 'manager'),
     ),
-    /^certificateForeign/,
+    /^certificateUntrusted/,
   );
 });
 
@@ -269,8 +269,8 @@ t.test(
       await sendRequest(old(), 'registerNode', registration('n1')),
       new RegExp(`^certificateTime: .*from .* to .*here it is .*${year}`),
     );
-    t.equal(await sendRequest(old(), 'certify', forNode('n1')), 'in');
-    t.match(await sendRequest(old(), 'certify', forNode('n2')), /^certificateForeign/);
+    t.equal(await sendRequest(old(), 'issueCertificate', forNode('n1')), 'in');
+    t.match(await sendRequest(old(), 'issueCertificate', forNode('n2')), /^certificateUntrusted/);
     t.match(
       await sendRequest(
         certified({}, { at: Date.now() + 10 * DAY_MS }),
@@ -282,12 +282,12 @@ t.test(
     );
     const leader = withToken((await make('admin')).token);
     t.equal(await sendRequest(leader, 'revokeToken', { params: { id }, query: {}, body: null }), 'in');
-    t.match(await sendRequest(old(), 'certify', forNode('n1')), /^certificateRevoked: .*revoked/);
+    t.match(await sendRequest(old(), 'issueCertificate', forNode('n1')), /^certificateRevoked: .*revoked/);
     t.match(
       await sendRequest(certified({ token: id }), 'registerNode', registration('n1')),
       /^certificateRevoked: .*revoked/,
     );
-    t.match(await sendRequest(withToken(token), 'certify', forNode('n1')), /^tokenUnknown/);
+    t.match(await sendRequest(withToken(token), 'issueCertificate', forNode('n1')), /^tokenInvalid/);
     t.ok(manager.replica.isLeader);
   },
 );
@@ -298,13 +298,13 @@ t.test(
     const { ask: sendRequest, make, withToken } = await open(t);
     const { token } = await make('worker');
     t.match(
-      await sendRequest(withToken(token), 'certify', forNode('2', 'manager')),
-      /^roleMissing: .*worker.*manager/,
+      await sendRequest(withToken(token), 'issueCertificate', forNode('2', 'manager')),
+      /^permissionDenied: .*worker.*manager/,
     );
     const other = await open(t);
     t.match(
-      await sendRequest(withToken((await other.make('worker')).token), 'certify', forNode('n1')),
-      /certificateForeign/,
+      await sendRequest(withToken((await other.make('worker')).token), 'issueCertificate', forNode('n1')),
+      /certificateUntrusted/,
       'the token was not sent to the wrong cluster',
     );
   },
@@ -315,7 +315,7 @@ t.test('a program without a token is told how to pass one', async (t) => {
   const client = new QuorateClient({ managers: [manager.apiAddress] });
   t.teardown(() => client.close());
   await t.rejects(client.listTasks(), {
-    code: 'certificateForeign',
+    code: 'certificateUntrusted',
     message: /the option 'token' of QuorateClient/,
   });
 });
@@ -323,16 +323,16 @@ t.test('a program without a token is told how to pass one', async (t) => {
 t.test("a forwarded caller identity is trusted only with a manager's certificate", async (t) => {
   const { ask: sendRequest, certified, make, withToken } = await open(t);
   const admin = `Quorate ${Buffer.from(JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' })).toString('base64url')}`;
-  const asAdmin = (how: Calls): Calls => ({
+  const asAdmin = (how: UnaryTransport): UnaryTransport => ({
     call: (address, name, input, options) =>
       how.call(address, name, input, { ...options, authorization: admin }),
     close: () => how.close(),
   });
   t.equal(await sendRequest(asAdmin(certified({ kind: 'manager', name: '1' })), 'listTokens', EMPTY_INPUT), 'in');
-  t.match(await sendRequest(asAdmin(certified({})), 'listTokens', EMPTY_INPUT), /^tokenUnknown/);
+  t.match(await sendRequest(asAdmin(certified({})), 'listTokens', EMPTY_INPUT), /^tokenInvalid/);
   t.match(
     await sendRequest(asAdmin(withToken((await make('worker')).token)), 'listTokens', EMPTY_INPUT),
-    /^tokenUnknown/,
+    /^tokenInvalid/,
   );
   t.match(
     await sendRequest(
@@ -349,7 +349,7 @@ t.test(
   async (t) => {
     const { ask: sendRequest, certified, make, withToken, manager, authority: ca } = await open(t);
     const leader = withToken((await make('admin')).token);
-    t.equal(await sendRequest(leader, 'changeAuthority', EMPTY_INPUT), 'in');
+    t.equal(await sendRequest(leader, 'rotateCa', EMPTY_INPUT), 'in');
     const { access } = manager.replica.state;
     t.equal(access.cas.length, 2);
     const second = access.cas.at(-1) as CertificateAuthority;
@@ -370,7 +370,7 @@ t.test(
       [second.certificate],
     );
     await until(
-      async () => /^certificateForeign/.test(await sendRequest(kept, 'registerNode', registration('n3'))),
+      async () => /^certificateUntrusted/.test(await sendRequest(kept, 'registerNode', registration('n3'))),
       'an open connection counts no more either',
     );
     t.not(second.certificate, ca.certificate);
@@ -396,7 +396,7 @@ t.test(
     );
     writeFileSync(files.tlsKey, pair.privateKey);
     const { ask: sendRequest, certified, make, withToken } = await open(t, files);
-    const browser = createHttpCall({ trust: async () => ({ ca: [elsewhere.certificate] }) });
+    const browser = createHttpTransport({ trust: async () => ({ ca: [elsewhere.certificate] }) });
     t.teardown(() => browser.close());
     t.equal(await sendRequest(browser, 'getManager', EMPTY_INPUT), 'in');
     t.match(await sendRequest(browser, 'listTasks', EMPTY_INPUT), /^tokenMissing/);
@@ -432,7 +432,7 @@ t.test('a manager that was off for a year renews its own certificate', async (t)
     stop: new Promise(() => {}),
   })) as RunningManager;
   t.teardown(() => again.stop());
-  const client = createHttpCall({
+  const client = createHttpTransport({
     trust: async () => ({
       ca: [ca.certificate],
       servername: CLUSTER_NAME,
@@ -442,7 +442,7 @@ t.test('a manager that was off for a year renews its own certificate', async (t)
   t.teardown(() => client.close());
   t.match(await client.call(again.apiAddress, 'getManager', EMPTY_INPUT, { timeoutMs: 20_000 }), {
     kind: 'ok',
-    answer: { clusterId },
+    response: { clusterId },
   });
 });
 
@@ -567,7 +567,7 @@ t.test(
     const address = new URL(proxy.address('reusable'));
     const { headers } = await sendRequest(address.origin, 'GET', address.pathname);
     const cookie = headers['set-cookie']?.[0]?.split(';')[0] ?? '';
-    t.match(await sendRequest(address.origin, 'GET', '/v1/caller', undefined, { cookie }), {
+    t.match(await sendRequest(address.origin, 'GET', '/v1/whoami', undefined, { cookie }), {
       status: 200,
       text: '{"name":"ann","role":"admin"}',
     });

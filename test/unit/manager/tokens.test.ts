@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import fastify from 'fastify';
 import t, { type Test } from 'tap';
 import { ROLES, type Role } from '../../../src/model/access.js';
-import { createHttpCall } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import type { Gate } from '../../../src/manager/api/access/authorizer.js';
 import { ANYBODY } from '../../../src/manager/api/access/roles.js';
 import { admitRequests } from '../../../src/manager/api/http/admission.js';
@@ -20,7 +20,7 @@ import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
 import { systemRandom } from '../../../src/random.js';
 import type { Problem } from '../../../src/protocol/errors.js';
-import { type Need, type Route, type RouteName, routes } from '../../../src/protocol/routes.js';
+import { type RequiredRole, type Route, type RouteName, routes } from '../../../src/protocol/routes.js';
 import { ALLOWED_ROLES } from './route-roles.js';
 import { sendRequest } from './http-helpers.js';
 import { freePort, until } from './process-helpers.js';
@@ -65,17 +65,17 @@ async function open(t: Test, count = 1): Promise<Fixture> {
   const id = await trio.leads();
   const key = readConsoleKey(trio.directoryOf(id));
   if (key === null) throw new Error('the manager left no key');
-  const call = createHttpCall({ token: key.token });
+  const call = createHttpTransport({ token: key.token });
   t.teardown(() => call.close());
   const make = async (role: Role, name = `a-${role}`) => {
     const created = await call.call(
       key.address,
-      'makeToken',
+      'createToken',
       { params: {}, query: {}, body: { name, role } },
       { timeoutMs: 20_000 },
     );
     if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
-    return created.answer;
+    return created.response;
   };
   return { trio, leader: key.address, admin: (await make('admin', 'boss')).token, make };
 }
@@ -106,13 +106,13 @@ t.test(
       );
       t.equal(
         await tryConnect(leader, routes[name], revoked.token),
-        open ? 'in' : 'tokenUnknown',
+        open ? 'in' : 'tokenInvalid',
         `${name} with a revoked token`,
       );
       for (const [role, token] of tokens)
         t.equal(
           await tryConnect(leader, routes[name], token),
-          open || may.includes(role) ? 'in' : 'roleMissing',
+          open || may.includes(role) ? 'in' : 'permissionDenied',
           `${name} as ${role}`,
         );
     }
@@ -166,12 +166,12 @@ t.test(
       stop: new Promise(() => {}),
     })) as RunningManager;
     t.teardown(() => manager.stop());
-    const call = createHttpCall({ token: first });
+    const call = createHttpTransport({ token: first });
     t.teardown(() => call.close());
     const rejections = new Set<string>();
     const isIn = async (): Promise<boolean> => {
-      const result = await call.call(manager.apiAddress, 'getCaller', EMPTY_INPUT, { timeoutMs: CALL_MS });
-      if (result.kind === 'refused') rejections.add(result.problem.code);
+      const result = await call.call(manager.apiAddress, 'whoAmI', EMPTY_INPUT, { timeoutMs: CALL_MS });
+      if (result.kind === 'rejected') rejections.add(result.problem.code);
       return result.kind === 'ok';
     };
     await until(isIn, () => `the first token, not ${[...rejections].join(', ')}`);
@@ -182,8 +182,8 @@ t.test(
 
 t.test('a route without a declared role is for admins only', async (t) => {
   const app = fastify();
-  const needs: Need[] = [];
-  const barrier = { admit: (need: Need) => needs.push(need) && ANYBODY };
+  const needs: RequiredRole[] = [];
+  const barrier = { admit: (need: RequiredRole) => needs.push(need) && ANYBODY };
   admitRequests(app, barrier as unknown as Gate);
   app.get('/forgotten', async () => 'ok');
   await app.inject('/forgotten');
@@ -193,16 +193,16 @@ t.test('a route without a declared role is for admins only', async (t) => {
 
 t.test('malformed, foreign and expired tokens are rejected', async (t) => {
   const { leader, admin } = await open(t);
-  t.equal(await tryConnect(leader, routes.listTasks, 'letmein'), 'tokenUnknown');
+  t.equal(await tryConnect(leader, routes.listTasks, 'letmein'), 'tokenInvalid');
   const changed = `${admin.slice(0, -1)}${admin.endsWith('a') ? 'b' : 'a'}`;
   t.equal(
     await tryConnect(leader, routes.listTasks, changed),
-    'tokenUnknown',
+    'tokenInvalid',
     'the id is known, the secret is wrong',
   );
   t.equal(
     await tryConnect(leader, routes.listTasks, admin.replace(/_[0-9a-f]{8}_/, '_00000000_')),
-    'tokenForeign',
+    'tokenWrongCluster',
   );
   const created = await sendRequest(
     leader,
@@ -213,7 +213,7 @@ t.test('malformed, foreign and expired tokens are rejected', async (t) => {
   );
   t.equal(
     await tryConnect(leader, routes.listTasks, (JSON.parse(created.text) as { token: string }).token),
-    'tokenUnknown',
+    'tokenInvalid',
   );
   const listed = await sendRequest(leader, 'GET', '/v1/tokens', undefined, {
     authorization: `Bearer ${admin}`,
@@ -236,7 +236,7 @@ t.test(
         JSON.parse(response.text) as { results: { error: { code: string } | null }[] }
       ).results.map(({ error }) => error?.code ?? null);
     };
-    t.same(await errors('submit'), [null, 'roleMissing']);
+    t.same(await errors('submit'), [null, 'permissionDenied']);
     t.same(await errors('execute'), [null, null]);
   },
 );
@@ -273,11 +273,11 @@ t.test(
       200,
     );
     await until(
-      async () => (await tryConnect(follower, routes.listTasks, fresh.token)) === 'tokenUnknown',
+      async () => (await tryConnect(follower, routes.listTasks, fresh.token)) === 'tokenInvalid',
       'the follower has heard of it',
     );
     t.match(await trio.call.call(follower, 'listTasks', EMPTY_INPUT, { timeoutMs: 5000 }), {
-      kind: 'refused',
+      kind: 'rejected',
       problem: { code: 'tokenMissing' },
     });
   },
@@ -350,18 +350,18 @@ t.test(
       ];
       const before = await snapshot();
       for (const [code, method, path, body] of [
-        ['roleMissing', 'POST', `tasks/${id}/cancel`],
-        ['roleMissing', 'POST', `tasks/${id}/retry`],
+        ['permissionDenied', 'POST', `tasks/${id}/cancel`],
+        ['permissionDenied', 'POST', `tasks/${id}/retry`],
         [
-          'uniqueTaken',
+          'uniqueConflict',
           'POST',
           'tasks',
           { run: handler, unique: { key: id, onConflict: 'replace' } },
         ],
-        ['roleMissing', 'POST', `schedules/${id}/pause`],
-        ['roleMissing', 'POST', `schedules/${id}/resume`],
-        ['roleMissing', 'POST', 'schedules', { id, every: '2h', task: { run: handler } }],
-        ['roleMissing', 'DELETE', `schedules/${id}`],
+        ['permissionDenied', 'POST', `schedules/${id}/pause`],
+        ['permissionDenied', 'POST', `schedules/${id}/resume`],
+        ['permissionDenied', 'POST', 'schedules', { id, every: '2h', task: { run: handler } }],
+        ['permissionDenied', 'DELETE', `schedules/${id}`],
       ] as const)
         t.equal(
           (await send(submit.token, method, path, body)).code,

@@ -2,13 +2,13 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { createHttpCall } from '../../../src/client/http-call.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { type Logger, silentLogger } from '../../../src/logger.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
-import type { CallPort, CallResult } from '../../../src/protocol/transport.js';
-import type { AnswerOf, CallInput } from '../../../src/protocol/http.js';
+import type { Transport, RequestResult } from '../../../src/protocol/transport.js';
+import type { ResponseOf, RequestInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
 import { freePort, until } from './process-helpers.js';
@@ -34,7 +34,7 @@ interface Place {
 
 export class Trio {
   readonly running = new Map<number, RunningManager>();
-  readonly call: CallPort = createHttpCall();
+  readonly call: Transport = createHttpTransport();
   readonly #options: ManagerOptions;
   readonly #directory: string;
   readonly #places: readonly Place[];
@@ -117,7 +117,7 @@ export class Trio {
 
   /** Submits as a client does: retries across leader changes, without creating duplicates. */
   async submit(at: number, list: TaskRequest[]): Promise<readonly SubmitResult[]> {
-    const getResults = (response: AnswerOf<'submitTasks'>): readonly SubmitResult[] =>
+    const getResults = (response: ResponseOf<'submitTasks'>): readonly SubmitResult[] =>
       (response as { results: SubmitResult[] }).results;
     const settled = ({ error }: SubmitResult): boolean => !UNSETTLED.includes(error?.code ?? '');
     return getResults(
@@ -131,19 +131,19 @@ export class Trio {
   async ask<Name extends RouteName>(
     at: number,
     name: Name,
-    input: CallInput<Name>,
-    counts: (response: AnswerOf<Name>) => boolean,
-  ): Promise<AnswerOf<Name>> {
-    let result: CallResult<Name> | null = null;
+    input: RequestInput<Name>,
+    counts: (response: ResponseOf<Name>) => boolean,
+  ): Promise<ResponseOf<Name>> {
+    let result: RequestResult<Name> | null = null;
     const found = async (): Promise<boolean> => {
       result = await this.call.call(this.at(at).apiAddress, name, input, { timeoutMs: CALL_MS });
-      if (result.kind === 'ok') return counts(result.answer);
+      if (result.kind === 'ok') return counts(result.response);
       if (result.kind === 'unreachable' || !UNSETTLED.includes(result.problem.code))
         throw new Error(JSON.stringify(result));
       return false;
     };
     await until(found, () => `manager ${at} to answer ${name}: ${JSON.stringify(result)}`);
-    return (result as unknown as { readonly answer: AnswerOf<Name> }).answer;
+    return (result as unknown as { readonly answer: ResponseOf<Name> }).answer;
   }
 
   async close(): Promise<void> {

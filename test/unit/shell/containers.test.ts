@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import t from 'tap';
 import type { ContainerRun } from '../../../src/model/model.js';
 import type { Logger } from '../../../src/logger.js';
-import { imageNameFlaw } from '../../../src/protocol/image-name.js';
+import { validateImageName } from '../../../src/protocol/image-name.js';
 import { DockerClient, findDockerSocket } from '../../../src/worker/executors/docker/client.js';
 import { ContainerExecutor } from '../../../src/worker/executors/docker/executor.js';
 import { LogFrameDecoder } from '../../../src/worker/executors/docker/log-frames.js';
@@ -33,7 +33,7 @@ t.test('image names are parsed as registries expect', async (t) => {
     '[::1]:5000/x',
     'Registry.Example/x',
   ])
-    t.equal(imageNameFlaw(name), null, name);
+    t.equal(validateImageName(name), null, name);
   for (const [name, why] of [
     ['Alpine', /lower case/],
     ['https://ghcr.io/a', /leave out https:\/\//],
@@ -47,7 +47,7 @@ t.test('image names are parsed as registries expect', async (t) => {
     ['x'.repeat(256), /expected one like/],
     [`${'a-'.repeat(250)}!`, /expected one like/],
   ] as const)
-    t.match(imageNameFlaw(name), why, name);
+    t.match(validateImageName(name), why, name);
 });
 
 /** A frame as an engine sends it. */

@@ -497,7 +497,7 @@ t.test('one flipped bit anywhere never gives a silent wrong answer', async (t) =
     const verdict = await flipOnce(specimen, join(path, 'copy'), random);
     if (verdict.outcome === 'silent') t.fail(`SEED=${seed}, flip ${round}: ${verdict.what}`);
     if (verdict.outcome === 'repaired') repaired += 1;
-    else if (verdict.outcome === 'refused') {
+    else if (verdict.outcome === 'rejected') {
       rejected += 1;
       t.equal(
         verdict.file,

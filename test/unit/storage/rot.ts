@@ -94,7 +94,7 @@ export async function makeSpecimen(directory: string): Promise<Specimen> {
 }
 
 export interface Verdict {
-  readonly outcome: 'refused' | 'repaired' | 'exact' | 'silent';
+  readonly outcome: 'rejected' | 'repaired' | 'exact' | 'silent';
   readonly what: string;
   readonly file: string;
 }
@@ -137,7 +137,7 @@ export async function flipOnce(specimen: Specimen, copy: string, random: Random)
           ? 'CURRENT'
           : 'position';
   const wrong = await readEverything(specimen, copy);
-  return wrong === 'refused' || wrong === 'repaired' || wrong === 'exact'
+  return wrong === 'rejected' || wrong === 'repaired' || wrong === 'exact'
     ? { outcome: wrong, what, file: kind }
     : { outcome: 'silent', what: `${what}: ${wrong}`, file: kind };
 }
@@ -178,7 +178,7 @@ export function flip(file: string, offset: number, bit: number): void {
 
 /**
  * Returns 'exact' if the storage opened with exactly what was written. Returns 'repaired' if it
- * opened with a repair mark, the newest term, and only data that was written. Returns 'refused' on
+ * opened with a repair mark, the newest term, and only data that was written. Returns 'rejected' on
  * a StorageError. Any other result describes a silent error.
  */
 export async function readEverything(specimen: Specimen, directory: string): Promise<string> {
@@ -186,7 +186,7 @@ export async function readEverything(specimen: Specimen, directory: string): Pro
   try {
     storage = await openLevelStorage({ ...OPTIONS, directory });
   } catch (error) {
-    return error instanceof StorageError ? 'refused' : `open failed with ${error}`;
+    return error instanceof StorageError ? 'rejected' : `open failed with ${error}`;
   }
   try {
     const entries = show(await readAll(storage, storage.recovered.base.index + 1));
@@ -222,7 +222,7 @@ export async function readEverything(specimen: Specimen, directory: string): Pro
     }
     return 'exact';
   } catch (error) {
-    return error instanceof StorageError ? 'refused' : `reading failed with ${error}`;
+    return error instanceof StorageError ? 'rejected' : `reading failed with ${error}`;
   } finally {
     await storage.close().catch(() => undefined);
   }

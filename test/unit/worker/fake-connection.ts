@@ -1,6 +1,6 @@
 import { Managers } from '../../../src/client/managers.js';
 import type { Clock, Timer } from '../../../src/clock.js';
-import type { CallPort } from '../../../src/protocol/transport.js';
+import type { Transport } from '../../../src/protocol/transport.js';
 import type { Random } from '../../../src/random.js';
 import type { HeartbeatConfig, ConnectionPort } from '../../../src/worker/connection/port.js';
 
@@ -9,12 +9,12 @@ import type { HeartbeatConfig, ConnectionPort } from '../../../src/worker/connec
  * empty reports as heartbeats.
  */
 export function createFakeConnection(
-  call: CallPort,
+  call: Transport,
   addresses: readonly string[],
   clock: Clock,
   random: Random,
 ): ConnectionPort {
-  const managers = new Managers({ addresses, call, clock, random });
+  const managers = new Managers({ addresses, transport: call, clock, random });
   let heartbeat: { readonly to: HeartbeatConfig; timer: Timer } | null = null;
   let broken = new AbortController();
   const beat = (): void => {

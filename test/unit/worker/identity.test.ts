@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
-import { anyLogger, silentLogger } from '../../../src/logger.js';
+import { toLogger, silentLogger } from '../../../src/logger.js';
 import { systemRandom } from '../../../src/random.js';
 import { openIdentity } from '../../../src/worker/identity.js';
 
@@ -54,14 +54,14 @@ t.test(
       error() {},
       warn: (...args: unknown[]) => status.push(args),
     };
-    const log = (to: Parameters<typeof anyLogger>[0]): void =>
-      anyLogger(to).child({ a: 1 }).log('warn', 'words', { b: 2 });
+    const log = (to: Parameters<typeof toLogger>[0]): void =>
+      toLogger(to).child({ a: 1 }).log('warn', 'words', { b: 2 });
     log({ ...levels, log() {} } as never);
     log({ ...levels, child() {} } as never);
     t.same(status, [
       ['words', { a: 1, b: 2 }],
       [{ a: 1, b: 2 }, 'words'],
     ]);
-    t.equal(anyLogger(silentLogger), silentLogger);
+    t.equal(toLogger(silentLogger), silentLogger);
   },
 );

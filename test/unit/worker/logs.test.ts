@@ -1,7 +1,7 @@
 /** The output of attempts: in memory, on disk, and when it is read. */
 import { readdirSync } from 'node:fs';
 import t from 'tap';
-import { piecesOf } from '../../../src/client/output.js';
+import { splitByStream } from '../../../src/client/output.js';
 import type { LogResponse } from '../../../src/protocol/log-schemas.js';
 import { silentLogger } from '../../../src/logger.js';
 import { AttemptOutput, OUTPUT_BYTES } from '../../../src/worker/executors/output.js';
@@ -26,7 +26,7 @@ async function readAll(
     const response = await read(from);
     if (response === null) throw new Error('nothing is known of it');
     gone += response.from - from;
-    for (const { stream, bytes } of piecesOf(response)) (stream === 'stdout' ? out : err).push(bytes);
+    for (const { stream, bytes } of splitByStream(response)) (stream === 'stdout' ? out : err).push(bytes);
     if (response.finished || response.to === from)
       return {
         out: Buffer.concat(out).toString(),

@@ -79,7 +79,7 @@ t.test(
       cluster.assign('n1', 'second', handler('brief'));
       return {
         kind: 'ok',
-        answer: { revision: cluster.revision, verdicts: ['accepted'] },
+        response: { revision: cluster.revision, verdicts: ['accepted'] },
       } as ReturnType<typeof cluster.intercept>;
     };
     cluster.assign('n1', 'first', handler('brief'));
@@ -538,7 +538,7 @@ t.test('start rejects with the reason if the node cannot be registered', async (
   const { clock, cluster, worker, failure } = await setUp(t);
   cluster.intercept = ({ name }) =>
     name === 'registerNode'
-      ? { kind: 'refused', problem: problem('invalidRequest', 'body/labels: must match') }
+      ? { kind: 'rejected', problem: problem('invalidRequest', 'body/labels: must match') }
       : null;
   const start = worker.start();
   start.catch(() => {});

@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
-import type { LogPiece } from '../../../client/logs.js';
+import type { LogChunk } from '../../../client/logs.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { formatCount, printStderr, colorize, printJson } from '../../lib/output.js';
 import { UsageError } from '../../lib/exit.js';
@@ -69,8 +69,8 @@ async function* tail(
   task: string,
   lines: number,
   follow: boolean,
-): AsyncGenerator<LogPiece> {
-  const chunks: LogPiece[] = [];
+): AsyncGenerator<LogChunk> {
+  const chunks: LogChunk[] = [];
   for await (const piece of client.logs(task, { last: MAX_TAIL_BYTES })) chunks.push(piece);
   const bytes = Buffer.concat(chunks.map((piece) => piece.bytes));
   // A newline at the end belongs to the last line.
@@ -92,11 +92,11 @@ async function* tail(
  */
 export async function printLog(
   task: string,
-  pieces: AsyncIterable<LogPiece>,
-  to: LogPiece['stream'] | null = null,
+  pieces: AsyncIterable<LogChunk>,
+  to: LogChunk['stream'] | null = null,
 ): Promise<boolean> {
   const report = (text: string): void => printStderr(colorize(process.stderr, 'dim', `${task}: ${text}`));
-  let last: LogPiece | null = null;
+  let last: LogChunk | null = null;
   for await (const piece of pieces) {
     const { stream, bytes, attempt, epoch, nodeId, skipped, missing } = piece;
     if (last !== null && last.epoch !== epoch) report(`attempt ${attempt}, on ${nodeId}`);

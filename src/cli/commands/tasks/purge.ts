@@ -28,7 +28,7 @@ export const command = (): Command =>
         }));
         try {
           for (let more = true; more; ) {
-            const response = await client.forgetTasks(olderThan);
+            const response = await client.purgeTasks(olderThan);
             purged += response.purged;
             more = response.more;
           }

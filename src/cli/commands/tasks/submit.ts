@@ -2,7 +2,7 @@ import { createReadStream } from 'node:fs';
 import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
-import { TasksRefusedError } from '../../../client/errors.js';
+import { TasksRejectedError } from '../../../client/errors.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
 import { HIDDEN } from '../../../model/access.js';
 import {
@@ -331,7 +331,7 @@ async function send(
   ids: string[],
 ): Promise<void> {
   const results = await client.submitMany(batch.map(({ task }) => task)).catch((error: unknown) => {
-    if (error instanceof TasksRefusedError) return error.results;
+    if (error instanceof TasksRejectedError) return error.results;
     throw error;
   });
   for (const [index, result] of results.entries()) {

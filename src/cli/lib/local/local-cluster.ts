@@ -134,7 +134,7 @@ export class LocalCluster {
     await this.startManager(1).ready;
     await this.leader();
     for (const role of ['manager', 'worker'] as const) {
-      const { token } = await this.client.makeToken({ name: `${role}s`, role });
+      const { token } = await this.client.createToken({ name: `${role}s`, role });
       writeFileSync(this.tokenFile(role), token, { mode: 0o600 });
     }
     // One at a time, because server ids are assigned in the order of joining.
@@ -230,7 +230,7 @@ export class LocalCluster {
     this.#lastResponses = [];
     const views = await Promise.all(
       alive.map(({ serverId, address }) =>
-        this.client.clusterOf(address).then(
+        this.client.clusterAt(address).then(
           (view) => {
             this.#lastResponses.push(`manager ${serverId} is ${view.role} in term ${view.term}`);
             return view;

@@ -1,9 +1,9 @@
 import type { Socket } from 'node:net';
 import type { Role, Token } from '../../../model/access.js';
 import type { Clock, Timer } from '../../../clock.js';
-import type { CallPort } from '../../../protocol/transport.js';
-import { GIVE_TOKEN, QuorateError } from '../../../protocol/errors.js';
-import type { Need } from '../../../protocol/routes.js';
+import type { Transport } from '../../../protocol/transport.js';
+import { TOKEN_HINT, QuorateError } from '../../../protocol/errors.js';
+import type { RequiredRole } from '../../../protocol/routes.js';
 import { parseToken } from '../../../protocol/token.js';
 import type { Keyring } from '../../keys/keyring.js';
 import { hasJoined } from '../../members/address-book.js';
@@ -11,12 +11,12 @@ import { parseLogin } from '../../keys/login.js';
 import { clusterDigest, hasSecret } from '../../keys/token.js';
 import type { Replica } from '../../replica/replica.js';
 import { CertificateVerifier, passedOn } from './client-certificate.js';
-import { allows, ANYBODY, type Caller, roleMissing } from './roles.js';
+import { allows, ANYBODY, type Caller, permissionDenied } from './roles.js';
 
 export interface GateOptions {
   readonly replica: Replica;
   /** For a witness, which has no tokens and must ask the leader. */
-  readonly call: CallPort;
+  readonly call: Transport;
   readonly clock: Clock;
   /**
    * The token in the files of this manager (keys/console.ts), for an operator who can read them.
@@ -79,7 +79,7 @@ export class Gate {
    * Returns the caller. Throws a QuorateError, or rejects with it if another manager had to be
    * asked.
    */
-  admit(need: Need, authorization: string | undefined, socket: Socket): Caller | Promise<Caller> {
+  admit(need: RequiredRole, authorization: string | undefined, socket: Socket): Caller | Promise<Caller> {
     if (need === 'anybody') return ANYBODY;
     const caller = this.#callerOf(need, authorization, socket);
     if (!(caller instanceof Promise)) this.#known.add(socket);
@@ -88,7 +88,7 @@ export class Gate {
   }
 
   #callerOf(
-    need: Need,
+    need: RequiredRole,
     authorization: string | undefined,
     socket: Socket,
   ): Caller | Promise<Caller> {
@@ -106,7 +106,7 @@ export class Gate {
     if (authorization === undefined)
       throw new QuorateError(
         'tokenMissing',
-        `this manager requires a token: ${GIVE_TOKEN}; over HTTP the header authorization: Bearer TOKEN`,
+        `this manager requires a token: ${TOKEN_HINT}; over HTTP the header authorization: Bearer TOKEN`,
       );
     const known = this.#remembered(authorization);
     return known !== null
@@ -127,12 +127,12 @@ export class Gate {
     if (this.#options.replica.leaderId !== 0) this.#leaderSeenMs = this.#options.clock.nowMs();
   }
 
-  #allowed(need: Need, caller: Caller): Caller {
-    if (!allows(caller.role, need)) throw roleMissing(caller, need);
+  #allowed(need: RequiredRole, caller: Caller): Caller {
+    if (!allows(caller.role, need)) throw permissionDenied(caller, need);
     const { clock, replica, ring } = this.#options;
     if (need === 'worker' && ring !== null && caller.boundTo === null && caller.role !== 'admin')
       throw new QuorateError(
-        'roleMissing',
+        'permissionDenied',
         `join token ${caller.name} only obtains a certificate (POST /v1/certificates): connect with that certificate`,
       );
     // Workers can do nothing without a leader, but their lines must stay open for the next one.
@@ -213,12 +213,12 @@ export class Gate {
     const given = parseToken(/^Bearer (\S+)$/i.exec(authorization)?.[1] ?? '');
     if (given === null)
       throw new QuorateError(
-        'tokenUnknown',
+        'tokenInvalid',
         'the header authorization has no valid token: it must be Bearer, a space, and the whole token',
       );
     if (given.cluster !== this.cluster)
       throw new QuorateError(
-        'tokenForeign',
+        'tokenWrongCluster',
         `token ${given.id} belongs to another cluster, and this is cluster ${this.#options.replica.config.clusterId}`,
       );
     return given;
@@ -233,7 +233,7 @@ export class Gate {
     if (caller !== null) return caller;
     if (parseLogin(authorization) !== null)
       throw new QuorateError(
-        'tokenUnknown',
+        'tokenInvalid',
         'this login has ended: log in again with a valid token',
       );
     const { id, role } = this.#parse(authorization);
@@ -252,7 +252,7 @@ export class Gate {
     if (leader === null) throw replica.noLeader();
     const result = await call.call(
       leader.api,
-      'getCaller',
+      'whoAmI',
       { params: {}, query: {}, body: null },
       { timeoutMs: ASK_MS, forwarded: true, authorization },
     );
@@ -262,17 +262,17 @@ export class Gate {
         `manager ${leader.name} leads, but did not answer whether this token is valid (${result.reason})`,
         200,
       );
-    if (result.kind === 'refused')
+    if (result.kind === 'rejected')
       throw new QuorateError(
         result.problem.code,
         result.problem.detail,
         result.problem.retryAfterMs ?? null,
       );
-    const { name, role } = result.answer;
+    const { name, role } = result.response;
     const id = parseLogin(authorization)?.tokenId ?? this.#parse(authorization).id;
     if (role === null)
       throw new QuorateError(
-        'tokenUnknown',
+        'tokenInvalid',
         `manager ${leader.name} leads, but does not check tokens: start all managers with --tokens`,
       );
     const token: Token = { id, name, role, hash: '', createdAt: 0, expiresAt: null };
@@ -286,7 +286,7 @@ function unknown(id: string, role: Role): QuorateError {
       ? 'Ask another admin for a new one (quorate tokens create). If there is none, run quorate tokens reset --data-dir DIR on the machine of the leader'
       : `Ask an admin for a new one: quorate tokens create NAME --role ${role}`;
   return new QuorateError(
-    'tokenUnknown',
+    'tokenInvalid',
     `token ${id} is not valid: it was revoked, or has expired. ${remedy}`,
   );
 }

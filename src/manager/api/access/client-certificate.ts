@@ -6,8 +6,8 @@ import { ownsNode } from '../../../cluster/commands/node-owners.js';
 import type { CertificateAuthority } from '../../../model/access.js';
 import { nodeId } from '../../../model/ids.js';
 import type { Clock } from '../../../clock.js';
-import type { CallPort } from '../../../protocol/transport.js';
-import { certifiedAs } from '../../../protocol/certificate-subject.js';
+import type { Transport } from '../../../protocol/transport.js';
+import { parseCertificateSubject } from '../../../protocol/certificate-subject.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { timeErrorText } from '../../keys/certificate-time.js';
 import { keyFingerprint } from '../../keys/certificates.js';
@@ -33,7 +33,7 @@ interface PeerCertificate {
 interface VerifierOptions {
   readonly replica: Replica;
   readonly ring: Keyring | null;
-  readonly call: CallPort;
+  readonly call: Transport;
   readonly clock: Clock;
 }
 
@@ -132,7 +132,7 @@ export class CertificateVerifier {
   #untrusted(): QuorateError {
     const { clusterId } = this.#options.replica.config;
     return new QuorateError(
-      'certificateForeign',
+      'certificateUntrusted',
       `the certificate is not from an authority that cluster ${clusterId} trusts: connect with a token of this cluster`,
     );
   }
@@ -148,7 +148,7 @@ export class CertificateVerifier {
     if (replica.members.entry(id) !== null) return null;
     const status = wasRemoved(replica.members.book, id) ? 'was removed from' : 'is not a member of';
     return new QuorateError(
-      'certificateForeign',
+      'certificateUntrusted',
       `${name} ${status} the cluster, so its certificate is not valid: run quorate join --rejoin`,
     );
   }
@@ -166,11 +166,11 @@ export class CertificateVerifier {
     };
     const result = await call.call(
       leader.api,
-      'getCaller',
+      'whoAmI',
       { params: {}, query: {}, body: null },
       options,
     );
-    if (result.kind === 'refused' && result.problem.code === 'certificateRevoked')
+    if (result.kind === 'rejected' && result.problem.code === 'certificateRevoked')
       throw new QuorateError(result.problem.code, result.problem.detail);
     if (result.kind !== 'ok')
       throw new QuorateError(
@@ -190,7 +190,7 @@ function parse(x509: X509Certificate, clusterId: string): PeerCertificate {
     validToMs: Date.parse(x509.validTo),
     issuer: null,
   };
-  const holder = certifiedAs(x509.subjectAltName);
+  const holder = parseCertificateSubject(x509.subjectAltName);
   if (holder?.clusterId !== clusterId) return { ...facts, caller: null };
   const { kind, name, token } = holder;
   const caller: Caller = {

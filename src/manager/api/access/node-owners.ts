@@ -24,7 +24,7 @@ export function ownershipError(replica: Replica, outcome: ClaimRejection): Quora
   const { nodeId, reason } = outcome;
   if (reason === 'otherToken')
     return new QuorateError(
-      'nodeTaken',
+      'nodeConflict',
       `node ${nodeId} joined with another token: use another name, or free this one with quorate nodes remove ${nodeId}`,
     );
   // Without an owner, the connected worker has just been revoked.
@@ -33,11 +33,11 @@ export function ownershipError(replica: Replica, outcome: ClaimRejection): Quora
     replica.leadership?.watches.get(nodeId) !== undefined
   )
     return new QuorateError(
-      'nodeTaken',
+      'nodeConflict',
       `another connected worker serves node ${nodeId}: use another name`,
     );
   return new QuorateError(
-    'nodeTaken',
+    'nodeConflict',
     `node ${nodeId} belongs to another worker until it is lost: try again in a few seconds`,
     1000,
   );

@@ -1,7 +1,7 @@
 import type { TaskSnapshot } from '../../../cluster/queries/views.js';
 import { HIDDEN, type Role } from '../../../model/access.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { Need } from '../../../protocol/routes.js';
+import type { RequiredRole } from '../../../protocol/routes.js';
 import type { TaskRequest } from '../../../protocol/schemas.js';
 
 /** The caller of a route. */
@@ -36,7 +36,7 @@ export const ANYBODY: Caller = {
 /** The roles of people. Each includes all roles before it. */
 const PEOPLE: readonly Role[] = ['metrics', 'read', 'submit', 'execute', 'operate', 'admin'];
 
-export function allows(role: Role | null, need: Need): boolean {
+export function allows(role: Role | null, need: RequiredRole): boolean {
   if (need === 'anybody') return true;
   if (role === null) return false;
   if (need === 'known' || role === 'admin' || role === need) return true;
@@ -63,14 +63,14 @@ export function refusalOf(
 export function refuseOtherNode(caller: Caller | null | undefined, nodeId: string): void {
   if (caller?.role === 'worker' && caller.boundTo !== null && caller.boundTo !== nodeId)
     throw new QuorateError(
-      'certificateForeign',
+      'certificateUntrusted',
       `the certificate belongs to node ${caller.boundTo}, and cannot be used for node ${nodeId}`,
     );
 }
 
-export const roleMissing = ({ name, role }: Caller, need: Need): QuorateError =>
+export const permissionDenied = ({ name, role }: Caller, need: RequiredRole): QuorateError =>
   new QuorateError(
-    'roleMissing',
+    'permissionDenied',
     `${name} has the role ${role}, and this needs ${need}${need === 'submit' ? ' (execute for programs and containers)' : ''}: ask for another token (quorate tokens create)`,
   );
 

@@ -27,9 +27,9 @@ import { untilConsistent, PAGE_DEFAULT } from './reads.js';
 const COST_MAX = 64;
 
 /** The record of changes, newest first. */
-export function changeHandlers({ replica }: HandlersOptions): Pick<Handlers, 'listChanges'> {
+export function changeHandlers({ replica }: HandlersOptions): Pick<Handlers, 'listAuditEvents'> {
   return {
-    listChanges: async ({ query }, { caller }) => {
+    listAuditEvents: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const place = placeOf(replica, query.cursor);
       const { events, next } = pageOfChanges(
@@ -61,7 +61,7 @@ interface Page {
  */
 function pageOfChanges(
   { state, finished }: Replica,
-  query: QueryOf<'listChanges'>,
+  query: QueryOf<'listAuditEvents'>,
   caller: Caller | null,
   before: EventPosition,
 ): Page {
@@ -102,7 +102,7 @@ function pageOfChanges(
   return { events, next: null };
 }
 
-type Asked = Pick<QueryOf<'listChanges'>, 'actor' | 'action' | 'task' | 'node' | 'handler' | 'type'>;
+type Asked = Pick<QueryOf<'listAuditEvents'>, 'actor' | 'action' | 'task' | 'node' | 'handler' | 'type'>;
 
 /** Throws QuorateError invalidRequest for an unknown type or verb. */
 export function filterOf({ actor, action, task, node, handler, type }: Asked): EventLogFilter {

@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { fingerprintOf } from '../../../client/fetch-ca.js';
+import { computeFingerprint } from '../../../client/fetch-ca.js';
 import type { CertificateAuthority } from '../../../model/access.js';
 import type { Command } from '../../../model/command.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
@@ -15,17 +15,17 @@ import type { Replica } from '../../replica/replica.js';
 import { OnePerPass } from '../../shared/one-per-pass.js';
 import type { Handlers } from '../api.js';
 import { trustedAuthorities } from '../access/client-certificate.js';
-import { type Caller, roleMissing } from '../access/roles.js';
+import { type Caller, permissionDenied } from '../access/roles.js';
 import { ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 
 type CertificateHandlers = Pick<
   Handlers,
-  | 'getAuthority'
-  | 'certify'
+  | 'getCa'
+  | 'issueCertificate'
   | 'recordCertificate'
-  | 'changeAuthority'
+  | 'rotateCa'
   | 'pruneCas'
   | 'setRecoveryKey'
 >;
@@ -57,9 +57,9 @@ export function certificateHandlers({
     return authority;
   };
   return {
-    getAuthority: async () => answer(trustedAuthorities(replica, ring)),
+    getCa: async () => answer(trustedAuthorities(replica, ring)),
 
-    certify: async ({ body }, { caller = null }) => {
+    issueCertificate: async ({ body }, { caller = null }) => {
       if (caller === null)
         throw new QuorateError(
           'invalidRequest',
@@ -122,7 +122,7 @@ export function certificateHandlers({
       return { revision: outcome.revision };
     },
 
-    changeAuthority: async (_input, { caller }) => {
+    rotateCa: async (_input, { caller }) => {
       const before = newest();
       const ca = makeAuthority(random, config.clusterId, clock.wallMs(), before);
       const outcome = await proposeOne(
@@ -132,7 +132,7 @@ export function certificateHandlers({
       );
       if (outcome.code !== 'ok')
         throw new QuorateError(
-          'changeUnderWay',
+          'membershipChangeInProgress',
           'another caller has just changed the authority: check it, and try again if needed',
         );
       return answer(authorities());
@@ -157,14 +157,14 @@ export function certificateHandlers({
 }
 
 /**
- * A token with the role worker can certify only workers, and one with the role manager only
+ * A token with the role worker can issueCertificate only workers, and one with the role manager only
  * managers. A certificate can be renewed only by its owner.
  */
 function refuseOther(caller: Caller, { kind, name }: CertificateBody): void {
-  if (caller.role !== 'admin' && caller.role !== kind) throw roleMissing(caller, kind);
+  if (caller.role !== 'admin' && caller.role !== kind) throw permissionDenied(caller, kind);
   if (caller.boundTo !== null && caller.boundTo !== name)
     throw new QuorateError(
-      'certificateForeign',
+      'certificateUntrusted',
       `the certificate of ${caller.name} can be renewed only for its owner, not for ${kind} ${name}`,
     );
 }
@@ -195,7 +195,7 @@ function requireMember(replica: Replica, caller: Caller, { name, joinSecret }: C
       ? `server ${name} is not a member of the cluster`
       : `a token obtains the certificate of server ${name} only while that server joins`;
   throw new QuorateError(
-    'certificateForeign',
+    'certificateUntrusted',
     `${reason}: join as a new server with quorate join --rejoin`,
   );
 }
@@ -227,5 +227,5 @@ function workerClaim(replica: Replica, caller: Caller, name: string, key: string
 /** The authority in new tokens, or null if the cluster has none. */
 export const authorityWord = (authorities: readonly CertificateAuthority[]): string | null => {
   const newest = authorities.at(-1);
-  return newest === undefined ? null : fingerprintOf(newest.certificate);
+  return newest === undefined ? null : computeFingerprint(newest.certificate);
 };

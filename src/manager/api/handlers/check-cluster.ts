@@ -1,4 +1,4 @@
-import { type ClusterMark, compareClusters } from '../../../protocol/timeline.js';
+import { type ClusterRef, compareClusters } from '../../../protocol/timeline.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { HandlersOptions } from './options.js';
 import { clusterMarkOf } from './reads.js';
@@ -10,7 +10,7 @@ import { clusterMarkOf } from './reads.js';
  */
 export function meetWorker(
   { replica, over }: Pick<HandlersOptions, 'replica' | 'over'>,
-  known: ClusterMark | undefined,
+  known: ClusterRef | undefined,
 ): void {
   const own = clusterMarkOf(replica);
   const order = known === undefined ? 'same' : compareClusters(own, known);
@@ -21,6 +21,6 @@ export function meetWorker(
     );
   if (order !== 'newer') return;
   const text = `this manager is in timeline ${own.timeline} of its cluster, but timeline ${known?.timeline} has begun: let it join again with quorate join --rejoin`;
-  over?.('eraOver', text);
-  throw new QuorateError('eraOver', text);
+  over?.('staleTimeline', text);
+  throw new QuorateError('staleTimeline', text);
 }

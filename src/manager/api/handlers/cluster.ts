@@ -5,7 +5,7 @@ import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { CallInput } from '../../../protocol/http.js';
+import type { RequestInput } from '../../../protocol/http.js';
 import type { ClusterVersionView, ClusterView, SettingsView } from '../../../protocol/schemas.js';
 import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
@@ -112,7 +112,7 @@ const versionView = ({
 /** The view of a witness. Tasks and nodes come from the leader, so this fails without one. */
 async function witnessView(
   options: HandlersOptions,
-  input: CallInput<'getCluster'>,
+  input: RequestInput<'getCluster'>,
   context: CallContext,
 ): Promise<ClusterView> {
   const { tasks, nodes, paused, revision, warnings, clusterVersion } = await forward(

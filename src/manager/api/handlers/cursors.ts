@@ -1,4 +1,4 @@
-import { compareEras, eraText, parseEra } from '../../../protocol/timeline.js';
+import { compareTimelines, formatTimeline, parseTimeline } from '../../../protocol/timeline.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 
@@ -9,7 +9,7 @@ import type { Replica } from '../../replica/replica.js';
 
 /** Returns null after the last page. */
 export const cursorAt = ({ members }: Replica, place: string | null): string | null =>
-  place === null ? null : `${eraText(members.book.timeline)}:${place}`;
+  place === null ? null : `${formatTimeline(members.book.timeline)}:${place}`;
 
 /**
  * Returns the place of a cursor, or null for the beginning. `over` creates the error for a cursor
@@ -22,14 +22,14 @@ export function placeOf(
 ): string | null {
   if (cursor === undefined) return null;
   const { timeline } = members.book;
-  const ours = eraText(timeline);
+  const ours = formatTimeline(timeline);
   if (cursor.startsWith(`${ours}:`)) return cursor.slice(ours.length + 1);
   const [text = ''] = cursor.split(':', 1);
-  const theirs = parseEra(text);
+  const theirs = parseTimeline(text);
   if (theirs === null || text === cursor) throw madeUp(cursor);
-  if (compareEras(timeline, theirs) === 'newer')
+  if (compareTimelines(timeline, theirs) === 'newer')
     throw new QuorateError(
-      'eraOver',
+      'staleTimeline',
       `the cursor belongs to timeline ${text}, and this manager is still in timeline ${ours}: ask another one`,
     );
   throw over(text, ours, cursor.slice(text.length + 1));

@@ -14,21 +14,21 @@ export const taskNotFound = (id: string | TaskId): QuorateError =>
   );
 export const scheduleNotFound = (id: string): QuorateError =>
   new QuorateError('scheduleNotFound', `there is no schedule ${id}; quorate schedules lists them`);
-export const deadlinePassed = ({
+export const deadlineExceeded = ({
   taskId,
   deadline,
-}: Extract<Outcome, { code: 'deadlinePassed' }>): QuorateError =>
+}: Extract<Outcome, { code: 'deadlineExceeded' }>): QuorateError =>
   new QuorateError(
-    'deadlinePassed',
+    'deadlineExceeded',
     `task ${taskId} cannot ${deadline === 'startDeadline' ? 'start' : 'end'} before its deadline (${deadline}): submit it with a later one`,
   );
-export const uniqueTaken = ({
+export const uniqueConflict = ({
   taskId,
   key,
   holder,
-}: Extract<Outcome, { code: 'uniqueTaken' }>): QuorateError =>
+}: Extract<Outcome, { code: 'uniqueConflict' }>): QuorateError =>
   new QuorateError(
-    'uniqueTaken',
+    'uniqueConflict',
     `task ${taskId} was not accepted: task ${holder} has the unique key ${JSON.stringify(key)}`,
   );
 export const nodeNotFound = (id: string): QuorateError =>

@@ -1,6 +1,6 @@
 import { QuorateError } from '../../../protocol/errors.js';
-import type { AnswerOf, CallInput } from '../../../protocol/http.js';
-import { type AnsweringRoute, routes } from '../../../protocol/routes.js';
+import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
+import { type JsonRoute, routes } from '../../../protocol/routes.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { CallContext } from '../api.js';
 import type { HandlersOptions } from './options.js';
@@ -9,13 +9,13 @@ import { requireDuration } from './task-options.js';
 /**
  * Forwards a call to the leader. Refuses it if it was forwarded already, or if no leader is known.
  */
-export async function forward<Name extends AnsweringRoute>(
+export async function forward<Name extends JsonRoute>(
   { replica, config, call }: HandlersOptions,
   name: Name,
-  input: CallInput<Name>,
+  input: RequestInput<Name>,
   context: CallContext,
   withinMs = config.timing.writeTimeoutMs,
-): Promise<AnswerOf<Name>> {
+): Promise<ResponseOf<Name>> {
   if (replica.isStopping) throw stoppingError();
   const { leader } = replica;
   if (context.forwarded || leader === null || leader.id === config.serverId)
@@ -31,8 +31,8 @@ export async function forward<Name extends AnsweringRoute>(
   });
   switch (result.kind) {
     case 'ok':
-      return result.answer;
-    case 'refused':
+      return result.response;
+    case 'rejected':
       throw new QuorateError(
         result.problem.code,
         result.problem.detail,

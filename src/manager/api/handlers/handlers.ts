@@ -1,5 +1,5 @@
-import type { AnswerOf, CallInput } from '../../../protocol/http.js';
-import { type AnsweringRoute, type Route, routes } from '../../../protocol/routes.js';
+import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
+import { type JsonRoute, type Route, routes } from '../../../protocol/routes.js';
 import type { Replica } from '../../replica/replica.js';
 import type { CallContext, Handlers } from '../api.js';
 import { makeBackup } from '../../backup/create.js';
@@ -61,17 +61,17 @@ export function createHandlers(options: HandlersOptions): Handlers {
 }
 
 /** Answers or forwards the call to the leader, as the table of routes defines. */
-function answerOrForward<Name extends AnsweringRoute>(
+function answerOrForward<Name extends JsonRoute>(
   options: HandlersOptions,
   name: Name,
   own: Handlers,
 ) {
   const handle = own[name] as (
-    input: CallInput<Name>,
+    input: RequestInput<Name>,
     context: CallContext,
-  ) => Promise<AnswerOf<Name>>;
+  ) => Promise<ResponseOf<Name>>;
   const { where } = routes[name];
-  return (input: CallInput<Name>, context: CallContext): Promise<AnswerOf<Name>> =>
+  return (input: RequestInput<Name>, context: CallContext): Promise<ResponseOf<Name>> =>
     answersHere(
       where,
       (input.query as { readonly consistency?: string }).consistency === 'stale',

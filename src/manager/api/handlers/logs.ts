@@ -1,4 +1,4 @@
-import { bytesOf, type Written, writtenBehind } from '../../../client/output.js';
+import { decodeOutput, type EncodedOutput, skipOutput } from '../../../client/output.js';
 import { findTask } from '../../../cluster/queries/views.js';
 import { taskId } from '../../../model/ids.js';
 import { type Attempt, type AttemptResult, FINISHED, type Task } from '../../../model/model.js';
@@ -18,14 +18,14 @@ const READERS_MAX = 500;
 const RELAY_MS = 1500;
 /** A worker that does not know the attempt yet is asked again after this long. */
 const AGAIN_MS = 1000;
-const NOTHING: Written = { output: '', outputSegments: [], outputBase64: null };
+const NOTHING: EncodedOutput = { output: '', outputSegments: [], outputBase64: null };
 
 /**
  * A piece of the output of one attempt. `to` is the beginning of the next piece, or null at the
  * end.
  */
 interface Piece {
-  readonly written: Written;
+  readonly written: EncodedOutput;
   readonly from: number;
   readonly to: number | null;
   readonly missing: string | null;
@@ -197,10 +197,10 @@ function endOf(
   from: number,
   missing: string | null,
 ): Piece {
-  const { length } = bytesOf({ output, outputSegments, outputBase64 });
+  const { length } = decodeOutput({ output, outputSegments, outputBase64 });
   const skipped = Math.max(0, from < 0 ? length + from : from - outputOffset);
   return {
-    written: writtenBehind({ output, outputSegments, outputBase64 }, skipped),
+    written: skipOutput({ output, outputSegments, outputBase64 }, skipped),
     from: outputOffset + skipped,
     to: null,
     missing,
@@ -234,14 +234,14 @@ async function ask(
       signal,
     };
     const result = await call.call(manager.api, 'getLog', input, limits);
-    if (result.kind !== 'ok' || result.answer.missing !== null) continue;
-    const { epoch: of, from: begin, next, output, outputSegments, outputBase64 } = result.answer;
+    if (result.kind !== 'ok' || result.response.missing !== null) continue;
+    const { epoch: of, from: begin, next, output, outputSegments, outputBase64 } = result.response;
     if (of !== epoch) return { ...NOTHING, from: 0, to: 0, finished: true };
     const written = { output, outputSegments, outputBase64 };
     return {
       ...written,
       from: begin,
-      to: begin + bytesOf(written).length,
+      to: begin + decodeOutput(written).length,
       finished: next?.epoch !== epoch,
     };
   }

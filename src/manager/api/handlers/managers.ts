@@ -9,7 +9,7 @@ import {
   hasJoined,
   type ManagerEntry,
 } from '../../members/address-book.js';
-import { eraText } from '../../../protocol/timeline.js';
+import { formatTimeline } from '../../../protocol/timeline.js';
 import {
   join,
   checkOkToStop,
@@ -35,7 +35,7 @@ export type ManagerHandlers = Pick<
   | 'demoteManager'
   | 'moveManager'
   | 'transferLeadership'
-  | 'mayStopManager'
+  | 'okToStopManager'
 >;
 
 /** The routes for managers. The leader answers them. */
@@ -85,7 +85,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
       name: config.name,
       clusterId: config.clusterId,
       serverId: config.serverId,
-      timeline: eraText(members.book.timeline),
+      timeline: formatTimeline(members.book.timeline),
       ...config.at,
       bootstrapper: null,
       initialCluster: [],
@@ -98,7 +98,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
       const { timeline, minVoters, managers } = book();
       return {
         clusterId: config.clusterId,
-        timeline: eraText(timeline),
+        timeline: formatTimeline(timeline),
         open: minVoters === 0,
         managers: managers.map((entry) => viewOf(replica, status, book(), entry)),
       };
@@ -143,14 +143,14 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
       await record('transferLeadership', params.id, context);
       if (!(await replica.transferTo(entry.id)))
         throw new QuorateError(
-          'changeUnderWay',
+          'membershipChangeInProgress',
           `leadership could not be handed to ${entry.name}: it is not a voter, cannot be reached, or has not caught up`,
           1000,
         );
       return { ...viewOf(replica, replica.status(), book(), entry), role: 'leader' };
     },
 
-    mayStopManager: async ({ params }) => {
+    okToStopManager: async ({ params }) => {
       named(params.id);
       const decide = (facts: ProbedHealth) =>
         checkOkToStop(replica.status().configuration, params.id, facts);

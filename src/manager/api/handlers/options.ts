@@ -1,6 +1,6 @@
 import type { Clock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
-import type { CallPort } from '../../../protocol/transport.js';
+import type { Transport } from '../../../protocol/transport.js';
 import type { Random } from '../../../random.js';
 import type { Keyring } from '../../keys/keyring.js';
 import type { Questions } from '../workers/requests.js';
@@ -11,7 +11,7 @@ export interface HandlersOptions {
   readonly replica: Replica;
   readonly config: ManagerConfig;
   /** For calls to other managers. */
-  readonly call: CallPort;
+  readonly call: Transport;
   /** For questions to workers. */
   readonly questions: Questions;
   readonly clock: Clock;
@@ -21,5 +21,5 @@ export interface HandlersOptions {
   /** Missing or null if this manager does not use TLS. */
   readonly ring?: Keyring | null;
   /** Called when a worker belongs to a newer timeline of the cluster. This manager must stop. */
-  readonly over?: (code: 'eraOver', text: string) => void;
+  readonly over?: (code: 'staleTimeline', text: string) => void;
 }

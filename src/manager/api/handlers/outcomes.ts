@@ -25,7 +25,7 @@ export async function proposeOne(
   if (outcome === undefined) throw unexpected(outcome);
   if (outcome.code === 'permissionDenied')
     throw new QuorateError(
-      'roleMissing',
+      'permissionDenied',
       `${outcome.kind} ${outcome.id} runs a program or a container, and token ${nameOf(caller)} has the role submit: use a token with the role execute`,
     );
   return outcome;

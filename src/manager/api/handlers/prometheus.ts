@@ -1,10 +1,10 @@
-import type { AnswerOf } from '../../../protocol/http.js';
+import type { ResponseOf } from '../../../protocol/http.js';
 import { hasJoined, type ManagerEntry } from '../../members/address-book.js';
 import type { Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, leadershipOf } from './reads.js';
 
-type Target = AnswerOf<'listTargets'>[number];
+type Target = ResponseOf<'listTargets'>[number];
 
 /**
  * The targets for Prometheus. Only the leader answers, because Prometheus would drop all targets

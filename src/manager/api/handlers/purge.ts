@@ -7,9 +7,9 @@ import { requireDuration } from './task-options.js';
 /** The longest call. The caller repeats it for the rest. */
 const CALL_MS = 1000;
 
-export function forgetHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'forgetTasks'> {
+export function forgetHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'purgeTasks'> {
   return {
-    forgetTasks: async ({ body: { olderThan } }, { caller }) => {
+    purgeTasks: async ({ body: { olderThan } }, { caller }) => {
       const minAgeMs = requireDuration('olderThan', olderThan);
       const untilMs = clock.nowMs() + CALL_MS;
       let purged = 0;

@@ -2,7 +2,7 @@ import { nodeId as toNodeId, taskId as toTaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import { findTask } from '../../../cluster/queries/views.js';
-import { type ClusterMark, eraText } from '../../../protocol/timeline.js';
+import { type ClusterRef, formatTimeline } from '../../../protocol/timeline.js';
 import type { Leadership } from '../../leadership/leadership.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
@@ -24,9 +24,9 @@ export function untilConsistent(
 }
 
 /** The cluster of this manager and its timeline. */
-export const clusterMarkOf = ({ config, members }: Replica): ClusterMark => ({
+export const clusterMarkOf = ({ config, members }: Replica): ClusterRef => ({
   id: config.clusterId,
-  timeline: eraText(members.book.timeline),
+  timeline: formatTimeline(members.book.timeline),
 });
 
 /** Returns the leadership, or throws. A new leader has it one round trip after its election. */

@@ -2,7 +2,7 @@ import type { ReportItem } from '../../../model/command.js';
 import { epoch, taskId as toTaskId } from '../../../model/ids.js';
 import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
-import type { CallInput } from '../../../protocol/http.js';
+import type { RequestInput } from '../../../protocol/http.js';
 import { MAX_JSON_DEPTH } from '../../../protocol/schemas.js';
 import { largerThan, measureJson } from '../../shared/json-size.js';
 
@@ -10,7 +10,7 @@ import { largerThan, measureJson } from '../../shared/json-size.js';
 const PIECE_BYTES_MAX = 1 << 20;
 const ITEM_OVERHEAD = 64;
 
-type Reported = CallInput<'reportNode'>['body']['items'][number];
+type Reported = RequestInput<'reportNode'>['body']['items'][number];
 
 /**
  * Splits a report into commands. A value that cannot be stored (too deep, too large, 1e999) is

@@ -24,7 +24,7 @@ type ScheduleHandlers = Pick<
   Handlers,
   | 'listSchedules'
   | 'getSchedule'
-  | 'putSchedule'
+  | 'upsertSchedule'
   | 'removeSchedule'
   | 'pauseSchedule'
   | 'resumeSchedule'
@@ -85,7 +85,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       return viewOf(replica.state.clockSegments, scheduleOf(params.id), NEXT_SHOWN, caller);
     },
 
-    putSchedule: async ({ body }, { caller = null }) => {
+    upsertSchedule: async ({ body }, { caller = null }) => {
       const id = scheduleId(body.id);
       const trigger = timetableOf(body);
       const { overlap = 'allow', catchUp = 'latest' } = body;
@@ -99,7 +99,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
       const task = specOf(replica, request, '' as TaskId, caller);
       await change(id, caller, bytes + SMALL, () => ({
-        type: 'putSchedule',
+        type: 'upsertSchedule',
         schedule: { id, trigger, overlap, catchUp, task },
         dueAt: firstDue(replica, id, trigger),
       }));

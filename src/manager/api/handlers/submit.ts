@@ -6,16 +6,16 @@ import { specFromRequest } from '../../../cluster/queries/views.js';
 import type { TaskSpec } from '../../../model/model.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import { MAX_JSON_DEPTH, type SubmitResult, type TaskRequest } from '../../../protocol/schemas.js';
-import { imageNameFlaw } from '../../../protocol/image-name.js';
+import { validateImageName } from '../../../protocol/image-name.js';
 import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../../shared/json-size.js';
 import { type Caller, refusalOf } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
 import {
-  deadlinePassed,
+  deadlineExceeded,
   STATE_FULL_RETRY_MS,
   stateFullText,
   tooEarlyText,
-  uniqueTaken,
+  uniqueConflict,
 } from './errors.js';
 import type { TaskIds } from './task-ids.js';
 import { givenOptions, optionsFlaw } from './task-options.js';
@@ -160,7 +160,7 @@ export function checked(
   caller: Caller | null,
 ): number | Refusal {
   const refusal = refusalOf(request.run, caller);
-  if (refusal !== null) return { code: 'roleMissing', detail: `task ${id}: ${refusal}` };
+  if (refusal !== null) return { code: 'permissionDenied', detail: `task ${id}: ${refusal}` };
   const { state, members } = deps.replica;
   const early = findGatedOption(request, state.version.number, members.versions.own);
   if (early !== null)
@@ -214,7 +214,7 @@ function unfit(request: TaskRequest): string | null {
 }
 
 function containerFlaw(run: Extract<TaskRequest['run'], { type: 'container' }>): string | null {
-  const flaw = imageNameFlaw(run.image);
+  const flaw = validateImageName(run.image);
   if (flaw !== null) return `run.image: ${flaw}`;
   const paths = (run.mounts ?? []).flatMap(({ source, target }) => [source, target]);
   const texts = [...(run.command ?? []), ...Object.values(run.env ?? {}), ...paths, run.cwd ?? ''];
@@ -286,12 +286,12 @@ function resultOf(id: TaskId, outcome: Outcome | undefined): SubmitResult {
         code: 'taskConflict',
         detail: `task ${id} exists already with a different specification: submit this one under another id`,
       });
-    case 'uniqueTaken':
-      return refused(id, { code: outcome.code, detail: uniqueTaken(outcome).message });
+    case 'uniqueConflict':
+      return refused(id, { code: outcome.code, detail: uniqueConflict(outcome).message });
     case 'stateFull':
       return refused(id, { code: outcome.code, detail: stateFullText(`task ${id}`, outcome) });
-    case 'deadlinePassed':
-      return refused(id, { code: outcome.code, detail: deadlinePassed(outcome).message });
+    case 'deadlineExceeded':
+      return refused(id, { code: outcome.code, detail: deadlineExceeded(outcome).message });
     default:
       return refused(id, {
         code: 'internal',

@@ -14,7 +14,7 @@ import { listSourceOf, pageOfTasks } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent, PAGE_DEFAULT, taskOf } from './reads.js';
-import { deadlinePassed, stateFullError, taskNotFound, uniqueTaken } from './errors.js';
+import { deadlineExceeded, stateFullError, taskNotFound, uniqueConflict } from './errors.js';
 import { runsOf } from './past-runs.js';
 import { submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
@@ -129,8 +129,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           'taskFinished',
           `task ${params.id} has succeeded: to run it again, submit it under another id`,
         );
-      if (outcome.code === 'uniqueTaken') throw uniqueTaken(outcome);
-      if (outcome.code === 'deadlinePassed') throw deadlinePassed(outcome);
+      if (outcome.code === 'uniqueConflict') throw uniqueConflict(outcome);
+      if (outcome.code === 'deadlineExceeded') throw deadlineExceeded(outcome);
       if (outcome.code !== 'ok') throw unexpected(outcome);
       return shown(caller, taskView(taskOf(replica, params.id)));
     },

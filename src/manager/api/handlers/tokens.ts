@@ -14,7 +14,7 @@ import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent } from './reads.js';
 import { requireDuration } from './task-options.js';
 
-type TokenHandlers = Pick<Handlers, 'getCaller' | 'listTokens' | 'makeToken' | 'revokeToken'>;
+type TokenHandlers = Pick<Handlers, 'whoAmI' | 'listTokens' | 'createToken' | 'revokeToken'>;
 
 export function tokenHandlers({ replica, config, random, ring }: HandlersOptions): TokenHandlers {
   const ordered = async (command: Command, caller: Caller | null | undefined): Promise<Outcome> => {
@@ -34,7 +34,7 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
         );
       case 'tokenNameConflict':
         throw new QuorateError(
-          'nameTaken',
+          'nameConflict',
           `there is already a token ${outcome.name}: revoke it, or choose another name`,
         );
       case 'tooManyTokens':
@@ -44,7 +44,7 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
     }
   };
   return {
-    getCaller: async (_input, { caller }) => ({
+    whoAmI: async (_input, { caller }) => ({
       name: caller?.name ?? 'anybody',
       role: caller?.role ?? null,
     }),
@@ -54,7 +54,7 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
       return { tokens: [...revocableTokens(replica.state).values()].map(viewOf) };
     },
 
-    makeToken: async ({ body: { name, role, secret, expiresAt = null, ttl, labels } }, { caller }) => {
+    createToken: async ({ body: { name, role, secret, expiresAt = null, ttl, labels } }, { caller }) => {
       if (ttl !== undefined && expiresAt !== null)
         throw new QuorateError('invalidRequest', 'body.ttl: give ttl or expiresAt, not both');
       const createdAt = Math.round(replica.dateMs());

@@ -13,7 +13,7 @@ import { resetGatedFields } from '../../../cluster/commands/versions.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { AnswerOf } from '../../../protocol/http.js';
+import type { ResponseOf } from '../../../protocol/http.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
@@ -29,7 +29,7 @@ import { reportPieces } from './reports.js';
 
 type WorkerHandlers = Pick<
   Handlers,
-  'registerNode' | 'reportNode' | 'leaveNode' | 'beatNodes' | 'watchAssignments'
+  'registerNode' | 'reportNode' | 'leaveNode' | 'heartbeatNodes' | 'watchAssignments'
 >;
 
 /** The routes for workers. The leader answers them. */
@@ -76,7 +76,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         leadershipOf(replica).watches.get(holder.id) !== undefined
       )
         throw new QuorateError(
-          'nodeTaken',
+          'nodeConflict',
           `another connected worker serves node ${body.id}: register under another id`,
         );
       // The worker has restarted. Assignments that its earlier process never received must not cost
@@ -125,7 +125,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
             ),
         ),
       );
-      const verdicts: AnswerOf<'reportNode'>['verdicts'] = [];
+      const verdicts: ResponseOf<'reportNode'>['verdicts'] = [];
       let revision = 0;
       for (const [outcome] of outcomes) {
         if (outcome?.code === 'nodeNotFound') throw nodeNotFound(params.id);
@@ -157,7 +157,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       return { revision: outcome.revision };
     },
 
-    beatNodes: async ({ body }, { caller }) => {
+    heartbeatNodes: async ({ body }, { caller }) => {
       for (const { nodeId } of body.heartbeats) refuseOtherNode(caller, nodeId);
       const leading = leadershipOf(replica);
       const nowMs = clock.nowMs();

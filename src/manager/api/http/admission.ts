@@ -1,5 +1,5 @@
 import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
-import { type Need, type Route, type RouteName, routes } from '../../../protocol/routes.js';
+import { type RequiredRole, type Route, type RouteName, routes } from '../../../protocol/routes.js';
 import type { Gate } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 import { sessionOf } from './session.js';
@@ -60,11 +60,11 @@ function admit(request: Admitted, done: HookHandlerDoneFunction): void {
  * The role that a request needs. Routes outside of the table define it themselves, and the default
  * is admin. Unknown paths are no secret.
  */
-function needOf({ is404, routeOptions }: FastifyRequest): Need {
+function needOf({ is404, routeOptions }: FastifyRequest): RequiredRole {
   if (is404) return 'anybody';
   const { name, need } = (routeOptions.config ?? {}) as {
     readonly name?: string;
-    readonly need?: Need;
+    readonly need?: RequiredRole;
   };
   const route: Route | undefined = routes[name as RouteName];
   return need ?? route?.role ?? 'admin';

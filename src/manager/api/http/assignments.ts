@@ -1,6 +1,6 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { CallInput } from '../../../protocol/http.js';
+import type { RequestInput } from '../../../protocol/http.js';
 import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
 import { serializeUpdate } from '../../leadership/assignment-update.js';
 import type { Handlers } from '../api.js';
@@ -30,7 +30,7 @@ export class AssignmentStreams {
   async serve(
     request: FastifyRequest,
     reply: FastifyReply,
-    input: CallInput<'watchAssignments'>,
+    input: RequestInput<'watchAssignments'>,
     context: RequestContext,
   ): Promise<void> {
     const { raw } = reply;

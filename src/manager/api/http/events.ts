@@ -3,7 +3,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify';
 import type { Clock } from '../../../clock.js';
 import { type EventLine, isEvent } from '../../../protocol/events.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { CallInput } from '../../../protocol/http.js';
+import type { RequestInput } from '../../../protocol/http.js';
 import type { Handlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
 import type { Replies } from './replies.js';
@@ -59,7 +59,7 @@ export class EventStreams {
   async serve(
     request: FastifyRequest,
     reply: FastifyReply,
-    input: CallInput<'watchEvents'>,
+    input: RequestInput<'watchEvents'>,
     context: RequestContext,
   ): Promise<void> {
     const { raw } = reply;

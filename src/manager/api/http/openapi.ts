@@ -29,7 +29,7 @@ export async function registerOpenApi(
       const contract: Contract | undefined = name === undefined ? undefined : contracts[name];
       if (name === undefined || contract === undefined) return { schema, url };
       const answer =
-        contract.answer === null
+        contract.response === null
           ? name === 'getBackup'
             ? { description: 'The file', content: { 'application/gzip': {} } }
             : {
@@ -39,7 +39,7 @@ export async function registerOpenApi(
           : {
               description: routes[name].summary,
               content: {
-                'application/json': { schema: contract.answer },
+                'application/json': { schema: contract.response },
                 ...(name === 'submitTasks'
                   ? { 'application/x-ndjson': { schema: { type: 'string' } } }
                   : {}),

@@ -2,7 +2,7 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
 import { Type } from 'typebox';
 import type { Clock } from '../../../clock.js';
 import { problem, QuorateError } from '../../../protocol/errors.js';
-import { type CallInput, type Contract, contracts } from '../../../protocol/http.js';
+import { type RequestInput, type Contract, contracts } from '../../../protocol/http.js';
 import { FORWARDED_HEADER, type Route, type RouteName, routes } from '../../../protocol/routes.js';
 import {
   type SubmitResult,
@@ -66,13 +66,13 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
           body: contract.body === null ? null : (request.body ?? null),
         };
         if (name === 'watchAssignments')
-          void assignments.serve(request, reply, input as CallInput<'watchAssignments'>, context);
+          void assignments.serve(request, reply, input as RequestInput<'watchAssignments'>, context);
         else if (name === 'watchEvents')
-          void events.serve(request, reply, input as CallInput<'watchEvents'>, context);
+          void events.serve(request, reply, input as RequestInput<'watchEvents'>, context);
         else if (name === 'getBackup')
           void sendBytes(
             name,
-            handlers.getBackup(input as CallInput<'getBackup'>, context),
+            handlers.getBackup(input as RequestInput<'getBackup'>, context),
             request,
             reply,
             context,

@@ -3,7 +3,7 @@ import type { Server, TlsOptions } from 'node:tls';
 import { CLUSTER_NAME } from '../../../client/trust.js';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
-import { GIVE_TOKEN, problem } from '../../../protocol/errors.js';
+import { TOKEN_HINT, problem } from '../../../protocol/errors.js';
 import { readPem } from '../../keys/pem-files.js';
 import type { Keyring } from '../../keys/keyring.js';
 import type { PemFiles } from '../../shared/config.js';
@@ -53,7 +53,7 @@ export function answerPlain(server: Server, { address }: ServerTls, clock: Clock
   const body = JSON.stringify(
     problem(
       'wrongScheme',
-      `this manager uses TLS and requires a token: use ${address} and your token (${GIVE_TOKEN})`,
+      `this manager uses TLS and requires a token: use ${address} and your token (${TOKEN_HINT})`,
     ),
   );
   const answer = `HTTP/1.1 400 Bad Request\r\ncontent-type: ${PROBLEM_TYPE}\r\ncontent-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`;

@@ -1,9 +1,9 @@
 import type { TSchema } from 'typebox';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
-import type { ClusterMark } from '../../../protocol/timeline.js';
-import { ERROR_STATUS, isLasting, problem, QuorateError } from '../../../protocol/errors.js';
-import { type CallInput, type Contract, contracts } from '../../../protocol/http.js';
+import type { ClusterRef } from '../../../protocol/timeline.js';
+import { ERROR_STATUS, isPermanent, problem, QuorateError } from '../../../protocol/errors.js';
+import { type RequestInput, type Contract, contracts } from '../../../protocol/http.js';
 import {
   type Heartbeat,
   WORKER_ROUTES,
@@ -24,7 +24,7 @@ import type { Questions } from './requests.js';
 export interface LinesOptions {
   readonly handlers: Handlers;
   /** Called with the cluster that a worker belongs to. Throws if that is not this one. */
-  readonly meet: (cluster: ClusterMark) => void;
+  readonly meet: (cluster: ClusterRef) => void;
   /**
    * The identity under which this manager forwards heartbeats. Without one, it uses that of one of
    * the workers.
@@ -41,7 +41,7 @@ export interface LinesOptions {
    * refuses.
    */
   readonly relay: (
-    input: CallInput<'watchAssignments'>,
+    input: RequestInput<'watchAssignments'>,
     signal: AbortSignal,
     caller: Caller | null,
   ) => Promise<AsyncIterable<AssignmentUpdate>>;
@@ -272,7 +272,7 @@ export class LineServer {
   }
 
   #hello(line: Line, cluster: unknown, node: unknown): void {
-    const { id, timeline } = (cluster ?? {}) as Partial<ClusterMark>;
+    const { id, timeline } = (cluster ?? {}) as Partial<ClusterRef>;
     try {
       if (typeof id === 'string' && typeof timeline === 'string') this.#options.meet({ id, timeline });
       if (typeof node === 'string' && node !== line.node) this.#serves(line, node);
@@ -333,7 +333,7 @@ export class LineServer {
       this.#beats = [];
       // Without a leader nobody counts silence either.
       this.#options.handlers
-        .beatNodes(
+        .heartbeatNodes(
           { params: {}, query: {}, body: { heartbeats } },
           contextOf(this.#options.self ?? line.visitor.caller),
         )
@@ -355,7 +355,7 @@ export class LineServer {
       const admitted = line.visitor.admit?.();
       if (admitted instanceof Promise) await admitted;
       if (name === 'watchAssignments') {
-        await this.#stream(line, id, input as CallInput<'watchAssignments'>);
+        await this.#stream(line, id, input as RequestInput<'watchAssignments'>);
         return;
       }
       const handle = this.#options.handlers[name as Exclude<WorkerRoute, 'watchAssignments'>] as (
@@ -375,7 +375,7 @@ export class LineServer {
       line.wire.send(
         `{"id":${id},"problem":${JSON.stringify(this.#problem(String(name), error))}}`,
       );
-      if (error instanceof QuorateError && isLasting(error.code)) void this.#recheck(line);
+      if (error instanceof QuorateError && isPermanent(error.code)) void this.#recheck(line);
     } finally {
       if (registers && this.#registering.delete(line)) this.#tellSome();
     }
@@ -401,7 +401,7 @@ export class LineServer {
     if (this.#waiting.delete(line)) line.wire.send(JSON.stringify({ leader: this.#word }));
   }
 
-  async #stream(line: Line, id: number, input: CallInput<'watchAssignments'>): Promise<void> {
+  async #stream(line: Line, id: number, input: RequestInput<'watchAssignments'>): Promise<void> {
     const { handlers, relay, leader } = this.#options;
     const { caller } = line.visitor;
     const over = new AbortController();

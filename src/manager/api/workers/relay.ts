@@ -1,8 +1,8 @@
-import type { CallPort } from '../../../protocol/transport.js';
-import type { ClusterMark } from '../../../protocol/timeline.js';
+import type { Transport } from '../../../protocol/transport.js';
+import type { ClusterRef } from '../../../protocol/timeline.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { CallInput } from '../../../protocol/http.js';
+import type { RequestInput } from '../../../protocol/http.js';
 import type { LeaderInfo } from '../../../protocol/worker-messages.js';
 import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
 import type { Caller } from '../access/roles.js';
@@ -14,11 +14,11 @@ import type { HandlersOptions } from '../handlers/options.js';
 export interface LineSource {
   readonly isWitness: boolean;
   /** Throws a QuorateError if the worker belongs elsewhere. */
-  meet(cluster: ClusterMark): void;
+  meet(cluster: ClusterRef): void;
   leader(): LeaderInfo;
   waits(nodeId: string): void;
   relay(
-    input: CallInput<'watchAssignments'>,
+    input: RequestInput<'watchAssignments'>,
     signal: AbortSignal,
     caller: Caller | null,
   ): Promise<AsyncIterable<AssignmentUpdate>>;
@@ -27,7 +27,7 @@ export interface LineSource {
 /** A follower passes on what it cannot answer: `relay` opens the stream at the leader. */
 export function lineSource(
   replica: Replica,
-  call: CallPort,
+  call: Transport,
   over?: HandlersOptions['over'],
 ): LineSource {
   return {
@@ -51,7 +51,7 @@ export function lineSource(
         authorization: caller?.authorization ?? null,
       });
       if (opened.kind === 'ok') return opened.lines;
-      if (opened.kind === 'refused')
+      if (opened.kind === 'rejected')
         throw new QuorateError(
           opened.problem.code,
           opened.problem.detail,

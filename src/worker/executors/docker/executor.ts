@@ -1,6 +1,6 @@
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
-import type { ClusterMark } from '../../../protocol/timeline.js';
+import type { ClusterRef } from '../../../protocol/timeline.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
 import { NO_GPUS } from '../exec/exec.js';
 import { type Executor, type ExecutorHooks, failure, type RunningAttempt } from '../executor.js';
@@ -25,7 +25,7 @@ export interface ContainerOptions {
     readonly key: string;
     readonly start: string;
     readonly nodeId: string;
-    readonly cluster: ClusterMark | null;
+    readonly cluster: ClusterRef | null;
   };
   /** Whether the attempt is still running, or its outcome is unacknowledged. */
   readonly isNeeded: (epoch: number) => boolean;

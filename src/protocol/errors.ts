@@ -1,32 +1,18 @@
-/**
- * The codes of `application/problem+json` answers (RFC 9457) with their HTTP status. They are
- * stable.
- */
+/** The stable error codes (RFC 9457) and their HTTP status. docs/errors.md explains each. */
 export const ERROR_STATUS = {
   invalidRequest: 400,
   bodyTooLarge: 413,
   unsupportedMediaType: 415,
-  /** This manager requires a token, and the request has none. */
   tokenMissing: 401,
-  /** The token was revoked, has expired, or never existed. */
   tokenInvalid: 401,
-  /** The token belongs to another cluster. */
   tokenWrongCluster: 401,
-  /**
-   * The certificate is not from the CA of this cluster, or belongs to another node or
-   * manager.
-   */
   certificateUntrusted: 401,
-  /** The worker's join token was revoked, or its node was removed or has a new worker. */
   certificateRevoked: 401,
-  /** The certificate has expired, or is not valid yet. */
-  certificateTime: 401,
-  /** The token does not allow this. */
+  certificateExpired: 401,
+  certificateNotYetValid: 401,
   permissionDenied: 403,
-  /** http:// for a manager with TLS, or https:// for one without. */
   wrongScheme: 400,
   tokenNotFound: 404,
-  /** This is the last admin token. */
   lastAdmin: 409,
   routeNotFound: 404,
   methodNotAllowed: 405,
@@ -34,63 +20,28 @@ export const ERROR_STATUS = {
   scheduleNotFound: 404,
   taskConflict: 409,
   taskFinished: 409,
-  /** Another task has the unique key. */
   uniqueConflict: 409,
   tooManyPauses: 409,
-  /** The task could not start or end before its deadline, and was not accepted. */
   deadlineExceeded: 409,
   nodeNotFound: 404,
-  /**
-   * The node has a newer registration. The worker must stop, or register again if the incarnation
-   * is its own.
-   */
   sessionSuperseded: 409,
-  /**
-   * The node belongs to another worker or join token. The worker must use another id, or wait if
-   * there is a `Retry-After`.
-   */
   nodeConflict: 409,
   managerNotFound: 404,
-  /** Another manager has this name or address. */
   nameConflict: 409,
   addressConflict: 409,
   tooManyManagers: 409,
-  /** The request needs a newer cluster version than the one in effect. Nothing was taken. */
   upgradeUnfinished: 409,
-  /** Only one change of the membership can run at a time. */
   membershipChangeInProgress: 409,
-  /** The remaining voters that can be reached would be no majority. */
   quorumAtRisk: 409,
-  /** This manager does not belong to the requested cluster, or belongs to an old timeline of it. */
   wrongCluster: 409,
   staleTimeline: 409,
-  /** The cursor belongs to another timeline of the cluster. The list must begin again. */
   cursorExpired: 410,
-  /** The requested events were deleted or undone. `cursor` is the position to begin again. */
   compacted: 410,
-  /**
-   * The cluster is not bootstrapped yet, or this manager has not joined it yet. The request was not
-   * accepted.
-   */
   notBootstrapped: 503,
-  /**
-   * A limit of this manager is reached. `Retry-After` has the pause before the next try. The
-   * request was not accepted.
-   */
   overloaded: 429,
-  /**
-   * The state of the cluster is at its size limit. `Retry-After` has the pause before the next try.
-   * The request had no effect.
-   */
   stateFull: 429,
-  /** The disks of most managers are nearly full, so no more tasks are accepted. */
   storageNearlyFull: 507,
-  /** This manager knows no leader, or cannot reach it. The request was not accepted. */
   noLeader: 503,
-  /**
-   * The leader changed during the write, which may have been carried out. It is safe to repeat it
-   * with the same id.
-   */
   outcomeUnknown: 503,
   shuttingDown: 503,
   internal: 500,
@@ -160,7 +111,8 @@ const TITLE: Record<ErrorCode, string> = {
   tokenWrongCluster: 'The token belongs to another cluster',
   certificateUntrusted: 'The certificate does not belong to this cluster',
   certificateRevoked: 'The certificate was revoked',
-  certificateTime: 'The certificate has expired or is not valid yet',
+  certificateExpired: 'The certificate has expired',
+  certificateNotYetValid: 'The certificate is not valid yet',
   permissionDenied: 'The token does not allow this',
   wrongScheme: 'The address begins with the wrong scheme',
   tokenNotFound: 'There is no such token',

@@ -170,7 +170,7 @@ function expected(
   const roles = ALLOWED_ROLES[route];
   if (
     roles === 'anybody' ||
-    (route === 'issueCertificate' && rejection === 'certificateTime' && holder !== '')
+    (route === 'issueCertificate' && rejection === 'certificateExpired' && holder !== '')
   )
     return 'ok';
   const needsCertificate = roles === WORK && kind === 'token' && role !== 'admin';
@@ -403,7 +403,7 @@ const STATES: readonly State[] = [
     name: 'expired',
     ttlHours: 1,
     enter: () => skipHours(2),
-    rejected: { ...ofTokens, ...ofCertificates('certificateTime') },
+    rejected: { ...ofTokens, ...ofCertificates('certificateExpired') },
   },
   { name: 'a day later', enter: () => skipHours(25), rejected: { login: 'tokenInvalid' } },
 ];

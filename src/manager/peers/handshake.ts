@@ -43,7 +43,8 @@ export type RejectionCode =
   | 'versionTooOld'
   | 'certificateMissing'
   | 'certificateUntrusted'
-  | 'certificateTime'
+  | 'certificateExpired'
+  | 'certificateNotYetValid'
   | 'stillConnected'
   | 'shuttingDown';
 

@@ -101,7 +101,7 @@ export class WorkerKeys {
 
   /** Records a rejected connection. If the certificate was the cause, the retry replaces it. */
   onRejected(tls: TlsOptions, code: ErrorCode): void {
-    if (tls !== this.#current?.tls || !(isPermanent(code) || code === 'certificateTime')) return;
+    if (tls !== this.#current?.tls || !(isPermanent(code) || code === 'certificateExpired' || code === 'certificateNotYetValid')) return;
     this.#rejection = code;
     if (code === 'certificateRevoked' && this.#privateKey === tls.key && this.#hasJoinToken)
       this.#privateKey = null;
@@ -113,7 +113,7 @@ export class WorkerKeys {
 
   #hasWrongDates({ validAt, expiresAt }: ParsedKeys): boolean {
     const nowMs = this.#clock.wallMs();
-    return nowMs < validAt || nowMs >= expiresAt || this.#rejection === 'certificateTime';
+    return nowMs < validAt || nowMs >= expiresAt || this.#rejection === 'certificateExpired' || this.#rejection === 'certificateNotYetValid';
   }
 
   /** Whether the worker authenticates with a certificate instead of its token. */

@@ -126,9 +126,9 @@ for (const [what, keys, code] of [
   [
     'one that is over its time',
     getKeys(2, { at: Date.now() - 400 * DAY_MS }),
-    /certificateTime.*valid from .* to .* here it is/,
+    /certificateExpired.*valid from .* to .* here it is/,
   ],
-  ['one that does not begin yet', getKeys(2, { at: Date.now() + 10 * DAY_MS }), /certificateTime/],
+  ['one that does not begin yet', getKeys(2, { at: Date.now() + 10 * DAY_MS }), /certificateNotYetValid/],
   ['no TLS at all', null, /noTls/],
 ] as const)
   t.test(`${what}: refused, and the log says so`, async (t) => {

@@ -267,7 +267,7 @@ t.test(
     const year = new Date().getUTCFullYear();
     t.match(
       await sendRequest(old(), 'registerNode', registration('n1')),
-      new RegExp(`^certificateTime: .*from .* to .*here it is .*${year}`),
+      new RegExp(`^certificateExpired: .*from .* to .*here it is .*${year}`),
     );
     t.equal(await sendRequest(old(), 'issueCertificate', forNode('n1')), 'in');
     t.match(await sendRequest(old(), 'issueCertificate', forNode('n2')), /^certificateUntrusted/);
@@ -277,7 +277,7 @@ t.test(
         'registerNode',
         registration('n1'),
       ),
-      /^certificateTime/,
+      /^certificateNotYetValid/,
       'a certificate that is not valid yet',
     );
     const leader = withToken((await make('admin')).token);
@@ -340,7 +340,7 @@ t.test("a forwarded caller identity is trusted only with a manager's certificate
       'listTokens',
       EMPTY_INPUT,
     ),
-    /^certificateTime/,
+    /^certificateExpired/,
   );
 });
 

@@ -86,7 +86,7 @@ export class CertificateVerifier {
       (nowMs < certificate.validFromMs || nowMs > certificate.validToMs)
     )
       throw new QuorateError(
-        'certificateTime',
+        nowMs < certificate.validFromMs ? 'certificateNotYetValid' : 'certificateExpired',
         timeErrorText(`the certificate of ${holder.name}`, certificate.x509, clock),
       );
 

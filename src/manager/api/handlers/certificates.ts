@@ -157,7 +157,7 @@ export function certificateHandlers({
 }
 
 /**
- * A token with the role worker can issueCertificate only workers, and one with the role manager only
+ * A token with the role worker can get certificates only for workers, and one with the role manager only
  * managers. A certificate can be renewed only by its owner.
  */
 function refuseOther(caller: Caller, { kind, name }: CertificateBody): void {

@@ -29,7 +29,7 @@ const due = Number(values.due);
 
 const quorate = await QuorateProcesses.start({ managers: 3 });
 const managers = [...quorate.addresses];
-const client = new QuorateClient({ managers, timeoutMs: 60_000 });
+const client = new QuorateClient({ managers, requestTimeout: 60_000 });
 const startedMs: number[] = [];
 const workers = Array.from(
   { length: WORKERS },

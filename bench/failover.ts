@@ -39,7 +39,7 @@ const ours: number[] = [];
 const theirs: number[] = [];
 const quorate = await QuorateProcesses.start({ managers: 3 });
 const etcd = await EtcdProcesses.start();
-const client = new QuorateClient({ managers: [...quorate.addresses], timeoutMs: 30_000 });
+const client = new QuorateClient({ managers: [...quorate.addresses], requestTimeout: 30_000 });
 let written = 0;
 const submit = async (): Promise<void> => {
   written += 1;

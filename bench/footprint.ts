@@ -96,7 +96,7 @@ const quorate = await QuorateProcesses.start({
   ],
 });
 const managers = [...quorate.addresses];
-const client = new QuorateClient({ managers, timeoutMs: 60_000 });
+const client = new QuorateClient({ managers, requestTimeout: 60_000 });
 let ran = 0;
 const workers = Array.from(
   { length: WORKERS },

@@ -124,7 +124,7 @@ class Demo {
     this.#say(
       `3 managers and 4 workers, each a process of its own, are up after ${formatDuration(systemClock.nowMs() - startedMs)}; manager ${await cluster.leader()} leads`,
     );
-    const client = new QuorateClient({ managers: cluster.addresses, timeoutMs: DEADLINE_MS });
+    const client = new QuorateClient({ managers: cluster.addresses, requestTimeout: DEADLINE_MS });
     try {
       return await this.#work(cluster, client, files, pieces);
     } finally {
@@ -236,7 +236,7 @@ class Demo {
    * count as acknowledged.
    */
   async #probe(cluster: LocalCluster): Promise<void> {
-    const client = new QuorateClient({ managers: cluster.addresses, timeoutMs: DEADLINE_MS });
+    const client = new QuorateClient({ managers: cluster.addresses, requestTimeout: DEADLINE_MS });
     try {
       for (let number = 1; this.#probing && !this.#over; number += 1) {
         const sentMs = systemClock.nowMs();

@@ -26,7 +26,7 @@ export class SecureQuorate implements BenchCluster {
     this.addresses = ports.slice(0, MANAGERS).map((port) => `https://127.0.0.1:${port}`);
     this.token = token;
     this.#call = createHttpTransport({ token });
-    this.#client = new Client({ managers: this.addresses, transport: this.#call, timeoutMs: READY_MS });
+    this.#client = new Client({ managers: this.addresses, transport: this.#call, requestTimeout: READY_MS });
   }
 
   static async start(nodeFlags: readonly string[] = []): Promise<SecureQuorate> {

@@ -44,7 +44,7 @@ async function stand({ managers, workers, slots, token }: Fleet): Promise<void> 
 serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
   const client = new QuorateClient({
     managers: [...fleet.managers],
-    timeoutMs: 60_000,
+    requestTimeout: 60_000,
     ...(fleet.token === undefined ? {} : { token: fleet.token }),
   });
   await stand(fleet);

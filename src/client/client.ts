@@ -20,6 +20,7 @@ import type {
 } from '../protocol/schemas.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
 import { type Random, systemRandom, randomString } from '../random.js';
+import { toMilliseconds } from './duration.js';
 import { type EventOptions, follow } from './events.js';
 import type { AnyRun, ByHandler, TaskWithId, ScheduleOf } from './handler-types.js';
 import { estimateBytes, SubmitBatcher } from './submit-batcher.js';
@@ -35,10 +36,10 @@ export interface ClientOptions {
    * Base URLs of one or more managers, such as http://127.0.0.1:7101. The client finds the others.
    */
   readonly managers: readonly string[];
-  /** The limit for one operation with all its retries (default 30000). */
-  readonly timeoutMs?: number;
-  /** The limit for one attempt at one manager (default 5000). */
-  readonly attemptMs?: number;
+  /** The limit for one operation with all its retries: `'30s'` (the default), or milliseconds. */
+  readonly requestTimeout?: number | string;
+  /** The limit for one attempt at one manager: `'5s'` (the default), or milliseconds. */
+  readonly attemptTimeout?: number | string;
   /** The transport. close() does not close it. */
   readonly transport: UnaryTransport;
   readonly clock?: Clock;
@@ -46,6 +47,7 @@ export interface ClientOptions {
 }
 
 export interface GetTaskOptions {
+  /** How long to wait for the task to finish: `'10s'`, or milliseconds. At most a minute. */
   readonly wait?: number | string;
   readonly consistency?: 'linearizable' | 'stale';
 }
@@ -74,8 +76,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.#transport = options.transport;
     this.#clock = options.clock ?? systemClock;
     const random = options.random ?? systemRandom;
-    this.timeoutMs = options.timeoutMs ?? 30_000;
-    this.#attemptMs = options.attemptMs ?? 5000;
+    this.timeoutMs = toMilliseconds('requestTimeout', options.requestTimeout ?? '30s');
+    this.#attemptMs = toMilliseconds('attemptTimeout', options.attemptTimeout ?? '5s');
     this.#managers = new Managers({
       addresses: options.managers,
       transport: this.#transport,
@@ -158,8 +160,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /**
    * Waits until the task is finished, and resolves with it. Continues after a failover.
    *
-   * @throws WaitTimeoutError after `timeoutMs`; the signal's reason; QuorateError when no manager
-   * answers for the client's `timeoutMs`.
+   * @throws WaitTimeoutError after `timeout`; the signal's reason; QuorateError when no manager
+   * answers for the client's `requestTimeout`.
    */
   waitFor(id: string, options: WaitOptions = {}): Promise<TaskView> {
     return this.#waiter.waitFor(id, options);

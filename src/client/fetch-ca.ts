@@ -53,7 +53,7 @@ export async function callUnverified<Name extends 'getCa' | 'getLeader'>(
   limits: { readonly timeoutMs: number; readonly signal?: AbortSignal },
 ): Promise<RequestResult<Name>> {
   const transport = new HttpTransport(
-    { maxResponseBytes: MAX_BYTES, connectTimeoutMs: TIMEOUT_MS },
+    { maxResponseBytes: MAX_BYTES, connectTimeout: TIMEOUT_MS },
     () => async () => ({ rejectUnauthorized: false }),
   );
   const result = await transport.call(

@@ -14,6 +14,7 @@ import { LineSplitter } from '../protocol/ndjson.js';
 import { FORWARDED_HEADER, type RouteName } from '../protocol/routes.js';
 import { bearer } from '../protocol/token.js';
 import type { AssignmentUpdate } from '../protocol/worker-schemas.js';
+import { toMilliseconds } from './duration.js';
 import { toUnreachable, parseResponse, unreachable } from './response.js';
 import { LineQueue } from './lines.js';
 import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
@@ -27,7 +28,8 @@ export interface HttpTransportOptions {
    * calls (default 256).
    */
   readonly maxPollConnections?: number;
-  readonly connectTimeoutMs?: number;
+  /** `'2s'` (the default), or milliseconds. */
+  readonly connectTimeout?: number | string;
   readonly maxResponseBytes?: number;
   readonly maxLineBytes?: number;
   readonly clock?: Clock;
@@ -61,10 +63,10 @@ export class HttpTransport implements Transport {
     options: Omit<HttpTransportOptions, 'trust'>,
     createTrust: (signal: AbortSignal) => Trust,
   ) {
-    const { connectTimeoutMs = 2000, clock = systemClock } = options;
+    const { connectTimeout = '2s', clock = systemClock } = options;
     this.#options = {
       ...options,
-      connectTimeoutMs,
+      connectTimeoutMs: toMilliseconds('connectTimeout', connectTimeout),
       clock,
       trust: createTrust(this.#closing.signal),
     };

@@ -2,12 +2,14 @@ import { setMaxListeners } from 'node:events';
 import type { Clock } from '../clock.js';
 import { type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { TaskView } from '../protocol/schemas.js';
+import { toMilliseconds } from './duration.js';
 import type { RetryLimits } from './retry.js';
 import { Semaphore } from './semaphore.js';
 
 export interface WaitOptions {
   readonly signal?: AbortSignal;
-  readonly timeoutMs?: number;
+  /** `'30s'`, or milliseconds. Default: no limit. */
+  readonly timeout?: number | string;
 }
 
 /**
@@ -55,11 +57,11 @@ export class TaskWaiter {
   }
 
   /** See Client.waitFor. */
-  async waitFor(id: string, { signal, timeoutMs }: WaitOptions): Promise<TaskView> {
+  async waitFor(id: string, { signal, timeout }: WaitOptions): Promise<TaskView> {
+    const timeoutMs = toMilliseconds('timeout', timeout ?? Number.POSITIVE_INFINITY);
     const polls = this.#polls;
     const { clock, attemptMs, poll } = this.#options;
-    const deadlineAt =
-      timeoutMs === undefined ? Number.POSITIVE_INFINITY : clock.nowMs() + timeoutMs;
+    const deadlineAt = clock.nowMs() + timeoutMs;
     // A program can use one signal for many waits: that is no leak.
     if (signal instanceof AbortSignal) setMaxListeners(Number.MAX_SAFE_INTEGER, signal);
     let task: TaskView | null = null;
@@ -67,11 +69,11 @@ export class TaskWaiter {
       signal?.throwIfAborted();
       if (!(await polls.acquire(deadlineAt, signal))) {
         signal?.throwIfAborted();
-        throw new WaitTimeoutError(id, timeoutMs as number, task);
+        throw new WaitTimeoutError(id, timeoutMs, task);
       }
       try {
         const leftMs = deadlineAt - clock.nowMs();
-        if (leftMs <= 0 && task !== null) throw new WaitTimeoutError(id, timeoutMs as number, task);
+        if (leftMs <= 0 && task !== null) throw new WaitTimeoutError(id, timeoutMs, task);
         const waitMs = Math.max(
           0,
           Math.min(Math.floor(leftMs), polls.hasWaiters ? SHORT_POLL_MS : POLL_MS),
@@ -87,7 +89,7 @@ export class TaskWaiter {
           TIMED_OUT.has(error.code) &&
           clock.nowMs() >= deadlineAt
         )
-          throw new WaitTimeoutError(id, timeoutMs as number, task);
+          throw new WaitTimeoutError(id, timeoutMs, task);
         throw error;
       } finally {
         polls.release();

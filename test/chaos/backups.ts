@@ -55,7 +55,7 @@ export async function backUp(
   const client = new QuorateClient({
     managers: cluster.addresses,
     ...cluster.credentials,
-    timeoutMs: WAIT_MS,
+    requestTimeout: WAIT_MS,
   });
   const acknowledged = new Set<string>();
   const finished = new Map<string, string>();
@@ -165,7 +165,7 @@ async function compare(
     stop: new Promise(() => {}),
   });
   if (manager === null) throw new Error('nobody stopped it');
-  const client = new QuorateClient({ managers: [manager.apiAddress], timeoutMs: WAIT_MS });
+  const client = new QuorateClient({ managers: [manager.apiAddress], requestTimeout: WAIT_MS });
   try {
     const faults: string[] = [];
     const held = new Map<string, TaskView>();

@@ -61,7 +61,7 @@ async function main(containers: number, seed: number): Promise<void> {
         }),
     );
     const ends = Promise.all(
-      plans.map(({ request }) => client.waitFor(request.id, { timeoutMs: WAIT_MS })),
+      plans.map(({ request }) => client.waitFor(request.id, { timeout: WAIT_MS })),
     ).finally(() => {
       over = true;
     });

@@ -176,7 +176,7 @@ async function round(
         await until(`${plan.description}\nto run`, () => up(plan));
         await client.cancel(plan.id);
       }
-      const task = await client.waitFor(plan.id, { timeoutMs: WAIT_MS });
+      const task = await client.waitFor(plan.id, { timeout: WAIT_MS });
       // A timeout may come before the program was ready for it.
       judge(plan, task, plan.outcome !== 'timeout' || up(plan));
       const left = processes(plan.mark);

@@ -47,7 +47,7 @@ export async function replaceDisks(
   const client = new QuorateClient({
     managers: cluster.addresses,
     ...cluster.credentials,
-    timeoutMs: WAIT_MS,
+    requestTimeout: WAIT_MS,
   });
   const acknowledged = new Set<string>();
   let over = false;
@@ -151,7 +151,7 @@ export async function replaceDisks(
       const one = new QuorateClient({
         managers: [address],
         ...cluster.credentials,
-        timeoutMs: WAIT_MS,
+        requestTimeout: WAIT_MS,
       });
       const held = new Set<string>();
       let cursor: string | null = null;

@@ -90,7 +90,7 @@ class Fleet {
     const client = new QuorateClient({
       managers: stage.cluster.addresses,
       ...stage.cluster.credentials,
-      timeoutMs: 90_000,
+      requestTimeout: 90_000,
     });
     try {
       for (const build of new Set(MANAGERS.map((id) => this.of(id)))) {

@@ -108,8 +108,8 @@ await t.test('the commands of docs/deploy.md start a manager and a worker', asyn
   client = new QuorateClient({
     managers: [`https://${GUEST_ADDRESS}:7101`],
     token,
-    timeoutMs: STEP_TIMEOUT_MS,
-    attemptMs: 60_000,
+    requestTimeout: STEP_TIMEOUT_MS,
+    attemptTimeout: 60_000,
   });
   t.equal(await guest.sh('quorate run -- echo hello'), 'hello');
   t.match(await client.listNodes(), [{ id: 'guest', limits: true }]);

@@ -274,7 +274,7 @@ t.test('the CLI commands', async (t) => {
         stderr: /left before task stubborn was finished: 'quorate tasks stubborn' shows it/,
       });
       writeFileSync(file, '');
-      t.match(await cluster.client.waitFor('stubborn', { timeoutMs: 90_000 }), {
+      t.match(await cluster.client.waitFor('stubborn', { timeout: 90_000 }), {
         state: 'cancelled',
       });
     },
@@ -344,7 +344,7 @@ t.test('the CLI commands', async (t) => {
       code: 0,
       stdout: /^long {2}/,
     });
-    t.match(await cluster.client.waitFor('long', { timeoutMs: 90_000 }), { state: 'cancelled' });
+    t.match(await cluster.client.waitFor('long', { timeout: 90_000 }), { state: 'cancelled' });
     t.match(await cluster.cli('cancel', 'nobody'), {
       code: 4,
       stderr: /^error \[taskNotFound\]: .*nobody/,

@@ -174,7 +174,7 @@ export class TestCluster {
     this.client = new QuorateClient({
       managers: local.addresses,
       ...local.credentials,
-      timeoutMs: WAIT_MS,
+      requestTimeout: WAIT_MS,
     });
   }
 

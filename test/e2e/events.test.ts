@@ -31,7 +31,7 @@ class Reader {
 
   async #read(everyEvents: number): Promise<void> {
     while (!this.#stop.signal.aborted) {
-      const client = new QuorateClient({ ...this.#options, timeoutMs: 90_000 });
+      const client = new QuorateClient({ ...this.#options, requestTimeout: 90_000 });
       const last = this.events.at(-1);
       try {
         let left = everyEvents;

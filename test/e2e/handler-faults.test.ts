@@ -133,7 +133,7 @@ t.test(
     );
     t.match(poison, { attempt: 2, result: { error: /^poisonous: / } });
     for (const id of beside)
-      t.match(await client.waitFor(id, { timeoutMs: 90_000 }), { state: 'succeeded', attempt: 2 });
+      t.match(await client.waitFor(id, { timeout: 90_000 }), { state: 'succeeded', attempt: 2 });
   },
 );
 
@@ -163,7 +163,7 @@ t.test('with threads, a handler that computes forever affects no other task', as
   t.match(holds, { attempts: [{ outcome: 'timedOut' }], result: { error: /its thread was ended/ } });
   t.equal((await client.getNode('w1')).capacity.slots, 2);
   writeFileSync(file, '');
-  t.match(await client.waitFor('beside', { timeoutMs: 90_000 }), {
+  t.match(await client.waitFor('beside', { timeout: 90_000 }), {
     state: 'succeeded',
     attempt: 1,
   });

@@ -40,12 +40,12 @@ class Load {
     this.#client = new QuorateClient({
       managers: cluster.local.addresses,
       ...cluster.local.credentials,
-      timeoutMs: 90_000,
+      requestTimeout: 90_000,
     });
     this.#probe = new QuorateClient({
       managers: cluster.local.addresses,
       ...cluster.local.credentials,
-      timeoutMs: 90_000,
+      requestTimeout: 90_000,
     });
   }
 

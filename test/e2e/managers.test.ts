@@ -38,7 +38,7 @@ class Operator {
     this.#client ??= new QuorateClient({
       managers: this.addresses,
       token: readFileSync(this.tokenFile, 'utf8').trim(),
-      timeoutMs: 60_000,
+      requestTimeout: 60_000,
     });
     return this.#client;
   }

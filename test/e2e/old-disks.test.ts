@@ -60,7 +60,7 @@ for (let round = 0; round < ROUNDS; round += 1) {
       const unaware = new QuorateClient({
         managers: others.map((id) => local.addressOf(id)),
         ...local.credentials,
-        timeoutMs: 60_000,
+        requestTimeout: 60_000,
       });
       t.teardown(() => unaware.close());
       await unaware.submit(digest('old'));

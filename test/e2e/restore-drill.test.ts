@@ -73,7 +73,7 @@ for (const tls of [false, true]) {
     const copy = new QuorateClient({
       managers: [address],
       token: tls ? restored.adminToken : undefined,
-      timeoutMs: 90_000,
+      requestTimeout: 90_000,
     });
     t.teardown(() => copy.close());
     t.match(await copy.cancel('a'), { state: 'cancelled' });

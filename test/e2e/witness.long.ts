@@ -40,7 +40,7 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   const throughWitness = new QuorateClient({
     managers: [witness],
     ...local.credentials,
-    timeoutMs: 90_000,
+    requestTimeout: 90_000,
   });
   t.teardown(() => throughWitness.close());
   const getDirectory = (serverId: number): string =>

@@ -55,7 +55,7 @@ t.test(
         return (await cluster.killLeader()).serverId;
       };
       const [leader] = await Promise.all([killLeader(), cluster.killWorker(node)]);
-      const tasks = await Promise.all(ids.map((id) => client.waitFor(id, { timeoutMs: 90_000 })));
+      const tasks = await Promise.all(ids.map((id) => client.waitFor(id, { timeout: 90_000 })));
       took[name] = systemClock.nowMs() - killedMs;
       for (const task of tasks) {
         t.match(
@@ -144,7 +144,7 @@ t.test(
       'the task that could finish within the grace period did',
     );
     await local.startWorker('w2').ready;
-    const task = await client.waitFor(id, { timeoutMs: 90_000 });
+    const task = await client.waitFor(id, { timeout: 90_000 });
     t.match(
       task,
       { state: 'succeeded', nodeId: 'w2', attempt: 1, result: { output: 'again\n' } },

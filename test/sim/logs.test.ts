@@ -31,8 +31,8 @@ function follow(seed: number): Promise<Seen> {
     transport: world.callPort(process, 'reader'),
     clock: process.clock,
     random: random.fork('reader'),
-    timeoutMs: 60_000,
-    attemptMs: 2000,
+    requestTimeout: 60_000,
+    attemptTimeout: 2000,
   });
   const read = new Map<number, number>();
   let last: LogChunk | null = null;

@@ -404,7 +404,7 @@ export class Workload {
       case 'waitFor':
         return this.#see(
           id,
-          () => client.waitFor(id, { timeoutMs: random.between(100, 8000 / plan.haste) }),
+          () => client.waitFor(id, { timeout: random.between(100, 8000 / plan.haste) }),
           who,
           committed,
         );

@@ -181,8 +181,8 @@ export class World {
         transport: port,
         clock: process.clock,
         random: random.fork(process.name),
-        timeoutMs: plan.clientTimeoutMs,
-        attemptMs: plan.clientTimeoutMs / 2,
+        requestTimeout: plan.clientTimeoutMs,
+        attemptTimeout: plan.clientTimeoutMs / 2,
       });
       this.clients.push(
         new Workload(

@@ -151,7 +151,7 @@ const reset = (): Command =>
         const call = createHttpTransport({ token: key.token });
         const client = new Client({
           managers: [key.address],
-          timeoutMs: parseDurationFlag(mergeFlags(self).requestTimeout, '--request-timeout'),
+          requestTimeout: parseDurationFlag(mergeFlags(self).requestTimeout, '--request-timeout'),
           transport: call,
         });
         try {

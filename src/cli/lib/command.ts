@@ -112,7 +112,7 @@ export async function withClient<T>(
   const { managers, pass: credentials } = resolveTarget(flags);
   const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
   const call = createHttpTransport({ ...credentials, onDate: readDate });
-  const client = new Client({ managers, timeoutMs, transport: call });
+  const client = new Client({ managers, requestTimeout: timeoutMs, transport: call });
   const notice = systemClock.after(SILENT_MS, () => {
     const status = client.withoutLeader;
     if (status !== null)

@@ -13,8 +13,8 @@ const run = { type: 'exec' as const, argv: ['true'] };
 function setUp(
   options: {
     readonly managers?: readonly string[];
-    readonly timeoutMs?: number;
-    readonly attemptMs?: number;
+    readonly requestTimeout?: number;
+    readonly attemptTimeout?: number;
   } = {},
 ) {
   const clock = new ManualClock();
@@ -285,7 +285,7 @@ t.test(
 );
 
 t.test('failover: a half-open connection to a dead leader does not block the call', async (t) => {
-  const { clock, cluster, client } = setUp({ attemptMs: 5000 });
+  const { clock, cluster, client } = setUp({ attemptTimeout: 5000 });
   await client.submit({ id: 'before', run });
   cluster.frozen.add('http://m1:1');
   const during = outcome(client.submit({ id: 'during', run }));
@@ -299,7 +299,7 @@ t.test('failover: a half-open connection to a dead leader does not block the cal
 t.test(
   'when the whole cluster is down, a call fails within its time limit and lists what was tried',
   async (t) => {
-    const { clock, cluster, client } = setUp({ timeoutMs: 3000 });
+    const { clock, cluster, client } = setUp({ requestTimeout: 3000 });
     for (const address of cluster.addresses) cluster.down.add(address);
     const submitted = outcome(client.submit({ id: 'x', run }));
     const tookMs = await clock.until(() => submitted.done, 'gives up', 10_000);
@@ -396,7 +396,7 @@ t.test(
     const task = cluster.tasks.get('a');
     if (task === undefined) throw new Error('not there');
     const waited = outcome(client.waitFor('a'));
-    const limited = outcome(client.waitFor('a', { timeoutMs: 3000 }));
+    const limited = outcome(client.waitFor('a', { timeout: 3000 }));
     const aborter = new AbortController();
     const aborted = outcome(client.waitFor('a', { signal: aborter.signal }));
     await clock.advance(2000);
@@ -420,7 +420,7 @@ t.test('waitFor: waiters take turns when they outnumber the long polls', async (
   const { clock, cluster, client } = setUp();
   await client.submitMany(Array.from({ length: 450 }, (_, at) => ({ id: `t${at}`, run })));
   const waiters = Array.from({ length: 450 }, (_, at) =>
-    outcome(client.waitFor(`t${at}`, { timeoutMs: 60_000 })),
+    outcome(client.waitFor(`t${at}`, { timeout: 60_000 })),
   );
   await settle();
   t.equal(cluster.polling, 200);
@@ -455,7 +455,7 @@ t.test(
     );
     await settle();
     t.equal(cluster.polling, 200);
-    const limited = outcome(client.waitFor('a', { timeoutMs: 300 }));
+    const limited = outcome(client.waitFor('a', { timeout: 300 }));
     const aborter = new AbortController();
     const aborted = outcome(client.waitFor('a', { signal: aborter.signal }));
     const next = Array.from({ length: 20 }, () =>
@@ -697,7 +697,7 @@ t.test(
 t.test(
   'the error gives the last real cause, not the timeout of a try that had no time left',
   async (t) => {
-    const { clock, cluster, client } = setUp({ timeoutMs: 3000 });
+    const { clock, cluster, client } = setUp({ requestTimeout: 3000 });
     cluster.elect(null);
     cluster.intercept = () =>
       clock.nowMs() < startedMs + 2900

@@ -43,7 +43,7 @@ t.test(
       { certificates: [1, null, 'x', other.certificate] },
       { certificates: [`${real.certificate}\n${other.certificate}`] },
     ]) {
-      const call = createHttpTransport({ token, connectTimeoutMs: 90_000 });
+      const call = createHttpTransport({ token, connectTimeout: 90_000 });
       const result = await call.call(
         `https://127.0.0.1:${(server.address() as AddressInfo).port}`,
         'getLeader',

@@ -46,7 +46,7 @@ async function listen(
 }
 
 const open = (t: Test, options: Parameters<typeof createHttpTransport>[0] = {}) => {
-  const call = createHttpTransport({ connectTimeoutMs: PATIENCE_MS, ...options });
+  const call = createHttpTransport({ connectTimeout: PATIENCE_MS, ...options });
   t.teardown(() => call.close());
   return call;
 };
@@ -299,7 +299,7 @@ t.test('connections are reused, and connecting ends on a timeout or an abort', a
   await new Promise<void>((resolve) => mute.listen(0, '127.0.0.1', resolve));
   t.teardown(() => mute.close());
   const deaf = `https://127.0.0.1:${(mute.address() as AddressInfo).port}`;
-  const late = open(t, { clock, connectTimeoutMs: 100 });
+  const late = open(t, { clock, connectTimeout: 100 });
   const asked = late.call(deaf, 'getLeader', leaderInput, { timeoutMs: 1000 });
   const left = late.call(deaf, 'getLeader', leaderInput, { timeoutMs: 50 });
   await condition('both wait for their connection', () => clock.pending === 4);

@@ -76,7 +76,7 @@ async function open(t: Test): Promise<Fixture> {
   const [api, peer] = [await freePort(), await freePort()];
   const address = `https://127.0.0.1:${api}`;
   const call = createHttpTransport({ token });
-  const client = new Client({ managers: [address], transport: call, timeoutMs: 60_000 });
+  const client = new Client({ managers: [address], transport: call, requestTimeout: 60_000 });
   t.teardown(async () => {
     await client.close();
     await call.close();

@@ -56,6 +56,9 @@ demo: build ## hash node_modules on a cluster while its leader and a worker are 
 test: build ## run the quick tests (about 5 minutes; FILES='dist/test/unit/raft/*.test.js' selects files)
 	@TAP_TIMEOUT=400 $(RUN_TESTS) --test-concurrency=2 --test-timeout=900000 $(or $(FILES),$$(node dist/test/groups.js))
 
+docs: build ## regenerate the reference pages in docs/
+	@UPDATE_DOCS=1 $(RUN_TESTS) dist/test/docs/*.test.js
+
 coverage: build ## run the quick tests under c8, and write .out/coverage/index.html (FILES= selects files)
 	npx --no-install c8 --all --src raft --src storage --src src --exclude-after-remap --merge-async \
 		--include '{raft,storage,src}/**/*.ts' --exclude 'src/dashboard/**' --reports-dir .out/coverage \

@@ -20,7 +20,7 @@ import type {
 } from '../protocol/schemas.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
 import { type Random, systemRandom, randomString } from '../random.js';
-import { toMilliseconds } from './duration.js';
+import { parseDurationOption } from './duration.js';
 import { type EventOptions, follow } from './events.js';
 import type { AnyRun, ByHandler, TaskWithId, ScheduleOf } from './handler-types.js';
 import { estimateBytes, SubmitBatcher } from './submit-batcher.js';
@@ -29,7 +29,6 @@ import { Managers } from './managers.js';
 import { toErrorCode, TasksRejectedError } from './errors.js';
 import { type RetryContext, execute } from './retry.js';
 import { TaskWaiter, type WaitOptions } from './wait.js';
-import { toMilliseconds } from '../protocol/durations.js';
 
 export interface ClientOptions {
   /**
@@ -76,8 +75,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.#transport = options.transport;
     this.#clock = options.clock ?? systemClock;
     const random = options.random ?? systemRandom;
-    this.timeoutMs = toMilliseconds('requestTimeout', options.requestTimeout ?? '30s');
-    this.#attemptMs = toMilliseconds('attemptTimeout', options.attemptTimeout ?? '5s');
+    this.timeoutMs = parseDurationOption('requestTimeout', options.requestTimeout ?? '30s');
+    this.#attemptMs = parseDurationOption('attemptTimeout', options.attemptTimeout ?? '5s');
     this.#managers = new Managers({
       addresses: options.managers,
       transport: this.#transport,
@@ -146,13 +145,14 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     });
   }
 
-  getTask(id: string, options: GetTaskOptions = {}): Promise<TaskView> {
+  async getTask(id: string, options: GetTaskOptions = {}): Promise<TaskView> {
+    const waitMs = parseDurationOption('wait', options.wait ?? 0);
     return this.#request(
       'getTask',
       { params: { id }, query: { ...options }, body: null },
       {
-        attemptMs: this.#attemptMs + (toMilliseconds(options.wait ?? 0) || 0),
-        timeoutMs: this.timeoutMs + (toMilliseconds(options.wait ?? 0) || 0),
+        attemptMs: this.#attemptMs + waitMs,
+        timeoutMs: this.timeoutMs + waitMs,
       },
     );
   }
@@ -207,7 +207,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   logs(id: string, options: LogOptions = {}): AsyncGenerator<LogChunk, void, undefined> {
     const fetchPage = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => {
-      const waitMs = toMilliseconds(query.wait ?? 0) || 0;
+      const waitMs = parseDurationOption('wait', query.wait ?? 0) || 0;
       const limits = {
         attemptMs: this.#attemptMs + waitMs,
         timeoutMs: this.timeoutMs + waitMs,

@@ -2,7 +2,7 @@ import { parseDurationMs } from '../protocol/durations.js';
 import { QuorateError } from '../protocol/errors.js';
 
 /** Converts an option such as `'30s'` or 30000 to milliseconds. Throws `invalidRequest`. */
-export function toMilliseconds(option: string, value: number | string): number {
+export function parseDurationOption(option: string, value: number | string): number {
   const ms = typeof value === 'string' ? parseDurationMs(value) : value;
   if (typeof ms === 'number' && ms >= 0) return ms;
   const detail = `${option}: expected a duration such as '30s', or milliseconds, got '${value}'`;

@@ -19,7 +19,7 @@ export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'fol
 const SILENCE_MS = 15_000;
 const PAUSE_MS = 100;
 /** After these errors another manager may serve the events, or the same one later. */
-const ELSEWHERE: ReadonlySet<ErrorCode> = new Set([
+const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set([
   'noLeader',
   'overloaded',
   'shuttingDown',

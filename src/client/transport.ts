@@ -14,7 +14,7 @@ import { LineSplitter } from '../protocol/ndjson.js';
 import { FORWARDED_HEADER, type RouteName } from '../protocol/routes.js';
 import { bearer } from '../protocol/token.js';
 import type { AssignmentUpdate } from '../protocol/worker-schemas.js';
-import { toMilliseconds } from './duration.js';
+import { parseDurationOption } from './duration.js';
 import { toUnreachable, parseResponse, unreachable } from './response.js';
 import { LineQueue } from './lines.js';
 import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
@@ -66,7 +66,7 @@ export class HttpTransport implements Transport {
     const { connectTimeout = '2s', clock = systemClock } = options;
     this.#options = {
       ...options,
-      connectTimeoutMs: toMilliseconds('connectTimeout', connectTimeout),
+      connectTimeoutMs: parseDurationOption('connectTimeout', connectTimeout),
       clock,
       trust: createTrust(this.#closing.signal),
     };

@@ -2,7 +2,7 @@ import { setMaxListeners } from 'node:events';
 import type { Clock } from '../clock.js';
 import { type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { TaskView } from '../protocol/schemas.js';
-import { toMilliseconds } from './duration.js';
+import { parseDurationOption } from './duration.js';
 import type { RetryLimits } from './retry.js';
 import { Semaphore } from './semaphore.js';
 
@@ -58,7 +58,7 @@ export class TaskWaiter {
 
   /** See Client.waitFor. */
   async waitFor(id: string, { signal, timeout }: WaitOptions): Promise<TaskView> {
-    const timeoutMs = toMilliseconds('timeout', timeout ?? Number.POSITIVE_INFINITY);
+    const timeoutMs = parseDurationOption('timeout', timeout ?? Number.POSITIVE_INFINITY);
     const polls = this.#polls;
     const { clock, attemptMs, poll } = this.#options;
     const deadlineAt = clock.nowMs() + timeoutMs;

@@ -384,7 +384,7 @@ function parseNumbers<Of extends object>(
     if (text === undefined) continue;
     const [minimum, maximum] = bounds[name];
     const value = isDuration
-      ? millisecondsOf(String(text))
+      ? parseDurationMs(String(text))
       : typeof text === 'string' && /^\d{1,15}$/.test(text)
         ? Number(text)
         : name.includes('Bytes')

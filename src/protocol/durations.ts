@@ -22,7 +22,7 @@ export function parseDurationMs(text: string): number {
 
 /** A duration of a request in milliseconds, or NaN if its text is invalid. */
 export const toMilliseconds = (duration: number | string): number =>
-  typeof duration === 'number' ? duration : millisecondsOf(duration);
+  typeof duration === 'number' ? duration : parseDurationMs(duration);
 
 /** The maximum of each duration in a request. */
 export const MAX_DURATIONS = {

@@ -1,7 +1,7 @@
 import type { Clock } from '../clock.js';
 import type { Endpoint } from '../endpoint.js';
 import type { ExternalLogger, Logger } from '../logger.js';
-import { millisecondsOf } from '../protocol/durations.js';
+import { parseDurationMs } from '../protocol/durations.js';
 import type { Handlers } from '../protocol/handlers.js';
 import type { Random } from '../random.js';
 import type { Executors } from './task/attempts.js';
@@ -112,7 +112,7 @@ export interface WorkerCloseOptions {
 
 /** Returns milliseconds. Throws a RangeError that names the option if the value is invalid. */
 export function parseDurationOption(name: string, value: number | string): number {
-  const ms = typeof value === 'number' ? value : millisecondsOf(value);
+  const ms = typeof value === 'number' ? value : parseDurationMs(value);
   if (ms >= 0) return ms;
   throw new RangeError(`${name}: expected milliseconds or a duration such as '30s', got ${value}`);
 }

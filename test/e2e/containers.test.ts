@@ -14,7 +14,7 @@ if (missing !== null)
   process.stderr.write(`\nSKIPPED: no task was run in a container, because ${missing}\n\n`);
 
 type Container = Extract<TaskRequest['run'], { type: 'container' }>;
-const WAIT = { timeoutMs: 120_000 };
+const WAIT = { timeout: 120_000 };
 
 t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-containers-'));
@@ -61,9 +61,9 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     run: Partial<Container> = {},
   ) => task(id, { command: ['sh', '-c', script], ...run }, more);
   const until = async (what: string, holds: () => Promise<boolean> | boolean): Promise<void> => {
-    const untilMs = performance.now() + WAIT.timeoutMs;
+    const untilMs = performance.now() + WAIT.timeout;
     while (!(await holds())) {
-      if (performance.now() > untilMs) throw new Error(`not within ${WAIT.timeoutMs} ms: ${what}`);
+      if (performance.now() > untilMs) throw new Error(`not within ${WAIT.timeout} ms: ${what}`);
       await new Promise((resolve) => setTimeout(resolve, 50));
     }
   };

@@ -2,12 +2,11 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { CLI_CODES, EXIT } from '../../../src/cli/lib/exit.js';
+import { EXIT } from '../../../src/cli/lib/exit.js';
 import { parseDurationFlag } from '../../../src/cli/lib/parse.js';
 import { taskId } from '../../../src/model/ids.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { TASK_OPTIONS } from '../../../src/model/model.js';
-import { ERROR_STATUS, type ErrorCode } from '../../../src/protocol/errors.js';
 import { TaskRequestSchema } from '../../../src/protocol/schemas.js';
 import { packageRoot } from '../../package-root.js';
 
@@ -52,27 +51,6 @@ t.test('docs/cli.md lists every exit code', async (t) => {
   for (const [name, code] of Object.entries(EXIT))
     t.match(exits, new RegExp(`\\b${code}\\b`), name);
 });
-
-t.test(
-  'docs/errors.md has each code once, with its HTTP status, a cause and a cure, and no other code',
-  async (t) => {
-    const rows = rowsOf(readFileSync(join(packageRoot(), 'docs/errors.md'), 'utf8')).map((row) =>
-      cellsOf(row)
-        .slice(1, -1)
-        .map((cell) => cell.trim()),
-    );
-    const codes = rows.map(([code]) => code?.replaceAll('`', '') as string);
-    t.strictSame([...codes].sort(), [...CLI_CODES].sort());
-    for (const [at, row] of rows.entries()) {
-      const code = codes[at] as string;
-      const status = Object.hasOwn(ERROR_STATUS, code)
-        ? [String(ERROR_STATUS[code as ErrorCode])]
-        : [];
-      t.strictSame(row.slice(1, -2), status, `${code}: its HTTP status`);
-      for (const text of row.slice(-2)) t.ok(text.length > 5, `${code}: a cause and a cure`);
-    }
-  },
-);
 
 t.test('docs/tasks.md has every field of a task with its default, and no other', async (t) => {
   const rows = rowsOf(readFileSync(join(packageRoot(), 'docs/tasks.md'), 'utf8')).map((row) =>

@@ -51,7 +51,7 @@ t.test(
         { timeoutMs: 90_000 },
       );
       await call.close();
-      t.match(result, { sent: false, lasting: { code: 'certificateUntrusted' } });
+      t.match(result, { sent: false, permanent: { code: 'certificateUntrusted' } });
     }
   },
 );

@@ -44,17 +44,17 @@ t.test('long polls, purges, schedules and tokens take strings', async (t) => {
   }
 
   await sim.wait(sim.call(leader, 'cancelTask', { params, body: {} }));
-  const purge = (olderThan: string) => sim.wait(sim.call(leader, 'forgetTasks', { body: { olderThan } }));
+  const purge = (olderThan: string) => sim.wait(sim.call(leader, 'purgeTasks', { body: { olderThan } }));
   await t.rejects(purge('old'), { code: 'invalidRequest' });
   t.match(await purge('1h'), { purged: 0 });
 
   const body = { id: 's', every: '1h', task: { run, timeout: '1m', backoff: { delay: '2s' } } };
-  t.hasStrict(await sim.wait(sim.call(leader, 'putSchedule', { body })), {
+  t.hasStrict(await sim.wait(sim.call(leader, 'upsertSchedule', { body })), {
     task: { timeout: 60_000, backoff: { delay: 2000 } },
   });
 
   const request = { name: 'ci', role: 'read' as const, ttl: '1h', secret: 'a'.repeat(40) };
-  const create = (extra = {}) => sim.wait(sim.call(leader, 'makeToken', { body: { ...request, ...extra } }));
+  const create = (extra = {}) => sim.wait(sim.call(leader, 'createToken', { body: { ...request, ...extra } }));
   const token = await create();
   t.equal(token.expiresAt, token.createdAt + 3_600_000);
   t.same(await create(), token, 'a repeated request does not extend it');

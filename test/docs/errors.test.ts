@@ -1,0 +1,27 @@
+import t from 'tap';
+import { ERROR_STATUS, type ErrorCode } from '../../src/protocol/errors.js';
+import { ERRORS, SECTIONS } from './error-table.js';
+import { checkPage, formatTable } from './generated.js';
+
+const INTRO = `# Errors
+
+Every error has a stable code, and a message that says what happened and what to do.
+
+- **A command** writes one line to stderr: \`error [code]: message\`. [cli.md](cli.md#exit-codes) has the exit codes.
+- **The HTTP API** responds with \`application/problem+json\`: \`code\`, \`detail\`, \`status\`, and \`retryAfterMs\` if a retry can help.
+- **\`QuorateClient\`** throws a \`QuorateError\` with \`code\`, \`message\` and \`retryAfterMs\`. It retries temporary errors before it throws.
+
+[task-errors.md](task-errors.md) has the codes of tasks that were accepted and then failed.`;
+
+t.test('docs/errors.md has every code with its cause and cure', async (t) => {
+  for (const [code, [section]] of Object.entries(ERRORS))
+    t.equal(section === 'api', code in ERROR_STATUS, `${code} is in the right section`);
+  const sections = Object.entries(SECTIONS).map(([name, title]) => {
+    const ifApi = (cell: string): string[] => (name === 'api' ? [cell] : []);
+    const rows = Object.entries(ERRORS)
+      .filter(([, [section]]) => section === name)
+      .map(([code, [, cause, cure]]) => [`\`${code}\``, ...ifApi(String(ERROR_STATUS[code as ErrorCode])), cause, cure]);
+    return `## ${title}\n\n${formatTable(['code', ...ifApi('HTTP'), 'cause', 'cure'], rows)}`;
+  });
+  checkPage(t, 'docs/errors.md', [INTRO, ...sections].join('\n\n'));
+});

@@ -1,0 +1,18 @@
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Test } from 'tap';
+import { packageRoot } from '../package-root.js';
+
+/** Fails if the page at `path` differs from `text`. With UPDATE_DOCS=1, rewrites it first. */
+export function checkPage(t: Test, path: string, text: string): void {
+  const file = join(packageRoot(), path);
+  const page = `${text}\n\n<!-- Generated from test/docs/ by make docs. Do not edit. -->\n`;
+  if (process.env['UPDATE_DOCS'] === '1') writeFileSync(file, page);
+  t.equal(readFileSync(file, 'utf8'), page, `${path} is up to date (if not, run make docs)`);
+}
+
+export function formatTable(header: string[], rows: string[][]): string {
+  const format = (row: string[]): string =>
+    `| ${row.map((cell) => cell.replaceAll('|', '\\|')).join(' | ')} |`;
+  return [format(header), `${'|---'.repeat(header.length)}|`, ...rows.map(format)].join('\n');
+}

@@ -1,0 +1,40 @@
+import { Registry } from 'prom-client';
+import t from 'tap';
+import { Trio } from '../unit/manager/trio.js';
+import { setUp } from '../unit/worker/helpers.js';
+import { checkPage, formatTable } from './generated.js';
+
+t.setTimeout(120_000);
+
+const INTRO = `# Metric reference
+
+Managers and workers also export prom-client's standard process and Node.js metrics. [metrics.md](metrics.md) explains how to scrape them.`;
+
+type Definition = { name: string; type: string; help: string; labelNames: string[] };
+
+/** Reads the registry that serves this address: a scrape omits the labels of empty metrics. */
+async function describeMetrics(address: string): Promise<string> {
+  const { metrics } = Registry.prototype;
+  let definitions: Definition[] = [];
+  Registry.prototype.metrics = function (this: Registry) {
+    definitions = this.getMetricsAsArray() as unknown as Definition[];
+    return metrics.call(this);
+  };
+  await (await fetch(`${address}/metrics`)).text();
+  Registry.prototype.metrics = metrics;
+  const rows = definitions
+    .filter(({ name }) => name.startsWith('quorate_'))
+    .map(({ name, type, labelNames, help }) => [`\`${name}\``, type, labelNames.join(', '), help]);
+  if (rows.length === 0) throw new Error(`${address} serves no metrics`);
+  return formatTable(['metric', 'type', 'labels', 'meaning'], rows.sort());
+}
+
+t.test('docs/metric-reference.md has the metrics of a running manager and worker', async (t) => {
+  const trio = await Trio.make(1);
+  const managerTable = await describeMetrics(trio.at(1).apiAddress).finally(() => trio.close());
+  const { worker, clock } = await setUp(t, { listenMetrics: { host: '127.0.0.1', port: 0 } });
+  worker.start().catch(() => {});
+  await clock.until(() => worker.metricsPort !== null, 'it serves metrics', 20_000);
+  const workerTable = await describeMetrics(`http://127.0.0.1:${worker.metricsPort}`);
+  checkPage(t, 'docs/metric-reference.md', [INTRO, '## Managers', managerTable, '## Workers', workerTable].join('\n\n'));
+});

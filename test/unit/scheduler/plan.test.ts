@@ -416,6 +416,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
     'labelMismatch',
     'memoryBusy',
     'memoryInsufficient',
+    'noCapacity',
     'nodeDraining',
     'nodeLost',
     'programsNotAllowed',

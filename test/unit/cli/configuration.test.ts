@@ -178,7 +178,7 @@ t.test('an error about a flag names the setting as the user wrote it', async (t)
       '--lease 3ms must be at least twice --worker-heartbeat 2ms; see --listen',
       origins,
     ),
-    'quorate.yaml:7: lease 3ms must be at least twice QUORATE_WORKER_HEARTBEAT 2; see --listen',
+    'quorate.yaml:7: lease 3ms must be at least twice QUORATE_WORKER_HEARTBEAT 2ms; see --listen',
   );
   t.equal(rewriteFlagNames('no flag at all', origins), 'no flag at all');
 });

@@ -28,7 +28,7 @@ export type FromWorker =
   /** Ends the stream with this id. */
   | { readonly stop: number }
   /** `ack` counts the assignment updates received here. A lost worker started no later ones. */
-  | { readonly heartbeat: Heartbeat; readonly updatesReceived: number }
+  | { readonly heartbeat: Heartbeat; readonly ack: number }
   | WorkerResponse;
 
 /** The response to a ManagerRequest. */

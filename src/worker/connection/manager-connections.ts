@@ -399,7 +399,7 @@ export class ManagerConnections {
       else
         this.#write(connection, {
           heartbeat: { nodeId: config.nodeId, session: config.session, blockedMs: Math.round(this.#blockedMs()) },
-          updatesReceived: connection.updatesReceived,
+          ack: connection.updatesReceived,
         });
     };
     this.#heartbeat = { config, timer: next() };

@@ -7,27 +7,22 @@ import type { Clock, Timer } from '../clock.js';
 import type { Logger } from '../logger.js';
 import {
   type DiskLevel,
-  type DiskRoom,
-  levelOf,
-  thresholdsOf,
+  type DiskSpace,
+  getDiskLevel,
+  getDiskThresholds,
   reserveBytes,
 } from './shared/disk-space.js';
 import type { Compactor } from '../../storage/compactor.js';
 
 /** A fast writer fills half a gigabyte in a few seconds. */
-const CHECK_MS = 1000;
+const CHECK_INTERVAL_MS = 1000;
 /** A manager that runs only for a moment needs no reserve file. */
 const RESERVE_AFTER_MS = 10_000;
-/**
- * Space is reclaimed when less than this share of the disk is free, which is before the alert
- * fires.
- */
+/** Space is reclaimed below this share of free disk, before the alert fires. */
 const RECLAIM_BELOW = 0.2;
 /** It is also reclaimed when the database takes more than this share. */
 const RECLAIM_ABOVE = 0.1;
-/**
- * While the level is ample, a compaction is followed by a pause of this many times its duration.
- */
+/** While space is ample, the pause after a compaction is this multiple of its duration. */
 const RECLAIM_PAUSE_FACTOR = 10;
 const MAX_RECLAIM_PAUSE_MS = 20_000;
 
@@ -44,13 +39,13 @@ export interface WatchedData {
  */
 export class DiskWatch {
   /** Null if it could not be read. */
-  room: DiskRoom | null = null;
+  space: DiskSpace | null = null;
   readonly #directory: string;
   readonly #reserve: string;
-  readonly #reserveMax: number;
+  readonly #maxReserveBytes: number;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #startedMs: number;
+  readonly #startedAt: number;
   #timer: Timer | null = null;
   #closed = false;
   #level: DiskLevel = 'ample';
@@ -60,11 +55,11 @@ export class DiskWatch {
   #reserveFailed = false;
   readonly #data: WatchedData;
   #reclaiming = false;
-  #reclaimAtMs = 0;
+  #reclaimAt = 0;
 
   constructor(
     directory: string,
-    reserveMax: number,
+    maxReserveBytes: number,
     clock: Clock,
     logger: Logger,
     data: WatchedData,
@@ -72,10 +67,10 @@ export class DiskWatch {
     this.#data = data;
     this.#directory = directory;
     this.#reserve = join(directory, RESERVE);
-    this.#reserveMax = reserveMax;
+    this.#maxReserveBytes = maxReserveBytes;
     this.#clock = clock;
     this.#logger = logger;
-    this.#startedMs = clock.nowMs();
+    this.#startedAt = clock.nowMs();
   }
 
   async start(): Promise<void> {
@@ -108,31 +103,31 @@ export class DiskWatch {
   async #check(): Promise<void> {
     try {
       const { bavail, blocks, bsize } = await statfs(this.#directory);
-      this.room = {
+      this.space = {
         freeBytes: Math.max(0, bavail * bsize - this.#releasedBytes),
         sizeBytes: blocks * bsize,
         backlogBytes: this.#data.backlogBytes(),
         compactionBytes: this.#data.compactor.pendingBytes(),
       };
-      await this.#setLevel(this.room);
+      await this.#setLevel(this.space);
       // A compaction that runs out of space ends the process.
-      if (bavail * bsize > thresholdsOf(this.room.sizeBytes).out / 4) void this.#reclaim(this.room);
+      if (bavail * bsize > getDiskThresholds(this.space.sizeBytes).out / 4) void this.#reclaim(this.space);
     } catch (error) {
-      this.room = null;
+      this.space = null;
       this.#logger.log(
         'warn',
         `the free space on the disk of ${this.#directory} cannot be read: ${(error as Error).message}`,
       );
     }
-    if (!this.#closed) this.#timer = this.#clock.after(CHECK_MS, () => void this.#check());
+    if (!this.#closed) this.#timer = this.#clock.after(CHECK_INTERVAL_MS, () => void this.#check());
   }
 
-  async #reclaim({ freeBytes, sizeBytes }: DiskRoom): Promise<void> {
-    const startedMs = this.#clock.nowMs();
+  async #reclaim({ freeBytes, sizeBytes }: DiskSpace): Promise<void> {
+    const startedAt = this.#clock.nowMs();
     const worthwhile =
       freeBytes < RECLAIM_BELOW * sizeBytes ||
       this.#data.compactor.totalBytes() > RECLAIM_ABOVE * sizeBytes;
-    const due = this.#level !== 'ample' || (worthwhile && startedMs >= this.#reclaimAtMs);
+    const due = this.#level !== 'ample' || (worthwhile && startedAt >= this.#reclaimAt);
     if (!due || this.#reclaiming || this.#closed) return;
     this.#reclaiming = true;
     await this.#data.compactor
@@ -144,23 +139,23 @@ export class DiskWatch {
         ),
       );
     this.#reclaiming = false;
-    this.#reclaimAtMs =
+    this.#reclaimAt =
       this.#clock.nowMs() +
-      Math.min(MAX_RECLAIM_PAUSE_MS, RECLAIM_PAUSE_FACTOR * (this.#clock.nowMs() - startedMs));
+      Math.min(MAX_RECLAIM_PAUSE_MS, RECLAIM_PAUSE_FACTOR * (this.#clock.nowMs() - startedAt));
   }
 
-  async #setLevel(room: DiskRoom): Promise<void> {
-    const level = levelOf(room);
+  async #setLevel(space: DiskSpace): Promise<void> {
+    const level = getDiskLevel(space);
     if (level !== this.#level)
       this.#logger.log(
         level === 'ample' ? 'info' : 'warn',
         `the disk of ${this.#directory} has ${LEVEL_TEXT[level]}`,
-        { ...room },
+        { ...space },
       );
     this.#level = level;
     if (level === 'out' && this.#hasReserve) await this.#releaseReserve();
     else if (level === 'ample' && !this.#hasReserve && !this.#reserveFailed)
-      await this.#createReserve(room);
+      await this.#createReserve(space);
   }
 
   async #releaseReserve(): Promise<void> {
@@ -178,12 +173,12 @@ export class DiskWatch {
   }
 
   /** `fallocate` reserves the blocks without writing them. */
-  async #createReserve({ freeBytes, sizeBytes }: DiskRoom): Promise<void> {
-    const bytes = reserveBytes(sizeBytes, this.#reserveMax);
+  async #createReserve({ freeBytes, sizeBytes }: DiskSpace): Promise<void> {
+    const bytes = reserveBytes(sizeBytes, this.#maxReserveBytes);
     if (
       bytes === 0 ||
-      freeBytes < 2 * bytes + thresholdsOf(sizeBytes).low ||
-      this.#clock.nowMs() - this.#startedMs < RESERVE_AFTER_MS
+      freeBytes < 2 * bytes + getDiskThresholds(sizeBytes).low ||
+      this.#clock.nowMs() - this.#startedAt < RESERVE_AFTER_MS
     )
       return;
     try {

@@ -12,19 +12,19 @@ import { type Logger, stderrLogger } from '../logger.js';
 import { type Random, systemRandom, uuidBytes, randomString } from '../random.js';
 import type { ManagerConfig } from './shared/config.js';
 import { scheduleBackups } from './backup/schedule.js';
-import { Gate } from './api/access/authorizer.js';
-import { ANYBODY } from './api/access/roles.js';
-import { authorityWord } from './api/handlers/certificates.js';
+import { Authorizer } from './api/access/authorizer.js';
+import { ANONYMOUS } from './api/access/roles.js';
+import { newestCaFingerprint } from './api/handlers/certificates.js';
 import { syncCas } from './bootstrap/keyring.js';
 import type { Keyring } from './keys/keyring.js';
 import { createHandlers } from './api/handlers/handlers.js';
 import { createHttpServer, type HttpServer } from './api/http/server.js';
-import { HttpGuard } from './api/http/host-check.js';
-import { LineServer } from './api/workers/gateway.js';
+import { HostCheck } from './api/http/host-check.js';
+import { WorkerGateway } from './api/workers/gateway.js';
 import type { Health } from './api/http/operations.js';
-import { Questions } from './api/workers/requests.js';
-import { lineSource } from './api/workers/relay.js';
-import { acceptLines } from './api/workers/websocket.js';
+import { WorkerRequests } from './api/workers/requests.js';
+import { createGatewaySource } from './api/workers/relay.js';
+import { acceptWorkerConnections } from './api/workers/websocket.js';
 import { createMetrics, createWriteHistogram, timedStorage } from './metrics.js';
 import { DiskWatch } from './disk-watch.js';
 import { startDiscovery } from './bootstrap/discovery.js';
@@ -53,22 +53,16 @@ export interface RunningManager {
    * May be called again.
    */
   stop(): Promise<void>;
-  /**
-   * Resolves (never rejects) if the manager stops itself, because the disk failed or an invariant
-   * was broken.
-   */
+  /** Resolves if the manager stops itself on a disk failure or broken invariant. Never rejects. */
   readonly failed: Promise<Error>;
 }
 
-/**
- * This disk has no place in its cluster any more. Its data is kept, but it must not be started
- * again as it is.
- */
+/** This disk is no longer a cluster member. Its data is kept, but must not be started as it is. */
 export class RetiredError extends Error {
   readonly code: FatalCode;
   constructor(code: RetiredError['code'], text: string) {
     super(text);
-    this.name = 'OutError';
+    this.name = 'RetiredError';
     this.code = code;
   }
 }
@@ -86,12 +80,9 @@ export async function startManager(
     readonly random?: Random;
     /** Null or absent without TLS. */
     readonly ring?: Keyring | null;
-    /**
-     * API addresses where other managers may be found that are not at their address in the address
-     * book.
-     */
+    /** API addresses to try for managers that are not where the address book says. */
     readonly hints?: readonly string[];
-    /** The disk's new place in its cluster (founding/). Given at the first start only. */
+    /** The disk's new membership in its cluster (bootstrap/). Given at the first start only. */
     readonly first?: { readonly bootstrap: Configuration; readonly known: KnownBook };
   } = {},
 ): Promise<RunningManager> {
@@ -100,12 +91,12 @@ export async function startManager(
     logger = stderrLogger('info', { manager: config.name }),
     clock = systemClock,
     random = systemRandom,
-    ring = null,
+    ring: keyring = null,
     first,
   } = options;
   const { listen } = config;
   const version = packageVersion();
-  const closers: (() => Promise<void> | void)[] = [() => ring?.close()];
+  const closers: (() => Promise<void> | void)[] = [() => keyring?.close()];
   let fatal: Error | null = null;
   let settle: (error: Error) => void = () => {};
   const failed = new Promise<Error>((resolve) => {
@@ -144,7 +135,7 @@ export async function startManager(
       clusterId: config.clusterId,
       serverId: config.serverId,
       maxTailBytes: DEFAULT_OPTIONS.maxTailBytes,
-      bootstrap: first?.bootstrap ?? laterStart(config.serverId, book.book),
+      bootstrap: first?.bootstrap ?? restartConfiguration(config.serverId, book.book),
       randomIncarnation: () => v4({ random: uuidBytes(random) }),
     });
     const writeSeconds = createWriteHistogram();
@@ -155,11 +146,11 @@ export async function startManager(
       if (!running) await storage.close();
     });
 
-    const directory = new Members(book.book, (known) => book.saveBook(known), config.reach);
+    const members = new Members(book.book, (known) => book.saveBook(known), config.reach);
     // Its own address book may already say that it was removed, even if no other manager can be
     // reached.
-    const out = explainRemoval(directory, config.serverId, config.name);
-    if (out !== null) throw new RetiredError('managerRemoved', out);
+    const removal = explainRemoval(members, config.serverId, config.name);
+    if (removal !== null) throw new RetiredError('managerRemoved', removal);
     if (book.rejection !== null) throw new RetiredError(book.rejection.code, book.rejection.text);
     const transport = createTcpTransport({
       clusterId: config.clusterId,
@@ -169,9 +160,9 @@ export async function startManager(
         nextBoot(previous, book.seen.get(config.serverId), randomString(random, 12)),
       ),
       addresses: config.at,
-      members: directory,
+      members,
       listen: listen.peer,
-      keys: ring,
+      keys: keyring,
       bootStore: book,
       onRetired: (code, text) => {
         try {
@@ -212,11 +203,11 @@ export async function startManager(
       config,
       storage,
       transport,
-      members: directory,
+      members,
       clock,
       random,
       logger,
-      disk: () => disk.room,
+      disk: () => disk.space,
       onFatal: fail,
     });
     await replica.start().catch((error: unknown) => {
@@ -225,39 +216,39 @@ export async function startManager(
     running = true;
     closers.push(() => replica.stop());
 
-    const call = createHttpTransport({ clock, ...(ring === null ? {} : { trust: ring.trust }) });
+    const call = createHttpTransport({ clock, ...(keyring === null ? {} : { trust: keyring.trust }) });
     closers.push(() => call.close());
     const addresses = (options.hints ?? []).filter((address) => address !== config.at.api);
     closers.push(
       startDiscovery({
         addresses,
         clusterId: config.clusterId,
-        members: directory,
+        members,
         silentMs: (server) => replica.membership.health.silentMs(server),
         transport: call,
         clock,
       }),
     );
-    const coming = commitInitialAccess(replica, config.directory, clock);
-    closers.push(() => coming.close());
-    if (ring !== null) {
+    const initialAccess = commitInitialAccess(replica, config.directory, clock);
+    closers.push(() => initialAccess.close());
+    if (keyring !== null) {
       // An open connection keeps the certificate of its handshake, which will expire or lose its
       // CA.
-      ring.onChange(() => call.reconnect());
+      keyring.onChange(() => call.reconnect());
     }
     const console = newConsoleKey(random, config.clusterId);
-    const gate =
+    const authorizer =
       config.tokens === true
-        ? new Gate({
+        ? new Authorizer({
             replica,
             call,
             clock,
             console: console.token,
-            isComing: coming.isPending,
-            ring,
+            isPending: initialAccess.isPending,
+            ring: keyring,
           })
         : null;
-    closers.push(() => gate?.close());
+    closers.push(() => authorizer?.close());
     let http: HttpServer | null = null;
     const backups =
       config.backups === undefined
@@ -274,22 +265,22 @@ export async function startManager(
       version,
       clock,
     });
-    const questions = new Questions(clock);
+    const workerRequests = new WorkerRequests(clock);
     const handlers = createHandlers({
       replica,
       config,
       call,
-      questions,
+      workerRequests,
       clock,
       random,
       logger,
       version,
-      over: retire,
-      ring,
+      retire,
+      ring: keyring,
     });
-    if (ring !== null) {
+    if (keyring !== null) {
       const caller = {
-        ...ANYBODY,
+        ...ANONYMOUS,
         name: `manager ${config.serverId}`,
         role: 'manager',
         boundTo: String(config.serverId),
@@ -297,18 +288,18 @@ export async function startManager(
       const context = { forwarded: false, signal: new AbortController().signal, caller };
       const record = (serial: string) =>
         handlers.recordCertificate({ params: {}, query: {}, body: { serial } }, context);
-      closers.push(syncCas(ring, { replica, transport: call, record, clock, logger }));
+      closers.push(syncCas(keyring, { replica, transport: call, record, clock, logger }));
     }
-    const guard = new HttpGuard(directory, config.allowHosts);
+    const hostCheck = new HostCheck(members, config.allowHosts);
     const server = await createHttpServer({
       handlers,
-      guard,
-      gate,
+      hostCheck,
+      authorizer,
       tls:
-        ring === null ? null : { ring, own: config.apiCertificate ?? null, address: config.at.api },
+        keyring === null ? null : { ring: keyring, own: config.apiCertificate ?? null, address: config.at.api },
       limits: config.limits,
       listen: listen.api,
-      health: healthOf(new Readiness(replica, clock), () => fatal),
+      health: createHealth(new Readiness(replica, clock), () => fatal),
       metrics,
       logger,
       clock,
@@ -317,36 +308,36 @@ export async function startManager(
     });
     metrics.register(server.stats.seconds);
     http = server;
-    const lines = new LineServer({
+    const gateway = new WorkerGateway({
       handlers,
-      self: ring === null ? null : { ...ANYBODY, name: `manager ${config.name}`, role: 'manager' },
-      ...lineSource(replica, call, retire),
-      questions,
+      self: keyring === null ? null : { ...ANONYMOUS, name: `manager ${config.name}`, role: 'manager' },
+      ...createGatewaySource(replica, call, retire),
+      workerRequests,
       limits: config.limits,
       clock,
       logger,
     });
-    acceptLines(server.app.server, lines, {
-      guard,
-      gate,
-      textBytesMax: config.limits.maxBodyBytes,
+    acceptWorkerConnections(server.app.server, gateway, {
+      hostCheck,
+      authorizer,
+      maxMessageBytes: config.limits.maxBodyBytes,
     });
     closers.push(() => server.close());
-    closers.push(() => lines.close());
+    closers.push(() => gateway.close());
     const apiAddress = await server.listen().catch((error: unknown) => {
       throw listenError(error, 'the API', listen.api, '--listen');
     });
-    if (gate !== null) {
+    if (authorizer !== null) {
       const write = (): void =>
         console.write(
           config.directory,
           apiAddress,
-          ring === null ? null : authorityWord(ring.cas),
+          keyring === null ? null : newestCaFingerprint(keyring.cas),
         );
       write();
-      ring?.onChange(write);
+      keyring?.onChange(write);
     }
-    // Closed first, so that clients find another leader while this manager still answers.
+    // Closed first, so that clients find another leader while this manager still responds.
     closers.push(async () => {
       await replica.handOver();
     });
@@ -385,16 +376,16 @@ async function closeAll(closers: (() => Promise<void> | void)[]): Promise<void> 
 }
 
 /**
- * The configuration for a disk that has its place. With fewer than three managers the others cannot
+ * The configuration for a disk that has its membership. With fewer than three managers the others cannot
  * restore what a damaged disk has lost: then the storage must refuse to open it.
  */
-function laterStart(self: ServerId, { text }: KnownBook): Configuration {
+function restartConfiguration(self: ServerId, { text }: KnownBook): Configuration {
   return parseAddressBook({ book: text }).managers.filter(hasJoined).length < 3
     ? plainConfiguration([self])
     : UNKNOWN_CLUSTER;
 }
 
-function healthOf(readiness: Readiness, fatal: () => Error | null): Health {
+function createHealth(readiness: Readiness, fatal: () => Error | null): Health {
   return {
     alive: () => {
       const error = fatal();

@@ -21,7 +21,7 @@ export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram)
       const startedMs = clock.nowMs();
       return storage.write(batch).then(() => seconds.observe((clock.nowMs() - startedMs) / 1000));
     },
-    readEntries: (from, to, bytesMax) => storage.readEntries(from, to, bytesMax),
+    readEntries: (from, to, maxBytes) => storage.readEntries(from, to, maxBytes),
     getState: (key) => storage.getState(key),
     scanState: (range) => storage.scanState(range),
     openSnapshot: (options) => storage.openSnapshot(options),
@@ -49,15 +49,12 @@ export interface MetricsSources {
   readonly clock: Clock;
 }
 
-/**
- * The page /metrics. PERF: hot paths only increment plain numbers, which are read here at each
- * scrape.
- */
+/** Serves /metrics. PERF: hot paths increment plain numbers, which each scrape reads. */
 export function createMetrics(sources: MetricsSources): MetricsPage {
   const { replica, transport, http, writeSeconds, disk, backups, version, clock } = sources;
   const page = new MetricsPage(version);
   const { counter, gauge, register } = page;
-  const each = (label: string, values: { readonly [name: string]: number }): Sample[] =>
+  const toSamples = (label: string, values: { readonly [name: string]: number }): Sample[] =>
     Object.entries(values).map(([name, value]) => [{ [label]: name }, value]);
 
   // A witness holds no state. No sample is right there; zero would be wrong.
@@ -68,7 +65,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     () =>
       replica.isWitness
         ? []
-        : each('state', replica.state.counts as unknown as { [state: string]: number }),
+        : toSamples('state', replica.state.counts as unknown as { [state: string]: number }),
   );
   gauge(
     'tasks_longest_wait_seconds',
@@ -83,7 +80,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     if (replica.isWitness) return [];
     const counts = { ready: 0, draining: 0, lost: 0 };
     for (const node of replica.state.nodes.values()) counts[node.state] += 1;
-    return each('state', counts);
+    return toSamples('state', counts);
   });
   gauge(
     'nodes_connected',
@@ -97,7 +94,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     () =>
       replica.isWitness
         ? []
-        : each('kind', { tasks: stateBytes(replica.state), nodes: replica.state.usage.nodeBytes }),
+        : toSamples('kind', { tasks: stateBytes(replica.state), nodes: replica.state.usage.nodeBytes }),
   );
   gauge(
     'state_limit_bytes',
@@ -106,7 +103,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     () =>
       replica.isWitness
         ? []
-        : each('kind', {
+        : toSamples('kind', {
             tasks: getStateLimit(replica.state.settings),
             nodes: getNodeLimit(replica.state),
           }),
@@ -246,7 +243,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     'Backups that this manager made by itself, while it led',
     ['outcome'],
     () =>
-      each('outcome', { success: backups?.stats.made ?? 0, failure: backups?.stats.failed ?? 0 }),
+      toSamples('outcome', { success: backups?.stats.succeeded ?? 0, failure: backups?.stats.failed ?? 0 }),
   );
   gauge(
     'backup_interval_seconds',
@@ -256,7 +253,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   gauge(
     'backup_last_success_timestamp_seconds',
     'When the newest backup was made, as of when this manager last led; 0 if there was none',
-    () => (backups?.stats.newestMs ?? 0) / 1000,
+    () => (backups?.stats.newestAt ?? 0) / 1000,
   );
 
   register(writeSeconds);
@@ -310,7 +307,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     () => transport.peersConnected,
   );
   counter('peer_messages_total', 'Messages on the peer port', ['direction'], () =>
-    each('direction', {
+    toSamples('direction', {
       sent: transport.stats.messagesSent,
       received: transport.stats.messagesReceived,
       dropped: transport.stats.messagesDropped,
@@ -325,10 +322,10 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     'peer_rejected_total',
     'Connections on the peer port that were rejected or closed, by reason',
     ['reason'],
-    () => each('reason', transport.stats.rejected),
+    () => toSamples('reason', transport.stats.rejected),
   );
   counter('snapshots_total', 'Snapshots streamed between managers', ['outcome'], () =>
-    each('outcome', {
+    toSamples('outcome', {
       sent: transport.stats.snapshotsSent,
       received: transport.stats.snapshotsReceived,
       failed: transport.stats.snapshotsFailed,
@@ -337,13 +334,13 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
 
   counter('http_requests_total', 'Responses by route and status class', ['route', 'class'], () =>
-    Object.entries(http()?.answers ?? {}).flatMap(([route, { ok, refused, failed }]): Sample[] =>
+    Object.entries(http()?.responses ?? {}).flatMap(([route, { ok, rejected, failed }]): Sample[] =>
       // Most routes are never called on most managers.
-      ok + refused + failed === 0
+      ok + rejected + failed === 0
         ? []
         : [
             [{ route, class: '2xx' }, ok],
-            [{ route, class: '4xx' }, refused],
+            [{ route, class: '4xx' }, rejected],
             [{ route, class: '5xx' }, failed],
           ],
     ),

@@ -12,31 +12,31 @@ import { packageVersion } from '../package.js';
 import type { ManagerSettings } from './shared/config.js';
 
 export interface OpenOptions {
-  /** Makes a logger for the manager with this name. */
+  /** Creates a logger for the manager with this name. */
   readonly logger: (name: string) => Logger;
   readonly clock?: Clock;
-  /** When it settles, waiting for a place in a cluster ends. */
+  /** When it settles, waiting for cluster membership ends. */
   readonly stop: Promise<unknown>;
   /** Returns the join token. Called only if it is needed. */
   readonly token?: () => string | undefined;
-  /** Called if the disk has no place in a cluster yet, before waiting for one. */
+  /** Called if the disk has no cluster membership yet, before waiting for one. */
   readonly onWait?: (settings: ManagerSettings) => void;
 }
 
 /**
- * Starts a manager from its flags. A blank disk first gets a place in a cluster. Resolves with null
+ * Starts a manager from its flags. A blank disk first gets cluster membership. Resolves with null
  * if `stop` settles while it waits for that. Rejects with ConfigError, StorageError, ListenError,
- * or RetiredError if the disk has no place any more.
+ * or RetiredError if the disk has no membership any more.
  */
 export async function openManager(
   flags: ManagerOptions,
   { logger, clock = systemClock, stop, onWait, token }: OpenOptions,
 ): Promise<RunningManager | null> {
-  const { settings: given, expected } = parseManagerOptions(flags);
+  const { settings: configured, expected } = parseManagerOptions(flags);
   const { settings, hints } = await isolateFromOrigin(
-    given,
+    configured,
     expected.map(({ api }) => api),
-    logger(given.name),
+    logger(configured.name),
   );
   await requireOwnAddress(settings);
   const entered = await enterCluster(settings, {
@@ -57,7 +57,7 @@ export async function openManager(
       (api) => api !== config.at.api,
     );
   };
-  const ring = await openKeyring(config, {
+  const keyring = await openKeyring(config, {
     token: () => token?.() ?? readJoinToken(config.directory),
     joinSecret: () => readIntent(config.directory)?.key,
     addresses: others,
@@ -70,7 +70,7 @@ export async function openManager(
     logger: logger(config.name),
     clock,
     hints,
-    ring,
+    ring: keyring,
     ...(first === null ? {} : { first }),
   });
   removeIntent(config.directory);

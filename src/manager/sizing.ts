@@ -6,13 +6,13 @@ import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
 import { DEFAULT_SETTINGS } from '../model/settings.js';
 import type { Logger } from '../logger.js';
 import type { ManagerConfig } from './shared/config.js';
-import { heapCapacityOf, heapTooSmallText } from './shared/heap-capacity.js';
+import { computeHeapCapacity, formatHeapWarning } from './shared/heap-capacity.js';
 import { asTooOld } from './shared/too-old.js';
 
 /** Lowers the limits that this manager's heap or disk is too small for. */
 export function fitToMachine(config: ManagerConfig): ManagerConfig {
   const { limits, eventRetention = DEFAULT_EVENT_RETENTION } = config;
-  const heapCapacityBytes = heapCapacityOf(getHeapStatistics().heap_size_limit);
+  const heapCapacityBytes = computeHeapCapacity(getHeapStatistics().heap_size_limit);
   const diskBytes = getDiskSize(config.directory);
   return {
     ...config,
@@ -37,7 +37,7 @@ export function warnOfSmallHeap(
     const { maxStateBytes } =
       (meta === undefined ? undefined : decodeMeta(meta).settings) ?? DEFAULT_SETTINGS;
     if (heapCapacityBytes !== undefined && heapCapacityBytes < maxStateBytes)
-      logger.log('warn', heapTooSmallText(name, heapCapacityBytes, maxStateBytes), {
+      logger.log('warn', formatHeapWarning(name, heapCapacityBytes, maxStateBytes), {
         code: 'heapTooSmall',
       });
   } catch (error) {

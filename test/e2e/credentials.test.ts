@@ -12,9 +12,9 @@ import t from 'tap';
 import { QuorateClient } from '../../src/client/index.js';
 import { systemClock } from '../../src/clock.js';
 import { type CertificateAuthority, ROLES, type Role } from '../../src/model/access.js';
-import { passedOn } from '../../src/manager/api/access/client-certificate.js';
-import { ANYBODY } from '../../src/manager/api/access/roles.js';
-import { certify } from '../../src/manager/keys/certificates.js';
+import { formatForwardedCaller } from '../../src/manager/api/access/client-certificate.js';
+import { ANONYMOUS } from '../../src/manager/api/access/roles.js';
+import { issueCertificate } from '../../src/manager/keys/certificates.js';
 import { readKeyring } from '../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../src/manager/manager.js';
 import type { ErrorCode } from '../../src/protocol/errors.js';
@@ -136,7 +136,7 @@ async function issue(node: string, server: string, ttlMs: number) {
     };
     return {
       key: pair.privateKey,
-      cert: certify(systemRandom, m1.replica.state.access.cas.at(-1) as CertificateAuthority, subject),
+      cert: issueCertificate(systemRandom, m1.replica.state.access.cas.at(-1) as CertificateAuthority, subject),
     };
   };
   const { headers } = await send(joiner, managers[2] as RunningManager, 'POST', '/session', {
@@ -153,7 +153,7 @@ async function issue(node: string, server: string, ttlMs: number) {
     credential(
       'forwardedCaller',
       'admin',
-      { authorization: passedOn({ ...ANYBODY, role: 'admin' }) },
+      { authorization: formatForwardedCaller({ ...ANONYMOUS, role: 'admin' }) },
       '',
       tls('manager', server),
     ),

@@ -8,7 +8,7 @@ import { mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
-import { thresholdsOf } from '../../src/manager/shared/disk-space.js';
+import { getDiskThresholds } from '../../src/manager/shared/disk-space.js';
 import { TestCluster, waitFor } from './cluster.js';
 import { submitUntil } from './fill.js';
 
@@ -81,7 +81,7 @@ async function cure(t: Test): Promise<void> {
     await cancel();
     await step('purge', '--older-than', '0');
     const isFree = (disk: string): boolean =>
-      getSpace(disk).freeBytes > thresholdsOf(getSpace(disk).sizeBytes).short;
+      getSpace(disk).freeBytes > getDiskThresholds(getSpace(disk).sizeBytes).short;
     await waitFor('free space', () => disks.every(isFree), free);
     const { id } = await submit();
     t.match(await client.getTask(id), { state: 'pending' }, free());
@@ -98,7 +98,7 @@ async function cure(t: Test): Promise<void> {
   t.comment(free());
 
   // Other files take the space that was kept for cancelling the backlog, and stay.
-  const count = (1.5 * thresholdsOf(getSpace(disks[0] as string).sizeBytes).short) / 100_000;
+  const count = (1.5 * getDiskThresholds(getSpace(disks[0] as string).sizeBytes).short) / 100_000;
   for (let done = 0; done < count; done += 16)
     await Promise.all(Array.from({ length: 16 }, submit));
   await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
@@ -106,7 +106,7 @@ async function cure(t: Test): Promise<void> {
     const { freeBytes, sizeBytes } = getSpace(disk);
     execFileSync('fallocate', [
       '--length',
-      String(Math.max(1, Math.floor(freeBytes - 0.9 * thresholdsOf(sizeBytes).short))),
+      String(Math.max(1, Math.floor(freeBytes - 0.9 * getDiskThresholds(sizeBytes).short))),
       join(disk, 'other'),
     ]);
   }

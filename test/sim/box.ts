@@ -3,7 +3,7 @@ import type { Versions } from '../../src/model/versions.js';
 import type { Message } from '../../raft/message.js';
 import type { Handlers } from '../../src/manager/api/api.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
-import type { DiskRoom } from '../../src/manager/shared/disk-space.js';
+import type { DiskSpace } from '../../src/manager/shared/disk-space.js';
 import type { ManagerConfig } from '../../src/manager/shared/config.js';
 import type { Storage } from '../../storage/storage.js';
 import type { SideFiles } from './beside.js';
@@ -41,7 +41,7 @@ export interface SimManager {
   /** A stop was requested but has not completed. */
   stopping: boolean;
   /** The space on its disk, or null if unknown. */
-  room: DiskRoom | null;
+  room: DiskSpace | null;
   /** Writes are slow until this time. */
   stalledUntilMs: number;
   /** The transports that this manager can connect to. */

@@ -1,6 +1,6 @@
 import type { Timer } from '../../src/clock.js';
 import type { CallContext, Handlers } from '../../src/manager/api/api.js';
-import type { LineServer } from '../../src/manager/api/workers/gateway.js';
+import type { WorkerGateway } from '../../src/manager/api/workers/gateway.js';
 import type { Transport, RequestResult, StreamResult, WatchOptions } from '../../src/protocol/transport.js';
 import { CompactedError, type Problem, QuorateError, problem } from '../../src/protocol/errors.js';
 import type { EventLine } from '../../src/protocol/events.js';
@@ -22,7 +22,7 @@ export interface Server {
   readonly endpoint: string;
   handlers: Handlers | null;
   /** Accepts workers' lines. Null whenever `handlers` is null. */
-  lines: LineServer | null;
+  lines: WorkerGateway | null;
 }
 export type ServerTable = Map<string, Server>;
 

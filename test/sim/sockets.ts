@@ -1,6 +1,6 @@
 import type { Clock } from '../../src/clock.js';
 import type { Handlers } from '../../src/manager/api/api.js';
-import type { AcceptedLine } from '../../src/manager/api/workers/gateway.js';
+import type { AcceptedConnection } from '../../src/manager/api/workers/gateway.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
@@ -54,7 +54,7 @@ class SimSocket implements Socket {
   /** The manager process at the other end. The line does not survive a restart. */
   readonly #manager: Process | null;
   readonly #events: SocketEvents;
-  #accepted: AcceptedLine | null = null;
+  #accepted: AcceptedConnection | null = null;
   /** Delivery has stopped, and neither end has noticed. */
   #stalled = false;
   #closed = false;
@@ -117,7 +117,7 @@ class SimSocket implements Socket {
     written?.();
     if (this.#closed) return;
     this.#network.scheduler.note(text);
-    this.#up(() => this.#accepted?.heard(text));
+    this.#up(() => this.#accepted?.onMessage(text));
   }
 
   close(): void {

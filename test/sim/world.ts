@@ -9,17 +9,17 @@ import { LimitedLog } from '../../src/manager/shared/log-limit.js';
 import type { Configuration } from '../../raft/entry.js';
 import type { ManagerConfig } from '../../src/manager/shared/config.js';
 import { createHandlers } from '../../src/manager/api/handlers/handlers.js';
-import { Questions } from '../../src/manager/api/workers/requests.js';
-import { meetWorker } from '../../src/manager/api/handlers/check-cluster.js';
-import { clusterMarkOf } from '../../src/manager/api/handlers/reads.js';
+import { WorkerRequests } from '../../src/manager/api/workers/requests.js';
+import { checkWorkerCluster } from '../../src/manager/api/handlers/check-cluster.js';
+import { getClusterRef } from '../../src/manager/api/handlers/reads.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { Replica } from '../../src/manager/replica/replica.js';
 import { QuorateClient } from '../../src/client/index.js';
 import type { Logger } from '../../src/logger.js';
 import type { Clock } from '../../src/clock.js';
 import { StorageError, type Storage } from '../../storage/storage.js';
-import { LineServer } from '../../src/manager/api/workers/gateway.js';
-import { lineSource } from '../../src/manager/api/workers/relay.js';
+import { WorkerGateway } from '../../src/manager/api/workers/gateway.js';
+import { createGatewaySource } from '../../src/manager/api/workers/relay.js';
 import type { ConnectionPort } from '../../src/worker/connection/port.js';
 import { checkedHandlers, simDial, simLines } from './sockets.js';
 import { type CallHooks, type ServerTable, SimCallPort } from './calls.js';
@@ -342,9 +342,9 @@ export class World {
       const now = this.leader?.replica ?? null;
       if (now !== null && process !== null && replica !== null)
         try {
-          meetWorker(
-            { replica, over: (code, text) => this.#stopForGood(box, process, code, text) },
-            clusterMarkOf(now),
+          checkWorkerCluster(
+            { replica, retire: (code, text) => this.#stopForGood(box, process, code, text) },
+            getClusterRef(now),
           );
         } catch (error) {
           if (!(error instanceof QuorateError)) throw error;
@@ -546,12 +546,12 @@ export class World {
     // For a stale copy, only the handshake with the other managers is tested.
     if (isStale) return;
     const call = this.callPort(process, box.endpoint);
-    const questions = new Questions(process.clock);
+    const questions = new WorkerRequests(process.clock);
     const handlers = createHandlers({
       replica,
       config,
       call,
-      questions,
+      workerRequests: questions,
       clock: process.clock,
       random,
       logger,
@@ -562,10 +562,10 @@ export class World {
         ? withoutNewFields(handlers)
         : handlers;
     box.server.handlers = this.planted.handlers?.(own, box) ?? own;
-    box.server.lines = new LineServer({
+    box.server.lines = new WorkerGateway({
       handlers: checkedHandlers(box.server.handlers, box.endpoint, this.callHooks),
-      ...lineSource(replica, call),
-      questions,
+      ...createGatewaySource(replica, call),
+      workerRequests: questions,
       limits: config.limits,
       clock: process.clock,
       logger,

@@ -2,8 +2,8 @@ import { existsSync } from 'node:fs';
 import { Command } from 'commander';
 import { download } from '../../client/http-call.js';
 import { openBackup, saveBackup } from '../../manager/backup/file.js';
-import type { BackupHead } from '../../manager/backup/header.js';
-import { makeRecoveryKey } from '../../manager/keys/recovery-key.js';
+import type { BackupHeader } from '../../manager/backup/header.js';
+import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { createTokenFile } from '../lib/token-file.js';
 import {
@@ -33,7 +33,7 @@ export const command = (): Command =>
       const bytes = await withProgress('backup', async (onBytes) =>
         saveBackup(file, await downloadBackup(flags), onBytes),
       );
-      const { head } = await openBackup(file);
+      const { header: head } = await openBackup(file);
       if (flags.json === true) printJson(toJson(file, bytes, head));
       else print(`${file}: ${formatSize(bytes)}, ${formatTaskCounts(head)}, revision ${head.meta.index}`);
       if (head.tls && head.cas === null) printStderr(NO_KEY);
@@ -47,7 +47,7 @@ const inspect = (): Command =>
     .argument('<file>')
     .addOption(jsonOption())
     .action(async (file: string, _flags: unknown, self: Command) => {
-      const { head, bytes } = await withProgress('checking', (onBytes) =>
+      const { header: head, bytes } = await withProgress('checking', (onBytes) =>
         openBackup(file, onBytes),
       ).catch(rethrowReadError(file));
       if (self.optsWithGlobals<{ readonly json?: boolean }>().json === true)
@@ -66,7 +66,7 @@ const newKey = (): Command =>
     .action(async ({ recoveryKeyFile }: { readonly recoveryKeyFile?: string }, self: Command) => {
       const flags = mergeFlags(self);
       const file = recoveryKeyFile === undefined ? null : createTokenFile(recoveryKeyFile);
-      const { text, publicKey } = makeRecoveryKey();
+      const { text, publicKey } = createRecoveryKey();
       // The key must be stored before the cluster uses it, or backups could not be opened.
       file?.write(text);
       const { revision } = await withClient(flags, (client) =>
@@ -135,14 +135,14 @@ const MIB = 1 << 20;
 const formatSize = (bytes: number): string =>
   bytes < MIB ? `${Math.ceil(bytes / 1024)} KiB` : `${(bytes / MIB).toFixed(1)} MiB`;
 
-const sum = ({ tasks }: BackupHead, states: readonly (keyof BackupHead['tasks'])[]): number =>
+const sum = ({ tasks }: BackupHeader, states: readonly (keyof BackupHeader['tasks'])[]): number =>
   states.reduce((all, state) => all + tasks[state], 0);
-const countUnfinished = (head: BackupHead): number => sum(head, ['pending', 'assigned', 'running']);
-const countFinished = (head: BackupHead): number => sum(head, ['succeeded', 'failed', 'cancelled']);
-const formatTaskCounts = (head: BackupHead): string =>
+const countUnfinished = (head: BackupHeader): number => sum(head, ['pending', 'assigned', 'running']);
+const countFinished = (head: BackupHeader): number => sum(head, ['succeeded', 'failed', 'cancelled']);
+const formatTaskCounts = (head: BackupHeader): string =>
   `${pluralize(countUnfinished(head), 'task')} not finished, ${pluralize(countFinished(head), 'finished one')}`;
 
-export const formatBackup = (head: BackupHead, bytes: number): string =>
+export const formatBackup = (head: BackupHeader, bytes: number): string =>
   [
     `Cluster ${head.clusterId}, timeline ${head.timeline}, as of revision ${head.meta.index}.`,
     `Made ${formatTime(head.createdAt)} by manager ${head.madeBy} (Quorate ${head.version}); ${formatSize(bytes)}, complete.`,
@@ -152,7 +152,7 @@ export const formatBackup = (head: BackupHead, bytes: number): string =>
 const toJson = (
   file: string,
   bytes: number,
-  { clusterId, timeline, meta, createdAt, madeBy, version, tasks, tls, cas }: BackupHead,
+  { clusterId, timeline, meta, createdAt, madeBy, version, tasks, tls, cas }: BackupHeader,
 ): object => ({
   file,
   bytes,

@@ -2,7 +2,7 @@ import { hostname } from 'node:os';
 import { Command } from 'commander';
 import { systemClock } from '../../clock.js';
 import { type Backup, openBackup } from '../../manager/backup/file.js';
-import type { BackupHead } from '../../manager/backup/header.js';
+import type { BackupHeader } from '../../manager/backup/header.js';
 import { decryptCas, type RestoreOptions, restore } from '../../manager/bootstrap/restore.js';
 import { systemRandom } from '../../random.js';
 import { withFirstCredentials } from '../lib/first-credentials.js';
@@ -61,7 +61,7 @@ async function run(
   const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes)).catch(
     rethrowReadError(file),
   );
-  const { head, bytes } = backup;
+  const { header: head, bytes } = backup;
   const cas =
     recoveryKeyFile === undefined ? null : decryptCas(head, readRecoveryKey(recoveryKeyFile));
   if (json !== true) print(formatBackup(head, bytes));
@@ -132,7 +132,7 @@ function counting(backup: Backup, onBytes: (bytes: number) => void): Backup {
   };
 }
 
-const formatMissingCaWarning = ({ cas }: BackupHead, file: string | undefined): string =>
+const formatMissingCaWarning = ({ cas }: BackupHeader, file: string | undefined): string =>
   `${
     cas === null
       ? 'This backup was made without a recovery key, so it does not contain the CA of the cluster.'

@@ -2,7 +2,7 @@ import { computeFingerprint } from '../../client/fetch-ca.js';
 import { systemClock } from '../../clock.js';
 import { saveInitialRecoveryKey, createInitialToken } from '../../manager/bootstrap/initial-access.js';
 import { readKeyring } from '../../manager/keys/keyring.js';
-import { makeRecoveryKey } from '../../manager/keys/recovery-key.js';
+import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
 import { systemRandom } from '../../random.js';
 import { createTokenFile } from './token-file.js';
 
@@ -36,7 +36,7 @@ export async function withFirstCredentials<
     { clusterId, authority },
     Math.round(systemClock.wallMs()),
   );
-  const recovery = makeRecoveryKey();
+  const recovery = createRecoveryKey();
   saveInitialRecoveryKey(directory, recovery.publicKey);
   const [tokenFile, recoveryFile] = files;
   tokenFile?.write(token);

@@ -14,7 +14,7 @@ export interface CallContext {
 }
 
 /**
- * The API without HTTP: a function for each route. The input is validated, and a refusal is a
+ * The API without HTTP: a function for each route. The input is validated, and a rejection is a
  * thrown QuorateError. The simulation calls the same functions.
  */
 export type Handlers = {
@@ -25,7 +25,7 @@ export type Handlers = {
 } & {
   /**
    * Each item has one or more lines. The stream ends when `context.signal` aborts, or after a line
-   * with the reason. Rejects if it is refused before the first line.
+   * with the reason. Rejects if it is rejected before the first line.
    */
   readonly watchEvents: (
     input: RequestInput<'watchEvents'>,
@@ -33,7 +33,7 @@ export type Handlers = {
   ) => Promise<AsyncIterable<readonly EventLine[]>>;
   /**
    * The stream ends when `context.signal` aborts, the leader changes, or the session is superseded.
-   * Rejects if it is refused before the first line.
+   * Rejects if it is rejected before the first line.
    */
   readonly watchAssignments: (
     input: RequestInput<'watchAssignments'>,

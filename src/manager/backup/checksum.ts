@@ -3,18 +3,16 @@ import { crc32 } from 'node:zlib';
 
 /**
  * The end of a backup file: a gzip member (RFC 1952) with the SHA-256 of all bytes before it, as
- * text. The digest determines every byte of the seal, so a flipped bit is found anywhere in the
+ * text. The digest determines every byte of the trailer, so a flipped bit is found anywhere in the
  * file, even where gzip does not check.
  */
 
 const GZIP_HEADER = Buffer.from([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
 const TEXT_BYTES = 72;
-export const SEAL_BYTES = GZIP_HEADER.length + 5 + TEXT_BYTES + 8;
+export const TRAILER_BYTES = GZIP_HEADER.length + 5 + TEXT_BYTES + 8;
 
-/**
- * `digest` is hex. Stored, not compressed, so that the bytes do not depend on the version of zlib.
- */
-function sealOf(digest: string): Buffer {
+/** `digest` is hex. Uncompressed, so that the bytes do not depend on the zlib version. */
+function encodeTrailer(digest: string): Buffer {
   const text = Buffer.from(`sha256 ${digest}\n`);
   // RFC 1951, section 3.2.4: the final block, stored, with its length and the complement of the
   // length.
@@ -27,33 +25,33 @@ function sealOf(digest: string): Buffer {
   return Buffer.concat([GZIP_HEADER, block, text, end]);
 }
 
-/** Computes the seal from the bytes before it. */
-export class Sealer {
+/** Computes the trailer from the bytes before it. */
+export class ChecksumWriter {
   readonly #hash = createHash('sha256');
 
   add(bytes: Uint8Array): void {
     this.#hash.update(bytes);
   }
 
-  seal(): Buffer {
-    return sealOf(this.#hash.digest('hex'));
+  trailer(): Buffer {
+    return encodeTrailer(this.#hash.digest('hex'));
   }
 }
 
 /** Checks a whole file, whose bytes are added in order. */
-export class SealCheck {
-  readonly #sealer = new Sealer();
+export class ChecksumVerifier {
+  readonly #checksum = new ChecksumWriter();
   #tail: Buffer = Buffer.alloc(0);
 
   add(bytes: Uint8Array): void {
     const seen = Buffer.concat([this.#tail, bytes]);
-    const before = Math.max(0, seen.length - SEAL_BYTES);
-    this.#sealer.add(seen.subarray(0, before));
+    const before = Math.max(0, seen.length - TRAILER_BYTES);
+    this.#checksum.add(seen.subarray(0, before));
     this.#tail = seen.subarray(before);
   }
 
   /** Must be called once, after the last byte. */
-  holds(): boolean {
-    return this.#tail.equals(this.#sealer.seal());
+  isValid(): boolean {
+    return this.#tail.equals(this.#checksum.trailer());
   }
 }

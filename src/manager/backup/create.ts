@@ -12,17 +12,17 @@ import {
 import { createState } from '../../cluster/state/state.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import { QuorateError } from '../../protocol/errors.js';
-import { sealFor } from '../keys/recovery-key.js';
+import { encryptFor } from '../keys/recovery-key.js';
 import { parseAddressBook } from '../members/address-book.js';
 import type { Replica } from '../replica/replica.js';
 import { packBackup } from './file.js';
-import { BACKUP_FORMAT, type BackupHead } from './header.js';
+import { BACKUP_FORMAT, type BackupHeader } from './header.js';
 
 /**
  * How long a backup may take. While it reads from a snapshot of the database, deleted records keep
  * their space on the disk.
  */
-export const HELD_MS_MAX = 600_000;
+export const MAX_BACKUP_MS = 600_000;
 
 export interface BackupSource {
   readonly replica: Replica;
@@ -35,7 +35,7 @@ export interface BackupSource {
  * keeps working meanwhile. The caller must read to the end or stop the iterator. Rejects with a
  * QuorateError.
  */
-export async function makeBackup({
+export async function createBackup({
   replica,
   clock,
   version,
@@ -50,7 +50,7 @@ export async function makeBackup({
   const snapshot = await replica.storagePort.openSnapshot({ mapValue: withoutKeys });
   try {
     return packBackup(
-      headOf(snapshot, {
+      createHeader(snapshot, {
         clusterId: replica.config.clusterId,
         madeBy: replica.config.name,
         createdAt: clock.wallMs(),
@@ -64,21 +64,21 @@ export async function makeBackup({
   }
 }
 
-function headOf(
+function createHeader(
   snapshot: LocalSnapshot,
-  of: Pick<BackupHead, 'clusterId' | 'madeBy' | 'createdAt' | 'version'>,
-): BackupHead {
+  origin: Pick<BackupHeader, 'clusterId' | 'madeBy' | 'createdAt' | 'version'>,
+): BackupHeader {
   const { meta } = snapshot;
   const counters = snapshot.get(META_KEY);
   const record = snapshot.get(ACCESS_KEY);
   const { counts, version }: Pick<Meta, 'counts' | 'version'> =
     counters === undefined ? { counts: createState().counts } : decodeMeta(counters);
-  const { cas, recoveryKey } =
+  const { cas: cas, recoveryKey } =
     record === undefined ? createState().access : decodeAccess(record);
   return {
     format: BACKUP_FORMAT,
     recordVersion: RECORD_VERSION,
-    ...of,
+    ...origin,
     timeline: formatTimeline(parseAddressBook(meta.configuration).timeline),
     meta,
     tasks: counts,
@@ -87,41 +87,38 @@ function headOf(
     cas:
       cas.length === 0 || recoveryKey === null
         ? null
-        : sealFor(recoveryKey, JSON.stringify(cas)),
+        : encryptFor(recoveryKey, JSON.stringify(cas)),
   };
 }
 
-/**
- * Removes the authorities, whose private keys give full access to the cluster. The head has them
- * sealed.
- */
+/** Removes the CAs, whose private keys give full access. The header has them encrypted. */
 const withoutKeys = (key: string, value: Uint8Array): Uint8Array =>
   key === ACCESS_KEY ? encodeAccess({ ...decodeAccess(value), cas: [] }) : value;
 
 /**
- * Yields the chunks of a snapshot, and closes it after the last one or after HELD_MS_MAX, even if
+ * Yields the chunks of a snapshot, and closes it after the last one or after MAX_BACKUP_MS, even if
  * nobody reads them.
  */
 function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8Array> {
   const chunks = snapshot.chunks()[Symbol.asyncIterator]();
   let reading = false;
-  let late = false;
+  let timedOut = false;
   const close = async (): Promise<void> => {
     // Before the snapshot, which its reader keeps open.
     await chunks.return?.();
     await snapshot.close();
   };
-  const timer = clock.after(HELD_MS_MAX, () => {
-    late = true;
+  const timer = clock.after(MAX_BACKUP_MS, () => {
+    timedOut = true;
     if (!reading) close().catch(() => undefined);
   });
   return (async function* () {
     try {
       for (;;) {
-        if (late)
+        if (timedOut)
           throw new QuorateError(
             'overloaded',
-            `the backup was stopped after ${HELD_MS_MAX / 60_000} minutes: write it to a faster disk or network`,
+            `the backup was stopped after ${MAX_BACKUP_MS / 60_000} minutes: write it to a faster disk or network`,
           );
         reading = true;
         const { done, value } = await chunks.next();

@@ -3,13 +3,13 @@ import * as fsp from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { pipeline, Readable } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
-import { BACKUP_FORMAT, BackupError, type BackupHead } from './header.js';
-import { SEAL_BYTES, SealCheck, Sealer } from './checksum.js';
+import { BACKUP_FORMAT, BackupError, type BackupHeader } from './header.js';
+import { TRAILER_BYTES, ChecksumVerifier, ChecksumWriter } from './checksum.js';
 
 /**
  * A backup file is gzip, so `gzip -t` and `zcat` read it. It holds
  *
- *   a line of JSON            the head (header.ts)
+ *   a line of JSON            the header (header.ts)
  *   length(4) chunk, repeated the state, in the same chunks as managers stream it to each other
  *     (storage/snapshots.ts)
  *   sha256 DIGEST             of all bytes before it, in a gzip member of its own (checksum.ts)
@@ -25,25 +25,25 @@ const LINE_FEED = 10;
  * thread of Node's pool.
  */
 export async function* packBackup(
-  head: BackupHead,
+  header: BackupHeader,
   chunks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
   const gzip = createGzip({ level: GZIP_LEVEL, chunkSize: 64 << 10 });
   // An error of the source destroys gzip with that error, which the loop below throws.
-  pipeline(Readable.from(frames(head, chunks), { highWaterMark: 1 }), gzip, () => {});
-  const sealer = new Sealer();
+  pipeline(Readable.from(frames(header, chunks), { highWaterMark: 1 }), gzip, () => {});
+  const checksum = new ChecksumWriter();
   for await (const bytes of gzip as AsyncIterable<Buffer>) {
-    sealer.add(bytes);
+    checksum.add(bytes);
     yield bytes;
   }
-  yield sealer.seal();
+  yield checksum.trailer();
 }
 
 async function* frames(
-  head: BackupHead,
+  header: BackupHeader,
   chunks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
-  yield Buffer.from(`${JSON.stringify(head)}\n`);
+  yield Buffer.from(`${JSON.stringify(header)}\n`);
   for await (const chunk of chunks) {
     const length = Buffer.alloc(LENGTH_BYTES);
     length.writeUInt32BE(chunk.byteLength);
@@ -63,19 +63,19 @@ export async function saveBackup(
   onProgress: (bytes: number) => void = () => {},
 ): Promise<number> {
   const part = `${path}${PART_SUFFIX}`;
-  const check = new SealCheck();
+  const check = new ChecksumVerifier();
   let size = 0;
   try {
     // Only the owner may read it: tasks contain the values of their environment variables.
     const file = await fsp.open(part, 'w', 0o600);
     try {
-      for await (const some of bytes) {
-        check.add(some);
-        await file.writeFile(some);
-        size += some.byteLength;
+      for await (const chunk of bytes) {
+        check.add(chunk);
+        await file.writeFile(chunk);
+        size += chunk.byteLength;
         onProgress(size);
       }
-      if (!check.holds())
+      if (!check.isValid())
         throw new BackupError(
           'backupDamaged',
           `${path} was not written: the backup arrived incomplete. Make it again`,
@@ -98,44 +98,41 @@ export async function saveBackup(
 export const PART_SUFFIX = '.part';
 
 export interface Backup {
-  readonly head: BackupHead;
+  readonly header: BackupHeader;
   readonly bytes: number;
   /** The state, in the chunks that `stageSnapshot` of the storage takes. */
   chunks(): AsyncIterable<Uint8Array>;
 }
 
-/**
- * Reads the whole file and checks it, before any of it is used. Rejects with a BackupError, or with
- * the error of the disk.
- */
+/** Verifies the whole file before any of it is used. Rejects with a BackupError or I/O error. */
 export async function openBackup(
   path: string,
   onProgress: (bytes: number) => void = () => {},
 ): Promise<Backup> {
-  const check = new SealCheck();
+  const check = new ChecksumVerifier();
   let bytes = 0;
-  for await (const some of createReadStream(path, {
+  for await (const chunk of createReadStream(path, {
     highWaterMark: 1 << 20,
   }) as AsyncIterable<Buffer>) {
-    check.add(some);
-    bytes += some.length;
+    check.add(chunk);
+    bytes += chunk.length;
     onProgress(bytes);
   }
-  if (!check.holds())
+  if (!check.isValid())
     throw new BackupError(
       'backupDamaged',
       `${path} is not a complete backup: it was truncated or changed, or is another kind of file. Nothing was changed; use another backup`,
     );
   const content = (): ByteReader => {
     const gunzip = createGunzip({ chunkSize: 256 << 10 });
-    pipeline(createReadStream(path, { end: bytes - SEAL_BYTES - 1 }), gunzip, () => {});
+    pipeline(createReadStream(path, { end: bytes - TRAILER_BYTES - 1 }), gunzip, () => {});
     return new ByteReader(gunzip as AsyncIterable<Buffer>);
   };
   const first = content();
-  const head = headOf(path, await first.line());
+  const header = parseHeader(path, await first.line());
   await first.close();
   return {
-    head,
+    header,
     bytes,
     async *chunks() {
       const all = content();
@@ -161,14 +158,14 @@ export async function openBackup(
   };
 }
 
-function headOf(path: string, line: string): BackupHead {
-  const head = JSON.parse(line) as BackupHead;
-  if (head.format !== BACKUP_FORMAT)
+function parseHeader(path: string, line: string): BackupHeader {
+  const header = JSON.parse(line) as BackupHeader;
+  if (header.format !== BACKUP_FORMAT)
     throw new BackupError(
       'backupFormat',
-      `${path} has format ${head.format}, but this version reads only format ${BACKUP_FORMAT}: restore it with Quorate ${head.version}, which made it`,
+      `${path} has format ${header.format}, but this version reads only format ${BACKUP_FORMAT}: restore it with Quorate ${header.version}, which made it`,
     );
-  return head;
+  return header;
 }
 
 /** Reads lines and blocks of bytes from a stream. */
@@ -190,18 +187,18 @@ class ByteReader {
         return Buffer.concat(parts).toString();
       }
       parts.push(this.#rest);
-      if (!(await this.#more())) return Buffer.concat(parts).toString();
+      if (!(await this.#fill())) return Buffer.concat(parts).toString();
     }
   }
 
   /** Returns null if fewer bytes are left. */
   async take(length: number): Promise<Buffer | null> {
     const bytes = Buffer.alloc(length);
-    for (let at = 0; at < length; ) {
-      if (this.#rest.length === 0 && !(await this.#more())) return null;
-      const taken = this.#rest.copy(bytes, at);
+    for (let index = 0; index < length; ) {
+      if (this.#rest.length === 0 && !(await this.#fill())) return null;
+      const taken = this.#rest.copy(bytes, index);
       this.#rest = this.#rest.subarray(taken);
-      at += taken;
+      index += taken;
     }
     return bytes;
   }
@@ -210,7 +207,7 @@ class ByteReader {
     await this.#source.return?.();
   }
 
-  async #more(): Promise<boolean> {
+  async #fill(): Promise<boolean> {
     const { done, value } = await this.#source.next();
     this.#rest = done === true ? Buffer.alloc(0) : value;
     return done !== true;

@@ -1,13 +1,13 @@
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { WallTime } from '../../model/time.js';
 import type { TaskState } from '../../model/model.js';
-import type { Sealed } from '../keys/recovery-key.js';
+import type { EncryptedBox } from '../keys/recovery-key.js';
 
 /** Must be raised with every change of the format. */
 export const BACKUP_FORMAT = 1;
 
 /** The first line of a backup. */
-export interface BackupHead {
+export interface BackupHeader {
   readonly format: number;
   readonly clusterId: string;
   /** The text of `formatTimeline`. */
@@ -24,13 +24,10 @@ export interface BackupHead {
   /** `meta.index` is the revision of the state. */
   readonly meta: SnapshotMeta;
   readonly tasks: { readonly [State in TaskState]: number };
-  /** Whether the cluster has its own certificate authority. */
+  /** Whether the cluster has its own CA. */
   readonly tls: boolean;
-  /**
-   * The certificate authorities, sealed for the recovery key. Null if there are none, or if the
-   * cluster has no recovery key.
-   */
-  readonly cas: Sealed | null;
+  /** The CAs, encrypted for the recovery key. Null without CAs or without a recovery key. */
+  readonly cas: EncryptedBox | null;
 }
 
 /** A backup cannot be used. The text says why, and what to do. */

@@ -6,19 +6,19 @@ import type { Logger } from '../../logger.js';
 import type { WallTime } from '../../model/time.js';
 import type { BackupPlan } from '../shared/config.js';
 import { PART_SUFFIX, saveBackup } from './file.js';
-import { type BackupSource, HELD_MS_MAX, makeBackup } from './create.js';
+import { type BackupSource, MAX_BACKUP_MS, createBackup } from './create.js';
 
-const CHECK_MS = 10_000;
+const CHECK_INTERVAL_MS = 10_000;
 const RETRY_MS = 60_000;
 /** A backup of another manager may be this far in the future, because clocks differ. */
 const CLOCK_SKEW_MS = 60_000;
 const SUFFIX = '.backup';
 
 export interface BackupStats {
-  made: number;
+  succeeded: number;
   failed: number;
   /** When the newest known backup was made, in milliseconds since 1970; null if there is none. */
-  newestMs: WallTime | null;
+  newestAt: WallTime | null;
 }
 
 export interface BackupSchedule {
@@ -29,7 +29,7 @@ export interface BackupSchedule {
 }
 
 /**
- * Makes backups while this manager leads, so that managers with the same settings make each backup
+ * Creates backups while this manager leads, so that managers with the same settings make each backup
  * once. The names of the existing files say when the next one is due, also after a restart and
  * under a new leader.
  */
@@ -38,8 +38,8 @@ export function scheduleBackups(
   plan: BackupPlan,
 ): BackupSchedule {
   const { replica, clock, logger } = source;
-  const stats: BackupStats = { made: 0, failed: 0, newestMs: null };
-  const begin = `${replica.config.clusterId}-`;
+  const stats: BackupStats = { succeeded: 0, failed: 0, newestAt: null };
+  const prefix = `${replica.config.clusterId}-`;
   let stopping = false;
   let timer: Timer | null = null;
 
@@ -47,55 +47,55 @@ export function scheduleBackups(
     if (replica.leadership === null) return;
     await createDirectory(plan.directory);
     const nowMs = clock.wallMs();
-    stats.newestMs =
-      (await listBackups(plan.directory, begin))
+    stats.newestAt =
+      (await listBackups(plan.directory, prefix))
         .map(({ at }) => at)
         .findLast((atMs) => atMs <= nowMs + CLOCK_SKEW_MS) ?? null;
-    if (stats.newestMs !== null && nowMs - stats.newestMs < plan.everyMs) return;
-    const path = join(plan.directory, `${begin}${nameOf(nowMs)}${SUFFIX}`);
-    const startedMs = clock.nowMs();
+    if (stats.newestAt !== null && nowMs - stats.newestAt < plan.everyMs) return;
+    const path = join(plan.directory, `${prefix}${formatTimestamp(nowMs)}${SUFFIX}`);
+    const startedAt = clock.nowMs();
     const bytes = await saveBackup(
       path,
-      abortable(await makeBackup(source), () => stopping),
+      abortable(await createBackup(source), () => stopping),
     );
-    stats.made += 1;
-    stats.newestMs = nowMs;
+    stats.succeeded += 1;
+    stats.newestAt = nowMs;
     logger.log('info', 'a backup was made', {
       path,
       bytes,
-      ms: Math.round(clock.nowMs() - startedMs),
+      ms: Math.round(clock.nowMs() - startedAt),
     });
     await removeOld(nowMs);
   };
   const removeOld = async (nowMs: WallTime): Promise<void> => {
     // Backups from before the clock was set back sort last, and must not displace newer ones.
-    const old = (await listBackups(plan.directory, begin))
+    const old = (await listBackups(plan.directory, prefix))
       .filter(({ at }) => at <= nowMs + CLOCK_SKEW_MS)
       .slice(0, -plan.keep);
     // Unfinished backups of managers that died. Younger ones may still be written by another
     // manager.
-    const left = (await listBackups(plan.directory, begin, PART_SUFFIX)).filter(
-      ({ at }) => at < nowMs - 2 * HELD_MS_MAX,
+    const abandoned = (await listBackups(plan.directory, prefix, PART_SUFFIX)).filter(
+      ({ at }) => at < nowMs - 2 * MAX_BACKUP_MS,
     );
-    for (const { name } of [...old, ...left])
+    for (const { name } of [...old, ...abandoned])
       await fsp.rm(join(plan.directory, name), { force: true });
   };
   const run = async (): Promise<void> => {
-    let againMs = Math.min(CHECK_MS, plan.everyMs);
+    let retryMs = Math.min(CHECK_INTERVAL_MS, plan.everyMs);
     try {
       await backUpIfDue();
     } catch (error) {
       if (!stopping) {
         stats.failed += 1;
-        againMs = Math.min(RETRY_MS, plan.everyMs);
+        retryMs = Math.min(RETRY_MS, plan.everyMs);
         logger.log(
           'error',
           `the backup failed, and will be tried again: ${(error as Error).message}`,
-          { directory: plan.directory, againMs },
+          { directory: plan.directory, againMs: retryMs },
         );
       }
     }
-    if (!stopping) timer = clock.after(againMs, next);
+    if (!stopping) timer = clock.after(retryMs, next);
   };
   let running = Promise.resolve();
   const next = (): void => {
@@ -114,25 +114,23 @@ export function scheduleBackups(
 }
 
 /** Such as 2026-12-22T13-36-29Z: sorts by time, and is valid on every file system. */
-const nameOf = (wallMs: WallTime): string =>
+const formatTimestamp = (wallMs: WallTime): string =>
   new Date(wallMs)
     .toISOString()
     .replace(/\.\d+Z$/, 'Z')
     .replaceAll(':', '-');
 
-/**
- * The backups of this cluster, the oldest first. With PART_SUFFIX as `more`, only unfinished ones.
- */
+/** This cluster's backups, oldest first. With PART_SUFFIX, only the unfinished ones. */
 async function listBackups(
   directory: string,
-  begin: string,
-  more = '',
+  prefix: string,
+  extraSuffix = '',
 ): Promise<{ readonly name: string; readonly at: WallTime }[]> {
   const all: { readonly name: string; readonly at: WallTime }[] = [];
   for (const name of (await fsp.readdir(directory)).sort()) {
-    if (!name.startsWith(begin) || !name.endsWith(`${SUFFIX}${more}`)) continue;
+    if (!name.startsWith(prefix) || !name.endsWith(`${SUFFIX}${extraSuffix}`)) continue;
     const [, day, hours, minutes, seconds] =
-      /^(\d{4}-\d\d-\d\d)T(\d\d)-(\d\d)-(\d\d)Z\./.exec(name.slice(begin.length)) ?? [];
+      /^(\d{4}-\d\d-\d\d)T(\d\d)-(\d\d)-(\d\d)Z\./.exec(name.slice(prefix.length)) ?? [];
     if (day !== undefined)
       all.push({ name, at: Date.parse(`${day}T${hours}:${minutes}:${seconds}Z`) });
   }
@@ -143,8 +141,8 @@ async function* abortable(
   bytes: AsyncIterable<Uint8Array>,
   stopping: () => boolean,
 ): AsyncGenerator<Uint8Array> {
-  for await (const some of bytes) {
+  for await (const chunk of bytes) {
     if (stopping()) throw new Error('the manager is stopping');
-    yield some;
+    yield chunk;
   }
 }

@@ -7,7 +7,7 @@ import type { Transport } from '../../protocol/transport.js';
 import { type Problem, problem } from '../../protocol/errors.js';
 import type { ManagerIdentity } from '../../protocol/manager-schemas.js';
 import { jitter, type Random, randomString } from '../../random.js';
-import { joinKeyOf } from '../keys/token.js';
+import { deriveJoinKey } from '../keys/token.js';
 import { encodeAddressBook } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';
 import { createAddressBook, type JoinRequest } from '../members/requests.js';
@@ -241,7 +241,7 @@ export class Bootstrapper {
   #request(): JoinRequest {
     const { name, at: index, labels } = this.#options.settings;
     const { key, witness } = this.#intent;
-    return { name, ...index, labels, witness, key: joinKeyOf(key) };
+    return { name, ...index, labels, witness, key: deriveJoinKey(key) };
   }
 
   async #fetchIdentity(address: string): Promise<ManagerIdentity | null> {

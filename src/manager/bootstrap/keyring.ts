@@ -8,7 +8,7 @@ import type { Transport, Unreachable } from '../../protocol/transport.js';
 import { isPermanent, type Problem, QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
 import type { Random } from '../../random.js';
-import { makeAuthority } from '../keys/certificates.js';
+import { createCa } from '../keys/certificates.js';
 import { writeKeyring, readKeyring, Keyring, withoutKey } from '../keys/keyring.js';
 import type { Replica } from '../replica/replica.js';
 import { ConfigError, type ManagerConfig } from '../shared/config.js';
@@ -25,7 +25,7 @@ export function createInitialCa(
   clusterId: string,
   nowMs: WallTime,
 ): string {
-  const ca = makeAuthority(random, clusterId, nowMs, null);
+  const ca = createCa(random, clusterId, nowMs, null);
   writeKeyring(directory, { cas: [ca], own: null });
   return computeFingerprint(ca.certificate);
 }
@@ -106,11 +106,11 @@ export async function openKeyring(
     {
       ...options,
       requestCertificate: async (local, publicKey) => {
-        const joinToken = local.isCertified ? undefined : token();
-        const secret = local.isCertified ? undefined : joinSecret();
+        const joinToken = local.hasCertificate ? undefined : token();
+        const secret = local.hasCertificate ? undefined : joinSecret();
         const transport = createHttpTransport({
           clock,
-          trust: local.isCertified ? local.trust : createTrust(joinToken),
+          trust: local.hasCertificate ? local.trust : createTrust(joinToken),
           ...(joinToken === undefined ? {} : { token: joinToken }),
         });
         try {
@@ -137,7 +137,7 @@ export async function openKeyring(
               reason = `${address}: ${rejection?.detail ?? (result as Unreachable).reason}`;
             }
             if (permanentError !== null) throw new QuorateError(permanentError.code, permanentError.detail);
-            if (stopped || local.isCertified) throw new Error(reason);
+            if (stopped || local.hasCertificate) throw new Error(reason);
             logger.log('info', `no manager has signed this manager's certificate yet: ${reason}`);
             await sleep(clock, RETRY_MS);
           }
@@ -181,7 +181,7 @@ export function syncCas(
       : replica.state.access.cas;
     if (closed) return;
     const [first] = keyring.cas;
-    if (cas.length > 0) await keyring.learnAuthorities(cas);
+    if (cas.length > 0) await keyring.updateCas(cas);
     else if (replica.leadership !== null && first !== undefined && first.key !== '')
       await replica.propose([{ type: 'addCa', ca: first, after: null }], 4096);
     // This fails during every election, and the next pass tries again.

@@ -17,8 +17,8 @@ import type { WallTime } from '../../model/time.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import { type Random, uuidBytes, randomString } from '../../random.js';
 import type { Backup } from '../backup/file.js';
-import { BackupError, type BackupHead } from '../backup/header.js';
-import { unseal } from '../keys/recovery-key.js';
+import { BackupError, type BackupHeader } from '../backup/header.js';
+import { decrypt } from '../keys/recovery-key.js';
 import { writeKeyring } from '../keys/keyring.js';
 import { parseAddressBook, encodeAddressBook, type ManagerEntry } from '../members/address-book.js';
 import { createTimelineEntries } from './timeline.js';
@@ -32,11 +32,11 @@ const LOST_REASON = 'the cluster was restored from a backup';
 
 /** Decrypts a backup's CAs, or returns null if it has none. Throws BackupError on a wrong key. */
 export function decryptCas(
-  { cas }: BackupHead,
+  { cas }: BackupHeader,
   recoveryKey: string,
 ): readonly CertificateAuthority[] | null {
   if (cas === null) return null;
-  const text = unseal(recoveryKey, cas);
+  const text = decrypt(recoveryKey, cas);
   if (text === null)
     throw new BackupError(
       'recoveryKeyWrong',
@@ -77,7 +77,7 @@ export async function restore(
     version,
     recordVersion,
     clusterVersion = 1,
-  } = backup.head;
+  } = backup.header;
   if (recordVersion !== RECORD_VERSION || clusterVersion > getNewestVersion(VERSIONS))
     throw new BackupError(
       'backupFormat',

@@ -45,42 +45,39 @@ import type { WallTime } from '../../model/time.js';
 import { type CertificateSubject, formatCertificateSubject } from '../../protocol/certificate-subject.js';
 import type { Random } from '../../random.js';
 
-/**
- * Certificates (RFC 5280) of the cluster's own authority: ECDSA on P-256. Keys and certificates are
- * passed as PEM.
- */
+/** Certificates (RFC 5280) of the cluster's CA: ECDSA on P-256, passed as PEM. */
 
 const DAY_MS = 86_400_000;
 /** Certificates are valid from a day ago, so that machines whose clocks are behind accept them. */
-const EARLIER_MS = DAY_MS;
-const AUTHORITY_MS = 30 * 365 * DAY_MS;
-export const CERTIFICATE_MS = 90 * DAY_MS;
+const BACKDATE_MS = DAY_MS;
+const CA_TTL_MS = 30 * 365 * DAY_MS;
+export const CERTIFICATE_TTL_MS = 90 * DAY_MS;
 const ECDSA_WITH_SHA256 = '1.2.840.10045.4.3.2';
 const COMMON_NAME = '2.5.4.3';
 
 /**
- * Makes a new authority. The current one, `before`, cross-signs it, so that peers that know only
- * the old authority trust certificates of the new one.
+ * Creates a new CA. The current one, `previous`, cross-signs it, so that peers that know only
+ * the old CA trust certificates of the new one.
  */
-export function makeAuthority(
+export function createCa(
   random: Random,
   clusterId: string,
   nowMs: WallTime,
-  before: CertificateAuthority | null,
+  previous: CertificateAuthority | null,
 ): CertificateAuthority {
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
-  // All authorities of a cluster have the same name: key identifiers tell them apart.
+  // All CAs of a cluster have the same name: key identifiers tell them apart.
   const name = `Quorate ${clusterId}`;
   const signedBy = (signer: KeyObject): string =>
-    issued(
+    signCertificate(
       random,
       {
         subject: name,
         issuer: name,
         publicKey,
         signer,
-        fromMs: nowMs - EARLIER_MS,
-        toMs: nowMs + AUTHORITY_MS,
+        fromMs: nowMs - BACKDATE_MS,
+        toMs: nowMs + CA_TTL_MS,
       },
       [
         extension(id_ce_basicConstraints, new BasicConstraints({ cA: true }), true),
@@ -93,7 +90,7 @@ export function makeAuthority(
     );
   return {
     certificate: signedBy(privateKey),
-    crossSigned: before === null ? null : signedBy(createPrivateKey(before.key)),
+    crossSigned: previous === null ? null : signedBy(createPrivateKey(previous.key)),
     key: privateKey.export({ type: 'pkcs8', format: 'pem' }) as string,
   };
 }
@@ -102,9 +99,9 @@ export function makeAuthority(
  * Issues a certificate for `publicKey`. `hosts` are the names and addresses at which its holder
  * serves; a worker has none. Throws if the key is invalid.
  */
-export function certify(
+export function issueCertificate(
   random: Random,
-  authority: CertificateAuthority,
+  ca: CertificateAuthority,
   {
     holder,
     publicKey,
@@ -126,21 +123,21 @@ export function certify(
         new GeneralName(
           isIP(host) === 0
             ? { dNSName: host }
-            : { iPAddress: isIP(host) === 6 ? hexadecimal(host) : host },
+            : { iPAddress: isIP(host) === 6 ? normalizeIpv6(host) : host },
         ),
     ),
   ];
   const issuer = `Quorate ${holder.clusterId}`;
-  const signer = createPrivateKey(authority.key);
-  return issued(
+  const signer = createPrivateKey(ca.key);
+  return signCertificate(
     random,
     {
       subject: `${holder.kind} ${holder.name}`.slice(0, 64),
       issuer,
       publicKey: key,
       signer,
-      fromMs: nowMs - EARLIER_MS,
-      toMs: nowMs + CERTIFICATE_MS,
+      fromMs: nowMs - BACKDATE_MS,
+      toMs: nowMs + CERTIFICATE_TTL_MS,
     },
     [
       extension(id_ce_basicConstraints, new BasicConstraints({}), true),
@@ -172,7 +169,7 @@ export interface KeyPair {
   readonly key: string;
 }
 
-interface Issue {
+interface CertificateFields {
   readonly subject: string;
   readonly issuer: string;
   readonly publicKey: KeyObject;
@@ -181,9 +178,9 @@ interface Issue {
   readonly toMs: number;
 }
 
-function issued(
+function signCertificate(
   random: Random,
-  { subject, issuer, publicKey, signer, fromMs, toMs }: Issue,
+  { subject, issuer, publicKey, signer, fromMs, toMs }: CertificateFields,
   extensions: Extension[],
 ): string {
   const holder = publicKeyInfo(publicKey);
@@ -198,7 +195,7 @@ function issued(
     subjectPublicKeyInfo: holder,
     extensions: new Extensions([
       ...extensions,
-      // Without key identifiers, OpenSSL tries only the first of several authorities with the same
+      // Without key identifiers, OpenSSL tries only the first of several CAs with the same
       // name.
       extension(id_ce_subjectKeyIdentifier, new SubjectKeyIdentifier(keyId(holder))),
       extension(
@@ -209,7 +206,7 @@ function issued(
       ),
     ]),
   });
-  const signatureValue = exact(sign('sha256', Buffer.from(AsnConvert.serialize(body)), signer));
+  const signatureValue = toArrayBuffer(sign('sha256', Buffer.from(AsnConvert.serialize(body)), signer));
   const certificate = new Certificate({
     tbsCertificate: body,
     signatureAlgorithm: algorithm,
@@ -227,7 +224,7 @@ const publicKeyInfo = (key: KeyObject): SubjectPublicKeyInfo =>
   );
 /** RFC 5280, section 4.2.1.2, method 1. */
 const keyId = ({ subjectPublicKey }: SubjectPublicKeyInfo): ArrayBuffer =>
-  exact(createHash('sha1').update(Buffer.from(subjectPublicKey)).digest());
+  toArrayBuffer(createHash('sha1').update(Buffer.from(subjectPublicKey)).digest());
 const extension = (extnID: string, value: unknown, critical = false): Extension =>
   new Extension({ extnID, critical, extnValue: new OctetString(AsnConvert.serialize(value)) });
 const commonName = (text: string): Name =>
@@ -243,17 +240,17 @@ const commonName = (text: string): Name =>
 /** A random positive number that always has 16 bytes (RFC 5280, section 4.1.2.2). */
 function serial(random: Random): ArrayBuffer {
   const bytes = Buffer.alloc(16);
-  for (let at = 0; at < 16; at += 4) bytes.writeUInt32BE(random.uint32(), at);
+  for (let index = 0; index < 16; index += 4) bytes.writeUInt32BE(random.uint32(), index);
   bytes[0] = ((bytes[0] as number) & 0x3f) | 0x40;
-  return exact(bytes);
+  return toArrayBuffer(bytes);
 }
 
 /**
  * Returns an IPv6 address without dots and zone, because @peculiar/asn1-x509 encodes
  * `::ffff:10.0.0.1` as another address.
  */
-const hexadecimal = (ipv6: string): string =>
+const normalizeIpv6 = (ipv6: string): string =>
   new URL(`http://[${ipv6.replace(/%.*/, '')}]`).hostname.slice(1, -1);
 
 /** Copies the bytes, because Node's small buffers are views of a larger one. */
-const exact = (bytes: Uint8Array): ArrayBuffer => new Uint8Array(bytes).buffer as ArrayBuffer;
+const toArrayBuffer = (bytes: Uint8Array): ArrayBuffer => new Uint8Array(bytes).buffer as ArrayBuffer;

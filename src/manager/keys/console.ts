@@ -4,10 +4,7 @@ import type { Random } from '../../random.js';
 import { readSecret, writeSecret } from './secrets.js';
 import { newToken } from './token.js';
 
-/**
- * An admin token that only this manager accepts. Any user who can read the manager's files can use
- * it.
- */
+/** An admin token valid only on this manager, for anyone who can read its files. */
 export interface ConsoleKey {
   /** Base URL of the API. */
   readonly address: string;
@@ -16,15 +13,15 @@ export interface ConsoleKey {
 const CONSOLE = 'console';
 
 /**
- * Makes a new key, once per start. `write` stores it when the API address is known, and again when
- * the authority changes, because the token contains it.
+ * Creates a new key, once per start. `write` stores it when the API address is known, and again when
+ * the CA changes, because the token contains it.
  */
 export function newConsoleKey(
   random: Random,
   clusterId: string,
 ): {
   readonly token: Token;
-  write(directory: string, address: string, authority: string | null): void;
+  write(directory: string, address: string, ca: string | null): void;
 } {
   const { text, token } = newToken(
     random,
@@ -34,17 +31,14 @@ export function newConsoleKey(
   const parts = parseToken(text) as ParsedToken;
   return {
     token,
-    write: (directory, address, authority) =>
+    write: (directory, address, ca) =>
       writeSecret(directory, CONSOLE, {
         address,
-        token: formatToken({ ...parts, caFingerprint: authority }),
+        token: formatToken({ ...parts, caFingerprint: ca }),
       } satisfies ConsoleKey),
   };
 }
 
-/**
- * Returns null if no manager that requires tokens has run on this directory, or if its files cannot
- * be read.
- */
+/** Returns null if no manager with authentication has run here, or its files are unreadable. */
 export const readConsoleKey = (directory: string): ConsoleKey | null =>
   (readSecret(directory, CONSOLE) as ConsoleKey | null | undefined) ?? null;

@@ -7,13 +7,13 @@ import type { Logger } from '../../logger.js';
 import type { CertificateResponse } from '../../protocol/access-schemas.js';
 import { type CertificateSubject, parseCertificateSubject } from '../../protocol/certificate-subject.js';
 import type { Random } from '../../random.js';
-import { CERTIFICATE_MS, certify } from './certificates.js';
+import { CERTIFICATE_TTL_MS, issueCertificate } from './certificates.js';
 import { readSecret, writeSecret } from './secrets.js';
 
-/** The contents of the file `ring`. */
+/** The contents of the file `keyring`. */
 export interface StoredKeyring {
   /**
-   * The trusted certificate authorities, the newest last. A witness, and a manager that has just
+   * The trusted CAs, the newest last. A witness, and a manager that has just
    * joined, do not have their private keys.
    */
   readonly cas: readonly CertificateAuthority[];
@@ -23,10 +23,7 @@ export interface StoredKeyring {
     readonly certificate: string;
     readonly chain: readonly string[];
   } | null;
-  /**
-   * Serial numbers of certificates that this manager issued to itself, and that are not in the
-   * audit log yet.
-   */
+  /** Serial numbers of self-issued certificates that are not in the audit log yet. */
   readonly unaudited?: readonly string[];
 }
 
@@ -38,24 +35,20 @@ export interface KeyringOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  /**
-   * Asks another manager to sign a certificate. Called if the authority's private key is not here.
-   */
-  readonly requestCertificate: (ring: Keyring, publicKey: string) => Promise<CertificateResponse>;
+  /** Asks another manager to sign a certificate. Called if the CA's private key is not here. */
+  readonly requestCertificate: (keyring: Keyring, publicKey: string) => Promise<CertificateResponse>;
 }
 
 const FILE = 'ring';
 /** Short, because a corrected clock can make the certificate invalid at any moment. */
-const CHECK_MS = 10_000;
+const CHECK_INTERVAL_MS = 10_000;
 
-export const writeKeyring = (directory: string, kept: StoredKeyring): void =>
-  writeSecret(directory, FILE, kept);
+export const writeKeyring = (directory: string, stored: StoredKeyring): void =>
+  writeSecret(directory, FILE, stored);
 export const readKeyring = (directory: string): StoredKeyring | null =>
   (readSecret(directory, FILE) as StoredKeyring | null | undefined) ?? null;
 
-/**
- * This manager's certificate and the authorities that it trusts. Renews the certificate in time.
- */
+/** This manager's certificate and the CAs that it trusts. Renews the certificate in time. */
 export class Keyring {
   readonly #options: KeyringOptions;
   readonly #listeners: (() => void)[] = [];
@@ -63,16 +56,16 @@ export class Keyring {
   #timer: Timer | null = null;
   #closed = false;
 
-  constructor(options: KeyringOptions, kept: StoredKeyring) {
+  constructor(options: KeyringOptions, stored: StoredKeyring) {
     this.#options = options;
-    // The keys may have outlived the data of an earlier server on this disk. Peers would refuse its
+    // The keys may have outlived the data of an earlier server on this disk. Peers would reject its
     // certificate.
     const holder =
-      kept.own === null
+      stored.own === null
         ? null
-        : parseCertificateSubject(new X509Certificate(kept.own.certificate).subjectAltName);
+        : parseCertificateSubject(new X509Certificate(stored.own.certificate).subjectAltName);
     this.#stored =
-      holder?.name === options.holder.name ? kept : { cas: kept.cas, own: null };
+      holder?.name === options.holder.name ? stored : { cas: stored.cas, own: null };
   }
 
   get cas(): readonly CertificateAuthority[] {
@@ -81,7 +74,7 @@ export class Keyring {
 
   /** TLS options for both servers and clients. */
   get tls(): { readonly ca: string[]; readonly cert: string; readonly key: string } {
-    const { own, cas } = this.#stored;
+    const { own, cas: cas } = this.#stored;
     return {
       ca: cas.map(({ certificate }) => certificate),
       cert: [own?.certificate ?? '', ...(own?.chain ?? [])].join('\n'),
@@ -100,7 +93,7 @@ export class Keyring {
     this.#listeners.push(listener);
   }
 
-  get isCertified(): boolean {
+  get hasCertificate(): boolean {
     return this.#stored.own !== null;
   }
 
@@ -110,8 +103,8 @@ export class Keyring {
    */
   async start(): Promise<void> {
     const canSign = (this.#stored.cas.at(-1)?.key ?? '') !== '';
-    if (this.#needsRenewal && (canSign || !this.isCertified)) await this.#renew();
-    this.#scheduleCheck(this.#needsRenewal ? 0 : CHECK_MS);
+    if (this.#needsRenewal && (canSign || !this.hasCertificate)) await this.#renew();
+    this.#scheduleCheck(this.#needsRenewal ? 0 : CHECK_INTERVAL_MS);
   }
 
   close(): void {
@@ -119,18 +112,15 @@ export class Keyring {
     this.#timer?.cancel();
   }
 
-  /**
-   * Takes the authorities from the cluster's state, and renews the certificate if there is a new
-   * one.
-   */
-  async learnAuthorities(authorities: readonly CertificateAuthority[]): Promise<void> {
+  /** Adopts the CAs of the cluster's state, and renews the certificate if one is new. */
+  async updateCas(cas: readonly CertificateAuthority[]): Promise<void> {
     if (
-      authorities.length === 0 ||
-      JSON.stringify(authorities) === JSON.stringify(this.#stored.cas)
+      cas.length === 0 ||
+      JSON.stringify(cas) === JSON.stringify(this.#stored.cas)
     )
       return;
     // Copied, because the state changes its list in place.
-    this.#save({ ...this.#stored, cas: [...authorities] });
+    this.#save({ ...this.#stored, cas: [...cas] });
     if (this.#needsRenewal) await this.#renew();
   }
 
@@ -144,14 +134,14 @@ export class Keyring {
       if (this.#closed) return;
       this.#stored = {
         ...this.#stored,
-        unaudited: this.#stored.unaudited?.filter((each) => each !== serial) ?? [],
+        unaudited: this.#stored.unaudited?.filter((item) => item !== serial) ?? [],
       };
       writeKeyring(this.#options.directory, this.#stored);
     }
   }
 
   get #needsRenewal(): boolean {
-    const { own, cas } = this.#stored;
+    const { own, cas: cas } = this.#stored;
     if (own === null) return true;
     const certificate = new X509Certificate(own.certificate);
     const newest = cas.at(-1);
@@ -164,7 +154,7 @@ export class Keyring {
     const nowMs = this.#options.clock.wallMs();
     return (
       nowMs < Date.parse(certificate.validFrom) ||
-      Date.parse(certificate.validTo) - nowMs < CERTIFICATE_MS / 3
+      Date.parse(certificate.validTo) - nowMs < CERTIFICATE_TTL_MS / 3
     );
   }
 
@@ -175,9 +165,9 @@ export class Keyring {
       publicKeyEncoding: { type: 'spki', format: 'pem' },
       privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
     });
-    const authority = this.#stored.cas.at(-1);
-    if (authority !== undefined && authority.key !== '') {
-      const certificate = certify(random, authority, {
+    const ca = this.#stored.cas.at(-1);
+    if (ca !== undefined && ca.key !== '') {
+      const certificate = issueCertificate(random, ca, {
         holder,
         publicKey: pair.publicKey,
         hosts,
@@ -190,10 +180,10 @@ export class Keyring {
       this.#save({
         ...this.#stored,
         unaudited,
-        own: { key: pair.privateKey, certificate, chain: chainOf(this.#stored.cas) },
+        own: { key: pair.privateKey, certificate, chain: buildChain(this.#stored.cas) },
       });
     } else {
-      const { certificate, chain, cas } = await requestCertificate(this, pair.publicKey);
+      const { certificate, chain, cas: cas } = await requestCertificate(this, pair.publicKey);
       this.#save({
         cas: cas.map(withoutKey),
         own: { key: pair.privateKey, certificate, chain },
@@ -204,9 +194,9 @@ export class Keyring {
     });
   }
 
-  #save(kept: StoredKeyring): void {
-    this.#stored = kept;
-    writeKeyring(this.#options.directory, kept);
+  #save(stored: StoredKeyring): void {
+    this.#stored = stored;
+    writeKeyring(this.#options.directory, stored);
     for (const listener of this.#listeners) listener();
   }
 
@@ -215,13 +205,13 @@ export class Keyring {
     this.#timer = this.#options.clock.after(ms, () => {
       const renewed = this.#needsRenewal ? this.#renew() : Promise.resolve();
       renewed.then(
-        () => this.#scheduleCheck(CHECK_MS),
+        () => this.#scheduleCheck(CHECK_INTERVAL_MS),
         (error: Error) => {
           this.#options.logger.log(
             'warn',
             `the certificate of this manager could not be renewed, and will be tried again: ${error.message}`,
           );
-          this.#scheduleCheck(CHECK_MS);
+          this.#scheduleCheck(CHECK_INTERVAL_MS);
         },
       );
     });
@@ -234,9 +224,9 @@ export const withoutKey = (certificate: string): CertificateAuthority => ({
   crossSigned: null,
 });
 
-/** The cross-signed certificates of the authorities, for peers that know only an older one. */
-export const chainOf = (authorities: readonly CertificateAuthority[]): string[] =>
-  authorities.flatMap(({ crossSigned }) => crossSigned ?? []).reverse();
+/** The cross-signed certificates of the CAs, for peers that know only an older one. */
+export const buildChain = (cas: readonly CertificateAuthority[]): string[] =>
+  cas.flatMap(({ crossSigned }) => crossSigned ?? []).reverse();
 
 const isValidFor = (certificate: X509Certificate, host: string): boolean =>
   (isIP(host) === 0 ? certificate.checkHost(host) : certificate.checkIP(host)) !== undefined;

@@ -1,5 +1,5 @@
 import { type Random, randomString } from '../../random.js';
-import { hashOf } from './token.js';
+import { hashSecret } from './token.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 
 /** `credential` is `TOKEN_ID.SECRET`, for the browser's cookie. The cluster stores only `hash`. */
@@ -8,7 +8,7 @@ export function newLogin(
   tokenId: string,
 ): { readonly credential: string; readonly hash: string } {
   const secret = randomString(random, SECRET_LENGTH);
-  return { credential: `${tokenId}.${secret}`, hash: hashOf(secret) };
+  return { credential: `${tokenId}.${secret}`, hash: hashSecret(secret) };
 }
 
 /** The `authorization` header that carries a login's credential between managers. */
@@ -19,5 +19,5 @@ export function parseLogin(
   authorization: string,
 ): { readonly tokenId: string; readonly hash: string } | null {
   const [, tokenId, secret] = /^Login ([a-z0-9]+)\.([a-z0-9]+)$/.exec(authorization) ?? [];
-  return tokenId === undefined || secret === undefined ? null : { tokenId, hash: hashOf(secret) };
+  return tokenId === undefined || secret === undefined ? null : { tokenId, hash: hashSecret(secret) };
 }

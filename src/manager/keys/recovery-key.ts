@@ -10,11 +10,11 @@ import {
 } from 'node:crypto';
 
 /**
- * Backups contain the certificate authority sealed for the cluster's recovery key. People keep the
- * private key; the cluster knows only the public key. Each seal uses an ephemeral X25519 key (RFC
+ * Backups contain the CA encrypted for the cluster's recovery key. People keep the
+ * private key; the cluster knows only the public key. Each encryption uses an ephemeral X25519 key (RFC
  * 7748), HKDF with SHA-256 (RFC 5869), and AES-256-GCM.
  */
-export interface Sealed {
+export interface EncryptedBox {
   /** The public ephemeral key: SPKI, base64. */
   readonly ephemeral: string;
   /** The ciphertext and its tag of 16 bytes, base64. */
@@ -29,29 +29,29 @@ const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
 
 /** `text` is the private key, for people to keep. `publicKey` is SPKI, base64. */
-export function makeRecoveryKey(): { readonly text: string; readonly publicKey: string } {
+export function createRecoveryKey(): { readonly text: string; readonly publicKey: string } {
   const { privateKey, publicKey } = generateKeyPairSync('x25519');
   return {
     text: `${PREFIX}${privateKey.export({ type: 'pkcs8', format: 'der' }).toString('base64url')}`,
-    publicKey: textOf(publicKey),
+    publicKey: encodePublicKey(publicKey),
   };
 }
 
-export function sealFor(publicKey: string, plain: string): Sealed {
-  const recipient = publicKeyOf(publicKey);
+export function encryptFor(publicKey: string, plain: string): EncryptedBox {
+  const recipient = decodePublicKey(publicKey);
   const { privateKey, publicKey: ephemeral } = generateKeyPairSync('x25519');
-  const { key, nonce } = secretsOf(
+  const { key, nonce } = deriveSecrets(
     diffieHellman({ privateKey, publicKey: recipient }),
     ephemeral,
     recipient,
   );
   const cipher = createCipheriv(CIPHER, key, nonce);
   const box = Buffer.concat([cipher.update(plain, 'utf8'), cipher.final(), cipher.getAuthTag()]);
-  return { ephemeral: textOf(ephemeral), box: box.toString('base64') };
+  return { ephemeral: encodePublicKey(ephemeral), box: box.toString('base64') };
 }
 
-/** Returns null if `text` is not the recovery key for which this was sealed. */
-export function unseal(text: string, { ephemeral, box }: Sealed): string | null {
+/** Returns null if `text` is not the recovery key for which this was encrypted. */
+export function decrypt(text: string, { ephemeral, box }: EncryptedBox): string | null {
   if (!text.startsWith(PREFIX)) return null;
   try {
     const privateKey = createPrivateKey({
@@ -59,8 +59,8 @@ export function unseal(text: string, { ephemeral, box }: Sealed): string | null 
       type: 'pkcs8',
       format: 'der',
     });
-    const sender = publicKeyOf(ephemeral);
-    const { key, nonce } = secretsOf(
+    const sender = decodePublicKey(ephemeral);
+    const { key, nonce } = deriveSecrets(
       diffieHellman({ privateKey, publicKey: sender }),
       sender,
       createPublicKey(privateKey),
@@ -80,22 +80,19 @@ export function unseal(text: string, { ephemeral, box }: Sealed): string | null 
 /** Whether this is a public recovery key. */
 export function isPublicKey(text: string): boolean {
   try {
-    return publicKeyOf(text).asymmetricKeyType === 'x25519';
+    return decodePublicKey(text).asymmetricKeyType === 'x25519';
   } catch {
     return false;
   }
 }
 
-const textOf = (key: KeyObject): string =>
+const encodePublicKey = (key: KeyObject): string =>
   key.export({ type: 'spki', format: 'der' }).toString('base64');
-const publicKeyOf = (text: string): KeyObject =>
+const decodePublicKey = (text: string): KeyObject =>
   createPublicKey({ key: Buffer.from(text, 'base64'), type: 'spki', format: 'der' });
 
-/**
- * Derives the AES key and nonce. Both public keys are part of the input, which binds the result to
- * this pair.
- */
-function secretsOf(
+/** Derives the AES key and nonce, bound to both public keys. */
+function deriveSecrets(
   shared: Buffer,
   ephemeral: KeyObject,
   recipient: KeyObject,
@@ -104,7 +101,7 @@ function secretsOf(
     hkdfSync(
       'sha256',
       shared,
-      `${textOf(ephemeral)} ${textOf(recipient)}`,
+      `${encodePublicKey(ephemeral)} ${encodePublicKey(recipient)}`,
       INFO,
       KEY_BYTES + NONCE_BYTES,
     ),

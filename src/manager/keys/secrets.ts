@@ -3,10 +3,7 @@ import { join } from 'node:path';
 import { KEYS } from '../../../storage/directory.js';
 import { readChecksummed, removeChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
 
-/**
- * Files in the folder `keys` of a data directory are readable only for the user that runs the
- * manager.
- */
+/** Only the manager's user may read the `keys` folder of a data directory. */
 const OWNER_ONLY = 0o600;
 
 function keysFolder(directory: string): string {

@@ -14,7 +14,7 @@ export interface NewToken {
 
 export function newToken(
   random: Random,
-  { clusterId, authority }: { readonly clusterId: string; readonly authority: string | null },
+  { clusterId, authority: ca }: { readonly clusterId: string; readonly authority: string | null },
   token: Omit<Token, 'id' | 'hash'>,
   secret = randomString(random, SECRET_LENGTH),
 ): NewToken {
@@ -22,27 +22,27 @@ export function newToken(
   const digest = createHash('sha256').update(`${token.name} ${token.role} ${secret}`).digest();
   const id = digest.readUIntBE(0, 5).toString(32).padStart(ID_LENGTH, '0');
   return {
-    text: formatToken({ role: token.role, cluster: clusterDigest(clusterId), id, secret, caFingerprint: authority }),
-    token: { ...token, id, hash: hashOf(secret) },
+    text: formatToken({ role: token.role, cluster: clusterDigest(clusterId), id, secret, caFingerprint: ca }),
+    token: { ...token, id, hash: hashSecret(secret) },
   };
 }
 
 /** A plain hash is enough, because the secret is random and too long to guess. */
-export const hashOf = (secret: string): string =>
+export const hashSecret = (secret: string): string =>
   createHash('sha256').update(secret).digest('base64url');
 
 /**
  * The key of a disk in the address book. Every holder of a manager token can read that, so it must
  * not reveal the disk's secret.
  */
-export const joinKeyOf = (secret: string): string =>
+export const deriveJoinKey = (secret: string): string =>
   createHash('sha256').update(secret).digest('hex').slice(0, 32);
 
 /** Compares in constant time. */
 export function hasSecret({ hash }: Token, { secret }: ParsedToken): boolean {
-  const wanted = Buffer.from(hash, 'base64url');
-  const given = createHash('sha256').update(secret).digest();
-  return wanted.length === given.length && timingSafeEqual(wanted, given);
+  const expected = Buffer.from(hash, 'base64url');
+  const actual = createHash('sha256').update(secret).digest();
+  return expected.length === actual.length && timingSafeEqual(expected, actual);
 }
 
 /** Marks the cluster of a token without revealing the cluster's id. */

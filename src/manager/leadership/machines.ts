@@ -3,8 +3,8 @@ import type { MachineStatus } from '../peers/transport.js';
 import type { MonotonicTime } from '../../model/time.js';
 import {
   type DiskLevel,
-  type DiskRoom,
-  levelOf,
+  type DiskSpace,
+  getDiskLevel,
   majorityLevel,
   safeWriteRate,
 } from '../shared/disk-space.js';
@@ -21,7 +21,7 @@ export class Machines {
   readonly #readyIndexes = new Map<ServerId, number>();
   readonly #disks = new Map<
     ServerId,
-    { readonly space: DiskRoom; readonly lastSeenAt: MonotonicTime }
+    { readonly space: DiskSpace; readonly lastSeenAt: MonotonicTime }
   >();
 
   /** `nowMs` is this manager's monotonic clock. */
@@ -41,7 +41,7 @@ export class Machines {
     return this.#readyIndexes.get(server) ?? 0;
   }
 
-  getDisk(server: ServerId, nowMs: MonotonicTime): DiskRoom | null {
+  getDisk(server: ServerId, nowMs: MonotonicTime): DiskSpace | null {
     const disk = this.#disks.get(server);
     return disk === undefined || nowMs - disk.lastSeenAt > REPORT_TTL_MS ? null : disk.space;
   }
@@ -67,7 +67,7 @@ export class Machines {
     return majorityLevel(
       voters.map((server) => {
         const space = this.getDisk(server, nowMs);
-        return space === null ? 'ample' : levelOf(space);
+        return space === null ? 'ample' : getDiskLevel(space);
       }),
     );
   }

@@ -1,6 +1,6 @@
 import type { Term } from '../../../raft/ids.js';
 import type { Session } from '../../model/ids.js';
-import type { DiskRoom } from '../shared/disk-space.js';
+import type { DiskSpace } from '../shared/disk-space.js';
 import { decodeJson, encodeJson } from './handshake.js';
 import type { HandoffState, MachineStatus } from './transport.js';
 
@@ -28,7 +28,7 @@ export function decodeHandoff(payload: Uint8Array): HandoffState | null {
 export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
   const raw = decodeJson(payload);
   if (raw === null || !isCount(raw.wallMs) || !isCount(raw.readyIndex)) return null;
-  const disk = raw.disk as Partial<DiskRoom> | null;
+  const disk = raw.disk as Partial<DiskSpace> | null;
   const heap = isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null;
   if (disk === null) return { wallMs: raw.wallMs, readyIndex: raw.readyIndex, disk, ...heap };
   if (typeof disk !== 'object' || !isCount(disk.freeBytes) || !isCount(disk.sizeBytes)) return null;

@@ -1,6 +1,6 @@
 import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../../clock.js';
-import { isTimeError, timeErrorText } from '../keys/certificate-time.js';
+import { isTimeError, formatValidityError } from '../keys/certificate-time.js';
 import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
 import type { RejectionCode } from './handshake.js';
 
@@ -27,7 +27,7 @@ export function checkCertificate(
     // A string with OpenSSL's code, although its type is Error.
     const code = String(socket.authorizationError);
     if (isTimeError(code))
-      return [code === 'CERT_NOT_YET_VALID' ? 'certificateNotYetValid' : 'certificateExpired', timeErrorText('its certificate', certificate, clock)];
+      return [code === 'CERT_NOT_YET_VALID' ? 'certificateNotYetValid' : 'certificateExpired', formatValidityError('its certificate', certificate, clock)];
     return [
       'certificateUntrusted',
       `its certificate was not signed by the CA of cluster ${clusterId} (${code})`,

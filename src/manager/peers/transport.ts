@@ -3,7 +3,7 @@ import type { ServerId, Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
-import type { DiskRoom } from '../shared/disk-space.js';
+import type { DiskSpace } from '../shared/disk-space.js';
 import type { Session } from '../../model/ids.js';
 
 /** The chunks of a snapshot from the leader. */
@@ -33,7 +33,7 @@ export interface MachineStatus {
   /** Its wall clock, in milliseconds since 1970. */
   readonly wallMs: WallTime;
   /** The disk of its data directory; null if its free space is unknown. */
-  readonly disk: DiskRoom | null;
+  readonly disk: DiskSpace | null;
   /** The last index that it has synced and applied, or 0 while it is repairing or stopping. */
   readonly readyIndex: number;
   /** The size of state that its heap holds. Absent if it sets no limit, like a witness. */

@@ -19,7 +19,7 @@ import type { MonotonicTime } from '../../model/time.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
 import { GroupCommit, type StateWrite } from './group-commit.js';
 import { LeaderRole } from './leader-role.js';
-import type { DiskRoom } from '../shared/disk-space.js';
+import type { DiskSpace } from '../shared/disk-space.js';
 import type { Leadership } from '../leadership/leadership.js';
 import { type AppendResult, Proposals, type ProposalClass } from './proposals.js';
 import { Membership } from './membership.js';
@@ -46,7 +46,7 @@ export interface ReplicaOptions {
   /** Overrides options of the Raft core that config does not set. */
   readonly raft?: Partial<RaftOptions>;
   /** The free space of the data directory's disk. Null or absent if unknown. */
-  readonly disk?: () => DiskRoom | null;
+  readonly disk?: () => DiskSpace | null;
   /** Passed to TaskStore. Set by tests. */
   readonly hotTasks?: number;
 }

@@ -7,9 +7,9 @@ import { MAX_CLOCK_SKEW_MS } from '../leadership/wall-clocks.js';
 import type { MachineStatus } from '../peers/transport.js';
 import {
   type DiskLevel,
-  type DiskRoom,
+  type DiskSpace,
   isAtLeast,
-  levelOf,
+  getDiskLevel,
   safeWriteRate,
 } from '../shared/disk-space.js';
 
@@ -20,7 +20,7 @@ export interface MachineMonitorOptions {
   readonly clock: Clock;
   readonly logger: Logger;
   /** The free space of the data directory's disk; null if it is not known. */
-  readonly disk: () => DiskRoom | null;
+  readonly disk: () => DiskSpace | null;
   readonly heapCapacityBytes?: number | undefined;
   readyIndex(): number;
   voters(): readonly ServerId[];
@@ -30,7 +30,7 @@ export interface MachineMonitorOptions {
 /** Exchanges clock readings and free disk space with the other managers, and compares them. */
 export class MachineMonitor {
   readonly machines = new Machines();
-  readonly disk: () => DiskRoom | null;
+  readonly disk: () => DiskSpace | null;
   /** How far this machine's clock is ahead of those of most managers; null if they do not agree. */
   clockOffsetMs: number | null = null;
   /** The level that the disks of most managers have reached. */
@@ -71,7 +71,7 @@ export class MachineMonitor {
   /** Whether this machine is fit to lead. */
   get isHealthy(): boolean {
     const disk = this.disk();
-    return !this.#clockIsWrong && (disk === null || !isAtLeast(levelOf(disk), 'short'));
+    return !this.#clockIsWrong && (disk === null || !isAtLeast(getDiskLevel(disk), 'short'));
   }
 
   get #clockIsWrong(): boolean {

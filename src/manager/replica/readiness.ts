@@ -1,7 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
 import { type Clock, sleep } from '../../clock.js';
 import type { ProbedHealth } from '../members/requests.js';
-import { isAtLeast, levelOf } from '../shared/disk-space.js';
+import { isAtLeast, getDiskLevel } from '../shared/disk-space.js';
 import type { Replica } from './replica.js';
 
 /**
@@ -87,7 +87,7 @@ export class Readiness {
   async #sync(): Promise<void> {
     const { disk } = this.#replica;
     // A failed write ends the process, which a probe must not cause.
-    if (disk !== null && isAtLeast(levelOf(disk), 'out')) return;
+    if (disk !== null && isAtLeast(getDiskLevel(disk), 'out')) return;
     if (this.#clock.nowMs() - this.#syncedAt < MIN_SYNC_INTERVAL_MS) return;
     await this.#replica.syncDisk();
     this.#syncedAt = this.#clock.nowMs();

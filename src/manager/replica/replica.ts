@@ -10,7 +10,7 @@ import type { Members } from '../members/members.js';
 import type { ManagerVersion } from '../members/versions.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
 import type { ManagerConfig } from '../shared/config.js';
-import { type DiskRoom, isAtLeast } from '../shared/disk-space.js';
+import { type DiskSpace, isAtLeast } from '../shared/disk-space.js';
 import type { Leadership } from '../leadership/leadership.js';
 import type { LeaderCounts } from '../leadership/leader-counts.js';
 import { Loop, type ReplicaOptions } from './loop.js';
@@ -113,7 +113,7 @@ export class Replica {
   }
 
   /** The free space of the data directory's disk; null if it is not known. */
-  get disk(): DiskRoom | null {
+  get disk(): DiskSpace | null {
     return this.#loop.monitor.disk();
   }
 

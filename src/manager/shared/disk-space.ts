@@ -2,7 +2,7 @@
 const LEVELS = ['ample', 'low', 'short', 'out'] as const;
 export type DiskLevel = (typeof LEVELS)[number];
 
-export interface DiskRoom {
+export interface DiskSpace {
   readonly freeBytes: number;
   readonly sizeBytes: number;
   /**
@@ -35,15 +35,15 @@ export const reserveBytes = (sizeBytes: number, maxBytes: number): number =>
  * On a small disk the thresholds are larger shares of it, because a manager writes some megabytes
  * at a time.
  */
-export function thresholdsOf(sizeBytes: number): {
+export function getDiskThresholds(sizeBytes: number): {
   readonly [Level in Exclude<DiskLevel, 'ample'>]: number;
 } {
   const low = Math.min(Math.max(sizeBytes / 20, 256 * MEBI), 2 * GIBI, sizeBytes / 4);
   return { low, short: Math.min(low / 2, GIBI / 2), out: Math.min(low / 4, GIBI / 4) };
 }
 
-export function levelOf({ freeBytes, sizeBytes, backlogBytes = 0 }: DiskRoom): DiskLevel {
-  const { low, short, out } = thresholdsOf(sizeBytes);
+export function getDiskLevel({ freeBytes, sizeBytes, backlogBytes = 0 }: DiskSpace): DiskLevel {
+  const { low, short, out } = getDiskThresholds(sizeBytes);
   const spareBytes = freeBytes - backlogBytes;
   return freeBytes < out
     ? 'out'
@@ -57,12 +57,12 @@ export function levelOf({ freeBytes, sizeBytes, backlogBytes = 0 }: DiskRoom): D
 /**
  * The bytes of tasks per second that cannot fill a disk before the leader notices: a task is
  * written twice, and reports of free space are seconds old. Never 0, because cancelling is the way
- * out of a full disk. `room` is null if it is unknown.
+ * out of a full disk. `space` is null if it is unknown.
  */
-export function safeWriteRate(room: DiskRoom | null): number {
-  if (room === null) return Number.MAX_SAFE_INTEGER;
-  const { freeBytes, sizeBytes, compactionBytes = 0 } = room;
-  const { out } = thresholdsOf(sizeBytes);
+export function safeWriteRate(space: DiskSpace | null): number {
+  if (space === null) return Number.MAX_SAFE_INTEGER;
+  const { freeBytes, sizeBytes, compactionBytes = 0 } = space;
+  const { out } = getDiskThresholds(sizeBytes);
   // Further writes make a compaction that is behind still larger.
   const spareBytes = freeBytes - 3 * compactionBytes;
   return spareBytes < 0 ? out / 64 : Math.max((spareBytes - out) / 25, out / 16);

@@ -3,15 +3,12 @@ const MEBI = 1 << 20;
 const YOUNG_BYTES = 48 * MEBI;
 /** For code, connections and requests. */
 const BASE_BYTES = 96 * MEBI;
-/**
- * A manager holds two states while it installs a snapshot, and the garbage collector needs space to
- * work.
- */
+/** Installing a snapshot holds two states, and the garbage collector needs headroom. */
 const HEAP_PER_STATE_BYTE = 2.5;
 const MIN_CAPACITY_BYTES = 4 * MEBI;
 
 /** The size of the state that a manager can hold. `heapLimitBytes` is V8's heap_size_limit. */
-export const heapCapacityOf = (heapLimitBytes: number): number =>
+export const computeHeapCapacity = (heapLimitBytes: number): number =>
   Math.max(
     MIN_CAPACITY_BYTES,
     Math.floor((heapLimitBytes - YOUNG_BYTES - BASE_BYTES) / HEAP_PER_STATE_BYTE),
@@ -20,7 +17,7 @@ export const heapCapacityOf = (heapLimitBytes: number): number =>
 export const formatMiB = (bytes: number): string => `${Number((bytes / MEBI).toFixed(1))} MiB`;
 
 /** The warning about a manager whose heap holds less than the setting. */
-export const heapTooSmallText = (
+export const formatHeapWarning = (
   name: string,
   capacityBytes: number,
   maxStateBytes: number,

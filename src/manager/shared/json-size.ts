@@ -24,8 +24,8 @@ export function measureJson(value: unknown, levels: number): number {
   if (levels === 0) return TOO_DEEP;
   let size = CONTAINER_BYTES;
   if (Array.isArray(value)) {
-    for (let at = 0; at < value.length; at += 1) {
-      const part = measureJson(value[at], levels - 1);
+    for (let index = 0; index < value.length; index += 1) {
+      const part = measureJson(value[index], levels - 1);
       if (part < 0) return part;
       size += part + 1;
     }

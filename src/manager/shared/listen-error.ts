@@ -10,17 +10,14 @@ export class ListenError extends Error {
   }
 }
 
-/**
- * Turns a known error of a listening socket into a ListenError, and returns any other error as it
- * is.
- */
-export function listenError(error: unknown, what: string, at: Endpoint, flags: string): unknown {
+/** Maps a known socket error to a ListenError. Returns other errors unchanged. */
+export function listenError(error: unknown, subject: string, endpoint: Endpoint, flags: string): unknown {
   const { code, message } = error as NodeJS.ErrnoException;
-  const where = `${at.host}:${at.port}`;
+  const address = `${endpoint.host}:${endpoint.port}`;
   if (code === 'EADDRINUSE')
     return new ListenError(
       'addressInUse',
-      `${what} cannot listen on ${where}: the port is in use by another process; stop that one or change ${flags}`,
+      `${subject} cannot listen on ${address}: the port is in use by another process; stop that one or change ${flags}`,
       {
         cause: error,
       },
@@ -33,7 +30,7 @@ export function listenError(error: unknown, what: string, at: Endpoint, flags: s
   ) {
     return new ListenError(
       'addressUnavailable',
-      `${what} cannot listen on ${where} (${message}): change ${flags}`,
+      `${subject} cannot listen on ${address} (${message}): change ${flags}`,
       { cause: error },
     );
   }

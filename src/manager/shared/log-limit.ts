@@ -9,7 +9,7 @@ export class LimitedLog {
   readonly #logger: Logger;
   readonly #clock: Clock;
   readonly #everyMs: number;
-  readonly #keysMax = 1000;
+  readonly #maxKeys = 1000;
   readonly #last = new Map<string, { at: number; suppressed: number }>();
 
   constructor(logger: Logger, clock: Clock, everyMs = 10_000) {
@@ -25,7 +25,7 @@ export class LimitedLog {
       known.suppressed += 1;
       return;
     }
-    if (known === undefined && this.#last.size >= this.#keysMax) this.#last.clear();
+    if (known === undefined && this.#last.size >= this.#maxKeys) this.#last.clear();
     this.#logger.log(
       level,
       message,

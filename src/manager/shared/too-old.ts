@@ -9,10 +9,7 @@ export class TooOldError extends Error {
   }
 }
 
-/**
- * Turns the decoding error of an unknown version or command into a TooOldError, and returns any
- * other error as it is.
- */
+/** Maps an unknown version or command to a TooOldError. Returns other errors unchanged. */
 export function asTooOld(error: unknown): unknown {
   if (
     !(error instanceof CodecError) ||

@@ -1,7 +1,7 @@
 /** Mistakes in a task's flags, and a token without the required role, are reported early. */
 import t from 'tap';
 import { buildTaskRequest } from '../../../src/cli/lib/task-flags.js';
-import { ANYBODY, permissionDenied } from '../../../src/manager/api/access/roles.js';
+import { ANONYMOUS, permissionDenied } from '../../../src/manager/api/access/roles.js';
 
 t.test('--mount takes two absolute paths', async (t) => {
   const mounts = (text: string): unknown =>
@@ -15,7 +15,7 @@ t.test('--mount takes two absolute paths', async (t) => {
 });
 
 t.test('a submit with a read-only token reports which role programs need', async (t) => {
-  const reader = { ...ANYBODY, name: 'r', role: 'read' as const };
+  const reader = { ...ANONYMOUS, name: 'r', role: 'read' as const };
   t.match(
     permissionDenied(reader, 'submit').message,
     /this needs submit \(execute for programs and containers\)/,

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import t from 'tap';
 import { computeFingerprint } from '../../../src/client/fetch-ca.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
-import { certify, makeAuthority } from '../../../src/manager/keys/certificates.js';
+import { issueCertificate, createCa } from '../../../src/manager/keys/certificates.js';
 import { newToken } from '../../../src/manager/keys/token.js';
 import { systemRandom } from '../../../src/random.js';
 
@@ -13,14 +13,14 @@ t.test(
   'only the CA that the token names is trusted, whatever else the first response contains',
   async (t) => {
     const clusterId = 'c'.repeat(20);
-    const real = makeAuthority(systemRandom, clusterId, Date.now(), null);
-    const other = makeAuthority(systemRandom, 'other', Date.now(), null);
+    const real = createCa(systemRandom, clusterId, Date.now(), null);
+    const other = createCa(systemRandom, 'other', Date.now(), null);
     const { publicKey, privateKey: key } = generateKeyPairSync('ec', {
       namedCurve: 'P-256',
       publicKeyEncoding: { type: 'spki', format: 'pem' },
       privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
     });
-    const cert = certify(systemRandom, other, {
+    const cert = issueCertificate(systemRandom, other, {
       holder: { clusterId: 'other', kind: 'manager', name: 'x', token: '' },
       publicKey,
       hosts: [],

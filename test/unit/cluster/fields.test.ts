@@ -38,7 +38,7 @@ for (const table of [TIME_OPTIONS, TASK_OPTIONS, BLANK_SPEC]) Object.assign(tabl
 // Imported only now, because some modules copy the tables when they load.
 const { Cluster, handler, register, submit } = await import('./helpers.js');
 const { taskWithDates } = await import('../../../src/cluster/queries/dates.js');
-const { givenOptions } = await import('../../../src/manager/api/handlers/task-options.js');
+const { parseTaskOptions } = await import('../../../src/manager/api/handlers/task-options.js');
 const { markTask } = await import('../../../src/cluster/state/dirty-set.js');
 const { nodeId, taskId } = await import('../../../src/model/ids.js');
 const { toAssignment, findTask, nodeView, taskView } = await import(
@@ -145,7 +145,7 @@ t.test(
     const c = new Cluster();
     const request = { remindAt: 2e12 };
     const submitNow = () =>
-      submit('a', givenOptions({ ...request, run: { type: 'handler' } } as never, c.state.clockSegments) as object);
+      submit('a', parseTaskOptions({ ...request, run: { type: 'handler' } } as never, c.state.clockSegments) as object);
     c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });
     c.one(submitNow(), 'submitted');
     const task = c.state.tasks.get(taskId('a')) as TaskEntry;

@@ -4,8 +4,8 @@
  */
 import t from 'tap';
 import { systemRandom } from '../../../src/random.js';
-import { makeAuthority } from '../../../src/manager/keys/certificates.js';
-import { makeRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
+import { createCa } from '../../../src/manager/keys/certificates.js';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import type { Caller } from '../../../src/manager/api/access/roles.js';
 import { EVENT_TYPES, EVENT_ACTIONS } from '../../../src/model/event-types.js';
 import type { JsonRoute, routes } from '../../../src/protocol/routes.js';
@@ -72,7 +72,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   rotateCa: { input: {}, told: 'addCa ca.changed ' },
   pruneCas: { input: {}, told: 'pruneCas cas.changed ' },
   setRecoveryKey: {
-    input: { body: { publicKey: makeRecoveryKey().publicKey } },
+    input: { body: { publicKey: createRecoveryKey().publicKey } },
     told: 'setRecoveryKey recoveryKey.changed ',
   },
   demoteManager: { input: named('m3'), told: 'demoteManager manager.changed m3' },
@@ -102,7 +102,7 @@ t.test('each route that changes something is recorded with its caller', async (t
       [
         {
           type: 'addCa',
-          ca: makeAuthority(systemRandom, 'virtual', 1_700_000_000_000, null),
+          ca: createCa(systemRandom, 'virtual', 1_700_000_000_000, null),
           after: null,
         },
       ],

@@ -9,17 +9,17 @@ import t, { type Test } from 'tap';
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { download } from '../../../src/client/http-call.js';
 import { openBackup, packBackup, saveBackup } from '../../../src/manager/backup/file.js';
-import { BACKUP_FORMAT, type BackupHead } from '../../../src/manager/backup/header.js';
-import { HELD_MS_MAX, makeBackup } from '../../../src/manager/backup/create.js';
+import { BACKUP_FORMAT, type BackupHeader } from '../../../src/manager/backup/header.js';
+import { MAX_BACKUP_MS, createBackup } from '../../../src/manager/backup/create.js';
 import { scheduleBackups } from '../../../src/manager/backup/schedule.js';
-import { SealCheck } from '../../../src/manager/backup/checksum.js';
+import { ChecksumVerifier } from '../../../src/manager/backup/checksum.js';
 import type { Replica } from '../../../src/manager/replica/replica.js';
 import { ChunkReader } from '../../../storage/snapshots.js';
 import { ManualClock } from '../../manual-clock.js';
 import { memoryLogger, until } from './process-helpers.js';
 import { tasks, Trio } from './trio.js';
 
-const HEAD: BackupHead = {
+const HEAD: BackupHeader = {
   format: BACKUP_FORMAT,
   clusterId: 'c',
   timeline: '1.a',
@@ -61,7 +61,7 @@ t.test('a backup file round-trips, and is valid gzip', async (t) => {
   t.equal(size, statSync(file).size);
   t.equal(statSync(file).mode & 0o777, 0o600, 'only its owner can read it');
   const backup = await openBackup(file);
-  t.same(backup.head, HEAD);
+  t.same(backup.header, HEAD);
   t.same(await all(backup.chunks()), chunks);
   t.same(await all(backup.chunks()), chunks, 'it can be read repeatedly');
   const text = gunzipSync(readFileSync(file)).toString('latin1');
@@ -75,10 +75,10 @@ t.test('a backup file that is truncated or has a flipped bit is rejected', async
   await saveBackup(file, packBackup(HEAD, from([Buffer.from('a chunk')])));
   const whole = readFileSync(file);
   const holds = (bytes: Uint8Array): boolean => {
-    const check = new SealCheck();
+    const check = new ChecksumVerifier();
     // In chunks, as if read from disk.
     for (let at = 0; at < bytes.length; at += 100) check.add(bytes.subarray(at, at + 100));
-    return check.holds();
+    return check.isValid();
   };
   t.ok(holds(whole));
   const missed: string[] = [];
@@ -138,7 +138,7 @@ t.test(
         flush: async () => {},
         storagePort: { openSnapshot: async () => picture(name) },
       };
-      return (await makeBackup({ replica: replica as unknown as Replica, clock, version: '1' }))[
+      return (await createBackup({ replica: replica as unknown as Replica, clock, version: '1' }))[
         Symbol.asyncIterator
       ]();
     };
@@ -150,7 +150,7 @@ t.test(
     await createTestBackup('unread');
     const slow = await createTestBackup('slow');
     await slow.next();
-    await clock.advance(HELD_MS_MAX - 1);
+    await clock.advance(MAX_BACKUP_MS - 1);
     t.same(closed, []);
     await clock.advance(1);
     await t.rejects(
@@ -173,7 +173,7 @@ t.test('a backup from any manager contains everything acknowledged before it', a
     if (response.kind !== 'ok') throw new Error(JSON.stringify(response));
     const file = join(directory, `b${id}`);
     await saveBackup(file, response.bytes);
-    const { head, chunks } = await openBackup(file);
+    const { header: head, chunks } = await openBackup(file);
     t.match(head, {
       clusterId: trio.at(id).config.clusterId,
       madeBy: `m${id}`,
@@ -232,23 +232,23 @@ t.test(
     for (let created = 1; created <= 3; created += 1) {
       const due = async (): Promise<boolean> => {
         await clock.advance(10_000);
-        return first.stats.made === created;
+        return first.stats.succeeded === created;
       };
       await until(due, `backup ${created}`);
       names.push((await readdir(directory)).sort().at(-1) as string);
-      times.push(first.stats.newestMs as number);
+      times.push(first.stats.newestAt as number);
     }
     for (const at of [1, 2])
       t.ok((times[at] as number) - (times[at - 1] as number) >= plan.everyMs, 'no backup is early');
     await until(async () => (await readdir(directory)).length === 2, 'the oldest goes');
     t.same((await readdir(directory)).sort(), names.slice(1));
     t.match(names[0], /^c-2023-11-14T\d\d-\d\d-\d\dZ\.backup$/);
-    t.same((await openBackup(join(directory, names[2] as string))).head.madeBy, 'm1');
+    t.same((await openBackup(join(directory, names[2] as string))).header.madeBy, 'm1');
     await first.stop();
 
     const second = start();
-    await until(() => second.stats.newestMs !== null, 'it has seen them');
-    t.equal(second.stats.made, 0, "a new leader continues the previous leader's schedule");
+    await until(() => second.stats.newestAt !== null, 'it has seen them');
+    t.equal(second.stats.succeeded, 0, "a new leader continues the previous leader's schedule");
     fails = true;
     // Advance in steps, because the next check is scheduled only after disk I/O.
     await until(async () => {
@@ -259,13 +259,13 @@ t.test(
     fails = false;
     await until(async () => {
       await clock.advance(60_000);
-      return second.stats.made === 1;
+      return second.stats.succeeded === 1;
     }, 'it is tried again');
     await second.stop();
 
     clock.wallOffsetMs -= 365 * 86_400_000;
     const third = start();
-    await until(() => third.stats.made === 1, 'a backup after the clock was set back');
+    await until(() => third.stats.succeeded === 1, 'a backup after the clock was set back');
     await third.stop();
     t.match(
       (await readdir(directory)).sort()[0],

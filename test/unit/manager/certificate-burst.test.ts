@@ -2,9 +2,9 @@ import { generateKeyPairSync } from 'node:crypto';
 import { setImmediate as nextPass } from 'node:timers/promises';
 import t from 'tap';
 import { createState } from '../../../src/cluster/state/state.js';
-import { ANYBODY } from '../../../src/manager/api/access/roles.js';
+import { ANONYMOUS } from '../../../src/manager/api/access/roles.js';
 import { certificateHandlers } from '../../../src/manager/api/handlers/certificates.js';
-import { makeAuthority } from '../../../src/manager/keys/certificates.js';
+import { createCa } from '../../../src/manager/keys/certificates.js';
 import type { QuorateError } from '../../../src/protocol/errors.js';
 import { systemRandom as random } from '../../../src/random.js';
 import { ManualClock } from '../../manual-clock.js';
@@ -14,7 +14,7 @@ t.test(
   async (t) => {
     const clock = new ManualClock();
     const state = createState();
-    state.access.cas.push(makeAuthority(random, 'c', clock.wallMs(), null));
+    state.access.cas.push(createCa(random, 'c', clock.wallMs(), null));
     state.access.tokens.set('t', {
       id: 't',
       name: 't',
@@ -37,7 +37,7 @@ t.test(
     const context = {
       forwarded: false,
       signal: new AbortController().signal,
-      caller: { ...ANYBODY, role: 'worker', token: 't' },
+      caller: { ...ANONYMOUS, role: 'worker', token: 't' },
     } as const;
     const outcomes: string[] = [];
     const requests = Array.from({ length: 101 }, (_, at) =>

@@ -4,8 +4,8 @@ import type { AddressInfo } from 'node:net';
 import t from 'tap';
 import { connect, createServer } from 'node:tls';
 import type { CertificateAuthority } from '../../../src/model/access.js';
-import { certify, makeAuthority } from '../../../src/manager/keys/certificates.js';
-import { chainOf } from '../../../src/manager/keys/keyring.js';
+import { issueCertificate, createCa } from '../../../src/manager/keys/certificates.js';
+import { buildChain } from '../../../src/manager/keys/keyring.js';
 import { parseCertificateSubject } from '../../../src/protocol/certificate-subject.js';
 import { systemRandom } from '../../../src/random.js';
 
@@ -18,16 +18,16 @@ const keys = generateKeyPairSync('ec', {
 });
 const holder = { clusterId: 'c1', kind: 'manager', name: '3', token: '' } as const;
 const by = (ca: CertificateAuthority): string =>
-  certify(systemRandom, ca, {
+  issueCertificate(systemRandom, ca, {
     holder,
     publicKey: keys.publicKey,
     hosts: ['m3.example', '10.0.0.3'],
     nowMs,
   });
 
-const first = makeAuthority(systemRandom, 'c1', nowMs, null);
-const second = makeAuthority(systemRandom, 'c1', nowMs, first);
-const third = makeAuthority(systemRandom, 'c1', nowMs, second);
+const first = createCa(systemRandom, 'c1', nowMs, null);
+const second = createCa(systemRandom, 'c1', nowMs, first);
+const third = createCa(systemRandom, 'c1', nowMs, second);
 
 /**
  * Returns the error that a client trusting `ca` gets from a server with these certificates, or null
@@ -83,15 +83,15 @@ t.test(
 t.test(
   'a client that knows only the first CA trusts the third, because each is signed by its predecessor',
   async (t) => {
-    t.equal(await judged([by(third), ...chainOf([first, second, third])], [first]), null);
-    t.equal(await judged([by(third), ...chainOf([first, second, third])], [second]), null);
+    t.equal(await judged([by(third), ...buildChain([first, second, third])], [first]), null);
+    t.equal(await judged([by(third), ...buildChain([first, second, third])], [second]), null);
   },
 );
 
 t.test('a certificate covers the requested IPv6 addresses, in any notation', async (t) => {
   for (const host of ['::1', 'fd00::a', '::ffff:10.0.0.3', '64:ff9b::192.0.2.1']) {
     const certificate = new X509Certificate(
-      certify(systemRandom, first, { holder, publicKey: keys.publicKey, hosts: [host], nowMs }),
+      issueCertificate(systemRandom, first, { holder, publicKey: keys.publicKey, hosts: [host], nowMs }),
     );
     t.equal(certificate.checkIP(host), host);
   }
@@ -107,7 +107,7 @@ t.test(
     t.equal(certificate.ca, false);
     t.ok(Math.abs(Date.parse(certificate.validFrom) - (nowMs - DAY_MS)) < 1000);
     const worker = new X509Certificate(
-      certify(systemRandom, first, {
+      issueCertificate(systemRandom, first, {
         holder: { clusterId: 'c1', kind: 'worker', name: 'n:1', token: 'abc' },
         publicKey: keys.publicKey,
         hosts: [],

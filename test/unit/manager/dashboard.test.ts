@@ -4,7 +4,7 @@ import { gunzipSync } from 'node:zlib';
 import t from 'tap';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { MAX_LOGINS_PER_TOKEN } from '../../../src/model/access.js';
-import { sessionOf } from '../../../src/manager/api/http/session.js';
+import { readSession } from '../../../src/manager/api/http/session.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import { sendRequest, isProblem, serve } from './http-helpers.js';
 import { Trio } from './trio.js';
@@ -193,7 +193,7 @@ t.test('the cookie of another cluster on the same host is ignored', async (t) =>
     method: 'GET',
     headers: { cookie: 'quorate-11111111=theirs; quorate-22222222=ours' },
   };
-  t.equal(sessionOf(request, '22222222'), 'Login ours');
-  t.equal(sessionOf(request, '33333333'), undefined);
-  t.equal(sessionOf({ method: 'GET', headers: {} }, '22222222'), undefined);
+  t.equal(readSession(request, '22222222'), 'Login ours');
+  t.equal(readSession(request, '33333333'), undefined);
+  t.equal(readSession({ method: 'GET', headers: {} }, '22222222'), undefined);
 });

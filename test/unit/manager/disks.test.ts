@@ -7,9 +7,9 @@ import { systemClock } from '../../../src/clock.js';
 import { DiskWatch } from '../../../src/manager/disk-watch.js';
 import {
   type DiskLevel,
-  levelOf,
+  getDiskLevel,
   majorityLevel,
-  thresholdsOf,
+  getDiskThresholds,
   reserveBytes,
 } from '../../../src/manager/shared/disk-space.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
@@ -20,19 +20,19 @@ t.test(
   'free space is graded by thresholds, and the level that a majority of disks has reached counts',
   async (t) => {
     for (const sizeBytes of [64e6, GB, 20 * GB, 500 * GB, 20_000 * GB]) {
-      const { low, short, out } = thresholdsOf(sizeBytes);
+      const { low, short, out } = getDiskThresholds(sizeBytes);
       t.ok(
         sizeBytes / 4 >= low && low > short && short > out && out > 0,
         `${sizeBytes}: ${low} ${short} ${out}`,
       );
       t.same(
         [sizeBytes, low - 1, short - 1, out - 1, 0].map((freeBytes) =>
-          levelOf({ freeBytes, sizeBytes }),
+          getDiskLevel({ freeBytes, sizeBytes }),
         ),
         ['ample', 'low', 'short', 'out', 'out'],
       );
     }
-    t.ok(thresholdsOf(20_000 * GB).low < 3 * GB, 'the threshold is capped on large disks');
+    t.ok(getDiskThresholds(20_000 * GB).low < 3 * GB, 'the threshold is capped on large disks');
     t.same(
       [20 * GB, 500 * GB].map((size) => reserveBytes(size, 2 ** 30)),
       [0.2 * GB, 2 ** 30],
@@ -170,14 +170,14 @@ t.test('the disk watch measures free space and keeps a reserve on a real disk', 
   await disk.start();
   disk.close();
   t.ok(
-    disk.room !== null && disk.room.freeBytes > 0 && disk.room.sizeBytes > disk.room.freeBytes,
-    JSON.stringify(disk.room),
+    disk.space !== null && disk.space.freeBytes > 0 && disk.space.sizeBytes > disk.space.freeBytes,
+    JSON.stringify(disk.space),
   );
   t.equal(await disk.usedBytes(), 0);
   t.notOk(existsSync(join(directory, 'reserve')), 'a short-lived process keeps no reserve');
   const gone = new DiskWatch(join(directory, 'gone'), 0, systemClock, logger as never, data);
   await gone.start();
   gone.close();
-  t.equal(gone.room, null);
+  t.equal(gone.space, null);
   t.match(lines.at(-1), /the free space on the disk .*ENOENT/);
 });

@@ -1,13 +1,13 @@
 import t from 'tap';
 import type { Handlers } from '../../../src/manager/api/api.js';
 import {
-  ANYWAY,
-  INVITED_MAX,
-  LineServer,
-  type LinesOptions,
+  ANONYMOUS_PEER,
+  MAX_INVITED,
+  WorkerGateway,
+  type GatewayOptions,
 } from '../../../src/manager/api/workers/gateway.js';
-import { Questions } from '../../../src/manager/api/workers/requests.js';
-import { ANYBODY, type Caller } from '../../../src/manager/api/access/roles.js';
+import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
+import { ANONYMOUS, type Caller } from '../../../src/manager/api/access/roles.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import type { LeaderInfo } from '../../../src/protocol/worker-messages.js';
@@ -17,26 +17,26 @@ import { memoryLogger } from './process-helpers.js';
 
 const HEARTBEAT: AssignmentUpdate = { type: 'beat', term: 1, revision: 2 };
 
-function setUp(handlers: object = {}, options: Partial<LinesOptions> = {}) {
+function setUp(handlers: object = {}, options: Partial<GatewayOptions> = {}) {
   const clock = new ManualClock();
   const leading = { word: { term: 0, address: null, ready: false } as LeaderInfo };
   const logger = memoryLogger();
-  const server = new LineServer({
+  const server = new WorkerGateway({
     handlers: handlers as Handlers,
-    meet: () => {},
+    checkCluster: () => {},
     leader: () => leading.word,
-    waits: () => {},
+    onWaiting: () => {},
     relay: async () => {
       throw new QuorateError('noLeader', 'nobody');
     },
-    questions: new Questions(clock),
+    workerRequests: new WorkerRequests(clock),
     limits: DEFAULT_LIMITS,
     clock,
     logger,
     ...options,
   });
   t.teardown(() => server.close());
-  const connect = (visitor = ANYWAY) => {
+  const connect = (visitor = ANONYMOUS_PEER) => {
     const received: Record<string, unknown>[] = [];
     const state = { closed: false, flushes: 0 };
     const line = server.accept(
@@ -55,7 +55,7 @@ function setUp(handlers: object = {}, options: Partial<LinesOptions> = {}) {
       },
       visitor,
     );
-    return { heard: received, state, say: (message: unknown) => line.heard(JSON.stringify(message)), line };
+    return { heard: received, state, say: (message: unknown) => line.onMessage(JSON.stringify(message)), line };
   };
   return { clock, server, leading, connect, logger };
 }
@@ -66,7 +66,7 @@ const register = {
   body: { id: 'n', capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, incarnation: 'i', held: [] },
 };
 
-const FLEET = 3 * INVITED_MAX;
+const FLEET = 3 * MAX_INVITED;
 
 t.test('a new leader invites its workers a few at a time, over their open lines', async (t) => {
   let most = 0;
@@ -93,7 +93,7 @@ t.test('a new leader invites its workers a few at a time, over their open lines'
     await settle();
   }
   t.equal(registered.size, FLEET, 'all were invited without a pause');
-  t.ok(most <= INVITED_MAX, `${most} at once`);
+  t.ok(most <= MAX_INVITED, `${most} at once`);
   t.match(workers.at(-1)?.heard, [
     { leader: { term: 4, ready: true } },
     { id: 1, response: { session: 1 } },
@@ -114,7 +114,7 @@ t.test(
     const { clock, leading, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
     leading.word = { term: 4, address: 'http://a:1', ready: true };
     await clock.advance(100);
-    const workers = Array.from({ length: INVITED_MAX + 36 }, () => connect());
+    const workers = Array.from({ length: MAX_INVITED + 36 }, () => connect());
     for (const { say } of workers) say({ hello: true });
     const reported = (ready: boolean) =>
       workers.filter(
@@ -122,7 +122,7 @@ t.test(
           received.length === 1 &&
           (received[0] as { readonly leader: LeaderInfo }).leader.ready === ready,
       );
-    t.same([reported(true).length, reported(false).length], [INVITED_MAX, 36]);
+    t.same([reported(true).length, reported(false).length], [MAX_INVITED, 36]);
     const [waiting] = reported(false);
     for (const { say } of reported(true)) say({ id: 1, call: 'registerNode', input: register });
     await settle();
@@ -134,7 +134,7 @@ t.test(
 
     // A worker that registers without an invitation is told that the leader is ready.
     const late = connect();
-    for (const { say } of Array.from({ length: INVITED_MAX }, () => connect()))
+    for (const { say } of Array.from({ length: MAX_INVITED }, () => connect()))
       say({ hello: true });
     late.say({ hello: true });
     late.say({ id: 1, call: 'registerNode', input: register });
@@ -156,9 +156,9 @@ t.test(
       new Promise((resolve) => responses.push(() => resolve({ session: 1 })));
     const { clock, leading, connect } = setUp(
       { registerNode },
-      { waits: (node) => waited.push(node) },
+      { onWaiting: (node) => waited.push(node) },
     );
-    const workers = Array.from({ length: INVITED_MAX + 36 }, (_, at) => {
+    const workers = Array.from({ length: MAX_INVITED + 36 }, (_, at) => {
       const worker = connect();
       worker.say({ hello: true, node: `n${at}` });
       worker.heard.length = 0;
@@ -169,14 +169,14 @@ t.test(
     await clock.until(() => invited().length > 0, 'the first are invited', 100);
     for (const { say } of invited()) say({ id: 1, call: 'registerNode', input: register });
     await clock.advance(5000);
-    t.equal(invited().length, INVITED_MAX);
+    t.equal(invited().length, MAX_INVITED);
     t.same(
       waited.slice(-36),
       workers.flatMap((worker, at) => (worker.heard.length === 0 ? [`n${at}`] : [])),
     );
     for (const response of responses) response();
     await settle();
-    t.equal(invited().length, INVITED_MAX + 36);
+    t.equal(invited().length, MAX_INVITED + 36);
     waited.length = 0;
     await clock.advance(1000);
     t.same(waited, []);
@@ -224,7 +224,7 @@ t.test(
     );
     t.match(logger.lines, [{ level: 'error', message: /reportNode failed: a bug/ }]);
     t.notOk(state.closed);
-    line.heard('{not json');
+    line.onMessage('{not json');
     t.ok(state.closed);
     const other = connect();
     other.say({ heartbeat: { nodeId: 'n' } });
@@ -237,9 +237,9 @@ t.test('a worker that is no longer authorized is told so, and its line is closed
   let rejection: QuorateError | null = null;
   const admit = (): Caller => {
     if (rejection !== null) throw rejection;
-    return ANYBODY;
+    return ANONYMOUS;
   };
-  const { heard: received, say, state } = connect({ caller: ANYBODY, admit });
+  const { heard: received, say, state } = connect({ caller: ANONYMOUS, admit });
   say({ id: 1, call: 'registerNode', input: register });
   await settle();
   rejection = new QuorateError('noLeader', 'nobody can tell');
@@ -264,7 +264,7 @@ t.test(
     const { connect } = setUp(
       {},
       {
-        meet: (cluster) => {
+        checkCluster: (cluster) => {
           seen.push(cluster);
           if (cluster.id !== 'c') throw new QuorateError('wrongCluster', 'this is cluster c');
         },

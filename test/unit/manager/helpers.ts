@@ -7,7 +7,7 @@ import { nodeId, session } from '../../../src/model/ids.js';
 import type { CallContext, Handlers } from '../../../src/manager/api/api.js';
 import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.js';
 import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
-import { Questions } from '../../../src/manager/api/workers/requests.js';
+import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
 import { Replica } from '../../../src/manager/replica/replica.js';
 import type {
   HandoffState,
@@ -37,7 +37,7 @@ export interface VirtualManager {
   replica: Replica;
   handlers: Handlers;
   /** The manager's requests to workers. */
-  questions: Questions;
+  questions: WorkerRequests;
   up: boolean;
   fatal: Error | null;
   /** The free space on a disk of 100 GB. */
@@ -188,17 +188,17 @@ export class VirtualCluster {
       },
     });
     await manager.replica.start();
-    manager.questions = new Questions(process.clock);
+    manager.questions = new WorkerRequests(process.clock);
     manager.handlers = createHandlers({
       replica: manager.replica,
       config: manager.config,
       call: this.#callPort(),
-      questions: manager.questions,
+      workerRequests: manager.questions,
       clock: process.clock,
       random,
       logger,
       version: 'test',
-      ...(this.#options.over === undefined ? {} : { over: this.#options.over }),
+      ...(this.#options.over === undefined ? {} : { retire: this.#options.over }),
     });
     manager.up = true;
   }

@@ -3,7 +3,7 @@ import type t from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import type { CallContext, Handlers } from '../../../src/manager/api/api.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
-import { HttpGuard } from '../../../src/manager/api/http/host-check.js';
+import { HostCheck } from '../../../src/manager/api/http/host-check.js';
 import {
   createHttpServer,
   type HttpOptions,
@@ -67,7 +67,7 @@ export async function serve(
   ) as unknown as Handlers;
   const server = await createHttpServer({
     handlers,
-    guard: new HttpGuard(directoryOf(founded(1, { api: () => 'http://manager-1.test:7101' }))),
+    hostCheck: new HostCheck(directoryOf(founded(1, { api: () => 'http://manager-1.test:7101' }))),
     limits: DEFAULT_LIMITS,
     listen: { host: '127.0.0.1', port: 0 },
     health: { alive: () => null, ready: () => null },

@@ -2,9 +2,9 @@ import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import t from 'tap';
 import { createHttpTransport } from '../../../src/client/http-call.js';
-import { LARGEST_AT_ONCE } from '../../../src/manager/api/http/body-budget.js';
+import { MAX_FULL_SIZE_BODIES } from '../../../src/manager/api/http/body-budget.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
-import { HttpGuard } from '../../../src/manager/api/http/host-check.js';
+import { HostCheck } from '../../../src/manager/api/http/host-check.js';
 import {
   ERROR_STATUS,
   type ErrorCode,
@@ -93,8 +93,8 @@ t.test(
           `${name}: answer`,
         );
     }
-    t.same(server.stats.answers['submitTasks'], { ok: 1, refused: 0, failed: 0 });
-    t.same(server.stats.answers['getTask'], { ok: 0, refused: 1, failed: 0 });
+    t.same(server.stats.responses['submitTasks'], { ok: 1, rejected: 0, failed: 0 });
+    t.same(server.stats.responses['getTask'], { ok: 0, rejected: 1, failed: 0 });
     await call.close();
     await server.close();
   },
@@ -620,7 +620,7 @@ t.test(
         if (performance.now() > deadline) throw new Error(`not within 20 s: ${what}`);
     };
     // These bodies have not arrived yet. Their declared length counts.
-    const reply = Array.from({ length: LARGEST_AT_ONCE - 1 }, () =>
+    const reply = Array.from({ length: MAX_FULL_SIZE_BODIES - 1 }, () =>
       slow(`content-length: ${maxBodyBytes}`),
     );
     const chunked = slow('transfer-encoding: chunked');
@@ -846,14 +846,14 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
     '"patternProperties":{"^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$":',
     'the pattern of label names',
   );
-  const { ok, refused: rejected, failed } = server.stats.answers['other'] as {
+  const { ok, rejected, failed } = server.stats.responses['other'] as {
     ok: number;
-    refused: number;
+    rejected: number;
     failed: number;
   };
   t.same(
-    { ok, refused: rejected, failed },
-    { ok: 8, refused: 0, failed: 2 },
+    { ok, rejected, failed },
+    { ok: 8, rejected: 0, failed: 2 },
     'these requests are counted too',
   );
   await server.close();
@@ -862,12 +862,12 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
 t.test(
   'the guard accepts manager names and allowed hosts, and never a foreign origin',
   async (t) => {
-    const guard = new HttpGuard(directoryOf(founded(1)), ['Proxy.example']);
+    const guard = new HostCheck(directoryOf(founded(1)), ['Proxy.example']);
     t.equal(guard.check('proxy.example:443', undefined), null);
     t.equal(guard.check('proxy.example', 'https://proxy.example'), null, 'a same-origin request');
     t.match(guard.check('anything.example', undefined), /--allow-host/);
     t.match(guard.check('proxy.example', 'http://evil.example'), /origin/);
-    const local = new HttpGuard(directoryOf(founded(1)));
+    const local = new HostCheck(directoryOf(founded(1)));
     t.match(local.check(undefined, undefined), /is missing/);
     for (const host of ['127.0.0.1', '127.0.0.1:80', '[::1]', 'localhost', 'LOCALHOST:5'])
       t.equal(local.check(host, undefined), null, host);

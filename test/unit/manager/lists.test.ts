@@ -5,8 +5,8 @@ import { ANY_TASK, getTaskTime } from '../../../src/cluster/queries/pages.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import {
   type ListSource,
-  pageOfTasks,
-  type Wanted,
+  readTaskPage,
+  type TaskPageOptions,
 } from '../../../src/manager/api/handlers/list-tasks.js';
 import type { TaskView } from '../../../src/protocol/schemas.js';
 import { VirtualCluster, succeeded } from './helpers.js';
@@ -159,16 +159,16 @@ t.test(
       nowMs: () => (nowMs += stepMs),
       yieldLoop: async () => {},
     };
-    const expected = (filter: Partial<Wanted['filter']>): Wanted => ({
+    const expected = (filter: Partial<TaskPageOptions['filter']>): TaskPageOptions => ({
       filter: { ...ANY_TASK, state: 'succeeded', ...filter },
       limit: 1000,
       order: null,
     });
     const packs = leader.replica.state.finished.heads.length;
     t.ok(packs >= 4, `${packs} packs`);
-    const readFor = async (filter: Partial<Wanted['filter']>): Promise<number> => {
+    const readFor = async (filter: Partial<TaskPageOptions['filter']>): Promise<number> => {
       read.length = 0;
-      t.equal((await pageOfTasks(source, expected(filter), null, MANY)).next, null);
+      t.equal((await readTaskPage(source, expected(filter), null, MANY)).next, null);
       return new Set(read).size;
     };
     t.equal(await readFor({}), packs);
@@ -180,7 +180,7 @@ t.test(
     const seen: TaskView[] = [];
     let pages = 0;
     for (let place: string | null = null; ; pages += 1) {
-      const page: Awaited<ReturnType<typeof pageOfTasks>> = await pageOfTasks(
+      const page: Awaited<ReturnType<typeof readTaskPage>> = await readTaskPage(
         source,
         expected({}),
         place,

@@ -29,7 +29,7 @@ class FakeWorker {
         const waitMs =
           response !== null && response.to === response.from && !response.finished ? log.waitMs : 0;
         manager.process.at(waitMs + 0.5, 'told', () =>
-          manager.questions.told(socket, requestId, this.#answer(log)),
+          manager.questions.onResponse(socket, requestId, this.#answer(log)),
         );
       },
       close() {},
@@ -270,7 +270,7 @@ t.test(
     );
     const socket: Socket = {
       send: (text) =>
-        leader.questions.told(socket, (JSON.parse(text) as { requestId: number }).requestId, { from: 'far' }),
+        leader.questions.onResponse(socket, (JSON.parse(text) as { requestId: number }).requestId, { from: 'far' }),
       close() {},
     };
     leader.questions.opened('n1', socket);

@@ -10,7 +10,7 @@ import { createHttpTransport } from '../../../src/client/http-call.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
 import type { CertificateAuthority } from '../../../src/model/access.js';
 import { silentLogger } from '../../../src/logger.js';
-import { certify } from '../../../src/manager/keys/certificates.js';
+import { issueCertificate } from '../../../src/manager/keys/certificates.js';
 import { Keyring, readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { Transport } from '../../../src/protocol/transport.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
@@ -161,7 +161,7 @@ t.test('only current members forward and renew', async (t) => {
   const holder = { clusterId, kind: 'manager', name: '99', token: '' } as const;
   const stranger = withKeys({
     key,
-    certificate: certify(random, newestCa(), {
+    certificate: issueCertificate(random, newestCa(), {
       holder,
       publicKey: publicOf(key),
       hosts: [],
@@ -276,7 +276,7 @@ t.test('a worker renews a certificate that is dated in the future, or has expire
   for (const days of [10, -400]) {
     const keys = workerKeys('c');
     const holder = { clusterId, kind: 'worker', name: 'c', token: id } as const;
-    const certificate = certify(random, newestCa(), {
+    const certificate = issueCertificate(random, newestCa(), {
       holder,
       publicKey: publicOf(keys.key),
       hosts: [],

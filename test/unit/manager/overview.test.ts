@@ -4,14 +4,14 @@
  */
 import t from 'tap';
 import {
-  EndedCounts,
+  FinishedCounts,
   STEP_MS,
   STEPS,
 } from '../../../src/manager/api/handlers/overview/finished-counts.js';
-import { alike, familiesOf } from '../../../src/manager/api/handlers/overview/error-groups.js';
-import { runsOf } from '../../../src/manager/api/handlers/past-runs.js';
-import { filledPercent, stuckIn } from '../../../src/manager/api/handlers/overview/overview.js';
-import { wantsOf } from '../../../src/manager/api/handlers/overview/alerts.js';
+import { normalizeError, groupErrors } from '../../../src/manager/api/handlers/overview/error-groups.js';
+import { collectRuns } from '../../../src/manager/api/handlers/past-runs.js';
+import { utilizationPercent, findUnschedulable } from '../../../src/manager/api/handlers/overview/overview.js';
+import { computeAlerts } from '../../../src/manager/api/handlers/overview/alerts.js';
 import type { TaskEntry } from '../../../src/cluster/state/state.js';
 import { nodeId, type Session, taskId } from '../../../src/model/ids.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
@@ -27,7 +27,7 @@ t.test(
     const c = new Cluster();
     c.at = 1000 * STEP_MS;
     c.register('n', { capacity: { slots: 1000, cpuMillis: 0, memoryMiB: 0 } });
-    const looking = new EndedCounts();
+    const looking = new FinishedCounts();
     let ended = 0;
     const end = (state: 'succeeded' | 'failed', count: number): void => {
       for (let at = 0; at < count; at++) {
@@ -37,7 +37,7 @@ t.test(
         c.report(id, state);
       }
     };
-    const read = (counts: EndedCounts) => counts.read(c.state, c.leader.finished, c.at);
+    const read = (counts: FinishedCounts) => counts.read(c.state, c.leader.finished, c.at);
     end('succeeded', 70);
     t.same(read(looking).succeeded.slice(-2), [0, 70]);
     c.wait(STEP_MS);
@@ -45,7 +45,7 @@ t.test(
     end('succeeded', 5);
     c.leader.take();
     c.leader.durable();
-    for (const counts of [looking, new EndedCounts()]) {
+    for (const counts of [looking, new FinishedCounts()]) {
       const { startAt, completeSince, succeeded, failed, cancelled } = read(counts);
       t.same(
         [succeeded.slice(-3), failed.slice(-3)],
@@ -73,10 +73,10 @@ t.test(
 
 t.test('failures are grouped by error, ignoring the numbers and names in it', async (t) => {
   t.equal(
-    alike('no user 3f2b8c1e-0000-4000-8000-1234567890ab at 10.0.0.1:80 in "a b" after 31.5 s'),
+    normalizeError('no user 3f2b8c1e-0000-4000-8000-1234567890ab at 10.0.0.1:80 in "a b" after 31.5 s'),
     'no user … at … in … after … s',
   );
-  t.equal(alike('decade is no hash, deadbeef01 is'), 'decade is no hash, … is');
+  t.equal(normalizeError('decade is no hash, deadbeef01 is'), 'decade is no hash, … is');
   const c = new Cluster();
   c.register('n');
   const fail = (id: string, run: object, result: object): void => {
@@ -111,7 +111,7 @@ t.test('failures are grouped by error, ignoring the numbers and names in it', as
       errors: [{ name: 'Error', message: 'connect 10.0.0.1:80', code: 'ECONNREFUSED' }],
     },
   );
-  const found = familiesOf(['b', 'c', 'a', 'd'].map((id) => taskView(c.task(id))));
+  const found = groupErrors(['b', 'c', 'a', 'd'].map((id) => taskView(c.task(id))));
   t.match(found, [
     {
       what: 'resize',
@@ -146,8 +146,8 @@ t.test('problems that need attention are listed worst first', async (t) => {
       cancelled: none,
     },
   };
-  t.same(wantsOf(well), []);
-  const bad = wantsOf(
+  t.same(computeAlerts(well), []);
+  const bad = computeAlerts(
     {
       ...well,
       cluster: {
@@ -160,7 +160,7 @@ t.test('problems that need attention are listed worst first', async (t) => {
       finished: { ...well.finished, failed: [...none.slice(3), 2, 0, 1] },
     },
     {
-      told: [
+      listed: [
         {
           tasks: 1500,
           run: { type: 'handler', name: 'x' },
@@ -195,9 +195,9 @@ t.test('problems that need attention are listed worst first', async (t) => {
     capacity: { cpuMillis: 1000, memoryMiB: 1000, slots: 0 },
   };
   const devices = { gpu: ['0', '1'] };
-  t.equal(filledPercent({ ...node, devices, usedDevices: new Map([['gpu', 1]]) }), 90);
+  t.equal(utilizationPercent({ ...node, devices, usedDevices: new Map([['gpu', 1]]) }), 90);
   t.equal(
-    filledPercent({ ...node, devices, usedDevices: new Map([['gpu', 2]]) }),
+    utilizationPercent({ ...node, devices, usedDevices: new Map([['gpu', 2]]) }),
     100,
     'the scarcest resource counts',
   );
@@ -230,14 +230,14 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
     id: 'large',
     help: /^No node is large enough: add one with at least 2 slots/,
   };
-  t.match(stuckIn(state), { told: [gone, large], more: 0 });
+  t.match(findUnschedulable(state), { listed: [gone, large], more: 0 });
   apply(
     1,
     ...['x', 'y', 'z'].map((name) => submit(name, { run: { type: 'handler', name, input: null } })),
   );
-  t.match(stuckIn(state), { told: { length: 3 }, more: 2 });
+  t.match(findUnschedulable(state), { listed: { length: 3 }, more: 2 });
   apply(1, ...['gone', 'x', 'y', 'z'].map((handler) => ({ type: 'pause' as const, handler })));
-  t.match(stuckIn(state), { told: [large], more: 0 }, 'paused tasks are not stuck');
+  t.match(findUnschedulable(state), { listed: [large], more: 0 }, 'paused tasks are not stuck');
 });
 
 t.test(
@@ -279,7 +279,7 @@ t.test(
     }
     end('long');
     start('runs', 'rare');
-    const runs = runsOf(state, () => undefined, submitted('waits', 'rare'));
+    const runs = collectRuns(state, () => undefined, submitted('waits', 'rare'));
     t.equal(runs.size, 2);
     for (const [like, known] of runs) {
       t.ok(known.length > 20, `${known.length} are known`);

@@ -20,7 +20,7 @@ import {
 import { createInitialCa } from '../../../src/manager/bootstrap/keyring.js';
 import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
 import { decryptCas, restore } from '../../../src/manager/bootstrap/restore.js';
-import { makeRecoveryKey, sealFor, unseal } from '../../../src/manager/keys/recovery-key.js';
+import { createRecoveryKey, encryptFor, decrypt } from '../../../src/manager/keys/recovery-key.js';
 import { readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
@@ -34,14 +34,14 @@ const wallMs = Date.now();
 const AT = { random: systemRandom, wallMs };
 
 t.test('only the matching recovery key opens a sealed secret', async (t) => {
-  const [mine, other] = [makeRecoveryKey(), makeRecoveryKey()];
-  const sealed = sealFor(mine.publicKey, 'a secret');
-  t.equal(unseal(mine.text, sealed), 'a secret');
-  t.notSame(sealFor(mine.publicKey, 'a secret'), sealed, 'the ciphertext differs each time');
-  t.equal(unseal(other.text, sealed), null);
-  t.equal(unseal('nonsense', sealed), null);
+  const [mine, other] = [createRecoveryKey(), createRecoveryKey()];
+  const sealed = encryptFor(mine.publicKey, 'a secret');
+  t.equal(decrypt(mine.text, sealed), 'a secret');
+  t.notSame(encryptFor(mine.publicKey, 'a secret'), sealed, 'the ciphertext differs each time');
+  t.equal(decrypt(other.text, sealed), null);
+  t.equal(decrypt('nonsense', sealed), null);
   t.equal(
-    unseal(mine.text, {
+    decrypt(mine.text, {
       ...sealed,
       box: `${sealed.box.startsWith('A') ? 'B' : 'A'}${sealed.box.slice(1)}`,
     }),
@@ -71,7 +71,7 @@ async function open(t: Test): Promise<Fixture> {
     { clusterId, authority: createInitialCa(systemRandom, directory, clusterId, wallMs) },
     wallMs,
   );
-  const recovery = makeRecoveryKey();
+  const recovery = createRecoveryKey();
   saveInitialRecoveryKey(directory, recovery.publicKey);
   const [api, peer] = [await freePort(), await freePort()];
   const address = `https://127.0.0.1:${api}`;
@@ -158,7 +158,7 @@ t.test(
     await until(() => started.includes('running'), 'a task runs');
 
     const backup = await createTestBackup(fixture);
-    t.match(backup.head, { tls: true, tasks: { succeeded: 1, running: 1, pending: 1 } });
+    t.match(backup.header, { tls: true, tasks: { succeeded: 1, running: 1, pending: 1 } });
     const content = gunzipSync(readFileSync(join(folder, 'backup'))).toString('latin1');
     t.notMatch(
       content,
@@ -169,10 +169,10 @@ t.test(
     await client.submit({ id: 'later', run });
     await old.stop();
 
-    t.throws(() => decryptCas(backup.head, makeRecoveryKey().text), {
+    t.throws(() => decryptCas(backup.header, createRecoveryKey().text), {
       code: 'recoveryKeyWrong',
     });
-    const cas = decryptCas(backup.head, recoveryKey);
+    const cas = decryptCas(backup.header, recoveryKey);
     t.same(cas, readKeyring(join(folder, 'first'))?.cas);
     const data = join(folder, 'second');
     const { timeline } = await restore(backup, {
@@ -240,10 +240,10 @@ t.test(
       },
     };
     const how = { directory: data, name: 'm1', takeOver: { cas: null }, ...AT };
-    const other = { ...backup, head: { ...backup.head, recordVersion: 1 } };
+    const other = { ...backup, head: { ...backup.header, recordVersion: 1 } };
     await t.rejects(restore(other, how), { code: 'backupFormat' });
     await t.rejects(
-      restore({ ...backup, head: { ...backup.head, clusterVersion: 99 } }, how),
+      restore({ ...backup, header: { ...backup.header, clusterVersion: 99 } }, how),
       { code: 'backupFormat' },
       'a backup of a newer cluster version is rejected',
     );

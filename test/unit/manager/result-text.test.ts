@@ -1,6 +1,6 @@
 /** Submit answers have a hand-written serializer, which must match JSON.stringify. */
 import t from 'tap';
-import { textOf } from '../../../src/manager/api/http/result-text.js';
+import { serializeResponse } from '../../../src/manager/api/http/result-text.js';
 import type { SubmitResult } from '../../../src/protocol/schemas.js';
 
 const done = (id: string, more: Partial<SubmitResult> = {}): SubmitResult => ({
@@ -24,16 +24,16 @@ const results: SubmitResult[] = [
 ];
 
 t.test('submit answers match JSON.stringify for one, many, no and rejected tasks', async (t) => {
-  for (const one of results) t.equal(textOf('submitTasks', one), JSON.stringify(one), one.id);
-  t.equal(textOf('submitTasks', { results }), JSON.stringify({ results }));
+  for (const one of results) t.equal(serializeResponse('submitTasks', one), JSON.stringify(one), one.id);
+  t.equal(serializeResponse('submitTasks', { results }), JSON.stringify({ results }));
   t.equal(
-    textOf('submitTasks', { results: results.slice(0, 1) }),
+    serializeResponse('submitTasks', { results: results.slice(0, 1) }),
     JSON.stringify({ results: results.slice(0, 1) }),
   );
-  t.equal(textOf('submitTasks', { results: [] }), JSON.stringify({ results: [] }));
+  t.equal(serializeResponse('submitTasks', { results: [] }), JSON.stringify({ results: [] }));
 });
 
 t.test('answers of other routes use plain JSON.stringify', async (t) => {
   const other = { id: 'a"b', state: 'x', existing: false, revision: 1, error: null, results: 3 };
-  t.equal(textOf('getTask', other), JSON.stringify(other));
+  t.equal(serializeResponse('getTask', other), JSON.stringify(other));
 });

@@ -4,7 +4,7 @@ import t, { type Test } from 'tap';
 import { logIndex, serverId, term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { CertificateAuthority } from '../../../src/model/access.js';
-import { certify, makeAuthority } from '../../../src/manager/keys/certificates.js';
+import { issueCertificate, createCa } from '../../../src/manager/keys/certificates.js';
 import { createTcpTransport, type TcpTransport } from '../../../src/manager/peers/peers.js';
 import type { PeerKeys } from '../../../src/manager/peers/tls.js';
 import { systemRandom } from '../../../src/random.js';
@@ -16,7 +16,7 @@ import { transportContract } from './transport-contract.js';
 t.setTimeout(300_000);
 
 const DAY_MS = 86_400_000;
-const ca = makeAuthority(systemRandom, 'c', Date.now(), null);
+const ca = createCa(systemRandom, 'c', Date.now(), null);
 const pair = generateKeyPairSync('ec', {
   namedCurve: 'P-256',
   publicKeyEncoding: { type: 'spki', format: 'pem' },
@@ -28,7 +28,7 @@ function getKeys(
   { by = ca, at = Date.now() }: { readonly by?: CertificateAuthority; readonly at?: number } = {},
 ): PeerKeys {
   const holder = { clusterId: 'c', kind: 'manager', name: String(id), token: '' } as const;
-  const cert = certify(systemRandom, by, {
+  const cert = issueCertificate(systemRandom, by, {
     holder,
     publicKey: pair.publicKey,
     hosts: [],
@@ -99,7 +99,7 @@ t.test('a manager with its own certificate is accepted', async (t) => {
 });
 
 t.test('dropping a CA ends the open connections that relied on it', async (t) => {
-  const next = makeAuthority(systemRandom, 'c', Date.now(), ca);
+  const next = createCa(systemRandom, 'c', Date.now(), ca);
   const listeners: (() => void)[] = [];
   const keys = {
     tls: getKeys(1).tls,
@@ -120,7 +120,7 @@ for (const [what, keys, code] of [
   ['the certificate of another server', getKeys(3), /certificateUntrusted.*server id 3/],
   [
     'a certificate of another authority',
-    getKeys(2, { by: makeAuthority(systemRandom, 'c', Date.now(), null) }),
+    getKeys(2, { by: createCa(systemRandom, 'c', Date.now(), null) }),
     /certificateUntrusted.*not signed by the CA/,
   ],
   [

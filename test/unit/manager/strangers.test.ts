@@ -2,8 +2,8 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import t, { type Test } from 'tap';
-import type { Gate } from '../../../src/manager/api/access/authorizer.js';
-import { ANYBODY } from '../../../src/manager/api/access/roles.js';
+import type { Authorizer } from '../../../src/manager/api/access/authorizer.js';
+import { ANONYMOUS } from '../../../src/manager/api/access/roles.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import { until } from './process-helpers.js';
@@ -12,17 +12,17 @@ import { serve } from './http-helpers.js';
 /** A server that accepts any token, and a function that connects to it. */
 async function closed(t: Test, maxConnections: number) {
   const known = new WeakSet<Socket>();
-  const barrier: Pick<Gate, 'admit' | 'knows'> = {
+  const barrier: Pick<Authorizer, 'admit' | 'knows'> = {
     knows: (socket) => known.has(socket),
     admit: (_need, authorization, socket) => {
       if (authorization === undefined) throw new QuorateError('tokenMissing', 'a token is needed');
       known.add(socket);
-      return ANYBODY;
+      return ANONYMOUS;
     },
   };
   const { server, port } = await serve(
     {},
-    { gate: barrier as Gate, limits: { ...DEFAULT_LIMITS, maxConnections } },
+    { authorizer: barrier as Authorizer, limits: { ...DEFAULT_LIMITS, maxConnections } },
   );
   t.teardown(() => server.close(0));
   const tryConnect = async (): Promise<Socket> => {

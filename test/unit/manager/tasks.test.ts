@@ -449,7 +449,7 @@ t.test('a cluster that is being bootstrapped accepts no work until it has three 
   t.equal(await sim.codeOf(sim.register(sim.leader, 'n1')), 'notBootstrapped');
   t.equal(sim.leader.replica.state.tasks.size, 0);
   t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings, [
-    /being founded.*before 3 managers vote/,
+    /bootstrapping.*before 3 managers vote/,
   ]);
   reported(2, 0);
   t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'ok');
@@ -717,7 +717,7 @@ t.test(
     );
     await sim.until(() => leader.replica.state.counts.assigned === 40, 'assigned');
     await sim.wait(leader.replica.flush());
-    const { storage } = leader.replica as unknown as { readonly storage: Storage };
+    const storage: Storage = leader.replica.storagePort;
     const scan = storage.scanState.bind(storage);
     let scans = 0;
     let resume = (): void => {};

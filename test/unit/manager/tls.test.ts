@@ -19,10 +19,10 @@ import { createInitialToken } from '../../../src/manager/bootstrap/initial-acces
 import { createInitialCa } from '../../../src/manager/bootstrap/keyring.js';
 import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
 import {
-  certify,
+  issueCertificate,
   keyFingerprint,
   parsePublicKey,
-  makeAuthority,
+  createCa,
 } from '../../../src/manager/keys/certificates.js';
 import { writeKeyring, readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
@@ -132,7 +132,7 @@ async function open(
         ...holder,
       } as const;
       const cert =
-        certify(systemRandom, actor, {
+        issueCertificate(systemRandom, actor, {
           holder: whole,
           publicKey: pair.publicKey,
           hosts: [],
@@ -239,7 +239,7 @@ t.test("a worker's certificate is valid for its own node only", async (t) => {
 
 t.test('certificates of another CA or cluster are rejected', async (t) => {
   const { ask: sendRequest, certified, clusterId } = await open(t);
-  const stranger = makeAuthority(systemRandom, clusterId, Date.now(), null);
+  const stranger = createCa(systemRandom, clusterId, Date.now(), null);
   t.match(
     await sendRequest(certified({}, { actor: stranger }), 'registerNode', registration('n1')),
     /^certificateUntrusted: .*authority/,
@@ -382,12 +382,12 @@ t.test(
   async (t) => {
     const folder = mkdtempSync(join(tmpdir(), 'quorate-pem-'));
     t.teardown(() => rmSync(folder, { recursive: true, force: true }));
-    const elsewhere = makeAuthority(systemRandom, 'elsewhere', Date.now(), null);
+    const elsewhere = createCa(systemRandom, 'elsewhere', Date.now(), null);
     const holder = { clusterId: 'elsewhere', kind: 'manager', name: 'x', token: '' } as const;
     const files = { tlsCert: join(folder, 'cert.pem'), tlsKey: join(folder, 'key.pem') };
     writeFileSync(
       files.tlsCert,
-      certify(systemRandom, elsewhere, {
+      issueCertificate(systemRandom, elsewhere, {
         holder,
         publicKey: pair.publicKey,
         hosts: ['127.0.0.1'],
@@ -410,7 +410,7 @@ t.test('a manager that was off for a year renews its own certificate', async (t)
   const { directory, name, listen } = manager.config;
   await manager.stop();
   const holder = { clusterId, kind: 'manager', name: '1', token: '' } as const;
-  const certificate = certify(systemRandom, ca, {
+  const certificate = issueCertificate(systemRandom, ca, {
     holder,
     publicKey: pair.publicKey,
     hosts: [],
@@ -486,10 +486,10 @@ t.test(
   async (t) => {
     const folder = mkdtempSync(join(tmpdir(), 'quorate-pem-'));
     t.teardown(() => rmSync(folder, { recursive: true, force: true }));
-    const elsewhere = makeAuthority(systemRandom, 'elsewhere', Date.now(), null);
+    const elsewhere = createCa(systemRandom, 'elsewhere', Date.now(), null);
     const created = (name: string): string => {
       const holder = { clusterId: 'elsewhere', kind: 'manager', name, token: '' } as const;
-      return certify(systemRandom, elsewhere, {
+      return issueCertificate(systemRandom, elsewhere, {
         holder,
         publicKey: pair.publicKey,
         hosts: ['127.0.0.1'],

@@ -9,8 +9,8 @@ import fastify from 'fastify';
 import t, { type Test } from 'tap';
 import { ROLES, type Role } from '../../../src/model/access.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
-import type { Gate } from '../../../src/manager/api/access/authorizer.js';
-import { ANYBODY } from '../../../src/manager/api/access/roles.js';
+import type { Authorizer } from '../../../src/manager/api/access/authorizer.js';
+import { ANONYMOUS } from '../../../src/manager/api/access/roles.js';
 import { admitRequests } from '../../../src/manager/api/http/admission.js';
 import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.js';
 import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
@@ -183,8 +183,8 @@ t.test(
 t.test('a route without a declared role is for admins only', async (t) => {
   const app = fastify();
   const needs: RequiredRole[] = [];
-  const barrier = { admit: (need: RequiredRole) => needs.push(need) && ANYBODY };
-  admitRequests(app, barrier as unknown as Gate);
+  const barrier = { admit: (need: RequiredRole) => needs.push(need) && ANONYMOUS };
+  admitRequests(app, barrier as unknown as Authorizer);
   app.get('/forgotten', async () => 'ok');
   await app.inject('/forgotten');
   await app.inject('/nowhere');

@@ -3,7 +3,7 @@ import t from 'tap';
 import {
   compileValidator,
   queryCoercion,
-  shallowText,
+  isWithinDepth,
 } from '../../../src/manager/api/http/validate.js';
 import { contracts } from '../../../src/protocol/http.js';
 import { SubmitBodySchema } from '../../../src/protocol/schemas.js';
@@ -242,13 +242,13 @@ t.test('a validation error names the field, the expected value and the actual on
 });
 
 t.test('JSON that is nested too deeply is detected without parsing it', async (t) => {
-  t.ok(shallowText('[[1]]', 2));
-  t.notOk(shallowText('[[[1]]]', 2));
-  t.ok(shallowText('{"a":"[[[[\\"[["}', 2), 'brackets in strings do not count');
-  t.notOk(shallowText(`${'['.repeat(40 << 10)}`, 1000));
+  t.ok(isWithinDepth('[[1]]', 2));
+  t.notOk(isWithinDepth('[[[1]]]', 2));
+  t.ok(isWithinDepth('{"a":"[[[[\\"[["}', 2), 'brackets in strings do not count');
+  t.notOk(isWithinDepth(`${'['.repeat(40 << 10)}`, 1000));
   fc.assert(
     fc.property(fc.json(), (text) => {
-      t.ok(shallowText(text));
+      t.ok(isWithinDepth(text));
     }),
     { numRuns: 100 },
   );

@@ -4,10 +4,10 @@ import t from 'tap';
 import { WebSocket } from 'ws';
 import { systemClock } from '../../../src/clock.js';
 import type { Handlers } from '../../../src/manager/api/api.js';
-import { HttpGuard } from '../../../src/manager/api/http/host-check.js';
-import { LineServer } from '../../../src/manager/api/workers/gateway.js';
-import { Questions } from '../../../src/manager/api/workers/requests.js';
-import { acceptLines } from '../../../src/manager/api/workers/websocket.js';
+import { HostCheck } from '../../../src/manager/api/http/host-check.js';
+import { WorkerGateway } from '../../../src/manager/api/workers/gateway.js';
+import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
+import { acceptWorkerConnections } from '../../../src/manager/api/workers/websocket.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { serve } from './http-helpers.js';
@@ -18,23 +18,23 @@ async function setUp(
   overrides: Partial<Handlers> = {},
 ) {
   const { server, port, logger } = await serve(overrides);
-  const lines = new LineServer({
+  const lines = new WorkerGateway({
     handlers: { getNode: async () => ({ id: 'n' }) } as unknown as Handlers,
-    meet: () => {},
+    checkCluster: () => {},
     leader: () => ({ term: 3, address: 'http://a:1', ready: false }),
-    waits: () => {},
+    onWaiting: () => {},
     relay: async () => {
       throw new Error('not here');
     },
-    questions: new Questions(systemClock),
+    workerRequests: new WorkerRequests(systemClock),
     limits: DEFAULT_LIMITS,
     clock: systemClock,
     logger,
   });
-  acceptLines(server.app.server, lines, {
-    guard: new HttpGuard(directoryOf(founded(1))),
-    gate: null,
-    textBytesMax: 1 << 20,
+  acceptWorkerConnections(server.app.server, lines, {
+    hostCheck: new HostCheck(directoryOf(founded(1))),
+    authorizer: null,
+    maxMessageBytes: 1 << 20,
   });
   t.teardown(async () => {
     lines.close();

@@ -9,7 +9,7 @@ import type { Clock } from '../../../clock.js';
 import type { Transport } from '../../../protocol/transport.js';
 import { parseCertificateSubject } from '../../../protocol/certificate-subject.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import { timeErrorText } from '../../keys/certificate-time.js';
+import { formatValidityError } from '../../keys/certificate-time.js';
 import { keyFingerprint } from '../../keys/certificates.js';
 import type { Keyring } from '../../keys/keyring.js';
 import { wasRemoved } from '../../members/address-book.js';
@@ -65,7 +65,7 @@ export class CertificateVerifier {
     authorization: string | undefined,
     isRenewal: boolean,
   ): Caller | Promise<Caller> | null {
-    if (authorization?.startsWith(PASSED_ON) === false || !(socket instanceof TLSSocket))
+    if (authorization?.startsWith(FORWARDED_SCHEME) === false || !(socket instanceof TLSSocket))
       return null;
     const certificate = this.#certificateOn(socket);
     if (certificate === null) return null;
@@ -76,7 +76,7 @@ export class CertificateVerifier {
       authorization === undefined
         ? holder
         : holder.role === 'manager'
-          ? callerPassedOn(authorization)
+          ? parseForwardedCaller(authorization)
           : null;
     if (caller === null) return null;
     const { clock, replica } = this.#options;
@@ -87,7 +87,7 @@ export class CertificateVerifier {
     )
       throw new QuorateError(
         nowMs < certificate.validFromMs ? 'certificateNotYetValid' : 'certificateExpired',
-        timeErrorText(`the certificate of ${holder.name}`, certificate.x509, clock),
+        formatValidityError(`the certificate of ${holder.name}`, certificate.x509, clock),
       );
 
     const check = (): QuorateError | null =>
@@ -121,19 +121,19 @@ export class CertificateVerifier {
    * intermediates.
    */
   #isTrusted(peer: PeerCertificate): boolean {
-    const authorities = trustedAuthorities(this.#options.replica, this.#options.ring);
+    const cas = getTrustedCas(this.#options.replica, this.#options.ring);
     peer.issuer ??=
-      authorities.find(({ certificate }) =>
+      cas.find(({ certificate }) =>
         peer.x509.verify(new X509Certificate(certificate).publicKey),
       )?.certificate ?? null;
-    return authorities.some(({ certificate }) => certificate === peer.issuer);
+    return cas.some(({ certificate }) => certificate === peer.issuer);
   }
 
   #untrusted(): QuorateError {
     const { clusterId } = this.#options.replica.config;
     return new QuorateError(
       'certificateUntrusted',
-      `the certificate is not from an authority that cluster ${clusterId} trusts: connect with a token of this cluster`,
+      `the certificate is not from a CA that cluster ${clusterId} trusts: connect with a token of this cluster`,
     );
   }
 
@@ -203,7 +203,7 @@ function parse(x509: X509Certificate, clusterId: string): PeerCertificate {
   };
   // Needed even for a renewal, so that the leader does not take the forwarding manager for the
   // caller.
-  return { ...facts, caller: { ...caller, authorization: passedOn(caller) } };
+  return { ...facts, caller: { ...caller, authorization: formatForwardedCaller(caller) } };
 }
 
 export const certificateRevoked = (node: string): QuorateError =>
@@ -213,32 +213,32 @@ export const certificateRevoked = (node: string): QuorateError =>
   );
 
 /**
- * The authorities in the cluster's state. A witness and a new cluster have none there, so they use
+ * The CAs in the cluster's state. A witness and a new cluster have none there, so they use
  * those in the files of the manager.
  */
-export const trustedAuthorities = (
+export const getTrustedCas = (
   replica: Replica,
-  ring: Keyring | null | undefined,
+  keyring: Keyring | null | undefined,
 ): readonly CertificateAuthority[] =>
   replica.state.access.cas.length > 0
     ? replica.state.access.cas
-    : (ring?.cas ?? []);
+    : (keyring?.cas ?? []);
 
-const PASSED_ON = 'Quorate ';
+const FORWARDED_SCHEME = 'Quorate ';
 
 /**
  * Describes a caller without a token to the leader, when a manager forwards its call. Accepted only
  * on a connection with a manager's certificate.
  */
-export const passedOn = (caller: Caller): string =>
-  PASSED_ON + Buffer.from(JSON.stringify({ ...caller, authorization: null })).toString('base64url');
+export const formatForwardedCaller = (caller: Caller): string =>
+  FORWARDED_SCHEME + Buffer.from(JSON.stringify({ ...caller, authorization: null })).toString('base64url');
 
 /** Returns null if the header does not describe a caller. */
-function callerPassedOn(authorization: string): Caller | null {
+function parseForwardedCaller(authorization: string): Caller | null {
   try {
     return {
       ...(JSON.parse(
-        Buffer.from(authorization.slice(PASSED_ON.length), 'base64url').toString(),
+        Buffer.from(authorization.slice(FORWARDED_SCHEME.length), 'base64url').toString(),
       ) as Caller),
       authorization,
     };

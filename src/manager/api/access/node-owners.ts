@@ -9,7 +9,7 @@ import type { Caller } from './roles.js';
  * Returns null for callers that may act for any node: admins, managers with a certificate, and
  * everybody in a cluster without tokens.
  */
-export function credentialOf(caller: Caller | null | undefined): WorkerCredential | null {
+export function toWorkerCredential(caller: Caller | null | undefined): WorkerCredential | null {
   return caller == null || caller.role === 'admin' || caller.token === ''
     ? null
     : { tokenId: caller.token, key: caller.key ?? null };

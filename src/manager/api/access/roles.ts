@@ -15,9 +15,7 @@ export interface Caller {
    * caller with a token.
    */
   readonly boundTo: string | null;
-  /**
-   * The id of its token, or of the token with which it got its certificate. Empty if there is none.
-   */
+  /** The id of its token, or of the one that obtained its certificate. Empty if none. */
   readonly token: string;
   /** The fingerprint of the key in its certificate. Absent for a caller with a token. */
   readonly key?: string;
@@ -25,7 +23,7 @@ export interface Caller {
   readonly authorization: string | null;
 }
 
-export const ANYBODY: Caller = {
+export const ANONYMOUS: Caller = {
   name: 'anybody',
   role: null,
   boundTo: null,
@@ -34,24 +32,24 @@ export const ANYBODY: Caller = {
 };
 
 /** The roles of people. Each includes all roles before it. */
-const PEOPLE: readonly Role[] = ['metrics', 'read', 'submit', 'execute', 'operate', 'admin'];
+const USER_ROLES: readonly Role[] = ['metrics', 'read', 'submit', 'execute', 'operate', 'admin'];
 
-export function allows(role: Role | null, need: RequiredRole): boolean {
-  if (need === 'anybody') return true;
+export function allows(role: Role | null, requiredRole: RequiredRole): boolean {
+  if (requiredRole === 'anybody') return true;
   if (role === null) return false;
-  if (need === 'known' || role === 'admin' || role === need) return true;
-  if (need === 'certificate') return role === 'worker' || role === 'manager';
+  if (requiredRole === 'known' || role === 'admin' || role === requiredRole) return true;
+  if (requiredRole === 'certificate') return role === 'worker' || role === 'manager';
   // Managers forward the calls of workers.
-  if (need === 'worker') return role === 'manager';
-  const wanted = PEOPLE.indexOf(need);
-  return wanted >= 0 && PEOPLE.indexOf(role) >= wanted;
+  if (requiredRole === 'worker') return role === 'manager';
+  const rank = USER_ROLES.indexOf(requiredRole);
+  return rank >= 0 && USER_ROLES.indexOf(role) >= rank;
 }
 
 /**
  * Returns why this caller may not submit the task, or null. Programs can do anything on a node that
  * their worker can do, so they need a higher role than handlers.
  */
-export function refusalOf(
+export function checkRunPermission(
   run: { readonly type: TaskRequest['run']['type'] },
   caller: Caller | null,
 ): string | null {
@@ -60,7 +58,7 @@ export function refusalOf(
 }
 
 /** A worker can use its certificate only for its own node. */
-export function refuseOtherNode(caller: Caller | null | undefined, nodeId: string): void {
+export function requireOwnNode(caller: Caller | null | undefined, nodeId: string): void {
   if (caller?.role === 'worker' && caller.boundTo !== null && caller.boundTo !== nodeId)
     throw new QuorateError(
       'certificateUntrusted',
@@ -68,14 +66,14 @@ export function refuseOtherNode(caller: Caller | null | undefined, nodeId: strin
     );
 }
 
-export const permissionDenied = ({ name, role }: Caller, need: RequiredRole): QuorateError =>
+export const permissionDenied = ({ name, role }: Caller, requiredRole: RequiredRole): QuorateError =>
   new QuorateError(
     'permissionDenied',
-    `${name} has the role ${role}, and this needs ${need}${need === 'submit' ? ' (execute for programs and containers)' : ''}: ask for another token (quorate tokens create)`,
+    `${name} has the role ${role}, and this needs ${requiredRole}${requiredRole === 'submit' ? ' (execute for programs and containers)' : ''}: ask for another token (quorate tokens create)`,
   );
 
 /** Values of `env` are often secrets, so only the submitter and admins see them. */
-export function shownTo<View extends Pick<TaskSnapshot, 'run' | 'submittedBy'>>(
+export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'submittedBy'>>(
   caller: Caller | null | undefined,
   task: View,
 ): View {

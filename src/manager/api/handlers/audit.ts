@@ -16,31 +16,31 @@ import { nearest } from '../../../protocol/nearest.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import type { Handlers } from '../api.js';
-import { cursorAt, madeUp, placeOf } from './cursors.js';
+import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
-import { untilConsistent, PAGE_DEFAULT } from './reads.js';
+import { untilConsistent, DEFAULT_PAGE_SIZE } from './reads.js';
 
 /**
- * The limit for the work of one page: 1 for each pack, and 1 for a thousand changes. A filter with
+ * The limit for the work of one page: 1 for each pack, and 1 for a thousand events. A filter with
  * few matches gives short pages with a cursor, not slow ones.
  */
-const COST_MAX = 64;
+const MAX_PAGE_COST = 64;
 
-/** The record of changes, newest first. */
-export function changeHandlers({ replica }: HandlersOptions): Pick<Handlers, 'listAuditEvents'> {
+/** The event log, newest first. */
+export function auditHandlers({ replica }: HandlersOptions): Pick<Handlers, 'listAuditEvents'> {
   return {
     listAuditEvents: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
-      const place = placeOf(replica, query.cursor);
-      const { events, next } = pageOfChanges(
+      const offset = parseCursor(replica, query.cursor);
+      const { events: events, next } = readEventPage(
         replica,
         query,
         caller ?? null,
-        place === null ? END : positionOf(place),
+        offset === null ? END : parsePosition(offset),
       );
       return {
-        events: events.map((change) => changeView(replica.state, change)),
-        cursor: cursorAt(replica, next),
+        events: events.map((event) => toEventView(replica.state, event)),
+        cursor: formatCursor(replica, next),
         revision: replica.state.revision,
       };
     },
@@ -56,24 +56,24 @@ interface Page {
 }
 
 /**
- * Returns changes before a position. Changes by people are kept for longer. Where the complete
- * record ends, the list continues with those.
+ * Returns events before a position. Events by people are kept for longer. Where the complete
+ * log ends, the list continues with those.
  */
-function pageOfChanges(
+function readEventPage(
   { state, finished }: Replica,
   query: QueryOf<'listAuditEvents'>,
   caller: Caller | null,
   before: EventPosition,
 ): Page {
   const { all, users: people } = state.recorder;
-  const { limit = PAGE_DEFAULT, of } = query;
+  const { limit = DEFAULT_PAGE_SIZE, of } = query;
   const sinceMs = toClusterTime(state.clockSegments, query.since ?? 0);
-  const filter = filterOf(query);
+  const filter = toEventFilter(query);
   const events: Event[] = [];
   let position = before;
   let cost = 0;
   for (const log of of === 'people' ? [people] : [all, people]) {
-    // Skip changes that are in both records, because they were returned from the first.
+    // Skip events that are in both logs, because they were returned from the first.
     if (log === people && of !== 'people' && isBefore(all.begin, position)) position = all.begin;
     for (
       let number = findEventPack(log, position.revision, finished);
@@ -82,56 +82,56 @@ function pageOfChanges(
     ) {
       const pack = log.pack(number, finished);
       if (pack === null) continue;
-      if (cost >= COST_MAX) return { events, next: placeText(position) };
+      if (cost >= MAX_PAGE_COST) return { events: events, next: formatPosition(position) };
       const found = packMayMatch(pack, filter) ? new EventReader().read(pack) : [];
       cost += 1 + found.length / 1000;
-      for (let at = found.length - 1; at >= 0; at--) {
-        const change = found[at] as Event;
-        if (!isBefore(change, position)) continue;
-        if (change.at < sinceMs) return { events, next: null };
-        if (!matchesEvent(change, filter) || !mayRead(caller, change)) continue;
-        events.push(change);
-        if (events.length >= limit) return { events, next: placeText(change) };
+      for (let index = found.length - 1; index >= 0; index--) {
+        const event = found[index] as Event;
+        if (!isBefore(event, position)) continue;
+        if (event.at < sinceMs) return { events: events, next: null };
+        if (!matchesEvent(event, filter) || !mayRead(caller, event)) continue;
+        events.push(event);
+        if (events.length >= limit) return { events: events, next: formatPosition(event) };
       }
       const head = readEventPackHeader(pack);
-      if (head.at < sinceMs) return { events, next: null };
+      if (head.at < sinceMs) return { events: events, next: null };
       if (isBefore({ revision: head.revision, index: 0 }, position))
         position = { revision: head.revision, index: 0 };
     }
   }
-  return { events, next: null };
+  return { events: events, next: null };
 }
 
-type Asked = Pick<QueryOf<'listAuditEvents'>, 'actor' | 'action' | 'task' | 'node' | 'handler' | 'type'>;
+type FilterQuery = Pick<QueryOf<'listAuditEvents'>, 'actor' | 'action' | 'task' | 'node' | 'handler' | 'type'>;
 
 /** Throws QuorateError invalidRequest for an unknown type or verb. */
-export function filterOf({ actor, action, task, node, handler, type }: Asked): EventLogFilter {
+export function toEventFilter({ actor, action, task, node, handler, type }: FilterQuery): EventLogFilter {
   const types = type?.split(',');
-  for (const each of types ?? []) known('type', each, EVENT_TYPES);
-  if (action !== undefined) known('action', action, EVENT_ACTIONS);
+  for (const item of types ?? []) requireKnown('type', item, EVENT_TYPES);
+  if (action !== undefined) requireKnown('action', action, EVENT_ACTIONS);
   return { actor, action, task, node, handler, types };
 }
 
-function known(what: 'type' | 'action', word: string, all: readonly string[]): void {
-  if (all.includes(word)) return;
-  const meant = nearest(word, all);
-  const remedy = meant === null ? `There are ${all.join(', ')}` : `Did you mean ${meant}?`;
+function requireKnown(subject: 'type' | 'action', value: string, all: readonly string[]): void {
+  if (all.includes(value)) return;
+  const suggestion = nearest(value, all);
+  const hint = suggestion === null ? `There are ${all.join(', ')}` : `Did you mean ${suggestion}?`;
   throw new QuorateError(
     'invalidRequest',
-    `${what}: ${JSON.stringify(word)} is unknown. ${remedy}`,
+    `${subject}: ${JSON.stringify(value)} is unknown. ${hint}`,
   );
 }
 
-export const changeView = ({ clockSegments: stretches }: ClusterState, change: Event): AuditEvent => ({
-  type: getEventType(change) as EventType,
-  ...change,
-  at: toWallTime(stretches, change.at),
+export const toEventView = ({ clockSegments }: ClusterState, event: Event): AuditEvent => ({
+  type: getEventType(event) as EventType,
+  ...event,
+  at: toWallTime(clockSegments, event.at),
 });
 
-/** Only admins see changes of tokens and authorities, as in their lists. */
+/** Only admins see events of tokens and CAs, as in their lists. */
 export const mayRead = (caller: Caller | null, { kind }: Event): boolean =>
-  caller === null || caller.role === 'admin' || !SECRET.has(kind);
-const SECRET: ReadonlySet<string> = new Set([
+  caller === null || caller.role === 'admin' || !ADMIN_ONLY_KINDS.has(kind);
+const ADMIN_ONLY_KINDS: ReadonlySet<string> = new Set([
   'token',
   'certificate',
   'ca',
@@ -139,10 +139,10 @@ const SECRET: ReadonlySet<string> = new Set([
   'recoveryKey',
 ]);
 
-export const placeText = ({ revision, index }: EventPosition): string => `${revision}.${index}`;
+export const formatPosition = ({ revision, index }: EventPosition): string => `${revision}.${index}`;
 
-export function positionOf(text: string): EventPosition {
-  const [, revision, place] = /^(\d{1,16})\.(\d{1,10})$/.exec(text) ?? [];
-  if (revision === undefined) throw madeUp(text);
-  return { revision: Number(revision), index: Number(place) };
+export function parsePosition(text: string): EventPosition {
+  const [, revision, offset] = /^(\d{1,16})\.(\d{1,10})$/.exec(text) ?? [];
+  if (revision === undefined) throw invalidCursor(text);
+  return { revision: Number(revision), index: Number(offset) };
 }

@@ -8,8 +8,8 @@ import { untilConsistent } from './reads.js';
 
 const HOURS = 7 * 24;
 /** The longest time without a pause for other work, and the limit for the whole count. */
-const TURN_MS = 5;
-const COUNT_MS = 500;
+const TIME_SLICE_MS = 5;
+const MAX_COUNT_MS = 500;
 
 /** Counts the due times of all schedules by hour, so that people see busy and free hours. */
 export function calendarHandlers({
@@ -19,39 +19,39 @@ export function calendarHandlers({
   return {
     getCalendar: async ({ query }) => {
       await untilConsistent(replica, query.consistency);
-      const { schedules, clockSegments: stretches } = replica.state;
+      const { schedules, clockSegments } = replica.state;
       const startAt = Math.floor(replica.dateMs() / HOUR_MS) * HOUR_MS;
       const occurrences = Array.from({ length: HOURS }, () => 0);
       // Many schedules have the same pattern.
-      const known = new Map<string, readonly number[]>();
-      const countsOf = ({ trigger, dueAt }: Schedule): readonly number[] => {
+      const cache = new Map<string, readonly number[]>();
+      const countByHour = ({ trigger, dueAt }: Schedule): readonly number[] => {
         if (trigger.type !== 'cron') {
           const date =
-            dueAt !== null && trigger.type === 'every' ? toWallTime(stretches, dueAt) : dueAt;
+            dueAt !== null && trigger.type === 'every' ? toWallTime(clockSegments, dueAt) : dueAt;
           return countRunsByHour({ trigger, dueAt: date }, startAt, HOURS);
         }
         const key = `${trigger.pattern} ${trigger.timeZone}`;
-        const counts = known.get(key) ?? countRunsByHour({ trigger, dueAt }, startAt, HOURS);
-        known.set(key, counts);
+        const counts = cache.get(key) ?? countRunsByHour({ trigger, dueAt }, startAt, HOURS);
+        cache.set(key, counts);
         return counts;
       };
-      const startedMs = clock.nowMs();
-      let turnMs = startedMs;
+      const startedAt = clock.nowMs();
+      let sliceStartedAt = startedAt;
       let counted = 0;
       for (const schedule of [...schedules.values()]) {
-        if (clock.nowMs() - startedMs > COUNT_MS) break;
+        if (clock.nowMs() - startedAt > MAX_COUNT_MS) break;
         counted++;
         if (schedule.paused) continue;
         try {
-          for (const [hour, runs] of countsOf(schedule).entries())
+          for (const [hour, runs] of countByHour(schedule).entries())
             occurrences[hour] = (occurrences[hour] ?? 0) + runs;
         } catch (error) {
           // This manager does not know the time zone.
           if (!(error instanceof TriggerError)) throw error;
         }
-        if (clock.nowMs() - turnMs < TURN_MS) continue;
+        if (clock.nowMs() - sliceStartedAt < TIME_SLICE_MS) continue;
         await new Promise<void>((resolve) => clock.soon(resolve));
-        turnMs = clock.nowMs();
+        sliceStartedAt = clock.nowMs();
       }
       return { startAt, stepMs: HOUR_MS, occurrences, counted, schedules: schedules.size };
     },

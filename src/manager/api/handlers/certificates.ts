@@ -6,15 +6,15 @@ import { nodeId as toNodeId } from '../../../model/ids.js';
 import { checkClaim } from '../../../cluster/commands/node-owners.js';
 import type { CertificateBody } from '../../../protocol/access-schemas.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import { certify, keyFingerprint, parsePublicKey, makeAuthority } from '../../keys/certificates.js';
+import { issueCertificate, keyFingerprint, parsePublicKey, createCa } from '../../keys/certificates.js';
 import { isPublicKey } from '../../keys/recovery-key.js';
-import { chainOf } from '../../keys/keyring.js';
-import { joinKeyOf } from '../../keys/token.js';
+import { buildChain } from '../../keys/keyring.js';
+import { deriveJoinKey } from '../../keys/token.js';
 import { parseAddressBook } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import { OnePerPass } from '../../shared/one-per-pass.js';
 import type { Handlers } from '../api.js';
-import { trustedAuthorities } from '../access/client-certificate.js';
+import { getTrustedCas } from '../access/client-certificate.js';
 import { type Caller, permissionDenied } from '../access/roles.js';
 import { ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
@@ -30,34 +30,32 @@ type CertificateHandlers = Pick<
   | 'setRecoveryKey'
 >;
 
-/**
- * Signing takes several milliseconds, so with more requests waiting, their callers would time out.
- */
-const WAITING_MAX = 100;
+/** Signing takes milliseconds, so callers in a longer queue would time out. */
+const MAX_WAITING = 100;
 
 export function certificateHandlers({
   replica,
   config,
   clock,
   random,
-  ring,
+  ring: keyring,
 }: HandlersOptions): CertificateHandlers {
   const signing = new OnePerPass(clock);
-  const authorities = (): readonly CertificateAuthority[] => replica.state.access.cas;
-  const answer = (all: readonly CertificateAuthority[]): { certificates: string[] } => ({
+  const cas = (): readonly CertificateAuthority[] => replica.state.access.cas;
+  const toResponse = (all: readonly CertificateAuthority[]): { certificates: string[] } => ({
     certificates: all.map(({ certificate }) => certificate),
   });
   const newest = (): CertificateAuthority => {
-    const authority = authorities().at(-1);
-    if (authority === undefined)
+    const ca = cas().at(-1);
+    if (ca === undefined)
       throw new QuorateError(
         'invalidRequest',
-        'this cluster has no authority, because it was not founded with quorate init',
+        'this cluster has no CA, because it was not bootstrapped with quorate init',
       );
-    return authority;
+    return ca;
   };
   return {
-    getCa: async () => answer(trustedAuthorities(replica, ring)),
+    getCa: async () => toResponse(getTrustedCas(replica, keyring)),
 
     issueCertificate: async ({ body }, { caller = null }) => {
       if (caller === null)
@@ -65,11 +63,11 @@ export function certificateHandlers({
           'invalidRequest',
           'this manager requires no tokens, so it issues no certificates',
         );
-      refuseOther(caller, body);
-      if (signing.waiting >= WAITING_MAX)
+      requireOwnIdentity(caller, body);
+      if (signing.waiting >= MAX_WAITING)
         throw new QuorateError(
           'overloaded',
-          `${WAITING_MAX} certificates are waiting to be signed: try again later`,
+          `${MAX_WAITING} certificates are waiting to be signed: try again later`,
           1000,
         );
       await signing.wait();
@@ -78,16 +76,16 @@ export function certificateHandlers({
       const key = requestedKey(publicKey);
       if (kind === 'manager') requireMember(replica, caller, body);
       // A new cluster commits its CA shortly after its first token.
-      if (authorities().length === 0 && ring != null)
+      if (cas().length === 0 && keyring != null)
         throw new QuorateError(
           'noLeader',
           'this cluster is new, and can issue certificates in a moment',
           200,
         );
-      const authority = newest();
+      const ca = newest();
       const worker = kind === 'worker' ? workerClaim(replica, caller, name, key) : null;
       const holder = { clusterId: config.clusterId, kind, name, token: worker?.tokenId ?? '' };
-      const certificate = certify(random, authority, {
+      const certificate = issueCertificate(random, ca, {
         holder,
         publicKey,
         hosts: kind === 'manager' ? hosts : [],
@@ -103,8 +101,8 @@ export function certificateHandlers({
       if (outcome.code === 'nodeOwned' || outcome.code === 'credentialRevoked')
         throw ownershipError(replica, outcome);
       if (outcome.code !== 'ok') throw unexpected(outcome);
-      const all = authorities();
-      return { certificate, chain: chainOf(all), cas: answer(all).certificates };
+      const all = cas();
+      return { certificate, chain: buildChain(all), cas: toResponse(all).certificates };
     },
 
     recordCertificate: async ({ body: { serial } }, { caller }) => {
@@ -123,24 +121,24 @@ export function certificateHandlers({
     },
 
     rotateCa: async (_input, { caller }) => {
-      const before = newest();
-      const ca = makeAuthority(random, config.clusterId, clock.wallMs(), before);
+      const previous = newest();
+      const ca = createCa(random, config.clusterId, clock.wallMs(), previous);
       const outcome = await proposeOne(
         replica,
-        { type: 'addCa', ca, after: before.certificate },
+        { type: 'addCa', ca: ca, after: previous.certificate },
         caller,
       );
       if (outcome.code !== 'ok')
         throw new QuorateError(
           'membershipChangeInProgress',
-          'another caller has just changed the authority: check it, and try again if needed',
+          'another caller has just rotated the CA: check it, and try again if needed',
         );
-      return answer(authorities());
+      return toResponse(cas());
     },
 
     pruneCas: async (_input, { caller }) => {
       await proposeOne(replica, { type: 'pruneCas' }, caller);
-      return answer(authorities());
+      return toResponse(cas());
     },
 
     setRecoveryKey: async ({ body: { publicKey } }, { caller }) => {
@@ -160,7 +158,7 @@ export function certificateHandlers({
  * A token with the role worker can get certificates only for workers, and one with the role manager only
  * managers. A certificate can be renewed only by its owner.
  */
-function refuseOther(caller: Caller, { kind, name }: CertificateBody): void {
+function requireOwnIdentity(caller: Caller, { kind, name }: CertificateBody): void {
   if (caller.role !== 'admin' && caller.role !== kind) throw permissionDenied(caller, kind);
   if (caller.boundTo !== null && caller.boundTo !== name)
     throw new QuorateError(
@@ -187,7 +185,7 @@ function requireMember(replica: Replica, caller: Caller, { name, joinSecret }: C
   );
   if (
     entry !== undefined &&
-    (caller.boundTo === name || (joinSecret !== undefined && joinKeyOf(joinSecret) === entry.key))
+    (caller.boundTo === name || (joinSecret !== undefined && deriveJoinKey(joinSecret) === entry.key))
   )
     return;
   const reason =
@@ -202,9 +200,7 @@ function requireMember(replica: Replica, caller: Caller, { name, joinSecret }: C
 
 type WorkerClaim = NonNullable<Extract<Command, { type: 'issueCertificate' }>['worker']>;
 
-/**
- * Throws if the claim is bound to fail, which saves a signature and a log entry. `apply` decides.
- */
+/** Throws early if the claim must fail, to save a signature and a log entry. `apply` decides. */
 function workerClaim(replica: Replica, caller: Caller, name: string, key: string): WorkerClaim {
   const nodeId = toNodeId(name);
   const owner = replica.state.access.nodeOwners.get(nodeId);
@@ -224,8 +220,8 @@ function workerClaim(replica: Replica, caller: Caller, name: string, key: string
   return claim;
 }
 
-/** The authority in new tokens, or null if the cluster has none. */
-export const authorityWord = (authorities: readonly CertificateAuthority[]): string | null => {
-  const newest = authorities.at(-1);
+/** The CA in new tokens, or null if the cluster has none. */
+export const newestCaFingerprint = (cas: readonly CertificateAuthority[]): string | null => {
+  const newest = cas.at(-1);
   return newest === undefined ? null : computeFingerprint(newest.certificate);
 };

@@ -13,17 +13,14 @@ import type { CallContext, Handlers } from '../api.js';
 import { forward } from './forward.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
-import { pausesOf } from './pauses.js';
-import { clusterMarkOf, leadershipOf } from './reads.js';
+import { listPauses } from './pauses.js';
+import { getClusterRef, requireLeadership } from './reads.js';
 import { stateBytes } from '../../../cluster/state/usage.js';
 import { getStateLimit } from '../../../model/settings.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 
-/**
- * How long a witness waits for the leader's view. Short, because `quorate status` asks every
- * manager.
- */
-const VIEW_MS = 2000;
+/** How long a witness waits for the leader. Short: `quorate status` asks every manager. */
+const VIEW_TIMEOUT_MS = 2000;
 
 type ClusterHandlers = Pick<
   Handlers,
@@ -38,7 +35,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
       return {
         leader: leader === null ? null : { serverId: leader.id, address: leader.api },
         term: replica.status().term,
-        cluster: clusterMarkOf(replica),
+        cluster: getClusterRef(replica),
       };
     },
 
@@ -53,7 +50,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
     updateSettings: async ({ body: { maxStateBytes } }, { caller }) => {
       const settings = {
         maxStateBytes,
-        heapCapacityBytes: heapCapacityFor(leadershipOf(replica).host, maxStateBytes),
+        heapCapacityBytes: heapCapacityFor(requireLeadership(replica).host, maxStateBytes),
       };
       const outcome = await proposeOne(replica, { type: 'updateSettings', settings }, caller);
       if (outcome.code !== 'ok') throw unexpected(outcome);
@@ -65,19 +62,19 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
       const newest = Math.max(...known.map(({ version }) => version ?? 0));
       for (const { name, version, isConnected: isConnected } of known) {
         if (version !== null && isConnected && version >= newest) continue;
-        const why =
+        const reason =
           isConnected && version !== null
             ? `runs a release that knows version ${version}, and others know ${newest}: upgrade it`
             : 'cannot be reached: start it';
         throw new QuorateError(
           'upgradeUnfinished',
-          `manager ${name} ${why}, or remove it, then ask again. Nothing was changed`,
+          `manager ${name} ${reason}, or remove it, then ask again. Nothing was changed`,
         );
       }
       const { number } = replica.state.version;
       // Without a newer version only the request is recorded: an older release may not know
       // setVersion.
-      const asked: Command = {
+      const note: Command = {
         type: 'note',
         action: 'setVersion',
         kind: 'version',
@@ -85,7 +82,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
       };
       const outcome = await proposeOne(
         replica,
-        number < newest ? raiseVersion(newest, replica.members.versions.own) : asked,
+        number < newest ? raiseVersion(newest, replica.members.versions.own) : note,
         caller,
       );
       if (outcome.code !== 'ok') throw unexpected(outcome);
@@ -102,11 +99,11 @@ const settingsView = (state: ClusterState): SettingsView => ({
 
 const versionView = ({
   version: { number, release, next },
-  clockSegments: stretches,
+  clockSegments,
 }: ClusterState): ClusterVersionView => ({
   number,
   release,
-  next: next === null ? null : { number: next.number, at: toWallTime(stretches, next.at) },
+  next: next === null ? null : { number: next.number, at: toWallTime(clockSegments, next.at) },
 });
 
 /** The view of a witness. Tasks and nodes come from the leader, so this fails without one. */
@@ -120,7 +117,7 @@ async function witnessView(
     'getCluster',
     input,
     context,
-    VIEW_MS,
+    VIEW_TIMEOUT_MS,
   );
   const own = clusterView(options);
   return {
@@ -135,7 +132,7 @@ async function witnessView(
 }
 
 /** repairing: a follower that does not vote now. witness: a manager that never leads. */
-const roleOf = (replica: Replica, status: RaftStatus): string =>
+const getRole = (replica: Replica, status: RaftStatus): string =>
   replica.repair !== null ? 'repairing' : replica.isWitness ? 'witness' : status.role;
 
 export function clusterView({ replica, config, version }: HandlersOptions): ClusterView {
@@ -154,7 +151,7 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
           : member.id === status.leader
             ? 'leader'
             : 'follower';
-    const role = self ? roleOf(replica, status) : other();
+    const role = self ? getRole(replica, status) : other();
     return {
       serverId: member.id,
       name: member.name,
@@ -172,7 +169,7 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
   const { minVoters } = replica.members.book;
   if (minVoters > 0)
     warnings.push(
-      `The cluster is being founded: it accepts no tasks before ${minVoters} managers vote.`,
+      `The cluster is bootstrapping: it accepts no tasks before ${minVoters} managers vote.`,
     );
   const { repair } = replica;
   if (repair !== null)
@@ -182,7 +179,7 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
   for (const { server, recentlyActive } of status.progress)
     if (!recentlyActive)
       warnings.push(`Manager ${replica.members.getName(server)} does not answer the leader.`);
-  const paused = pausesOf(state);
+  const paused = listPauses(state);
   for (const { handler } of paused)
     warnings.push(
       handler === null
@@ -196,7 +193,7 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
   return {
     clusterId: config.clusterId,
     serverId: config.serverId,
-    role: roleOf(replica, status),
+    role: getRole(replica, status),
     term: status.term,
     leader: status.leader === 0 ? null : status.leader,
     commit: status.commit,

@@ -3,45 +3,45 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 
 /**
- * A cursor is `TIMELINE:PLACE`: the end of a page in one timeline of the cluster. In another timeline the same
- * place can mean something else.
+ * A cursor is `TIMELINE:POSITION`: the end of a page in one timeline of the cluster. In another timeline the same
+ * position can mean something else.
  */
 
 /** Returns null after the last page. */
-export const cursorAt = ({ members }: Replica, place: string | null): string | null =>
-  place === null ? null : `${formatTimeline(members.book.timeline)}:${place}`;
+export const formatCursor = ({ members }: Replica, position: string | null): string | null =>
+  position === null ? null : `${formatTimeline(members.book.timeline)}:${position}`;
 
 /**
- * Returns the place of a cursor, or null for the beginning. `over` creates the error for a cursor
+ * Returns the position of a cursor, or null for the beginning. `createExpiredError` creates the error for a cursor
  * of an old timeline.
  */
-export function placeOf(
+export function parseCursor(
   { members }: Replica,
   cursor: string | undefined,
-  over: (timeline: string, ours: string, place: string) => QuorateError = beginAgain,
+  createExpiredError: (timeline: string, ours: string, position: string) => QuorateError = cursorExpired,
 ): string | null {
   if (cursor === undefined) return null;
-  const { timeline } = members.book;
+  const { timeline: timeline } = members.book;
   const ours = formatTimeline(timeline);
   if (cursor.startsWith(`${ours}:`)) return cursor.slice(ours.length + 1);
   const [text = ''] = cursor.split(':', 1);
   const theirs = parseTimeline(text);
-  if (theirs === null || text === cursor) throw madeUp(cursor);
+  if (theirs === null || text === cursor) throw invalidCursor(cursor);
   if (compareTimelines(timeline, theirs) === 'newer')
     throw new QuorateError(
       'staleTimeline',
       `the cursor belongs to timeline ${text}, and this manager is still in timeline ${ours}: ask another one`,
     );
-  throw over(text, ours, cursor.slice(text.length + 1));
+  throw createExpiredError(text, ours, cursor.slice(text.length + 1));
 }
 
-const beginAgain = (timeline: string, ours: string): QuorateError =>
+const cursorExpired = (timeline: string, ours: string): QuorateError =>
   new QuorateError(
     'cursorExpired',
     `the list was begun in timeline ${timeline} of the cluster, and this is timeline ${ours}: begin again without a cursor`,
   );
 
-export const madeUp = (cursor: string): QuorateError =>
+export const invalidCursor = (cursor: string): QuorateError =>
   new QuorateError(
     'invalidRequest',
     `query.cursor: ${JSON.stringify(cursor.slice(0, 64))} is not a valid cursor: begin again without one`,

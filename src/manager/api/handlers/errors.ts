@@ -36,9 +36,9 @@ export const nodeNotFound = (id: string): QuorateError =>
 
 export const STATE_FULL_RETRY_MS = 5000;
 
-/** `what` names the rejected thing, such as `task a`. */
-export function stateFullText(
-  what: string,
+/** `subject` names the rejected thing, such as `task a`. */
+export function formatStateFull(
+  subject: string,
   { of, usedBytes, neededBytes, limitBytes }: StateFull,
 ): string {
   const [users, advice] =
@@ -48,11 +48,11 @@ export function stateFullText(
           'unfinished tasks, schedules and unique keys',
           'Try again when tasks have finished, cancel some',
         ];
-  return `${what} was rejected: it needs ${neededBytes} bytes, and ${users} take ${formatMiB(usedBytes)} of the ${formatMiB(limitBytes)} allowed. ${advice}, or raise the limit: see quorate settings`;
+  return `${subject} was rejected: it needs ${neededBytes} bytes, and ${users} take ${formatMiB(usedBytes)} of the ${formatMiB(limitBytes)} allowed. ${advice}, or raise the limit: see quorate settings`;
 }
 
-export const stateFullError = (what: string, outcome: StateFull): QuorateError =>
-  new QuorateError('stateFull', stateFullText(what, outcome), STATE_FULL_RETRY_MS);
+export const stateFullError = (subject: string, outcome: StateFull): QuorateError =>
+  new QuorateError('stateFull', formatStateFull(subject, outcome), STATE_FULL_RETRY_MS);
 
 export function superseded(id: string, session: number, node: NodeEntry | undefined): QuorateError {
   if (node?.session === session)
@@ -67,5 +67,5 @@ export function superseded(id: string, session: number, node: NodeEntry | undefi
 }
 
 /** Managers of the previous release could not read the option. */
-export const tooEarlyText = ({ option, version }: GatedOption, { number }: ClusterVersion): string =>
+export const formatTooEarly = ({ option, version }: GatedOption, { number }: ClusterVersion): string =>
   `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when, quorate upgrade finish finishes it now`;

@@ -8,31 +8,31 @@ import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import type { Handlers } from '../api.js';
-import { changeView, filterOf, mayRead, placeText, positionOf } from './audit.js';
-import { cursorAt, placeOf } from './cursors.js';
+import { toEventView, toEventFilter, mayRead, formatPosition, parsePosition } from './audit.js';
+import { formatCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 
-/** How many changes are read and sent at once. */
-const CHANGES_AT_ONCE = 500;
+/** How many events are read and sent at once. */
+const BATCH_SIZE = 500;
 /** A silent stream gets a heartbeat this often. */
-const BEAT_MS = 5000;
+const HEARTBEAT_MS = 5000;
 
 /**
- * Streams the record of changes, on every manager with the state. Each reader has its own pace,
- * because unread changes stay in the record.
+ * Streams the event log, on every manager with the state. Each reader has its own pace,
+ * because unread events stay in the log.
  */
 export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'watchEvents'> {
-  const cursor = (at: EventPosition): string => cursorAt(replica, placeText(at)) as string;
-  /** PERF: readers at the end of the record get the same changes, so the lines are shared. */
+  const cursor = (position: EventPosition): string => formatCursor(replica, formatPosition(position)) as string;
+  /** PERF: readers at the end of the log get the same events, so the lines are shared. */
   const views = new WeakMap<Event, EventView>();
-  const viewOf = (change: Event): EventView => {
-    const known = views.get(change);
-    if (known !== undefined) return known;
+  const toView = (event: Event): EventView => {
+    const cached = views.get(event);
+    if (cached !== undefined) return cached;
     const view = {
-      ...changeView(replica.state, change),
-      cursor: cursor({ revision: change.revision, index: change.index + 1 }),
+      ...toEventView(replica.state, event),
+      cursor: cursor({ revision: event.revision, index: event.index + 1 }),
     };
-    views.set(change, view);
+    views.set(event, view);
     return view;
   };
 
@@ -45,12 +45,12 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
   ): AsyncGenerator<EventLine[]> {
     const { follow = 'yes' } = query;
     const sinceMs = toClusterTime(replica.state.clockSegments, query.since ?? 0);
-    const end = (reason: EventsEnd, at: EventPosition): EventLine[] => [
-      { type: 'end', reason, cursor: cursor(at) },
+    const end = (reason: EventsEnd, position: EventPosition): EventLine[] => [
+      { type: 'end', reason, cursor: cursor(position) },
     ];
     let tail = new EventTail(replica.state.recorder.all, from, filter, replica.finished);
     yield [{ type: 'beat', cursor: cursor(from) }];
-    let beatAtMs = clock.nowMs() + BEAT_MS;
+    let heartbeatAt = clock.nowMs() + HEARTBEAT_MS;
     while (!signal.aborted) {
       const { all } = replica.state.recorder;
       // A snapshot of the leader has replaced the state.
@@ -65,9 +65,9 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
           return;
         }
         const found = tail
-          .next(CHANGES_AT_ONCE)
-          .filter((change) => change.at >= sinceMs && mayRead(caller, change));
-        if (found.length > 0) yield found.map(viewOf);
+          .next(BATCH_SIZE)
+          .filter((event) => event.at >= sinceMs && mayRead(caller, event));
+        if (found.length > 0) yield found.map(toView);
         if (!tail.atEnd) {
           // Let other work run.
           await new Promise<void>((resolve) => clock.soon(resolve));
@@ -78,11 +78,11 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
           return;
         }
       }
-      if (clock.nowMs() >= beatAtMs) {
+      if (clock.nowMs() >= heartbeatAt) {
         yield [{ type: 'beat', cursor: cursor(tail.position) }];
-        beatAtMs = clock.nowMs() + BEAT_MS;
+        heartbeatAt = clock.nowMs() + HEARTBEAT_MS;
       }
-      await replica.waiters.events.wait(Math.max(0, beatAtMs - clock.nowMs()), signal);
+      await replica.waiters.events.wait(Math.max(0, heartbeatAt - clock.nowMs()), signal);
     }
   }
 
@@ -92,36 +92,36 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
       if (replica.isWitness)
         throw new QuorateError(
           'noLeader',
-          'this manager is a witness, which has no record of changes: ask another one',
+          'this manager is a witness, which has no event log: ask another one',
         );
-      // After this, the stream has every change that was committed before the request.
+      // After this, the stream has every event that was committed before the request.
       await replica.read();
-      return lines(beginOf(replica, query, cursor), filterOf(query), query, caller, signal);
+      return lines(findStart(replica, query, cursor), toEventFilter(query), query, caller, signal);
     },
   };
 }
 
 /** Where the stream begins. */
-function beginOf(
+function findStart(
   replica: Replica,
   { after, since }: QueryOf<'watchEvents'>,
-  cursor: (at: EventPosition) => string,
+  cursor: (position: EventPosition) => string,
 ): EventPosition {
-  const { revision, recorder: history, clockSegments: stretches } = replica.state;
+  const { revision, recorder: history, clockSegments } = replica.state;
   const { begin } = history.all;
   if (after === undefined)
     return since === undefined
       ? { revision: revision + 1, index: 0 }
-      : positionSince(history.all, toClusterTime(stretches, since), replica.finished);
-  const place = placeOf(replica, after, (timeline, ours, theirs) => {
-    const [seen, began] = [positionOf(theirs), { revision: history.timelineStart, index: 0 }];
+      : positionSince(history.all, toClusterTime(clockSegments, since), replica.finished);
+  const position = parseCursor(replica, after, (timeline, ours, theirs) => {
+    const [seen, began] = [parsePosition(theirs), { revision: history.timelineStart, index: 0 }];
     const text = `the cursor belongs to timeline ${timeline}, and this is timeline ${ours}: the cluster continued from an older state, so some events that this reader has seen may be undone`;
     return new CompactedError(
       `${text}. Continue after ${cursor(isBefore(seen, began) ? seen : began)}`,
       cursor(isBefore(seen, began) ? seen : began),
     );
   });
-  const from = positionOf(place as string);
+  const from = parsePosition(position as string);
   if (!isBefore(from, begin)) return from;
   throw new CompactedError(
     `these events were deleted; the oldest ones begin after ${cursor(begin)}`,

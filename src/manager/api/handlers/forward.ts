@@ -6,24 +6,22 @@ import type { CallContext } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { requireDuration } from './task-options.js';
 
-/**
- * Forwards a call to the leader. Refuses it if it was forwarded already, or if no leader is known.
- */
+/** Forwards a call to the leader. Rejects if it was forwarded already or no leader is known. */
 export async function forward<Name extends JsonRoute>(
   { replica, config, call }: HandlersOptions,
   name: Name,
   input: RequestInput<Name>,
   context: CallContext,
-  withinMs = config.timing.writeTimeoutMs,
+  timeoutMs = config.timing.writeTimeoutMs,
 ): Promise<ResponseOf<Name>> {
   if (replica.isStopping) throw stoppingError();
   const { leader } = replica;
   if (context.forwarded || leader === null || leader.id === config.serverId)
     throw replica.noLeader();
-  // A long poll: the leader can take this long to answer.
+  // A long poll: the leader can take this long to respond.
   const waitMs = requireDuration('wait', (input.query as { wait?: number | string }).wait);
   const result = await call.call(leader.api, name, input, {
-    timeoutMs: withinMs + waitMs,
+    timeoutMs: timeoutMs + waitMs,
     forwarded: true,
     authorization: context.caller?.authorization ?? null,
     // The leader must not wait for a caller that is gone. Writes continue.
@@ -43,12 +41,12 @@ export async function forward<Name extends JsonRoute>(
       if (!result.sent || routes[name].method === 'GET')
         throw new QuorateError(
           'noLeader',
-          `manager ${leader.name} leads, but did not answer (${result.reason}); nothing was changed, try again`,
+          `manager ${leader.name} leads, but did not respond (${result.reason}); nothing was changed, try again`,
           200,
         );
       throw new QuorateError(
         'outcomeUnknown',
-        `the write was forwarded to manager ${leader.name}, which did not answer (${result.reason}); send it again with the same ids`,
+        `the write was forwarded to manager ${leader.name}, which did not respond (${result.reason}); send it again with the same ids`,
       );
   }
 }

@@ -2,10 +2,10 @@ import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
 import { type JsonRoute, type Route, routes } from '../../../protocol/routes.js';
 import type { Replica } from '../../replica/replica.js';
 import type { CallContext, Handlers } from '../api.js';
-import { makeBackup } from '../../backup/create.js';
+import { createBackup } from '../../backup/create.js';
 import { calendarHandlers } from './calendar.js';
 import { certificateHandlers } from './certificates.js';
-import { changeHandlers } from './audit.js';
+import { auditHandlers } from './audit.js';
 import { clusterHandlers } from './cluster.js';
 import { eventHandlers } from './events.js';
 import { forward } from './forward.js';
@@ -14,7 +14,7 @@ import { managerHandlers } from './managers.js';
 import { nodeHandlers } from './nodes.js';
 import type { HandlersOptions } from './options.js';
 import { failureHandlers } from './overview/failures.js';
-import { forgetHandlers } from './purge.js';
+import { purgeHandlers } from './purge.js';
 import { overviewHandlers } from './overview/overview.js';
 import { pauseHandlers } from './pauses.js';
 import { prometheusHandlers } from './prometheus.js';
@@ -25,7 +25,7 @@ import { workerHandlers } from './workers.js';
 
 /** Creates the functions of the API. */
 export function createHandlers(options: HandlersOptions): Handlers {
-  const own: Handlers = {
+  const local: Handlers = {
     ...taskHandlers(options),
     ...logHandlers(options),
     ...scheduleHandlers(options),
@@ -37,42 +37,42 @@ export function createHandlers(options: HandlersOptions): Handlers {
     ...overviewHandlers(options),
     ...failureHandlers(options),
     ...pauseHandlers(options),
-    ...forgetHandlers(options),
+    ...purgeHandlers(options),
     ...prometheusHandlers(options),
     ...tokenHandlers(options),
     ...loginHandlers(options),
-    ...changeHandlers(options),
+    ...auditHandlers(options),
     ...eventHandlers(options),
     ...certificateHandlers(options),
-    getBackup: () => makeBackup(options),
+    getBackup: () => createBackup(options),
   };
-  const { watchAssignments, watchEvents, getBackup, ...answers } = own;
-  const placed = Object.keys(answers).map((name) => [
+  const { watchAssignments, watchEvents, getBackup, ...unary } = local;
+  const routed = Object.keys(unary).map((name) => [
     name,
-    answerOrForward(options, name as keyof typeof answers, own),
+    handleOrForward(options, name as keyof typeof unary, local),
   ]);
   // Streams are not forwarded: their readers choose another manager themselves.
   return {
-    ...(Object.fromEntries(placed) as typeof answers),
+    ...(Object.fromEntries(routed) as typeof unary),
     watchAssignments,
     watchEvents,
     getBackup,
   };
 }
 
-/** Answers or forwards the call to the leader, as the table of routes defines. */
-function answerOrForward<Name extends JsonRoute>(
+/** Handles the call or forwards it to the leader, as the table of routes defines. */
+function handleOrForward<Name extends JsonRoute>(
   options: HandlersOptions,
   name: Name,
-  own: Handlers,
+  local: Handlers,
 ) {
-  const handle = own[name] as (
+  const handle = local[name] as (
     input: RequestInput<Name>,
     context: CallContext,
   ) => Promise<ResponseOf<Name>>;
   const { where } = routes[name];
   return (input: RequestInput<Name>, context: CallContext): Promise<ResponseOf<Name>> =>
-    answersHere(
+    isHandledLocally(
       where,
       (input.query as { readonly consistency?: string }).consistency === 'stale',
       options.replica,
@@ -81,7 +81,7 @@ function answerOrForward<Name extends JsonRoute>(
       : forward(options, name, input, context);
 }
 
-function answersHere(where: Route['where'], stale: boolean, replica: Replica): boolean {
+function isHandledLocally(where: Route['where'], stale: boolean, replica: Replica): boolean {
   // A witness has no state, not even a stale one.
   if (stale) return !replica.isWitness;
   switch (where) {

@@ -27,7 +27,7 @@ import type { Clock } from '../../../clock.js';
 import { MAX_JSON_DEPTH } from '../../../protocol/schemas.js';
 import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
-import { madeUp } from './cursors.js';
+import { invalidCursor } from './cursors.js';
 
 export interface TaskPage {
   readonly tasks: TaskSnapshot[];
@@ -46,7 +46,7 @@ export interface ListSource {
   readonly yieldLoop: () => Promise<void>;
 }
 
-export const listSourceOf = (replica: Replica, clock: Clock): ListSource => ({
+export const createListSource = (replica: Replica, clock: Clock): ListSource => ({
   storage: replica.storagePort,
   live: () => replica.state,
   nowMs: () => clock.nowMs(),
@@ -57,7 +57,7 @@ export const listSourceOf = (replica: Replica, clock: Clock): ListSource => ({
   },
 });
 
-export interface Wanted {
+export interface TaskPageOptions {
   readonly filter: TaskFilter;
   readonly limit: number;
   /** null for unfinished tasks by their submit, then finished ones newest first. */
@@ -68,16 +68,16 @@ export interface Wanted {
  * The limits for the search of one page: its time and its number of tasks. A filter with few
  * matches gives short pages with a cursor, not slow ones.
  */
-const SEARCH_MS = 40;
-const CHECKED_MAX = 4000;
+const MAX_SEARCH_MS = 40;
+const MAX_CHECKED_TASKS = 4000;
 /** The longest time without a pause for other work. */
-const TURN_MS = 5;
+const TIME_SLICE_MS = 5;
 
 /**
  * A page ends when it reaches this size. A thousand of the largest tasks would be a gigabyte, and
  * would delay heartbeats.
  */
-const PAGE_BYTES_MAX = 4 << 20;
+const MAX_PAGE_BYTES = 4 << 20;
 /** The levels of a task's view around its input or result. */
 const VIEW_LEVELS = 4;
 
@@ -90,18 +90,18 @@ const NO_LIMIT = 0x7fff_ffff;
  * content comes from the current state. A task that finishes or is retried between two pages can
  * appear twice, but never gets lost. `queuedSeq` is the last one whose record is surely on disk.
  */
-export async function pageOfTasks(
+export async function readTaskPage(
   source: ListSource,
-  wanted: Wanted,
-  place: string | null,
+  options: TaskPageOptions,
+  cursor: string | null,
   queuedSeq: number,
 ): Promise<TaskPage> {
-  const page = new Page(source, wanted);
-  const { state } = wanted.filter;
-  const position = parsePlace(place, queuedSeq);
+  const page = new Page(source, options);
+  const { state } = options.filter;
+  const position = parseListCursor(cursor, queuedSeq);
   let next: ListCursor | null = position;
-  if (position.part === 'alive') {
-    next = state === null || !FINISHED.has(state) ? await alivePart(source, page, position) : null;
+  if (position.part === 'unfinished') {
+    next = state === null || !FINISHED.has(state) ? await scanUnfinished(source, page, position) : null;
     next ??= {
       part: 'finished',
       seq: 0,
@@ -110,48 +110,48 @@ export async function pageOfTasks(
     };
   }
   if (next.part === 'finished')
-    next = state === null || FINISHED.has(state) ? await finishedPart(source, page, next) : null;
+    next = state === null || FINISHED.has(state) ? await scanFinished(source, page, next) : null;
   return {
     tasks: page.tasks,
-    next: next === null ? null : textOf(next),
+    next: next === null ? null : formatListCursor(next),
     lastScannedAt: page.lastScannedAt,
   };
 }
 
 class Page {
   readonly tasks: TaskSnapshot[] = [];
-  readonly wanted: Wanted;
+  readonly options: TaskPageOptions;
   checked = 0;
   lastScannedAt: ClusterTime | null = null;
   readonly #source: ListSource;
-  readonly #startedMs: number;
-  #turnMs: number;
+  readonly #startedAt: number;
+  #sliceStartedAt: number;
   #shown: Set<string> | null = null;
   #bytes = 0;
 
-  constructor(source: ListSource, wanted: Wanted) {
-    this.wanted = wanted;
+  constructor(source: ListSource, options: TaskPageOptions) {
+    this.options = options;
     this.#source = source;
-    this.#startedMs = source.nowMs();
-    this.#turnMs = this.#startedMs;
+    this.#startedAt = source.nowMs();
+    this.#sliceStartedAt = this.#startedAt;
   }
 
   /** Whether one of the limits is reached. */
   get full(): boolean {
     return (
-      this.tasks.length >= this.wanted.limit ||
-      this.checked >= CHECKED_MAX ||
-      this.#bytes >= PAGE_BYTES_MAX
+      this.tasks.length >= this.options.limit ||
+      this.checked >= MAX_CHECKED_TASKS ||
+      this.#bytes >= MAX_PAGE_BYTES
     );
   }
 
   /** Called between two records. Returns whether the page must end. */
   async pause(): Promise<boolean> {
     const nowMs = this.#source.nowMs();
-    if (this.full || nowMs - this.#startedMs >= SEARCH_MS) return true;
-    if (nowMs - this.#turnMs >= TURN_MS) {
+    if (this.full || nowMs - this.#startedAt >= MAX_SEARCH_MS) return true;
+    if (nowMs - this.#sliceStartedAt >= TIME_SLICE_MS) {
       await this.#source.yieldLoop();
-      this.#turnMs = this.#source.nowMs();
+      this.#sliceStartedAt = this.#source.nowMs();
     }
     return false;
   }
@@ -159,7 +159,7 @@ class Page {
   add(task: Task): void {
     this.checked += 1;
     this.lastScannedAt = getTaskTime(task);
-    if (!matches(this.wanted.filter, task)) return;
+    if (!matches(this.options.filter, task)) return;
     const view = taskView(task);
     this.tasks.push(view);
     this.#shown?.add(view.id);
@@ -174,24 +174,24 @@ class Page {
 }
 
 /** Returns the beginning of the next page, or null after the last unfinished task. */
-async function alivePart(
+async function scanUnfinished(
   { storage, live }: ListSource,
   page: Page,
-  position: AliveCursor,
+  position: UnfinishedCursor,
 ): Promise<ListCursor | null> {
-  const { filter, limit, order } = page.wanted;
+  const { filter, limit, order } = page.options;
   const newest = order === 'newest';
   const after = newest && position.seq === 0 ? Number.MAX_SAFE_INTEGER : position.seq;
-  const aliveFrom = (seq: number): ListCursor => ({ ...position, seq });
-  const known = listFromIndex(live(), filter, after, limit, newest);
-  if (known !== null) {
+  const cursorAfter = (seq: number): ListCursor => ({ ...position, seq });
+  const indexed = listFromIndex(live(), filter, after, limit, newest);
+  if (indexed !== null) {
     let last = after;
-    for (const task of known) {
+    for (const task of indexed) {
       if (page.full) break;
       page.add(task);
       last = task.queuedSeq;
     }
-    return page.full ? aliveFrom(last) : null;
+    return page.full ? cursorAfter(last) : null;
   }
   let last = after;
   let group = -1;
@@ -200,17 +200,17 @@ async function alivePart(
    * Adds the tasks of one group in order, because large tasks are stored after the others. Returns
    * whether the page is full.
    */
-  const show = (): boolean => {
-    const alive: Task[] = [];
+  const addToPage = (): boolean => {
+    const unfinished: Task[] = [];
     for (const id of ids) {
       const task = live().tasks.get(id);
       if (task !== undefined && (newest ? task.queuedSeq < after : task.queuedSeq > after))
-        alive.push(task);
+        unfinished.push(task);
     }
-    page.checked += ids.length - alive.length;
+    page.checked += ids.length - unfinished.length;
     ids = [];
-    alive.sort((a, b) => (newest ? b.queuedSeq - a.queuedSeq : a.queuedSeq - b.queuedSeq));
-    for (const task of alive) {
+    unfinished.sort((a, b) => (newest ? b.queuedSeq - a.queuedSeq : a.queuedSeq - b.queuedSeq));
+    for (const task of unfinished) {
       if (page.full) return true;
       page.add(task);
       last = task.queuedSeq;
@@ -236,25 +236,25 @@ async function alivePart(
     limit: NO_LIMIT,
     reverse: newest,
   })) {
-    const of = groupStart(parsePackKey(key));
-    if (of !== group && (show() || (group >= 0 && (await page.pause())))) return aliveFrom(last);
-    group = of;
+    const current = groupStart(parsePackKey(key));
+    if (current !== group && (addToPage() || (group >= 0 && (await page.pause())))) return cursorAfter(last);
+    group = current;
     ids.push(...decodeTaskIds(value));
   }
-  return show() ? aliveFrom(last) : null;
+  return addToPage() ? cursorAfter(last) : null;
 }
 
 /** Returns the beginning of the next page, or null after the last task. */
-async function finishedPart(
+async function scanFinished(
   source: ListSource,
   page: Page,
   position: FinishedCursor,
 ): Promise<ListCursor | null> {
   const { storage, live } = source;
-  const { filter, order } = page.wanted;
+  const { filter, order } = page.options;
   const newest = order !== 'oldest';
   const marks = filterHashes(filter);
-  const texts = textsOf(filter.text);
+  const texts = toSearchTerms(filter.text);
   const lookup = (key: string): Uint8Array | undefined => storage.getState(key);
   let { seq } = position;
   for (;;) {
@@ -265,27 +265,27 @@ async function finishedPart(
       ? Math.min(seq === 0 ? state.finishedSeq : seq - 1, state.finishedSeq)
       : Math.max(seq, finished.purgedSeq) + 1;
     if (next <= finished.purgedSeq || next > state.finishedSeq) return null;
-    const at = packAt(finished, next);
-    const head = finished.heads[at] as PackSummary;
+    const index = packAt(finished, next);
+    const head = finished.heads[index] as PackSummary;
     if (newest ? head.untilMs < filter.sinceMs : head.fromMs > filter.untilMs) return null;
-    const last = (finished.heads[at + 1]?.first ?? state.finishedSeq + 1) - 1;
+    const last = (finished.heads[index + 1]?.first ?? state.finishedSeq + 1) - 1;
     if (packMayMatch(head, filter, marks)) {
       const record = finished.unflushed.get(head.first)?.encode() ?? lookup(finishedKey(head.first));
       const header = readPackHeader(finished, head.first, lookup);
       const tasks =
-        record !== undefined && texts.every((either) => either.some((text) => holds(record, text)))
+        record !== undefined && texts.every((forms) => forms.some((text) => contains(record, text)))
           ? decodePack(record)
           : null;
       for (
-        let of = next;
-        newest ? of >= Math.max(head.first, finished.purgedSeq + 1) : of <= last;
-        of += newest ? -1 : 1
+        let current = next;
+        newest ? current >= Math.max(head.first, finished.purgedSeq + 1) : current <= last;
+        current += newest ? -1 : 1
       ) {
         if (page.full) return { ...position, seq };
-        const task = tasks?.[of - head.first];
+        const task = tasks?.[current - head.first];
         if (task !== undefined)
-          show(state, task, isNewest(finished, header, of - head.first, lookup));
-        seq = of;
+          addToPage(state, task, isNewest(finished, header, current - head.first, lookup));
+        seq = current;
       }
     }
     seq = newest ? head.first : last;
@@ -294,11 +294,11 @@ async function finishedPart(
   }
 
   /** Shows a retried task once, in its current state. */
-  function show(state: ClusterState, task: Task, last: boolean): void {
+  function addToPage(state: ClusterState, task: Task, last: boolean): void {
     const { id } = task.spec;
-    const alive = state.tasks.get(id);
-    if (alive !== undefined) {
-      if (alive.queuedSeq > position.queuedSeq) page.addOnce(alive);
+    const unfinished = state.tasks.get(id);
+    if (unfinished !== undefined) {
+      if (unfinished.queuedSeq > position.queuedSeq) page.addOnce(unfinished);
       else page.checked += 1;
     } else if (last) page.addOnce(task);
     else {
@@ -309,17 +309,14 @@ async function finishedPart(
   }
 }
 
-/**
- * For each word the forms in which it can appear in a record: as it is, or escaped in a JSON
- * string.
- */
-const textsOf = (text: string | null): Buffer[][] =>
+/** The forms in which each word can appear in a record: plain, or JSON-escaped. */
+const toSearchTerms = (text: string | null): Buffer[][] =>
   (text ?? '')
     .split(/\s+/)
     .filter((word) => word !== '')
     .map((word) => [word, JSON.stringify(word).slice(1, -1)].map((form) => Buffer.from(form)));
 
-const holds = (record: Uint8Array, text: Buffer): boolean =>
+const contains = (record: Uint8Array, text: Buffer): boolean =>
   Buffer.from(record.buffer, record.byteOffset, record.byteLength).includes(text);
 
 /**
@@ -327,8 +324,8 @@ const holds = (record: Uint8Array, text: Buffer): boolean =>
  * one when the list began. A task that was retried later has a higher one, and is not found among
  * the unfinished tasks.
  */
-interface AliveCursor {
-  readonly part: 'alive';
+interface UnfinishedCursor {
+  readonly part: 'unfinished';
   readonly seq: number;
   readonly queuedSeq: number;
 }
@@ -342,26 +339,26 @@ interface FinishedCursor {
   readonly queuedSeq: number;
   readonly finishedSeq: number;
 }
-type ListCursor = AliveCursor | FinishedCursor;
+type ListCursor = UnfinishedCursor | FinishedCursor;
 
-const textOf = (position: ListCursor): string =>
-  position.part === 'alive'
+const formatListCursor = (position: ListCursor): string =>
+  position.part === 'unfinished'
     ? `a:${position.seq}:${position.queuedSeq}`
     : `f:${position.seq}:${position.queuedSeq}:${position.finishedSeq}`;
 
-function parsePlace(place: string | null, last: number): ListCursor {
-  if (place === null) return { part: 'alive', seq: 0, queuedSeq: last };
-  const [part, ...numbers] = place.split(':');
+function parseListCursor(cursor: string | null, last: number): ListCursor {
+  if (cursor === null) return { part: 'unfinished', seq: 0, queuedSeq: last };
+  const [part, ...numbers] = cursor.split(':');
   const [seq = Number.NaN, queuedSeq = Number.NaN, finishedSeq = Number.NaN] = numbers.map(
     (text) => (/^\d{1,16}$/.test(text) ? Number(text) : Number.NaN),
   );
   if (part === 'a' && numbers.length === 2 && [seq, queuedSeq].every(Number.isSafeInteger))
-    return { part: 'alive', seq, queuedSeq };
+    return { part: 'unfinished', seq, queuedSeq };
   if (
     part === 'f' &&
     numbers.length === 3 &&
     [seq, queuedSeq, finishedSeq].every(Number.isSafeInteger)
   )
     return { part: 'finished', seq, queuedSeq, finishedSeq };
-  throw madeUp(place);
+  throw invalidCursor(cursor);
 }

@@ -7,24 +7,21 @@ import type { LogResponse, LogPage, LogOffset } from '../../../protocol/log-sche
 import { hasJoined } from '../../members/address-book.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { CallContext, Handlers } from '../api.js';
-import type { Unanswered } from '../workers/requests.js';
+import type { NoResponse } from '../workers/requests.js';
 import type { HandlersOptions } from './options.js';
-import { untilConsistent, taskOf } from './reads.js';
+import { untilConsistent, requireTask } from './reads.js';
 import { requireDuration } from './task-options.js';
 
 /** Each reader can have 64 KiB in memory. */
-const READERS_MAX = 500;
-/** How long another manager can take to answer, beyond `waitMs`. */
+const MAX_READERS = 500;
+/** How long another manager can take to respond, beyond `waitMs`. */
 const RELAY_MS = 1500;
 /** A worker that does not know the attempt yet is asked again after this long. */
-const AGAIN_MS = 1000;
-const NOTHING: EncodedOutput = { output: '', outputSegments: [], outputBase64: null };
+const RETRY_MS = 1000;
+const NO_OUTPUT: EncodedOutput = { output: '', outputSegments: [], outputBase64: null };
 
-/**
- * A piece of the output of one attempt. `to` is the beginning of the next piece, or null at the
- * end.
- */
-interface Piece {
+/** Part of an attempt's output. `to` is the next offset, or null at the end. */
+interface Chunk {
   readonly written: EncodedOutput;
   readonly from: number;
   readonly to: number | null;
@@ -33,23 +30,20 @@ interface Piece {
 
 /**
  * Serves the output of tasks. The last part of the last attempt's output is in the state. The
- * manager asks the worker for the rest, over the line between them. So a reader can continue
+ * manager asks the worker for the rest, over the connection between them. So a reader can continue
  * without a leader.
  */
 export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> {
   const { replica, clock } = options;
   let readers = 0;
 
-  /**
-   * Returns the task from the local state, unless the reader has already seen a later attempt on
-   * another manager.
-   */
-  const taskAt = async (id: string, { epoch, from }: LogOffset): Promise<Task> => {
+  /** Reads the local state, unless the reader has seen a later attempt on another manager. */
+  const loadTask = async (id: string, { epoch, from }: LogOffset): Promise<Task> => {
     if (replica.isStopping) throw stoppingError();
-    const known = findTask(replica.state, taskId(id), replica.finished);
-    if (known !== null && !replica.isReplacing && (from <= 0 || epoch <= known.epoch)) return known;
+    const local = findTask(replica.state, taskId(id), replica.finished);
+    if (local !== null && !replica.isReplacing && (from <= 0 || epoch <= local.epoch)) return local;
     await replica.read();
-    return taskOf(replica, id);
+    return requireTask(replica, id);
   };
 
   const read = async (
@@ -58,49 +52,49 @@ export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> 
     waitMs: number,
     context: CallContext,
   ): Promise<LogPage> => {
-    const untilMs = clock.nowMs() + waitMs;
-    const left = (): number => (context.signal.aborted ? 0 : Math.max(0, untilMs - clock.nowMs()));
-    let place = first;
+    const deadline = clock.nowMs() + waitMs;
+    const remainingMs = (): number => (context.signal.aborted ? 0 : Math.max(0, deadline - clock.nowMs()));
+    let position = first;
     for (;;) {
-      const task = await taskAt(id, place);
-      const attempt = task.attempts.find(({ epoch }) => epoch >= place.epoch);
-      if (attempt === undefined) place = { epoch: place.epoch, from: 0 };
+      const task = await loadTask(id, position);
+      const attempt = task.attempts.find(({ epoch }) => epoch >= position.epoch);
+      if (attempt === undefined) position = { epoch: position.epoch, from: 0 };
       if (attempt === undefined && FINISHED.has(task.state))
-        return pageOf(task, null, { written: NOTHING, from: 0, to: null, missing: null }, null);
+        return toPage(task, null, { written: NO_OUTPUT, from: 0, to: null, missing: null }, null);
       if (attempt !== undefined) {
         const { epoch } = attempt;
-        if (epoch !== place.epoch) place = { epoch, from: 0 };
-        const piece = await pieceOf(options, task, attempt, place.from, left(), context);
+        if (epoch !== position.epoch) position = { epoch, from: 0 };
+        const chunk = await readChunk(options, task, attempt, position.from, remainingMs(), context);
         const isLast = FINISHED.has(task.state) && epoch === task.epoch;
         const next =
-          piece.to !== null
-            ? { epoch, from: piece.to }
+          chunk.to !== null
+            ? { epoch, from: chunk.to }
             : isLast
               ? null
               : { epoch: epoch + 1, from: 0 };
-        if (piece.written.output !== '' || piece.missing !== null || next === null)
-          return pageOf(task, attempt, piece, next);
-        place = next;
-        if (piece.to === null) continue;
+        if (chunk.written.output !== '' || chunk.missing !== null || next === null)
+          return toPage(task, attempt, chunk, next);
+        position = next;
+        if (chunk.to === null) continue;
       }
-      const leftMs = left();
+      const leftMs = remainingMs();
       if (leftMs === 0)
-        return pageOf(
+        return toPage(
           task,
           attempt ?? null,
-          { written: NOTHING, from: place.from, to: null, missing: null },
-          place,
+          { written: NO_OUTPUT, from: position.from, to: null, missing: null },
+          position,
         );
-      await replica.waiters.attempts.wait(taskId(id), Math.min(leftMs, AGAIN_MS), context.signal);
+      await replica.waiters.attempts.wait(taskId(id), Math.min(leftMs, RETRY_MS), context.signal);
     }
   };
 
   return {
     getLog: async ({ params: { id }, query }, context) => {
-      if (readers >= READERS_MAX)
+      if (readers >= MAX_READERS)
         throw new QuorateError(
           'overloaded',
-          `this manager has ${READERS_MAX} readers of logs already: ask another one`,
+          `this manager has ${MAX_READERS} readers of logs already: ask another one`,
           1000,
         );
       readers += 1;
@@ -108,7 +102,7 @@ export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> 
         await untilConsistent(replica, query.consistency);
         const { epoch, from = 0 } = query;
         const waitMs = requireDuration('wait', query.wait);
-        const latest = epoch ?? (await taskAt(id, { epoch: 0, from: 0 })).epoch;
+        const latest = epoch ?? (await loadTask(id, { epoch: 0, from: 0 })).epoch;
         return await read(id, { epoch: latest, from }, waitMs, context);
       } finally {
         readers -= 1;
@@ -117,10 +111,10 @@ export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> 
   };
 }
 
-const pageOf = (
+const toPage = (
   { state }: Task,
   attempt: Attempt | null,
-  { written, from, missing }: Piece,
+  { written, from, missing }: Chunk,
   next: LogOffset | null,
 ): LogPage => ({
   state,
@@ -133,22 +127,22 @@ const pageOf = (
   next,
 });
 
-async function pieceOf(
+async function readChunk(
   options: HandlersOptions,
   task: Task,
   attempt: Attempt,
   from: number,
   waitMs: number,
   context: CallContext,
-): Promise<Piece> {
+): Promise<Chunk> {
   const { outcome, nodeId, startedAt } = attempt;
-  const result = resultOf(task, attempt);
-  if (result !== null && (from < 0 || from >= result.outputOffset)) return endOf(result, from, null);
-  const begin = Math.max(0, from);
-  const nothing = { written: NOTHING, from: begin, to: begin, missing: null };
+  const result = findResult(task, attempt);
+  if (result !== null && (from < 0 || from >= result.outputOffset)) return readStoredTail(result, from, null);
+  const start = Math.max(0, from);
+  const empty = { written: NO_OUTPUT, from: start, to: start, missing: null };
   // The worker may not know the attempt yet.
-  if (outcome === null && startedAt === null) return nothing;
-  const answer = await ask(
+  if (outcome === null && startedAt === null) return empty;
+  const response = await fetchOutput(
     options,
     task.spec.id,
     attempt,
@@ -156,32 +150,29 @@ async function pieceOf(
     outcome === null ? waitMs : 0,
     context,
   );
-  if (typeof answer === 'string') {
+  if (typeof response === 'string') {
     const missing = `node ${nodeId} does not answer: the output of attempt ${attempt.attempt} is not available now`;
-    if (result !== null) return endOf(result, from, missing);
+    if (result !== null) return readStoredTail(result, from, missing);
     // A lost node will not come back soon, so the reader continues with the next attempt.
     const isLost = (options.replica.state.nodes.get(nodeId)?.state ?? 'lost') === 'lost';
-    return { ...nothing, to: outcome !== null && isLost ? null : begin, missing };
+    return { ...empty, to: outcome !== null && isLost ? null : start, missing };
   }
-  if (answer !== null && answer.to > answer.from) {
-    const { from: at, to, finished, ...written } = answer;
-    return { written, from: at, to: finished ? null : to, missing: null };
+  if (response !== null && response.to > response.from) {
+    const { from: offset, to, finished, ...written } = response;
+    return { written, from: offset, to: finished ? null : to, missing: null };
   }
-  if (result !== null) return endOf(result, from, null);
-  if (answer === null && outcome !== null && task.spec.run.type !== 'handler')
+  if (result !== null) return readStoredTail(result, from, null);
+  if (response === null && outcome !== null && task.spec.run.type !== 'handler')
     return {
-      ...nothing,
+      ...empty,
       to: null,
       missing: `node ${nodeId} has no output of attempt ${attempt.attempt} any more`,
     };
-  return { ...nothing, to: outcome !== null || answer?.finished === true ? null : begin };
+  return { ...empty, to: outcome !== null || response?.finished === true ? null : start };
 }
 
-/**
- * Returns the result with the output of the attempt that finished the task. Returns null for other
- * attempts, and without an output.
- */
-function resultOf(task: Task, { epoch }: Attempt): AttemptResult | null {
+/** The stored result, if this attempt finished the task and has output; otherwise null. */
+function findResult(task: Task, { epoch }: Attempt): AttemptResult | null {
   const { result, state } = task;
   if (result === null || epoch !== task.epoch) return null;
   return state === 'succeeded' ||
@@ -192,11 +183,11 @@ function resultOf(task: Task, { epoch }: Attempt): AttemptResult | null {
     : null;
 }
 
-function endOf(
+function readStoredTail(
   { outputOffset, output, outputSegments, outputBase64 }: AttemptResult,
   from: number,
   missing: string | null,
-): Piece {
+): Chunk {
   const { length } = decodeOutput({ output, outputSegments, outputBase64 });
   const skipped = Math.max(0, from < 0 ? length + from : from - outputOffset);
   return {
@@ -207,21 +198,21 @@ function endOf(
   };
 }
 
-/** Asks the worker, or another manager that has a line to it. */
-async function ask(
-  { questions, replica, config, call, clock }: HandlersOptions,
+/** Asks the worker, or another manager that has a connection to it. */
+async function fetchOutput(
+  { workerRequests, replica, config, call, clock }: HandlersOptions,
   id: string,
   { nodeId, epoch }: Attempt,
   from: number,
   waitMs: number,
   { forwarded, caller, signal }: CallContext,
-): Promise<LogResponse | Unanswered> {
-  const untilMs = clock.nowMs() + waitMs;
-  const answer = await questions.log(nodeId, { taskId: id, epoch, from, waitMs }, signal);
-  if (answer !== 'unconnected' || forwarded) return answer;
+): Promise<LogResponse | NoResponse> {
+  const deadline = clock.nowMs() + waitMs;
+  const response = await workerRequests.log(nodeId, { taskId: id, epoch, from, waitMs }, signal);
+  if (response !== 'unconnected' || forwarded) return response;
   for (const manager of replica.members.book.managers) {
     if (manager.id === config.serverId || !hasJoined(manager) || signal.aborted) continue;
-    const leftMs = Math.max(0, Math.floor(untilMs - clock.nowMs()));
+    const leftMs = Math.max(0, Math.floor(deadline - clock.nowMs()));
     const input = {
       params: { id },
       query: { epoch, from, wait: leftMs, consistency: 'stale' as const },
@@ -235,13 +226,13 @@ async function ask(
     };
     const result = await call.call(manager.api, 'getLog', input, limits);
     if (result.kind !== 'ok' || result.response.missing !== null) continue;
-    const { epoch: of, from: begin, next, output, outputSegments, outputBase64 } = result.response;
-    if (of !== epoch) return { ...NOTHING, from: 0, to: 0, finished: true };
+    const { epoch: responseEpoch, from: start, next, output, outputSegments, outputBase64 } = result.response;
+    if (responseEpoch !== epoch) return { ...NO_OUTPUT, from: 0, to: 0, finished: true };
     const written = { output, outputSegments, outputBase64 };
     return {
       ...written,
-      from: begin,
-      to: begin + decodeOutput(written).length,
+      from: start,
+      to: start + decodeOutput(written).length,
       finished: next?.epoch !== epoch,
     };
   }

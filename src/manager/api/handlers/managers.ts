@@ -38,44 +38,41 @@ export type ManagerHandlers = Pick<
   | 'okToStopManager'
 >;
 
-/** The routes for managers. The leader answers them. */
+/** The routes for managers. The leader handles them. */
 export function managerHandlers({ replica, version, clock }: HandlersOptions): ManagerHandlers {
   const { config, members, membership } = replica;
   const book = (): AddressBook => parseAddressBook(replica.status().configuration);
-  /**
-   * Managers are not part of the state, so the request is written to the record of changes before
-   * it is carried out.
-   */
+  /** Membership is not part of the state, so the request is audited before it is carried out. */
   const record = async (action: ManagerAction, id: string, { caller }: CallContext): Promise<void> => {
     if (book().minVoters === 0)
-      await proposeOne(replica, { type: 'note', action, kind: 'manager', id }, caller);
+      await proposeOne(replica, { type: 'note', action: action, kind: 'manager', id }, caller);
   };
-  const ordered = async (
-    verb: ManagerAction,
+  const changeMembership = async (
+    action: ManagerAction,
     id: string,
-    order: MembershipRequest<ProbedHealth>,
+    request: MembershipRequest<ProbedHealth>,
     context: CallContext,
   ): Promise<ManagerView> => {
-    await record(verb, id, context);
+    await record(action, id, context);
     const facts = await probeVoters(
       replica,
       clock,
-      (probed) => order(replica.status().configuration, probed).code !== 'rejected',
+      (probed) => request(replica.status().configuration, probed).code !== 'rejected',
     );
-    return viewOf(
+    return toView(
       replica,
       replica.status(),
       book(),
-      await membership.request((configuration) => order(configuration, facts)),
+      await membership.request((configuration) => request(configuration, facts)),
     );
   };
-  const named = (name: string): ManagerEntry => {
+  const requireManager = (name: string): ManagerEntry => {
     const entry = findManagerByName(book(), name);
     if (entry !== null) return entry;
     throw new QuorateError(
       'managerNotFound',
       `there is no manager ${name}; there are ${book()
-        .managers.map((each) => each.name)
+        .managers.map((item) => item.name)
         .join(', ')}`,
     );
   };
@@ -95,12 +92,12 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
 
     listManagers: async () => {
       const status = replica.status();
-      const { timeline, minVoters, managers } = book();
+      const { timeline: timeline, minVoters, managers } = book();
       return {
         clusterId: config.clusterId,
         timeline: formatTimeline(timeline),
         open: minVoters === 0,
-        managers: managers.map((entry) => viewOf(replica, status, book(), entry)),
+        managers: managers.map((entry) => toView(replica, status, book(), entry)),
       };
     },
 
@@ -125,16 +122,16 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
     },
 
     removeManager: ({ params: { id } }, context) =>
-      ordered('removeManager', id, remove(id), context),
+      changeMembership('removeManager', id, remove(id), context),
     promoteManager: ({ params: { id } }, context) =>
-      ordered('promoteManager', id, setVotes(id, true), context),
+      changeMembership('promoteManager', id, setVotes(id, true), context),
     demoteManager: ({ params: { id } }, context) =>
-      ordered('demoteManager', id, setVotes(id, false), context),
+      changeMembership('demoteManager', id, setVotes(id, false), context),
     moveManager: ({ params: { id }, body }, context) =>
-      ordered('moveManager', id, moveDisconnected(id, body), context),
+      changeMembership('moveManager', id, moveDisconnected(id, body), context),
 
     transferLeadership: async ({ params }, context) => {
-      const entry = named(params.id);
+      const entry = requireManager(params.id);
       if (entry.witness)
         throw new QuorateError(
           'invalidRequest',
@@ -147,22 +144,22 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
           `leadership could not be handed to ${entry.name}: it is not a voter, cannot be reached, or has not caught up`,
           1000,
         );
-      return { ...viewOf(replica, replica.status(), book(), entry), role: 'leader' };
+      return { ...toView(replica, replica.status(), book(), entry), role: 'leader' };
     },
 
     okToStopManager: async ({ params }) => {
-      named(params.id);
+      requireManager(params.id);
       const decide = (facts: ProbedHealth) =>
         checkOkToStop(replica.status().configuration, params.id, facts);
-      const refusal = decide(await probeVoters(replica, clock, (facts) => decide(facts) === null));
-      return refusal === null
+      const rejection = decide(await probeVoters(replica, clock, (facts) => decide(facts) === null));
+      return rejection === null
         ? { ok: true, code: null, reason: null }
-        : { ok: false, code: refusal.reason, reason: refusal.text };
+        : { ok: false, code: rejection.reason, reason: rejection.text };
     },
   };
 }
 
-function viewOf(
+function toView(
   replica: Replica,
   status: RaftStatus,
   { managers }: AddressBook,
@@ -177,7 +174,7 @@ function viewOf(
     peer,
     api,
     labels,
-    role: roleOf(status, managers, entry),
+    role: getRole(status, managers, entry),
     lag: self
       ? 0
       : progress === undefined
@@ -187,7 +184,7 @@ function viewOf(
   };
 }
 
-function roleOf(
+function getRole(
   { id: self, configuration: { voters } }: RaftStatus,
   managers: readonly ManagerEntry[],
   entry: ManagerEntry,

@@ -5,10 +5,10 @@ import { nodeView } from '../../../cluster/queries/views.js';
 import type { NodeView } from '../../../protocol/schemas.js';
 import type { Caller } from '../access/roles.js';
 import type { Handlers } from '../api.js';
-import { cursorAt, madeUp, placeOf } from './cursors.js';
+import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
-import { nameOf, proposeOne, unexpected } from './outcomes.js';
-import { untilConsistent, leadershipOf, nodeOf, PAGE_DEFAULT } from './reads.js';
+import { getActor, proposeOne, unexpected } from './outcomes.js';
+import { untilConsistent, requireLeadership, requireNode, DEFAULT_PAGE_SIZE } from './reads.js';
 import { nodeNotFound } from './errors.js';
 
 type NodeHandlers = Pick<
@@ -18,7 +18,7 @@ type NodeHandlers = Pick<
 
 export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers {
   /** Only the leader knows which workers are busy. */
-  const viewOf = (node: NodeEntry): NodeView => {
+  const toView = (node: NodeEntry): NodeView => {
     const { leadership } = replica;
     const token = replica.state.access.nodeOwners.get(node.id)?.token;
     return {
@@ -41,20 +41,20 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
     );
     if (outcome.code === 'nodeNotFound') throw nodeNotFound(id);
     if (outcome.code !== 'ok') throw unexpected(outcome);
-    return viewOf(nodeOf(replica, id));
+    return toView(requireNode(replica, id));
   };
 
   return {
     listNodes: async ({ query }) => {
       await untilConsistent(replica, query.consistency);
       const { state } = replica;
-      const limit = query.limit ?? PAGE_DEFAULT;
-      const after = nodeAt(placeOf(replica, query.cursor));
+      const limit = query.limit ?? DEFAULT_PAGE_SIZE;
+      const after = parseNodeCursor(parseCursor(replica, query.cursor));
       const ids = [...state.nodes.keys()].filter((id) => after === null || id > after).sort();
-      const nodes = ids.slice(0, limit).map((id) => viewOf(state.nodes.get(id) as NodeEntry));
+      const nodes = ids.slice(0, limit).map((id) => toView(state.nodes.get(id) as NodeEntry));
       return {
         nodes,
-        cursor: cursorAt(replica, ids.length > limit ? `${NODE_PLACE}${ids[limit - 1]}` : null),
+        cursor: formatCursor(replica, ids.length > limit ? `${CURSOR_PREFIX}${ids[limit - 1]}` : null),
         revision: state.revision,
       };
     },
@@ -63,7 +63,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
       await untilConsistent(replica, query.consistency);
       const node = replica.state.nodes.get(toNodeId(params.id));
       if (node === undefined) throw nodeNotFound(params.id);
-      return viewOf(node);
+      return toView(node);
     },
 
     drainNode: ({ params }, { caller }) => setDraining(params.id, true, caller),
@@ -74,8 +74,8 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
       const outcome = (
         await replica.propose(
           [
-            ...leadershipOf(replica).releaseUnsent(nodeId),
-            { type: 'removeNode', nodeId, actor: nameOf(caller) },
+            ...requireLeadership(replica).releaseUnsent(nodeId),
+            { type: 'removeNode', nodeId, actor: getActor(caller) },
           ],
           256,
         )
@@ -87,12 +87,12 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
   };
 }
 
-const NODE_PLACE = 'n:';
+const CURSOR_PREFIX = 'n:';
 
 /** Returns the id of the last node on the previous page, or null. */
-function nodeAt(place: string | null): string | null {
-  if (place === null) return null;
-  const id = place.slice(NODE_PLACE.length);
-  if (place.startsWith(NODE_PLACE) && isId(id)) return id;
-  throw madeUp(place);
+function parseNodeCursor(position: string | null): string | null {
+  if (position === null) return null;
+  const id = position.slice(CURSOR_PREFIX.length);
+  if (position.startsWith(CURSOR_PREFIX) && isId(id)) return id;
+  throw invalidCursor(position);
 }

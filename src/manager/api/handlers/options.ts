@@ -3,7 +3,7 @@ import type { Logger } from '../../../logger.js';
 import type { Transport } from '../../../protocol/transport.js';
 import type { Random } from '../../../random.js';
 import type { Keyring } from '../../keys/keyring.js';
-import type { Questions } from '../workers/requests.js';
+import type { WorkerRequests } from '../workers/requests.js';
 import type { Replica } from '../../replica/replica.js';
 import type { ManagerConfig } from '../../shared/config.js';
 
@@ -12,8 +12,8 @@ export interface HandlersOptions {
   readonly config: ManagerConfig;
   /** For calls to other managers. */
   readonly call: Transport;
-  /** For questions to workers. */
-  readonly questions: Questions;
+  /** For requests to workers. */
+  readonly workerRequests: WorkerRequests;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
@@ -21,5 +21,5 @@ export interface HandlersOptions {
   /** Missing or null if this manager does not use TLS. */
   readonly ring?: Keyring | null;
   /** Called when a worker belongs to a newer timeline of the cluster. This manager must stop. */
-  readonly over?: (code: 'staleTimeline', text: string) => void;
+  readonly retire?: (code: 'staleTimeline', text: string) => void;
 }

@@ -4,8 +4,8 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 
-/** The name of the caller in the record of changes. */
-export const nameOf = (caller: Caller | null | undefined): string => caller?.name ?? ANONYMOUS_ACTOR;
+/** The name of the caller in the event log. */
+export const getActor = (caller: Caller | null | undefined): string => caller?.name ?? ANONYMOUS_ACTOR;
 
 /**
  * Proposes one command for a caller, and returns its outcome. Rejects if the caller's role does not
@@ -19,14 +19,14 @@ export async function proposeOne(
 ): Promise<Outcome> {
   const restriction = caller?.role === 'submit' ? ({ handlersOnly: true } as const) : {};
   const [outcome] = await replica.propose(
-    [{ ...command, ...restriction, actor: nameOf(caller) }],
+    [{ ...command, ...restriction, actor: getActor(caller) }],
     bytes,
   );
   if (outcome === undefined) throw unexpected(outcome);
   if (outcome.code === 'permissionDenied')
     throw new QuorateError(
       'permissionDenied',
-      `${outcome.kind} ${outcome.id} runs a program or a container, and token ${nameOf(caller)} has the role submit: use a token with the role execute`,
+      `${outcome.kind} ${outcome.id} runs a program or a container, and token ${getActor(caller)} has the role submit: use a token with the role execute`,
     );
   return outcome;
 }

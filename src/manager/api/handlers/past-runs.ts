@@ -10,28 +10,28 @@ import { MIN_STARTS, similarityKey, type RunSample, type RunSamples } from '../.
  * How many packs are read for all waiting tasks, and at most again for the task in question. PERF:
  * a pack takes some 200 us.
  */
-const PACKS_READ = 20;
+const MAX_PACKS_READ = 20;
 
 /**
  * Returns the latest runs of running and finished tasks, grouped by similarity. Records are in the
- * order in which their tasks ended. So all runs that started after the end of the oldest record
+ * order in which their tasks finished. So all runs that started after the end of the oldest record
  * read are known. Earlier runs are left out, because they would be incomplete.
  */
-export function runsOf(
+export function collectRuns(
   { finished, nodes }: ClusterState,
   lookup: RecordLookup,
-  wanted: Task,
+  target: Task,
 ): RunSamples {
   const runs = new Map<string, RunSample[]>();
-  const add = (like: string, task: Task): void => {
-    let known = runs.get(like);
-    if (known === undefined) {
-      known = [];
-      runs.set(like, known);
+  const add = (key: string, task: Task): void => {
+    let group = runs.get(key);
+    if (group === undefined) {
+      group = [];
+      runs.set(key, group);
     }
     let waitedFromMs = Math.max(task.submittedAt, dueAt(task));
     for (const { assignedAt, finishedAt } of task.attempts) {
-      known.push({
+      group.push({
         waitedFromMs: Math.min(waitedFromMs, assignedAt),
         startedMs: assignedAt,
         endedMs: finishedAt,
@@ -40,43 +40,43 @@ export function runsOf(
     }
   };
   // PERF: thousands of tasks run, with few different requirements.
-  const likes = new Map<SchedulingClass, string>();
+  const keys = new Map<SchedulingClass, string>();
   for (const { assigned } of nodes.values())
     for (const task of assigned.values()) {
-      const like = likes.get(task.schedulingClass) ?? similarityKey(task.schedulingClass);
-      likes.set(task.schedulingClass, like);
-      add(like, task);
+      const key = keys.get(task.schedulingClass) ?? similarityKey(task.schedulingClass);
+      keys.set(task.schedulingClass, key);
+      add(key, task);
     }
   const read = ({ first }: PackSummary, only: string | null): void => {
     const record = finished.unflushed.get(first)?.encode() ?? lookup(finishedKey(first));
     for (const task of record === undefined ? [] : decodePack(record)) {
-      const like = similarityKey(task.spec);
-      if (only === null || only === like) add(like, task);
+      const key = similarityKey(task.spec);
+      if (only === null || only === key) add(key, task);
     }
   };
   const { heads, purgedHeads } = finished;
-  let at = heads.length - 1;
-  const sinceOf = (): number => (at < purgedHeads ? 0 : (heads[at] as PackSummary).untilMs);
-  for (let packs = 0; at >= purgedHeads && packs < PACKS_READ; at--, packs++)
-    read(heads[at] as PackSummary, null);
-  const sinceMs = sinceOf();
-  const { run } = wanted.spec;
+  let index = heads.length - 1;
+  const coveredSince = (): number => (index < purgedHeads ? 0 : (heads[index] as PackSummary).untilMs);
+  for (let packs = 0; index >= purgedHeads && packs < MAX_PACKS_READ; index--, packs++)
+    read(heads[index] as PackSummary, null);
+  const sinceMs = coveredSince();
+  const { run } = target.spec;
   const mark = run.type === 'handler' ? handlerHash(run.name) : null;
-  const ours = similarityKey(wanted.spec);
+  const targetKey = similarityKey(target.spec);
   const enough = (): boolean =>
-    (runs.get(ours) ?? []).filter(({ startedMs }) => startedMs >= sinceOf()).length >= MIN_STARTS;
-  for (let packs = 0; at >= purgedHeads && packs < PACKS_READ && !enough(); at--) {
-    const head = heads[at] as PackSummary;
+    (runs.get(targetKey) ?? []).filter(({ startedMs: startedAt }) => startedAt >= coveredSince()).length >= MIN_STARTS;
+  for (let packs = 0; index >= purgedHeads && packs < MAX_PACKS_READ && !enough(); index--) {
+    const head = heads[index] as PackSummary;
     if (mark !== null && !hasHash(head, mark)) continue;
-    read(head, ours);
+    read(head, targetKey);
     packs++;
   }
-  const oursSinceMs = sinceOf();
-  for (const [like, known] of runs) {
-    const from = like === ours ? oursSinceMs : sinceMs;
+  const targetSinceMs = coveredSince();
+  for (const [key, group] of runs) {
+    const from = key === targetKey ? targetSinceMs : sinceMs;
     runs.set(
-      like,
-      known.filter(({ startedMs }) => startedMs >= from).sort((a, b) => b.startedMs - a.startedMs),
+      key,
+      group.filter(({ startedMs: startedAt }) => startedAt >= from).sort((a, b) => b.startedMs - a.startedMs),
     );
   }
   return runs;

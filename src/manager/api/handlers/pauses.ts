@@ -7,10 +7,10 @@ import type { CallContext, Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 
-export const pausesOf = ({ paused, clockSegments: stretches }: ClusterState): PausesResponse['paused'] =>
+export const listPauses = ({ paused, clockSegments }: ClusterState): PausesResponse['paused'] =>
   [...paused].map(([name, sinceMs]) => ({
     handler: name === ALL_TASKS ? null : name,
-    pausedAt: toWallTime(stretches, sinceMs),
+    pausedAt: toWallTime(clockSegments, sinceMs),
   }));
 
 export function pauseHandlers({ replica }: HandlersOptions): Pick<Handlers, 'pause' | 'resume'> {
@@ -27,7 +27,7 @@ export function pauseHandlers({ replica }: HandlersOptions): Pick<Handlers, 'pau
           `handler ${handler}: too many handlers are paused already; pause everything, or resume some`,
         );
       if (outcome.code !== 'ok') throw unexpected(outcome);
-      return { paused: pausesOf(replica.state) };
+      return { paused: listPauses(replica.state) };
     };
   return { pause: change('pause'), resume: change('resume') };
 }

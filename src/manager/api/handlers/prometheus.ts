@@ -2,12 +2,12 @@ import type { ResponseOf } from '../../../protocol/http.js';
 import { hasJoined, type ManagerEntry } from '../../members/address-book.js';
 import type { Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { untilConsistent, leadershipOf } from './reads.js';
+import { untilConsistent, requireLeadership } from './reads.js';
 
 type Target = ResponseOf<'listTargets'>[number];
 
 /**
- * The targets for Prometheus. Only the leader answers, because Prometheus would drop all targets
+ * The targets for Prometheus. Only the leader responds, because Prometheus would drop all targets
  * after an empty list.
  */
 export function prometheusHandlers({
@@ -16,7 +16,7 @@ export function prometheusHandlers({
 }: HandlersOptions): Pick<Handlers, 'listTargets'> {
   return {
     listTargets: async () => {
-      leadershipOf(replica);
+      requireLeadership(replica);
       await untilConsistent(replica, 'linearizable');
       const { managers } = replica.members;
       const isReplaced = ({ id }: ManagerEntry): boolean =>
@@ -27,14 +27,14 @@ export function prometheusHandlers({
         ...managers
           .filter((entry) => hasJoined(entry) && !isReplaced(entry))
           .map(({ api, name, labels }) =>
-            targetOf(api, { cluster, component: 'manager', name }, labels),
+            toTarget(api, { cluster, component: 'manager', name }, labels),
           ),
         // Lost nodes are included, because they need an alert. A node that was stopped is removed
         // or draining.
         ...nodes.flatMap(({ id, metrics, labels, state, draining }) =>
           metrics === null || (state === 'lost' && draining)
             ? []
-            : [targetOf(`http://${metrics}`, { cluster, component: 'worker', name: id }, labels)],
+            : [toTarget(`http://${metrics}`, { cluster, component: 'worker', name: id }, labels)],
         ),
       ];
     },
@@ -42,18 +42,18 @@ export function prometheusHandlers({
 }
 
 /**
- * `own` are the labels of the node or manager. Prometheus refuses the whole answer for one invalid
+ * `userLabels` are the labels of the node or manager. Prometheus rejects the whole response for one invalid
  * name, so they get a prefix, and other characters become `_`.
  */
-function targetOf(
+function toTarget(
   address: string,
   labels: { readonly [name: string]: string },
-  own: { readonly [name: string]: string },
+  userLabels: { readonly [name: string]: string },
 ): Target {
-  const [scheme, at] = address.split('://') as [string, string];
-  const given = Object.entries(own).map(([name, value]) => [
+  const [scheme, hostPort] = address.split('://') as [string, string];
+  const prefixed = Object.entries(userLabels).map(([name, value]) => [
     `label_${name.replace(/[^A-Za-z0-9_]/g, '_')}`,
     value,
   ]);
-  return { targets: [at], labels: { __scheme__: scheme, ...labels, ...Object.fromEntries(given) } };
+  return { targets: [hostPort], labels: { __scheme__: scheme, ...labels, ...Object.fromEntries(prefixed) } };
 }

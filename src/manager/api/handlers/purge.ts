@@ -5,28 +5,28 @@ import { proposeOne, unexpected } from './outcomes.js';
 import { requireDuration } from './task-options.js';
 
 /** The longest call. The caller repeats it for the rest. */
-const CALL_MS = 1000;
+const MAX_CALL_MS = 1000;
 
-export function forgetHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'purgeTasks'> {
+export function purgeHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'purgeTasks'> {
   return {
     purgeTasks: async ({ body: { olderThan } }, { caller }) => {
       const minAgeMs = requireDuration('olderThan', olderThan);
-      const untilMs = clock.nowMs() + CALL_MS;
+      const deadline = clock.nowMs() + MAX_CALL_MS;
       let purged = 0;
       while (true) {
         const { leadership, state } = replica;
         if (leadership === null) throw replica.noLeader();
         const { purgedSeq } = state.finished;
-        const most = purgeStepEnd(state);
+        const maxSeq = purgeStepEnd(state);
         const upTo = expiredUpTo(
           state,
           (key) => replica.storagePort.getState(key),
           minAgeMs,
           leadership.time.nowMs(),
-          most,
+          maxSeq,
         );
-        if (upTo <= purgedSeq) return { purged, more: false };
-        if (clock.nowMs() > untilMs) return { purged, more: true };
+        if (upTo <= purgedSeq) return { purged: purged, more: false };
+        if (clock.nowMs() > deadline) return { purged: purged, more: true };
         const outcome = await proposeOne(replica, { type: 'purge', upTo }, caller);
         if (outcome.code !== 'ok') throw unexpected(outcome);
         purged += upTo - purgedSeq;

@@ -9,14 +9,14 @@ import type { Replica } from '../../replica/replica.js';
 import { nodeNotFound, taskNotFound } from './errors.js';
 
 /** The default for `limit`. */
-export const PAGE_DEFAULT = 100;
+export const DEFAULT_PAGE_SIZE = 100;
 
-/** Waits until the local state can answer a read with this consistency. */
+/** Waits until the local state can serve a read with this consistency. */
 export function untilConsistent(
   replica: Replica,
   consistency: 'linearizable' | 'stale' | undefined,
 ): Promise<void> | undefined {
-  // A stale answer can be old, but not wrong. A damaged or partly replaced state could miss tasks
+  // A stale response can be old, but not wrong. A damaged or partly replaced state could miss tasks
   // that exist.
   return consistency === 'stale' && replica.repair === null && !replica.isReplacing
     ? undefined
@@ -24,24 +24,24 @@ export function untilConsistent(
 }
 
 /** The cluster of this manager and its timeline. */
-export const clusterMarkOf = ({ config, members }: Replica): ClusterRef => ({
+export const getClusterRef = ({ config, members }: Replica): ClusterRef => ({
   id: config.clusterId,
   timeline: formatTimeline(members.book.timeline),
 });
 
 /** Returns the leadership, or throws. A new leader has it one round trip after its election. */
-export function leadershipOf(replica: Replica): Leadership {
+export function requireLeadership(replica: Replica): Leadership {
   if (replica.leadership === null) throw replica.isStopping ? stoppingError() : replica.noLeader();
   return replica.leadership;
 }
 
-export function taskOf(replica: Replica, id: string): Task {
+export function requireTask(replica: Replica, id: string): Task {
   const task = findTask(replica.state, toTaskId(id), replica.finished);
   if (task === null) throw taskNotFound(id);
   return task;
 }
 
-export function nodeOf(replica: Replica, id: string): NodeEntry {
+export function requireNode(replica: Replica, id: string): NodeEntry {
   const node = replica.state.nodes.get(toNodeId(id));
   if (node === undefined) throw nodeNotFound(id);
   return node;

@@ -10,15 +10,15 @@ import type { TaskRequest } from '../../../protocol/schemas.js';
 import { TriggerError } from '../../cron/next-run.js';
 import { nextOccurrence, upcoming } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';
-import { type Caller, shownTo } from '../access/roles.js';
+import { type Caller, redactFor } from '../access/roles.js';
 import type { Handlers } from '../api.js';
-import { cursorAt, madeUp, placeOf } from './cursors.js';
+import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { requireDuration, TIME_TEXT, timeMs } from './task-options.js';
 import { proposeOne, unexpected } from './outcomes.js';
-import { untilConsistent, leadershipOf, PAGE_DEFAULT } from './reads.js';
+import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
 import { scheduleNotFound, stateFullError } from './errors.js';
-import { checked, specOf } from './submit.js';
+import { validateTask, toTaskSpec } from './submit.js';
 
 type ScheduleHandlers = Pick<
   Handlers,
@@ -32,13 +32,13 @@ type ScheduleHandlers = Pick<
 type Ok = Extract<Outcome, { code: 'ok' }>;
 
 /** How many due times are shown for a single schedule. */
-const NEXT_SHOWN = 5;
-const EVERY_LEAST_MS = 1000;
+const UPCOMING_COUNT = 5;
+const MIN_INTERVAL_MS = 1000;
 /** A change is repeated if the schedule came due meanwhile. */
-const TRIES = 5;
+const MAX_TRIES = 5;
 
 export function scheduleHandlers({ replica, config }: HandlersOptions): ScheduleHandlers {
-  const scheduleOf = (id: string): Schedule => {
+  const requireSchedule = (id: string): Schedule => {
     const schedule = replica.state.schedules.get(scheduleId(id));
     if (schedule === undefined) throw scheduleNotFound(id);
     return schedule;
@@ -56,58 +56,58 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       if (outcome.code === 'ok') return outcome;
       if (outcome.code === 'scheduleNotFound') throw scheduleNotFound(id);
       if (outcome.code === 'stateFull') throw stateFullError(`schedule ${id}`, outcome);
-      if (outcome.code !== 'stale' || tries === TRIES) throw unexpected(outcome);
+      if (outcome.code !== 'stale' || tries === MAX_TRIES) throw unexpected(outcome);
     }
   };
-  const SMALL = 256;
+  const COMMAND_BYTES = 256;
 
   return {
     listSchedules: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
-      const limit = query.limit ?? PAGE_DEFAULT;
+      const limit = query.limit ?? DEFAULT_PAGE_SIZE;
       const found = firstAfter(
         replica.state.schedules.values(),
-        idAt(placeOf(replica, query.cursor)),
+        parseScheduleCursor(parseCursor(replica, query.cursor)),
         limit + 1,
       );
       const schedules = found.slice(0, limit);
       return {
         schedules: schedules.map((schedule) =>
-          viewOf(replica.state.clockSegments, schedule, 1, caller),
+          toView(replica.state.clockSegments, schedule, 1, caller),
         ),
-        cursor: cursorAt(replica, found.length > limit ? `${PLACE}${schedules.at(-1)?.id}` : null),
+        cursor: formatCursor(replica, found.length > limit ? `${CURSOR_PREFIX}${schedules.at(-1)?.id}` : null),
         revision: replica.state.revision,
       };
     },
 
     getSchedule: async ({ params, query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
-      return viewOf(replica.state.clockSegments, scheduleOf(params.id), NEXT_SHOWN, caller);
+      return toView(replica.state.clockSegments, requireSchedule(params.id), UPCOMING_COUNT, caller);
     },
 
     upsertSchedule: async ({ body }, { caller = null }) => {
       const id = scheduleId(body.id);
-      const trigger = timetableOf(body);
+      const trigger = parseTrigger(body);
       const { overlap = 'allow', catchUp = 'latest' } = body;
-      const request = requestOf(body);
-      const bytes = checked(
+      const request = toTaskRequest(body);
+      const bytes = validateTask(
         { replica, maxTaskBytes: config.limits.maxTaskBytes },
         request,
         id as string as TaskId,
         caller,
       );
       if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
-      const task = specOf(replica, request, '' as TaskId, caller);
-      await change(id, caller, bytes + SMALL, () => ({
+      const task = toTaskSpec(replica, request, '' as TaskId, caller);
+      await change(id, caller, bytes + COMMAND_BYTES, () => ({
         type: 'upsertSchedule',
         schedule: { id, trigger, overlap, catchUp, task },
         dueAt: firstDue(replica, id, trigger),
       }));
-      return viewOf(replica.state.clockSegments, scheduleOf(id), NEXT_SHOWN, caller);
+      return toView(replica.state.clockSegments, requireSchedule(id), UPCOMING_COUNT, caller);
     },
 
     removeSchedule: async ({ params }, { caller }) => {
-      const { revision } = await change(params.id, caller, SMALL, () => ({
+      const { revision } = await change(params.id, caller, COMMAND_BYTES, () => ({
         type: 'removeSchedule',
         id: scheduleId(params.id),
       }));
@@ -115,55 +115,55 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
     },
 
     pauseSchedule: async ({ params }, { caller }) => {
-      await change(params.id, caller, SMALL, () => ({
+      await change(params.id, caller, COMMAND_BYTES, () => ({
         type: 'pauseSchedule',
         id: scheduleId(params.id),
       }));
-      return viewOf(replica.state.clockSegments, scheduleOf(params.id), NEXT_SHOWN, caller);
+      return toView(replica.state.clockSegments, requireSchedule(params.id), UPCOMING_COUNT, caller);
     },
 
     resumeSchedule: async ({ params }, { caller = null }) => {
-      await change(params.id, caller, SMALL, () => {
-        const { id, revision, trigger, dueAt, lastDueAt } = scheduleOf(params.id);
+      await change(params.id, caller, COMMAND_BYTES, () => {
+        const { id, revision, trigger, dueAt, lastDueAt } = requireSchedule(params.id);
         // The clock may have been set back, but the last due time must not repeat.
         const nowMs = Math.max(
           lastDueAt ?? 0,
-          toTriggerTime(trigger, replica.state.clockSegments, leadershipOf(replica).time.nowMs()),
+          toTriggerTime(trigger, replica.state.clockSegments, requireLeadership(replica).time.nowMs()),
         );
         return {
           type: 'resumeSchedule',
           id,
           revision,
           dueAt:
-            dueAt === null ? null : checkTimetable(() => nextOccurrence(trigger, nowMs, dueAt)),
+            dueAt === null ? null : checkTrigger(() => nextOccurrence(trigger, nowMs, dueAt)),
         };
       });
-      return viewOf(replica.state.clockSegments, scheduleOf(params.id), NEXT_SHOWN, caller);
+      return toView(replica.state.clockSegments, requireSchedule(params.id), UPCOMING_COUNT, caller);
     },
   };
 }
 
-const wrong = (field: string, text: string): QuorateError =>
+const invalidField = (field: string, text: string): QuorateError =>
   new QuorateError('invalidRequest', `schedule.${field}: ${text}`);
 
 /** Turns a TriggerError into an error for the caller. */
-function checkTimetable<Value>(work: () => Value): Value {
+function checkTrigger<Value>(work: () => Value): Value {
   try {
     return work();
   } catch (error) {
-    throw error instanceof TriggerError ? wrong(error.field, error.message) : error;
+    throw error instanceof TriggerError ? invalidField(error.field, error.message) : error;
   }
 }
 
-function timetableOf({ cron, timeZone, every, at }: ScheduleBody): Trigger {
-  const given = [cron, every, at].filter((each) => each !== undefined).length;
-  if (given !== 1)
-    throw wrong(
+function parseTrigger({ cron, timeZone, every, at }: ScheduleBody): Trigger {
+  const count = [cron, every, at].filter((item) => item !== undefined).length;
+  if (count !== 1)
+    throw invalidField(
       'cron',
-      `give one of cron, every and at, not ${given === 0 ? 'none' : 'several'} of them`,
+      `give one of cron, every and at, not ${count === 0 ? 'none' : 'several'} of them`,
     );
   if (timeZone !== undefined && cron === undefined)
-    throw wrong(
+    throw invalidField(
       'timeZone',
       'it can only be used with cron, because intervals and single times do not depend on a time zone',
     );
@@ -171,39 +171,39 @@ function timetableOf({ cron, timeZone, every, at }: ScheduleBody): Trigger {
     return { type: 'cron', pattern: cron.trim(), timeZone: timeZone ?? 'UTC' };
   if (every !== undefined) {
     const everyMs = requireDuration('every', every);
-    if (!(everyMs >= EVERY_LEAST_MS))
-      throw wrong(
+    if (!(everyMs >= MIN_INTERVAL_MS))
+      throw invalidField(
         'every',
         `${JSON.stringify(every)} is not an interval of a second or more`,
       );
     return { type: 'every', everyMs };
   }
   const atMs = timeMs(at as number | string);
-  if (!(atMs > 0)) throw wrong('at', `${JSON.stringify(at)} is not a valid time: ${TIME_TEXT}`);
+  if (!(atMs > 0)) throw invalidField('at', `${JSON.stringify(at)} is not a valid time: ${TIME_TEXT}`);
   return { type: 'once', at: atMs };
 }
 
 /** Returns the first due time of a new trigger, or null if the trigger has not changed. */
 function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | null {
-  const known = replica.state.schedules.get(id);
-  if (known !== undefined && sameJson(known.trigger, trigger)) return null;
-  const nowMs = toTriggerTime(trigger, replica.state.clockSegments, leadershipOf(replica).time.nowMs());
-  const first = checkTimetable(() => nextOccurrence(trigger, nowMs, nowMs));
+  const existing = replica.state.schedules.get(id);
+  if (existing !== undefined && sameJson(existing.trigger, trigger)) return null;
+  const nowMs = toTriggerTime(trigger, replica.state.clockSegments, requireLeadership(replica).time.nowMs());
+  const first = checkTrigger(() => nextOccurrence(trigger, nowMs, nowMs));
   if (first !== null) return first;
   if (trigger.type === 'cron')
-    throw wrong(
+    throw invalidField(
       'cron',
       `${JSON.stringify(trigger.pattern)} never comes due: there is no such day`,
     );
-  throw wrong('at', 'this time has passed already');
+  throw invalidField('at', 'this time has passed already');
 }
 
 /** The request for the tasks of a schedule. Overlaps are prevented by a unique key. */
-function requestOf({ id, overlap = 'allow', task }: ScheduleBody): TaskRequest {
+function toTaskRequest({ id, overlap = 'allow', task }: ScheduleBody): TaskRequest {
   const request: TaskRequest = { ...task, labels: { schedule: id, ...task.labels } };
   if (overlap === 'allow') return request;
   if (task.unique !== undefined && task.unique !== null)
-    throw wrong(
+    throw invalidField(
       'overlap',
       `${overlap} uses a unique key itself: remove it, or the unique key of the task`,
     );
@@ -213,8 +213,8 @@ function requestOf({ id, overlap = 'allow', task }: ScheduleBody): TaskRequest {
   };
 }
 
-function viewOf(
-  stretches: readonly ClockSegment[],
+function toView(
+  clockSegments: readonly ClockSegment[],
   schedule: Schedule,
   next: number,
   caller: Caller | null | undefined,
@@ -234,7 +234,7 @@ function viewOf(
     revision,
     task,
   } = schedule;
-  const dueDate = (ms: number): number => (trigger.type === 'every' ? toWallTime(stretches, ms) : ms);
+  const dueDate = (ms: number): number => (trigger.type === 'every' ? toWallTime(clockSegments, ms) : ms);
   return {
     id,
     cron: trigger.type === 'cron' ? trigger.pattern : null,
@@ -250,24 +250,21 @@ function viewOf(
     submitted,
     skipped,
     missedRuns,
-    createdAt: toWallTime(stretches, createdAt),
+    createdAt: toWallTime(clockSegments, createdAt),
     revision,
-    task: shownTo(caller, scheduledTaskView(task)) as ScheduleView['task'],
+    task: redactFor(caller, scheduledTaskView(task)) as ScheduleView['task'],
   };
 }
 
-const PLACE = 's:';
+const CURSOR_PREFIX = 's:';
 
-function idAt(place: string | null): string | null {
-  if (place === null) return null;
-  if (!place.startsWith(PLACE)) throw madeUp(place);
-  return place.slice(PLACE.length);
+function parseScheduleCursor(position: string | null): string | null {
+  if (position === null) return null;
+  if (!position.startsWith(CURSOR_PREFIX)) throw invalidCursor(position);
+  return position.slice(CURSOR_PREFIX.length);
 }
 
-/**
- * Returns the `count` lowest ids after `after`, sorted. PERF: one pass, which does not sort all
- * schedules.
- */
+/** The `count` lowest ids after `after`, sorted. PERF: does not sort all schedules. */
 function firstAfter(all: Iterable<Schedule>, after: string | null, count: number): Schedule[] {
   const found: Schedule[] = [];
   const cut = (): void => {

@@ -8,37 +8,37 @@ import { timeMs } from './task-options.js';
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
 export function taskFilter(
   { state, nodeId, handler, key, label, since, until, text }: QueryOf<'listTasks'>,
-  stretches: readonly ClockSegment[],
+  clockSegments: readonly ClockSegment[],
 ): TaskFilter {
   return {
     state: state ?? null,
     nodeId: nodeId ?? null,
     handler: handler ?? null,
     key: key ?? null,
-    label: label === undefined ? null : labelOf(label),
-    sinceMs: since === undefined ? ANY_TASK.sinceMs : toClusterTime(stretches, dateOf(since, 'since')),
-    untilMs: until === undefined ? ANY_TASK.untilMs : toClusterTime(stretches, dateOf(until, 'until')),
+    label: label === undefined ? null : parseLabel(label),
+    sinceMs: since === undefined ? ANY_TASK.sinceMs : toClusterTime(clockSegments, parseDate(since, 'since')),
+    untilMs: until === undefined ? ANY_TASK.untilMs : toClusterTime(clockSegments, parseDate(until, 'until')),
     text: text ?? null,
   };
 }
 
-function labelOf(text: string): TaskFilter['label'] {
-  const at = text.indexOf('=');
-  if (at < 1)
+function parseLabel(text: string): TaskFilter['label'] {
+  const index = text.indexOf('=');
+  if (index < 1)
     throw new QuorateError(
       'invalidRequest',
       `query.label is ${JSON.stringify(text)}: write it as NAME=VALUE`,
     );
-  return { name: text.slice(0, at), value: text.slice(at + 1) };
+  return { name: text.slice(0, index), value: text.slice(index + 1) };
 }
 
 /** Numbers in a query arrive as text. */
-function dateOf(given: number | string, name: string): WallTime {
-  const time = timeMs(typeof given === 'string' && /^\d+$/.test(given) ? Number(given) : given);
+function parseDate(value: number | string, name: string): WallTime {
+  const time = timeMs(typeof value === 'string' && /^\d+$/.test(value) ? Number(value) : value);
   if (Number.isNaN(time))
     throw new QuorateError(
       'invalidRequest',
-      `query.${name} is ${JSON.stringify(given)}: give milliseconds since 1970, or a time like 2026-12-24T18:00:00Z`,
+      `query.${name} is ${JSON.stringify(value)}: give milliseconds since 1970, or a time like 2026-12-24T18:00:00Z`,
     );
   return time;
 }

@@ -12,21 +12,18 @@ import type { SpecRequest } from '../../../cluster/commands/spec.js';
 import type { TaskRequest } from '../../../protocol/schemas.js';
 import { compileComparison } from '../../../cluster/codec/fields.js';
 
-/**
- * Converts options with several notations into those of the state: times and durations in
- * milliseconds.
- */
+/** Normalizes the times and durations of task options to milliseconds. */
 
-type Given = Omit<SpecRequest, 'resources' | 'constraints'>;
+type ParsedOptions = Omit<SpecRequest, 'resources' | 'constraints'>;
 
 const hasSameTimes = compileComparison(TIME_OPTIONS);
 const NO_TIMES = {};
 
 /** Returns null for most tasks, which have none of these options. Dates become cluster times. */
-export function givenOptions(
+export function parseTaskOptions(
   request: TaskRequest,
-  stretches: readonly ClockSegment[] = [],
-): Partial<Given> | null {
+  clockSegments: readonly ClockSegment[] = [],
+): Partial<ParsedOptions> | null {
   const { run, backoff, delay, logRetention, timeout, stopTimeout, unique } = request;
   const childTimeout = run.type === 'exec' ? run.childTimeout : undefined;
   // PERF: called for each submitted task.
@@ -41,37 +38,37 @@ export function givenOptions(
     hasSameTimes(request, NO_TIMES)
   )
     return null;
-  const given: { -readonly [Name in keyof Given]?: Given[Name] } = {};
+  const value: { -readonly [Name in keyof ParsedOptions]?: ParsedOptions[Name] } = {};
   for (const name of TIME_OPTION_NAMES) {
     const time = request[name];
     if (time === undefined) continue;
     const dateMs = timeMs(time);
-    given[name] = dateMs === 0 ? 0 : toClusterTime(stretches, dateMs);
+    value[name] = dateMs === 0 ? 0 : toClusterTime(clockSegments, dateMs);
   }
-  if (delay !== undefined) given.delay = toMilliseconds(delay);
-  if (logRetention !== undefined) given.logRetention = toMilliseconds(logRetention);
-  if (timeout !== undefined) given.timeout = toMilliseconds(timeout);
-  if (stopTimeout !== undefined) given.stopTimeout = toMilliseconds(stopTimeout);
+  if (delay !== undefined) value.delay = toMilliseconds(delay);
+  if (logRetention !== undefined) value.logRetention = toMilliseconds(logRetention);
+  if (timeout !== undefined) value.timeout = toMilliseconds(timeout);
+  if (stopTimeout !== undefined) value.stopTimeout = toMilliseconds(stopTimeout);
   if (run.type === 'exec' && childTimeout !== undefined)
-    given.run = { ...run, childTimeout: toMilliseconds(childTimeout) };
+    value.run = { ...run, childTimeout: toMilliseconds(childTimeout) };
   if (backoff !== undefined)
-    given.backoff = {
+    value.backoff = {
       ...backoff,
       delay: toMilliseconds(backoff.delay ?? TASK_OPTIONS.backoff.delay),
       maxDelay: toMilliseconds(backoff.maxDelay ?? TASK_OPTIONS.backoff.maxDelay),
     };
-  if (unique !== undefined) given.unique = uniqueOf(unique);
-  return given;
+  if (unique !== undefined) value.unique = parseUnique(unique);
+  return value;
 }
 
 /** Returns what is wrong with the first invalid option, or null. */
-export function optionsFlaw(request: TaskRequest): string | null {
-  const given = givenOptions(request);
-  if (given === null) return null;
+export function validateTaskOptions(request: TaskRequest): string | null {
+  const value = parseTaskOptions(request);
+  if (value === null) return null;
   for (const name of TIME_OPTION_NAMES)
-    if (Number.isNaN(given[name]))
+    if (Number.isNaN(value[name]))
       return `${name} is ${JSON.stringify(request[name])}: ${TIME_TEXT}`;
-  const { runAt = 0, startDeadline = 0, deadline = 0 } = given;
+  const { runAt = 0, startDeadline = 0, deadline = 0 } = value;
   if (startDeadline !== 0 && startDeadline <= runAt)
     return 'startDeadline is not after runAt: the task could never start';
   if (deadline !== 0 && deadline <= runAt)
@@ -89,13 +86,13 @@ export function optionsFlaw(request: TaskRequest): string | null {
   );
 }
 
-function uniqueOf(given: NonNullable<TaskRequest['unique']> | null): Unique | null {
-  if (given === null) return null;
+function parseUnique(value: NonNullable<TaskRequest['unique']> | null): Unique | null {
+  if (value === null) return null;
   const {
     key,
     ttl: time = 0,
     onConflict = 'reject',
-  } = typeof given === 'string' ? { key: given } : given;
+  } = typeof value === 'string' ? { key: value } : value;
   return { key, ttl: toMilliseconds(time), onConflict };
 }
 
@@ -116,19 +113,16 @@ export function requireDuration(field: DurationField, value: number | string = 0
 export const TIME_TEXT =
   'give milliseconds since 1970 (seconds are too few), or a time with its offset, like 2026-12-24T18:00:00+01:00';
 /** 2001-09-09T01:46:40Z: a smaller number is a time in seconds. */
-const LEAST_MS = 1e12;
+const MIN_TIMESTAMP_MS = 1e12;
 const ISO_TIME = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d(:\d\d(\.\d{1,9})?)?(Z|[+-]\d\d:\d\d)$/;
 
-/**
- * Parses a time into milliseconds since 1970. Returns NaN for an invalid or unlikely time. 0 means
- * no time.
- */
+/** Returns milliseconds since 1970, 0 for no time, or NaN for an invalid or implausible one. */
 export function timeMs(time: number | string): WallTime {
-  if (typeof time === 'number') return time === 0 || time >= LEAST_MS ? time : Number.NaN;
+  if (typeof time === 'number') return time === 0 || time >= MIN_TIMESTAMP_MS ? time : Number.NaN;
   const date = ISO_TIME.exec(time)?.[1];
   // Date.parse takes February 30th for March 2nd.
   if (date === undefined || !new Date(Date.parse(date)).toJSON()?.startsWith(date))
     return Number.NaN;
   const ms = Date.parse(time);
-  return ms >= LEAST_MS ? ms : Number.NaN;
+  return ms >= MIN_TIMESTAMP_MS ? ms : Number.NaN;
 }

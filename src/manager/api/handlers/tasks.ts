@@ -6,16 +6,16 @@ import { type TaskSnapshot as View, taskView } from '../../../cluster/queries/vi
 import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskView } from '../../../protocol/schemas.js';
 import { explain } from '../../../scheduler/explain.js';
-import { type Caller, shownTo } from '../access/roles.js';
+import { type Caller, redactFor } from '../access/roles.js';
 import type { Handlers } from '../api.js';
 import type { ClusterTime, WallTime } from '../../../model/time.js';
-import { cursorAt, placeOf } from './cursors.js';
-import { listSourceOf, pageOfTasks } from './list-tasks.js';
+import { formatCursor, parseCursor } from './cursors.js';
+import { createListSource, readTaskPage } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
-import { untilConsistent, PAGE_DEFAULT, taskOf } from './reads.js';
+import { untilConsistent, DEFAULT_PAGE_SIZE, requireTask } from './reads.js';
 import { deadlineExceeded, stateFullError, taskNotFound, uniqueConflict } from './errors.js';
-import { runsOf } from './past-runs.js';
+import { collectRuns } from './past-runs.js';
 import { submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
@@ -28,7 +28,7 @@ type TaskHandlers = Pick<
 >;
 
 /** `2026-12-24 17:00:00` */
-const timeText = (atMs: WallTime): string =>
+const formatTime = (atMs: WallTime): string =>
   new Date(atMs).toISOString().slice(0, 19).replace('T', ' ');
 
 export function taskHandlers({ replica, config, clock, random }: HandlersOptions): TaskHandlers {
@@ -37,10 +37,10 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     ids: new TaskIds(clock, random),
     maxTaskBytes: config.limits.maxTaskBytes,
   };
-  const listSource = listSourceOf(replica, clock);
+  const listSource = createListSource(replica, clock);
   const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
-  const shown = (caller: Caller | null | undefined, view: View): TaskView =>
-    taskWithDates(shownTo(caller, view), replica.state.clockSegments) as TaskView;
+  const toView = (caller: Caller | null | undefined, view: View): TaskView =>
+    taskWithDates(redactFor(caller, view), replica.state.clockSegments) as TaskView;
   return {
     submitTasks: async ({ body }, { caller = null }) =>
       Array.isArray(body)
@@ -55,19 +55,19 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       if (query.consistency !== 'stale') await replica.flush();
       const wanted = {
         filter: taskFilter(query, replica.state.clockSegments),
-        limit: query.limit ?? PAGE_DEFAULT,
+        limit: query.limit ?? DEFAULT_PAGE_SIZE,
         order: query.order ?? null,
       };
-      const { tasks, next, lastScannedAt } = await pageOfTasks(
+      const { tasks, next, lastScannedAt } = await readTaskPage(
         listSource,
         wanted,
-        placeOf(replica, query.cursor),
+        parseCursor(replica, query.cursor),
         queuedSeq,
       );
       const { revision } = replica.state;
       return {
-        tasks: tasks.map((task) => shown(caller, task)),
-        cursor: cursorAt(replica, next),
+        tasks: tasks.map((task) => toView(caller, task)),
+        cursor: formatCursor(replica, next),
         lastScannedAt: lastScannedAt === null ? null : date(lastScannedAt),
         revision,
       };
@@ -75,10 +75,10 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
 
     getTask: async ({ params, query }, context) => {
       await untilConsistent(replica, query.consistency);
-      const task = taskOf(replica, params.id);
+      const task = requireTask(replica, params.id);
       const waitMs = requireDuration('wait', query.wait);
       if (waitMs === 0 || FINISHED.has(task.state))
-        return shown(context.caller, taskView(task));
+        return toView(context.caller, taskView(task));
       const waiters = replica.waiters.finished;
       if (waiters.full)
         throw new QuorateError(
@@ -86,10 +86,10 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           `${waiters.size} calls are waiting for tasks here already: ask again without wait`,
           1000,
         );
-      // There is no await between taskOf() and wait(), so no change is missed.
+      // There is no await between requireTask() and wait(), so no change is missed.
       await waiters.wait(toTaskId(params.id), waitMs, context.signal);
       if (replica.isReplacing) await replica.read();
-      return shown(context.caller, taskView(taskOf(replica, params.id)));
+      return toView(context.caller, taskView(requireTask(replica, params.id)));
     },
 
     cancelTask: async ({ params, body }, { caller }) => {
@@ -103,19 +103,19 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       );
       if (outcome.code === 'taskNotFound') throw taskNotFound(params.id);
       if (outcome.code === 'taskFinished') {
-        // A repeated cancel gets the same answer.
+        // A repeated cancel gets the same response.
         if (outcome.state !== 'cancelled')
           throw new QuorateError(
             'taskFinished',
             `task ${params.id} is ${outcome.state} already: there is nothing to cancel`,
           );
       } else if (outcome.code !== 'ok') throw unexpected(outcome);
-      return shown(caller, taskView(taskOf(replica, params.id)));
+      return toView(caller, taskView(requireTask(replica, params.id)));
     },
 
     retryTask: async ({ params }, { caller = null }) => {
       await replica.read();
-      const task = taskOf(replica, params.id);
+      const task = requireTask(replica, params.id);
       const outcome = await proposeOne(
         replica,
         { type: 'retry', taskId: toTaskId(params.id) },
@@ -132,26 +132,26 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       if (outcome.code === 'uniqueConflict') throw uniqueConflict(outcome);
       if (outcome.code === 'deadlineExceeded') throw deadlineExceeded(outcome);
       if (outcome.code !== 'ok') throw unexpected(outcome);
-      return shown(caller, taskView(taskOf(replica, params.id)));
+      return toView(caller, taskView(requireTask(replica, params.id)));
     },
 
     explainTask: async ({ params }) => {
       await replica.read();
       // Another manager may have become the leader meanwhile. The state is still current, but the
       // connections of workers are not known here.
-      const { leadership: leading } = replica;
-      const task = taskOf(replica, params.id);
+      const { leadership } = replica;
+      const task = requireTask(replica, params.id);
       return explain(replica.state, task, {
         nowMs: replica.clusterMs(),
-        runs: task.state === 'pending' ? runsOf(replica.state, replica.finished, task) : new Map(),
-        isConnected: (node) => leading === null || leading.watches.get(node) !== undefined,
+        runs: task.state === 'pending' ? collectRuns(replica.state, replica.finished, task) : new Map(),
+        isConnected: (node) => leadership === null || leadership.watches.get(node) !== undefined,
         describeFormerWorkers: (name) => {
-          const last = leading?.handlerHistory.last(name, leading.time.nowMs()) ?? null;
+          const last = leadership?.handlerHistory.last(name, leadership.time.nowMs()) ?? null;
           return last === null
             ? ''
-            : `${last.workers} had it until ${timeText(date(last.untilMs)).slice(0, 16)} UTC`;
+            : `${last.workers} had it until ${formatTime(date(last.untilMs)).slice(0, 16)} UTC`;
         },
-        time: (atMs) => `${timeText(date(atMs))} UTC`,
+        time: (atMs) => `${formatTime(date(atMs))} UTC`,
       });
     },
   };

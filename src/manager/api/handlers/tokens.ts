@@ -7,8 +7,8 @@ import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';
 import type { Caller } from '../access/roles.js';
 import type { Handlers } from '../api.js';
-import { trustedAuthorities } from '../access/client-certificate.js';
-import { authorityWord } from './certificates.js';
+import { getTrustedCas } from '../access/client-certificate.js';
+import { newestCaFingerprint } from './certificates.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent } from './reads.js';
@@ -16,8 +16,8 @@ import { requireDuration } from './task-options.js';
 
 type TokenHandlers = Pick<Handlers, 'whoAmI' | 'listTokens' | 'createToken' | 'revokeToken'>;
 
-export function tokenHandlers({ replica, config, random, ring }: HandlersOptions): TokenHandlers {
-  const ordered = async (command: Command, caller: Caller | null | undefined): Promise<Outcome> => {
+export function tokenHandlers({ replica, config, random, ring: keyring }: HandlersOptions): TokenHandlers {
+  const propose = async (command: Command, caller: Caller | null | undefined): Promise<Outcome> => {
     const outcome = await proposeOne(replica, command, caller);
     switch (outcome.code) {
       case 'ok':
@@ -30,7 +30,7 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
       case 'lastAdmin':
         throw new QuorateError(
           'lastAdmin',
-          `${outcome.name} is the last admin token that is valid for another day, and without it nobody could make tokens. Make another one first: quorate tokens create NAME --role admin`,
+          `${outcome.name} is the last admin token that is valid for another day, and without it nobody could create tokens. Create another one first: quorate tokens create NAME --role admin`,
         );
       case 'tokenNameConflict':
         throw new QuorateError(
@@ -51,7 +51,7 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
 
     listTokens: async () => {
       await untilConsistent(replica, undefined);
-      return { tokens: [...revocableTokens(replica.state).values()].map(viewOf) };
+      return { tokens: [...revocableTokens(replica.state).values()].map(toView) };
     },
 
     createToken: async ({ body: { name, role, secret, expiresAt = null, ttl, labels } }, { caller }) => {
@@ -67,7 +67,7 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
         random,
         {
           clusterId: config.clusterId,
-          authority: authorityWord(trustedAuthorities(replica, ring)),
+          authority: newestCaFingerprint(getTrustedCas(replica, keyring)),
         },
         {
           name,
@@ -78,14 +78,14 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
         },
         secret,
       );
-      await ordered({ type: 'putToken', token }, caller);
-      return { ...viewOf(replica.state.access.tokens.get(token.id) ?? token), token: text };
+      await propose({ type: 'putToken', token }, caller);
+      return { ...toView(replica.state.access.tokens.get(token.id) ?? token), token: text };
     },
 
     revokeToken: async ({ params }, { caller }) => {
       await replica.read();
       const name = replica.state.access.tokens.get(params.id)?.name;
-      const outcome = await ordered({ type: 'removeToken', id: params.id }, caller);
+      const outcome = await propose({ type: 'removeToken', id: params.id }, caller);
       const schedules = [...replica.state.schedules.values()]
         .filter(({ task }) => task.submittedBy === name)
         .map(({ id }) => id);
@@ -97,7 +97,7 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
   };
 }
 
-const viewOf = ({ id, name, role, createdAt, expiresAt, labels }: JoinToken): TokenView => ({
+const toView = ({ id, name, role, createdAt, expiresAt, labels }: JoinToken): TokenView => ({
   id,
   name,
   role,

@@ -17,22 +17,22 @@ import type { ResponseOf } from '../../../protocol/http.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
-import { type Caller, refuseOtherNode } from '../access/roles.js';
+import { type Caller, requireOwnNode } from '../access/roles.js';
 import type { Handlers } from '../api.js';
-import { meetWorker } from './check-cluster.js';
-import { credentialOf, ownershipError } from '../access/node-owners.js';
+import { checkWorkerCluster } from './check-cluster.js';
+import { toWorkerCredential, ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
 import { unexpected } from './outcomes.js';
-import { clusterMarkOf, leadershipOf, nodeOf } from './reads.js';
+import { getClusterRef, requireLeadership, requireNode } from './reads.js';
 import { nodeNotFound, stateFullError, superseded } from './errors.js';
-import { reportPieces } from './reports.js';
+import { splitReport } from './reports.js';
 
 type WorkerHandlers = Pick<
   Handlers,
   'registerNode' | 'reportNode' | 'leaveNode' | 'heartbeatNodes' | 'watchAssignments'
 >;
 
-/** The routes for workers. The leader answers them. */
+/** The routes for workers. The leader handles them. */
 export function workerHandlers(options: HandlersOptions): WorkerHandlers {
   const { replica, config, clock } = options;
   const versions = replica.members.versions.own;
@@ -40,13 +40,13 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
     resetGatedFields(NO_RESULT, result, versions.results, replica.state.version.number);
   return {
     registerNode: async ({ body }, { caller }) => {
-      refuseOtherNode(caller, body.id);
-      meetWorker(options, body.cluster);
+      requireOwnNode(caller, body.id);
+      checkWorkerCluster(options, body.cluster);
       const held: HeldAttempt[] = body.held.map((attempt) => ({
         taskId: toTaskId(attempt.taskId),
         epoch: epoch(attempt.epoch),
       }));
-      const credential = credentialOf(caller);
+      const credential = toWorkerCredential(caller);
       const command: Command = {
         type: 'registerNode',
         nodeId: toNodeId(body.id),
@@ -72,8 +72,8 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       if (
         body.session === undefined &&
         holder !== undefined &&
-        isAnother(holder, body.incarnation) &&
-        leadershipOf(replica).watches.get(holder.id) !== undefined
+        isOtherWorker(holder, body.incarnation) &&
+        requireLeadership(replica).watches.get(holder.id) !== undefined
       )
         throw new QuorateError(
           'nodeConflict',
@@ -81,14 +81,14 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         );
       // The worker has restarted. Assignments that its earlier process never received must not cost
       // a try.
-      const back =
+      const releases =
         holder === undefined ||
         holder.incarnation === body.incarnation ||
         body.session !== undefined
           ? []
-          : leadershipOf(replica).releaseUnsent(holder.id);
+          : requireLeadership(replica).releaseUnsent(holder.id);
       const outcome = (
-        await replica.propose([...back, command], measureJson(body, 4), 'worker')
+        await replica.propose([...releases, command], measureJson(body, 4), 'worker')
       ).at(-1);
       if (outcome?.code === 'sessionSuperseded')
         throw superseded(body.id, body.session ?? 0, replica.state.nodes.get(command.nodeId));
@@ -97,7 +97,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       if (outcome?.code === 'stateFull') throw stateFullError(`node ${body.id}`, outcome);
       if (outcome?.code !== 'registered') throw unexpected(outcome);
       return {
-        cluster: clusterMarkOf(replica),
+        cluster: getClusterRef(replica),
         id: body.id,
         session: outcome.session,
         heartbeatMs: config.timing.workerHeartbeatMs,
@@ -108,15 +108,15 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
     },
 
     reportNode: async ({ params, body }, { caller }) => {
-      refuseOtherNode(caller, params.id);
+      requireOwnNode(caller, params.id);
       // After a pause of its event loop, the leader must confirm that it still leads.
       if (!replica.leadershipConfirmed) await replica.read();
-      const leading = leadershipOf(replica);
-      const node = sessionOf(replica, params.id, body.session, caller);
-      leading.recordHeartbeat(node.id, node.session);
+      const leadership = requireLeadership(replica);
+      const node = requireSession(replica, params.id, body.session, caller);
+      leadership.recordHeartbeat(node.id, node.session);
       if (body.items.length === 0) return { verdicts: [], revision: replica.state.revision };
       const outcomes = await Promise.all(
-        reportPieces(body.items, config.limits.maxTaskBytes, allowedResult).map(
+        splitReport(body.items, config.limits.maxTaskBytes, allowedResult).map(
           ({ items, bytes }) =>
             replica.propose(
               [{ type: 'report', nodeId: node.id, session: toSession(body.session), items }],
@@ -139,8 +139,8 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
     },
 
     leaveNode: async ({ params, body }, { caller }) => {
-      refuseOtherNode(caller, params.id);
-      const { id: nodeId, session, draining } = sessionOf(replica, params.id, body.session, caller);
+      requireOwnNode(caller, params.id);
+      const { id: nodeId, session, draining } = requireSession(replica, params.id, body.session, caller);
       const actor = formatWorkerActor(nodeId);
       const lost: Command = {
         type: 'loseNode',
@@ -149,7 +149,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         reason: 'its worker was stopped',
         actor,
       };
-      const commands: Command[] = [...leadershipOf(replica).releaseUnsent(nodeId), lost];
+      const commands: Command[] = [...requireLeadership(replica).releaseUnsent(nodeId), lost];
       if (!draining) commands.push({ type: 'removeNode', nodeId, session, actor });
       const outcome = (await replica.propose(commands, 256, 'worker')).at(-1);
       if (outcome?.code !== 'ok')
@@ -158,29 +158,29 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
     },
 
     heartbeatNodes: async ({ body }, { caller }) => {
-      for (const { nodeId } of body.heartbeats) refuseOtherNode(caller, nodeId);
-      const leading = leadershipOf(replica);
+      for (const { nodeId } of body.heartbeats) requireOwnNode(caller, nodeId);
+      const leadership = requireLeadership(replica);
       const nowMs = clock.nowMs();
       for (const { nodeId, session, blockedMs } of body.heartbeats) {
-        leading.recordHeartbeat(toNodeId(nodeId), toSession(session));
-        leading.busy.recordHeartbeat(toNodeId(nodeId), toSession(session), blockedMs, nowMs);
+        leadership.recordHeartbeat(toNodeId(nodeId), toSession(session));
+        leadership.busy.recordHeartbeat(toNodeId(nodeId), toSession(session), blockedMs, nowMs);
       }
       return { revision: replica.state.revision };
     },
 
     watchAssignments: async ({ params, query }, context) => {
-      refuseOtherNode(context.caller, params.id);
+      requireOwnNode(context.caller, params.id);
       if (!replica.isLeader) throw replica.isStopping ? stoppingError() : replica.noLeader();
       if (!replica.leadershipConfirmed) await replica.read();
-      const leading = leadershipOf(replica);
-      if (leading.watches.size >= config.limits.maxWorkers)
+      const leadership = requireLeadership(replica);
+      if (leadership.watches.size >= config.limits.maxWorkers)
         throw new QuorateError(
           'overloaded',
           `${config.limits.maxWorkers} workers are connected already`,
           1000,
         );
-      const node = sessionOf(replica, params.id, query.session, context.caller);
-      const watch = leading.watch(node.id, node.session);
+      const node = requireSession(replica, params.id, query.session, context.caller);
+      const watch = leadership.watch(node.id, node.session);
       if (context.signal.aborted) watch.close();
       else context.signal.addEventListener('abort', () => watch.close(), { once: true });
       return watch;
@@ -188,17 +188,15 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
   };
 }
 
-/**
- * Returns the node if the session is current. Otherwise throws, so that the worker registers again.
- */
-function sessionOf(
+/** Returns the node. Throws if the session is stale, so that the worker registers again. */
+function requireSession(
   replica: Replica,
   id: string,
   session: number,
   caller: Caller | null | undefined,
 ): NodeEntry {
-  const node = nodeOf(replica, id);
-  const credential = credentialOf(caller);
+  const node = requireNode(replica, id);
+  const credential = toWorkerCredential(caller);
   if (credential !== null && !ownsNode(replica.state, node.id, credential))
     throw ownershipError(replica, { code: 'nodeOwned', nodeId: node.id, reason: 'otherToken' });
   if (node.session !== session || node.state === 'lost') throw superseded(id, session, node);
@@ -206,7 +204,7 @@ function sessionOf(
 }
 
 /** Whether both incarnations have a worker key, and the keys differ. */
-function isAnother(holder: NodeEntry, incarnation: string): boolean {
+function isOtherWorker(holder: NodeEntry, incarnation: string): boolean {
   const mine = parseWorkerId(incarnation);
   const theirs = parseWorkerId(holder.incarnation);
   return holder.state !== 'lost' && mine !== null && theirs !== null && mine !== theirs;

@@ -1,8 +1,8 @@
 import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
 import { type RequiredRole, type Route, type RouteName, routes } from '../../../protocol/routes.js';
-import type { Gate } from '../access/authorizer.js';
+import type { Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
-import { sessionOf } from './session.js';
+import { readSession } from './session.js';
 
 type Admitted = FastifyRequest & {
   caller: Caller | null;
@@ -10,12 +10,9 @@ type Admitted = FastifyRequest & {
 };
 
 /** The caller of a request, or null if the manager requires no tokens. */
-export const callerOf = (request: FastifyRequest): Caller | null => (request as Admitted).caller;
+export const getCaller = (request: FastifyRequest): Caller | null => (request as Admitted).caller;
 
-/**
- * Checks the credentials of an open request again. Rejects with the error that a new request would
- * get.
- */
+/** Checks an open request's credentials again. Rejects as it would for a new request. */
 export async function reauthorize(request: FastifyRequest): Promise<void> {
   await (request as Admitted).authorize?.();
 }
@@ -24,15 +21,15 @@ export async function reauthorize(request: FastifyRequest): Promise<void> {
  * Checks the caller of each request before the body is read, and again afterwards, because a client
  * can delay its body for minutes.
  */
-export function admitRequests(app: FastifyInstance, gate: Gate | null): void {
+export function admitRequests(app: FastifyInstance, authorizer: Authorizer | null): void {
   app.decorateRequest('caller', null);
   app.decorateRequest('authorize', null);
-  if (gate === null) return;
+  if (authorizer === null) return;
   app.addHook('onRequest', (request, _reply, done) => {
-    const need = needOf(request);
-    const authorization = request.headers.authorization ?? sessionOf(request, gate.cluster);
+    const requiredRole = getRequiredRole(request);
+    const authorization = request.headers.authorization ?? readSession(request, authorizer.cluster);
     const { socket } = request.raw;
-    (request as Admitted).authorize = () => gate.admit(need, authorization, socket);
+    (request as Admitted).authorize = () => authorizer.admit(requiredRole, authorization, socket);
     admit(request as Admitted, done);
   });
   app.addHook('preHandler', (request, _reply, done) => {
@@ -60,12 +57,12 @@ function admit(request: Admitted, done: HookHandlerDoneFunction): void {
  * The role that a request needs. Routes outside of the table define it themselves, and the default
  * is admin. Unknown paths are no secret.
  */
-function needOf({ is404, routeOptions }: FastifyRequest): RequiredRole {
+function getRequiredRole({ is404, routeOptions }: FastifyRequest): RequiredRole {
   if (is404) return 'anybody';
-  const { name, need } = (routeOptions.config ?? {}) as {
+  const { name, need: requiredRole } = (routeOptions.config ?? {}) as {
     readonly name?: string;
     readonly need?: RequiredRole;
   };
   const route: Route | undefined = routes[name as RouteName];
-  return need ?? route?.role ?? 'admin';
+  return requiredRole ?? route?.role ?? 'admin';
 }

@@ -13,13 +13,13 @@ export class AssignmentStreams {
   open = 0;
   readonly #handle: Handlers['watchAssignments'];
   readonly #replies: Replies;
-  readonly #openMax: number;
+  readonly #maxOpen: number;
   readonly #stops = new Set<() => void>();
 
-  constructor(handle: Handlers['watchAssignments'], replies: Replies, openMax: number) {
+  constructor(handle: Handlers['watchAssignments'], replies: Replies, maxOpen: number) {
     this.#handle = handle;
     this.#replies = replies;
-    this.#openMax = openMax;
+    this.#maxOpen = maxOpen;
   }
 
   /** Ends all streams. Each gets a last line. */
@@ -36,10 +36,10 @@ export class AssignmentStreams {
     const { raw } = reply;
     let stop: (() => void) | null = null;
     try {
-      if (this.open >= this.#openMax)
+      if (this.open >= this.#maxOpen)
         throw new QuorateError(
           'overloaded',
-          `${this.#openMax} workers are connected already`,
+          `${this.#maxOpen} workers are connected already`,
           1000,
         );
       const stream = await this.#handle(input, context);

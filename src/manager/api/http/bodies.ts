@@ -3,13 +3,13 @@ import type { IncomingHttpHeaders, ServerResponse } from 'node:http';
 import { finished } from 'node:stream';
 import { getHeapStatistics } from 'node:v8';
 import { QuorateError } from '../../../protocol/errors.js';
-import { nameOf } from './replies.js';
-import { shallowText, TEXT_DEPTH_MAX } from './validate.js';
+import { getRouteName } from './replies.js';
+import { isWithinDepth, MAX_TEXT_DEPTH } from './validate.js';
 import { ParseBudget } from './parse-budget.js';
 
 const BYTE_ORDER_MARK = '\ufeff';
-/** Shorter texts are always parsed quickly: see shallowText. */
-const SCAN_FROM = 256 << 10;
+/** Shorter texts are always parsed quickly: see isWithinDepth. */
+const MIN_SCANNED_LENGTH = 256 << 10;
 /** Shorter bodies, such as those of cancels, are never rejected for lack of heap. */
 const MIN_COUNTED_BYTES = 512;
 
@@ -17,7 +17,7 @@ const MIN_COUNTED_BYTES = 512;
 type WithResponse = FastifyRequest & { response: ServerResponse };
 
 /** An NDJSON body, which is read as a stream. */
-export class Lines {
+export class NdjsonBody {
   readonly payload: AsyncIterable<Uint8Array>;
   constructor(payload: AsyncIterable<Uint8Array>) {
     this.payload = payload;
@@ -45,9 +45,9 @@ export function registerBodies(app: FastifyInstance): void {
     // A byte order mark can be ignored (RFC 8259, section 8.1).
     const text = whole.startsWith(BYTE_ORDER_MARK) ? whole.slice(1) : whole;
     if (text === '') return done(null, undefined);
-    if (text.length >= SCAN_FROM && !shallowText(text))
+    if (text.length >= MIN_SCANNED_LENGTH && !isWithinDepth(text))
       return done(
-        new QuorateError('invalidRequest', `body: nests deeper than ${TEXT_DEPTH_MAX} levels`),
+        new QuorateError('invalidRequest', `body: nests deeper than ${MAX_TEXT_DEPTH} levels`),
         undefined,
       );
     let value: unknown;
@@ -64,7 +64,7 @@ export function registerBodies(app: FastifyInstance): void {
   app.addContentTypeParser('application/x-ndjson', (request, payload, done) => {
     const unsupported = unsupportedBody(request.headers);
     if (unsupported !== null) done(unsupported, undefined);
-    else if (nameOf(request) === 'submitTasks') done(null, new Lines(payload));
+    else if (getRouteName(request) === 'submitTasks') done(null, new NdjsonBody(payload));
     else
       done(
         new QuorateError(

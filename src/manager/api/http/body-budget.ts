@@ -3,21 +3,21 @@ import type { FastifyInstance } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
 
 /** How many of the largest bodies can be in memory at once. */
-export const LARGEST_AT_ONCE = 8;
+export const MAX_FULL_SIZE_BODIES = 8;
 /**
  * PERF: a body whose length has at most this many digits is not counted. For all connections
  * together these are at most 200 MB.
  */
-const DIGITS_UNCOUNTED = 4;
+const MAX_UNCOUNTED_DIGITS = 4;
 const RETRY_MS = 500;
 
 /** Limits the memory for bodies. A request that exceeds it gets 429 before its body is read. */
 export function limitBodies(app: FastifyInstance, maxBodyBytes: number): void {
-  let left = LARGEST_AT_ONCE * maxBodyBytes;
+  let left = MAX_FULL_SIZE_BODIES * maxBodyBytes;
   app.addHook('preParsing', (request, reply, payload, done) => {
     const { 'content-length': length, 'content-type': type } = request.headers;
     const chunked = request.headers['transfer-encoding'] !== undefined;
-    if (!chunked && (length === undefined || length.length <= DIGITS_UNCOUNTED))
+    if (!chunked && (length === undefined || length.length <= MAX_UNCOUNTED_DIGITS))
       return done(null, payload);
     // NDJSON is a stream with back-pressure.
     if (type?.startsWith('application/x-ndjson') === true) return done(null, payload);
@@ -39,20 +39,20 @@ export function limitBodies(app: FastifyInstance, maxBodyBytes: number): void {
     });
     if (!chunked) {
       const bytes = Number(length);
-      // fastify refuses a body that is larger than maxBodyBytes.
-      const refused = bytes > maxBodyBytes ? null : hold(bytes);
-      return refused === null ? done(null, payload) : done(refused);
+      // fastify rejects a body that is larger than maxBodyBytes.
+      const rejection = bytes > maxBodyBytes ? null : hold(bytes);
+      return rejection === null ? done(null, payload) : done(rejection);
     }
     const counted = new Transform({
       transform(chunk: Buffer, _encoding, next) {
-        const refused = reply.raw.destroyed ? null : hold(chunk.length);
-        if (refused === null) next(null, chunk);
-        else next(refused);
+        const rejection = reply.raw.destroyed ? null : hold(chunk.length);
+        if (rejection === null) next(null, chunk);
+        else next(rejection);
       },
     });
     // The parser of the body handles errors, but a route without a body has none.
     counted.on('error', () => {});
-    // pipeline() would destroy the socket before the refusal is sent.
+    // pipeline() would destroy the socket before the rejection is sent.
     payload.on('error', (error) => counted.destroy(error));
     payload.on('close', () => {
       if (!payload.readableEnded) counted.destroy();

@@ -3,18 +3,12 @@ import type { Socket } from 'node:net';
 import { type Problem, problem } from '../../../protocol/errors.js';
 import { PROBLEM_TYPE } from './errors.js';
 
-/**
- * The largest share of connections without an admitted request, so that strangers cannot block
- * known callers.
- */
+/** The maximum share of unauthenticated connections, so that they cannot lock others out. */
 const UNKNOWN_SHARE = 0.1;
 
-/**
- * Manages the sockets of the API, and answers what never becomes a request: invalid bytes, late
- * headers, CONNECT.
- */
+/** Tracks sockets, and handles what never becomes a request: garbage, late headers, CONNECT. */
 export class Connections {
-  /** Connections that were refused because there were too many. */
+  /** Connections that were rejected because there were too many. */
   dropped = 0;
   readonly #count: (name: string, status: number) => void;
   readonly #all = new Set<Socket>();
@@ -22,8 +16,8 @@ export class Connections {
   readonly #unused = new Set<Socket>();
   /** Connections without an admitted request at their last check, oldest first. */
   readonly #unknown = new Set<Socket>();
-  /** The answer to the last request of each connection. */
-  readonly #lastAnswers = new WeakMap<Socket, ServerResponse>();
+  /** The response to the last request of each connection. */
+  readonly #lastResponses = new WeakMap<Socket, ServerResponse>();
   /** Connections that have sent invalid bytes. */
   readonly #ending = new WeakSet<Socket>();
 
@@ -31,10 +25,7 @@ export class Connections {
     this.#count = count;
   }
 
-  /**
-   * `isKnown` returns whether a request on this connection was admitted. It is null if all callers
-   * are allowed.
-   */
+  /** `isKnown` tells whether a connection has authenticated. Null without authentication. */
   watch(
     server: Server,
     maxConnections: number,
@@ -42,7 +33,7 @@ export class Connections {
     isKnown: ((socket: Socket) => boolean) | null,
   ): void {
     server.maxConnections = maxConnections;
-    const unknownMax = Math.ceil(maxConnections * UNKNOWN_SHARE);
+    const maxUnknown = Math.ceil(maxConnections * UNKNOWN_SHARE);
     server.on(secure ? 'secureConnection' : 'connection', (socket: Socket) => {
       this.#all.add(socket);
       this.#unused.add(socket);
@@ -53,7 +44,7 @@ export class Connections {
       });
       if (isKnown === null) return;
       this.#unknown.add(socket);
-      if (this.#unknown.size > unknownMax) this.#dropUnknown(isKnown);
+      if (this.#unknown.size > maxUnknown) this.#dropUnknown(isKnown);
     });
     server.on('drop', () => {
       this.dropped += 1;
@@ -75,7 +66,7 @@ export class Connections {
       socket.on('error', () => socket.destroy());
       // Node.js does not read this socket any more, and a socket with unread bytes never closes.
       socket.resume().on('finish', () => socket.destroy());
-      this.#refuse(
+      this.#reject(
         socket as Socket,
         problem('methodNotAllowed', `${request.method} is not allowed: this is not a proxy`),
       );
@@ -96,7 +87,7 @@ export class Connections {
   /** Call it for each request. */
   onRequest(request: IncomingMessage, response: ServerResponse): void {
     if (this.#unused.size > 0) this.#unused.delete(request.socket);
-    this.#lastAnswers.set(request.socket, response);
+    this.#lastResponses.set(request.socket, response);
   }
 
   get open(): number {
@@ -115,7 +106,7 @@ export class Connections {
 
   /** Handles requests that are not HTTP, are too slow, or have too large headers. */
   onInvalidRequest(error: NodeJS.ErrnoException, socket: Socket): void {
-    // Without TLS there is no way to answer.
+    // Without TLS there is no way to respond.
     if (
       error.code === 'ECONNRESET' ||
       error.code?.startsWith('ERR_SSL') === true ||
@@ -123,25 +114,22 @@ export class Connections {
     )
       socket.destroy();
     else if (error.code === 'HPE_HEADER_OVERFLOW')
-      this.#refuse(socket, problem('invalidRequest', 'the headers are larger than 16 KiB'));
+      this.#reject(socket, problem('invalidRequest', 'the headers are larger than 16 KiB'));
     else if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT')
-      this.#refuse(socket, problem('invalidRequest', 'the request took too long'));
-    else this.#refuse(socket, problem('invalidRequest', 'this is not a valid HTTP/1.1 request'));
+      this.#reject(socket, problem('invalidRequest', 'the request took too long'));
+    else this.#reject(socket, problem('invalidRequest', 'this is not a valid HTTP/1.1 request'));
   }
 
-  /**
-   * Answers without fastify, and closes the connection. Must not interrupt the answer to an earlier
-   * request.
-   */
-  #refuse(socket: Socket, answer: Problem): void {
+  /** Responds without fastify and closes the connection. Must not cut into an earlier response. */
+  #reject(socket: Socket, response: Problem): void {
     if (this.#ending.has(socket)) {
-      // The client keeps sending after its last answer.
+      // The client keeps sending after its last response.
       if (!socket.writable) socket.destroy();
       return;
     }
     this.#ending.add(socket);
-    this.#count('other', answer.status);
-    const last = this.#lastAnswers.get(socket);
+    this.#count('other', response.status);
+    const last = this.#lastResponses.get(socket);
     if (last !== undefined && !last.writableFinished && last.req.complete) {
       last.once('finish', () => socket.end());
       return;
@@ -154,12 +142,12 @@ export class Connections {
       socket.destroy();
       return;
     }
-    const body = JSON.stringify(answer);
+    const body = JSON.stringify(response);
     const head = [
-      `HTTP/1.1 ${answer.status} ${STATUS_CODES[answer.status]}`,
+      `HTTP/1.1 ${response.status} ${STATUS_CODES[response.status]}`,
       `content-type: ${PROBLEM_TYPE}`,
       `content-length: ${Buffer.byteLength(body)}`,
-      ...(answer.code === 'methodNotAllowed' ? ['allow: GET, POST, DELETE'] : []),
+      ...(response.code === 'methodNotAllowed' ? ['allow: GET, POST, DELETE'] : []),
       'connection: close',
     ];
     socket.end(`${head.join('\r\n')}\r\n\r\n${body}`);

@@ -3,10 +3,7 @@ import type { FastifyReply } from 'fastify';
 import type { Caller } from '../access/roles.js';
 import type { CallContext } from '../api.js';
 
-/**
- * PERF: creates the AbortController only if a handler uses the signal. Submits and reports never
- * do.
- */
+/** PERF: creates the AbortController lazily. Submits and reports never use it. */
 export class RequestContext implements CallContext {
   readonly forwarded: boolean;
   readonly caller: Caller | null;
@@ -14,10 +11,7 @@ export class RequestContext implements CallContext {
   readonly #open: Set<RequestContext>;
   #controller: AbortController | null = null;
 
-  /**
-   * `open` has the long-lived requests, which are aborted when the server closes or their
-   * credentials become invalid.
-   */
+  /** `open`: long-lived requests, aborted on shutdown or when their credentials expire. */
   constructor(
     forwarded: boolean,
     caller: Caller | null,

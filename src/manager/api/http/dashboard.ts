@@ -30,7 +30,7 @@ const HEADERS = {
   'cache-control': 'no-cache',
 };
 
-interface Served {
+interface Asset {
   readonly plain: Buffer;
   readonly zipped: Buffer;
   readonly etag: string;
@@ -41,11 +41,11 @@ export function registerDashboard(
   app: FastifyInstance,
   count: (name: string, status: number) => void,
 ): void {
-  const read = new Map<string, Served>();
-  const served = (file: string): Served => {
+  const read = new Map<string, Asset>();
+  const loadAsset = (file: string): Asset => {
     let found = read.get(file);
     if (found === undefined) {
-      const plain = contentOf(file);
+      const plain = readAsset(file);
       found = {
         plain,
         zipped: gzipSync(plain),
@@ -62,7 +62,7 @@ export function registerDashboard(
       schema: { hide: true } as object,
       config: { name: 'other', need: 'anybody' } as object,
       handler: async (request, reply) => {
-        const { plain, zipped, etag } = served(file);
+        const { plain, zipped, etag } = loadAsset(file);
         const known = request.headers['if-none-match'] === etag;
         count('other', 200);
         reply.headers({ ...HEADERS, 'content-type': type, etag, vary: 'accept-encoding' });
@@ -73,7 +73,7 @@ export function registerDashboard(
     });
 }
 
-function contentOf(file: string): Buffer {
+function readAsset(file: string): Buffer {
   try {
     return readFileSync(join(FOLDER, file));
   } catch (error) {

@@ -17,10 +17,8 @@ const BY_FASTIFY_CODE: { readonly [code: string]: ErrorCode } = {
   FST_ERR_CTP_INVALID_TYPE: 'unsupportedMediaType',
 };
 
-/**
- * Returns the problem document for an error, or null if the error is a bug, which must be logged.
- */
-export function problemOf(error: unknown, maxBodyBytes: number): Problem | null {
+/** The problem document for an error, or null for a bug, which must be logged. */
+export function toProblem(error: unknown, maxBodyBytes: number): Problem | null {
   if (error instanceof QuorateError)
     return problem(
       error.code,
@@ -49,23 +47,23 @@ export function problemOf(error: unknown, maxBodyBytes: number): Problem | null 
   return null;
 }
 
-const UNREAD_BYTES_MAX = 1 << 20;
+const MAX_UNREAD_BYTES = 1 << 20;
 
 const bodyIsLarge = (headers: IncomingHttpHeaders): boolean =>
   headers['transfer-encoding'] !== undefined ||
-  Number(headers['content-length'] ?? 0) > UNREAD_BYTES_MAX;
+  Number(headers['content-length'] ?? 0) > MAX_UNREAD_BYTES;
 
-export function sendProblem(reply: FastifyReply, answer: Problem): void {
+export function sendProblem(reply: FastifyReply, response: Problem): void {
   if (reply.sent || reply.raw.headersSent) {
     reply.raw.destroy();
     return;
   }
-  if (answer.retryAfterMs !== undefined)
-    reply.header('retry-after', String(Math.max(1, Math.ceil(answer.retryAfterMs / 1000))));
+  if (response.retryAfterMs !== undefined)
+    reply.header('retry-after', String(Math.max(1, Math.ceil(response.retryAfterMs / 1000))));
   // RFC 9110, section 15.5.2.
-  if (answer.status === 401) reply.header('www-authenticate', 'Bearer');
-  // A refused caller must not send a large body.
-  if ((answer.status === 401 || answer.status === 403) && bodyIsLarge(reply.request.headers))
+  if (response.status === 401) reply.header('www-authenticate', 'Bearer');
+  // A rejected caller must not send a large body.
+  if ((response.status === 401 || response.status === 403) && bodyIsLarge(reply.request.headers))
     reply.header('connection', 'close');
-  reply.code(answer.status).header('content-type', PROBLEM_TYPE).send(JSON.stringify(answer));
+  reply.code(response.status).header('content-type', PROBLEM_TYPE).send(JSON.stringify(response));
 }

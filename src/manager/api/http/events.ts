@@ -9,21 +9,18 @@ import { drained, type RequestContext } from './context.js';
 import type { Replies } from './replies.js';
 
 /** Each reader needs up to some hundred kilobytes. */
-const READERS_MAX = 500;
+const MAX_READERS = 500;
 /** A reader that does not read for this long is disconnected. It can continue from its cursor. */
 const SLOW_MS = 10_000;
 
-/**
- * The format of the stream: NDJSON or server-sent events. Readers of the latter reconnect by
- * themselves, with the id of the last event.
- */
+/** NDJSON, or server-sent events, whose readers reconnect with the last event id. */
 interface Format {
   readonly type: string;
   text(line: EventLine): string;
 }
 /** PERF: many readers get the same line. */
 const jsons = new WeakMap<EventLine, string>();
-function jsonOf(line: EventLine): string {
+function toJson(line: EventLine): string {
   const known = jsons.get(line);
   if (known !== undefined) return known;
   const json = JSON.stringify(line);
@@ -31,19 +28,17 @@ function jsonOf(line: EventLine): string {
   return json;
 }
 
-const NDJSON: Format = { type: 'application/x-ndjson', text: (line) => `${jsonOf(line)}\n` };
+const NDJSON: Format = { type: 'application/x-ndjson', text: (line) => `${toJson(line)}\n` };
 const SSE: Format = {
   type: 'text/event-stream',
   text(line) {
     const id = `id: ${line.cursor}\n`;
-    if (isEvent(line)) return `${id}data: ${jsonOf(line)}\n\n`;
+    if (isEvent(line)) return `${id}data: ${toJson(line)}\n\n`;
     return line.type === 'beat' ? `${id}\n` : `${id}event: end\ndata: ${JSON.stringify(line)}\n\n`;
   },
 };
 
-/**
- * The streams of events. For each reader only the unsent lines are in memory, and they are limited.
- */
+/** The event streams. Only a bounded number of unsent lines is in memory per reader. */
 export class EventStreams {
   open = 0;
   readonly #handle: Handlers['watchEvents'];
@@ -70,10 +65,10 @@ export class EventStreams {
       typeof last === 'string' && last !== '' ? { ...input.query, after: last } : input.query;
     let counted = false;
     try {
-      if (this.open >= READERS_MAX)
+      if (this.open >= MAX_READERS)
         throw new QuorateError(
           'overloaded',
-          `this manager has ${READERS_MAX} readers of events already: ask another one`,
+          `this manager has ${MAX_READERS} readers of events already: ask another one`,
           1000,
         );
       this.open += 1;

@@ -1,13 +1,10 @@
 import { isIP } from 'node:net';
 import type { Members } from '../../members/members.js';
 
-const CACHE_MAX = 1000;
+const MAX_CACHED_HOSTS = 1000;
 
-/**
- * Protects the API from web pages of other sites: from their requests (by the Origin header), and
- * from DNS rebinding (by the Host header).
- */
-export class HttpGuard {
+/** Blocks cross-site requests (by the Origin header) and DNS rebinding (by the Host header). */
+export class HostCheck {
   readonly #members: Members;
   readonly #hosts: readonly string[];
   readonly #passed = new Set<string>();
@@ -24,10 +21,10 @@ export class HttpGuard {
       return `header origin: requests of other web pages (${origin.slice(0, 200)}) are not allowed`;
     if (host !== undefined && this.#passed.has(host)) return null;
     if (host === undefined) return 'header host: is missing';
-    const name = hostOf(host);
+    const name = parseHostname(host);
     if (isIP(name) === 0 && !this.#isOurs(canonical(name)))
       return `header host: ${host.slice(0, 200)} is not a name of this manager; use its address, or start it with --allow-host`;
-    if (this.#passed.size < CACHE_MAX) this.#passed.add(host);
+    if (this.#passed.size < MAX_CACHED_HOSTS) this.#passed.add(host);
     return null;
   }
 
@@ -35,7 +32,7 @@ export class HttpGuard {
     return (
       name === 'localhost' ||
       this.#hosts.includes(name) ||
-      this.#members.managers.some(({ api }) => canonical(hostOf(new URL(api).host)) === name)
+      this.#members.managers.some(({ api }) => canonical(parseHostname(new URL(api).host)) === name)
     );
   }
 }
@@ -44,14 +41,14 @@ export class HttpGuard {
 const canonical = (name: string): string => name.toLowerCase().replace(/\.$/, '');
 
 /** The name or address, without port and brackets. */
-function hostOf(host: string): string {
+function parseHostname(host: string): string {
   const match = /^(?:\[([^\]]*)\]|([^:]*))(?::\d*)?$/.exec(host);
   return match?.[1] ?? match?.[2] ?? host;
 }
 
 function sameOrigin(origin: string, host: string): boolean {
-  const at = origin.indexOf('://');
-  return at > 0 && origin.slice(at + 3).toLowerCase() === host.toLowerCase();
+  const index = origin.indexOf('://');
+  return index > 0 && origin.slice(index + 3).toLowerCase() === host.toLowerCase();
 }
 
 /** Whether only this machine can reach the address. */

@@ -26,11 +26,11 @@ function methodsByPath(): Map<string, Set<string>> {
   return byPath;
 }
 
-/** Answers 405 with the allowed methods for a known path, and 404 for an unknown one. */
-export function refuseTheRest(app: FastifyInstance, replies: Replies): void {
-  for (const [url, taken] of METHODS_BY_PATH) {
-    const allow = [...taken].join(', ');
-    const refuse = (request: FastifyRequest, reply: FastifyReply): void => {
+/** Returns 405 with the allowed methods for a known path, and 404 for an unknown one. */
+export function registerFallbacks(app: FastifyInstance, replies: Replies): void {
+  for (const [url, methods] of METHODS_BY_PATH) {
+    const allow = [...methods].join(', ');
+    const reject = (request: FastifyRequest, reply: FastifyReply): void => {
       reply.header('allow', allow);
       throw new QuorateError(
         'methodNotAllowed',
@@ -39,19 +39,19 @@ export function refuseTheRest(app: FastifyInstance, replies: Replies): void {
     };
     const method = (
       ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS', 'TRACE'] satisfies HTTPMethods[]
-    ).filter((each) => !taken.has(each));
+    ).filter((item) => !methods.has(item));
     app.route({
       method,
       url,
       schema: { hide: true } as object,
       config: { name: 'other', need: 'anybody' } as object,
-      onRequest: async (request, reply) => refuse(request, reply),
-      handler: refuse,
+      onRequest: async (request, reply) => reject(request, reply),
+      handler: reject,
     });
   }
   app.setNotFoundHandler((request, reply) => {
     const { method, url } = request;
-    const allow = allowedAt(url);
+    const allow = findAllowedMethods(url);
     if (allow !== null) reply.header('allow', allow);
     const error =
       allow === null
@@ -68,16 +68,16 @@ export function refuseTheRest(app: FastifyInstance, replies: Replies): void {
  * Returns the allowed methods of a path, or null if it is unknown. Needed for methods that fastify
  * does not route, such as those of WebDAV.
  */
-function allowedAt(url: string): string | null {
+function findAllowedMethods(url: string): string | null {
   const [path] = url.split('?', 1) as [string];
-  for (const [pattern, taken] of METHODS_BY_PATH) {
+  for (const [pattern, methods] of METHODS_BY_PATH) {
     const parts = pattern.split('/');
-    const given = path.split('/');
+    const actual = path.split('/');
     if (
-      parts.length === given.length &&
-      parts.every((part, at) => part === given[at] || (part.startsWith(':') && given[at] !== ''))
+      parts.length === actual.length &&
+      parts.every((part, index) => part === actual[index] || (part.startsWith(':') && actual[index] !== ''))
     )
-      return [...taken].join(', ');
+      return [...methods].join(', ');
   }
   return null;
 }

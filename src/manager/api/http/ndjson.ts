@@ -4,15 +4,15 @@ import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
 import type { SubmitResult, TaskRequest } from '../../../protocol/schemas.js';
 import { measureJson } from '../../shared/json-size.js';
-import { TEXT_DEPTH_MAX, type Validator } from './validate.js';
+import { MAX_TEXT_DEPTH, type Validator } from './validate.js';
 
-const BATCH_TASKS_MAX = 1000;
-const BATCH_BYTES_MAX = 1 << 20;
+const MAX_BATCH_TASKS = 1000;
+const MAX_BATCH_BYTES = 1 << 20;
 /** How long a batch is retried while the manager is overloaded. */
-const RETRY_MS_MAX = 30_000;
+const MAX_RETRY_MS = 30_000;
 
-export interface LinesOptions {
-  readonly lineBytesMax: number;
+export interface NdjsonSubmitOptions {
+  readonly maxLineBytes: number;
   readonly validate: Validator;
   readonly submit: (tasks: TaskRequest[]) => Promise<readonly SubmitResult[]>;
   readonly clock: Clock;
@@ -27,9 +27,9 @@ export interface LinesOptions {
  */
 export async function* submitLines(
   input: AsyncIterable<Uint8Array>,
-  options: LinesOptions,
+  options: NdjsonSubmitOptions,
 ): AsyncGenerator<string> {
-  const lines = new LineSplitter(options.lineBytesMax);
+  const lines = new LineSplitter(options.maxLineBytes);
   const chunks = input[Symbol.asyncIterator]();
   let next: Promise<IteratorResult<Uint8Array>> | null = chunks.next();
   let inFlight: Promise<string> | null = null;
@@ -43,18 +43,18 @@ export async function* submitLines(
       first = false;
     }
     if (next === null && inFlight === null) return;
-    const turn: string | IteratorResult<Uint8Array> = await Promise.race([
+    const settled: string | IteratorResult<Uint8Array> = await Promise.race([
       ...(next === null || batch.full ? [] : [next]),
       ...(inFlight === null ? [] : [inFlight]),
     ]);
-    if (typeof turn === 'string') {
+    if (typeof settled === 'string') {
       inFlight = null;
-      yield turn;
-    } else if (turn.done === true) {
+      yield settled;
+    } else if (settled.done === true) {
       next = null;
       for (const { text, number } of lines.end()) batch.add(text, number, options);
     } else {
-      for (const { text, number } of lines.push(turn.value)) batch.add(text, number, options);
+      for (const { text, number } of lines.push(settled.value)) batch.add(text, number, options);
       next = chunks.next();
       next.catch(() => {});
     }
@@ -71,35 +71,35 @@ class Batch {
     return this.#results.length;
   }
   get full(): boolean {
-    return this.#results.length >= BATCH_TASKS_MAX || this.#bytes >= BATCH_BYTES_MAX;
+    return this.#results.length >= MAX_BATCH_TASKS || this.#bytes >= MAX_BATCH_BYTES;
   }
 
   /** `line` is null if it was too long. */
-  add(line: string | null, number: number, options: LinesOptions): void {
+  add(line: string | null, number: number, options: NdjsonSubmitOptions): void {
     const read = readTask(line, options);
     if ('task' in read) {
-      this.#bytes += Math.max((line as string).length, measureJson(read.task, TEXT_DEPTH_MAX));
+      this.#bytes += Math.max((line as string).length, measureJson(read.task, MAX_TEXT_DEPTH));
       this.#tasks.push(read.task);
       this.#results.push(null);
     } else this.#results.push(failed('', read.code, `line ${number}: ${read.detail}`));
   }
 
-  async run(options: LinesOptions, mayReject: boolean): Promise<string> {
-    const answers = this.#tasks.length === 0 ? [] : await this.#submit(options, mayReject);
-    let at = 0;
+  async run(options: NdjsonSubmitOptions, mayReject: boolean): Promise<string> {
+    const responses = this.#tasks.length === 0 ? [] : await this.#submit(options, mayReject);
+    let index = 0;
     let text = '';
     for (const result of this.#results) {
-      text += `${JSON.stringify(result ?? answers[at])}\n`;
-      if (result === null) at += 1;
+      text += `${JSON.stringify(result ?? responses[index])}\n`;
+      if (result === null) index += 1;
     }
     return text;
   }
 
   async #submit(
-    { submit, clock, explain }: LinesOptions,
+    { submit, clock, explain }: NdjsonSubmitOptions,
     mayReject: boolean,
   ): Promise<readonly SubmitResult[]> {
-    const untilMs = clock.nowMs() + RETRY_MS_MAX;
+    const deadline = clock.nowMs() + MAX_RETRY_MS;
     for (;;) {
       try {
         return await submit(this.#tasks);
@@ -107,7 +107,7 @@ class Batch {
         if (
           error instanceof QuorateError &&
           error.code === 'overloaded' &&
-          clock.nowMs() < untilMs
+          clock.nowMs() < deadline
         ) {
           await sleep(clock, error.retryAfterMs ?? 100);
           continue;
@@ -122,17 +122,17 @@ class Batch {
 
 function readTask(
   line: string | null,
-  { validate, lineBytesMax }: LinesOptions,
+  { validate, maxLineBytes }: NdjsonSubmitOptions,
 ): { readonly task: TaskRequest } | { readonly code: ErrorCode; readonly detail: string } {
-  if (line === null) return { code: 'bodyTooLarge', detail: `longer than ${lineBytesMax} bytes` };
+  if (line === null) return { code: 'bodyTooLarge', detail: `longer than ${maxLineBytes} bytes` };
   let task: unknown;
   try {
     task = JSON.parse(line);
   } catch (error) {
     return { code: 'invalidRequest', detail: `not JSON: ${(error as Error).message}` };
   }
-  const wrong = validate(task);
-  return wrong === null ? { task: task as TaskRequest } : { code: 'invalidRequest', detail: wrong };
+  const validationError = validate(task);
+  return validationError === null ? { task: task as TaskRequest } : { code: 'invalidRequest', detail: validationError };
 }
 
 const failed = (id: string, code: string, detail: string): SubmitResult => ({

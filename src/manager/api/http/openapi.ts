@@ -6,7 +6,7 @@ import { ProblemSchema } from '../../../protocol/schemas.js';
 import { compileValidator } from './validate.js';
 
 /**
- * Serves /v1/openapi.json, which follows from the registered routes. Answers are listed only here,
+ * Serves /v1/openapi.json, which follows from the registered routes. Responses are listed only here,
  * because fastify would compile their schemas.
  */
 export async function registerOpenApi(
@@ -28,7 +28,7 @@ export async function registerOpenApi(
       const name = (route.config as { name?: RouteName } | undefined)?.name;
       const contract: Contract | undefined = name === undefined ? undefined : contracts[name];
       if (name === undefined || contract === undefined) return { schema, url };
-      const answer =
+      const response =
         contract.response === null
           ? name === 'getBackup'
             ? { description: 'The file', content: { 'application/gzip': {} } }
@@ -45,7 +45,7 @@ export async function registerOpenApi(
                   : {}),
               },
             };
-      const refusal = {
+      const rejection = {
         description: 'The reason, with a stable code',
         content: { 'application/problem+json': { schema: ProblemSchema } },
       };
@@ -56,7 +56,7 @@ export async function registerOpenApi(
           ...(name === 'submitTasks'
             ? { consumes: ['application/json', 'application/x-ndjson'] }
             : {}),
-          response: { 200: answer, '4XX': refusal, '5XX': refusal },
+          response: { 200: response, '4XX': rejection, '5XX': rejection },
         } as never,
         url,
       };

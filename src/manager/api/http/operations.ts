@@ -15,10 +15,7 @@ export interface OperationsOptions {
   readonly metrics: { readonly contentType: string; scrape(): Promise<string> };
 }
 
-/**
- * Serves health and metrics. These routes are about the process, and are never forwarded, so they
- * are not in the table.
- */
+/** Serves health and metrics. They are never forwarded, so they are not in the route table. */
 export function registerOperations(
   app: FastifyInstance,
   { health, metrics }: OperationsOptions,
@@ -28,27 +25,27 @@ export function registerOperations(
     schema: { hide: true } as object,
     config: { name: 'other', need: 'anybody' } as object,
   };
-  const asked = (url: string, wrong: () => Promise<Problem | null>): void => {
+  const addProbe = (url: string, failure: () => Promise<Problem | null>): void => {
     app.route({
       method: ['GET', 'HEAD'],
       url,
       ...hidden,
       handler: async (_request, reply) => {
-        const answer = await wrong();
-        count('other', answer?.status ?? 200);
-        if (answer === null) reply.send({ status: 'ok' });
-        else sendProblem(reply, answer);
+        const response = await failure();
+        count('other', response?.status ?? 200);
+        if (response === null) reply.send({ status: 'ok' });
+        else sendProblem(reply, response);
         return reply;
       },
     });
   };
-  asked('/healthz', async () => {
-    const wrong = health.alive();
-    return wrong === null ? null : problem('internal', wrong);
+  addProbe('/healthz', async () => {
+    const failure = health.alive();
+    return failure === null ? null : problem('internal', failure);
   });
-  asked('/readyz', async () => {
-    const wrong = health.alive() ?? (await health.ready());
-    return wrong === null ? null : problem('noLeader', wrong, 1000);
+  addProbe('/readyz', async () => {
+    const failure = health.alive() ?? (await health.ready());
+    return failure === null ? null : problem('noLeader', failure, 1000);
   });
   app.route({
     method: ['GET', 'HEAD'],

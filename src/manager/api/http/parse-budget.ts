@@ -9,15 +9,13 @@ const TEXT_COPIES = 3;
 const MAX_EXPANSION = 40;
 const RETRY_MS = 250;
 
-/**
- * Estimates the heap that handling a JSON text takes. `[{},{},...]` takes twenty times its length.
- */
+/** Estimates the heap needed for a JSON text. `[{},{},...]` takes twenty times its length. */
 function parsedBytes(json: Uint8Array): number {
   let bytes = json.length * TEXT_COPIES * (isAscii(json) ? 1 : 2);
-  for (let at = 0; at < json.length; at++) {
-    const byte = json[at];
+  for (let index = 0; index < json.length; index++) {
+    const byte = json[index];
     if (byte === 0x22)
-      for (at++; at < json.length && json[at] !== 0x22; at++) at += json[at] === 0x5c ? 1 : 0;
+      for (index++; index < json.length && json[index] !== 0x22; index++) index += json[index] === 0x5c ? 1 : 0;
     else if (byte === 0x5b || byte === 0x7b) bytes += CONTAINER_BYTES;
     else if (byte === 0x2c || byte === 0x3a) bytes += MEMBER_BYTES;
   }

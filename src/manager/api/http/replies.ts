@@ -5,27 +5,27 @@ import { type Problem, problem } from '../../../protocol/errors.js';
 import { routes } from '../../../protocol/routes.js';
 import { createHistogram } from '../../../metrics/page.js';
 import { LimitedLog } from '../../shared/log-limit.js';
-import { problemOf, sendProblem } from './errors.js';
-import { textOf } from './result-text.js';
+import { toProblem, sendProblem } from './errors.js';
+import { serializeResponse } from './result-text.js';
 
 const REQUEST_BOUNDS_S = [0.005, 0.02, 0.1, 0.5, 2, 10];
 const JSON_TYPE = 'application/json; charset=utf-8';
 
-/** The number of answers of a route: 2xx, 4xx, 5xx. */
-export interface AnswerCounts {
+/** The number of responses of a route: 2xx, 4xx, 5xx. */
+export interface ResponseCounts {
   ok: number;
-  refused: number;
+  rejected: number;
   failed: number;
 }
 
 /** The name of a request's route, or `other` if it is not in the table. */
-export const nameOf = (request: FastifyRequest): string =>
+export const getRouteName = (request: FastifyRequest): string =>
   (request.routeOptions?.config as { name?: string } | undefined)?.name ?? 'other';
 
-/** Sends and counts all answers. Unexpected errors are also logged. */
+/** Sends and counts all responses. Unexpected errors are also logged. */
 export class Replies {
-  readonly counts: { readonly [route: string]: AnswerCounts } = Object.fromEntries(
-    [...Object.keys(routes), 'other'].map((name) => [name, { ok: 0, refused: 0, failed: 0 }]),
+  readonly counts: { readonly [route: string]: ResponseCounts } = Object.fromEntries(
+    [...Object.keys(routes), 'other'].map((name) => [name, { ok: 0, rejected: 0, failed: 0 }]),
   );
   readonly seconds = createHistogram(
     'http_request_duration_seconds',
@@ -47,14 +47,14 @@ export class Replies {
     const counts = this.counts[name] ?? this.counts['other'];
     if (counts === undefined) return;
     if (status < 400) counts.ok += 1;
-    else if (status < 500) counts.refused += 1;
+    else if (status < 500) counts.rejected += 1;
     else counts.failed += 1;
   }
 
   /** Sends what `result` resolves to as JSON, or its rejection as a problem. */
   send(
     name: string,
-    startedMs: number,
+    startedAt: number,
     result: Promise<unknown>,
     request: FastifyRequest,
     reply: FastifyReply,
@@ -64,41 +64,41 @@ export class Replies {
         // A long poll whose credentials became invalid has its response already.
         if (reply.sent) return;
         this.count(name, 200);
-        reply.code(200).header('content-type', JSON_TYPE).send(textOf(name, value));
-        this.#took(name, startedMs);
+        reply.code(200).header('content-type', JSON_TYPE).send(serializeResponse(name, value));
+        this.#observeDuration(name, startedAt);
       })
       .catch((error: unknown) => {
         if (reply.sent) return;
         this.fail(error, request, reply);
-        this.#took(name, startedMs);
+        this.#observeDuration(name, startedAt);
       });
   }
 
-  #took(name: string, startedMs: number): void {
-    this.seconds.observe({ route: name }, (this.#clock.nowMs() - startedMs) / 1000);
+  #observeDuration(name: string, startedAt: number): void {
+    this.seconds.observe({ route: name }, (this.#clock.nowMs() - startedAt) / 1000);
   }
 
   fail(error: unknown, request: FastifyRequest, reply: FastifyReply): void {
-    const name = nameOf(request);
-    let answer = this.known(error);
-    if (answer === null) {
+    const name = getRouteName(request);
+    let response = this.toProblem(error);
+    if (response === null) {
       this.log.log(
         `internal:${name}`,
         'error',
         `${name} failed: ${(error as Error)?.message ?? String(error)}`,
         { stack: (error as Error)?.stack },
       );
-      answer = problem(
+      response = problem(
         'internal',
         `${name} failed with an unexpected error; the log of the manager has the details`,
       );
     }
-    this.count(name, answer.status);
-    sendProblem(reply, answer);
+    this.count(name, response.status);
+    sendProblem(reply, response);
   }
 
   /** Returns the problem document for an error, or null for an unexpected one. */
-  known(error: unknown): Problem | null {
-    return problemOf(error, this.#maxBodyBytes);
+  toProblem(error: unknown): Problem | null {
+    return toProblem(error, this.#maxBodyBytes);
   }
 }

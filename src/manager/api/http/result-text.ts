@@ -1,20 +1,20 @@
 import type { SubmitResult } from '../../../protocol/schemas.js';
 
 /**
- * The JSON of an answer. PERF: that of a submit is built without JSON.stringify, because ids
+ * The JSON of a response. PERF: that of a submit is built without JSON.stringify, because ids
  * (ID_PATTERN) and states need no escaping.
  */
-export function textOf(route: string, answer: unknown): string {
-  if (route !== 'submitTasks') return JSON.stringify(answer);
-  if (!('results' in (answer as object))) return resultText(answer as SubmitResult);
-  const { results } = answer as { readonly results: readonly SubmitResult[] };
+export function serializeResponse(route: string, response: unknown): string {
+  if (route !== 'submitTasks') return JSON.stringify(response);
+  if (!('results' in (response as object))) return serializeResult(response as SubmitResult);
+  const { results } = response as { readonly results: readonly SubmitResult[] };
   let text = '{"results":[';
-  for (let at = 0; at < results.length; at++)
-    text += (at === 0 ? '' : ',') + resultText(results[at] as SubmitResult);
+  for (let index = 0; index < results.length; index++)
+    text += (index === 0 ? '' : ',') + serializeResult(results[index] as SubmitResult);
   return `${text}]}`;
 }
 
-function resultText(result: SubmitResult): string {
+function serializeResult(result: SubmitResult): string {
   const { id, state, existing, revision, error } = result;
   if (error !== null || state === null) return JSON.stringify(result);
   return `{"id":"${id}","state":"${state}","existing":${existing},"revision":${revision},"error":null}`;

@@ -11,9 +11,9 @@ import {
 } from '../../../protocol/schemas.js';
 import type { CallContext, Handlers } from '../api.js';
 import type { AssignmentStreams } from './assignments.js';
-import { Lines } from './bodies.js';
+import { NdjsonBody } from './bodies.js';
 import type { EventStreams } from './events.js';
-import { callerOf, reauthorize } from './admission.js';
+import { getCaller, reauthorize } from './admission.js';
 import { drained, RequestContext } from './context.js';
 import { submitLines } from './ndjson.js';
 import type { Replies } from './replies.js';
@@ -41,25 +41,25 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
       method: route.method,
       url: route.path,
       config: { name },
-      schema: schemaOf(route.summary, contract),
-      validatorCompiler: ({ httpPart }) => validatorOf(contract, httpPart),
+      schema: toRouteSchema(route.summary, contract),
+      validatorCompiler: ({ httpPart }) => createValidator(contract, httpPart),
       // PERF: does not return the reply, because fastify would then watch it with `finished` (3 us
       // of 45).
       handler: (request, reply) => {
         const context = new RequestContext(
           request.headers[FORWARDED_HEADER] === '1',
-          callerOf(request),
+          getCaller(request),
           reply,
           inFlight,
         );
-        if (request.body instanceof Lines) {
+        if (request.body instanceof NdjsonBody) {
           void submitStream(request, reply, request.body, context, options);
           return;
         }
-        const wrong =
+        const validationError =
           contract.body === null && request.body !== undefined ? noBody(request.body) : null;
-        if (wrong !== null)
-          return replies.fail(new QuorateError('invalidRequest', wrong), request, reply);
+        if (validationError !== null)
+          return replies.fail(new QuorateError('invalidRequest', validationError), request, reply);
         const input = {
           params: request.params,
           query: request.query,
@@ -88,13 +88,13 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
 async function submitStream(
   request: FastifyRequest,
   reply: FastifyReply,
-  body: Lines,
+  body: NdjsonBody,
   context: RequestContext,
   { handlers, replies, maxTaskBytes, clock }: RoutesOptions,
 ): Promise<void> {
   context.track();
   const results = submitLines(body.payload, {
-    lineBytesMax: maxTaskBytes,
+    maxLineBytes: maxTaskBytes,
     validate: validTask,
     clock,
     submit: async (tasks: TaskRequest[]) => {
@@ -106,10 +106,10 @@ async function submitStream(
       ).results;
     },
     explain: (error) =>
-      replies.known(error) ?? problem('internal', 'something unexpected happened'),
+      replies.toProblem(error) ?? problem('internal', 'something unexpected happened'),
   });
   try {
-    // The first batch decides the status, so that a cluster without a leader answers 503 and not a
+    // The first batch decides the status, so that a cluster without a leader returns 503 and not a
     // stream of errors.
     let chunk = await results.next();
     reply.hijack();
@@ -125,10 +125,7 @@ async function submitStream(
   }
 }
 
-/**
- * Sends a stream of bytes. If it fails, the connection is destroyed, so that the client does not
- * take it for complete.
- */
+/** Streams bytes. A failure destroys the connection, so that the client sees the truncation. */
 async function sendBytes(
   name: RouteName,
   source: Promise<AsyncIterable<Uint8Array>>,
@@ -143,8 +140,8 @@ async function sendBytes(
     reply.hijack();
     replies.count(name, 200);
     raw.writeHead(200, { 'content-type': 'application/gzip', 'cache-control': 'no-store' });
-    for await (const some of bytes)
-      if (signal.aborted || (!raw.write(some) && !(await drained(raw)))) break;
+    for await (const chunk of bytes)
+      if (signal.aborted || (!raw.write(chunk) && !(await drained(raw)))) break;
     if (signal.aborted) raw.destroy();
     else raw.end();
   } catch (error) {
@@ -161,18 +158,18 @@ const noBody = compileValidator(
   'body',
 );
 
-function schemaOf(summary: string, { params, query, body }: Contract): Record<string, unknown> {
+function toRouteSchema(summary: string, { params, query, body }: Contract): Record<string, unknown> {
   return { summary, params, querystring: query, ...(body === null ? {} : { body }) };
 }
 
-type Checked = { readonly value: unknown } | { readonly error: Error };
+type ValidationResult = { readonly value: unknown } | { readonly error: Error };
 
-function validatorOf(
+function createValidator(
   { params, query, body }: Contract,
   httpPart: string | undefined,
-): (value: unknown) => Checked {
-  const check = (value: unknown, wrong: string | null): Checked =>
-    wrong === null ? { value } : { error: new QuorateError('invalidRequest', wrong) };
+): (value: unknown) => ValidationResult {
+  const check = (value: unknown, validationError: string | null): ValidationResult =>
+    validationError === null ? { value } : { error: new QuorateError('invalidRequest', validationError) };
   if (httpPart === 'querystring') {
     const coerce = queryCoercion(query);
     const valid = compileValidator(query, 'query');
@@ -188,8 +185,8 @@ function validatorOf(
   const valid = compileValidator(body, 'body');
   const emptyIsFine = valid({}) === null;
   return (value) => {
-    if (value instanceof Lines) return { value };
-    const given = (value === undefined || value === null) && emptyIsFine ? {} : value;
-    return check(given, valid(given));
+    if (value instanceof NdjsonBody) return { value };
+    const actual = (value === undefined || value === null) && emptyIsFine ? {} : value;
+    return check(actual, valid(actual));
   };
 }

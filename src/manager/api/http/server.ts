@@ -5,12 +5,12 @@ import type { Clock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Endpoint, Limits } from '../../shared/config.js';
-import type { Gate } from '../access/authorizer.js';
+import type { Authorizer } from '../access/authorizer.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import type { Histogram } from 'prom-client';
 import type { Handlers } from '../api.js';
 import { admitRequests, reauthorize } from './admission.js';
-import { answerPlain, followTls, type ServerTls, tlsOptions } from './tls.js';
+import { rejectPlainHttp, watchCertificates, type ServerTls, tlsOptions } from './tls.js';
 import { AssignmentStreams } from './assignments.js';
 import { registerBodies } from './bodies.js';
 import { EventStreams } from './events.js';
@@ -19,21 +19,21 @@ import { limitBodies } from './body-budget.js';
 import { Connections } from './connections.js';
 import type { RequestContext } from './context.js';
 import { registerDashboard } from './dashboard.js';
-import type { HttpGuard } from './host-check.js';
-import { refuseTheRest } from './methods.js';
+import type { HostCheck } from './host-check.js';
+import { registerFallbacks } from './methods.js';
 import { registerOpenApi } from './openapi.js';
 import { type OperationsOptions, registerOperations } from './operations.js';
-import { type AnswerCounts, Replies } from './replies.js';
+import { type ResponseCounts, Replies } from './replies.js';
 import { registerRoutes } from './routes.js';
 import { registerSession } from './session.js';
 
 export interface HttpOptions extends OperationsOptions {
   readonly handlers: Handlers;
   /** Missing or null if all callers are allowed. */
-  readonly gate?: Gate | null;
+  readonly authorizer?: Authorizer | null;
   /** Missing or null for plain HTTP. */
   readonly tls?: ServerTls | null;
-  readonly guard: HttpGuard;
+  readonly hostCheck: HostCheck;
   readonly limits: Pick<Limits, 'maxBodyBytes' | 'maxTaskBytes' | 'maxConnections' | 'maxWorkers'>;
   readonly listen: Endpoint;
   readonly logger: Logger;
@@ -45,7 +45,7 @@ export interface HttpOptions extends OperationsOptions {
 
 /** Numbers for metrics. */
 export interface HttpStats {
-  readonly answers: { readonly [route: string]: AnswerCounts };
+  readonly responses: { readonly [route: string]: ResponseCounts };
   readonly seconds: Histogram;
   readonly watchers: number;
   /** Open streams of events. */
@@ -61,15 +61,12 @@ export interface HttpServer {
   readonly stats: HttpStats;
   /** Rejects with the socket's error (EADDRINUSE, ...). Resolves to the base URL. */
   listen(): Promise<string>;
-  /**
-   * Ends all streams with a last line, waits up to `graceMs` for the answers of open calls, and
-   * closes all connections.
-   */
+  /** Ends all streams, waits up to `graceMs` for open requests, and closes all connections. */
   close(graceMs?: number): Promise<void>;
 }
 
 /**
- * Serves the API over HTTP/1.1. A request passes the guard, the gate, the budget for bodies, the
+ * Serves the API over HTTP/1.1. A request passes the host check, the authorizer, the budget for bodies, the
  * parser and the schemas of its route, and then reaches its handler.
  */
 export async function createHttpServer(options: HttpOptions): Promise<HttpServer> {
@@ -80,7 +77,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   const assignments = new AssignmentStreams(handlers.watchAssignments, replies, limits.maxWorkers);
   const events = new EventStreams(handlers.watchEvents, replies, clock);
   const inFlight = new Set<RequestContext>();
-  const { guard } = options;
+  const { hostCheck } = options;
   let closing = false;
 
   const { tls = null } = options;
@@ -95,8 +92,8 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     logger: false,
     bodyLimit: limits.maxBodyBytes,
     // Limits for slow clients: 10 s for the headers, 5 minutes for a request (also with NDJSON), 90
-    // s without a byte (long polls end after 60). requireHostHeader is off, because the guard below
-    // refuses such requests with a problem document.
+    // s without a byte (long polls end after 60). requireHostHeader is off, because the host check below
+    // rejects such requests with a problem document.
     ...(tls === null ? { http } : { https: { ...http, ...tlsOptions(tls) } as object }),
     requestTimeout: 300_000,
     connectionTimeout: 90_000,
@@ -108,17 +105,17 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     clientErrorHandler: (error, socket) => connections.onInvalidRequest(error, socket as Socket),
     frameworkErrors: (error, request, reply) => replies.fail(error, request, reply),
   });
-  const { gate = null } = options;
+  const { authorizer = null } = options;
   connections.watch(
     app.server,
     limits.maxConnections,
     tls !== null,
-    gate === null ? null : (socket) => gate.knows(socket),
+    authorizer === null ? null : (socket) => authorizer.knows(socket),
   );
-  const followed =
-    tls === null ? null : followTls(app.server as unknown as TlsServer, tls, clock, logger);
+  const certificateWatcher =
+    tls === null ? null : watchCertificates(app.server as unknown as TlsServer, tls, clock, logger);
   const endSilent =
-    tls === null ? () => {} : answerPlain(app.server as unknown as TlsServer, tls, clock);
+    tls === null ? () => {} : rejectPlainHttp(app.server as unknown as TlsServer, tls, clock);
   app.setErrorHandler((error, request, reply) => replies.fail(error, request, reply));
   app.addHook('onRequest', (request, reply, done) => {
     const { host, origin } = request.headers;
@@ -127,18 +124,18 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     if (Math.abs(options.dateMs() - clock.wallMs()) > 1000)
       reply.header('date', new Date(options.dateMs()).toUTCString());
     // RFC 9112, section 3.2.
-    const wrong =
+    const validationError =
       host === undefined && request.raw.httpVersionMinor > 0
         ? 'header host: is missing'
-        : guard.check(host, origin);
-    if (wrong !== null) done(new QuorateError('invalidRequest', wrong));
+        : hostCheck.check(host, origin);
+    if (validationError !== null) done(new QuorateError('invalidRequest', validationError));
     else if (closing)
       done(
         new QuorateError('shuttingDown', 'this manager is shutting down: use another one', 1000),
       );
     else done();
   });
-  admitRequests(app, gate);
+  admitRequests(app, authorizer);
   limitBodies(app, limits.maxBodyBytes);
   registerBodies(app);
   // Before the routes, which it collects.
@@ -154,8 +151,8 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   });
   registerOperations(app, options, count);
   registerDashboard(app, count);
-  registerSession(app, handlers, gate, tls !== null, count);
-  refuseTheRest(app, replies);
+  registerSession(app, handlers, authorizer, tls !== null, count);
+  registerFallbacks(app, replies);
   const reauthorization = reauthorizePeriodically(clock, inFlight, (context) =>
     reauthorize(context.reply.request).catch((error: unknown) => {
       if (!inFlight.has(context)) return;
@@ -169,7 +166,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   return {
     app,
     stats: {
-      answers: replies.counts,
+      responses: replies.counts,
       seconds: replies.seconds,
       get watchers() {
         return assignments.open;
@@ -182,7 +179,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
       },
       connections: () => connections.open,
       get certificates() {
-        return followed?.certificates ?? {};
+        return certificateWatcher?.certificates ?? {};
       },
     },
     async listen(): Promise<string> {
@@ -195,7 +192,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     async close(graceMs = 5000): Promise<void> {
       closing = true;
       reauthorization.cancel();
-      followed?.close();
+      certificateWatcher?.close();
       endSilent();
       assignments.end();
       for (const context of [...inFlight]) context.abort();
@@ -204,9 +201,9 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
       const done = app.close().then(() => {
         closed = true;
       });
-      const untilMs = clock.nowMs() + graceMs;
-      // A kept-alive connection can be closed only when it is idle, after its last answer.
-      while (!closed && clock.nowMs() < untilMs) {
+      const deadline = clock.nowMs() + graceMs;
+      // A kept-alive connection can be closed only when it is idle, after its last response.
+      while (!closed && clock.nowMs() < deadline) {
         app.server.closeIdleConnections();
         await Promise.race([
           done,

@@ -3,7 +3,7 @@ import type { FastifyInstance, FastifyRequest } from 'fastify';
 import { ERROR_STATUS, QuorateError } from '../../../protocol/errors.js';
 import { bearer, parseToken } from '../../../protocol/token.js';
 import { loginHeader } from '../../keys/login.js';
-import type { Gate } from '../access/authorizer.js';
+import type { Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 import type { CallContext, Handlers } from '../api.js';
 
@@ -17,9 +17,9 @@ const cookieName = (cluster: string): string => `quorate-${cluster}`;
  * Returns the `authorization` header for the cookie of a logged-in browser. Only requests of our
  * own page count. SameSite=Strict excludes other sites. A page on another port of this host is the
  * same site, and is recognized by `sec-fetch-site`, or by `origin`, which browsers send with all
- * methods but GET. The guard compares `origin` with `host`.
+ * methods but GET. The host check compares `origin` with `host`.
  */
-export function sessionOf(
+export function readSession(
   { method, headers }: Pick<FastifyRequest, 'method' | 'headers'>,
   cluster: string,
 ): string | undefined {
@@ -27,16 +27,16 @@ export function sessionOf(
   if (cookie === undefined || (site !== undefined && site !== 'same-origin' && site !== 'none'))
     return undefined;
   if (method !== 'GET' && method !== 'HEAD' && origin === undefined) return undefined;
-  return loginIn(cookie, cluster);
+  return readLoginCookie(cookie, cluster);
 }
 
-function loginIn(cookie: string, cluster: string): string | undefined {
+function readLoginCookie(cookie: string, cluster: string): string | undefined {
   const credential = parseCookie(cookie)[cookieName(cluster)];
   return credential === undefined || credential === '' ? undefined : loginHeader(credential);
 }
 
 const NO_INPUT = { params: {}, query: {}, body: null } as const;
-const contextOf = (caller: Caller): CallContext => ({
+const createContext = (caller: Caller): CallContext => ({
   forwarded: false,
   signal: new AbortController().signal,
   caller,
@@ -45,7 +45,7 @@ const contextOf = (caller: Caller): CallContext => ({
 export function registerSession(
   app: FastifyInstance,
   handlers: Handlers,
-  gate: Gate | null,
+  authorizer: Authorizer | null,
   tls: boolean,
   count: (name: string, status: number) => void,
 ): void {
@@ -55,7 +55,7 @@ export function registerSession(
   };
   const cookie = (value: string, lifetime: { readonly maxAge?: number } = {}): string =>
     stringifySetCookie({
-      name: cookieName(gate?.cluster ?? ''),
+      name: cookieName(authorizer?.cluster ?? ''),
       value,
       path: '/',
       httpOnly: true,
@@ -74,9 +74,9 @@ export function registerSession(
           'invalidRequest',
           'this is not a valid token: a token is a line that begins with quorate_',
         );
-      if (gate === null) return { name: 'anybody', role: null };
-      const caller = await gate.admit('read', bearer(token.trim()), request.raw.socket);
-      const { credential } = await handlers.createLogin(NO_INPUT, contextOf(caller));
+      if (authorizer === null) return { name: 'anybody', role: null };
+      const caller = await authorizer.admit('read', bearer(token.trim()), request.raw.socket);
+      const { credential } = await handlers.createLogin(NO_INPUT, createContext(caller));
       count('other', 200);
       // Without a lifetime, so the cookie ends with the browser session.
       reply.header('set-cookie', cookie(credential));
@@ -88,7 +88,7 @@ export function registerSession(
     url: SESSION_PATH,
     ...open,
     handler: async (request, reply) => {
-      if (gate !== null) await logOut(request, handlers, gate);
+      if (authorizer !== null) await logOut(request, handlers, authorizer);
       count('other', 200);
       reply.header('set-cookie', cookie('', { maxAge: 0 }));
       return {};
@@ -97,20 +97,20 @@ export function registerSession(
 }
 
 /**
- * Resolves only when the request's cookie is no longer valid. The guard has rejected requests of
+ * Resolves only when the request's cookie is no longer valid. The host check has rejected requests of
  * other pages, so no `origin` is required.
  */
 async function logOut(
   { headers, raw }: FastifyRequest,
   handlers: Handlers,
-  gate: Gate,
+  authorizer: Authorizer,
 ): Promise<void> {
-  const authorization = loginIn(headers.cookie ?? '', gate.cluster);
+  const authorization = readLoginCookie(headers.cookie ?? '', authorizer.cluster);
   if (authorization === undefined) return;
   try {
     await handlers.deleteLogin(
       NO_INPUT,
-      contextOf(await gate.admit('read', authorization, raw.socket)),
+      createContext(await authorizer.admit('read', authorization, raw.socket)),
     );
   } catch (error) {
     const hasEnded = error instanceof QuorateError && ERROR_STATUS[error.code] === 401;

@@ -12,7 +12,7 @@ import { PROBLEM_TYPE } from './errors.js';
 export interface ServerTls {
   readonly ring: Keyring;
   /**
-   * A certificate from another authority, for browsers. Clients that know the cluster's authority
+   * A certificate from another CA, for browsers. Clients that know the cluster's CA
    * request the other one by its server name.
    */
   readonly own: PemFiles | null;
@@ -21,17 +21,14 @@ export interface ServerTls {
 }
 
 /** For older browsers and tools. Managers and workers use 1.3. */
-const VERSION_MIN = 'TLSv1.2';
+const MIN_TLS_VERSION = 'TLSv1.2';
 const HANDSHAKE_MS = 5000;
-const CHECK_MS = 60_000;
+const CHECK_INTERVAL_MS = 60_000;
 
-/**
- * A certificate is requested but optional, because people use tokens. The gate decides what a
- * caller may do.
- */
-export const tlsOptions = ({ ring }: ServerTls): TlsOptions => ({
-  ...ring.tls,
-  minVersion: VERSION_MIN,
+/** Client certificates are optional, because users have tokens. The authorizer decides. */
+export const tlsOptions = ({ ring: keyring }: ServerTls): TlsOptions => ({
+  ...keyring.tls,
+  minVersion: MIN_TLS_VERSION,
   requestCert: true,
   rejectUnauthorized: false,
   handshakeTimeout: HANDSHAKE_MS,
@@ -41,13 +38,13 @@ export const tlsOptions = ({ ring }: ServerTls): TlsOptions => ({
 const HANDSHAKE = 22;
 
 /** The most connections that have not sent a byte yet. The oldest is closed for a new one. */
-const SILENT_MAX = 1000;
+const MAX_SILENT_CONNECTIONS = 1000;
 
 /**
- * Answers a request in plain HTTP with an error in plain HTTP, because its sender would otherwise
+ * Rejects a request in plain HTTP with an error in plain HTTP, because its sender would otherwise
  * only see a closed connection. Returns a function that closes the connections without any data.
  */
-export function answerPlain(server: Server, { address }: ServerTls, clock: Clock): () => void {
+export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: Clock): () => void {
   const silent = new Set<Socket>();
   const accept = server.listeners('connection') as ((socket: Socket) => void)[];
   const body = JSON.stringify(
@@ -56,16 +53,16 @@ export function answerPlain(server: Server, { address }: ServerTls, clock: Clock
       `this manager uses TLS and requires a token: use ${address} and your token (${TOKEN_HINT})`,
     ),
   );
-  const answer = `HTTP/1.1 400 Bad Request\r\ncontent-type: ${PROBLEM_TYPE}\r\ncontent-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`;
+  const response = `HTTP/1.1 400 Bad Request\r\ncontent-type: ${PROBLEM_TYPE}\r\ncontent-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`;
   server.removeAllListeners('connection').on('connection', (socket: Socket) => {
     const end = (): void => {
-      late.cancel();
+      timeout.cancel();
       silent.delete(socket);
       socket.destroy();
     };
-    const late = clock.after(HANDSHAKE_MS, end);
+    const timeout = clock.after(HANDSHAKE_MS, end);
     silent.add(socket);
-    if (silent.size > SILENT_MAX) {
+    if (silent.size > MAX_SILENT_CONNECTIONS) {
       const [oldest] = silent;
       silent.delete(oldest as Socket);
       oldest?.destroy();
@@ -79,11 +76,11 @@ export function answerPlain(server: Server, { address }: ServerTls, clock: Clock
       silent.delete(socket);
       socket.off('end', end);
       if (first[0] === HANDSHAKE) {
-        late.cancel();
+        timeout.cancel();
         socket.off('error', end).off('close', end);
         socket.unshift(first);
-        for (const each of accept) each.call(server, socket);
-      } else socket.resume().end(answer);
+        for (const item of accept) item.call(server, socket);
+      } else socket.resume().end(response);
     };
     socket.on('error', end).on('end', end).on('close', end);
     readFirst();
@@ -93,29 +90,29 @@ export function answerPlain(server: Server, { address }: ServerTls, clock: Clock
   };
 }
 
-export interface TlsFollower {
+export interface CertificateWatcher {
   /** The current certificates as PEM: `cluster`, and `api` if there is one for browsers. */
   readonly certificates: { readonly [use: string]: string };
   close(): void;
 }
 
 /** Updates the certificates of the server when they change. */
-export function followTls(
+export function watchCertificates(
   server: Server,
-  { ring, own }: ServerTls,
+  { ring: keyring, own }: ServerTls,
   clock: Clock,
   logger: Logger,
-): TlsFollower {
+): CertificateWatcher {
   let pem = own === null ? null : readPem(own);
   const renew = (): void => {
-    server.setSecureContext({ ...ring.tls, ...pem, minVersion: VERSION_MIN });
-    if (pem !== null) server.addContext(CLUSTER_NAME, { ...ring.tls, minVersion: VERSION_MIN });
+    server.setSecureContext({ ...keyring.tls, ...pem, minVersion: MIN_TLS_VERSION });
+    if (pem !== null) server.addContext(CLUSTER_NAME, { ...keyring.tls, minVersion: MIN_TLS_VERSION });
   };
   renew();
-  ring.onChange(renew);
+  keyring.onChange(renew);
   let timer: Timer | null = null;
   const checkFiles = (own: PemFiles): void => {
-    timer = clock.after(CHECK_MS, () => checkFiles(own));
+    timer = clock.after(CHECK_INTERVAL_MS, () => checkFiles(own));
     try {
       const now = readPem(own);
       if (now.cert === pem?.cert && now.key === pem.key) return;
@@ -130,10 +127,10 @@ export function followTls(
       );
     }
   };
-  if (own !== null) timer = clock.after(CHECK_MS, () => checkFiles(own));
+  if (own !== null) timer = clock.after(CHECK_INTERVAL_MS, () => checkFiles(own));
   return {
     get certificates() {
-      return { cluster: ring.tls.cert, ...(pem === null ? {} : { api: pem.cert }) };
+      return { cluster: keyring.tls.cert, ...(pem === null ? {} : { api: pem.cert }) };
     },
     close: () => timer?.cancel(),
   };

@@ -1,14 +1,11 @@
 import type { TSchema } from 'typebox';
 import { Compile } from 'typebox/compile';
 
-/**
- * Returns null for a valid value. Otherwise returns a sentence: where the problem is, what was
- * expected, and what was given.
- */
+/** Returns null if the value is valid, else a message with the path, expected and actual value. */
 export type Validator = (value: unknown) => string | null;
 
 /** Limits the time of JSON.parse. Handlers allow far fewer levels in a task. */
-export const TEXT_DEPTH_MAX = 1000;
+export const MAX_TEXT_DEPTH = 1000;
 
 /**
  * PERF: the compiled check of typebox takes 0.8 us for a task of 360 bytes. The explanation is
@@ -21,7 +18,7 @@ export function compileValidator(
   const compiled = Compile(schema);
   return (value) => {
     if (compiled.Check(value)) return null;
-    const found = mismatch(schema as Loose, value, '');
+    const found = mismatch(schema as JsonSchema, value, '');
     if (found !== null) return `${where}${found.path}: ${found.text}`;
     const first = compiled.Errors(value)[0];
     return `${where}${first?.instancePath ?? ''}: ${first?.message ?? 'is not valid'}`;
@@ -29,16 +26,16 @@ export function compileValidator(
 }
 
 /** The part of JSON Schema that this project uses. */
-interface Loose {
+interface JsonSchema {
   readonly type?: string;
-  readonly anyOf?: readonly Loose[];
+  readonly anyOf?: readonly JsonSchema[];
   readonly enum?: readonly unknown[];
   readonly const?: unknown;
-  readonly properties?: { readonly [name: string]: Loose };
-  readonly patternProperties?: { readonly [pattern: string]: Loose };
+  readonly properties?: { readonly [name: string]: JsonSchema };
+  readonly patternProperties?: { readonly [pattern: string]: JsonSchema };
   readonly required?: readonly string[];
   readonly additionalProperties?: boolean;
-  readonly items?: Loose;
+  readonly items?: JsonSchema;
   readonly minItems?: number;
   readonly maxItems?: number;
   readonly maxProperties?: number;
@@ -53,74 +50,71 @@ interface Mismatch {
   readonly text: string;
 }
 
-/**
- * Finds the first invalid field. For a union, it compares with the branch that the value most
- * likely means.
- */
-function mismatch(schema: Loose, value: unknown, path: string): Mismatch | null {
+/** Finds the first invalid field. In a union, follows the most likely branch. */
+function mismatch(schema: JsonSchema, value: unknown, path: string): Mismatch | null {
   if (schema.anyOf !== undefined) return unionMismatch(schema.anyOf, value, path);
-  const is = (text: string): Mismatch => ({ path, text });
+  const fail = (text: string): Mismatch => ({ path, text });
   if (schema.const !== undefined)
-    return value === schema.const ? null : is(`expected ${show(schema.const)}, got ${show(value)}`);
+    return value === schema.const ? null : fail(`expected ${show(schema.const)}, got ${show(value)}`);
   if (schema.enum !== undefined)
     return schema.enum.includes(value)
       ? null
-      : is(`expected one of ${schema.enum.join(', ')}, got ${show(value)}`);
+      : fail(`expected one of ${schema.enum.join(', ')}, got ${show(value)}`);
   switch (schema.type) {
     case 'object':
       return isObject(value)
         ? objectMismatch(schema, value, path)
-        : is(`expected an object, got ${show(value)}`);
+        : fail(`expected an object, got ${show(value)}`);
     case 'array': {
-      if (!Array.isArray(value)) return is(`expected an array, got ${show(value)}`);
+      if (!Array.isArray(value)) return fail(`expected an array, got ${show(value)}`);
       if (value.length < (schema.minItems ?? 0))
-        return is(`expected at least ${schema.minItems} items, got ${value.length}`);
+        return fail(`expected at least ${schema.minItems} items, got ${value.length}`);
       if (value.length > (schema.maxItems ?? Infinity))
-        return is(`expected at most ${schema.maxItems} items, got ${value.length}`);
-      for (let at = 0; at < value.length; at += 1) {
-        const found = mismatch(schema.items ?? {}, value[at], `${path}[${at}]`);
+        return fail(`expected at most ${schema.maxItems} items, got ${value.length}`);
+      for (let index = 0; index < value.length; index += 1) {
+        const found = mismatch(schema.items ?? {}, value[index], `${path}[${index}]`);
         if (found !== null) return found;
       }
       return null;
     }
     case 'string': {
-      if (typeof value !== 'string') return is(`expected a string, got ${show(value)}`);
+      if (typeof value !== 'string') return fail(`expected a string, got ${show(value)}`);
       if (value.length < (schema.minLength ?? 0))
-        return is(`expected at least ${schema.minLength} characters, got ${value.length}`);
+        return fail(`expected at least ${schema.minLength} characters, got ${value.length}`);
       if (value.length > (schema.maxLength ?? Infinity))
-        return is(`expected at most ${schema.maxLength} characters, got ${value.length}`);
+        return fail(`expected at most ${schema.maxLength} characters, got ${value.length}`);
       return schema.pattern === undefined || new RegExp(schema.pattern).test(value)
         ? null
-        : is(`${show(value)} does not match ${schema.pattern}`);
+        : fail(`${show(value)} does not match ${schema.pattern}`);
     }
     case 'integer':
     case 'number': {
-      const what = schema.type === 'integer' ? 'an integer' : 'a number';
+      const subject = schema.type === 'integer' ? 'an integer' : 'a number';
       if (
         typeof value !== 'number' ||
         !Number.isFinite(value) ||
         (schema.type === 'integer' && !Number.isInteger(value))
       )
-        return is(`expected ${what}, got ${show(value)}`);
+        return fail(`expected ${subject}, got ${show(value)}`);
       const { minimum = -Infinity, maximum = Infinity } = schema;
       if (value >= minimum && value <= maximum) return null;
-      return is(
+      return fail(
         maximum === Infinity
-          ? `expected ${what} of ${minimum} or more, got ${value}`
-          : `expected ${what} from ${minimum} to ${maximum}, got ${value}`,
+          ? `expected ${subject} of ${minimum} or more, got ${value}`
+          : `expected ${subject} from ${minimum} to ${maximum}, got ${value}`,
       );
     }
     case 'boolean':
-      return typeof value === 'boolean' ? null : is(`expected true or false, got ${show(value)}`);
+      return typeof value === 'boolean' ? null : fail(`expected true or false, got ${show(value)}`);
     case 'null':
-      return value === null ? null : is(`expected null, got ${show(value)}`);
+      return value === null ? null : fail(`expected null, got ${show(value)}`);
     default:
       return null;
   }
 }
 
 function objectMismatch(
-  schema: Loose,
+  schema: JsonSchema,
   value: { readonly [key: string]: unknown },
   path: string,
 ): Mismatch | null {
@@ -130,16 +124,16 @@ function objectMismatch(
   if (names.length > (schema.maxProperties ?? Infinity))
     return { path, text: `expected at most ${schema.maxProperties} fields, got ${names.length}` };
   for (const name of names) {
-    const at = `${path}.${name.slice(0, 128)}`;
+    const index = `${path}.${name.slice(0, 128)}`;
     const own = Object.hasOwn(known, name)
       ? known[name]
       : patterns.find(([pattern]) => new RegExp(pattern).test(name))?.[1];
     if (own !== undefined) {
-      const found = value[name] === undefined ? null : mismatch(own, value[name], at);
+      const found = value[name] === undefined ? null : mismatch(own, value[name], index);
       if (found !== null) return found;
     } else if (schema.additionalProperties === false) {
       return {
-        path: at,
+        path: index,
         text:
           patterns.length > 0
             ? `the name does not match ${patterns[0]?.[0]}`
@@ -157,12 +151,12 @@ function objectMismatch(
   return null;
 }
 
-function unionMismatch(branches: readonly Loose[], value: unknown, path: string): Mismatch | null {
-  const open = branches.filter((branch) => ofKind(branch, value));
-  const meant =
-    open.length > 1 && isObject(value) ? open.filter((branch) => tagsFit(branch, value)) : open;
-  if (meant.length === 1) return mismatch(meant[0] as Loose, value, path);
-  if (meant.length === 0 && open.length > 0 && isObject(value)) {
+function unionMismatch(branches: readonly JsonSchema[], value: unknown, path: string): Mismatch | null {
+  const open = branches.filter((branch) => matchesType(branch, value));
+  const candidates =
+    open.length > 1 && isObject(value) ? open.filter((branch) => tagsMatch(branch, value)) : open;
+  if (candidates.length === 1) return mismatch(candidates[0] as JsonSchema, value, path);
+  if (candidates.length === 0 && open.length > 0 && isObject(value)) {
     for (const tag of Object.keys(open[0]?.properties ?? {})) {
       const allowed = open.flatMap((branch) => allowedValues(branch.properties?.[tag] ?? {}) ?? []);
       if (allowed.length > 0) {
@@ -176,21 +170,21 @@ function unionMismatch(branches: readonly Loose[], value: unknown, path: string)
       }
     }
   }
-  if (meant.some((branch) => mismatch(branch, value, path) === null)) return null;
+  if (candidates.some((branch) => mismatch(branch, value, path) === null)) return null;
   return { path, text: `expected ${branches.map(describe).join(' or ')}, got ${show(value)}` };
 }
 
-const allowedValues = (schema: Loose): readonly unknown[] | null =>
+const allowedValues = (schema: JsonSchema): readonly unknown[] | null =>
   schema.const !== undefined ? [schema.const] : (schema.enum ?? null);
 
 /** Whether all required fields with fixed values have one of these values. */
-function tagsFit(branch: Loose, value: { readonly [key: string]: unknown }): boolean {
+function tagsMatch(branch: JsonSchema, value: { readonly [key: string]: unknown }): boolean {
   return (branch.required ?? []).every(
     (name) => allowedValues(branch.properties?.[name] ?? {})?.includes(value[name]) ?? true,
   );
 }
 
-function ofKind(schema: Loose, value: unknown): boolean {
+function matchesType(schema: JsonSchema, value: unknown): boolean {
   switch (schema.type) {
     case 'object':
       return isObject(value);
@@ -208,7 +202,7 @@ function ofKind(schema: Loose, value: unknown): boolean {
   }
 }
 
-function describe(schema: Loose): string {
+function describe(schema: JsonSchema): string {
   if (schema.anyOf !== undefined) return schema.anyOf.map(describe).join(' or ');
   const values = allowedValues(schema);
   if (values !== null) return values.length === 1 ? show(values[0]) : `one of ${values.join(', ')}`;
@@ -232,33 +226,31 @@ function show(value: unknown): string {
 }
 
 /**
- * Returns whether JSON text nests at most `depthMax` levels. Checked before large texts are parsed,
+ * Returns whether JSON text nests at most `maxDepth` levels. Checked before large texts are parsed,
  * because JSON.parse takes 7 s for 32 MiB of open brackets.
  */
-export function shallowText(text: string, depthMax = TEXT_DEPTH_MAX): boolean {
+export function isWithinDepth(text: string, maxDepth = MAX_TEXT_DEPTH): boolean {
   let depth = 0;
-  for (let at = 0; at < text.length; at += 1) {
-    const code = text.charCodeAt(at);
+  for (let index = 0; index < text.length; index += 1) {
+    const code = text.charCodeAt(index);
     if (code === 0x22) {
-      at += 1;
-      for (; at < text.length; at += 1) {
-        const inside = text.charCodeAt(at);
+      index += 1;
+      for (; index < text.length; index += 1) {
+        const inside = text.charCodeAt(index);
         if (inside === 0x22) break;
-        if (inside === 0x5c) at += 1;
+        if (inside === 0x5c) index += 1;
       }
     } else if (code === 0x5b || code === 0x7b) {
       depth += 1;
-      if (depth > depthMax) return false;
+      if (depth > maxDepth) return false;
     } else if (code === 0x5d || code === 0x7d) depth -= 1;
   }
   return true;
 }
 
-/**
- * Query values are texts. Converts those whose schema is a number. The validator refuses the rest.
- */
+/** Converts query strings to numbers where the schema says so. The validator rejects the rest. */
 export function queryCoercion(schema: TSchema): (query: { [name: string]: unknown }) => void {
-  const numbers = Object.entries((schema as Loose).properties ?? {})
+  const numbers = Object.entries((schema as JsonSchema).properties ?? {})
     .filter(([, field]) => (field.anyOf ?? [field]).some(({ type }) => type === 'integer' || type === 'number'))
     .map(([name]) => name);
   return (query) => {

@@ -15,31 +15,23 @@ import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
 import { serializeUpdate } from '../../leadership/assignment-update.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
-import { type Caller, refuseOtherNode } from '../access/roles.js';
+import { type Caller, requireOwnNode } from '../access/roles.js';
 import type { CallContext, Handlers } from '../api.js';
-import { problemOf } from '../http/errors.js';
+import { toProblem } from '../http/errors.js';
 import { compileValidator, type Validator } from '../http/validate.js';
-import type { Questions } from './requests.js';
+import type { WorkerRequests } from './requests.js';
 
-export interface LinesOptions {
+export interface GatewayOptions {
   readonly handlers: Handlers;
   /** Called with the cluster that a worker belongs to. Throws if that is not this one. */
-  readonly meet: (cluster: ClusterRef) => void;
-  /**
-   * The identity under which this manager forwards heartbeats. Without one, it uses that of one of
-   * the workers.
-   */
+  readonly checkCluster: (cluster: ClusterRef) => void;
+  /** The identity for forwarding heartbeats. Defaults to that of one of the workers. */
   readonly self?: Caller | null;
   /** Who leads, as this manager knows it now. `ready`: it leads itself, and takes registrations. */
   readonly leader: () => LeaderInfo;
-  /**
-   * Called repeatedly for each node whose worker waits for this leader's invitation to register.
-   */
-  readonly waits: (nodeId: string) => void;
-  /**
-   * Opens the leader's stream for a worker that cannot reach the leader. Rejects if the leader
-   * refuses.
-   */
+  /** Called repeatedly for each node whose worker awaits an invitation to register. */
+  readonly onWaiting: (nodeId: string) => void;
+  /** Opens the leader's stream for a worker that cannot reach it. Rejects if the leader does. */
   readonly relay: (
     input: RequestInput<'watchAssignments'>,
     signal: AbortSignal,
@@ -47,124 +39,107 @@ export interface LinesOptions {
   ) => Promise<AsyncIterable<AssignmentUpdate>>;
   readonly isWitness?: boolean;
   /** What this manager asks the workers. */
-  readonly questions: Questions;
+  readonly workerRequests: WorkerRequests;
   readonly limits: { readonly maxBodyBytes: number; readonly maxWorkers: number };
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
 /** How often this manager checks whether the leadership has moved. */
-const LOOK_MS = 20;
-/**
- * At most this many lines are notified of a new leader in one pass of the event loop, which takes 2
- * ms.
- */
-const TOLD_AT_ONCE = 200;
+const LEADER_POLL_MS = 20;
+/** Connections notified of a new leader per event loop iteration, which takes 2 ms. */
+const NOTIFY_BATCH_SIZE = 200;
 /**
  * At most this many workers are invited or registering. More would block the event loop. With
  * fewer, a busy leader needs many round trips for a large fleet.
  */
-export const INVITED_MAX = 1024;
-/**
- * An invited worker that does not register within this time (its main loop may be busy) makes room
- * for the next.
- */
-const INVITED_MS = 250;
-const WAITS_MS = 250;
+export const MAX_INVITED = 1024;
+/** An invited worker that has not registered by then (it may be busy) yields to the next. */
+const INVITATION_TTL_MS = 250;
+const WAITING_REPORT_MS = 250;
 /** Heartbeats are gathered for this long. A follower passes them on in one call. */
-const BEATS_MS = 100;
-/**
- * A witness asks the leader about each worker, so it checks at most 200 idle connections per
- * second.
- */
+const HEARTBEAT_BATCH_MS = 100;
+/** A witness asks the leader about each worker: at most 200 idle connections per second. */
 const WITNESS_BATCH_SIZE = 10;
 
-/** The leader's own streams (leadership/watches.ts) track which lines the worker has received. */
-type Lines = AsyncIterable<AssignmentUpdate> & { confirms?: boolean; received?(): void };
+/** The leader's own streams (leadership/watches.ts) track which updates the worker has received. */
+type UpdateStream = AsyncIterable<AssignmentUpdate> & { confirms?: boolean; received?(): void };
 
-interface Line {
-  readonly wire: Socket;
-  readonly visitor: Visitor;
+interface Connection {
+  readonly socket: Socket;
+  readonly peer: RemotePeer;
   /** The streams that are open, by the worker's number. */
   readonly streams: Map<number, AbortController>;
-  /**
-   * The stream of each unconfirmed assignment line, oldest first. `confirmed` counts the lines
-   * before them.
-   */
-  readonly sent: Lines[];
+  /** The stream of each unacknowledged update, oldest first. `confirmed` counts earlier ones. */
+  readonly sent: UpdateStream[];
   confirmed: number;
   /** Calls that are not answered yet. */
   calls: number;
-  /** The term in which a worker registered over this line. */
+  /** The term in which a worker registered over this connection. */
   registeredTerm: number;
   /** The node that its worker serves, or null until the worker names it. */
   node: string | null;
 }
 
-/**
- * The worker behind a line. `admit` checks its credentials again, and throws or rejects if they are
- * no longer valid.
- */
-export interface Visitor {
+/** A connected worker. `admit` throws or rejects if its credentials are no longer valid. */
+export interface RemotePeer {
   readonly caller: Caller | null;
   readonly admit: (() => Caller | Promise<Caller>) | null;
 }
-/** The visitor of a cluster without authentication. */
-export const ANYWAY: Visitor = { caller: null, admit: null };
+/** The peer of a cluster without authentication. */
+export const ANONYMOUS_PEER: RemotePeer = { caller: null, admit: null };
 
-/** The owner of an accepted wire calls these for its events. */
-export interface AcceptedLine {
-  heard(text: string): void;
+/** The owner of an accepted socket calls these for its events. */
+export interface AcceptedConnection {
+  onMessage(text: string): void;
   closed(): void;
 }
 
 /**
- * The managers' end of the workers' lines. A new leader invites the workers whose lines it holds,
- * some at a time; each registers over the line that is there.
+ * The managers' end of the workers' connections. A new leader invites the workers whose connections it holds,
+ * some at a time; each registers over the connection that is there.
  */
-export class LineServer {
-  readonly #options: LinesOptions;
+export class WorkerGateway {
+  readonly #options: GatewayOptions;
   readonly #clock: Clock;
   readonly #log: LimitedLog;
   readonly #validators = new Map<WorkerRoute, Validator>();
-  readonly #lines = new Set<Line>();
-  /** Lines that must still be told who leads. */
-  readonly #waiting = new Set<Line>();
-  readonly #invited = new Map<Line, number>();
-  /**
-   * Lines whose registration is under way. They count against INVITED_MAX however long it takes.
-   */
-  readonly #registering = new Set<Line>();
-  #waitsAtMs = 0;
-  #word: LeaderInfo = { term: 0, address: null, ready: false };
-  #beats: Heartbeat[] = [];
-  #telling = false;
-  #looking: Timer;
-  #over = false;
+  readonly #connections = new Set<Connection>();
+  /** Connections that must still be told who leads. */
+  readonly #waiting = new Set<Connection>();
+  readonly #invited = new Map<Connection, number>();
+  /** Registrations in progress. They count against MAX_INVITED however long they take. */
+  readonly #registering = new Set<Connection>();
+  #reportWaitingAt = 0;
+  #leader: LeaderInfo = { term: 0, address: null, ready: false };
+  #heartbeats: Heartbeat[] = [];
+  #notifying = false;
+  #pollTimer: Timer;
+  #isClosed = false;
   readonly #reauthorization: Timer;
 
-  constructor(options: LinesOptions) {
+  constructor(options: GatewayOptions) {
     this.#options = options;
     this.#clock = options.clock;
     this.#log = new LimitedLog(options.logger, options.clock);
     for (const name of WORKER_ROUTES) this.#validators.set(name, inputValidator(contracts[name]));
     this.#reauthorization = reauthorizePeriodically(
       this.#clock,
-      this.#lines,
-      (line) => this.#recheck(line),
+      this.#connections,
+      (connection) => this.#recheck(connection),
       options.isWitness === true ? WITNESS_BATCH_SIZE : undefined,
     );
-    this.#looking = this.#clock.after(LOOK_MS, () => this.#look());
+    this.#pollTimer = this.#clock.after(LEADER_POLL_MS, () => this.#pollLeader());
   }
 
   get size(): number {
-    return this.#lines.size;
+    return this.#connections.size;
   }
 
-  accept(wire: Socket, visitor: Visitor = ANYWAY): AcceptedLine {
-    const line: Line = {
-      wire,
-      visitor,
+  accept(socket: Socket, peer: RemotePeer = ANONYMOUS_PEER): AcceptedConnection {
+    const connection: Connection = {
+      socket,
+      peer,
       streams: new Map(),
       sent: [],
       confirmed: 0,
@@ -172,292 +147,292 @@ export class LineServer {
       registeredTerm: -1,
       node: null,
     };
-    if (this.#over) wire.close();
-    else this.#lines.add(line);
+    if (this.#isClosed) socket.close();
+    else this.#connections.add(connection);
     return {
-      heard: (text) => this.#heard(line, text),
-      closed: () => this.#closed(line),
+      onMessage: (text) => this.#onMessage(connection, text),
+      closed: () => this.#onClose(connection),
     };
   }
 
   close(): void {
-    this.#over = true;
-    this.#looking.cancel();
+    this.#isClosed = true;
+    this.#pollTimer.cancel();
     this.#reauthorization.cancel();
-    for (const { wire } of this.#lines) wire.close();
+    for (const { socket } of this.#connections) socket.close();
   }
 
-  #closed(line: Line): void {
-    this.#lines.delete(line);
-    this.#waiting.delete(line);
-    this.#invited.delete(line);
-    this.#registering.delete(line);
-    if (line.node !== null) this.#options.questions.closed(line.node, line.wire);
-    for (const stream of line.streams.values()) stream.abort();
-    line.streams.clear();
+  #onClose(connection: Connection): void {
+    this.#connections.delete(connection);
+    this.#waiting.delete(connection);
+    this.#invited.delete(connection);
+    this.#registering.delete(connection);
+    if (connection.node !== null) this.#options.workerRequests.closed(connection.node, connection.socket);
+    for (const stream of connection.streams.values()) stream.abort();
+    connection.streams.clear();
   }
 
-  #look(): void {
-    this.#looking = this.#clock.after(LOOK_MS, () => this.#look());
-    const word = this.#options.leader();
+  #pollLeader(): void {
+    this.#pollTimer = this.#clock.after(LEADER_POLL_MS, () => this.#pollLeader());
+    const leader = this.#options.leader();
     if (
-      word.term !== this.#word.term ||
-      word.address !== this.#word.address ||
-      word.ready !== this.#word.ready
+      leader.term !== this.#leader.term ||
+      leader.address !== this.#leader.address ||
+      leader.ready !== this.#leader.ready
     ) {
-      this.#word = word;
+      this.#leader = leader;
       this.#invited.clear();
-      for (const line of this.#lines) this.#waiting.add(line);
+      for (const connection of this.#connections) this.#waiting.add(connection);
     }
     const nowMs = this.#clock.nowMs();
-    for (const [line, atMs] of this.#invited) {
-      if (atMs > nowMs - INVITED_MS) break;
-      this.#invited.delete(line);
+    for (const [connection, atMs] of this.#invited) {
+      if (atMs > nowMs - INVITATION_TTL_MS) break;
+      this.#invited.delete(connection);
     }
-    this.#tellSome();
-    if (!this.#word.ready || nowMs < this.#waitsAtMs) return;
-    this.#waitsAtMs = nowMs + WAITS_MS;
-    for (const { node } of this.#waiting) if (node !== null) this.#options.waits(node);
+    this.#notifyBatch();
+    if (!this.#leader.ready || nowMs < this.#reportWaitingAt) return;
+    this.#reportWaitingAt = nowMs + WAITING_REPORT_MS;
+    for (const { node } of this.#waiting) if (node !== null) this.#options.onWaiting(node);
   }
 
-  #tellSome(): void {
-    if (this.#telling) return;
-    const word = this.#word;
-    const text = JSON.stringify({ leader: word });
-    let told = 0;
-    for (const line of this.#waiting) {
+  #notifyBatch(): void {
+    if (this.#notifying) return;
+    const leader = this.#leader;
+    const text = JSON.stringify({ leader });
+    let notified = 0;
+    for (const connection of this.#waiting) {
       if (
-        told >= TOLD_AT_ONCE ||
-        (word.ready && this.#invited.size + this.#registering.size >= INVITED_MAX)
+        notified >= NOTIFY_BATCH_SIZE ||
+        (leader.ready && this.#invited.size + this.#registering.size >= MAX_INVITED)
       )
         break;
-      this.#waiting.delete(line);
-      if (word.ready) this.#invited.set(line, this.#clock.nowMs());
-      line.wire.send(text);
-      told += 1;
+      this.#waiting.delete(connection);
+      if (leader.ready) this.#invited.set(connection, this.#clock.nowMs());
+      connection.socket.send(text);
+      notified += 1;
     }
-    if (told < TOLD_AT_ONCE) return;
-    this.#telling = true;
+    if (notified < NOTIFY_BATCH_SIZE) return;
+    this.#notifying = true;
     this.#clock.soon(() => {
-      this.#telling = false;
-      this.#tellSome();
+      this.#notifying = false;
+      this.#notifyBatch();
     });
   }
 
-  #heard(line: Line, text: string): void {
-    if (!this.#lines.has(line)) return;
+  #onMessage(connection: Connection, text: string): void {
+    if (!this.#connections.has(connection)) return;
     let message: Partial<Record<string, unknown>>;
     try {
       message = JSON.parse(text) as typeof message;
       if (typeof message !== 'object' || message === null) throw new TypeError('not an object');
     } catch {
-      this.#refuseLine(line, 'a message is not a JSON object');
+      this.#disconnect(connection, 'a message is not a JSON object');
       return;
     }
     const { id, call, heartbeat, ack, stop, responseTo } = message;
     if (typeof id === 'number' && Number.isSafeInteger(id) && id >= 0)
-      void this.#call(line, id, call, message.input);
-    else if (heartbeat !== undefined) this.#beat(line, heartbeat, ack);
-    else if (typeof stop === 'number') line.streams.get(stop)?.abort();
-    else if (message.hello === true) this.#hello(line, message.cluster, message.node);
+      void this.#call(connection, id, call, message.input);
+    else if (heartbeat !== undefined) this.#onHeartbeat(connection, heartbeat, ack);
+    else if (typeof stop === 'number') connection.streams.get(stop)?.abort();
+    else if (message.hello === true) this.#onHello(connection, message.cluster, message.node);
     else if (responseTo !== undefined) {
-      const flaw = this.#options.questions.told(line.wire, responseTo, message.log);
-      if (flaw !== null) this.#refuseLine(line, flaw);
-    } else this.#refuseLine(line, 'a message is none of those that a worker may send');
+      const validationError = this.#options.workerRequests.onResponse(connection.socket, responseTo, message.log);
+      if (validationError !== null) this.#disconnect(connection, validationError);
+    } else this.#disconnect(connection, 'unknown message type');
   }
 
-  #refuseLine({ wire }: Line, why: string): void {
-    this.#log.log('line', 'warn', `a worker's line was closed: ${why}`);
-    wire.close();
+  #disconnect({ socket }: Connection, reason: string): void {
+    this.#log.log('line', 'warn', `a worker connection was closed: ${reason}`);
+    socket.close();
   }
 
-  #hello(line: Line, cluster: unknown, node: unknown): void {
-    const { id, timeline } = (cluster ?? {}) as Partial<ClusterRef>;
+  #onHello(connection: Connection, cluster: unknown, node: unknown): void {
+    const { id, timeline: timeline } = (cluster ?? {}) as Partial<ClusterRef>;
     try {
-      if (typeof id === 'string' && typeof timeline === 'string') this.#options.meet({ id, timeline });
-      if (typeof node === 'string' && node !== line.node) this.#serves(line, node);
+      if (typeof id === 'string' && typeof timeline === 'string') this.#options.checkCluster({ id, timeline: timeline });
+      if (typeof node === 'string' && node !== connection.node) this.#bindNode(connection, node);
     } catch (error) {
-      this.#refuseLine(line, (error as Error).message);
+      this.#disconnect(connection, (error as Error).message);
       return;
     }
-    if (this.#word.ready && line.registeredTerm !== this.#word.term) {
-      this.#waiting.add(line);
-      this.#tellSome();
-      // It is not its turn yet. Without an answer it would give up the line, and stand at the end
+    if (this.#leader.ready && connection.registeredTerm !== this.#leader.term) {
+      this.#waiting.add(connection);
+      this.#notifyBatch();
+      // It is not its turn yet. Without a response it would give up the connection, and stand at the end
       // of the queue with a new one.
-      if (this.#waiting.has(line))
-        line.wire.send(JSON.stringify({ leader: { ...this.#word, ready: false } }));
-    } else line.wire.send(JSON.stringify({ leader: this.#word }));
+      if (this.#waiting.has(connection))
+        connection.socket.send(JSON.stringify({ leader: { ...this.#leader, ready: false } }));
+    } else connection.socket.send(JSON.stringify({ leader: this.#leader }));
   }
 
   /**
-   * Called only when the node of a line changes, because a worker that lost its node to another one
+   * Called only when the node of a connection changes, because a worker that lost its node to another one
    * keeps naming it until it ends.
    */
-  #serves(line: Line, node: string): void {
-    refuseOtherNode(line.visitor.caller, node);
-    const { questions } = this.#options;
-    if (line.node !== null) questions.closed(line.node, line.wire);
-    line.node = node;
-    questions.opened(node, line.wire);
+  #bindNode(connection: Connection, node: string): void {
+    requireOwnNode(connection.peer.caller, node);
+    const { workerRequests } = this.#options;
+    if (connection.node !== null) workerRequests.closed(connection.node, connection.socket);
+    connection.node = node;
+    workerRequests.opened(node, connection.socket);
   }
 
-  #beat(line: Line, value: unknown, ack: unknown): void {
+  #onHeartbeat(connection: Connection, value: unknown, ack: unknown): void {
     const { nodeId, session, blockedMs } = (value ?? {}) as Partial<Heartbeat>;
     if (
       typeof nodeId !== 'string' ||
       !Number.isSafeInteger(session) ||
       typeof blockedMs !== 'number'
     ) {
-      this.#refuseLine(line, 'a heartbeat lacks nodeId, session or blockedMs');
+      this.#disconnect(connection, 'a heartbeat lacks nodeId, session or blockedMs');
       return;
     }
-    if (typeof ack === 'number') confirm(line, ack);
+    if (typeof ack === 'number') confirm(connection, ack);
     try {
-      refuseOtherNode(line.visitor.caller, nodeId);
+      requireOwnNode(connection.peer.caller, nodeId);
     } catch (error) {
-      this.#refuseLine(line, (error as Error).message);
+      this.#disconnect(connection, (error as Error).message);
       return;
     }
-    if (this.#options.isWitness === true) void this.#recheck(line);
+    if (this.#options.isWitness === true) void this.#recheck(connection);
     if (
-      this.#beats.push({
+      this.#heartbeats.push({
         nodeId,
         session: session as number,
         blockedMs: Math.max(0, Math.round(blockedMs)),
       }) > 1
     )
       return;
-    this.#clock.after(BEATS_MS, () => {
-      const heartbeats = this.#beats;
-      this.#beats = [];
+    this.#clock.after(HEARTBEAT_BATCH_MS, () => {
+      const heartbeats = this.#heartbeats;
+      this.#heartbeats = [];
       // Without a leader nobody counts silence either.
       this.#options.handlers
         .heartbeatNodes(
-          { params: {}, query: {}, body: { heartbeats } },
-          contextOf(this.#options.self ?? line.visitor.caller),
+          { params: {}, query: {}, body: { heartbeats: heartbeats } },
+          createContext(this.#options.self ?? connection.peer.caller),
         )
         .catch(() => {});
     });
   }
 
-  async #call(line: Line, id: number, name: unknown, input: unknown): Promise<void> {
+  async #call(connection: Connection, id: number, name: unknown, input: unknown): Promise<void> {
     const validate = this.#validators.get(name as WorkerRoute);
-    const wrong =
+    const validationError =
       validate === undefined ? `call: expected one of ${WORKER_ROUTES.join(', ')}` : validate(input);
     const registers = name === 'registerNode';
     if (registers) {
-      this.#invited.delete(line);
-      this.#registering.add(line);
+      this.#invited.delete(connection);
+      this.#registering.add(connection);
     }
     try {
-      if (wrong !== null) throw new QuorateError('invalidRequest', wrong);
-      const admitted = line.visitor.admit?.();
+      if (validationError !== null) throw new QuorateError('invalidRequest', validationError);
+      const admitted = connection.peer.admit?.();
       if (admitted instanceof Promise) await admitted;
       if (name === 'watchAssignments') {
-        await this.#stream(line, id, input as RequestInput<'watchAssignments'>);
+        await this.#stream(connection, id, input as RequestInput<'watchAssignments'>);
         return;
       }
       const handle = this.#options.handlers[name as Exclude<WorkerRoute, 'watchAssignments'>] as (
         input: unknown,
         context: CallContext,
       ) => Promise<unknown>;
-      let answer: unknown;
-      line.calls += 1;
+      let response: unknown;
+      connection.calls += 1;
       try {
-        answer = await handle(input, contextOf(line.visitor.caller));
+        response = await handle(input, createContext(connection.peer.caller));
       } finally {
-        line.calls -= 1;
+        connection.calls -= 1;
       }
-      if (registers) this.#registered(line);
-      line.wire.send(`{"id":${id},"response":${JSON.stringify(answer)}}`);
+      if (registers) this.#registered(connection);
+      connection.socket.send(`{"id":${id},"response":${JSON.stringify(response)}}`);
     } catch (error) {
-      line.wire.send(
+      connection.socket.send(
         `{"id":${id},"problem":${JSON.stringify(this.#problem(String(name), error))}}`,
       );
-      if (error instanceof QuorateError && isPermanent(error.code)) void this.#recheck(line);
+      if (error instanceof QuorateError && isPermanent(error.code)) void this.#recheck(connection);
     } finally {
-      if (registers && this.#registering.delete(line)) this.#tellSome();
+      if (registers && this.#registering.delete(connection)) this.#notifyBatch();
     }
   }
 
   /**
-   * Closes the line if the worker's token was revoked or its certificate authority removed. The
+   * Closes the connection if the worker's token was revoked or its CA removed. The
    * worker learns the reason when it reconnects.
    */
-  async #recheck(line: Line): Promise<void> {
+  async #recheck(connection: Connection): Promise<void> {
     try {
-      await line.visitor.admit?.();
+      await connection.peer.admit?.();
     } catch (error) {
       if (error instanceof QuorateError && ERROR_STATUS[error.code] < 500)
-        this.#refuseLine(line, error.message);
+        this.#disconnect(connection, error.message);
     }
   }
 
-  #registered(line: Line): void {
-    line.registeredTerm = this.#word.term;
+  #registered(connection: Connection): void {
+    connection.registeredTerm = this.#leader.term;
     // The worker registered without an invitation, and may still believe that this leader is not
     // ready.
-    if (this.#waiting.delete(line)) line.wire.send(JSON.stringify({ leader: this.#word }));
+    if (this.#waiting.delete(connection)) connection.socket.send(JSON.stringify({ leader: this.#leader }));
   }
 
-  async #stream(line: Line, id: number, input: RequestInput<'watchAssignments'>): Promise<void> {
+  async #stream(connection: Connection, id: number, input: RequestInput<'watchAssignments'>): Promise<void> {
     const { handlers, relay, leader } = this.#options;
-    const { caller } = line.visitor;
-    const over = new AbortController();
-    line.streams.get(id)?.abort();
-    line.streams.set(id, over);
-    const { signal } = over;
+    const { caller } = connection.peer;
+    const controller = new AbortController();
+    connection.streams.get(id)?.abort();
+    connection.streams.set(id, controller);
+    const { signal } = controller;
     try {
       const { address, ready } = leader();
-      const lines: Lines =
+      const updates: UpdateStream =
         ready || address === null
           ? await handlers.watchAssignments(input, { forwarded: false, signal, caller })
           : await relay(input, signal, caller);
-      lines.confirms = true;
-      line.wire.send(`{"id":${id},"response":null}`);
-      for await (const each of lines) {
+      updates.confirms = true;
+      connection.socket.send(`{"id":${id},"response":null}`);
+      for await (const update of updates) {
         if (signal.aborted) return;
-        line.sent.push(lines);
-        // A slow reader gets the next line when it has taken this one: what happens meanwhile is
+        connection.sent.push(updates);
+        // A slow reader gets the next update when it has taken this one: what happens meanwhile is
         // one change.
         await new Promise<void>((resolve) => {
-          line.wire.send(`{"id":${id},"update":${serializeUpdate(each)}}`, resolve);
-          // PERF: a task waits for it. An answer that comes out of the same block shares the system
+          connection.socket.send(`{"id":${id},"update":${serializeUpdate(update)}}`, resolve);
+          // PERF: a task waits for it. A response that comes out of the same batch shares the system
           // call.
-          if (line.calls === 0) line.wire.flush?.();
+          if (connection.calls === 0) connection.socket.flush?.();
         });
       }
-      line.wire.send(`{"id":${id},"end":true}`);
+      connection.socket.send(`{"id":${id},"end":true}`);
     } finally {
-      over.abort();
-      if (line.streams.get(id) === over) line.streams.delete(id);
+      controller.abort();
+      if (connection.streams.get(id) === controller) connection.streams.delete(id);
     }
   }
 
   #problem(name: string, error: unknown): object {
-    const known = problemOf(error, this.#options.limits.maxBodyBytes);
+    const known = toProblem(error, this.#options.limits.maxBodyBytes);
     if (known !== null) return known;
     const { message, stack } = error as Error;
     this.#log.log(`internal:${name}`, 'error', `${name} failed: ${message}`, { stack });
     return problem(
       'internal',
-      `${name} failed in a way that was not foreseen; the manager's log says more`,
+      `${name} failed with an unexpected error; see the manager's log`,
     );
   }
 }
 
-/** The worker has `ack` lines of assignments. */
-function confirm(line: Line, ack: number): void {
-  const more = Math.min(ack - line.confirmed, line.sent.length);
+/** The worker acknowledges `ack` assignment updates in total. */
+function confirm(connection: Connection, ack: number): void {
+  const more = Math.min(ack - connection.confirmed, connection.sent.length);
   if (more <= 0) return;
-  line.confirmed += more;
-  for (const lines of line.sent.splice(0, more)) lines.received?.();
+  connection.confirmed += more;
+  for (const updates of connection.sent.splice(0, more)) updates.received?.();
 }
 
-/** Nobody aborts a call on a line: it is short, and what it has written stays written. */
+/** Nobody aborts a call on a connection: it is short, and what it has written stays written. */
 const NEVER = new AbortController().signal;
-const contextOf = (caller: Caller | null): CallContext => ({
+const createContext = (caller: Caller | null): CallContext => ({
   forwarded: false,
   signal: NEVER,
   caller,
@@ -472,11 +447,11 @@ function inputValidator(contract: Contract): Validator {
   return (input) => {
     if (typeof input !== 'object' || input === null)
       return 'input: expected an object with params, query and body';
-    const given = input as {
+    const parts = input as {
       readonly params?: unknown;
       readonly query?: unknown;
       readonly body?: unknown;
     };
-    return params(given.params ?? {}) ?? query(given.query ?? {}) ?? body(given.body);
+    return params(parts.params ?? {}) ?? query(parts.query ?? {}) ?? body(parts.body);
   };
 }

@@ -7,16 +7,16 @@ import type { LeaderInfo } from '../../../protocol/worker-messages.js';
 import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
 import type { Caller } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
-import { meetWorker } from '../handlers/check-cluster.js';
+import { checkWorkerCluster } from '../handlers/check-cluster.js';
 import type { HandlersOptions } from '../handlers/options.js';
 
-/** What a worker's line needs of its manager beside the API's handlers. */
-export interface LineSource {
+/** What a worker's connection needs of its manager beside the API's handlers. */
+export interface GatewaySource {
   readonly isWitness: boolean;
   /** Throws a QuorateError if the worker belongs elsewhere. */
-  meet(cluster: ClusterRef): void;
+  checkCluster(cluster: ClusterRef): void;
   leader(): LeaderInfo;
-  waits(nodeId: string): void;
+  onWaiting(nodeId: string): void;
   relay(
     input: RequestInput<'watchAssignments'>,
     signal: AbortSignal,
@@ -24,15 +24,15 @@ export interface LineSource {
   ): Promise<AsyncIterable<AssignmentUpdate>>;
 }
 
-/** A follower passes on what it cannot answer: `relay` opens the stream at the leader. */
-export function lineSource(
+/** A follower forwards what it cannot handle: `relay` opens the stream at the leader. */
+export function createGatewaySource(
   replica: Replica,
   call: Transport,
-  over?: HandlersOptions['over'],
-): LineSource {
+  retire?: HandlersOptions['retire'],
+): GatewaySource {
   return {
     isWitness: replica.isWitness,
-    meet: (cluster) => meetWorker({ replica, ...(over === undefined ? {} : { over }) }, cluster),
+    checkCluster: (cluster) => checkWorkerCluster({ replica, ...(retire === undefined ? {} : { retire }) }, cluster),
     leader: () => {
       const { leader } = replica;
       return {
@@ -41,7 +41,7 @@ export function lineSource(
         ready: replica.isLeader && replica.leadership !== null && !replica.isStopping,
       };
     },
-    waits: (nodeId) => replica.leadership?.deferLease(toNodeId(nodeId)),
+    onWaiting: (nodeId) => replica.leadership?.deferLease(toNodeId(nodeId)),
     relay: async (input, signal, caller) => {
       const { leader } = replica;
       if (leader === null || leader.id === replica.config.serverId) throw replica.noLeader();
@@ -59,7 +59,7 @@ export function lineSource(
         );
       throw new QuorateError(
         'noLeader',
-        `manager ${leader.name} leads, but did not answer (${opened.reason})`,
+        `manager ${leader.name} leads, but did not respond (${opened.reason})`,
         200,
       );
     },

@@ -8,29 +8,26 @@ import {
 import { compileValidator } from '../http/validate.js';
 
 /**
- * unconnected: no line to the node is open here. silent: its worker does not answer in time,
+ * unconnected: no connection to the node is open here. silent: its worker does not respond in time,
  * perhaps because a handler holds its main loop.
  */
-export type Unanswered = 'unconnected' | 'silent';
+export type NoResponse = 'unconnected' | 'silent';
 
-interface Asked {
-  readonly wire: Socket;
+interface PendingRequest {
+  readonly socket: Socket;
   readonly timer: Timer;
-  readonly settle: (answer: LogResponse | Unanswered) => void;
+  readonly settle: (response: LogResponse | NoResponse) => void;
 }
 
-/** How much longer than its `waitMs` an answer may take. */
-const LATE_MS = 2000;
-const validAnswer = compileValidator(LogResponseSchema, 'body');
+/** How much longer than its `waitMs` a response may take. */
+const RESPONSE_GRACE_MS = 2000;
+const validateResponse = compileValidator(LogResponseSchema, 'body');
 
-/**
- * Questions to workers, sent over their lines. Every manager has a line to each worker, so this
- * works without a leader.
- */
-export class Questions {
+/** Requests to workers. Every manager is connected to each worker, so no leader is needed. */
+export class WorkerRequests {
   readonly #clock: Clock;
-  readonly #wires = new Map<string, Socket>();
-  readonly #asked = new Map<number, Asked>();
+  readonly #sockets = new Map<string, Socket>();
+  readonly #pending = new Map<number, PendingRequest>();
   #lastId = 0;
 
   constructor(clock: Clock) {
@@ -38,43 +35,43 @@ export class Questions {
   }
 
   /** Also resolves with `silent` when the signal aborts. Never rejects. */
-  log(nodeId: string, log: LogRequest, signal: AbortSignal): Promise<LogResponse | Unanswered> {
-    const wire = this.#wires.get(nodeId);
-    if (wire === undefined) return Promise.resolve('unconnected');
+  log(nodeId: string, log: LogRequest, signal: AbortSignal): Promise<LogResponse | NoResponse> {
+    const socket = this.#sockets.get(nodeId);
+    if (socket === undefined) return Promise.resolve('unconnected');
     return new Promise((resolve) => {
       const ask = ++this.#lastId;
-      const settle = (answer: LogResponse | Unanswered): void => {
-        this.#asked.delete(ask);
+      const settle = (response: LogResponse | NoResponse): void => {
+        this.#pending.delete(ask);
         timer.cancel();
-        signal.removeEventListener('abort', left);
-        resolve(answer);
+        signal.removeEventListener('abort', giveUp);
+        resolve(response);
       };
-      const left = (): void => settle('silent');
-      const timer = this.#clock.after(log.waitMs + LATE_MS, left);
-      signal.addEventListener('abort', left);
-      this.#asked.set(ask, { wire, timer, settle });
-      wire.send(JSON.stringify({ requestId: ask, log } satisfies ManagerRequest));
+      const giveUp = (): void => settle('silent');
+      const timer = this.#clock.after(log.waitMs + RESPONSE_GRACE_MS, giveUp);
+      signal.addEventListener('abort', giveUp);
+      this.#pending.set(ask, { socket, timer, settle });
+      socket.send(JSON.stringify({ requestId: ask, log } satisfies ManagerRequest));
     });
   }
 
-  /** The worker at the other end of this line serves the node. */
-  opened(nodeId: string, wire: Socket): void {
-    this.#wires.set(nodeId, wire);
+  /** The worker at the other end of this connection serves the node. */
+  opened(nodeId: string, socket: Socket): void {
+    this.#sockets.set(nodeId, socket);
   }
 
-  closed(nodeId: string, wire: Socket): void {
-    if (this.#wires.get(nodeId) === wire) this.#wires.delete(nodeId);
-    for (const asked of [...this.#asked.values()])
-      if (asked.wire === wire) asked.settle('unconnected');
+  closed(nodeId: string, socket: Socket): void {
+    if (this.#sockets.get(nodeId) === socket) this.#sockets.delete(nodeId);
+    for (const pending of [...this.#pending.values()])
+      if (pending.socket === socket) pending.settle('unconnected');
   }
 
-  /** Returns why the answer is invalid, or null. */
-  told(wire: Socket, id: unknown, log: unknown): string | null {
-    const asked = this.#asked.get(id as number);
+  /** Returns why the response is invalid, or null. */
+  onResponse(socket: Socket, id: unknown, log: unknown): string | null {
+    const pending = this.#pending.get(id as number);
     // It came too late.
-    if (asked === undefined || asked.wire !== wire) return null;
-    const flaw = validAnswer(log);
-    asked.settle(flaw === null ? (log as LogResponse) : 'silent');
-    return flaw === null ? null : `the answer to a question about a log is not valid: ${flaw}`;
+    if (pending === undefined || pending.socket !== socket) return null;
+    const validationError = validateResponse(log);
+    pending.settle(validationError === null ? (log as LogResponse) : 'silent');
+    return validationError === null ? null : `invalid log response: ${validationError}`;
   }
 }

@@ -5,32 +5,32 @@ import { WebSocketServer } from 'ws';
 import { type Problem, problem, QuorateError } from '../../../protocol/errors.js';
 import { WORKER_CONNECT_PATH } from '../../../protocol/worker-messages.js';
 import { PROBLEM_TYPE } from '../http/errors.js';
-import type { Gate } from '../access/authorizer.js';
+import type { Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
-import type { HttpGuard } from '../http/host-check.js';
-import { ANYWAY, type LineServer, type Visitor } from './gateway.js';
+import type { HostCheck } from '../http/host-check.js';
+import { ANONYMOUS_PEER, type WorkerGateway, type RemotePeer } from './gateway.js';
 
-export interface LineDoor {
-  readonly guard: HttpGuard;
-  readonly gate: Gate | null;
-  readonly textBytesMax: number;
+export interface UpgradeOptions {
+  readonly hostCheck: HostCheck;
+  readonly authorizer: Authorizer | null;
+  readonly maxMessageBytes: number;
 }
 
 /**
- * Takes the workers' lines at WORKER_CONNECT_PATH of the API's port. A request that asks for another protocol
+ * Accepts the workers' connections at WORKER_CONNECT_PATH of the API's port. A request that asks for another protocol
  * (curl offers HTTP/2 with --http2) is answered as if it had not asked, as RFC 9110, section 7.8
  * allows.
  */
-export function acceptLines(
+export function acceptWorkerConnections(
   server: Server,
-  lines: LineServer,
-  { guard, gate, textBytesMax }: LineDoor,
+  gateway: WorkerGateway,
+  { hostCheck, authorizer, maxMessageBytes }: UpgradeOptions,
 ): void {
   const sockets = new WebSocketServer({
     noServer: true,
     perMessageDeflate: false,
     clientTracking: false,
-    maxPayload: textBytesMax,
+    maxPayload: maxMessageBytes,
   });
   server.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) => {
     socket.on('error', () => socket.destroy());
@@ -39,13 +39,13 @@ export function acceptLines(
       return;
     }
     if (request.headers.upgrade?.toLowerCase() !== 'websocket') {
-      answerPlainly(server, request, socket);
+      serveWithoutUpgrade(server, request, socket);
       return;
     }
-    const wrong = guard.check(request.headers.host, request.headers.origin);
-    if (wrong !== null) refuse(request, socket, problem('invalidRequest', wrong));
+    const validationError = hostCheck.check(request.headers.host, request.headers.origin);
+    if (validationError !== null) reject(request, socket, problem('invalidRequest', validationError));
     else if (request.url?.split('?', 1)[0] !== WORKER_CONNECT_PATH)
-      refuse(
+      reject(
         request,
         socket,
         problem(
@@ -53,10 +53,10 @@ export function acceptLines(
           `there is no WebSocket at ${request.url?.slice(0, 200)}; workers connect to ${WORKER_CONNECT_PATH}`,
         ),
       );
-    else if (gate === null) open(request, socket, head, ANYWAY);
+    else if (authorizer === null) open(request, socket, head, ANONYMOUS_PEER);
     else {
       const admit = (): Caller | Promise<Caller> =>
-        gate.admit('worker', request.headers.authorization, request.socket);
+        authorizer.admit('worker', request.headers.authorization, request.socket);
       Promise.resolve()
         .then(admit)
         .then(
@@ -64,12 +64,12 @@ export function acceptLines(
           (error: unknown) => {
             const { code, message } =
               error instanceof QuorateError ? error : new QuorateError('internal', String(error));
-            refuse(request, socket, problem(code, message));
+            reject(request, socket, problem(code, message));
           },
         );
     }
   });
-  const open = (request: IncomingMessage, socket: Duplex, head: Buffer, visitor: Visitor): void => {
+  const open = (request: IncomingMessage, socket: Duplex, head: Buffer, peer: RemotePeer): void => {
     if (socket.destroyed) return;
     sockets.handleUpgrade(request, socket, head, (accepted) => {
       let corked = false;
@@ -78,10 +78,10 @@ export function acceptLines(
         corked = false;
         socket.uncork();
       };
-      const line = lines.accept(
+      const connection = gateway.accept(
         {
           send: (text, written) => {
-            // PERF: an answer and the assignments that follow from it leave in one system call,
+            // PERF: a response and the assignments that follow from it leave in one system call,
             // before the next requests are read.
             if (!corked) {
               corked = true;
@@ -93,22 +93,19 @@ export function acceptLines(
           flush,
           close: () => accepted.terminate(),
         },
-        visitor,
+        peer,
       );
       accepted.on('message', (data: Buffer, isBinary) => {
         if (isBinary) accepted.close(1003, 'texts only');
-        else line.heard(data.toString('utf8'));
+        else connection.onMessage(data.toString('utf8'));
       });
       accepted.on('error', () => accepted.terminate());
-      accepted.on('close', () => line.closed());
+      accepted.on('close', () => connection.closed());
     });
   };
 }
 
-/**
- * Whether nothing is being answered on this connection: a client may send the next request before
- * that, and Node.js throws if two answers want one socket.
- */
+/** Whether no response is in progress: with pipelining, Node.js throws if two share a socket. */
 function isFree(request: IncomingMessage, socket: Socket): boolean {
   const probe = new ServerResponse(request);
   try {
@@ -124,34 +121,34 @@ function responseOn(request: IncomingMessage, socket: Duplex): ServerResponse {
   const response = new ServerResponse(request);
   response.shouldKeepAlive = false;
   response.assignSocket(socket as Parameters<ServerResponse['assignSocket']>[0]);
-  // Node.js no longer manages this connection. Unread bytes would keep it open for ever, and a long
-  // answer would wait for ever after its first piece.
+  // Node.js no longer manages this connection. Unread bytes would keep it open forever, and a long
+  // response would wait forever after its first piece.
   socket.resume().on('drain', () => response.emit('drain'));
   response.on('finish', () => request.socket.destroySoon());
   return response;
 }
 
-function answerPlainly(server: Server, request: IncomingMessage, socket: Duplex): void {
+function serveWithoutUpgrade(server: Server, request: IncomingMessage, socket: Duplex): void {
   if (request.method === 'GET' || request.method === 'HEAD')
     server.emit('request', request, responseOn(request, socket));
   // Node.js has stopped reading at the headers, so the body is out of reach.
   else {
-    const asked = request.headers.upgrade?.slice(0, 100);
-    refuse(
+    const protocol = request.headers.upgrade?.slice(0, 100);
+    reject(
       request,
       socket,
       problem(
         'invalidRequest',
-        `header upgrade: ${asked} is not spoken here; send the request without it`,
+        `header upgrade: ${protocol} is not supported; send the request without it`,
       ),
     );
   }
 }
 
-function refuse(request: IncomingMessage, socket: Duplex, answer: Problem): void {
-  const body = JSON.stringify(answer);
+function reject(request: IncomingMessage, socket: Duplex, response: Problem): void {
+  const body = JSON.stringify(response);
   responseOn(request, socket)
-    .writeHead(answer.status, {
+    .writeHead(response.status, {
       'content-type': PROBLEM_TYPE,
       'content-length': Buffer.byteLength(body),
     })

@@ -1,4 +1,4 @@
-import { isAtLeast, levelOf } from '../../shared/disk-space.js';
+import { isAtLeast, getDiskLevel } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /**
@@ -18,13 +18,13 @@ export function diskController(context: ControllerContext): Controller {
       warnings = [];
       for (const server of voters) {
         const space = machines.getDisk(server, nowMs);
-        if (space === null || levelOf(space) === 'ample') continue;
+        if (space === null || getDiskLevel(space) === 'ample') continue;
         warnings.push(
           `The disk of manager ${host.nameOf(server)} has only ${Math.floor(space.freeBytes / 2 ** 20)} MiB of free space.`,
         );
         if (
           server === config.serverId &&
-          isAtLeast(levelOf(space), 'short') &&
+          isAtLeast(getDiskLevel(space), 'short') &&
           !isAtLeast(context.diskLevel, 'short')
         )
           host.stepAside('its disk is nearly full');

@@ -1,6 +1,6 @@
 import { stateBytes } from '../../../cluster/state/usage.js';
 import { DEFAULT_SETTINGS, getStateLimit } from '../../../model/settings.js';
-import { formatMiB, heapTooSmallText } from '../../shared/heap-capacity.js';
+import { formatMiB, formatHeapWarning } from '../../shared/heap-capacity.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controller.js';
 
 const WARNING_SHARE = 0.8;
@@ -35,7 +35,7 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
       .heaps()
       .flatMap(({ name, capacityBytes }) =>
         capacityBytes !== null && capacityBytes < maxStateBytes
-          ? heapTooSmallText(name, capacityBytes, maxStateBytes)
+          ? formatHeapWarning(name, capacityBytes, maxStateBytes)
           : [],
       );
     if (stateBytes(state) < WARNING_SHARE * getStateLimit(state.settings)) return [];

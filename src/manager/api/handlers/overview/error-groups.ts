@@ -1,24 +1,24 @@
 import type { ErrorGroupView } from '../../../../protocol/overview-schemas.js';
 import type { TaskSnapshot } from '../../../../cluster/queries/views.js';
 
-const TEXT_MAX = 300;
+const MAX_TEXT_LENGTH = 300;
 
 /** The parts that differ between similar errors: ids, hashes, quoted names, times and numbers. */
 const VARIABLE_PARTS =
   /[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}|\b(?=[a-f]*\d)[0-9a-f]{8,}\b|"[^"]*"|'[^']*'|`[^`]*`|\d+(?:[.:,]\d+)*/gi;
 
-export const alike = (text: string): string => text.replace(VARIABLE_PARTS, '…');
+export const normalizeError = (text: string): string => text.replace(VARIABLE_PARTS, '…');
 
 /**
- * What a failed task ran, and why it failed. `how` is not generalized, because exit codes and
+ * What a failed task ran, and why it failed. `cause` is not generalized, because exit codes and
  * signals must stay different.
  */
-export function failureOf({ run, result, attempts }: TaskSnapshot): {
+export function describeFailure({ run, result, attempts }: TaskSnapshot): {
   readonly what: string;
-  readonly how: string;
+  readonly cause: string;
   readonly text: string;
 } {
-  const what =
+  const subject =
     run.type === 'handler'
       ? run.name
       : ((run.type === 'container' ? run.image : run.argv[0])?.split('/').at(-1) ?? '');
@@ -26,49 +26,49 @@ export function failureOf({ run, result, attempts }: TaskSnapshot): {
   const thrown = result?.errors[0];
   if (thrown !== undefined)
     return {
-      what,
-      how: typeof thrown.code === 'string' ? thrown.code : thrown.name,
-      text: line(thrown.message),
+      what: subject,
+      cause: typeof thrown.code === 'string' ? thrown.code : thrown.name,
+      text: firstLine(thrown.message),
     };
   if (last !== undefined && last.outcome !== 'failed')
-    return { what, how: last.outcome ?? 'failed', text: line(last.reason ?? result?.error ?? '') };
-  if (result?.signal != null) return { what, how: result.signal, text: lastLine(result.output) };
+    return { what: subject, cause: last.outcome ?? 'failed', text: firstLine(last.reason ?? result?.error ?? '') };
+  if (result?.signal != null) return { what: subject, cause: result.signal, text: lastLine(result.output) };
   if (result?.exitCode != null)
-    return { what, how: `exit code ${result.exitCode}`, text: lastLine(result.output) };
-  return { what, how: 'failed', text: line(result?.error ?? last?.reason ?? '') };
+    return { what: subject, cause: `exit code ${result.exitCode}`, text: lastLine(result.output) };
+  return { what: subject, cause: 'failed', text: firstLine(result?.error ?? last?.reason ?? '') };
 }
 
-const line = (text: string): string => (text.trim().split('\n', 1)[0] ?? '').slice(0, TEXT_MAX);
+const firstLine = (text: string): string => (text.trim().split('\n', 1)[0] ?? '').slice(0, MAX_TEXT_LENGTH);
 /** The last line of a program's output usually says why it failed. */
 const lastLine = (output: string): string =>
-  output.slice(-4096).trimEnd().split('\n').at(-1)?.trim().slice(0, TEXT_MAX) ?? '';
+  output.slice(-4096).trimEnd().split('\n').at(-1)?.trim().slice(0, MAX_TEXT_LENGTH) ?? '';
 
 /** Groups tasks with similar errors. `tasks` must be sorted by their end, newest first. */
-export function familiesOf(tasks: readonly TaskSnapshot[]): ErrorGroupView[] {
-  const families = new Map<string, ErrorGroupView>();
+export function groupErrors(tasks: readonly TaskSnapshot[]): ErrorGroupView[] {
+  const groups = new Map<string, ErrorGroupView>();
   for (const task of tasks) {
-    const { what, how, text } = failureOf(task);
-    const said = (words: string): string => (words === '' ? how : `${how}: ${words}`);
-    const error = said(alike(text));
-    const endedMs = task.finishedAt ?? task.submittedAt;
-    const key = `${what}\n${error}`;
-    const family = families.get(key);
-    if (family === undefined)
-      families.set(key, {
-        what,
+    const { what: subject, cause, text } = describeFailure(task);
+    const withCause = (message: string): string => (message === '' ? cause : `${cause}: ${message}`);
+    const error = withCause(normalizeError(text));
+    const finishedAt = task.finishedAt ?? task.submittedAt;
+    const key = `${subject}\n${error}`;
+    const group = groups.get(key);
+    if (group === undefined)
+      groups.set(key, {
+        what: subject,
         error,
-        sample: said(text),
+        sample: withCause(text),
         count: 1,
-        firstSeenAt: endedMs,
-        lastSeenAt: endedMs,
+        firstSeenAt: finishedAt,
+        lastSeenAt: finishedAt,
         ids: [task.id],
       });
     else {
-      family.count++;
-      family.firstSeenAt = Math.min(family.firstSeenAt, endedMs);
-      family.lastSeenAt = Math.max(family.lastSeenAt, endedMs);
-      family.ids.push(task.id);
+      group.count++;
+      group.firstSeenAt = Math.min(group.firstSeenAt, finishedAt);
+      group.lastSeenAt = Math.max(group.lastSeenAt, finishedAt);
+      group.ids.push(task.id);
     }
   }
-  return [...families.values()];
+  return [...groups.values()];
 }

@@ -1,9 +1,9 @@
 import { toWallTime } from '../../../../model/dates.js';
 import type { Handlers } from '../../api.js';
-import { cursorAt, placeOf } from '../cursors.js';
-import { familiesOf } from './error-groups.js';
+import { formatCursor, parseCursor } from '../cursors.js';
+import { groupErrors } from './error-groups.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
-import { listSourceOf, pageOfTasks } from '../list-tasks.js';
+import { createListSource, readTaskPage } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
 import { taskFilter } from '../task-filter.js';
@@ -15,32 +15,32 @@ export function failureHandlers({
   replica,
   clock,
 }: HandlersOptions): Pick<Handlers, 'listFailures'> {
-  const source = listSourceOf(replica, clock);
+  const source = createListSource(replica, clock);
   return {
     listFailures: async ({ query }) => {
       const { cursor, consistency, ...rest } = query;
       await untilConsistent(replica, consistency);
-      const { queuedSeq, clockSegments: stretches } = replica.state;
-      const wanted = {
-        filter: taskFilter({ ...rest, state: 'failed' }, stretches),
+      const { queuedSeq, clockSegments } = replica.state;
+      const listOptions = {
+        filter: taskFilter({ ...rest, state: 'failed' }, clockSegments),
         limit: LIMIT,
         order: 'newest',
       } as const;
-      const { tasks, next, lastScannedAt } = await pageOfTasks(
+      const { tasks, next, lastScannedAt } = await readTaskPage(
         source,
-        wanted,
-        placeOf(replica, cursor),
+        listOptions,
+        parseCursor(replica, cursor),
         queuedSeq,
       );
       const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
-      const groups = familiesOf(tasks).map((family) => ({
-        ...family,
-        firstSeenAt: date(family.firstSeenAt),
-        lastSeenAt: date(family.lastSeenAt),
+      const groups = groupErrors(tasks).map((group) => ({
+        ...group,
+        firstSeenAt: date(group.firstSeenAt),
+        lastSeenAt: date(group.lastSeenAt),
       }));
       return {
-        groups,
-        cursor: cursorAt(replica, next),
+        groups: groups,
+        cursor: formatCursor(replica, next),
         lastScannedAt: lastScannedAt === null ? null : date(lastScannedAt),
       };
     },

@@ -7,85 +7,85 @@ import type { Overview } from '../../../../protocol/overview-schemas.js';
 import type { Handlers } from '../../api.js';
 import { clusterView } from '../cluster.js';
 import { explain } from '../../../../scheduler/explain.js';
-import { EndedCounts } from './finished-counts.js';
+import { FinishedCounts } from './finished-counts.js';
 import { managerHandlers } from '../managers.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
-import { STUCK_TOLD, type Stuck, wantsOf } from './alerts.js';
+import { MAX_LISTED_GROUPS, type UnschedulableGroup, computeAlerts } from './alerts.js';
 
 /** The overview is computed at most this often, for any number of readers. */
-const AGE_MS = 500;
+const CACHE_TTL_MS = 500;
 
 export function overviewHandlers(options: HandlersOptions): Pick<Handlers, 'getOverview'> {
   const { replica, clock } = options;
   const { listManagers } = managerHandlers(options);
-  const ended = new EndedCounts();
-  let latest: { readonly madeMs: number; readonly overview: Promise<Overview> } | null = null;
+  const finished = new FinishedCounts();
+  let latest: { readonly createdAt: number; readonly overview: Promise<Overview> } | null = null;
 
-  const make = async (context: Parameters<Handlers['getOverview']>[1]): Promise<Overview> => {
+  const compute = async (context: Parameters<Handlers['getOverview']>[1]): Promise<Overview> => {
     const managers = replica.isLeader
       ? (await listManagers({ params: {}, query: {}, body: null }, context)).managers
       : null;
     const { state } = replica;
     const at = replica.dateMs();
-    const seen = {
+    const summary = {
       at,
       cluster: clusterView(options),
       managers,
       nodes: nodeColumns(state.nodes.values()),
-      finished: ended.read(state, replica.finished, at),
+      finished: finished.read(state, replica.finished, at),
     };
-    return { ...seen, alerts: wantsOf(seen, stuckIn(state)) };
+    return { ...summary, alerts: computeAlerts(summary, findUnschedulable(state)) };
   };
 
   return {
     getOverview: async ({ query }, context) => {
       await untilConsistent(replica, query.consistency);
       const nowMs = clock.nowMs();
-      if (latest === null || nowMs - latest.madeMs >= AGE_MS)
-        latest = { madeMs: nowMs, overview: make(context) };
+      if (latest === null || nowMs - latest.createdAt >= CACHE_TTL_MS)
+        latest = { createdAt: nowMs, overview: compute(context) };
       return latest.overview;
     },
   };
 }
 
 /** PERF: each kind of task is compared with every node. */
-const LIKES_MAX = 100;
+const MAX_CLASSES = 100;
 
 /**
  * Finds waiting tasks that no node could run even if it were empty, the largest groups first.
  * `more` is the number of groups that are left out.
  */
-export function stuckIn(state: ClusterState): {
-  readonly told: readonly Stuck[];
+export function findUnschedulable(state: ClusterState): {
+  readonly listed: readonly UnschedulableGroup[];
   readonly more: number;
 } {
   const { queues, nodes, paused } = state;
   const empty = [...nodes.values()]
     .filter(({ state }) => state === 'ready')
-    .map((node) => ({ ...node, used: NOTHING, usedDevices: NO_DEVICES_USED }));
-  const most = [...queues.active]
+    .map((node) => ({ ...node, used: NO_RESOURCES, usedDevices: NO_DEVICES_USED }));
+  const largest = [...queues.active]
     .filter(({ run }) => !isPaused(paused, run))
     .sort((a, b) => b.placeable - a.placeable);
-  const stuck = most
-    .slice(0, LIKES_MAX)
-    .filter((like) => !empty.some((node) => canPlace(node, like)));
-  const told = stuck.slice(0, STUCK_TOLD).flatMap((like): Stuck[] => {
-    const first = firstWaiting(like);
+  const stuck = largest
+    .slice(0, MAX_CLASSES)
+    .filter((schedulingClass) => !empty.some((node) => canPlace(node, schedulingClass)));
+  const listed = stuck.slice(0, MAX_LISTED_GROUPS).flatMap((schedulingClass): UnschedulableGroup[] => {
+    const first = firstWaiting(schedulingClass);
     return first === null
       ? []
       : [
           {
-            tasks: like.placeable,
-            run: like.run,
+            tasks: schedulingClass.placeable,
+            run: schedulingClass.run,
             id: first.spec.id,
             help: explain(state, first).unblock[0] ?? '',
           },
         ];
   });
-  return { told, more: stuck.length - told.length };
+  return { listed, more: stuck.length - listed.length };
 }
-const NOTHING: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
+const NO_RESOURCES: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
 const NO_DEVICES_USED: NodeEntry['usedDevices'] = new Map();
 
 function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
@@ -94,19 +94,19 @@ function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
     ids: nodes.map(({ id }) => id),
     states: nodes.map(({ state }) => state[0]).join(''),
     tasks: nodes.map(({ assigned }) => assigned.size),
-    utilization: nodes.map(filledPercent),
+    utilization: nodes.map(utilizationPercent),
   };
 }
 
 /** The highest usage of all resources of a node, in per cent. */
-export function filledPercent(
+export function utilizationPercent(
   node: Pick<NodeEntry, 'used' | 'capacity' | 'devices' | 'usedDevices'>,
 ): number {
   const { used, capacity, usedDevices } = node;
-  let most = 0;
+  let largest = 0;
   for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const)
-    if (capacity[name] > 0) most = Math.max(most, used[name] / capacity[name]);
+    if (capacity[name] > 0) largest = Math.max(largest, used[name] / capacity[name]);
   for (const [kind, count] of usedDevices)
-    most = Math.max(most, count / Math.max(1, countDevices(node, kind)));
-  return Math.min(100, Math.round(most * 100));
+    largest = Math.max(largest, count / Math.max(1, countDevices(node, kind)));
+  return Math.min(100, Math.round(largest * 100));
 }

@@ -15,7 +15,7 @@ import {
   createState,
   type NodeEntry,
 } from '../src/cluster/state/state.js';
-import { specFromRequest } from '../src/cluster/queries/views.js';
+import { specFromRequest } from '../src/cluster/commands/spec.js';
 import { plan } from '../src/scheduler/plan.js';
 
 const tasks = Number(process.argv[2] ?? 1_000_000);

@@ -43,7 +43,7 @@ async function measure(transport: Transport): Promise<Sample> {
     const full = await server.ask({ type: 'look' });
     const pid = server.started.child.pid as number;
     const idle = { cpu: cpuMs(pid), beats: full.beats };
-    await load.ask({ type: 'beat', times: HEARTBEATS, seconds: HEARTBEAT_SECONDS });
+    await load.ask({ type: 'heartbeat', times: HEARTBEATS, seconds: HEARTBEAT_SECONDS });
     const { beats: heartbeats } = await waitFor(
       'all heartbeats received',
       async () => {

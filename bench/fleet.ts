@@ -121,7 +121,10 @@ async function leadersDie(
 async function manyTasks(): Promise<void> {
   const fleet = await started();
   const name = `${number(tasks)} tasks, ${workers} workers`;
-  const client = new QuorateClient({ managers: [...fleet.cluster.addresses], requestTimeout: 120_000 });
+  const client = new QuorateClient({
+    managers: [...fleet.cluster.addresses],
+    requestTimeout: 120_000,
+  });
   try {
     await fleet.start('worker', workers, slots);
     const startedMs = Date.now();

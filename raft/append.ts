@@ -9,7 +9,12 @@ import { settleLeaderReads } from './reads.js';
 import type { Leader, RaftState } from './state.js';
 
 /** Appends an entry (paper section 5.3). The next drain writes and replicates it. */
-export function appendAsLeader(state: RaftState, leader: Leader, kind: EntryKind, data: Uint8Array): void {
+export function appendAsLeader(
+  state: RaftState,
+  leader: Leader,
+  kind: EntryKind,
+  data: Uint8Array,
+): void {
   const entry: Entry = { index: plus(state.log.last, 1), term: state.term, kind, data };
   state.log.append(entry);
   writeEntry(state.writes, entry);

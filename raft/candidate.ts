@@ -111,8 +111,9 @@ function startTransferElection(state: RaftState): void {
 }
 
 /**
- * The requests wait until the server's own term and vote are durable. Otherwise a candidate that crashes and
- * returns with a shorter log in the same term could count votes that were given to its longer log.
+ * The requests wait until the server's own term and vote are durable. Otherwise a candidate that
+ * crashes and returns with a shorter log in the same term could count votes that were given to its
+ * longer log.
  */
 function requestVotes(state: RaftState, transfer: boolean): void {
   const { log } = state;

@@ -14,7 +14,7 @@ import {
 } from './membership.js';
 import { BUSY } from './outcome.js';
 import { advanceCatchUpRound, hasAllCommitted, hasCaughtUp, isActive } from './peers.js';
-import type { Progress } from './progress.js';
+import type { FollowerProgress } from './progress.js';
 import { type Leader, getLeader, findPeer, type RaftState } from './state.js';
 import { isTarget } from './shape.js';
 import { onTransferLeadership } from './transfer.js';
@@ -108,7 +108,8 @@ export function advanceChange(state: RaftState, leader: Leader): void {
 
 function allCaughtUp(state: RaftState, leader: Leader, voters: readonly number[]): boolean {
   for (const peer of leader.peers)
-    if (voters.includes(peer.server) && peer.catchUpIndex !== 0 && !hasCaughtUp(state, peer)) return false;
+    if (voters.includes(peer.server) && peer.catchUpIndex !== 0 && !hasCaughtUp(state, peer))
+      return false;
   return true;
 }
 
@@ -137,7 +138,7 @@ function finishChange(state: RaftState, leader: Leader): void {
  * Whether a removed server can still learn from the log that it was removed. Any other removed
  * server has to ask (removal.ts).
  */
-function isLearningOfRemoval(state: RaftState, peer: Progress): boolean {
+function isLearningOfRemoval(state: RaftState, peer: FollowerProgress): boolean {
   const known = configurationAt(state, peer.match);
   return (
     isActive(state, peer) &&

@@ -504,7 +504,8 @@ class Reader {
   number(): number {
     const offset = this.#take(8);
     const high = this.#view.getUint32(offset);
-    if (high > MAX_HIGH_BITS) throw new DecodeError('range', `the number at ${offset} is beyond 2^53 - 1`);
+    if (high > MAX_HIGH_BITS)
+      throw new DecodeError('range', `the number at ${offset} is beyond 2^53 - 1`);
     return high * TWO_32 + this.#view.getUint32(offset + 4);
   }
 

@@ -131,12 +131,15 @@ export function heldByFullVoter(state: RaftState): LogIndex {
 function highestAmongFull(state: RaftState, voters: readonly ServerId[]): LogIndex {
   let index = NO_INDEX;
   for (const server of voters)
-    if (!isWitness(state.configuration, server)) index = maxIndex(index, getMatchIndex(state, server));
+    if (!isWitness(state.configuration, server))
+      index = maxIndex(index, getMatchIndex(state, server));
   return index;
 }
 
 /** The last durable index of a voter, including the leader itself (R2, trap A4). */
 export function getMatchIndex(state: RaftState, server: ServerId): LogIndex {
   if (server === state.id) return state.writes.durableIndex;
-  return state.role.name === 'leader' ? (findPeer(state.role, server)?.match ?? NO_INDEX) : NO_INDEX;
+  return state.role.name === 'leader'
+    ? (findPeer(state.role, server)?.match ?? NO_INDEX)
+    : NO_INDEX;
 }

@@ -2,7 +2,10 @@ import type { Entry, HardState, SnapshotMeta } from './entry.js';
 import type { LogIndex, ServerId, Term, WriteSeq } from './ids.js';
 import type { Message } from './message.js';
 
-/** One write. Write requests must become durable in order of `seq`; several may share one synced batch. */
+/**
+ * One write. Write requests must become durable in order of `seq`; several may share one synced
+ * batch.
+ */
 export interface WriteRequest {
   readonly seq: WriteSeq;
   readonly hardState: HardState | null;
@@ -12,7 +15,8 @@ export interface WriteRequest {
   /**
    * Makes this staged snapshot the live state and deletes the log up to and including
    * snapshot.index. If the rest of the log does not match, `truncateFrom` is snapshot.index + 1.
-   * The parts of a write request apply in this sequence: hardState, snapshot, truncateFrom, entries.
+   * The parts of a write request apply in this sequence: hardState, snapshot, truncateFrom,
+   * entries.
    */
   readonly snapshot: SnapshotMeta | null;
 }
@@ -48,8 +52,8 @@ export interface RejectedProposal {
 
 /**
  * Asks the shell to stream the whole state to a peer (see InstallSnapshot) and to finish with a
- * `snapshotSent` event. The shell ignores a request for a peer that it is already serving. A witness
- * gets only the metadata.
+ * `snapshotSent` event. The shell ignores a request for a peer that it is already serving. A
+ * witness gets only the metadata.
  */
 export interface SendSnapshotRequest {
   readonly to: ServerId;

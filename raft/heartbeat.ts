@@ -1,10 +1,10 @@
 import { maxIndex, minIndex, type ServerId, type Term } from './ids.js';
-import type { Progress } from './progress.js';
+import type { FollowerProgress } from './progress.js';
 import { type Leader, findPeer, type RaftState } from './state.js';
 
 /**
- * Sends a round of heartbeats to all peers (paper section 5.2). Responses confirm the leadership for
- * reads, and show which peers are active.
+ * Sends a round of heartbeats to all peers (paper section 5.2). Responses confirm the leadership
+ * for reads, and show which peers are active.
  */
 export function startRound(state: RaftState, leader: Leader): void {
   leader.round += 1;
@@ -12,7 +12,7 @@ export function startRound(state: RaftState, leader: Leader): void {
 }
 
 /** Names no commit index beyond the entries that the peer has acknowledged (trap A23). */
-export function sendHeartbeat(state: RaftState, leader: Leader, peer: Progress): void {
+export function sendHeartbeat(state: RaftState, leader: Leader, peer: FollowerProgress): void {
   const commit = minIndex(state.commit, peer.match);
   peer.commitSent = maxIndex(peer.commitSent, commit);
   const commitTerm =

@@ -15,8 +15,8 @@ export class InvariantError extends Error {
 }
 
 /**
- * Throws InvariantError unless `condition`. PERF: the values for the message are separate arguments, so
- * that a call allocates nothing.
+ * Throws InvariantError unless `condition`. PERF: the values for the message are separate
+ * arguments, so that a call allocates nothing.
  */
 export function invariant(
   condition: boolean,

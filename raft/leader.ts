@@ -24,7 +24,7 @@ import {
   becomeProbe,
   becomeReplicate,
   becomeSnapshot,
-  type Progress,
+  type FollowerProgress,
   addToWindow,
   isWindowFull,
 } from './progress.js';
@@ -127,7 +127,12 @@ export function onAppendResponse(state: RaftState, message: AppendResponse): Ste
   return OK;
 }
 
-function onAccepted(state: RaftState, leader: Leader, peer: Progress, message: AppendResponse): void {
+function onAccepted(
+  state: RaftState,
+  leader: Leader,
+  peer: FollowerProgress,
+  message: AppendResponse,
+): void {
   const advanced = advanceMatch(peer, message.matchIndex);
   if (peer.state === 'probe') {
     // The logs agree up to `match`, so appends need no longer wait for each other.
@@ -156,7 +161,7 @@ export function onTailLost(state: RaftState, message: TailLost): StepResult {
 }
 
 /** Steps back to where the logs may agree (end of paper section 5.3). */
-function onRejected(state: RaftState, peer: Progress, message: AppendResponse): void {
+function onRejected(state: RaftState, peer: FollowerProgress, message: AppendResponse): void {
   if (peer.state === 'snapshot' || message.rejectedIndex <= peer.match) return;
   if (peer.state === 'replicate') {
     becomeProbe(peer, plus(peer.match, 1));
@@ -218,7 +223,11 @@ export function replicateAll(state: RaftState, leader: Leader): void {
 }
 
 /** Sends entries to a peer that were fetched from storage. */
-export function onPeerFetched(state: RaftState, peer: Progress, entries: readonly Entry[]): StepResult {
+export function onPeerFetched(
+  state: RaftState,
+  peer: FollowerProgress,
+  entries: readonly Entry[],
+): StepResult {
   peer.fetchId = 0;
   if (peer.state === 'snapshot' || peer.next !== peer.fetchNext)
     return ignored('the peer needs other entries by now');
@@ -257,8 +266,8 @@ export function onSnapshotSent(state: RaftState, to: ServerId, ok: boolean): Ste
   const { role } = state;
   const peer = role.name === 'leader' ? findPeer(role, to) : null;
   if (peer === null || peer.state !== 'snapshot') return ignored('it is not being sent a snapshot');
-  // The peer's next response shows what it has. Until then probe at the first entry that this log can
-  // send.
+  // The peer's next response shows what it has. Until then probe at the first entry that this log
+  // can send.
   becomeProbe(peer, plus(ok ? maxIndex(peer.match, state.log.baseIndex) : peer.match, 1));
   peer.probeSent = true;
   return OK;
@@ -273,12 +282,12 @@ export function onUnreachable(state: RaftState, server: ServerId): StepResult {
 }
 
 /** Whether a peer lacks the commit index and has no append in flight. */
-const needsCommitIndex = (state: RaftState, peer: Progress): boolean =>
+const needsCommitIndex = (state: RaftState, peer: FollowerProgress): boolean =>
   peer.state === 'replicate' &&
   peer.window.count === 0 &&
   peer.commitSent < minIndex(state.commit, peer.match);
 
-function canSend(state: RaftState, peer: Progress): boolean {
+function canSend(state: RaftState, peer: FollowerProgress): boolean {
   if (peer.fetchId !== 0 || peer.state === 'snapshot') return false;
   if (peer.state === 'probe') return !peer.probeSent;
   return (
@@ -291,19 +300,19 @@ function canSend(state: RaftState, peer: Progress): boolean {
  * The last entry that a peer may get. Servers that do not vote get committed entries only. So a
  * removed server gets the configuration without it only when that is final, and can rely on it.
  */
-function sendLimit(state: RaftState, peer: Progress): LogIndex {
+function sendLimit(state: RaftState, peer: FollowerProgress): LogIndex {
   if (!isVoter(state.configuration, peer.server)) return state.commit;
   return peer.witness ? heldByFullVoter(state) : state.log.last;
 }
 
-function termBefore(state: RaftState, peer: Progress, index: LogIndex): Term | null {
+function termBefore(state: RaftState, peer: FollowerProgress, index: LogIndex): Term | null {
   const known = state.log.termAt(index);
   return known === null && peer.knownIndex === index && index > 0 ? peer.knownTerm : known;
 }
 
 function sendAppend(
   state: RaftState,
-  peer: Progress,
+  peer: FollowerProgress,
   prevIndex: LogIndex,
   prevTerm: Term,
   entries: readonly Entry[],
@@ -322,14 +331,19 @@ function sendAppend(
   });
 }
 
-function recordSent(state: RaftState, peer: Progress, entries: readonly Entry[]): void {
+function recordSent(state: RaftState, peer: FollowerProgress, entries: readonly Entry[]): void {
   if (peer.state === 'probe') {
     peer.probeSent = true;
     return;
   }
   let cost = 0;
   for (const entry of entries) cost += entryCost(entry);
-  addToWindow(peer.window, plus(peer.next, entries.length - 1), cost, state.options.maxInflightCount);
+  addToWindow(
+    peer.window,
+    plus(peer.next, entries.length - 1),
+    cost,
+    state.options.maxInflightCount,
+  );
   peer.next = plus(peer.next, entries.length);
 }
 
@@ -337,7 +351,7 @@ function recordSent(state: RaftState, peer: Progress, entries: readonly Entry[])
  * Asks the shell to send a snapshot, because the entries that the peer needs are compacted (paper
  * section 7). Inactive peers get none.
  */
-function startSnapshot(state: RaftState, peer: Progress): void {
+function startSnapshot(state: RaftState, peer: FollowerProgress): void {
   peer.probeSent = true;
   if (state.tick - peer.lastContactAt >= state.options.electionTicks) return;
   becomeSnapshot(peer, state.tick);

@@ -5,10 +5,10 @@ import type { Leader, RaftState } from './state.js';
 
 /**
  * Leases (thesis 6.4.1), off by default. A follower that has heard from its leader does not vote
- * for an election timeout. So for a time after a quorum has acknowledged, the leader can serve reads
- * without asking. That time counts from when the heartbeats were sent. Leases rely on clocks of
- * about the same rate, and on the rules for the shell in README.md. They end at a stall (trap A46)
- * and at a transfer (trap A47).
+ * for an election timeout. So for a time after a quorum has acknowledged, the leader can serve
+ * reads without asking. That time counts from when the heartbeats were sent. Leases rely on clocks
+ * of about the same rate, and on the rules for the shell in README.md. They end at a stall (trap
+ * A46) and at a transfer (trap A47).
  */
 
 /** Called with each tick of a leader, before it sends anything. */
@@ -33,7 +33,9 @@ export function endLease(leader: Leader): void {
   leader.leaseAfter = Number.MAX_SAFE_INTEGER;
 }
 
-/** Whether a quorum has acknowledged a round of heartbeats that was sent within the last leaseTicks. */
+/**
+ * Whether a quorum has acknowledged a round of heartbeats that was sent within the last leaseTicks.
+ */
 export function isLeaseValid(state: RaftState, leader: Leader): boolean {
   const { leaseTicks } = state.options;
   if (leaseTicks === 0 || leader.transferTo !== NO_SERVER) return false;

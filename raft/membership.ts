@@ -98,11 +98,21 @@ const MANY_WITNESSES = 'too many voters are witnesses: a majority of them would 
 /** Why the requested membership is invalid, or null. */
 export function validateTarget({ voters, learners, witnesses }: TargetMembership): string | null {
   if (!witnesses.every((server) => voters.includes(server))) return 'a witness must be a voter';
-  return validateConfiguration({ voters, outgoing: null, learners, witnesses, next: null, book: '' });
+  return validateConfiguration({
+    voters,
+    outgoing: null,
+    learners,
+    witnesses,
+    next: null,
+    book: '',
+  });
 }
 
 /** A server that would switch between witness and full member, which is not allowed; or null. */
-export function serverChangingRole(current: Configuration, target: TargetMembership): ServerId | null {
+export function serverChangingRole(
+  current: Configuration,
+  target: TargetMembership,
+): ServerId | null {
   const stay = union(target.voters, target.learners).filter((server) =>
     members(current).includes(server),
   );
@@ -113,7 +123,9 @@ export function serverChangingRole(current: Configuration, target: TargetMembers
 
 /** Whether the configuration already is the target, or is changing to it. */
 export function matchesTarget(current: Configuration, target: TargetMembership): boolean {
-  return hasTargetMembers(current, target) && (target.book === undefined || target.book === current.book);
+  return (
+    hasTargetMembers(current, target) && (target.book === undefined || target.book === current.book)
+  );
 }
 
 function hasTargetMembers(current: Configuration, target: TargetMembership): boolean {
@@ -122,8 +134,8 @@ function hasTargetMembers(current: Configuration, target: TargetMembership): boo
 }
 
 /**
- * The first step from `current`, which must not be joint: the target itself, a joint configuration, or
- * one that waits for new voters.
+ * The first step from `current`, which must not be joint: the target itself, a joint configuration,
+ * or one that waits for new voters.
  */
 export function firstStep(
   current: Configuration,
@@ -139,7 +151,9 @@ export function firstStep(
   const next = { voters: union(target.voters), learners: union(target.learners) };
   const newVoters = next.voters.filter((server) => !current.voters.includes(server));
   if (newVoters.every(caughtUp)) return toJoint({ ...base, next });
-  const learners = union(next.learners, newVoters).filter((server) => !current.voters.includes(server));
+  const learners = union(next.learners, newVoters).filter(
+    (server) => !current.voters.includes(server),
+  );
   return pruneWitnesses({ ...base, learners, next });
 }
 

@@ -1,7 +1,7 @@
 import type { LogIndex } from './ids.js';
 import { newestConfiguration } from './history.js';
 import { isWitness, members } from './membership.js';
-import { createProgress, type Progress } from './progress.js';
+import { createProgress, type FollowerProgress } from './progress.js';
 import type { Leader, RaftState } from './state.js';
 
 /**
@@ -25,7 +25,7 @@ export function addPeers(state: RaftState, leader: Leader, next: LogIndex): void
 }
 
 /** Starts or ends the rounds of a learner that will become a voter (thesis 4.2.1). */
-function updateCatchUp(state: RaftState, peer: Progress): void {
+function updateCatchUp(state: RaftState, peer: FollowerProgress): void {
   const { next, learners } = newestConfiguration(state).configuration;
   if (next === null || !next.voters.includes(peer.server) || !learners.includes(peer.server)) {
     peer.catchUpIndex = 0 as LogIndex;
@@ -38,7 +38,7 @@ function updateCatchUp(state: RaftState, peer: Progress): void {
 }
 
 /** Called on each tick. Starts the next round once the peer has reached `catchUpIndex`. */
-export function advanceCatchUpRound(state: RaftState, peer: Progress): void {
+export function advanceCatchUpRound(state: RaftState, peer: FollowerProgress): void {
   if (peer.catchUpIndex === 0 || peer.match < peer.catchUpIndex) return;
   peer.roundTicks = state.tick - peer.catchUpStartedAt;
   peer.catchUpIndex = state.log.last;
@@ -46,15 +46,15 @@ export function advanceCatchUpRound(state: RaftState, peer: Progress): void {
 }
 
 /** Whether the last round took less than an election timeout (thesis 4.2.1). */
-export function hasCaughtUp(state: RaftState, peer: Progress): boolean {
+export function hasCaughtUp(state: RaftState, peer: FollowerProgress): boolean {
   const { electionTicks } = state.options;
   return peer.roundTicks >= 0 && peer.roundTicks < electionTicks && isActive(state, peer);
 }
 
 /** Whether the peer has everything that is committed. */
-export const hasAllCommitted = (state: RaftState, peer: Progress): boolean =>
+export const hasAllCommitted = (state: RaftState, peer: FollowerProgress): boolean =>
   peer.state === 'replicate' && peer.match >= state.commit && isActive(state, peer);
 
 /** Whether the leader has heard from the peer within an election timeout. */
-export const isActive = (state: RaftState, peer: Progress): boolean =>
+export const isActive = (state: RaftState, peer: FollowerProgress): boolean =>
   state.tick - peer.lastContactAt < state.options.electionTicks;

@@ -9,7 +9,7 @@ export type ProgressState = 'probe' | 'replicate' | 'snapshot';
  * probe: one append at a time until one is accepted. replicate: appends without waiting
  * for responses, within the window. snapshot: none, while the peer gets a snapshot.
  */
-export interface Progress {
+export interface FollowerProgress {
   readonly server: ServerId;
   state: ProgressState;
   match: LogIndex;
@@ -58,7 +58,7 @@ export function createProgress(
   next: LogIndex,
   tick: number,
   witness = false,
-): Progress {
+): FollowerProgress {
   return {
     server,
     state: 'probe',
@@ -82,7 +82,7 @@ export function createProgress(
   };
 }
 
-export function becomeProbe(peer: Progress, next: LogIndex): void {
+export function becomeProbe(peer: FollowerProgress, next: LogIndex): void {
   invariant(next > peer.match, 'match < next: match, next', peer.match, next);
   peer.state = 'probe';
   peer.next = next;
@@ -91,7 +91,7 @@ export function becomeProbe(peer: Progress, next: LogIndex): void {
   clearWindow(peer.window);
 }
 
-export function becomeReplicate(peer: Progress): void {
+export function becomeReplicate(peer: FollowerProgress): void {
   peer.state = 'replicate';
   peer.next = plus(peer.match, 1);
   peer.probeSent = false;
@@ -99,7 +99,7 @@ export function becomeReplicate(peer: Progress): void {
   clearWindow(peer.window);
 }
 
-export function becomeSnapshot(peer: Progress, tick: number): void {
+export function becomeSnapshot(peer: FollowerProgress, tick: number): void {
   peer.state = 'snapshot';
   peer.snapshotAt = tick;
   peer.fetchId = 0;
@@ -107,7 +107,7 @@ export function becomeSnapshot(peer: Progress, tick: number): void {
 }
 
 /** The peer has acknowledged entries up to `match`. Returns false if that was known. */
-export function advanceMatch(peer: Progress, match: LogIndex): boolean {
+export function advanceMatch(peer: FollowerProgress, match: LogIndex): boolean {
   if (match <= peer.match) return false;
   peer.match = match;
   if (peer.next <= match) peer.next = plus(match, 1);
@@ -123,7 +123,12 @@ export function advanceMatch(peer: Progress, match: LogIndex): boolean {
 export const isWindowFull = (window: InflightWindow, maxCount: number, maxBytes: number): boolean =>
   window.count >= maxCount || window.bytes >= maxBytes;
 
-export function addToWindow(window: InflightWindow, last: LogIndex, cost: number, maxCount: number): void {
+export function addToWindow(
+  window: InflightWindow,
+  last: LogIndex,
+  cost: number,
+  maxCount: number,
+): void {
   const size = window.last.length;
   if (window.count === size) {
     // PERF: the ring grows as needed and never shrinks.

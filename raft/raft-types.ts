@@ -1,4 +1,10 @@
-import type { Configuration, IndexedConfiguration, Entry, HardState, SnapshotMeta } from './entry.js';
+import type {
+  Configuration,
+  IndexedConfiguration,
+  Entry,
+  HardState,
+  SnapshotMeta,
+} from './entry.js';
 import type { LogIndex, ServerId, Term } from './ids.js';
 
 /** Limits and timing of a core. Times are in ticks. */
@@ -10,9 +16,9 @@ export interface RaftOptions {
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   /**
-   * For this many ticks after heartbeats that a quorum has acknowledged were sent, the leader grants
-   * reads without asking; 0 turns leases off. At most electionTicks - 2. The difference is the
-   * margin for clocks of different rates. Must be the same on every server (README.md).
+   * For this many ticks after heartbeats that a quorum has acknowledged were sent, the leader
+   * grants reads without asking; 0 turns leases off. At most electionTicks - 2. The difference is
+   * the margin for clocks of different rates. Must be the same on every server (README.md).
    */
   readonly leaseTicks: number;
   /**

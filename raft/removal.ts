@@ -30,8 +30,8 @@ export function onMembershipRequest(state: RaftState, message: MembershipRequest
 }
 
 /**
- * Names the committed index on which the response is based, because the other server may have a later
- * configuration that includes it again.
+ * Names the committed index on which the response is based, because the other server may have a
+ * later configuration that includes it again.
  */
 export function notifyIfRemoved(state: RaftState, server: ServerId): void {
   const { id, term, commit, log } = state;

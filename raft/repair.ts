@@ -84,7 +84,10 @@ export function onRepairRequest(state: RaftState, { from, context }: RepairReque
  * an earlier term, and every entry that this server acknowledged in this one. A response to an
  * earlier run proves nothing, because that run may have acknowledged more afterwards.
  */
-export function onRepairResponse(state: RaftState, { context, lastIndex }: RepairResponse): StepResult {
+export function onRepairResponse(
+  state: RaftState,
+  { context, lastIndex }: RepairResponse,
+): StepResult {
   if (context > state.forward || state.forward - context >= CONTEXT_SPACING)
     return ignored('it was requested before a restart');
   if (state.repair === null || state.repair.index <= lastIndex)

@@ -13,7 +13,13 @@ import { hardStateDurable, writeHardState } from './write-queue.js';
 import { entryCost } from './log.js';
 import { addPeers } from './peers.js';
 import { endReads } from './reads.js';
-import { randomElectionTimeout, type Leader, NO_ROUND, type RoleState, type RaftState } from './state.js';
+import {
+  randomElectionTimeout,
+  type Leader,
+  NO_ROUND,
+  type RoleState,
+  type RaftState,
+} from './state.js';
 
 /** Transitions between roles (paper figure 4). Only this file assigns role, term and vote. */
 type Mutable = { term: Term; vote: ServerId; role: RoleState };

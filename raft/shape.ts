@@ -81,7 +81,9 @@ const isSnapshotMeta = fields<SnapshotMeta>({
 
 type Envelope = 'type' | 'from' | 'to' | 'term';
 const BODIES: {
-  readonly [Type in Message['type']]: FieldPredicates<Omit<Extract<Message, { type: Type }>, Envelope>>;
+  readonly [Type in Message['type']]: FieldPredicates<
+    Omit<Extract<Message, { type: Type }>, Envelope>
+  >;
 } = {
   preVoteRequest: { lastIndex: isNatural, lastTerm: isNatural },
   preVoteResponse: { granted: isBoolean },
@@ -136,7 +138,10 @@ const RECOVERED = Object.entries({
     term: isNatural,
     vote: either(isServer, (value) => value === 0),
     commit: isNatural,
-    repair: either((value) => value == null, fields<RepairMark>({ index: isNatural, term: isNatural })),
+    repair: either(
+      (value) => value == null,
+      fields<RepairMark>({ index: isNatural, term: isNatural }),
+    ),
   }),
   snapshot: isSnapshotMeta,
   lastIndex: isNatural,
@@ -146,7 +151,10 @@ const RECOVERED = Object.entries({
     isAbsent,
     (value) =>
       Array.isArray(value) &&
-      every(value, fields<IndexedConfiguration>({ index: isNatural, configuration: isConfiguration })),
+      every(
+        value,
+        fields<IndexedConfiguration>({ index: isNatural, configuration: isConfiguration }),
+      ),
   ),
   witness: either(isAbsent, isBoolean),
   applied: isNatural,

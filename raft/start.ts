@@ -8,7 +8,13 @@ import { validateConfiguration, members } from './membership.js';
 import { endRepair } from './repair.js';
 import { DEFAULT_OPTIONS, type RaftInit, type RaftOptions } from './raft-types.js';
 import { validateInitShape } from './shape.js';
-import { CONTEXT_SPACING, randomElectionTimeout, fetch, randomBits, type RaftState } from './state.js';
+import {
+  CONTEXT_SPACING,
+  randomElectionTimeout,
+  fetch,
+  randomBits,
+  type RaftState,
+} from './state.js';
 
 /**
  * The state of a server at its first boot or after a restart. Throws a RangeError if options or

@@ -1,9 +1,15 @@
 import type { FetchRequest, ReadGrant, RejectedProposal, SendSnapshotRequest } from './effects.js';
-import type { Configuration, IndexedConfiguration, Entry, RepairMark, SnapshotMeta } from './entry.js';
+import type {
+  Configuration,
+  IndexedConfiguration,
+  Entry,
+  RepairMark,
+  SnapshotMeta,
+} from './entry.js';
 import { type LogIndex, NO_SERVER, type ServerId, type Term, type WriteSeq } from './ids.js';
 import type { RaftLog } from './log.js';
 import type { Message } from './message.js';
-import type { Progress } from './progress.js';
+import type { FollowerProgress } from './progress.js';
 import type { RaftOptions } from './raft-types.js';
 
 /** The largest term or index that is accepted. Below 2^53, so that additions stay exact. */
@@ -51,7 +57,7 @@ export interface Candidate {
 export interface Leader {
   readonly name: 'leader';
   /** Sorted by id. */
-  readonly peers: Progress[];
+  readonly peers: FollowerProgress[];
   /** The index of its noop. Earlier entries are not committed by counting (paper 5.4.2). */
   readonly first: LogIndex;
   /** The sum of entryCost over uncommitted entries. */
@@ -147,8 +153,8 @@ export interface RaftState {
   /** The fetch of uncommitted entries after a start, or 0. Appends are ignored until it ends. */
   gapFetch: number;
   /**
-   * The number of the last forwarded request. Starts at random, so that responses to the run before a
-   * crash do not match (trap A45).
+   * The number of the last forwarded request. Starts at random, so that responses to the run before
+   * a crash do not match (trap A45).
    */
   forward: number;
   halted: boolean;
@@ -190,7 +196,7 @@ export function randomBits(state: RaftState): number {
 export const randomElectionTimeout = (state: RaftState): number =>
   state.options.electionTicks + (randomBits(state) % state.options.electionTicks);
 
-export function findPeer(leader: Leader, server: ServerId): Progress | null {
+export function findPeer(leader: Leader, server: ServerId): FollowerProgress | null {
   for (const peer of leader.peers) if (peer.server === server) return peer;
   return null;
 }

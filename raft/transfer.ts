@@ -4,7 +4,7 @@ import { mayLead } from './membership.js';
 import { endLease } from './lease.js';
 import { OK } from './outcome.js';
 import { isActive } from './peers.js';
-import type { Progress } from './progress.js';
+import type { FollowerProgress } from './progress.js';
 import { type Leader, getLeader, NO_ROUND, findPeer, type RaftState } from './state.js';
 
 /**
@@ -48,8 +48,8 @@ export function advanceTransfer(state: RaftState, leader: Leader): void {
   // Everything must be committed, too, so that the outcome of all proposals is known before this
   // leader steps down.
   if (peer.match !== state.log.last || state.commit !== state.log.last) return;
-  // TimeoutNow was sent. If the successor has acknowledged a later heartbeat in this term, the message
-  // was lost, and is sent again.
+  // TimeoutNow was sent. If the successor has acknowledged a later heartbeat in this term, the
+  // message was lost, and is sent again.
   if (leader.transferRound !== NO_ROUND && peer.roundAcked <= leader.transferRound) return;
   leader.transferRound = leader.round;
   endLease(leader);
@@ -75,7 +75,7 @@ function validateSuccessor(state: RaftState, leader: Leader, to: ServerId): stri
 
 /** The active voter with the longest log; among equals the one that was heard last. */
 function pickSuccessor(state: RaftState, leader: Leader): ServerId {
-  let best: Progress | null = null;
+  let best: FollowerProgress | null = null;
   for (const peer of leader.peers) {
     if (
       peer.state !== 'replicate' ||

@@ -88,7 +88,9 @@ function limitDurable(writes: WriteQueue, last: LogIndex): void {
   for (const write of writes.issued) write.last = minIndex(write.last, last);
 }
 
-/** Returns the collected changes as a write request with the next number, or null if there are none. */
+/**
+ * Returns the collected changes as a write request with the next number, or null if there are none.
+ */
 export function issueWrite(state: RaftState): WriteRequest | null {
   const { writes } = state;
   if (!writes.dirty) return null;
@@ -118,8 +120,8 @@ export function issueWrite(state: RaftState): WriteRequest | null {
 }
 
 /**
- * Called when all write requests up to `seq` are durable. Releases the messages that waited for them,
- * except those of an older term. Returns false if it was known.
+ * Called when all write requests up to `seq` are durable. Releases the messages that waited for
+ * them, except those of an older term. Returns false if it was known.
  */
 export function markPersisted(state: RaftState, seq: WriteSeq): boolean {
   const { writes } = state;
@@ -132,7 +134,10 @@ export function markPersisted(state: RaftState, seq: WriteSeq): boolean {
   if (seq <= writes.persistedSeq) return false;
   writes.persistedSeq = seq;
   let completed = 0;
-  while (completed < writes.issued.length && (writes.issued[completed] as { seq: WriteSeq }).seq <= seq) {
+  while (
+    completed < writes.issued.length &&
+    (writes.issued[completed] as { seq: WriteSeq }).seq <= seq
+  ) {
     writes.durableIndex = maxIndex(
       writes.durableIndex,
       (writes.issued[completed] as { last: LogIndex }).last,

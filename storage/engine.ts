@@ -12,7 +12,14 @@ import {
   SLOT_BYTES,
   withReach,
 } from './position.js';
-import { damaged, toEntry, encodeRecord, RecordEncoder, decodeRecord, decodeLogRecord } from './record.js';
+import {
+  damaged,
+  toEntry,
+  encodeRecord,
+  RecordEncoder,
+  decodeRecord,
+  decodeLogRecord,
+} from './record.js';
 import { formatErrorChain, readPages } from './read.js';
 import { type EngineOptions, openDevice, type OpenResult } from './recover.js';
 import { ChunkReader, ChunkSource } from './snapshots.js';

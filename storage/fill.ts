@@ -10,9 +10,9 @@ import { type SnapshotSource, StorageError } from './storage.js';
 const UNFINISHED = 'filling';
 
 /**
- * Fills an empty directory from the chunks of a snapshot and the write that makes it live; `createWrite`
- * is called after the last chunk. If it rejects or is interrupted, the directory still counts as
- * empty.
+ * Fills an empty directory from the chunks of a snapshot and the write that makes it live;
+ * `createWrite` is called after the last chunk. If it rejects or is interrupted, the directory
+ * still counts as empty.
  */
 export async function fillDirectory(
   options: Omit<LevelStorageOptions, 'maxTailBytes'>,
@@ -39,7 +39,12 @@ export async function fillDirectory(
       const stage = await storage.stageSnapshot(state.meta, state.source);
       for await (const chunk of state.chunks) await stage.add(chunk);
       await stage.finish();
-      await storage.write({ writes: [state.createWrite()], state: [], applied: null, compact: null });
+      await storage.write({
+        writes: [state.createWrite()],
+        state: [],
+        applied: null,
+        compact: null,
+      });
     } finally {
       await storage.close();
     }

@@ -29,7 +29,8 @@ export interface Head {
 }
 
 /** JSON, because it is small and people can read it in a hex dump. */
-export const encodeHead = (head: Head): Buffer => encodeRecord(HEAD_KEY, Buffer.from(serializeHead(head)));
+export const encodeHead = (head: Head): Buffer =>
+  encodeRecord(HEAD_KEY, Buffer.from(serializeHead(head)));
 
 /** PERF: equals JSON.stringify, but caches `base` and `applied`, which seldom change. */
 export function serializeHead(head: Head): string {

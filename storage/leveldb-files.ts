@@ -280,6 +280,7 @@ export function crc32c(bytes: Uint8Array, from: number, to: number): number {
       (t[256 + (bytes[offset + 6] as number)] as number) ^
       (t[bytes[offset + 7] as number] as number);
   }
-  for (; offset < to; offset += 1) crc = (crc >>> 8) ^ (t[(crc ^ (bytes[offset] as number)) & 255] as number);
+  for (; offset < to; offset += 1)
+    crc = (crc >>> 8) ^ (t[(crc ^ (bytes[offset] as number)) & 255] as number);
   return (crc ^ -1) >>> 0;
 }

@@ -94,7 +94,10 @@ export class PeerStore {
  * Returns the next boot of this disk, which is durable by then. If the file cannot be read, the
  * count starts again at 1, and the other managers reject this disk with advice for the operator.
  */
-export function recordBoot(directory: string, after: (previous: BootRecord | null) => BootRecord): BootRecord {
+export function recordBoot(
+  directory: string,
+  after: (previous: BootRecord | null) => BootRecord,
+): BootRecord {
   const path = join(directory, START);
   const before = readChecksummed(path) as BootRecord | null | undefined;
   const start = after(before ?? null);

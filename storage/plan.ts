@@ -5,9 +5,9 @@ import { hashMeta, type Head } from './head.js';
 import type { StorageBatch } from './storage.js';
 
 /**
- * The changes on disk that a batch needs, computed from the head and the batch. All write requests become
- * one truncation and one run of new entries, so an entry that a later write of the same batch
- * truncates is never written.
+ * The changes on disk that a batch needs, computed from the head and the batch. All write requests
+ * become one truncation and one run of new entries, so an entry that a later write of the same
+ * batch truncates is never written.
  */
 export interface WritePlan {
   readonly hardState: HardState;
@@ -42,7 +42,13 @@ const TERMS_RISE = 'terms in the log never decrease';
 function checkHardState(current: HardState, before: HardState): void {
   assert(current.term >= before.term, 'the term never decreases', current.term, before.term);
   const keepsVote = current.term > before.term || before.vote === 0 || current.vote === before.vote;
-  assert(keepsVote, 'a vote never changes within its term', current.term, current.vote, before.vote);
+  assert(
+    keepsVote,
+    'a vote never changes within its term',
+    current.term,
+    current.vote,
+    before.vote,
+  );
 }
 
 /** Returns null if nothing changes. Throws a plain Error if the batch breaks the contract. */

@@ -43,7 +43,10 @@ export class PositionFile {
     MAGIC.copy(content);
     content.writeUInt32BE(identityBytes.byteLength, 8);
     content.set(identityBytes, 12);
-    content.writeUInt32BE(crc32(content.subarray(0, 12 + identityBytes.byteLength)), 12 + identityBytes.byteLength);
+    content.writeUInt32BE(
+      crc32(content.subarray(0, 12 + identityBytes.byteLength)),
+      12 + identityBytes.byteLength,
+    );
     if (identityBytes.byteLength + 16 > BLOCK_BYTES)
       throw new RangeError(
         `the cluster id is too long: the identity takes ${identityBytes.byteLength} bytes`,

@@ -99,7 +99,8 @@ export function newestPosition({ slots, note }: Pick<Slots, 'slots' | 'note'>): 
   let newest: Position | null = null;
   for (const bytes of [...slots, note]) {
     const position = decodePosition(bytes);
-    if (position !== null && (newest === null || position.slotSequence > newest.slotSequence)) newest = position;
+    if (position !== null && (newest === null || position.slotSequence > newest.slotSequence))
+      newest = position;
   }
   return newest;
 }
@@ -176,7 +177,12 @@ export function repairBoundsFromPosition(
  * After a crash of the machine it may be ahead by all batches that had notes only. Any other head
  * means that acknowledged batches were lost, or that an old copy was restored.
  */
-export function isHeadConsistent(head: Head, hash: number, newest: Position, slots: Slots): boolean {
+export function isHeadConsistent(
+  head: Head,
+  hash: number,
+  newest: Position,
+  slots: Slots,
+): boolean {
   const { acknowledged, next, reach } = newest;
   if (head.sequence === acknowledged.sequence) return hash === acknowledged.hash;
   if (head.sequence === next.sequence) return hash === next.hash;

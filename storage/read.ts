@@ -34,7 +34,10 @@ export async function newestGeneration(device: Device): Promise<number> {
 }
 
 /** Adds to an error of the device what was being read. */
-export async function* readPages<T>(pages: AsyncIterable<T>, description: string): AsyncGenerator<T> {
+export async function* readPages<T>(
+  pages: AsyncIterable<T>,
+  description: string,
+): AsyncGenerator<T> {
   try {
     yield* pages;
   } catch (error) {

@@ -36,10 +36,14 @@ export const HARD_STATE_UNKNOWN =
   'no slot of the position file can be read, so the newest term and vote that this server gave are not known';
 
 /**
- * Damage that nothing can repair: the directory stays as it is. `isSingleManager` means that the cluster has
- * no other manager.
+ * Damage that nothing can repair: the directory stays as it is. `isSingleManager` means that the
+ * cluster has no other manager.
  */
-export const unrepairable = (cause: StorageError, reason: string, isSingleManager = false): StorageError =>
+export const unrepairable = (
+  cause: StorageError,
+  reason: string,
+  isSingleManager = false,
+): StorageError =>
   createDamageError(
     `${describeDamage(cause)}. It cannot be repaired: ${reason}. ${isSingleManager ? RESET_ADVICE : REPLACE_ADVICE}`,
     cause,
@@ -144,7 +148,9 @@ export interface LogRecord {
 export function decodeLogRecord(key: Uint8Array, value: Uint8Array): LogRecord {
   const body = decodeRecord(key, value);
   if (body.byteLength < LOG_HEADER_BYTES)
-    throw damaged(`The ${describeKey(key)} is ${body.byteLength} bytes long, shorter than its header`);
+    throw damaged(
+      `The ${describeKey(key)} is ${body.byteLength} bytes long, shorter than its header`,
+    );
   const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
   return {
     index: getUint53(view, 0),
@@ -162,7 +168,10 @@ export function toEntry(record: LogRecord): Entry {
   try {
     entry = decodeEntry(record.encoded);
   } catch (error) {
-    throw damaged(`Log entry ${record.index} cannot be decoded, although its checksum is valid`, error);
+    throw damaged(
+      `Log entry ${record.index} cannot be decoded, although its checksum is valid`,
+      error,
+    );
   }
   if (
     entry.index !== record.index ||

@@ -66,7 +66,10 @@ export async function openDevice(device: Device, options: EngineOptions): Promis
   } catch (error) {
     if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
     await repairDevice(device, options, error);
-    return { ...(await openIntact(device, options)), damage: device.damage ?? describeDamage(error) };
+    return {
+      ...(await openIntact(device, options)),
+      damage: device.damage ?? describeDamage(error),
+    };
   }
 }
 
@@ -151,7 +154,9 @@ interface StoredIdentity extends StorageIdentity {
 }
 
 const encodeIdentity = (identity: StorageIdentity): Buffer =>
-  Buffer.from(JSON.stringify({ formatVersion: FORMAT_VERSION, ...identity } satisfies StoredIdentity));
+  Buffer.from(
+    JSON.stringify({ formatVersion: FORMAT_VERSION, ...identity } satisfies StoredIdentity),
+  );
 
 /** Throws formatVersion or storageDamaged. */
 export function decodeIdentity(bytes: Uint8Array): StorageIdentity {
@@ -169,12 +174,16 @@ export function decodeIdentity(bytes: Uint8Array): StorageIdentity {
       `The data directory has format version ${identityBytes.formatVersion}; this version of Quorate reads ${FORMAT_VERSION}. Start the version that wrote it.`,
     );
   }
-  return { clusterId: identityBytes.clusterId, serverId: identityBytes.serverId, incarnation: identityBytes.incarnation };
+  return {
+    clusterId: identityBytes.clusterId,
+    serverId: identityBytes.serverId,
+    incarnation: identityBytes.incarnation,
+  };
 }
 
 /**
- * Throws as decodeIdentity does, and `identityMismatch`. Called before LevelDB is opened, and again with
- * the identity in LevelDB.
+ * Throws as decodeIdentity does, and `identityMismatch`. Called before LevelDB is opened, and again
+ * with the identity in LevelDB.
  */
 export function verifyIdentity(
   bytes: Uint8Array,
@@ -196,7 +205,11 @@ export function verifyIdentity(
   return identityBytes;
 }
 
-function checkIdentity(identityBytes: Uint8Array, fileIdentityBytes: Uint8Array, options: EngineOptions): StorageIdentity {
+function checkIdentity(
+  identityBytes: Uint8Array,
+  fileIdentityBytes: Uint8Array,
+  options: EngineOptions,
+): StorageIdentity {
   const identity = verifyIdentity(identityBytes, options);
   if (!Buffer.from(identityBytes).equals(fileIdentityBytes)) {
     throw new StorageError(

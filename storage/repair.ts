@@ -1,7 +1,14 @@
 import type { Configuration, RepairMark, SnapshotMeta } from '../raft/entry.js';
 import { logIndex, NO_INDEX, NO_TERM, type ServerId, term } from '../raft/ids.js';
 import type { Device } from './device.js';
-import { hashMeta, type Head, headHash, repairBoundsFromHead, encodeHead, decodeHead } from './head.js';
+import {
+  hashMeta,
+  type Head,
+  headHash,
+  repairBoundsFromHead,
+  encodeHead,
+  decodeHead,
+} from './head.js';
 import { HEAD_KEY, IDENTITY_KEY, LOG_END, parseLogIndex, logKey } from './keys.js';
 import {
   decodePosition,
@@ -14,7 +21,14 @@ import {
   slotToOverwrite,
 } from './position.js';
 import { verifyState, newestGeneration, readPages } from './read.js';
-import { describeDamage, HARD_STATE_UNKNOWN, encodeRecord, unrepairable, decodeRecord, decodeLogRecord } from './record.js';
+import {
+  describeDamage,
+  HARD_STATE_UNKNOWN,
+  encodeRecord,
+  unrepairable,
+  decodeRecord,
+  decodeLogRecord,
+} from './record.js';
 import { StorageError } from './storage.js';
 
 /**
@@ -125,7 +139,8 @@ function validateSlots({ slots, note }: Pick<Slots, 'slots' | 'note'>): string |
 
 const TWO_HISTORIES =
   'the database and the position file contradict each other, as if one of them was restored from a copy';
-const NO_PEERS = 'this manager is alone in its cluster, so no other manager can restore the lost data';
+const NO_PEERS =
+  'this manager is alone in its cluster, so no other manager can restore the lost data';
 
 const isOnlyVoter = ({ voters }: Configuration, { serverId }: RepairOptions): boolean =>
   voters.length === 1 && voters[0] === serverId;
@@ -143,7 +158,10 @@ interface StoredHead {
 function hasIdentity(device: Device, identityBytes: Uint8Array): boolean {
   try {
     const encoded = device.get(IDENTITY_KEY, null);
-    return encoded !== undefined && Buffer.from(decodeRecord(IDENTITY_KEY, encoded)).equals(identityBytes);
+    return (
+      encoded !== undefined &&
+      Buffer.from(decodeRecord(IDENTITY_KEY, encoded)).equals(identityBytes)
+    );
   } catch {
     return false;
   }

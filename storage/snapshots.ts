@@ -36,7 +36,10 @@ export interface SnapshotHeader {
 }
 
 const invalidSnapshot = (description: string): StorageError =>
-  new StorageError('snapshotDamaged', `${description}. It was not used: request the snapshot again.`);
+  new StorageError(
+    'snapshotDamaged',
+    `${description}. It was not used: request the snapshot again.`,
+  );
 
 /** The first key of a chunk, and the sums before it. Takes about 100 bytes for each chunk. */
 interface Checkpoint {
@@ -46,8 +49,8 @@ interface Checkpoint {
 }
 
 /**
- * Makes the chunks of a state, starting at any number. `pages` reads checksummed state records from a
- * key on, always from the same view.
+ * Makes the chunks of a state, starting at any number. `pages` reads checksummed state records from
+ * a key on, always from the same view.
  */
 export class ChunkSource {
   readonly #first: Uint8Array;
@@ -94,7 +97,8 @@ export class ChunkSource {
       const full = chunk(this.#stream, number, KIND.records, parts, bytes);
       total = crc32(full.subarray(HEADER_BYTES, HEADER_BYTES + bytes), total);
       number += 1;
-      if (this.#checkpoints.length < number) this.#checkpoints.push({ key: next, recordCount, total });
+      if (this.#checkpoints.length < number)
+        this.#checkpoints.push({ key: next, recordCount, total });
       parts = [];
       bytes = 0;
       return full;
@@ -199,11 +203,13 @@ export class ChunkReader {
     if ((kind === KIND.first) !== (this.#number === 0))
       throw invalidSnapshot(`${label} has the wrong kind, ${kind}`);
     if (kind === KIND.first) this.#begin(body);
-    else if (view.getUint32(4) !== this.#stream) throw invalidSnapshot(`${label} belongs to another snapshot`);
+    else if (view.getUint32(4) !== this.#stream)
+      throw invalidSnapshot(`${label} belongs to another snapshot`);
 
     const records: (readonly [string, Uint8Array])[] = [];
     if (kind === KIND.records) {
-      if (this.bare) throw invalidSnapshot(`${label} has records, but the first chunk announced none`);
+      if (this.bare)
+        throw invalidSnapshot(`${label} has records, but the first chunk announced none`);
       parseRecords(body, label, records);
       this.#total = crc32(body, this.#total);
       this.#recordCount += records.length;
@@ -222,7 +228,9 @@ export class ChunkReader {
       throw invalidSnapshot('The first snapshot chunk cannot be read');
     }
     if (first.format !== FORMAT)
-      throw invalidSnapshot(`The snapshot has format ${first.format}; this version reads ${FORMAT}`);
+      throw invalidSnapshot(
+        `The snapshot has format ${first.format}; this version reads ${FORMAT}`,
+      );
     if (first.clusterId !== this.#clusterId)
       throw invalidSnapshot(
         `The snapshot belongs to cluster ${first.clusterId}, this manager to ${this.#clusterId}`,
@@ -258,7 +266,9 @@ function parseRecords(
   let offset = 0;
   while (offset < body.byteLength) {
     const keyEnd =
-      offset + 8 <= body.byteLength ? offset + 8 + view.getUint32(offset) : Number.POSITIVE_INFINITY;
+      offset + 8 <= body.byteLength
+        ? offset + 8 + view.getUint32(offset)
+        : Number.POSITIVE_INFINITY;
     const end =
       keyEnd <= body.byteLength ? keyEnd + view.getUint32(offset + 4) : Number.POSITIVE_INFINITY;
     if (end > body.byteLength) throw invalidSnapshot(`${description} ends within a record`);

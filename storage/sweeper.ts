@@ -4,7 +4,11 @@ import { generationEnd, logKey, stateKey } from './keys.js';
 const BATCH_RECORDS = 256;
 const PAGE_BYTES = 64 << 10;
 
-type SweepJob = { readonly kind: 'log' | 'generations'; readonly from: number; readonly to: number };
+type SweepJob = {
+  readonly kind: 'log' | 'generations';
+  readonly from: number;
+  readonly to: number;
+};
 
 /**
  * Deletes log records before the base, and state generations that are not live. It uses small

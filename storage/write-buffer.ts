@@ -16,7 +16,9 @@ const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
  */
 export function writeBufferBytes(server: ServerId, diskBytes = LARGE_DISK_BYTES): number {
   const fraction = (server * GOLDEN_RATIO) % 1;
-  return Math.round((MIN_BUFFER_MIB + (MAX_BUFFER_MIB - MIN_BUFFER_MIB) * fraction) * MIB * scaleFor(diskBytes));
+  return Math.round(
+    (MIN_BUFFER_MIB + (MAX_BUFFER_MIB - MIN_BUFFER_MIB) * fraction) * MIB * scaleFor(diskBytes),
+  );
 }
 
 /** The size of LevelDB's table files, from 1 to 8 MiB. */

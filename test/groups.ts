@@ -25,7 +25,9 @@ const tests = readdirSync(join(COMPILED, 'test'), { recursive: true, encoding: '
   .filter((name) => !E2E_FILES.includes(name))
   .sort();
 const getGroup = (name: string): string | undefined =>
-  ISOLATED.some((path) => name.startsWith(path)) ? undefined : /^test\/unit\/(\w+)\//.exec(name)?.[1];
+  ISOLATED.some((path) => name.startsWith(path))
+    ? undefined
+    : /^test\/unit\/(\w+)\//.exec(name)?.[1];
 const run = tests.filter((name) => getGroup(name) === undefined);
 mkdirSync(join(COMPILED, 'groups'), { recursive: true });
 for (const group of new Set(tests.map(getGroup))) {

@@ -1,5 +1,10 @@
 import { placeableTasks } from '../src/cluster/state/walk.js';
-import { TASKS_PER_UNFINISHED_PACK, FINISHED, PLACEMENT_OPTIONS, type Task } from '../src/model/model.js';
+import {
+  TASKS_PER_UNFINISHED_PACK,
+  FINISHED,
+  PLACEMENT_OPTIONS,
+  type Task,
+} from '../src/model/model.js';
 import { addDevices } from '../src/cluster/state/fit.js';
 import type { PriorityQueue, QueueItem, SchedulingClass } from '../src/cluster/state/entries.js';
 import { headBytes, type PackSummary } from '../src/cluster/state/pack-header.js';
@@ -18,7 +23,12 @@ import {
 } from '../src/cluster/state/state.js';
 import { isUntouched } from '../src/cluster/codec/task-record.js';
 import type { PackRange, TaskPack } from '../src/cluster/state/task-store.js';
-import { retainedKeyBytes, nodeBytes, scheduleBytes, taskBytes } from '../src/cluster/state/sizes.js';
+import {
+  retainedKeyBytes,
+  nodeBytes,
+  scheduleBytes,
+  taskBytes,
+} from '../src/cluster/state/sizes.js';
 
 /** Checks what must hold after every batch. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {
@@ -639,7 +649,12 @@ function checkPacks(state: ClusterState): void {
       before = task.queuedSeq;
     }
   }
-  invariant(tasks === state.tasks.size, 'every unfinished task is in its pack', tasks, state.tasks.size);
+  invariant(
+    tasks === state.tasks.size,
+    'every unfinished task is in its pack',
+    tasks,
+    state.tasks.size,
+  );
 }
 
 /** Returns the number of tasks in the pack. */
@@ -647,7 +662,8 @@ function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
   const { record, ranges } = dehydratedOf(pack);
   const tasks = decodePack(record);
   invariant(
-    pack.tasks.length === 0 && (pack.large || state.queuedSeq >= pack.first + TASKS_PER_UNFINISHED_PACK - 1),
+    pack.tasks.length === 0 &&
+      (pack.large || state.queuedSeq >= pack.first + TASKS_PER_UNFINISHED_PACK - 1),
     'a dehydrated pack is closed, and its tasks are nowhere else',
     pack.first,
   );

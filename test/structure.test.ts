@@ -291,7 +291,8 @@ t.test('time, randomness and stderr are each accessed through one file in src/',
   ];
   for (const source of sources.filter((each) => each.path.startsWith('src/'))) {
     for (const [pattern, entryPoint, excepted] of entryPoints) {
-      if (source.path === entryPoint || excepted.some((path) => source.path.startsWith(path))) continue;
+      if (source.path === entryPoint || excepted.some((path) => source.path.startsWith(path)))
+        continue;
       const found = pattern.exec(source.code);
       if (found !== null) broken.push(`${source.path} has "${found[0]}": only ${entryPoint} may`);
     }

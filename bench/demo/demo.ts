@@ -160,7 +160,9 @@ class Demo {
     await background;
     this.#bar.stop();
     this.#bar = null;
-    this.#say(`all done after ${formatDuration(workedMs)}; counting again, independently of the cluster`);
+    this.#say(
+      `all done after ${formatDuration(workedMs)}; counting again, independently of the cluster`,
+    );
     const { killedMs, before, leader, worker } = await trouble;
 
     let counted = 0;

@@ -20,7 +20,7 @@ export type LoadCommand =
   /** HTTP only: the leader has died, so all workers register and open a stream at this port. */
   | { readonly type: 'move'; readonly port: number }
   /** Every worker sends `times` heartbeats, spread evenly over `seconds`. */
-  | { readonly type: 'beat'; readonly times: number; readonly seconds: number };
+  | { readonly type: 'heartbeat'; readonly times: number; readonly seconds: number };
 
 interface WorkerEnd {
   beat(): void;
@@ -35,7 +35,7 @@ const body = (id: string): object => ({
   incarnation: 'aaaaaaaa-aaaa-4aaa-8aaa-aaaaaaaaaaaa',
   held: [],
 });
-const HEARTBEAT = JSON.stringify({ type: 'beat', session: 4711, blockedMs: 3 });
+const HEARTBEAT = JSON.stringify({ type: 'heartbeat', session: 4711, blockedMs: 3 });
 
 /** A worker over plain HTTP: one connection for calls and another for the stream. */
 class HttpWorker implements WorkerEnd {
@@ -97,7 +97,9 @@ function standing(
 
 function connectSocket(id: string, port: number): Promise<WorkerEnd> {
   return new Promise((resolve, reject) => {
-    const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/workers/connect`, { perMessageDeflate: false });
+    const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/workers/connect`, {
+      perMessageDeflate: false,
+    });
     const { end, heard: received } = standing(id, (text) => socket.send(text));
     socket.on('message', (data) => received((data as Buffer).toString('utf8')));
     socket.on('open', () => resolve(end));

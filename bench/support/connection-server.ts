@@ -46,7 +46,7 @@ let waiting: Connection[] = [];
 /** Handles a message, independent of the transport. */
 function received(text: string): string | null {
   const message = JSON.parse(text) as { readonly type: string; readonly id?: string };
-  if (message.type === 'beat') {
+  if (message.type === 'heartbeat') {
     heartbeats += 1;
     return null;
   }
@@ -133,7 +133,7 @@ setInterval(() => {
   let sent = 0;
   for (const line of lines) {
     if (sent++ >= many) break;
-    line.send('{"type":"beat","term":7,"revision":123456}');
+    line.send('{"type":"heartbeat","term":7,"revision":123456}');
     lines.delete(line);
     lines.add(line);
   }

@@ -9,7 +9,11 @@ import { defineHandlers, Worker } from '../../src/worker/index.js';
 import { WorkerKeys } from '../../src/worker/connection/keys.js';
 import { ConnectionClient } from '../../src/worker/connection/client.js';
 import type { ConnectionPort } from '../../src/worker/connection/port.js';
-import { ManagerConnections, type ConnectionCommand, type ConnectionEvent } from '../../src/worker/connection/manager-connections.js';
+import {
+  ManagerConnections,
+  type ConnectionCommand,
+  type ConnectionEvent,
+} from '../../src/worker/connection/manager-connections.js';
 import { createDialer } from '../../src/worker/connection/websocket.js';
 import { serve } from './processes.js';
 

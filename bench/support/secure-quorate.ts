@@ -26,13 +26,24 @@ export class SecureQuorate implements BenchCluster {
     this.addresses = ports.slice(0, MANAGERS).map((port) => `https://127.0.0.1:${port}`);
     this.token = token;
     this.#call = createHttpTransport({ token });
-    this.#client = new Client({ managers: this.addresses, transport: this.#call, requestTimeout: READY_MS });
+    this.#client = new Client({
+      managers: this.addresses,
+      transport: this.#call,
+      requestTimeout: READY_MS,
+    });
   }
 
   static async start(nodeFlags: readonly string[] = []): Promise<SecureQuorate> {
     const directory = temporary('bench-tls');
     const file = join(directory, 'admin');
-    execFileSync(process.execPath, [MAIN, 'init', '--data-dir', join(directory, 'm1'), '--out', file]);
+    execFileSync(process.execPath, [
+      MAIN,
+      'init',
+      '--data-dir',
+      join(directory, 'm1'),
+      '--out',
+      file,
+    ]);
     const ports = await freePorts(2 * MANAGERS);
     const cluster = new SecureQuorate(directory, ports, readFileSync(file, 'utf8').trim());
     const expect = ports.slice(0, MANAGERS).map((port, at) => `m${at + 1}=127.0.0.1:${port}`);

@@ -196,7 +196,8 @@ class Side {
     const measured = await this.#load.windows[window]?.(tag);
     const after = used();
     if (!counts || measured === undefined) return;
-    const microsPerOperation = (at: 0 | 1): number => ((after[at] - before[at]) * 1000) / measured.operations;
+    const microsPerOperation = (at: 0 | 1): number =>
+      ((after[at] - before[at]) * 1000) / measured.operations;
     const { p50Ms, p99Ms } = measured;
     this.#samples[window]?.push({
       rate: measured.operations / measured.seconds,

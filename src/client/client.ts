@@ -90,7 +90,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       poll: (id, waitMs, limits) =>
         this.#request('getTask', { params: { id }, query: { wait: waitMs }, body: null }, limits),
     });
-    this.#caller = { transport: this.#transport, managers: this.#managers, clock: this.#clock, random };
+    this.#caller = {
+      transport: this.#transport,
+      managers: this.#managers,
+      clock: this.#clock,
+      random,
+    };
     this.#batcher = new SubmitBatcher({
       caller: this.#caller,
       timeoutMs: this.timeoutMs,
@@ -172,8 +177,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Iterates over all matching tasks, page by page. `onProgress` gets the progress of the search: the
-   * time of the last task that was checked.
+   * Iterates over all matching tasks, page by page. `onProgress` gets the progress of the search:
+   * the time of the last task that was checked.
    */
   async *tasks(
     filter: Omit<TaskFilter<Name>, 'cursor'> = {},
@@ -627,7 +632,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
         state: null,
         existing: false,
         revision: 0,
-        error: { code: 'invalidRequest', detail: `task: expected an object, got ${describeType(task)}` },
+        error: {
+          code: 'invalidRequest',
+          detail: `task: expected an object, got ${describeType(task)}`,
+        },
       });
       return;
     }

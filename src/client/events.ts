@@ -32,8 +32,8 @@ const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set([
  * The events of the cluster. When a connection ends, the next one continues after the last event,
  * at another manager.
  *
- * @throws CompactedError if the requested events were deleted; QuorateError if no manager has served
- * for `timeoutMs`; the signal's reason.
+ * @throws CompactedError if the requested events were deleted; QuorateError if no manager has
+ * served for `timeoutMs`; the signal's reason.
  */
 export async function* follow(
   { transport, managers, clock, random }: RetryContext,
@@ -102,7 +102,10 @@ export async function* follow(
 }
 
 /** A reader with a single address would fail with that manager, so it asks for the others. */
-function learn({ transport, managers }: Pick<RetryContext, 'transport' | 'managers'>, address: string): void {
+function learn(
+  { transport, managers }: Pick<RetryContext, 'transport' | 'managers'>,
+  address: string,
+): void {
   void transport
     .call(address, 'getCluster', { params: {}, query: {}, body: null }, { timeoutMs: SILENCE_MS })
     .then((result) => {

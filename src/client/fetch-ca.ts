@@ -13,8 +13,8 @@ export const computeFingerprint = (certificate: string): string =>
 
 /**
  * Gets the certificate with this fingerprint from a manager that is not trusted yet. It ignores the
- * rest of the response, and sends nothing secret. Rejects if the manager has no such certificate: it
- * belongs to another cluster, or this is an attack.
+ * rest of the response, and sends nothing secret. Rejects if the manager has no such certificate:
+ * it belongs to another cluster, or this is an attack.
  */
 export async function fetchCa(
   address: string,

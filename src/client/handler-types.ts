@@ -18,7 +18,9 @@ type HandlerRun<Name, Input> = {
  */
 export type RunOf<HandlerMap extends Handlers> =
   | Exclude<AnyRun, { type: 'handler' }>
-  | { [Name in NameOf<HandlerMap>]: HandlerRun<Name, InputOf<HandlerMap, Name>> }[NameOf<HandlerMap>];
+  | {
+      [Name in NameOf<HandlerMap>]: HandlerRun<Name, InputOf<HandlerMap, Name>>;
+    }[NameOf<HandlerMap>];
 
 /** A task of which `run` has this type. */
 export type RequestOf<Run> = Omit<TaskRequest, 'run'> & { readonly run: Run };

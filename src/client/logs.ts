@@ -75,7 +75,11 @@ export async function* readLog(
       };
     reported = missing;
     let skipped =
-      epoch === position?.epoch ? from - position.from : position === null && last !== undefined ? 0 : from;
+      epoch === position?.epoch
+        ? from - position.from
+        : position === null && last !== undefined
+          ? 0
+          : from;
     for (const { stream, bytes } of splitByStream(page)) {
       from += bytes.length;
       yield {

@@ -40,7 +40,9 @@ interface ManagerState {
   nextProbeAt: number;
   /** Its last response or error, for error messages. */
   status: string;
-  /** When the last try ended without a response. -Infinity if there was a response, or no try yet. */
+  /**
+   * When the last try ended without a response. -Infinity if there was a response, or no try yet.
+   */
   unreachableAt: number;
   /** Why the manager can never answer, or null. */
   permanent: Problem | null;
@@ -179,7 +181,8 @@ export class Managers {
 
   /**
    * Asks all managers until one names a leader, and resolves with it. Resolves with null after
-   * `timeoutMs` (null for no limit), after close(), and when permanentErrorSince() has a reason to stop.
+   * `timeoutMs` (null for no limit), after close(), and when permanentErrorSince() has a reason to
+   * stop.
    */
   find(timeoutMs: number | null): Promise<string | null> {
     if (this.target !== null || this.closed)
@@ -296,8 +299,8 @@ export class Managers {
   }
 
   /**
-   * The first cluster that answers counts. Later only a newer timeline of the same cluster can replace
-   * it.
+   * The first cluster that answers counts. Later only a newer timeline of the same cluster can
+   * replace it.
    */
   #isOurs(cluster: ClusterRef): boolean {
     const order = this.cluster === null ? 'newer' : compareClusters(this.cluster, cluster);
@@ -311,7 +314,10 @@ export class Managers {
 
   #onLeaderNamed(leader: string, term: number, reporter: ManagerState): void {
     const nowMs = this.#clock.nowMs();
-    if (term < this.term && (this.#leaderLostAt === null || nowMs - this.#leaderLostAt < TERM_RESET_MS))
+    if (
+      term < this.term &&
+      (this.#leaderLostAt === null || nowMs - this.#leaderLostAt < TERM_RESET_MS)
+    )
       return;
     const manager = this.#getState(leader);
     if (manager === null) return;

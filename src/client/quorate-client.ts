@@ -28,7 +28,8 @@ export interface QuorateClientOptions<HandlerMap extends Handlers = Handlers>
    */
   readonly transport?: UnaryTransport;
   /**
-   * The token, if the managers require one: `quorate tokens create`. Not used together with `transport`.
+   * The token, if the managers require one: `quorate tokens create`. Not used together with
+   * `transport`.
    */
   readonly token?: string | undefined;
 }
@@ -46,9 +47,9 @@ type HandlerArgs<Input, Options> = undefined extends Input
 
 /**
  * The client for programs. It has its own HTTP connections, and gives an id to tasks without one.
- * `QuorateClient<typeof handlers>` knows the handlers of the workers: an unknown name or a wrong input
- * does not compile, and results have their types. `Run` follows from `HandlerMap`. It is a parameter so
- * that a typed client can be passed as a plain `QuorateClient`.
+ * `QuorateClient<typeof handlers>` knows the handlers of the workers: an unknown name or a wrong
+ * input does not compile, and results have their types. `Run` follows from `HandlerMap`. It is a
+ * parameter so that a typed client can be passed as a plain `QuorateClient`.
  */
 export class QuorateClient<
   HandlerMap extends Handlers = Handlers,
@@ -116,7 +117,10 @@ export class QuorateClient<
    */
   async run<Name extends NameOf<HandlerMap>>(
     name: Name,
-    ...[input, options]: HandlerArgs<InputOf<HandlerMap, Name>, TaskOptions & { readonly signal?: AbortSignal }>
+    ...[input, options]: HandlerArgs<
+      InputOf<HandlerMap, Name>,
+      TaskOptions & { readonly signal?: AbortSignal }
+    >
   ): Promise<ResultOf<HandlerMap, Name>> {
     const { signal, ...rest } = options ?? {};
     signal?.throwIfAborted();
@@ -153,7 +157,11 @@ export class QuorateClient<
     const args = Object.fromEntries(
       Object.entries(trigger).filter(([, value]) => value !== undefined),
     ) as Omit<ScheduleBody, 'id' | 'task'>;
-    return this.upsertSchedule({ id, ...args, task: { ...task, run: toHandlerRun(name, input) as Run } });
+    return this.upsertSchedule({
+      id,
+      ...args,
+      task: { ...task, run: toHandlerRun(name, input) as Run },
+    });
   }
 
   override async close(): Promise<void> {
@@ -161,7 +169,11 @@ export class QuorateClient<
     await this.#ownTransport?.close();
   }
 
-  async #submitHandler(name: string, input: unknown, options: TaskOptions = {}): Promise<SubmitResult> {
+  async #submitHandler(
+    name: string,
+    input: unknown,
+    options: TaskOptions = {},
+  ): Promise<SubmitResult> {
     await this.#check(name, input);
     return super.submit(this.#withId({ ...options, run: toHandlerRun(name, input) as Run }));
   }
@@ -169,7 +181,9 @@ export class QuorateClient<
   /** Rejects an input that the worker would reject, if this client knows the handlers. */
   async #check(name: string, input: unknown): Promise<void> {
     const handler =
-      this.#handlers !== null && Object.hasOwn(this.#handlers, name) ? this.#handlers[name] : undefined;
+      this.#handlers !== null && Object.hasOwn(this.#handlers, name)
+        ? this.#handlers[name]
+        : undefined;
     // The worker gets the input as JSON, where a Date is a string.
     if (typeof handler === 'object') await withInput(name, handler.input, asJson(input), () => {});
   }

@@ -85,7 +85,8 @@ export function encodeTarget(
   const params = input.params as Record<string, string>;
   let target = route.parts[0] as string;
   for (let index = 0; index < route.names.length; index++)
-    target += encodeURIComponent(String(params[route.names[index] as string])) + route.parts[index + 1];
+    target +=
+      encodeURIComponent(String(params[route.names[index] as string])) + route.parts[index + 1];
   const query = input.query as Record<string, unknown>;
   let separator = '?';
   for (const key of Object.keys(query)) {

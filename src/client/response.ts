@@ -97,8 +97,8 @@ export function parseResponse<Name extends RouteName>(
 }
 
 /**
- * Reads the problem document of a rejection. A response without one, for example of a proxy, becomes
- * `internal` with the beginning of its text.
+ * Reads the problem document of a rejection. A response without one, for example of a proxy,
+ * becomes `internal` with the beginning of its text.
  */
 export function parseProblem(label: string, status: number, text: string): Problem {
   try {
@@ -131,7 +131,8 @@ const start = (text: string): string => (text.length > 200 ? `${text.slice(0, 20
 
 /** The message of an error, or its code or name if the message is empty. */
 export function errorMessage(error: unknown): string {
-  if (error instanceof AggregateError && error.errors.length > 0) return errorMessage(error.errors[0]);
+  if (error instanceof AggregateError && error.errors.length > 0)
+    return errorMessage(error.errors[0]);
   if (!(error instanceof Error)) return String(error);
   return error.message === ''
     ? ((error as { readonly code?: string }).code ?? error.name)

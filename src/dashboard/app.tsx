@@ -232,7 +232,10 @@ function useRecentEvents(loggedIn: boolean): {
     callApi('listAuditEvents', { query: { type: EVENT_TYPES, limit: MAX_EVENTS } })
       .then(({ events }) => add(events.map((change) => ({ ...change, cursor: '' })).reverse()))
       .catch(() => {})
-      .finally(() => void follow({ type: EVENT_TYPES }, { onEvents: add, live: setLive }, controller.signal));
+      .finally(
+        () =>
+          void follow({ type: EVENT_TYPES }, { onEvents: add, live: setLive }, controller.signal),
+      );
     return () => controller.abort();
   }, [loggedIn]);
   return { events, live };

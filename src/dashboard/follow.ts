@@ -39,9 +39,12 @@ export async function follow(
     document.addEventListener('visibilitychange', hidden);
     let silence = setTimeout(stop, SILENCE_MS);
     try {
-      const response = await fetch(`${routes.watchEvents.path}${formatQuery({ ...filter, after })}`, {
-        signal: broken.signal,
-      });
+      const response = await fetch(
+        `${routes.watchEvents.path}${formatQuery({ ...filter, after })}`,
+        {
+          signal: broken.signal,
+        },
+      );
       if (response.status === 410)
         after = ((await response.json()) as { readonly cursor?: string }).cursor;
       else if (response.ok && response.body !== null) {

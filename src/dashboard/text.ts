@@ -22,21 +22,21 @@ export function memory(miB: number): string {
 
 /** The difference between the clock of the cluster and that of this machine. */
 let aheadMs = 0;
-export const syncClock = (atMs: number): void => {
-  aheadMs = atMs - Date.now();
+export const syncClock = (at: number): void => {
+  aheadMs = at - Date.now();
 };
 export const clusterNow = (): number => Date.now() + aheadMs;
 
-export const formatTime = (atMs: number, seconds = false): string =>
-  new Date(atMs).toLocaleTimeString('en-GB', {
+export const formatTime = (at: number, seconds = false): string =>
+  new Date(at).toLocaleTimeString('en-GB', {
     hour: '2-digit',
     minute: '2-digit',
     ...(seconds ? { second: '2-digit' } : {}),
   });
-export const formatDayTime = (atMs: number): string =>
-  new Date(atMs).toLocaleString('en-GB', { weekday: 'short', hour: '2-digit', minute: '2-digit' });
-export const formatDateTime = (atMs: number): string =>
-  new Date(atMs).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });
+export const formatDayTime = (at: number): string =>
+  new Date(at).toLocaleString('en-GB', { weekday: 'short', hour: '2-digit', minute: '2-digit' });
+export const formatDateTime = (at: number): string =>
+  new Date(at).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });
 
 /** Describes in one line what a task runs. */
 export function formatRun(run: unknown): string {

@@ -111,7 +111,8 @@ export class DiskWatch {
       };
       await this.#setLevel(this.space);
       // A compaction that runs out of space ends the process.
-      if (bavail * bsize > getDiskThresholds(this.space.sizeBytes).out / 4) void this.#reclaim(this.space);
+      if (bavail * bsize > getDiskThresholds(this.space.sizeBytes).out / 4)
+        void this.#reclaim(this.space);
     } catch (error) {
       this.space = null;
       this.#logger.log(

@@ -216,7 +216,10 @@ export async function startManager(
     running = true;
     closers.push(() => replica.stop());
 
-    const call = createHttpTransport({ clock, ...(keyring === null ? {} : { trust: keyring.trust }) });
+    const call = createHttpTransport({
+      clock,
+      ...(keyring === null ? {} : { trust: keyring.trust }),
+    });
     closers.push(() => call.close());
     const addresses = (options.hints ?? []).filter((address) => address !== config.at.api);
     closers.push(
@@ -296,7 +299,9 @@ export async function startManager(
       hostCheck,
       authorizer,
       tls:
-        keyring === null ? null : { ring: keyring, own: config.apiCertificate ?? null, address: config.at.api },
+        keyring === null
+          ? null
+          : { ring: keyring, own: config.apiCertificate ?? null, address: config.at.api },
       limits: config.limits,
       listen: listen.api,
       health: createHealth(new Readiness(replica, clock), () => fatal),
@@ -310,7 +315,8 @@ export async function startManager(
     http = server;
     const gateway = new WorkerGateway({
       handlers,
-      self: keyring === null ? null : { ...ANONYMOUS, name: `manager ${config.name}`, role: 'manager' },
+      self:
+        keyring === null ? null : { ...ANONYMOUS, name: `manager ${config.name}`, role: 'manager' },
       ...createGatewaySource(replica, call, retire),
       workerRequests,
       limits: config.limits,
@@ -376,8 +382,8 @@ async function closeAll(closers: (() => Promise<void> | void)[]): Promise<void> 
 }
 
 /**
- * The configuration for a disk that has its membership. With fewer than three managers the others cannot
- * restore what a damaged disk has lost: then the storage must refuse to open it.
+ * The configuration for a disk that has its membership. With fewer than three managers the others
+ * cannot restore what a damaged disk has lost: then the storage must refuse to open it.
  */
 function restartConfiguration(self: ServerId, { text }: KnownBook): Configuration {
   return parseAddressBook({ book: text }).managers.filter(hasJoined).length < 3

@@ -94,7 +94,10 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     () =>
       replica.isWitness
         ? []
-        : toSamples('kind', { tasks: stateBytes(replica.state), nodes: replica.state.usage.nodeBytes }),
+        : toSamples('kind', {
+            tasks: stateBytes(replica.state),
+            nodes: replica.state.usage.nodeBytes,
+          }),
   );
   gauge(
     'state_limit_bytes',
@@ -243,7 +246,10 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     'Backups that this manager made by itself, while it led',
     ['outcome'],
     () =>
-      toSamples('outcome', { success: backups?.stats.succeeded ?? 0, failure: backups?.stats.failed ?? 0 }),
+      toSamples('outcome', {
+        success: backups?.stats.succeeded ?? 0,
+        failure: backups?.stats.failed ?? 0,
+      }),
   );
   gauge(
     'backup_interval_seconds',
@@ -334,15 +340,16 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
 
   counter('http_requests_total', 'Responses by route and status class', ['route', 'class'], () =>
-    Object.entries(http()?.responses ?? {}).flatMap(([route, { ok, rejected, failed }]): Sample[] =>
-      // Most routes are never called on most managers.
-      ok + rejected + failed === 0
-        ? []
-        : [
-            [{ route, class: '2xx' }, ok],
-            [{ route, class: '4xx' }, rejected],
-            [{ route, class: '5xx' }, failed],
-          ],
+    Object.entries(http()?.responses ?? {}).flatMap(
+      ([route, { ok, rejected, failed }]): Sample[] =>
+        // Most routes are never called on most managers.
+        ok + rejected + failed === 0
+          ? []
+          : [
+              [{ route, class: '2xx' }, ok],
+              [{ route, class: '4xx' }, rejected],
+              [{ route, class: '5xx' }, failed],
+            ],
     ),
   );
   gauge(

@@ -33,7 +33,10 @@ export type ManagerOptions = {
    * text with commas or spaces between them.
    */
   readonly initialCluster?: readonly string[] | string | undefined;
-  /** HOST:PORT of the API. Default: this manager's address in --initial-cluster, else 127.0.0.1:7101. */
+  /**
+   * HOST:PORT of the API. Default: this manager's address in --initial-cluster, else
+   * 127.0.0.1:7101.
+   */
   readonly listen?: string | undefined;
   /** HOST:PORT of the peer port. Default: the API's host, and its port + 100. */
   readonly listenPeer?: string | undefined;
@@ -43,7 +46,8 @@ export type ManagerOptions = {
   /** Each NAME=VALUE. */
   readonly label?: readonly string[] | undefined;
   /**
-   * Only with `initialCluster`. A witness that joins a cluster is prepared with `quorate join --witness`.
+   * Only with `initialCluster`. A witness that joins a cluster is prepared with
+   * `quorate join --witness`.
    */
   readonly witness?: boolean | undefined;
   /** Serve other machines without TLS. */
@@ -153,7 +157,8 @@ export function parseManagerOptions(options: ManagerOptions): {
     (options.insecure !== true && !(isLoopback(api.host) && isLoopback(peer.host)));
   const scheme = tls ? 'https' : 'http';
   const advertisedApi = parseAdvertised('--advertise', options.advertise, initialEndpoint ?? api);
-  const peerHost = options.advertise !== undefined || isAnyHost(peer) ? advertisedApi.host : peer.host;
+  const peerHost =
+    options.advertise !== undefined || isAnyHost(peer) ? advertisedApi.host : peer.host;
   const at = {
     api: `${scheme}://${formatEndpoint(advertisedApi)}`,
     peer: formatEndpoint(
@@ -203,7 +208,9 @@ export function parseManagerOptions(options: ManagerOptions): {
     ...(tls || options.tokens === true ? { tokens: true } : {}),
     ...parseApiCertificate(options, tls),
     ...parseBackupPlan(options, resolve(options.dataDir)),
-    ...(options.eventRetention === undefined ? {} : { eventRetention: parseRetention(options.eventRetention) }),
+    ...(options.eventRetention === undefined
+      ? {}
+      : { eventRetention: parseRetention(options.eventRetention) }),
   };
   return {
     settings,
@@ -248,7 +255,9 @@ function parseInitialCluster(input: ManagerOptions['initialCluster']): InitialMe
     if (expected.findIndex((each) => each.name === name) !== at)
       throw new ConfigError(`--initial-cluster names ${name} twice`);
     if (expected.findIndex((each) => each.api === api) !== at)
-      throw new ConfigError(`--initial-cluster gives ${api} twice: each manager needs its own address`);
+      throw new ConfigError(
+        `--initial-cluster gives ${api} twice: each manager needs its own address`,
+      );
   }
   if (![0, 1, 3, 5].includes(expected.length)) {
     const reason =
@@ -345,7 +354,8 @@ function parseBackupPlan(options: ManagerOptions, data: string): Pick<ManagerSet
     backups: {
       everyMs,
       directory,
-      keep: parseNumbers(options, { backupKeep: BACKUPS_KEPT }, { backupKeep: [1, 100_000] }).backupKeep,
+      keep: parseNumbers(options, { backupKeep: BACKUPS_KEPT }, { backupKeep: [1, 100_000] })
+        .backupKeep,
     },
   };
 }

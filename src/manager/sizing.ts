@@ -17,7 +17,10 @@ export function fitToMachine(config: ManagerConfig): ManagerConfig {
   return {
     ...config,
     ...(config.witness ? null : { heapCapacityBytes }),
-    eventRetention: { ...eventRetention, maxBytes: Math.min(eventRetention.maxBytes, diskBytes / 10) },
+    eventRetention: {
+      ...eventRetention,
+      maxBytes: Math.min(eventRetention.maxBytes, diskBytes / 10),
+    },
     limits: {
       ...limits,
       maxPendingBytes: Math.min(limits.maxPendingBytes, heapCapacityBytes / 2),

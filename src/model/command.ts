@@ -81,8 +81,8 @@ type CommandBody =
       readonly dueAt: number | null;
     }
   /**
-   * Submits the tasks of a due schedule. The leader computes `nextDueAt`, the next due time, because
-   * managers may differ in their time zone data.
+   * Submits the tasks of a due schedule. The leader computes `nextDueAt`, the next due time,
+   * because managers may differ in their time zone data.
    */
   | {
       readonly type: 'runSchedule';

@@ -27,8 +27,8 @@ export interface Event {
   /** The handler that the task runs; null for a program, and for other entities. */
   readonly handler: string | null;
   /**
-   * States of the entity. null before it exists and after it was removed. Both are null if it has no
-   * states, or if the request changed nothing.
+   * States of the entity. null before it exists and after it was removed. Both are null if it has
+   * no states, or if the request changed nothing.
    */
   readonly before: string | null;
   readonly after: string | null;
@@ -64,6 +64,10 @@ export const TASK_STATE_CODES: Readonly<Record<TaskState, number>> = {
  * The type of an event: `task.succeeded`, `node.lost`, `token.removed`; `task.changed` if the state
  * stayed the same, as when a running task is cancelled.
  */
-export function getEventType({ kind, before, after }: Pick<Event, 'kind' | 'before' | 'after'>): string {
+export function getEventType({
+  kind,
+  before,
+  after,
+}: Pick<Event, 'kind' | 'before' | 'after'>): string {
   return `${kind}.${before === after ? 'changed' : (after ?? 'removed')}`;
 }

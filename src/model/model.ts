@@ -119,7 +119,9 @@ export interface Unique {
 
 /** How many devices of each kind: `{ gpu: 2 }`. */
 export type DeviceCounts = { readonly [kind: string]: number };
-/** Shared by all tasks without devices, so that it can be compared by identity (commands/spec.ts). */
+/**
+ * Shared by all tasks without devices, so that it can be compared by identity (commands/spec.ts).
+ */
 export const NO_DEVICES: DeviceCounts = Object.freeze({});
 /** Shared by all tasks without secrets, so that it can be compared by identity. */
 export const NO_SECRETS: readonly string[] = Object.freeze([]);
@@ -133,8 +135,8 @@ export const RUN_OPTIONS = {
   /** 1 .. 1000 attempts in all. */
   maxAttempts: 3,
   /**
-   * How many milliseconds the node keeps the whole output after an attempt has finished. With 0 only
-   * the last 64 KiB stay, in the result.
+   * How many milliseconds the node keeps the whole output after an attempt has finished. With 0
+   * only the last 64 KiB stay, in the result.
    */
   logRetention: 0,
 };
@@ -196,10 +198,10 @@ export const TASK_OPTIONS = {
   ...RUN_OPTIONS,
 };
 export type RunOptions = Readonly<typeof RUN_OPTIONS>;
-export type TaskOptions = Readonly<typeof TASK_OPTIONS>;
+export type TaskSpecOptions = Readonly<typeof TASK_OPTIONS>;
 
 /** A submit with all defaults filled in. */
-export interface TaskSpec extends TaskOptions {
+export interface TaskSpec extends TaskSpecOptions {
   readonly id: TaskId;
   readonly run: StoredRun;
 }
@@ -216,7 +218,13 @@ export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 
  * How an attempt ended. lost: its node was lost or removed, or came back without it. released: its
  * worker was shut down and released it.
  */
-export type AttemptOutcome = 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released' | 'lost';
+export type AttemptOutcome =
+  | 'succeeded'
+  | 'failed'
+  | 'timedOut'
+  | 'cancelled'
+  | 'released'
+  | 'lost';
 
 /** An error as programs see it. */
 export interface SerializedError {

@@ -12,8 +12,8 @@ export type Trigger =
   | { readonly type: 'once'; readonly at: WallTime };
 
 /**
- * What happens at a due time while the last task is still unfinished. skip: nothing. replace: that task
- * is cancelled, and the new one runs when it has finished.
+ * What happens at a due time while the last task is still unfinished. skip: nothing. replace: that
+ * task is cancelled, and the new one runs when it has finished.
  */
 export type Overlap = 'allow' | 'skip' | 'replace';
 

@@ -1,4 +1,4 @@
-import type { AttemptResult, NodeSpec, TaskOptions } from './model.js';
+import type { AttemptResult, NodeSpec, TaskSpecOptions } from './model.js';
 import type { ClusterTime } from './time.js';
 
 /**
@@ -13,7 +13,7 @@ export interface Versions {
    */
   readonly releases: readonly string[];
   /** Fields of the tables in model.ts that came later than version 1, and with which version. */
-  readonly options: { readonly [Name in keyof TaskOptions]?: number };
+  readonly options: { readonly [Name in keyof TaskSpecOptions]?: number };
   readonly nodeSpecs: { readonly [Name in keyof NodeSpec]?: number };
   readonly results: { readonly [Name in keyof AttemptResult]?: number };
 }

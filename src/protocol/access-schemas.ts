@@ -41,7 +41,10 @@ export const CreateTokenBodySchema = Type.Object(
 export type CreateTokenBody = Static<typeof CreateTokenBodySchema>;
 
 /** `token` is the secret text of the token. */
-export const CreatedTokenSchema = Type.Object({ ...TokenViewSchema.properties, token: Type.String() });
+export const CreatedTokenSchema = Type.Object({
+  ...TokenViewSchema.properties,
+  token: Type.String(),
+});
 export type CreatedToken = Static<typeof CreatedTokenSchema>;
 
 /** `role` is null if the manager requires no tokens. Then every caller may do everything. */

@@ -14,14 +14,21 @@ export interface CertificateSubject {
   readonly token: string;
 }
 
-export const formatCertificateSubject = ({ clusterId, kind, name, token }: CertificateSubject): string =>
+export const formatCertificateSubject = ({
+  clusterId,
+  kind,
+  name,
+  token,
+}: CertificateSubject): string =>
   `quorate:${clusterId}/${kind}/${name}${token === '' ? '' : `/${token}`}`;
 
 /**
  * Parses the alternative names of a certificate, in the format of Node.js. Returns null if the
  * certificate is not from a cluster's CA.
  */
-export function parseCertificateSubject(alternativeNames: string | undefined): CertificateSubject | null {
+export function parseCertificateSubject(
+  alternativeNames: string | undefined,
+): CertificateSubject | null {
   const [, clusterId, kind, name, token = ''] =
     /(?:^|, )URI:quorate:([^/,"]+)\/(manager|worker)\/([^/,"]+)(?:\/([^/,"]+))?(?:,|$)/.exec(
       alternativeNames ?? '',

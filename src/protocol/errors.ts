@@ -171,8 +171,8 @@ export class QuorateError extends Error {
 }
 
 /**
- * The requested events were deleted. `cursor` is the position to begin again. The events before it are
- * lost for this reader.
+ * The requested events were deleted. `cursor` is the position to begin again. The events before it
+ * are lost for this reader.
  */
 export class CompactedError extends QuorateError {
   readonly cursor: string;

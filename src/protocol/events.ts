@@ -17,7 +17,7 @@ export type EventsEnd = 'shuttingDown' | 'slow' | 'compacted' | 'upToDate';
  */
 export type EventLine =
   | EventView
-  | { readonly type: 'beat'; readonly cursor: string }
+  | { readonly type: 'heartbeat'; readonly cursor: string }
   | { readonly type: 'end'; readonly reason: EventsEnd; readonly cursor: string };
 
 export const isEvent = (line: EventLine): line is EventView => 'revision' in line;

@@ -67,14 +67,18 @@ export type Handlers = { readonly [name: string]: Handler | CheckedHandler };
 
 export type NameOf<HandlerMap extends Handlers> = Extract<keyof HandlerMap, string>;
 /** The type of the input that a client sends to this handler. */
-export type InputOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = HandlerInput<HandlerMap[Name]>;
+export type InputOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = HandlerInput<
+  HandlerMap[Name]
+>;
 type HandlerInput<Entry> = Entry extends { readonly input: infer Schema extends AnySchema }
   ? TypesOf<Schema>['input']
   : Entry extends (input: infer Input, context: HandlerContext) => unknown
     ? Input
     : never;
 /** The type of the result that a client gets from this handler. */
-export type ResultOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = HandlerResult<HandlerMap[Name]>;
+export type ResultOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = HandlerResult<
+  HandlerMap[Name]
+>;
 type HandlerResult<Entry> = Entry extends { readonly run: (...args: never[]) => infer Result }
   ? AsJson<Awaited<Result>>
   : Entry extends (...args: never[]) => infer Result
@@ -148,6 +152,7 @@ function unwrapResult(name: string, result: StandardResult<unknown>): unknown {
     const keys = path.map((part) => String(typeof part === 'object' ? part.key : part));
     return keys.length === 0 ? message : `${keys.join('.')}: ${message}`;
   });
-  const more = issues.length > MAX_SHOWN_ISSUES ? `, and ${issues.length - MAX_SHOWN_ISSUES} more` : '';
+  const more =
+    issues.length > MAX_SHOWN_ISSUES ? `, and ${issues.length - MAX_SHOWN_ISSUES} more` : '';
   throw new InvalidInputError(`the input of '${name}' is not valid: ${shown.join('; ')}${more}`);
 }

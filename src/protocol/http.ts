@@ -108,7 +108,12 @@ const TaskQuerySchema = Type.Object(
  * OpenAPI document are derived from it.
  */
 export const contracts = {
-  submitTasks: { params: none, query: none, body: SubmitBodySchema, response: SubmitResponseSchema },
+  submitTasks: {
+    params: none,
+    query: none,
+    body: SubmitBodySchema,
+    response: SubmitResponseSchema,
+  },
   listTasks: {
     params: none,
     query: TaskQuerySchema,
@@ -154,7 +159,12 @@ export const contracts = {
     response: SchedulesResponseSchema,
   },
   getSchedule: { params: byId, query: read, body: null, response: ScheduleViewSchema },
-  upsertSchedule: { params: none, query: none, body: ScheduleBodySchema, response: ScheduleViewSchema },
+  upsertSchedule: {
+    params: none,
+    query: none,
+    body: ScheduleBodySchema,
+    response: ScheduleViewSchema,
+  },
   removeSchedule: {
     params: byId,
     query: none,
@@ -189,7 +199,12 @@ export const contracts = {
     body: null,
     response: Type.Object({ revision: Type.Integer() }),
   },
-  reportNode: { params: byId, query: none, body: ReportsBodySchema, response: ReportsResponseSchema },
+  reportNode: {
+    params: byId,
+    query: none,
+    body: ReportsBodySchema,
+    response: ReportsResponseSchema,
+  },
   leaveNode: {
     params: byId,
     query: none,
@@ -309,7 +324,12 @@ export const contracts = {
   deleteLogin: { params: none, query: none, body: null, response: Type.Object({}) },
   whoAmI: { params: none, query: none, body: null, response: CallerSchema },
   getCa: { params: none, query: none, body: null, response: CaResponseSchema },
-  issueCertificate: { params: none, query: none, body: CertificateBodySchema, response: CertificateResponseSchema },
+  issueCertificate: {
+    params: none,
+    query: none,
+    body: CertificateBodySchema,
+    response: CertificateResponseSchema,
+  },
   recordCertificate: {
     params: none,
     query: none,
@@ -324,7 +344,12 @@ export const contracts = {
     body: null,
     response: Type.Object({ tokens: Type.Array(TokenViewSchema) }),
   },
-  createToken: { params: none, query: none, body: CreateTokenBodySchema, response: CreatedTokenSchema },
+  createToken: {
+    params: none,
+    query: none,
+    body: CreateTokenBodySchema,
+    response: CreatedTokenSchema,
+  },
   revokeToken: {
     params: byId,
     query: none,

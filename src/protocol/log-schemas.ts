@@ -50,8 +50,8 @@ export interface LogRequest extends LogOffset {
 }
 
 /**
- * `finished` means that the attempt has finished, and this is the end of its output. null means that the
- * worker has no output of this attempt.
+ * `finished` means that the attempt has finished, and this is the end of its output. null means
+ * that the worker has no output of this attempt.
  */
 export const LogResponseSchema = Type.Union([
   Type.Object({ from: Offset, to: Offset, ...outputFields, finished: Type.Boolean() }, closed),

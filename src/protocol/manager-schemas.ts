@@ -27,8 +27,8 @@ export const ManagerIdentitySchema = Type.Object({
   peer: Type.String(),
   api: Type.String(),
   /**
-   * For a manager without a cluster: the manager that will bootstrap it, those of --initial-cluster, and what
-   * this one waits for.
+   * For a manager without a cluster: the manager that will bootstrap it, those of
+   * --initial-cluster, and what this one waits for.
    */
   bootstrapper: Nullable(Type.String()),
   initialCluster: Type.Array(Type.String()),
@@ -53,7 +53,10 @@ export const JoinBodySchema = Type.Object(
   },
   closed,
 );
-export const JoinResponseSchema = Type.Object({ serverId: Type.Integer(), book: AddressBookSchema });
+export const JoinResponseSchema = Type.Object({
+  serverId: Type.Integer(),
+  book: AddressBookSchema,
+});
 
 export const ManagerViewSchema = Type.Object({
   name: Type.String(),

@@ -5,7 +5,12 @@ import {
   ID_PATTERN,
   SECRET_NAME_PATTERN,
 } from '../model/ids.js';
-import type { Constraint, ContainerOptions, TaskOptions, SerializedError } from '../model/model.js';
+import type {
+  Constraint,
+  ContainerOptions,
+  TaskSpecOptions,
+  SerializedError,
+} from '../model/model.js';
 import { MAX_IMAGE_CHARS } from './image-name.js';
 import { type DurationField, MAX_DURATIONS, toMilliseconds } from './durations.js';
 
@@ -224,7 +229,7 @@ const OptionSchemas = {
     'logRetention',
     'How long the whole log of each attempt stays on its node after its end, if there is enough space',
   ),
-} satisfies SchemasOf<Omit<TaskOptions, 'submittedBy'>>;
+} satisfies SchemasOf<Omit<TaskSpecOptions, 'submittedBy'>>;
 
 /** The same options in a view, where all defaults are filled in. */
 const OptionViewSchemas = {
@@ -298,7 +303,9 @@ export const AttemptSchema = Type.Object({
   assignedAt: Type.Number(),
   startedAt: Nullable(Type.Number()),
   finishedAt: Nullable(Type.Number()),
-  outcome: Nullable(Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released', 'lost'])),
+  outcome: Nullable(
+    Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released', 'lost']),
+  ),
   reason: Nullable(Type.String()),
 });
 
@@ -320,7 +327,9 @@ export const AttemptResultSchema = Type.Object({
   outputBase64: Nullable(Type.String({ maxLength: 349_528 })),
   value: Type.Unknown(),
   error: Nullable(Type.String({ maxLength: 65_536 })),
-  errors: Type.Unsafe<readonly SerializedError[]>(Type.Array(SerializedErrorSchema, { maxItems: 10 })),
+  errors: Type.Unsafe<readonly SerializedError[]>(
+    Type.Array(SerializedErrorSchema, { maxItems: 10 }),
+  ),
   nonRetryable: Type.Boolean(),
 });
 
@@ -375,8 +384,7 @@ export const NodeViewSchema = Type.Object({
   /** The names of its secrets. */
   secrets: Type.Unsafe<readonly string[]>(Type.Array(Type.String())),
   limits: Type.Boolean({
-    description:
-      'Whether programs are limited to the memory and CPU time that they asked for',
+    description: 'Whether programs are limited to the memory and CPU time that they asked for',
   }),
   /** HOST:PORT of the metrics of its worker, or null. */
   metrics: Nullable(Type.String()),

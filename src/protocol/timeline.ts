@@ -1,6 +1,6 @@
 /**
- * A timeline of the cluster. `recover` and `restore` begin a new one. Two timelines with the same number and
- * different nonces were begun independently.
+ * A timeline of the cluster. `recover` and `restore` begin a new one. Two timelines with the same
+ * number and different nonces were begun independently.
  */
 export interface Timeline {
   readonly number: number;
@@ -16,14 +16,17 @@ export function parseTimeline(text: string): Timeline | null {
 }
 
 /** older: `theirs` began before `ours`. stranger: both were begun independently. */
-export function compareTimelines(ours: Timeline, theirs: Timeline): 'same' | 'older' | 'newer' | 'stranger' {
+export function compareTimelines(
+  ours: Timeline,
+  theirs: Timeline,
+): 'same' | 'older' | 'newer' | 'stranger' {
   if (theirs.number !== ours.number) return theirs.number < ours.number ? 'older' : 'newer';
   return theirs.word === ours.word ? 'same' : 'stranger';
 }
 
 /**
- * A cluster and its newest known timeline. Clients and workers remember it, and reject managers of any
- * other.
+ * A cluster and its newest known timeline. Clients and workers remember it, and reject managers of
+ * any other.
  */
 export interface ClusterRef {
   readonly id: string;
@@ -32,8 +35,8 @@ export interface ClusterRef {
 }
 
 /**
- * older: `other` is in a timeline that is over. other: it is another cluster, or one that was recovered
- * independently.
+ * older: `other` is in a timeline that is over. other: it is another cluster, or one that was
+ * recovered independently.
  */
 export function compareClusters(
   known: ClusterRef,

@@ -28,7 +28,7 @@ export type FromWorker =
   /** Ends the stream with this id. */
   | { readonly stop: number }
   /** `ack` counts the assignment updates received here. A lost worker started no later ones. */
-  | { readonly heartbeat: Heartbeat; readonly ack: number }
+  | { readonly heartbeat: WorkerHeartbeat; readonly ack: number }
   | WorkerResponse;
 
 /** The response to a ManagerRequest. */
@@ -43,7 +43,7 @@ export interface ManagerRequest {
 }
 
 /** A heartbeat. `blockedMs` is how long a handler has blocked the worker's main loop, or 0. */
-export interface Heartbeat {
+export interface WorkerHeartbeat {
   readonly nodeId: string;
   readonly session: number;
   readonly blockedMs: number;
@@ -70,7 +70,9 @@ export interface LeaderInfo {
 
 /** A connection that delivers texts in order, or breaks. */
 export interface Socket {
-  /** Calls `onWritten` when the text has left the memory of this process, or the connection broke. */
+  /**
+   * Calls `onWritten` when the text has left the memory of this process, or the connection broke.
+   */
   send(text: string, onWritten?: () => void): void;
   /** Sends buffered messages now. Absent if the socket does not buffer. */
   flush?(): void;

@@ -25,8 +25,8 @@ export const HeldAttemptSchema = Type.Object({
 
 export const RegisterBodySchema = Type.Object({
   /**
-   * The cluster of the worker's last registration. Managers of another cluster or an old timeline reject
-   * the worker.
+   * The cluster of the worker's last registration. Managers of another cluster or an old timeline
+   * reject the worker.
    */
   cluster: Type.Optional(ClusterRefSchema),
   id: Id,
@@ -49,8 +49,8 @@ export const RegisterBodySchema = Type.Object({
   metrics: Type.Optional(Type.String({ pattern: '^[^\\s/@]+:\\d{1,5}$', maxLength: 300 })),
   /**
    * KEY.START: the key stays the same over restarts of the worker, and the second part is new each
-   * time. The registration is rejected (nodeConflict) if a connected worker with another key serves the
-   * node. An incarnation without a dot always takes the node over.
+   * time. The registration is rejected (nodeConflict) if a connected worker with another key serves
+   * the node. An incarnation without a dot always takes the node over.
    */
   incarnation: Id,
   held: Type.Array(HeldAttemptSchema, { maxItems: 100_000 }),
@@ -164,7 +164,7 @@ export type AssignmentUpdate =
       readonly start: readonly Assignment[];
       readonly stop: readonly StopRequest[];
     }
-  | { readonly type: 'beat'; readonly term: number; readonly revision: number }
+  | { readonly type: 'heartbeat'; readonly term: number; readonly revision: number }
   /** The last line. `leader` is the address of the next leader, or null. */
   | {
       readonly type: 'end';

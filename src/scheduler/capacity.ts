@@ -46,7 +46,12 @@ export function computeCapacity(
   const max = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   for (const node of state.nodes.values()) {
     if (node.state !== 'ready') continue;
-    const free = computeNodeCapacity(node, inFlight.usedBy(node), inFlight.devicesUsedBy(node), min);
+    const free = computeNodeCapacity(
+      node,
+      inFlight.usedBy(node),
+      inFlight.devicesUsedBy(node),
+      min,
+    );
     if (free === null || !isConnected(node.id) || isExcluded(node)) continue;
     list.push(free);
     if (free.cpuMillis > max.cpuMillis) max.cpuMillis = free.cpuMillis;
@@ -157,9 +162,9 @@ const entryBefore = (a: HeapEntry, b: HeapEntry): boolean =>
   a.share > b.share || (a.share === b.share && a.free.node.session < b.free.node.session);
 
 /**
- * The nodes that tasks with the same requirements may use, the best first. Other tasks take from the same
- * nodes, so their order may be outdated. As free capacity only shrinks, it is enough to check the first one,
- * and to sort it again or remove it.
+ * The nodes that tasks with the same requirements may use, the best first. Other tasks take from
+ * the same nodes, so their order may be outdated. As free capacity only shrinks, it is enough to
+ * check the first one, and to sort it again or remove it.
  */
 export class CapacityHeap {
   readonly #needed: Requirements;

@@ -42,7 +42,11 @@ const MAX_RUNS = 200;
  * How long similar tasks were waiting or running since the first of these runs started.
  * Idle time is left out, because it says nothing about the speed of a queue.
  */
-function busyMs(runs: readonly RunSample[], waitingSinceMs: ClusterTime, nowMs: ClusterTime): number {
+function busyMs(
+  runs: readonly RunSample[],
+  waitingSinceMs: ClusterTime,
+  nowMs: ClusterTime,
+): number {
   const spans = runs.map(({ waitedFromMs, endedMs }) => ({
     fromMs: waitedFromMs,
     toMs: endedMs ?? nowMs,
@@ -79,7 +83,10 @@ export function estimateStart(
     const counted = samples.slice(0, Math.min(MAX_RUNS, Math.max(MIN_STARTS, tasks)));
     return (tasks * Math.max(1, busyMs(counted, waitingSinceMs(similar), nowMs))) / counted.length;
   };
-  const queueMs = untilStarted(countBefore(schedulingClass, spec.priority, queuedSeq) + 1, schedulingClass);
+  const queueMs = untilStarted(
+    countBefore(schedulingClass, spec.priority, queuedSeq) + 1,
+    schedulingClass,
+  );
   if (queueMs === null) return null;
   let othersMs = 0;
   for (const other of queues.active)
@@ -89,7 +96,8 @@ export function estimateStart(
   const expectedMs = Math.max(
     MIN_EXPECTED_MS * SPREAD,
     contendedMs +
-      (queueMs - contendedMs) * (contendedMs > 0 ? computeShare(nodes.values(), schedulingClass) : 1),
+      (queueMs - contendedMs) *
+        (contendedMs > 0 ? computeShare(nodes.values(), schedulingClass) : 1),
   );
   return { fromMs: expectedMs / SPREAD, toMs: expectedMs * SPREAD };
 }

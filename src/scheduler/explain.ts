@@ -30,10 +30,15 @@ const MAX_COUNTED_AHEAD = 1000;
  * Explains the state of a task. For a pending one it lists why each node cannot run it, by the same
  * conditions as the plan.
  */
-export function explain(state: ClusterState, task: Task, context: ExplainContext = DEFAULT_CONTEXT): Explanation {
+export function explain(
+  state: ClusterState,
+  task: Task,
+  context: ExplainContext = DEFAULT_CONTEXT,
+): Explanation {
   const { isConnected } = context;
   const { id } = task.spec;
-  const position = task.state === 'pending' ? state.tasks.getPosition(id, MAX_COUNTED_AHEAD) : undefined;
+  const position =
+    task.state === 'pending' ? state.tasks.getPosition(id, MAX_COUNTED_AHEAD) : undefined;
   if (position === undefined)
     return {
       id,
@@ -79,7 +84,7 @@ export interface ExplainContext {
   /** Which workers had the handler last, as `3 had it until ...`; empty if none did. */
   describeFormerWorkers(name: string): string;
   /** Formats a cluster time. */
-  time(atMs: ClusterTime): string;
+  time(at: ClusterTime): string;
   readonly runs: RunSamples;
   readonly nowMs: ClusterTime;
 }
@@ -128,7 +133,9 @@ const unknownSize = ({ node }: Verdict): boolean => node.state === 'lost' && has
 function stateSummary(task: Task): string {
   const last = task.attempts.at(-1);
   const tries = `attempt ${task.attempt} of ${task.spec.maxAttempts}`;
-  const cancelNote = task.cancelRequested ? '; a cancel was requested, its worker is stopping it' : '';
+  const cancelNote = task.cancelRequested
+    ? '; a cancel was requested, its worker is stopping it'
+    : '';
   switch (task.state) {
     case 'pending':
       return 'The task is pending.';
@@ -199,7 +206,9 @@ function pendingSummary(
     sentences.push(`No worker has the handler ${run.name}${had === '' ? '' : `; ${had}`}.`);
   } else if (verdicts.length === 0) sentences.push('No node is registered.');
   else if (verdicts.every(has('secretMissing')))
-    sentences.push(`No worker has ${formatSecrets(missingSecrets(position.schedulingClass, verdicts))}.`);
+    sentences.push(
+      `No worker has ${formatSecrets(missingSecrets(position.schedulingClass, verdicts))}.`,
+    );
   else if (verdicts.every(has('devicesInsufficient')))
     sentences.push(`No worker offers ${formatDevices(position.schedulingClass.devices)}.`);
   else if (fit > 0) sentences.push(`${count(fit, 'node')} of ${verdicts.length} could run it now.`);
@@ -208,10 +217,16 @@ function pendingSummary(
       `${count(busy, 'node')} of ${verdicts.length} could run it when other tasks end; none has free capacity now.`,
     );
   else sentences.push(`None of ${count(verdicts.length, 'node')} can run it.`);
-  if (position.queued !== 'delayed' && position.queued !== 'quarantined' && position.queued !== 'blocked')
+  if (
+    position.queued !== 'delayed' &&
+    position.queued !== 'quarantined' &&
+    position.queued !== 'blocked'
+  )
     sentences.push(formatPosition(position, task.spec.priority));
   if (verdicts.length > MAX_LISTED_NODES)
-    sentences.push(`${MAX_LISTED_NODES} of ${verdicts.length} nodes are listed, nearest to fitting first.`);
+    sentences.push(
+      `${MAX_LISTED_NODES} of ${verdicts.length} nodes are listed, nearest to fitting first.`,
+    );
   return sentences.join(' ');
 }
 
@@ -246,7 +261,10 @@ function formatAttempts({ attempt, attempts, spec }: Task): string {
 }
 
 /** Counts only tasks with the same requirements and priority, up to MAX_COUNTED_AHEAD. */
-function formatPosition({ schedulingClass, queued, ahead }: QueuePosition, priority: number): string {
+function formatPosition(
+  { schedulingClass, queued, ahead }: QueuePosition,
+  priority: number,
+): string {
   const { placeable, priorityQueues } = schedulingClass;
   if (placeable <= 1) return 'No other task waits with the same requirements.';
   const all = `${count(placeable, 'task')} wait with the same requirements`;
@@ -343,12 +361,16 @@ function advice(
       `No node satisfies the constraints: add one with ${constraints.map(formatConstraint).join('; ')}.`,
     );
   const sized = verdicts.filter((verdict) => !unknownSize(verdict));
-  if (sized.length > 0 && sized.every((verdict) => INSUFFICIENT.some((code) => has(code)(verdict)))) {
+  if (
+    sized.length > 0 &&
+    sized.every((verdict) => INSUFFICIENT.some((code) => has(code)(verdict)))
+  ) {
     help.push(
       `No node ${sized.length < verdicts.length ? 'whose size is known ' : ''}is large enough: add one with at least ${formatSize(position.schedulingClass)}, or request fewer resources.`,
     );
   }
-  if (help.length === 0) help.push(`Add a node with ${formatList(describeRequirements(position.schedulingClass))}.`);
+  if (help.length === 0)
+    help.push(`Add a node with ${formatList(describeRequirements(position.schedulingClass))}.`);
   return help;
 }
 
@@ -379,7 +401,10 @@ const formatList = (texts: readonly string[]): string =>
  * Those that no worker has; if each is somewhere, those that the worker with the most of them
  * lacks.
  */
-function missingSecrets({ secrets }: Requirements, verdicts: readonly Verdict[]): readonly string[] {
+function missingSecrets(
+  { secrets }: Requirements,
+  verdicts: readonly Verdict[],
+): readonly string[] {
   const lacking = verdicts.map(({ node }) =>
     secrets.filter((name) => !node.secrets.includes(name)),
   );

@@ -1,5 +1,11 @@
 import type { Requirements } from '../cluster/state/entries.js';
-import { findQuarantinedTask, countDevices, hasCapacity, hasCapability, satisfies } from '../cluster/state/fit.js';
+import {
+  findQuarantinedTask,
+  countDevices,
+  hasCapacity,
+  hasCapability,
+  satisfies,
+} from '../cluster/state/fit.js';
 import type { ClusterTime } from '../model/time.js';
 import type { Constraint, DeviceCounts, Resources, Task } from '../model/model.js';
 import type { NodeEntry } from '../cluster/state/state.js';

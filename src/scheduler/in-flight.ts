@@ -60,7 +60,8 @@ export class InFlight {
     let freesCapacity = false;
     for (const command of commands) {
       if (command.type === 'assign') this.#assign(state, effect, command.pairs);
-      else if (command.type === 'report') freesCapacity = this.#report(state, effect, command) || freesCapacity;
+      else if (command.type === 'report')
+        freesCapacity = this.#report(state, effect, command) || freesCapacity;
     }
     this.#effects.push(effect);
     return freesCapacity;
@@ -82,7 +83,8 @@ export class InFlight {
     if (index < 0) return;
     const { tasks, uses } = this.#effects.splice(index, 1)[0] as BatchEffect;
     for (const queuedSeq of tasks) this.#tasks.delete(queuedSeq);
-    for (const { node, requirements, sign } of uses) this.#use(node, requirements, sign === 1 ? -1 : 1);
+    for (const { node, requirements, sign } of uses)
+      this.#use(node, requirements, sign === 1 ? -1 : 1);
   }
 
   #assign(
@@ -122,7 +124,10 @@ export class InFlight {
 
   #use(
     node: NodeEntry,
-    { resources: { cpuMillis, memoryMiB, slots }, devices }: Pick<Requirements, 'resources' | 'devices'>,
+    {
+      resources: { cpuMillis, memoryMiB, slots },
+      devices,
+    }: Pick<Requirements, 'resources' | 'devices'>,
     sign: 1 | -1,
   ): void {
     if (devices !== NO_DEVICES) this.#useDevices(node, devices, sign);

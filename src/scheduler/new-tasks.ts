@@ -24,10 +24,13 @@ export function getNewTasks(commands: readonly Command[], nowMs: ClusterTime): T
 }
 
 /**
- * Groups the tasks by their requirements. Their order is after all pending tasks. PERF: computes a key
- * only if a task differs from the one before it.
+ * Groups the tasks by their requirements. Their order is after all pending tasks. PERF: computes a
+ * key only if a task differs from the one before it.
  */
-export function groupByRequirements({ queuedSeq }: ClusterState, newTasks: readonly TaskSpec[]): TaskGroup[] {
+export function groupByRequirements(
+  { queuedSeq }: ClusterState,
+  newTasks: readonly TaskSpec[],
+): TaskGroup[] {
   const groups = new Map<string, TaskGroup>();
   let latest: TaskGroup | null = null;
   let index = queuedSeq;

@@ -36,13 +36,15 @@ export const hasPlaceable = (state: ClusterState): boolean => anyPlaceable(state
 
 /**
  * Chooses nodes for up to maxPairs tasks, by priority and then by age. Each task gets the node with
- * the most free resources, so that load spreads. Tasks that must run alone come first (quarantine.ts). A
- * task that fits nowhere does not delay tasks with other requirements. The state is not changed.
+ * the most free resources, so that load spreads. Tasks that must run alone come first
+ * (quarantine.ts). A task that fits nowhere does not delay tasks with other requirements. The state
+ * is not changed.
  *
- * `isConnected` tells whether the worker of a node is connected; others get no tasks. `nowMs` is the cluster time, which may be later than that of the state. `newTasks` are submitted by the next
+ * `isConnected` tells whether the worker of a node is connected; others get no tasks. `nowMs` is
+ * the cluster time, which may be later than that of the state. `newTasks` are submitted by the next
  * batch, and placed after all pending tasks.
- * PERF: nodes + requirements x (nodes with free capacity, or those with a wanted label if fewer) + pairs x
- * log nodes.
+ * PERF: nodes + requirements x (nodes with free capacity, or those with a wanted label if fewer) +
+ * pairs x log nodes.
  */
 export function plan(
   state: ClusterState,
@@ -61,7 +63,8 @@ export function plan(
     return [];
   const quarantined = planQuarantined(state, maxPairs, inFlight, isConnected, nowMs);
   const pairs: Placement[] = [];
-  for (const { task, node } of quarantined.pairs) pairs.push({ taskId: task.spec.id, nodeId: node.id });
+  for (const { task, node } of quarantined.pairs)
+    pairs.push({ taskId: task.spec.id, nodeId: node.id });
   const isExcluded = (node: NodeEntry): boolean =>
     quarantined.reserved?.node === node ||
     quarantined.pairs.some((pair) => pair.node === node) ||
@@ -76,13 +79,17 @@ export function plan(
   if (cluster.list.length === 0) return pairs;
   const queues = new Heap<PlanQueue>(goesFirst);
   const open = (requirements: Requirements, tasks: () => Iterator<WaitingTask, void>): void => {
-    if (!fits(cluster.max, requirements.resources) || isPaused(state.paused, requirements.run)) return;
+    if (!fits(cluster.max, requirements.resources) || isPaused(state.paused, requirements.run))
+      return;
     const iterator = tasks();
     const task = nextTask(iterator, inFlight);
-    if (task !== null) queues.push({ requirements, iterator, task, placed: 0, candidates: null, heap: null });
+    if (task !== null)
+      queues.push({ requirements, iterator, task, placed: 0, candidates: null, heap: null });
   };
-  for (const schedulingClass of active) open(schedulingClass, () => placeableTasks(schedulingClass));
-  for (const group of groupByRequirements(state, newTasks)) open(group.requirements, () => inOrder(state, group));
+  for (const schedulingClass of active)
+    open(schedulingClass, () => placeableTasks(schedulingClass));
+  for (const group of groupByRequirements(state, newTasks))
+    open(group.requirements, () => inOrder(state, group));
   for (
     let queue = queues.first;
     queue !== undefined && pairs.length < maxPairs;
@@ -140,18 +147,26 @@ function nextTask(iterator: Iterator<WaitingTask, void>, inFlight: InFlight): Wa
  */
 const MAX_SCANS = 8;
 
-function selectNode(state: ClusterState, queue: PlanQueue, cluster: ClusterCapacity): NodeCapacity | null {
+function selectNode(
+  state: ClusterState,
+  queue: PlanQueue,
+  cluster: ClusterCapacity,
+): NodeCapacity | null {
   const { requirements } = queue;
   if (queue.heap !== null) return queue.heap.best();
   queue.candidates ??= candidates(state, requirements, cluster);
   if (queue.placed++ < MAX_SCANS) return scanForBest(queue.candidates, requirements);
   queue.heap = new CapacityHeap(requirements);
   for (const free of queue.candidates)
-    if (fitsRequirements(free, requirements) && isSuitable(free.node, requirements)) queue.heap.add(free);
+    if (fitsRequirements(free, requirements) && isSuitable(free.node, requirements))
+      queue.heap.add(free);
   return queue.heap.best();
 }
 
-function scanForBest(candidates: readonly NodeCapacity[], requirements: Requirements): NodeCapacity | null {
+function scanForBest(
+  candidates: readonly NodeCapacity[],
+  requirements: Requirements,
+): NodeCapacity | null {
   let best: NodeCapacity | null = null;
   for (const free of candidates)
     if (

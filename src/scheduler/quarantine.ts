@@ -78,7 +78,8 @@ function soonestFree(
   // Prefers a node where another quarantined task runs alone, or will.
   return (
     feasible.find(
-      (node) => findQuarantinedTask(node, nowMs) !== null || pairs.some((pair) => pair.node === node),
+      (node) =>
+        findQuarantinedTask(node, nowMs) !== null || pairs.some((pair) => pair.node === node),
     ) ?? fewestTasks(feasible, () => true)
   );
 }

@@ -5,10 +5,10 @@ import type { ClusterState } from '../cluster/state/state.js';
 /** When the next delay, backoff or deadline ends and a `tick` is due, or null. */
 export function nextDueMs({ queues, deadlines }: ClusterState): ClusterTime | null {
   const delayed = queues.delayed.first;
-  const atMs = Math.min(
+  const at = Math.min(
     delayed === undefined ? Number.POSITIVE_INFINITY : dueAt(delayed),
     queues.quarantined.first?.quarantinedUntil ?? Number.POSITIVE_INFINITY,
     deadlines.first?.at ?? Number.POSITIVE_INFINITY,
   );
-  return atMs === Number.POSITIVE_INFINITY ? null : atMs;
+  return at === Number.POSITIVE_INFINITY ? null : at;
 }

@@ -8,14 +8,14 @@ import { problem } from '../protocol/errors.js';
 import { packageVersion } from '../package.js';
 import type { Attempts } from './task/attempts.js';
 import type { TaskLogs } from './task/logs.js';
-import type { Session } from './connection/session.js';
+import type { WorkerSession } from './connection/session.js';
 
 export interface WorkerMetricsOptions {
   readonly listen: Endpoint;
   readonly slots: number;
   readonly attempts: Attempts;
   readonly logs: TaskLogs;
-  readonly session: Session;
+  readonly session: WorkerSession;
 }
 
 export interface MetricsServer {
@@ -37,7 +37,10 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
       response.setHeader('content-type', page.contentType).end(await page.scrape());
     else if (path === '/healthz') send(response, 200, { status: 'ok' });
     else if (path !== '/readyz')
-      sendError(response, problem('routeNotFound', 'a worker serves /metrics, /healthz and /readyz'));
+      sendError(
+        response,
+        problem('routeNotFound', 'a worker serves /metrics, /healthz and /readyz'),
+      );
     else if (session.isRegistered) send(response, 200, { status: 'ok' });
     else
       sendError(

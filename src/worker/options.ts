@@ -19,7 +19,9 @@ export interface WorkerOptions {
   readonly nodeId: string;
   /** Base URLs of one or more managers. */
   readonly managers: readonly string[];
-  /** The worker's token, if the managers require one: `quorate tokens create NAME --role worker`. */
+  /**
+   * The worker's token, if the managers require one: `quorate tokens create NAME --role worker`.
+   */
   readonly token?: string | undefined;
   readonly labels?: { readonly [label: string]: string };
   /**

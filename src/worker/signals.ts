@@ -25,9 +25,9 @@ export function closeOnSignals(worker: Closable): () => void {
 /** Closes the workers, then raises the signal again. A second signal exits immediately. */
 function onSignal(signal: NodeJS.Signals): void {
   for (const item of SIGNALS) process.off(item, onSignal);
-  void Promise.allSettled([...workers].map((worker) => worker.close({ drainTimeout: DRAIN_MS }))).then(
-    () => {
-      process.kill(process.pid, signal);
-    },
-  );
+  void Promise.allSettled(
+    [...workers].map((worker) => worker.close({ drainTimeout: DRAIN_MS })),
+  ).then(() => {
+    process.kill(process.pid, signal);
+  });
 }

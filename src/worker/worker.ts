@@ -14,11 +14,20 @@ import type { CodeOwner } from './executors/handler/code-owner.js';
 import { DeviceClaims } from './resources/claims.js';
 import { ownLimits } from './resources/cgroups.js';
 import { Devices } from './resources/devices.js';
-import { createContainerExecutor, createExecutors, getThreadCount } from './executors/create-executors.js';
+import {
+  createContainerExecutor,
+  createExecutors,
+  getThreadCount,
+} from './executors/create-executors.js';
 import { WorkerEmitter, type WorkerEvents, type WorkerListener } from './events.js';
 import { installFaultHandlers } from './executors/handler/faults.js';
 import { findGpus } from './resources/gpus.js';
-import { getDefaultDataDir, type WorkerIdentity, createIdentity, openIdentity } from './identity.js';
+import {
+  getDefaultDataDir,
+  type WorkerIdentity,
+  createIdentity,
+  openIdentity,
+} from './identity.js';
 import { TaskLogs } from './task/logs.js';
 import type { ConnectionPort } from './connection/port.js';
 import { openConnections } from './connection/thread.js';
@@ -26,7 +35,7 @@ import type { MetricsServer } from './metrics.js';
 import { parseDurationOption, type WorkerCloseOptions, type WorkerOptions } from './options.js';
 import { Outbox } from './task/reports.js';
 import { Secrets } from './resources/secrets.js';
-import { Session, type SessionStats } from './connection/session.js';
+import { WorkerSession, type SessionStats } from './connection/session.js';
 import { closeOnSignals } from './signals.js';
 import type { Resources } from '../model/model.js';
 
@@ -62,7 +71,7 @@ export class Worker {
   readonly #outbox = new Outbox();
   readonly #logs: TaskLogs;
   readonly #attempts: Attempts;
-  readonly #session: Session;
+  readonly #session: WorkerSession;
   readonly #slots: number;
   readonly #devices: Devices;
   readonly #claims: DeviceClaims;
@@ -161,7 +170,7 @@ export class Worker {
       options.handlers instanceof URL ? getThreadCount(options) : DEFAULT_SLOTS,
     );
     this.#slots = capacity.slots;
-    this.#session = new Session({
+    this.#session = new WorkerSession({
       get nodeId() {
         return worker.#identity.nodeId;
       },
@@ -230,7 +239,9 @@ export class Worker {
     if (connection === undefined) {
       const undo = [
         closeOnSignals(this),
-        installFaultHandlers({ onProcessExit: (owner, state, cause) => this.#onProcessExit(owner, state, cause) }),
+        installFaultHandlers({
+          onProcessExit: (owner, state, cause) => this.#onProcessExit(owner, state, cause),
+        }),
       ];
       this.#unhook = () => {
         for (const unhook of undo) unhook();
@@ -249,9 +260,7 @@ export class Worker {
     try {
       this.#handlerNames = await this.handlers;
     } catch (error) {
-      this.#fatal(
-        new Error(`the handler module ${(error as Error).message}`, { cause: error }),
-      );
+      this.#fatal(new Error(`the handler module ${(error as Error).message}`, { cause: error }));
       return;
     }
     for (const { assignment, ranMs } of (await this.#containers?.open()) ?? [])
@@ -318,10 +327,9 @@ export class Worker {
       return true;
     } catch (error) {
       this.#fatal(
-        new Error(
-          `the secrets directory ${secrets} cannot be read: ${(error as Error).message}`,
-          { cause: error },
-        ),
+        new Error(`the secrets directory ${secrets} cannot be read: ${(error as Error).message}`, {
+          cause: error,
+        }),
       );
       return false;
     }
@@ -404,10 +412,7 @@ export class Worker {
       this.#attempts.close('shutdown', graceMs, drainMs),
     ]);
     const timeout = new AbortController();
-    await Promise.race([
-      this.#outbox.drained(),
-      pause(this.#clock, LAST_ACKS_MS, timeout.signal),
-    ]);
+    await Promise.race([this.#outbox.drained(), pause(this.#clock, LAST_ACKS_MS, timeout.signal)]);
     timeout.abort();
     const unreported = this.#outbox.unacknowledged().length;
     if (unreported > 0)

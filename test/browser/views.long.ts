@@ -16,7 +16,9 @@ import { openBrowser, openPage } from './browser.js';
 
 t.setTimeout(600_000);
 
-/** All screenshots go here for review. `make screenshots` puts some of them into the documentation. */
+/**
+ * All screenshots go here for review. `make screenshots` puts some of them into the documentation.
+ */
 const SCREENSHOTS = join(packageRoot(), '.out/screenshots');
 const IN_DOCS = join(packageRoot(), 'docs/images');
 const SHOWN = process.env['SCREENSHOTS']?.split(' ') ?? [];

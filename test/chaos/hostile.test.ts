@@ -7,7 +7,11 @@ t.setTimeout(300_000 + count * 50);
 
 t.test('random requests and peer frames: no crash, no 500, no growth', async (t) => {
   t.comment(`SEED=${seed} VISITS=${count}`);
-  const { answers: responses, faults, grownMiB } = await runHostile(count, seed, (line) => t.comment(line));
+  const {
+    answers: responses,
+    faults,
+    grownMiB,
+  } = await runHostile(count, seed, (line) => t.comment(line));
   t.same(faults, []);
   t.ok(grownMiB < MAX_GROWTH_MIB, `the heap grew by ${grownMiB} MiB`);
   for (const status of ['200', '400', '404', '405', '409'])

@@ -11,7 +11,12 @@ import type { Child } from '../../src/cli/lib/local/children.js';
 import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import { FRAME_TYPES, encodeFrameHeader, PREAMBLE } from '../../src/manager/peers/frames.js';
 import { seededRandom } from '../seeded-random.js';
-import { type RandomSource, createRandomSource, hostileRequest, corrupted } from './hostile-requests.js';
+import {
+  type RandomSource,
+  createRandomSource,
+  hostileRequest,
+  corrupted,
+} from './hostile-requests.js';
 
 export interface HostileReport {
   /** Answers by status. */
@@ -81,7 +86,9 @@ export async function runHostile(
       const each = Math.ceil((count * share) / VISITORS);
       await Promise.all(
         Array.from({ length: VISITORS }, async (_, visitor) => {
-          const dice = createRandomSource(seededRandom(seed * 1000 + visitor + (act === knock ? 500 : 0)));
+          const dice = createRandomSource(
+            seededRandom(seed * 1000 + visitor + (act === knock ? 500 : 0)),
+          );
           for (let at = 0; at < each; at += 1) await act(dice);
         }),
       );
@@ -199,10 +206,12 @@ const frame = (type: (typeof FRAME_TYPES)[number], payload: Uint8Array): Buffer 
 if (process.argv[1] === import.meta.filename) {
   const seed = Number(process.argv[3] ?? Date.now() % 1_000_000);
   process.stdout.write(`seed ${seed}\n`);
-  const { answers: responses, faults, grownMiB } = await runHostile(
-    Number(process.argv[2] ?? 10_000),
-    seed,
-    (line) => process.stdout.write(`${line}\n`),
+  const {
+    answers: responses,
+    faults,
+    grownMiB,
+  } = await runHostile(Number(process.argv[2] ?? 10_000), seed, (line) =>
+    process.stdout.write(`${line}\n`),
   );
   process.stdout.write(
     `answers ${JSON.stringify(responses)}; the heap grew by ${grownMiB.toFixed(1)} MiB\n${faults.slice(0, 20).join('\n')}\n`,

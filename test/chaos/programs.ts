@@ -115,11 +115,20 @@ function pick<T>(random: SimRandom, from: readonly T[]): T {
 }
 
 function draw(random: SimRandom, id: string, at: number, workerEnd: End, directory: string): Plan {
-  const outcome = pick(random, ['itself', 'itself', 'itself', 'timeout', 'cancel', workerEnd] as const);
+  const outcome = pick(random, [
+    'itself',
+    'itself',
+    'itself',
+    'timeout',
+    'cancel',
+    workerEnd,
+  ] as const);
   const ignoresSigterm = outcome !== 'itself' && random.fraction() < 0.25;
   const code = random.fraction() < 0.5 ? 0 : 1 + Math.floor(random.fraction() * 255);
   const signal =
-    outcome === 'itself' && random.fraction() < 0.3 ? pick(random, [1, 6, 9, 11, 15, 34, 50, 64]) : 0;
+    outcome === 'itself' && random.fraction() < 0.3
+      ? pick(random, [1, 6, 9, 11, 15, 34, 50, 64])
+      : 0;
   const lines = random.fraction() < 0.3 ? Math.floor(random.fraction() * 50_000) : 0;
   const mark = `9${process.pid}.${String(at + 1).padStart(6, '0')}`;
   const leftovers = Array.from({ length: Math.floor(random.fraction() * 3) }, () =>

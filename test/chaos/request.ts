@@ -129,10 +129,13 @@ function rejected(
   if (result.kind === 'unreachable') return { ok: result.sent ? null : false };
   const { code, detail } = result.problem;
   if (code === expected) return { ok: true, output };
-  // notBootstrapped: right after the founding, a new leader may not know yet that the cluster is open.
-  if (['noLeader', 'notBootstrapped', 'overloaded', 'shuttingDown'].includes(code)) return { ok: false };
+  // notBootstrapped: right after the founding, a new leader may not know yet that the cluster is
+  // open.
+  if (['noLeader', 'notBootstrapped', 'overloaded', 'shuttingDown'].includes(code))
+    return { ok: false };
   if (code === 'outcomeUnknown') return { ok: null };
   throw new Error(`an operation was refused: ${code}: ${detail}`);
 }
 
-const onlyRead = (reported: Observed): Observed => (reported.ok === null ? { ok: false } : reported);
+const onlyRead = (reported: Observed): Observed =>
+  reported.ok === null ? { ok: false } : reported;

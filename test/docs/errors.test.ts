@@ -20,7 +20,12 @@ t.test('docs/errors.md has every code with its cause and cure', async (t) => {
     const ifApi = (cell: string): string[] => (name === 'api' ? [cell] : []);
     const rows = Object.entries(ERRORS)
       .filter(([, [section]]) => section === name)
-      .map(([code, [, cause, cure]]) => [`\`${code}\``, ...ifApi(String(ERROR_STATUS[code as ErrorCode])), cause, cure]);
+      .map(([code, [, cause, cure]]) => [
+        `\`${code}\``,
+        ...ifApi(String(ERROR_STATUS[code as ErrorCode])),
+        cause,
+        cure,
+      ]);
     return `## ${title}\n\n${formatTable(['code', ...ifApi('HTTP'), 'cause', 'cure'], rows)}`;
   });
   checkPage(t, 'docs/errors.md', [INTRO, ...sections].join('\n\n'));

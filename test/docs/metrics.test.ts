@@ -36,5 +36,9 @@ t.test('docs/metric-reference.md has the metrics of a running manager and worker
   worker.start().catch(() => {});
   await clock.until(() => worker.metricsPort !== null, 'it serves metrics', 20_000);
   const workerTable = await describeMetrics(`http://127.0.0.1:${worker.metricsPort}`);
-  checkPage(t, 'docs/metric-reference.md', [INTRO, '## Managers', managerTable, '## Workers', workerTable].join('\n\n'));
+  checkPage(
+    t,
+    'docs/metric-reference.md',
+    [INTRO, '## Managers', managerTable, '## Workers', workerTable].join('\n\n'),
+  );
 });

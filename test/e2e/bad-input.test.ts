@@ -437,7 +437,10 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
     { taskId: 'real', epoch: Number.MAX_SAFE_INTEGER, state: 'failed', result: RESULT },
   ]);
   t.equal(wrong.status, 200);
-  t.notOk((wrong.body as ReportsResponse).verdicts.includes('accepted'), JSON.stringify(wrong.body));
+  t.notOk(
+    (wrong.body as ReportsResponse).verdicts.includes('accepted'),
+    JSON.stringify(wrong.body),
+  );
   t.match(
     (await ask(base, 'GET', '/v1/tasks/real')).body,
     { state: 'assigned', epoch, result: null },

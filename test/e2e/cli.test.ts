@@ -281,7 +281,11 @@ t.test('the CLI commands', async (t) => {
   );
 
   await t.test('run: a pending task is cancelled without an error message', async (t) => {
-    const proxy = await startProxy(t, cluster.local.addresses[0] as string, cluster.local.credentials);
+    const proxy = await startProxy(
+      t,
+      cluster.local.addresses[0] as string,
+      cluster.local.credentials,
+    );
     proxy.holdAnswers(/cancel$/);
     const call = startCli(
       t,
@@ -679,7 +683,7 @@ t.test('the CLI commands', async (t) => {
     });
     t.match(await cluster.cli('backup', file, '--force'), { code: 0 });
     const [held] = lines((await cluster.cli('backup', 'inspect', file, '--json')).stdout);
-    t.match(held, { file, madeBy: 'm1', keepsWorkers: true });
+    t.match(held, { file, createdBy: 'm1', keepsWorkers: true });
     t.match(await cluster.cli('restore', file, '--data-dir', data, '--name', 'm9'), {
       code: 0,
       stdout: /quorate resume/,
@@ -897,7 +901,9 @@ t.test('dev: an error goes to stderr and names its file', async (t) => {
       {
         code: 2,
         stdout: '',
-        stderr: new RegExp(`^error \\[invalidConfig\\]: --data-dir ${data}: ${data}/dev\\.json .*\\n$`),
+        stderr: new RegExp(
+          `^error \\[invalidConfig\\]: --data-dir ${data}: ${data}/dev\\.json .*\\n$`,
+        ),
       },
       text,
     );

@@ -136,7 +136,11 @@ async function issue(node: string, server: string, ttlMs: number) {
     };
     return {
       key: pair.privateKey,
-      cert: issueCertificate(systemRandom, m1.replica.state.access.cas.at(-1) as CertificateAuthority, subject),
+      cert: issueCertificate(
+        systemRandom,
+        m1.replica.state.access.cas.at(-1) as CertificateAuthority,
+        subject,
+      ),
     };
   };
   const { headers } = await send(joiner, managers[2] as RunningManager, 'POST', '/session', {
@@ -196,11 +200,7 @@ async function walk(
     ).replace('invalidRequest', 'ok');
   };
   // Followers forward this call, so the leader's decision applies at once.
-  compare(
-    'forwarded',
-    'whoAmI',
-    getCode(await send(caller, manager, 'GET', routes.whoAmI.path)),
-  );
+  compare('forwarded', 'whoAmI', getCode(await send(caller, manager, 'GET', routes.whoAmI.path)));
   if (rejection !== undefined)
     await until(
       async () => (await knock('whoAmI')) !== 'ok',
@@ -338,9 +338,7 @@ async function skipHours(hours: number): Promise<void> {
 
 async function rotateCa(): Promise<void> {
   const keyrings = () => managers.map(({ config }) => readKeyring(config.directory));
-  const { publicKey } = new X509Certificate(
-    (await admin.rotateCa()).certificates.at(-1) as string,
-  );
+  const { publicKey } = new X509Certificate((await admin.rotateCa()).certificates.at(-1) as string);
   await until(
     () =>
       keyrings().every((ring) =>
@@ -349,10 +347,7 @@ async function rotateCa(): Promise<void> {
     'new certificates',
   );
   await admin.pruneCas();
-  await until(
-    () => keyrings().every((ring) => ring?.cas.length === 1),
-    'the old CA to be dropped',
-  );
+  await until(() => keyrings().every((ring) => ring?.cas.length === 1), 'the old CA to be dropped');
 }
 
 interface State {
@@ -386,7 +381,10 @@ const STATES: readonly State[] = [
       await admin.removeManager('m4');
       await m4.stop();
     },
-    rejected: { ...ofCertificates('certificateUntrusted'), workerCertificate: 'certificateRevoked' },
+    rejected: {
+      ...ofCertificates('certificateUntrusted'),
+      workerCertificate: 'certificateRevoked',
+    },
   },
   {
     name: 'revoked',

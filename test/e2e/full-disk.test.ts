@@ -34,8 +34,21 @@ t.test(
     mkdirSync(disk);
     const [peer, api] = [await freePort(), await freePort()];
     const address = `http://127.0.0.1:${api}`;
-    const manager = [process.execPath, CLI, 'manager', '--name', 'm1', '--data-dir', join(disk, 'm1')];
-    const places = ['--initial-cluster', `m1=127.0.0.1:${api}`, '--listen-peer', `127.0.0.1:${peer}`];
+    const manager = [
+      process.execPath,
+      CLI,
+      'manager',
+      '--name',
+      'm1',
+      '--data-dir',
+      join(disk, 'm1'),
+    ];
+    const places = [
+      '--initial-cluster',
+      `m1=127.0.0.1:${api}`,
+      '--listen-peer',
+      `127.0.0.1:${peer}`,
+    ];
     const child = spawn('unshare', ['--mount', 'sh', '-c', SCRIPT, 'sh', ...manager, ...places], {
       detached: true,
       env: { ...process.env, DISK: disk },

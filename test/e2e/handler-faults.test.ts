@@ -160,7 +160,10 @@ t.test('with threads, a handler that computes forever affects no other task', as
   const holds = await waitFor('the other one to be ended', async () =>
     [await client.getTask('holds')].find(({ state }) => state === 'failed'),
   );
-  t.match(holds, { attempts: [{ outcome: 'timedOut' }], result: { error: /its thread was ended/ } });
+  t.match(holds, {
+    attempts: [{ outcome: 'timedOut' }],
+    result: { error: /its thread was ended/ },
+  });
   t.equal((await client.getNode('w1')).capacity.slots, 2);
   writeFileSync(file, '');
   t.match(await client.waitFor('beside', { timeout: 90_000 }), {

@@ -9,8 +9,8 @@ import { faults, TestCluster, waitFor } from './cluster.js';
 t.setTimeout(0);
 
 /**
- * The leader is killed again and again while clients submit and workers work. `make test-long` kills
- * 20.
+ * The leader is killed again and again while clients submit and workers work. `make test-long`
+ * kills 20.
  */
 const KILLS = Number(process.env['KILLS'] ?? '2');
 const BATCH = 20;

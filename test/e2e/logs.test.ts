@@ -118,7 +118,12 @@ t.test('logs of tasks', async (t) => {
   await t.test('continue across attempts', async (t) => {
     const { env, give } = signs(t);
     const script = `${UNTIL}if [ "$QUORATE_ATTEMPT" = 1 ]; then echo first; until_there read; echo no more; exit 1; fi; echo second`;
-    await client.submit({ id: 'retried', run: sh(script, env), maxAttempts: 2, backoff: { delay: 0 } });
+    await client.submit({
+      id: 'retried',
+      run: sh(script, env),
+      maxAttempts: 2,
+      backoff: { delay: 0 },
+    });
     const following = cluster.startCli('logs', '-f', 'retried');
     await waitFor(
       'the first attempt',

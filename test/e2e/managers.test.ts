@@ -117,7 +117,9 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
 
   t.match(await operator.run('managers', 'add', 'm2'), {
     code: 0,
-    stdout: new RegExp(`^quorate join ${first} --data-dir DIRECTORY.*\nquorate manager .*--name m2`),
+    stdout: new RegExp(
+      `^quorate join ${first} --data-dir DIRECTORY.*\nquorate manager .*--name m2`,
+    ),
   });
   t.match(await operator.run('managers', 'add', 'm1'), {
     code: 5,

@@ -118,7 +118,8 @@ t.test('a machine is gone; then two are gone', async (t) => {
   await waitFor(
     'status to say that nobody leads',
     async () =>
-      (await type(t, cluster, first, getCommands('QuorateNoLeader', {}).slice(0, 1)))[0]?.code === 3,
+      (await type(t, cluster, first, getCommands('QuorateNoLeader', {}).slice(0, 1)))[0]?.code ===
+      3,
   );
   await local.kill(
     local.managers.get(first.serverId) as NonNullable<ReturnType<typeof local.managers.get>>,

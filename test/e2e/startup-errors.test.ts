@@ -68,7 +68,12 @@ const FAILURES: readonly (readonly [name: string, args: string[], code: number, 
       'addressUnavailable',
     ],
     ['a manager with a bad flag', [...manager, '--lease', '1ms'], 2, 'invalidConfig'],
-    ['a manager whose directory is a file', [...manager, '--data-dir', token], 1, 'storageOpenFailed'],
+    [
+      'a manager whose directory is a file',
+      [...manager, '--data-dir', token],
+      1,
+      'storageOpenFailed',
+    ],
     [
       'a worker without its metrics address',
       [...worker, '--listen-metrics', UNAVAILABLE],

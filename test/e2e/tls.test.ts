@@ -43,7 +43,9 @@ t.test(
     };
     const managers = api.map((address) => `https://${address}`);
 
-    t.match(await cli(t, ['init', '--data-dir', data(1), '--out', join(folder, 'admin')]), { code: 0 });
+    t.match(await cli(t, ['init', '--data-dir', data(1), '--out', join(folder, 'admin')]), {
+      code: 0,
+    });
     const admin = { managers, env: { QUORATE_TOKEN_FILE: join(folder, 'admin') } };
     await start(1);
     t.equal(
@@ -89,7 +91,9 @@ t.test(
     const stranger = file(
       'stranger',
       (
-        JSON.parse((await cli(t, ['init', '--data-dir', join(folder, 'other'), '--json'])).stdout) as {
+        JSON.parse(
+          (await cli(t, ['init', '--data-dir', join(folder, 'other'), '--json'])).stdout,
+        ) as {
           adminToken: string;
         }
       ).adminToken,
@@ -114,7 +118,13 @@ t.test(
       });
     await rejected('certificateUntrusted', 1, ['tasks', '--request-timeout', '1h']);
     await rejected('wrongScheme', 2, ['tasks', '--request-timeout', '1h', '--managers', plain]);
-    await rejected('permissionDenied', 1, ['join', api[0] as string, ...blank, '--token-file', work]);
+    await rejected('permissionDenied', 1, [
+      'join',
+      api[0] as string,
+      ...blank,
+      '--token-file',
+      work,
+    ]);
     await rejected('certificateUntrusted', 1, [
       'join',
       api[0] as string,
@@ -142,23 +152,24 @@ t.test(
       [400, { code: 'wrongScheme', detail: new RegExp(`https://${api[0]}`) }],
       'curl gets the explanation too',
     );
-    const lost = [[stranger, 'certificateUntrusted'] as const, [lead, 'permissionDenied'] as const].map(
-      async ([token, code], at) => {
-        const { code: exit, stderr } = await cli(t, [
-          'worker',
-          '--node',
-          `x${at}`,
-          '--managers',
-          api.join(','),
-          '--token-file',
-          token,
-        ]);
-        t.match(
-          [exit, stderr],
-          [1, new RegExp(`\\nerror \\[${code}\\]: the managers reject this worker`)],
-        );
-      },
-    );
+    const lost = [
+      [stranger, 'certificateUntrusted'] as const,
+      [lead, 'permissionDenied'] as const,
+    ].map(async ([token, code], at) => {
+      const { code: exit, stderr } = await cli(t, [
+        'worker',
+        '--node',
+        `x${at}`,
+        '--managers',
+        api.join(','),
+        '--token-file',
+        token,
+      ]);
+      t.match(
+        [exit, stderr],
+        [1, new RegExp(`\\nerror \\[${code}\\]: the managers reject this worker`)],
+      );
+    });
     await Promise.all(lost);
 
     const me = { env: { XDG_CONFIG_HOME: join(folder, 'config') } };

@@ -104,10 +104,19 @@ t.test(
       stderr:
         /^error \[permissionDenied\]: token a-worker has the role worker; to join it needs the role manager/,
     });
-    t.match(await cli(t, ['tasks', '--managers', `https://127.0.0.1:${first}`, '--request-timeout', '1h']), {
-      code: 2,
-      stderr: /^error \[wrongScheme\]: .*use http:/,
-    });
+    t.match(
+      await cli(t, [
+        'tasks',
+        '--managers',
+        `https://127.0.0.1:${first}`,
+        '--request-timeout',
+        '1h',
+      ]),
+      {
+        code: 2,
+        stderr: /^error \[wrongScheme\]: .*use http:/,
+      },
+    );
     t.match(await cli(t, [...join2, '--token-file', lead]), { code: 0 });
     const more = startCli(t, [
       'manager',

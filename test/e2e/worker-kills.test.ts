@@ -90,7 +90,10 @@ t.test(
 t.test(
   'SIGTERM: workers finish what they can and return the rest without using up an attempt; managers exit cleanly',
   async (t) => {
-    const cluster = await TestCluster.start(t, { workers: ['w1'], workerArgs: ['--drain-timeout', '5s'] });
+    const cluster = await TestCluster.start(t, {
+      workers: ['w1'],
+      workerArgs: ['--drain-timeout', '5s'],
+    });
     const { client, local } = cluster;
     // A real command, so that a real process must be gone.
     const { id } = await client.submit({
@@ -134,7 +137,9 @@ t.test(
       {
         state: 'pending',
         attempt: 0,
-        attempts: [{ attempt: 1, nodeId: 'w1', outcome: 'released', reason: 'worker shutting down' }],
+        attempts: [
+          { attempt: 1, nodeId: 'w1', outcome: 'released', reason: 'worker shutting down' },
+        ],
       },
       'no lease had to run out',
     );

@@ -64,7 +64,11 @@ async function expect(
 
 async function useWith(bin: string, project: string): Promise<void> {
   const entryPoints = "import 'quorate/client'; import 'quorate/worker'; import 'quorate/raft';";
-  await expect('imports', start(bin, project, 'node', '--input-type=module', '-e', entryPoints), /^$/);
+  await expect(
+    'imports',
+    start(bin, project, 'node', '--input-type=module', '-e', entryPoints),
+    /^$/,
+  );
   const quorate = join(project, 'node_modules/.bin/quorate');
   const dev = start(
     bin,

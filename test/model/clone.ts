@@ -1,6 +1,6 @@
 import type { Raft, RaftInit } from '../../raft/index.js';
 import type { RaftLog } from '../../raft/log.js';
-import type { Progress, InflightWindow } from '../../raft/progress.js';
+import type { FollowerProgress, InflightWindow } from '../../raft/progress.js';
 import type { WriteQueue, RoleState, RaftState } from '../../raft/state.js';
 
 /**
@@ -136,7 +136,7 @@ function cloneWriteQueue(writes: WriteQueue): WriteQueue {
 }
 
 /** PERF: by name and in the order of newProgress, see cloneState. */
-function cloneProgress(peer: Progress): Progress {
+function cloneProgress(peer: FollowerProgress): FollowerProgress {
   return {
     server: peer.server,
     state: peer.state,

@@ -6,7 +6,7 @@ import {
 } from '../../raft/entry.js';
 import { unreachable } from '../../raft/invariant.js';
 import { MESSAGE_TYPES, type Message } from '../../raft/message.js';
-import type { Progress, ProgressState } from '../../raft/progress.js';
+import type { FollowerProgress, ProgressState } from '../../raft/progress.js';
 import { getIdentity } from './identity.js';
 import type { Numbers } from './numbers.js';
 import type { Leader, RoleState, RaftState } from '../../raft/state.js';
@@ -360,7 +360,7 @@ const CATCHES_UP = 16;
 const KNOWN = 32;
 const IN_FLIGHT = 64;
 
-function progress(peer: Progress, tick: number, out: Numbers): void {
+function progress(peer: FollowerProgress, tick: number, out: Numbers): void {
   const { window, state, fetchId, catchUpIndex: goal } = peer;
   const known = peer.knownIndex !== 0 || peer.knownTerm !== 0;
   const v = out.room(18);

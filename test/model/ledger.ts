@@ -131,8 +131,7 @@ export class Ledgers {
       ledger.clocks.reduce((bits, ahead, at) => (ahead === 0 ? bits | (1 << at) : bits), 0),
     );
     this.leadersOf.push(ledger.leaders);
-    for (const word of this.#cache.hashes(3, (hasher) => put(hasher, ledger)))
-      this.hash.push(word);
+    for (const word of this.#cache.hashes(3, (hasher) => put(hasher, ledger))) this.hash.push(word);
     return number;
   }
 

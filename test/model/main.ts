@@ -221,7 +221,9 @@ function write(report: Report): void {
     ? (JSON.parse(readFileSync(path, 'utf8')) as { commit?: string; families: Report[] })
     : { families: [] };
   const kept =
-    before.commit === commit ? before.families.filter((one) => getName(one) !== getName(report)) : [];
+    before.commit === commit
+      ? before.families.filter((one) => getName(one) !== getName(report))
+      : [];
   const names = FAMILIES.flatMap(({ name, short, budget, long }) =>
     [short, budget, ...long].map((one) => `${name}: ${budgetWords(one)}`),
   );

@@ -146,8 +146,7 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
     {
       file: 'vote.js',
       find: 'isUpToDate(state, message.lastIndex, message.lastTerm);',
-      replace:
-        '(state.witness || isUpToDate(state, message.lastIndex, message.lastTerm));',
+      replace: '(state.witness || isUpToDate(state, message.lastIndex, message.lastTerm));',
     },
   ],
   // raft/lease.ts: the leader's lease is longer than its followers guarantee.

@@ -26,9 +26,7 @@ export function sentAhead(
       const key = getKey(entry);
       if (
         entry.index > committedCount &&
-        !servers.some(
-          (number) => isFull(cache, number) && mayHold(cache, number, entry.index, key),
-        )
+        !servers.some((number) => isFull(cache, number) && mayHold(cache, number, entry.index, key))
       )
         return `a witness holds nothing that no full voter holds: entry ${entry.index}, ${showKey(key)}, is sent to server ${message.to}`;
     }
@@ -57,7 +55,5 @@ const isFull = (cache: TransitionCache, number: number): boolean =>
 
 function mayHold(cache: TransitionCache, number: number, index: number, key: number): boolean {
   const held = (cache.servers[number] as Server).disk.keys[index - 1];
-  return (
-    cache.server.repairing.words[number] === 1 || (held !== undefined && standsFor(key, held))
-  );
+  return cache.server.repairing.words[number] === 1 || (held !== undefined && standsFor(key, held));
 }

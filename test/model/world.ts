@@ -409,7 +409,10 @@ export class Model {
       else if (chosen === TRANSFERS)
         draft.event({ type: 'transferLeadership', to: argument as ServerId });
       else if (chosen === CHANGES)
-        draft.event({ type: 'changeMembership', target: this.targets[argument] as TargetMembership });
+        draft.event({
+          type: 'changeMembership',
+          target: this.targets[argument] as TargetMembership,
+        });
     }
   }
 

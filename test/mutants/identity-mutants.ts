@@ -190,7 +190,7 @@ const meeting: readonly Mutant[] = [
     'workers-keep-the-new-era-to-themselves',
     'workers do not report the new era to isolated managers of an old era',
     'src/worker/connection/manager-connections.ts',
-    "this.#cluster = cluster;",
+    'this.#cluster = cluster;',
     '',
     unit('the worker tells every manager its cluster'),
   ),

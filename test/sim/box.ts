@@ -1,7 +1,7 @@
 import type { Configuration } from '../../raft/entry.js';
 import type { Versions } from '../../src/model/versions.js';
 import type { Message } from '../../raft/message.js';
-import type { Handlers } from '../../src/manager/api/api.js';
+import type { ApiHandlers } from '../../src/manager/api/api.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
 import type { DiskSpace } from '../../src/manager/shared/disk-space.js';
 import type { ManagerConfig } from '../../src/manager/shared/config.js';
@@ -58,7 +58,7 @@ export interface Planted {
   /** Alters a message between managers in transit, after the checks on its sender. */
   readonly message?: (message: Message) => Message;
   /** Wraps the API handlers. */
-  readonly handlers?: (inner: Handlers, box: SimManager) => Handlers;
+  readonly handlers?: (inner: ApiHandlers, box: SimManager) => ApiHandlers;
   /** Alters a manager's response in transit. */
   readonly answer?: (route: string, response: unknown) => unknown;
   /** The handlers of workers run every attempt a second time. */

@@ -1,13 +1,13 @@
 import type { CommandBatch } from '../../src/model/command.js';
 import { VERSIONS, type Versions } from '../../src/model/versions.js';
 import { findGatedOption } from '../../src/cluster/commands/versions.js';
-import type { Handlers } from '../../src/manager/api/api.js';
+import type { ApiHandlers } from '../../src/manager/api/api.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { fail } from './failure.js';
 
 /**
- * The current build. The simulation pretends that `logRetention` was added later, so this build does not
- * support it.
+ * The current build. The simulation pretends that `logRetention` was added later, so this build
+ * does not support it.
  */
 export const THIS_BUILD: Versions = VERSIONS;
 /** The next build, with a newer cluster version that adds `logRetention`. */
@@ -19,7 +19,7 @@ export const NEXT_BUILD: Versions = {
 };
 
 /** The API of the older build, which refuses unknown fields. */
-export const withoutNewFields = (handlers: Handlers): Handlers => ({
+export const withoutNewFields = (handlers: ApiHandlers): ApiHandlers => ({
   ...handlers,
   submitTasks: async (input, context) => {
     for (const task of Array.isArray(input.body) ? input.body : [input.body])
@@ -35,7 +35,8 @@ export const withoutNewFields = (handlers: Handlers): Handlers => ({
  */
 export function checkReadable({ commands }: CommandBatch, number: number, index: number): void {
   for (const command of commands) {
-    const early = command.type === 'submit' ? findGatedOption(command.task, number, NEXT_BUILD) : null;
+    const early =
+      command.type === 'submit' ? findGatedOption(command.task, number, NEXT_BUILD) : null;
     if (early !== null)
       fail(
         'cluster version',

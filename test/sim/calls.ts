@@ -1,7 +1,12 @@
 import type { Timer } from '../../src/clock.js';
-import type { CallContext, Handlers } from '../../src/manager/api/api.js';
+import type { CallContext, ApiHandlers } from '../../src/manager/api/api.js';
 import type { WorkerGateway } from '../../src/manager/api/workers/gateway.js';
-import type { Transport, RequestResult, StreamResult, WatchOptions } from '../../src/protocol/transport.js';
+import type {
+  Transport,
+  RequestResult,
+  StreamResult,
+  WatchOptions,
+} from '../../src/protocol/transport.js';
 import { CompactedError, type Problem, QuorateError, problem } from '../../src/protocol/errors.js';
 import type { EventLine } from '../../src/protocol/events.js';
 import type { RequestInput } from '../../src/protocol/http.js';
@@ -20,7 +25,7 @@ import { responseViolation, requestViolation } from './validation.js';
 export interface Server {
   process: Process;
   readonly endpoint: string;
-  handlers: Handlers | null;
+  handlers: ApiHandlers | null;
   /** Accepts workers' lines. Null whenever `handlers` is null. */
   lines: WorkerGateway | null;
 }
@@ -167,7 +172,7 @@ export class SimCallPort implements Transport {
     input: RequestInput<Name>,
     options: WatchOptions,
     open: (
-      handlers: Handlers,
+      handlers: ApiHandlers,
       input: RequestInput<Name>,
       context: CallContext,
     ) => Promise<AsyncIterable<Opened>>,
@@ -199,7 +204,7 @@ export class SimCallPort implements Transport {
           let source: AsyncIterable<Opened>;
           try {
             source = await open(
-              server.handlers as Handlers,
+              server.handlers as ApiHandlers,
               parsed as RequestInput<Name>,
               connection.context(false),
             );

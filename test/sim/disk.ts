@@ -1,6 +1,12 @@
 import type { Clock } from '../../src/clock.js';
 import { fraction, type Random } from '../../src/random.js';
-import type { Device, DeviceBatch, DeviceRecord, ReadView, ScanRange } from '../../storage/device.js';
+import type {
+  Device,
+  DeviceBatch,
+  DeviceRecord,
+  ReadView,
+  ScanRange,
+} from '../../storage/device.js';
 import { openStorage } from '../../storage/engine.js';
 import { headHash, decodeHead } from '../../storage/head.js';
 import { decodePosition, isHeadConsistent, newestPosition } from '../../storage/position.js';

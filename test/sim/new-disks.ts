@@ -1,5 +1,5 @@
 import type { Configuration } from '../../raft/entry.js';
-import type { Handlers } from '../../src/manager/api/api.js';
+import type { ApiHandlers } from '../../src/manager/api/api.js';
 import { Bootstrapper } from '../../src/manager/bootstrap/bootstrapper.js';
 import { parseAddressBook } from '../../src/manager/members/address-book.js';
 import type { Logger } from '../../src/logger.js';
@@ -44,7 +44,7 @@ export async function joinCluster(
   return place.bootstrap;
 }
 
-function bootstrapHandlers(bootstrapper: Bootstrapper): Handlers {
+function bootstrapHandlers(bootstrapper: Bootstrapper): ApiHandlers {
   const response =
     (route: string) =>
     async (input: RequestInput<'getLeader'>): Promise<unknown> => {
@@ -56,7 +56,7 @@ function bootstrapHandlers(bootstrapper: Bootstrapper): Handlers {
     };
   return Object.fromEntries(
     Object.keys(contracts).map((route) => [route, response(route)]),
-  ) as unknown as Handlers;
+  ) as unknown as ApiHandlers;
 }
 
 /**

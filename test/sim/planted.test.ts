@@ -24,7 +24,10 @@ interface Bug {
 /** Reports a write as durable when it is only queued. A crash loses the queue. */
 function lyingDisk(inner: Storage, world: World, endpoint: string): Storage {
   let last: Promise<void> = Promise.resolve();
-  const queued = new Map<string, { readonly value: Uint8Array | null; readonly by: StorageBatch }>();
+  const queued = new Map<
+    string,
+    { readonly value: Uint8Array | null; readonly by: StorageBatch }
+  >();
   return {
     recovered: inner.recovered,
     write(batch: StorageBatch): Promise<void> {

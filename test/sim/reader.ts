@@ -4,7 +4,13 @@ import { SimRandom } from './random.js';
 import type { World } from './world.js';
 
 /** Codes with which a stream of events may end while things are broken. */
-const OUTAGE = new Set(['noLeader', 'shuttingDown', 'overloaded', 'notBootstrapped', 'outcomeUnknown']);
+const OUTAGE = new Set([
+  'noLeader',
+  'shuttingDown',
+  'overloaded',
+  'notBootstrapped',
+  'outcomeUnknown',
+]);
 
 /**
  * Reads events from the start of the record until the run ends. Occasionally disconnects, like a

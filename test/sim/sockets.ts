@@ -1,5 +1,5 @@
 import type { Clock } from '../../src/clock.js';
-import type { Handlers } from '../../src/manager/api/api.js';
+import type { ApiHandlers } from '../../src/manager/api/api.js';
 import type { AcceptedConnection } from '../../src/manager/api/workers/gateway.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import type { RequestInput } from '../../src/protocol/http.js';
@@ -78,7 +78,9 @@ class SimSocket implements Socket {
     this.#events = events;
     network.stats.lines++;
     if (server === null || !server.process.alive || server.lines === null) {
-      worker.at(network.latencyMs(from, from), 'rejected', () => this.#broken('connection refused'));
+      worker.at(network.latencyMs(from, from), 'rejected', () =>
+        this.#broken('connection refused'),
+      );
       return;
     }
     const to = server.endpoint;
@@ -208,7 +210,11 @@ type AnyHandler = (input: unknown, context: unknown) => Promise<unknown>;
 /**
  * Wraps handlers to validate every request and response and to report errors, as for HTTP calls.
  */
-export function checkedHandlers(handlers: Handlers, endpoint: string, hooks: CallHooks): Handlers {
+export function checkedHandlers(
+  handlers: ApiHandlers,
+  endpoint: string,
+  hooks: CallHooks,
+): ApiHandlers {
   const checked =
     (name: RouteName, handle: AnyHandler): AnyHandler =>
     async (input, context) => {
@@ -244,5 +250,5 @@ export function checkedHandlers(handlers: Handlers, endpoint: string, hooks: Cal
       name,
       checked(name as RouteName, handle as AnyHandler),
     ]),
-  ) as unknown as Handlers;
+  ) as unknown as ApiHandlers;
 }

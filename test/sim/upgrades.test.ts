@@ -17,7 +17,11 @@ const AFTER_MS = 700;
 t.test(
   'managers are upgraded one by one, rolled back and upgraded again; then the cluster version rises and the old build is refused',
   async (t) => {
-    const scenario = new Scenario('upgrade', 1, { managers: 3, workers: 1, profile: PROFILES.upgrades });
+    const scenario = new Scenario('upgrade', 1, {
+      managers: 3,
+      workers: 1,
+      profile: PROFILES.upgrades,
+    });
     const { world } = scenario;
     for (const box of world.managers) box.build = THIS_BUILD;
     const version = (): ClusterVersion => world.oracle.state.version;
@@ -41,10 +45,13 @@ t.test(
         logRetention: 1000,
       };
       const leader = await scenario.until('a leader', () => scenario.leader);
-      const response = leader.server.handlers?.submitTasks({ params: {}, query: {}, body } as never, {
-        forwarded: false,
-        signal: new AbortController().signal,
-      });
+      const response = leader.server.handlers?.submitTasks(
+        { params: {}, query: {}, body } as never,
+        {
+          forwarded: false,
+          signal: new AbortController().signal,
+        },
+      );
       return (response as Promise<unknown>).then(
         () => 'taken',
         (error: { code: string }) => error.code,

@@ -432,7 +432,10 @@ export class Workload {
         const state = random.chance(0.5)
           ? random.pick(['pending', 'running', 'succeeded'] as const)
           : undefined;
-        const response = await client.listTasks({ limit, ...(state === undefined ? {} : { state }) });
+        const response = await client.listTasks({
+          limit,
+          ...(state === undefined ? {} : { state }),
+        });
         if (response.revision > raft.committed.length)
           fail(
             'linearizable reads',

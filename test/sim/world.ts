@@ -332,8 +332,8 @@ export class World {
   }
 
   /**
-   * Managers of an old timeline may not reach any manager of the new one. They then learn of it from the
-   * first worker that connects.
+   * Managers of an old timeline may not reach any manager of the new one. They then learn of it
+   * from the first worker that connects.
    */
   #expectWorker(box: SimManager): void {
     this.scheduler.at(WORKER_COMES_MS, null, 'a worker comes', () => {
@@ -372,7 +372,9 @@ export class World {
     process.end();
     box.process = null;
     this.stats.recoveries++;
-    this.note(`timeline ${timeline.number} begins on the disk of ${box.endpoint}, at entry ${known.index}`);
+    this.note(
+      `timeline ${timeline.number} begins on the disk of ${box.endpoint}, at entry ${known.index}`,
+    );
   }
 
   #newBox(

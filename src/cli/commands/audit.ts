@@ -48,7 +48,12 @@ export const command = (): Command =>
       const since =
         flags.since === undefined
           ? {}
-          : { since: Math.max(0, Math.round(clusterNowMs() - parseDurationFlag(flags.since, '--since'))) };
+          : {
+              since: Math.max(
+                0,
+                Math.round(clusterNowMs() - parseDurationFlag(flags.since, '--since')),
+              ),
+            };
       await withClient(flags, async (client) => {
         const found: AuditEvent[] = [];
         let shown = 0;

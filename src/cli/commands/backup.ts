@@ -22,7 +22,10 @@ import { ProgressBar } from '../lib/progress.js';
 import { recoveryKeyOption } from '../lib/recovery-key.js';
 
 export const command = (): Command =>
-  createClusterCommand('backup', 'Write the state of the cluster into one file, while it keeps working.')
+  createClusterCommand(
+    'backup',
+    'Write the state of the cluster into one file, while it keeps working.',
+  )
     .argument('<file>', 'the file; it appears under this name when it is complete')
     .option('--force', 'overwrite an existing file')
     .action(async (file: string, flags: ClusterFlags & { readonly force?: boolean }) => {
@@ -35,7 +38,10 @@ export const command = (): Command =>
       );
       const { header: head } = await openBackup(file);
       if (flags.json === true) printJson(toJson(file, bytes, head));
-      else print(`${file}: ${formatSize(bytes)}, ${formatTaskCounts(head)}, revision ${head.meta.index}`);
+      else
+        print(
+          `${file}: ${formatSize(bytes)}, ${formatTaskCounts(head)}, revision ${head.meta.index}`,
+        );
       if (head.tls && head.cas === null) printStderr(NO_KEY);
     })
     .addCommand(inspect())
@@ -75,7 +81,9 @@ const newKey = (): Command =>
         if (file === null && error instanceof QuorateError && error.code === 'outcomeUnknown') {
           if (flags.json === true) printJson({ revision: null, recoveryKey: text });
           else print(text);
-          printStderr('the cluster may be using this key already: keep it together with the previous one');
+          printStderr(
+            'the cluster may be using this key already: keep it together with the previous one',
+          );
         }
         throw error;
       });
@@ -137,22 +145,24 @@ const formatSize = (bytes: number): string =>
 
 const sum = ({ tasks }: BackupHeader, states: readonly (keyof BackupHeader['tasks'])[]): number =>
   states.reduce((all, state) => all + tasks[state], 0);
-const countUnfinished = (head: BackupHeader): number => sum(head, ['pending', 'assigned', 'running']);
-const countFinished = (head: BackupHeader): number => sum(head, ['succeeded', 'failed', 'cancelled']);
+const countUnfinished = (head: BackupHeader): number =>
+  sum(head, ['pending', 'assigned', 'running']);
+const countFinished = (head: BackupHeader): number =>
+  sum(head, ['succeeded', 'failed', 'cancelled']);
 const formatTaskCounts = (head: BackupHeader): string =>
   `${pluralize(countUnfinished(head), 'task')} not finished, ${pluralize(countFinished(head), 'finished one')}`;
 
 export const formatBackup = (head: BackupHeader, bytes: number): string =>
   [
     `Cluster ${head.clusterId}, timeline ${head.timeline}, as of revision ${head.meta.index}.`,
-    `Made ${formatTime(head.createdAt)} by manager ${head.madeBy} (Quorate ${head.version}); ${formatSize(bytes)}, complete.`,
+    `Made ${formatTime(head.createdAt)} by manager ${head.createdBy} (Quorate ${head.version}); ${formatSize(bytes)}, complete.`,
     `It holds ${formatTaskCounts(head)}.`,
   ].join('\n');
 
 const toJson = (
   file: string,
   bytes: number,
-  { clusterId, timeline, meta, createdAt, madeBy, version, tasks, tls, cas }: BackupHeader,
+  { clusterId, timeline, meta, createdAt, createdBy, version, tasks, tls, cas }: BackupHeader,
 ): object => ({
   file,
   bytes,
@@ -160,7 +170,7 @@ const toJson = (
   timeline,
   revision: meta.index,
   createdAt,
-  madeBy,
+  createdBy,
   version,
   tasks,
   /** Whether workers can continue after a restore. Otherwise each must join again. */

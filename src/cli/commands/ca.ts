@@ -3,7 +3,13 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { computeFingerprint } from '../../client/fetch-ca.js';
 import { parseToken } from '../../protocol/token.js';
-import { type ClusterFlags, createClusterCommand, resolveTarget, mergeFlags, withClient } from '../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  resolveTarget,
+  mergeFlags,
+  withClient,
+} from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
 import { printStderr, print, printJson } from '../lib/output.js';
 import { formatTable } from '../lib/table.js';

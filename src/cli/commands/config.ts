@@ -4,7 +4,7 @@ import { jsonOption } from '../lib/command.js';
 import { printStderr, print, printJson } from '../lib/output.js';
 import { formatTable } from '../lib/table.js';
 import {
-  type Configuration,
+  type ResolvedConfig,
   loadConfiguration,
   rewriteFlagNames,
   type SettingOrigin,
@@ -91,7 +91,7 @@ async function detectKind(file: string | undefined): Promise<Kind> {
 
 function show(
   settings: readonly Setting[],
-  { flags, origins }: Configuration<object>,
+  { flags, origins }: ResolvedConfig<object>,
   json: boolean,
 ): void {
   const rows = settings.flatMap(({ key, flag, option }) => {
@@ -132,6 +132,7 @@ async function warnAboutUnknownVariables(): Promise<void> {
   for (const name of Object.keys(process.env)) {
     if (!name.startsWith('QUORATE_') || known.includes(name)) continue;
     const suggestion = nearest(name, known);
-    if (suggestion !== null) printStderr(`the variable ${name} has no effect; did you mean ${suggestion}?`);
+    if (suggestion !== null)
+      printStderr(`the variable ${name} has no effect; did you mean ${suggestion}?`);
   }
 }

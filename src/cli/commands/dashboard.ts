@@ -1,6 +1,11 @@
 import { spawn } from 'node:child_process';
 import type { Command } from 'commander';
-import { type ClusterFlags, createClusterCommand, resolveTarget, withClient } from '../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  resolveTarget,
+  withClient,
+} from '../lib/command.js';
 import { announce, untilStopped } from '../lib/lifetime.js';
 import { UsageError } from '../lib/exit.js';
 import { isTerminal } from '../lib/output.js';

@@ -164,7 +164,10 @@ class DevCluster {
 
   /** Starts the cluster. Resolves when it works, and prints its changes from then on. */
   async run(managers: number, workers: number, port: number): Promise<void> {
-    const members = await allocateManagers(managers, this.#directory, { api: port, peer: port + 100 });
+    const members = await allocateManagers(managers, this.#directory, {
+      api: port,
+      peer: port + 100,
+    });
     for (const member of members)
       this.#managers.push(
         this.#start(`manager ${member.serverId}`, managerArgs(members, member.serverId)),
@@ -172,11 +175,15 @@ class DevCluster {
     await Promise.all(this.#managers.map((child) => child.ready));
     for (const [index, member] of members.entries()) {
       const { pid } = this.#managers[index] as Child;
-      this.report('managerReady', `manager ${member.serverId}  serves ${member.address}  pid ${pid}`, {
-        manager: member.serverId,
-        address: member.address,
-        pid,
-      });
+      this.report(
+        'managerReady',
+        `manager ${member.serverId}  serves ${member.address}  pid ${pid}`,
+        {
+          manager: member.serverId,
+          address: member.address,
+          pid,
+        },
+      );
     }
     const addresses = members.map((member) => member.address);
     const { QuorateClient } = await import('../../client/index.js');
@@ -243,11 +250,11 @@ class DevCluster {
   }
 
   async #waitForLeader(client: QuorateClient): Promise<ClusterView | null> {
-    const untilMs = systemClock.nowMs() + READY_MS;
+    const until = systemClock.nowMs() + READY_MS;
     while (!this.#ending) {
       const view = await client.cluster().catch(() => null);
       if (view?.role === 'leader') return view;
-      if (systemClock.nowMs() > untilMs)
+      if (systemClock.nowMs() > until)
         throw new Error(
           `no leader after ${READY_MS / 1000} s${this.#managers.map((child) => child.lastLines(2)).join('')}`,
         );
@@ -311,7 +318,8 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
       const view = await client.cluster().catch(() => null);
       if (this.#ending) return;
       if (view === null || view.role !== 'leader') continue;
-      if (view.term !== before.term || view.leader !== before.leader) this.#reportLeader(view, null);
+      if (view.term !== before.term || view.leader !== before.leader)
+        this.#reportLeader(view, null);
       this.#reportChanges(before, view);
       before = view;
     }

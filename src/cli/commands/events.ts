@@ -20,7 +20,10 @@ interface Flags extends ClusterFlags {
 const SINCE = '10m';
 
 export const command = (): Command =>
-  createClusterCommand('events', 'Show the events of the last minutes, or with -f new ones as they happen.')
+  createClusterCommand(
+    'events',
+    'Show the events of the last minutes, or with -f new ones as they happen.',
+  )
     .option('-f, --follow', 'continue until Ctrl-C, also after a failover')
     .option('--since <duration>', `how far back to begin (default: ${SINCE}; with -f: now)`)
     .option('--after <cursor>', 'begin after the event with this cursor, which --json shows')
@@ -39,7 +42,12 @@ export const command = (): Command =>
           follow,
           ...(since === undefined
             ? {}
-            : { since: Math.max(0, Math.round(clusterNowMs() - parseDurationFlag(since, '--since'))) }),
+            : {
+                since: Math.max(
+                  0,
+                  Math.round(clusterNowMs() - parseDurationFlag(since, '--since')),
+                ),
+              }),
           ...(flags.after === undefined ? {} : { after: flags.after }),
           ...(flags.type === undefined
             ? {}
@@ -55,7 +63,16 @@ export const command = (): Command =>
       });
     });
 
-function formatEvent({ at, kind, id: about, before, after, action, actor, node }: EventView): string {
+function formatEvent({
+  at,
+  kind,
+  id: about,
+  before,
+  after,
+  action,
+  actor,
+  node,
+}: EventView): string {
   const change =
     before === after
       ? sanitize(action)

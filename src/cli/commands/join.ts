@@ -32,7 +32,10 @@ export const command = (): Command =>
     )
     .addOption(tokenFileOption())
     .addOption(jsonOption())
-    .addHelpText('after', '\nThen: quorate manager --data-dir DIRECTORY --name NAME --listen HOST:PORT')
+    .addHelpText(
+      'after',
+      '\nThen: quorate manager --data-dir DIRECTORY --name NAME --listen HOST:PORT',
+    )
     .action(async (address: string, { dataDir, rejoin, witness, tokenFile, json }: Flags) => {
       const credentials = readCredentials(tokenFile);
       const call = createHttpTransport(credentials);

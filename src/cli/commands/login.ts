@@ -58,7 +58,11 @@ async function addContext(
     'context',
   );
   const call = createHttpTransport(credentials);
-  const client = new Client({ managers: provided, requestTimeout: parseDurationFlag(requestTimeout, '--request-timeout'), transport: call });
+  const client = new Client({
+    managers: provided,
+    requestTimeout: parseDurationFlag(requestTimeout, '--request-timeout'),
+    transport: call,
+  });
   try {
     const caller = await client.whoAmI();
     // Stores all managers, because any of them can be down later. Fails here if the token may not

@@ -1,11 +1,16 @@
 import { Command, Option } from 'commander';
-import { DEFAULT_LIMITS, DEFAULT_TIMING, formatDurationFlag, toFlag } from '../../manager/shared/config.js';
+import {
+  DEFAULT_LIMITS,
+  DEFAULT_TIMING,
+  formatDurationFlag,
+  toFlag,
+} from '../../manager/shared/config.js';
 import type { ManagerOptions } from '../../manager/options.js';
 import { collect } from '../lib/command.js';
 import { configurable } from '../lib/config/configuration.js';
 import { ExitError, formatError, toExitCode } from '../lib/exit.js';
 import { tuneHeap } from '../lib/heap.js';
-import { announce, runService, type StopReason, stopWithin } from '../lib/lifetime.js';
+import { announce, runService, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
 import { tokenFileOption, readCredentials } from '../lib/token-file.js';
 import { printStderr, continueOnOutputError } from '../lib/output.js';
 import { serviceManager } from '../lib/sd-notify.js';
@@ -148,14 +153,17 @@ export async function check(flags: Flags): Promise<string> {
   const { parseManagerOptions } = await import('../../manager/options.js');
   const { inspectDirectory } = await import('../../manager/bootstrap/enter.js');
   const { settings, expected } = parseManagerOptions(flags);
-  await inspectDirectory(settings, { expected, token: () => readCredentials(flags.tokenFile).token });
+  await inspectDirectory(settings, {
+    expected,
+    token: () => readCredentials(flags.tokenFile).token,
+  });
   const { name, directory, at, tls, tokens } = settings;
   return `Manager ${name} serves ${at.api} (${tls === true ? 'TLS' : 'no TLS'}, ${tokens === true ? 'callers need a token' : 'every caller is allowed'}), other managers reach it at ${at.peer}, and its data is in ${directory}.`;
 }
 
 async function serve(
   flags: Flags,
-  stopped: Promise<StopReason>,
+  stopped: Promise<ShutdownReason>,
   onStarted: () => void,
 ): Promise<void> {
   tuneHeap();

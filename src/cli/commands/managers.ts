@@ -3,7 +3,13 @@ import type { Client } from '../../client/client.js';
 import { sleep, systemClock } from '../../clock.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
 import type { ManagersResponse, ManagerView } from '../../protocol/manager-schemas.js';
-import { type ClusterFlags, createClusterCommand, resolveTarget, mergeFlags, withClient } from '../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  resolveTarget,
+  mergeFlags,
+  withClient,
+} from '../lib/command.js';
 import { EXIT, formatErrorMessage, ExitError } from '../lib/exit.js';
 import { formatDuration, printStderr, print, printJson } from '../lib/output.js';
 import { updateContextManagers } from '../lib/contexts.js';
@@ -20,7 +26,9 @@ export function command(): Command {
   ).action(async (flags: ClusterFlags) => {
     await withClient(flags, async (client) => {
       const response = await client.listManagers();
-      updateContextManagers(response.managers.filter(({ role }) => role !== 'replaced').map(({ api }) => api));
+      updateContextManagers(
+        response.managers.filter(({ role }) => role !== 'replaced').map(({ api }) => api),
+      );
       if (flags.json === true) for (const manager of response.managers) printJson(manager);
       else print(formatManagers(response));
     });
@@ -128,30 +136,33 @@ const add = (): Command =>
   createClusterCommand('add', 'Print the commands that add a new manager. Run them on its machine.')
     .argument('<name>', 'the name of the new manager')
     .option('--witness', 'it votes and acknowledges writes, but stores no tasks')
-    .action(async (provided: string, { witness }: { readonly witness?: boolean }, self: Command) => {
-      const flags = mergeFlags(self);
-      const name = parseId(provided, 'manager');
-      await withClient(flags, async (client) => {
-        const { managers } = await client.listManagers();
-        const isConnected = ({ role, silentMs }: ManagerView): boolean =>
-          role !== 'expected' && silentMs === 0;
-        const holder = managers.find((manager) => manager.name === name && isConnected(manager));
-        if (holder !== undefined)
-          throw new QuorateError(
-            'nameConflict',
-            `${name} is alive at ${holder.api}. Choose another name`,
-          );
-        const through = managers.find(({ role }) => role === 'leader') ?? managers.find(isConnected);
-        // If this command needs a token, the new manager needs one with the role manager.
-        const token = resolveTarget(flags).pass.token === undefined ? '' : ' --token-file FILE';
-        const commands = [
-          `quorate join ${through?.api.replace(/^https?:\/\//, '')} --data-dir DIRECTORY${witness === true ? ' --witness' : ''}${token}`,
-          `quorate manager --data-dir DIRECTORY --name ${name} --listen HOST:PORT`,
-        ];
-        if (flags.json === true) printJson({ commands });
-        else print(commands.join('\n'));
-      });
-    });
+    .action(
+      async (provided: string, { witness }: { readonly witness?: boolean }, self: Command) => {
+        const flags = mergeFlags(self);
+        const name = parseId(provided, 'manager');
+        await withClient(flags, async (client) => {
+          const { managers } = await client.listManagers();
+          const isConnected = ({ role, silentMs }: ManagerView): boolean =>
+            role !== 'expected' && silentMs === 0;
+          const holder = managers.find((manager) => manager.name === name && isConnected(manager));
+          if (holder !== undefined)
+            throw new QuorateError(
+              'nameConflict',
+              `${name} is alive at ${holder.api}. Choose another name`,
+            );
+          const through =
+            managers.find(({ role }) => role === 'leader') ?? managers.find(isConnected);
+          // If this command needs a token, the new manager needs one with the role manager.
+          const token = resolveTarget(flags).pass.token === undefined ? '' : ' --token-file FILE';
+          const commands = [
+            `quorate join ${through?.api.replace(/^https?:\/\//, '')} --data-dir DIRECTORY${witness === true ? ' --witness' : ''}${token}`,
+            `quorate manager --data-dir DIRECTORY --name ${name} --listen HOST:PORT`,
+          ];
+          if (flags.json === true) printJson({ commands });
+          else print(commands.join('\n'));
+        });
+      },
+    );
 
 const address = (): Command =>
   createClusterCommand(
@@ -166,7 +177,11 @@ const address = (): Command =>
         const flags = mergeFlags(self);
         await withClient(flags, async (client) => {
           const view = await client.moveManager(parseId(name, 'manager'), {
-            api: parseManagerAddresses(api, 'API', baseUrlFor(resolveTarget(flags).pass))[0] as string,
+            api: parseManagerAddresses(
+              api,
+              'API',
+              baseUrlFor(resolveTarget(flags).pass),
+            )[0] as string,
             peer,
           });
           if (flags.json === true) printJson(view);
@@ -185,11 +200,11 @@ const okToStop = (): Command =>
     .option('--wait <duration>', 'wait up to this long until it is safe to stop', '0s')
     .action(async (name: string, { wait }: { readonly wait: string }, self: Command) => {
       const flags = mergeFlags(self);
-      const untilMs = systemClock.nowMs() + parseDurationFlag(wait, '--wait');
+      const until = systemClock.nowMs() + parseDurationFlag(wait, '--wait');
       await withClient(flags, async (client) => {
         for (;;) {
           const response = await client.okToStop(parseId(name, 'manager'));
-          if (!response.ok && systemClock.nowMs() < untilMs) {
+          if (!response.ok && systemClock.nowMs() < until) {
             await sleep(systemClock, POLL_MS);
             continue;
           }
@@ -197,7 +212,10 @@ const okToStop = (): Command =>
           else if (response.ok) print(`${name} may stop`);
           else
             printStderr(
-              formatErrorMessage((response.code ?? 'quorumAtRisk') as ErrorCode, response.reason ?? 'not now'),
+              formatErrorMessage(
+                (response.code ?? 'quorumAtRisk') as ErrorCode,
+                response.reason ?? 'not now',
+              ),
             );
           if (!response.ok) throw new ExitError(EXIT.failed);
           return;

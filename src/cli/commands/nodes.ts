@@ -1,7 +1,13 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { clusterNowMs } from '../lib/date.js';
-import { type ClusterFlags, createClusterCommand, forEachId, mergeFlags, withClient } from '../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  forEachId,
+  mergeFlags,
+  withClient,
+} from '../lib/command.js';
 import { formatNodeTable } from '../lib/describe.js';
 import { printStderr, continueOnOutputError, print, printJson } from '../lib/output.js';
 import { parseId } from '../lib/parse.js';

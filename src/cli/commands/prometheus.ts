@@ -61,8 +61,7 @@ async function write(client: Client, folder: string): Promise<string[]> {
     }
   }
   // All trusted CAs, so that Prometheus keeps working when another one signs.
-  if (hasTls)
-    writeFileSync(path(CA_FILE), certificates.map((each) => `${each.trim()}\n`).join(''));
+  if (hasTls) writeFileSync(path(CA_FILE), certificates.map((each) => `${each.trim()}\n`).join(''));
   copyFileSync(join(packageRoot(), 'deploy/prometheus', RULES), path(RULES));
   writeFileSync(
     path(CONFIGURATION),

@@ -1,10 +1,24 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { ScheduleBody, ScheduleView } from '../../protocol/schedule-schemas.js';
-import { type ClusterFlags, createClusterCommand, forEachId, mergeFlags, withClient } from '../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  forEachId,
+  mergeFlags,
+  withClient,
+} from '../lib/command.js';
 import { formatRun } from '../lib/describe.js';
 import { UsageError } from '../lib/exit.js';
-import { formatCount, formatDuration, printStderr, continueOnOutputError, print, printJson, formatTime } from '../lib/output.js';
+import {
+  formatCount,
+  formatDuration,
+  printStderr,
+  continueOnOutputError,
+  print,
+  printJson,
+  formatTime,
+} from '../lib/output.js';
 import { parseId } from '../lib/parse.js';
 import { formatFields, formatTable } from '../lib/table.js';
 import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../lib/task-flags.js';
@@ -83,7 +97,10 @@ interface AddFlags extends TaskFlags {
 const SINGLE_TASK_FLAGS = ['id', ...TIME_OPTION_NAMES] as const;
 
 function add(): Command {
-  const subcommand = createClusterCommand('add', 'Create a schedule, or change the one with this id.')
+  const subcommand = createClusterCommand(
+    'add',
+    'Create a schedule, or change the one with this id.',
+  )
     .usage('[options] <id> [-- COMMAND ARGS...]')
     .argument('<id>', 'the id of the schedule; the ids of its tasks begin with it')
     .argument('[command...]', 'the command and its arguments, after --')
@@ -107,41 +124,43 @@ function add(): Command {
   const trailingArgCount = countTrailingArgs(subcommand);
   for (const option of subcommand.options)
     if (SINGLE_TASK_FLAGS.some((name) => name === option.attributeName())) option.hideHelp();
-  return subcommand.action(async (scheduleId: string, argv: string[], flags: AddFlags, self: Command) => {
-    const before = self.args.length - trailingArgCount();
-    if (before === 0)
-      throw new UsageError(
-        `the id of the schedule is missing: quorate schedules add ID [flags] -- ${argv.length === 0 ? 'COMMAND' : scheduleId} ...`,
-      );
-    // Without a trigger `schedules` has parsed the arguments itself, including --. The manager
-    // reports what is missing.
-    if (before > 1 && (flags.cron ?? flags.every ?? flags.at) !== undefined)
-      throw new UsageError(
-        `${JSON.stringify(argv[0])} stands before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,
-      );
-    for (const name of SINGLE_TASK_FLAGS)
-      if (flags[name] !== undefined)
+  return subcommand.action(
+    async (scheduleId: string, argv: string[], flags: AddFlags, self: Command) => {
+      const before = self.args.length - trailingArgCount();
+      if (before === 0)
         throw new UsageError(
-          `${subcommand.options.find((option) => option.attributeName() === name)?.long} is for one task, and a schedule has many`,
+          `the id of the schedule is missing: quorate schedules add ID [flags] -- ${argv.length === 0 ? 'COMMAND' : scheduleId} ...`,
         );
-    const { cron, timeZone, every, at, overlap, catchUp } = flags;
-    const { id: _id, ...task } = buildTaskRequest(flags, argv, () => '');
-    const trigger = Object.fromEntries(
-      Object.entries({ cron, timeZone, every, at, overlap, catchUp }).filter(
-        ([, value]) => value !== undefined,
-      ),
-    );
-    const common = mergeFlags(self);
-    await withClient(common, async (client) => {
-      const schedule = await client.upsertSchedule({
-        id: parseId(scheduleId, 'schedule'),
-        ...trigger,
-        task,
+      // Without a trigger `schedules` has parsed the arguments itself, including --. The manager
+      // reports what is missing.
+      if (before > 1 && (flags.cron ?? flags.every ?? flags.at) !== undefined)
+        throw new UsageError(
+          `${JSON.stringify(argv[0])} stands before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,
+        );
+      for (const name of SINGLE_TASK_FLAGS)
+        if (flags[name] !== undefined)
+          throw new UsageError(
+            `${subcommand.options.find((option) => option.attributeName() === name)?.long} is for one task, and a schedule has many`,
+          );
+      const { cron, timeZone, every, at, overlap, catchUp } = flags;
+      const { id: _id, ...task } = buildTaskRequest(flags, argv, () => '');
+      const trigger = Object.fromEntries(
+        Object.entries({ cron, timeZone, every, at, overlap, catchUp }).filter(
+          ([, value]) => value !== undefined,
+        ),
+      );
+      const common = mergeFlags(self);
+      await withClient(common, async (client) => {
+        const schedule = await client.upsertSchedule({
+          id: parseId(scheduleId, 'schedule'),
+          ...trigger,
+          task,
+        });
+        if (common.json === true) printJson(schedule);
+        else print(description(schedule));
       });
-      if (common.json === true) printJson(schedule);
-      else print(description(schedule));
-    });
-  });
+    },
+  );
 }
 
 /**
@@ -183,7 +202,8 @@ const change = (
 function toRow(schedule: ScheduleView): string[] {
   const { next, lastDueAt } = schedule;
   const nowMs = clusterNowMs();
-  const upcoming = next[0] === undefined ? formatIdleState(schedule) : `in ${formatDuration(next[0] - nowMs)}`;
+  const upcoming =
+    next[0] === undefined ? formatIdleState(schedule) : `in ${formatDuration(next[0] - nowMs)}`;
   return [
     schedule.id,
     formatTrigger(schedule),
@@ -229,6 +249,9 @@ function description(schedule: ScheduleView): string {
     ],
     ['overlap', overlap],
     ['catchUp', catchUp],
-    ['tasks', `${formatCount(submitted)}, skipped ${formatCount(skipped)}, missed ${formatCount(missedRuns)}`],
+    [
+      'tasks',
+      `${formatCount(submitted)}, skipped ${formatCount(skipped)}, missed ${formatCount(missedRuns)}`,
+    ],
   ]);
 }

@@ -2,11 +2,24 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { ClusterView } from '../../protocol/schemas.js';
 import { updateContextManagers } from '../lib/contexts.js';
-import { type ClusterFlags, createClusterCommand, resolveTarget, withClient } from '../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  resolveTarget,
+  withClient,
+} from '../lib/command.js';
 import { formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
 import { isPermanent } from '../../protocol/errors.js';
 import { toErrorCode, EXIT, ExitError, formatError, formatErrorMessage } from '../lib/exit.js';
-import { formatCount, formatMemory, printStderr, colorize, colorizeState, print, printJson } from '../lib/output.js';
+import {
+  formatCount,
+  formatMemory,
+  printStderr,
+  colorize,
+  colorizeState,
+  print,
+  printJson,
+} from '../lib/output.js';
 import { formatFields, formatTable } from '../lib/table.js';
 import { formatClusterVersion } from './upgrade.js';
 
@@ -112,7 +125,8 @@ function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): st
     if (view === null)
       return [member.name, member.address, colorizeState('unreachable'), '-', '-', '-', '-', '-'];
     const lag = best.revision - view.revision;
-    const free = view.disk === null ? '-' : formatMemory(Math.floor(view.disk.freeBytes / 1_048_576));
+    const free =
+      view.disk === null ? '-' : formatMemory(Math.floor(view.disk.freeBytes / 1_048_576));
     // A witness has no state. The revision in its view is the leader's.
     if (member.role === 'witness')
       return [
@@ -162,13 +176,13 @@ function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): st
     ),
   ];
   // Only the manager itself knows that it is repairing its disk.
-  const notices = new Set([
+  const warnings = new Set([
     ...best.warnings,
     ...statuses.flatMap(({ view }) => (view?.role === 'repairing' ? view.warnings : [])),
   ]);
-  if (notices.size > 0)
+  if (warnings.size > 0)
     parts.push(
-      [...notices]
+      [...warnings]
         .map((notice) => `${colorize(process.stdout, 'yellow', 'notice')}  ${notice}`)
         .join('\n'),
     );

@@ -7,7 +7,13 @@ import type { CreatedToken } from '../../protocol/access-schemas.js';
 import { systemRandom, randomString } from '../../random.js';
 import { withPendingSecret } from '../lib/pending-secret.js';
 import { createTokenFile, outOption } from '../lib/token-file.js';
-import { type ClusterFlags, createClusterCommand, collect, mergeFlags, withClient } from '../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  collect,
+  mergeFlags,
+  withClient,
+} from '../lib/command.js';
 import { formatLabels } from '../lib/describe.js';
 import { UsageError } from '../lib/exit.js';
 import { formatDuration, printStderr, print, printJson } from '../lib/output.js';
@@ -63,8 +69,19 @@ function toRow({
 }: Awaited<ReturnType<Client['listTokens']>>['tokens'][number]): string[] {
   const nowMs = clusterNowMs();
   const ends =
-    expiresAt === null ? 'never' : expiresAt <= nowMs ? 'expired' : `in ${formatDuration(expiresAt - nowMs)}`;
-  return [tokenId, name, role, `${formatDuration(nowMs - createdAt)} ago`, ends, formatLabels(labels)];
+    expiresAt === null
+      ? 'never'
+      : expiresAt <= nowMs
+        ? 'expired'
+        : `in ${formatDuration(expiresAt - nowMs)}`;
+  return [
+    tokenId,
+    name,
+    role,
+    `${formatDuration(nowMs - createdAt)} ago`,
+    ends,
+    formatLabels(labels),
+  ];
 }
 
 const create = (): Command =>
@@ -141,7 +158,10 @@ const reset = (): Command =>
     )
     .addOption(outOption())
     .action(
-      async ({ dataDir, out }: { readonly dataDir: string; readonly out?: string }, self: Command) => {
+      async (
+        { dataDir, out }: { readonly dataDir: string; readonly out?: string },
+        self: Command,
+      ) => {
         const { readConsoleKey } = await import('../../manager/keys/console.js');
         const key = readConsoleKey(dataDir);
         if (key === null)

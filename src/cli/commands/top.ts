@@ -3,7 +3,15 @@ import { sleep, systemClock } from '../../clock.js';
 import type { Overview } from '../../protocol/overview-schemas.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { formatError } from '../lib/exit.js';
-import { terminalWidth, formatCount, isTerminal, colorize, colorizeState, print, printJson } from '../lib/output.js';
+import {
+  terminalWidth,
+  formatCount,
+  isTerminal,
+  colorize,
+  colorizeState,
+  print,
+  printJson,
+} from '../lib/output.js';
 import { formatTable } from '../lib/table.js';
 
 interface Flags extends ClusterFlags {
@@ -34,7 +42,9 @@ export const command = (): Command =>
       await withClient(flags, async (client) => {
         if (flags.json === true) return printJson(await client.overview());
         if (flags.once === true || !isTerminal(process.stdout))
-          return print(formatTop(await client.overview(), terminalWidth(process.stdout), ROWS).join('\n'));
+          return print(
+            formatTop(await client.overview(), terminalWidth(process.stdout), ROWS).join('\n'),
+          );
         const screen = new Screen();
         try {
           let lines: string[] = [];
@@ -139,7 +149,9 @@ export function formatTop(
     tasks: nodes.tasks[index] ?? 0,
     utilization: nodes.utilization[index] ?? 0,
   }));
-  fullest.sort((a, b) => b.utilization - a.utilization || b.tasks - a.tasks || (a.id < b.id ? -1 : 1));
+  fullest.sort(
+    (a, b) => b.utilization - a.utilization || b.tasks - a.tasks || (a.id < b.id ? -1 : 1),
+  );
   const maxRows = Math.max(1, rows - lines.length - 2);
   const shown = fullest.slice(0, maxRows);
   lines.push(
@@ -161,7 +173,8 @@ export function formatTop(
       wide,
     ).split('\n'),
   );
-  if (fullest.length > shown.length) lines.push(`and ${formatCount(fullest.length - shown.length)} more`);
+  if (fullest.length > shown.length)
+    lines.push(`and ${formatCount(fullest.length - shown.length)} more`);
   return lines;
 }
 

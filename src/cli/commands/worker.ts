@@ -11,7 +11,7 @@ import { type Isolation, ISOLATION_MODES } from '../../worker/executors/exec/lau
 import { collect, managersOption } from '../lib/command.js';
 import { configurable } from '../lib/config/configuration.js';
 import { EXIT, ExitError, formatError, UsageError } from '../lib/exit.js';
-import { announce, runService, type StopReason, stopWithin } from '../lib/lifetime.js';
+import { announce, runService, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
 import { pluralize, printStderr, continueOnOutputError } from '../lib/output.js';
 import { baseUrlFor, tokenFileOption, readCredentials } from '../lib/token-file.js';
 import { serviceManager } from '../lib/sd-notify.js';
@@ -188,7 +188,8 @@ function checkExecUser(user: string): string {
 /** Checks the flags without starting anything. Throws UsageError. */
 function parseWorkerFlags(flags: Flags) {
   const node = parseId(flags.node ?? hostname(), '--node');
-  const threads = flags.threads === undefined ? null : parseInteger(flags.threads, '--threads', 1, 1000);
+  const threads =
+    flags.threads === undefined ? null : parseInteger(flags.threads, '--threads', 1, 1000);
   if (threads !== null && flags.handlers === undefined)
     throw new UsageError(
       '--threads: only handlers run in threads, so this needs --handlers',
@@ -216,9 +217,13 @@ function parseWorkerFlags(flags: Flags) {
       labels: parsePairs(flags.label ?? [], '--label'),
       capacity: {
         ...(flags.cpu === undefined ? {} : { cpuMillis: parseCpuMillis(flags.cpu, '--cpu') }),
-        ...(flags.memory === undefined ? {} : { memoryMiB: parseMemoryMiB(flags.memory, '--memory') }),
+        ...(flags.memory === undefined
+          ? {}
+          : { memoryMiB: parseMemoryMiB(flags.memory, '--memory') }),
         slots:
-          flags.slots === undefined ? (threads ?? 10) : parseInteger(flags.slots, '--slots', 0, 100_000),
+          flags.slots === undefined
+            ? (threads ?? 10)
+            : parseInteger(flags.slots, '--slots', 0, 100_000),
       },
       devices: parseDeviceIds(flags.device ?? []),
       ...(flags.secrets === undefined ? {} : { secrets: readable(flags.secrets, '--secrets') }),
@@ -315,7 +320,7 @@ export async function check(flags: Flags): Promise<string> {
 
 async function serve(
   flags: Flags,
-  stopped: Promise<StopReason>,
+  stopped: Promise<ShutdownReason>,
   onStarted: () => void,
 ): Promise<void> {
   continueOnOutputError('the worker keeps running', 'own');

@@ -99,7 +99,8 @@ export function resolveTarget({ managers, tokenFile }: ClusterFlags): {
   });
   const provided = readCredentials(tokenFile);
   const context = currentContext();
-  if (provided.token !== undefined || context === null || context.token === null) return as(provided);
+  if (provided.token !== undefined || context === null || context.token === null)
+    return as(provided);
   const kept = as({ token: context.token });
   return kept.managers.every((address) => context.managers.includes(address)) ? kept : as({});
 }

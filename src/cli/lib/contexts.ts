@@ -28,7 +28,9 @@ const contextsPath = (): string => join(configDirectory(), 'contexts.json');
  */
 export function readContexts(): Contexts {
   try {
-    const { current, contexts } = JSON.parse(readFileSync(contextsPath(), 'utf8')) as Partial<Contexts>;
+    const { current, contexts } = JSON.parse(
+      readFileSync(contextsPath(), 'utf8'),
+    ) as Partial<Contexts>;
     return typeof contexts === 'object' && contexts !== null
       ? { current: current ?? null, contexts }
       : NONE;

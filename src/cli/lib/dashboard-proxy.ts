@@ -45,7 +45,9 @@ export class DashboardProxy {
     this.#authorization = token === undefined ? null : bearer(token);
     this.#trust = createTrust(token);
     this.#server = createServer((request, reply) => {
-      this.#serve(request, reply).catch((error: Error) => sendError(reply, 'internal', error.message));
+      this.#serve(request, reply).catch((error: Error) =>
+        sendError(reply, 'internal', error.message),
+      );
     });
   }
 

@@ -1,7 +1,9 @@
 import { systemClock } from '../../clock.js';
 import type { WallTime } from '../../model/time.js';
 
-/** Smaller differences are ignored: the header has whole seconds, and the response took some time. */
+/**
+ * Smaller differences are ignored: the header has whole seconds, and the response took some time.
+ */
 const TOLERANCE_MS = 3000;
 
 /** How far the clock of the cluster is ahead of the local one. */
@@ -9,9 +11,9 @@ let aheadMs = 0;
 
 /** Reads the `date` header, which every response of a manager has (RFC 9110, section 6.6.1). */
 export function readDate(header: string | undefined): void {
-  const byMs = Date.parse(header ?? '') - systemClock.wallMs();
-  if (Number.isNaN(byMs)) return;
-  aheadMs = Math.abs(byMs) < TOLERANCE_MS ? 0 : byMs;
+  const offsetMs = Date.parse(header ?? '') - systemClock.wallMs();
+  if (Number.isNaN(offsetMs)) return;
+  aheadMs = Math.abs(offsetMs) < TOLERANCE_MS ? 0 : offsetMs;
 }
 
 /**

@@ -1,5 +1,12 @@
 import type { ClusterView, NodeView, TaskView } from '../../protocol/schemas.js';
-import { formatCount, pluralize, formatDuration, formatMemory, colorizeState, formatTime } from './output.js';
+import {
+  formatCount,
+  pluralize,
+  formatDuration,
+  formatMemory,
+  colorizeState,
+  formatTime,
+} from './output.js';
 import type { WallTime } from '../../model/time.js';
 import { type Column, formatFields, formatTable } from './table.js';
 import { sanitize, shellQuote } from './text.js';
@@ -107,7 +114,8 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
   ];
   if (task.runAt > 0) rows.push(['not before', formatTime(task.runAt)]);
   if (task.delay > 0) rows.push(['delay', formatDuration(task.delay)]);
-  if (task.logRetention > 0) rows.push(['log', `kept on its node for ${formatDuration(task.logRetention)}`]);
+  if (task.logRetention > 0)
+    rows.push(['log', `kept on its node for ${formatDuration(task.logRetention)}`]);
   if (task.startDeadline > 0) rows.push(['start before', formatTime(task.startDeadline)]);
   if (task.deadline > 0) rows.push(['end before', formatTime(task.deadline)]);
   const dueMs = Math.max(

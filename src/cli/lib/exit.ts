@@ -60,7 +60,11 @@ export function toExitCode(error: unknown): number {
   if (!(error instanceof QuorateError)) {
     const code = toErrorCode(error);
     if (code === 'clusterRunning') return EXIT.conflict;
-    return NO_RESTART_CODES.has(code) ? EXIT.out : code === 'invalidConfig' ? EXIT.usage : EXIT.failed;
+    return NO_RESTART_CODES.has(code)
+      ? EXIT.out
+      : code === 'invalidConfig'
+        ? EXIT.usage
+        : EXIT.failed;
   }
   switch (error.code) {
     case 'invalidRequest':

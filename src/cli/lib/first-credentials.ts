@@ -1,6 +1,9 @@
 import { computeFingerprint } from '../../client/fetch-ca.js';
 import { systemClock } from '../../clock.js';
-import { saveInitialRecoveryKey, createInitialToken } from '../../manager/bootstrap/initial-access.js';
+import {
+  saveInitialRecoveryKey,
+  createInitialToken,
+} from '../../manager/bootstrap/initial-access.js';
 import { readKeyring } from '../../manager/keys/keyring.js';
 import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
 import { systemRandom } from '../../random.js';
@@ -29,11 +32,11 @@ export async function withFirstCredentials<
     throw error;
   }
   const { directory, clusterId } = created;
-  const authority = computeFingerprint(readKeyring(directory)?.cas[0]?.certificate as string);
+  const ca = computeFingerprint(readKeyring(directory)?.cas[0]?.certificate as string);
   const token = createInitialToken(
     systemRandom,
     directory,
-    { clusterId, authority },
+    { clusterId, authority: ca },
     Math.round(systemClock.wallMs()),
   );
   const recovery = createRecoveryKey();

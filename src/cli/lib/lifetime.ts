@@ -5,7 +5,7 @@ import { printStderr, print, printJson } from './output.js';
 /** What ends a long-running process, and how it reports its state. */
 
 /** Why the process should stop: a signal, or the end of the parent that holds its stdin. */
-export type StopReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';
+export type ShutdownReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';
 
 /**
  * Resolves at the first reason to stop. A second signal ends the process at once. With
@@ -16,7 +16,7 @@ export type StopReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';
  * process under nohup must ignore it. Node.js resets ignored signals to their default, so the
  * process recognizes nohup by the missing terminal on stdin, stdout and stderr.
  */
-export function untilStopped(withParent: boolean): Promise<StopReason> {
+export function untilStopped(withParent: boolean): Promise<ShutdownReason> {
   return new Promise((resolve) => {
     let stopping = false;
     const onTerminal = [0, 1, 2].some((fd) => isatty(fd));
@@ -52,7 +52,7 @@ const exitSoon = (code: number): NodeJS.Timeout =>
  */
 export async function runService(
   withParent: boolean,
-  serve: (stopped: Promise<StopReason>, onStarted: () => void) => Promise<void>,
+  serve: (stopped: Promise<ShutdownReason>, onStarted: () => void) => Promise<void>,
 ): Promise<void> {
   const stopped = untilStopped(withParent);
   let isStarting = true;

@@ -44,7 +44,10 @@ let outputErrorPolicy: OutputErrorPolicy | null = null;
  * For a command that does more than print: it continues when stdout cannot be written. A later call
  * replaces the text.
  */
-export function continueOnOutputError(anyway: string, code: OutputErrorPolicy['code'] = 'outputFailed'): void {
+export function continueOnOutputError(
+  anyway: string,
+  code: OutputErrorPolicy['code'] = 'outputFailed',
+): void {
   outputErrorPolicy = { anyway, code };
 }
 
@@ -116,7 +119,8 @@ export function formatDuration(ms: number): string {
  * Formats a whole number with commas: 1,234,567. Intl would take longer to load than most commands
  * take to run.
  */
-export const formatCount = (value: number): string => String(value).replace(/\B(?=(\d{3})+$)/g, ',');
+export const formatCount = (value: number): string =>
+  String(value).replace(/\B(?=(\d{3})+$)/g, ',');
 
 /** `1 task`, `2 tasks` */
 export const pluralize = (value: number, singular: string, plural = `${singular}s`): string =>

@@ -32,7 +32,8 @@ export async function withPendingSecret(
     await create(secret);
   } catch (error) {
     // After a systemError the token may exist, but could not be written.
-    if (!isRepeated && !['outcomeUnknown', 'systemError'].includes(toErrorCode(error))) await remove();
+    if (!isRepeated && !['outcomeUnknown', 'systemError'].includes(toErrorCode(error)))
+      await remove();
     throw error;
   }
   await remove();

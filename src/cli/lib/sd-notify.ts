@@ -43,7 +43,8 @@ export function serviceManager(environment = process.env): ServiceManager {
   return {
     status(text) {
       if (!started) report('READY=1');
-      if (!started && watchdogMs > 0) setInterval(() => report('WATCHDOG=1'), watchdogMs / 3).unref();
+      if (!started && watchdogMs > 0)
+        setInterval(() => report('WATCHDOG=1'), watchdogMs / 3).unref();
       started = true;
       report(`STATUS=${text}`);
     },

@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander';
-import type { ProgramOptions, Resources, TaskOptions } from '../../model/model.js';
+import type { ProgramOptions, Resources, TaskSpecOptions } from '../../model/model.js';
 import type { TaskRequest } from '../../protocol/schemas.js';
 import { collect } from './command.js';
 import { RTMIN, signalName, signalNumber } from '../../worker/executors/signals.js';
@@ -101,8 +101,15 @@ const OPTION_FLAGS = {
   },
 } as const satisfies {
   readonly [Name in Exclude<
-    keyof TaskOptions | `backoff.${keyof TaskOptions['backoff']}`,
-    'backoff' | 'resources' | 'constraints' | 'unique' | 'labels' | 'devices' | 'secrets' | 'submittedBy'
+    keyof TaskSpecOptions | `backoff.${keyof TaskSpecOptions['backoff']}`,
+    | 'backoff'
+    | 'resources'
+    | 'constraints'
+    | 'unique'
+    | 'labels'
+    | 'devices'
+    | 'secrets'
+    | 'submittedBy'
   >]: OptionFlag;
 };
 
@@ -196,7 +203,8 @@ export function addTaskOptions(command: Command): Command {
       '--child-timeout <duration>',
       'how long processes that the command has started may run after its end (default: 5s)',
     );
-  for (const { flag, description } of Object.values(OPTION_FLAGS)) command.option(flag, description);
+  for (const { flag, description } of Object.values(OPTION_FLAGS))
+    command.option(flag, description);
   return command;
 }
 
@@ -225,7 +233,7 @@ export interface TaskFlags extends OptionValues {
   secret?: string[];
   unique?: string;
   uniqueTtl?: string;
-  onConflict?: NonNullable<TaskOptions['unique']>['onConflict'];
+  onConflict?: NonNullable<TaskSpecOptions['unique']>['onConflict'];
   label?: string[];
   env?: string[];
   cwd?: string;
@@ -286,7 +294,9 @@ export function programOptions(flags: TaskFlags): Partial<ProgramOptions> {
   return {
     ...(flags.stopSignal === undefined ? {} : { stopSignal: stopSignal(flags.stopSignal) }),
     ...(flags.mergeOutput === undefined ? {} : { mergeOutput: flags.mergeOutput }),
-    ...(flags.childTimeout === undefined ? {} : { childTimeout: parseDurationFlag(flags.childTimeout, '--child-timeout') }),
+    ...(flags.childTimeout === undefined
+      ? {}
+      : { childTimeout: parseDurationFlag(flags.childTimeout, '--child-timeout') }),
   };
 }
 
@@ -394,7 +404,9 @@ export function buildTaskRequest(
       `nothing to run: quorate ${commandName} [flags] -- COMMAND ARGS..., such as 'quorate ${commandName} -- sha256sum /etc/hostname', or name a --handler`,
     );
   const env =
-    flags.env === undefined || flags.env.length === 0 ? {} : { env: parsePairs(flags.env, '--env') };
+    flags.env === undefined || flags.env.length === 0
+      ? {}
+      : { env: parsePairs(flags.env, '--env') };
   const cwd = flags.cwd === undefined ? {} : { cwd: flags.cwd };
   return {
     id: taskId,

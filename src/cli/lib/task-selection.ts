@@ -5,7 +5,14 @@ import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '
 import { clusterNowMs } from './date.js';
 import { formatTaskTable } from './describe.js';
 import { EXIT, ExitError, formatError, UsageError } from './exit.js';
-import { formatCount, pluralize, printStderr, continueOnOutputError, print, printJson } from './output.js';
+import {
+  formatCount,
+  pluralize,
+  printStderr,
+  continueOnOutputError,
+  print,
+  printJson,
+} from './output.js';
 import { parseId } from './parse.js';
 import { ProgressBar } from './progress.js';
 import { addFilterOptions, type FilterFlags, parseFilter, search } from './task-filter.js';
@@ -35,7 +42,9 @@ const MAX_CONCURRENT_REQUESTS = 64;
 const MAX_ERRORS_SHOWN = 20;
 
 /** Creates a command for the given tasks, or for all that match its flags. */
-export const createBulkCommand = <Flags extends SelectionFlags>(action: TaskAction<Flags>): Command =>
+export const createBulkCommand = <Flags extends SelectionFlags>(
+  action: TaskAction<Flags>,
+): Command =>
   addFilterOptions(createClusterCommand(action.name, action.description), action.states)
     .argument('[id...]', 'the tasks')
     .option('--dry-run', `only list what would be ${action.done}`)
@@ -118,7 +127,9 @@ async function applyToAll<Flags extends SelectionFlags>(
     }
   };
   try {
-    await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_REQUESTS, tasks.length) }, processQueue));
+    await Promise.all(
+      Array.from({ length: Math.min(MAX_CONCURRENT_REQUESTS, tasks.length) }, processQueue),
+    );
   } finally {
     bar.stop();
   }

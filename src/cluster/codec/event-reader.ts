@@ -108,7 +108,8 @@ export class EventReader {
   }
 
   #add(subject: Pick<Event, 'kind' | 'id' | 'node' | 'handler' | 'before' | 'after'>): void {
-    const actor = this.#actor === WORKER_OF_NODE ? formatWorkerActor(subject.node ?? subject.id) : this.#actor;
+    const actor =
+      this.#actor === WORKER_OF_NODE ? formatWorkerActor(subject.node ?? subject.id) : this.#actor;
     this.#events.push({
       revision: revision(this.#revision),
       index: this.#index++,
@@ -163,7 +164,9 @@ export function readEventPackHeader(bytes: Uint8Array): EventPackHeader {
   return { end, revision: first.value, at: readVarint(bytes, first.end).value };
 }
 
-/** Reads the version and the end of the pack before. `offset` is the offset of the first operation. */
+/**
+ * Reads the version and the end of the pack before. `offset` is the offset of the first operation.
+ */
 function readPreamble(bytes: Uint8Array): { readonly end: EventPosition; readonly at: number } {
   if (bytes[0] !== EVENTS_VERSION)
     throw new CodecError(

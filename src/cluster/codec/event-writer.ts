@@ -12,7 +12,7 @@ import type { TaskState } from '../../model/model.js';
  *   a task was queued      0 | before << 3 | after       id, handler
  *   a task changed         0x40 | before << 3 | after    its ordinal, node
  *   the same, by its id    0x80 | before << 3 | after    id, handler, node
- *   a position             0xc0                          revision and time since the last position, index
+ *   a position 0xc0 revision and time since the last position, index
  *   who does what          0xc1                          actor, action
  *   another entity changed  0xc2                          kind, id, before, after
  */
@@ -90,15 +90,15 @@ export class EventWriter {
   }
 
   /** Sets the position of the next event. Neither revision nor time may decrease. */
-  position(revision: number, atMs: ClusterTime, index: number): void {
+  position(revision: number, at: ClusterTime, index: number): void {
     if (revision === this.#revision && index === this.#index) return;
     this.#reserve(1 + 3 * NUMBER_BYTES);
     this.#bytes[this.#offset++] = POSITION;
     this.#varint(revision - this.#revision);
-    this.#varint(atMs - this.#atMs);
+    this.#varint(at - this.#atMs);
     this.#varint(index);
     this.#revision = revision;
-    this.#atMs = atMs;
+    this.#atMs = at;
     this.#index = index;
   }
 

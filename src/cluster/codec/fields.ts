@@ -66,8 +66,10 @@ export type PackedFields = 0 | object;
 type OptionalFields<Table> = { readonly [Name in keyof Table]?: Table[Name] | undefined };
 
 /** The fields of the table and no others, with defaults for those that `value` lacks. */
-export const pickFields = <Table extends object>(table: Table, value: OptionalFields<Table>): Table =>
-  assignFields({ ...table }, table, value);
+export const pickFields = <Table extends object>(
+  table: Table,
+  value: OptionalFields<Table>,
+): Table => assignFields({ ...table }, table, value);
 
 /** Copies the fields that `value` has to `into`, which must have all of them already. */
 export function assignFields<Table extends object, Into extends Table>(

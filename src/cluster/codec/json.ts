@@ -8,7 +8,8 @@ import type { Json, StoredRun } from '../../model/model.js';
 const MAX_JSON_DEPTH = 128;
 
 /** Why a value would not survive the log unchanged, or null. The recursion is bounded. */
-export const validateJson = (value: unknown): string | null => validateNested(value, MAX_JSON_DEPTH);
+export const validateJson = (value: unknown): string | null =>
+  validateNested(value, MAX_JSON_DEPTH);
 
 function validateNested(value: unknown, priorityQueues: number): string | null {
   // 1e999 is JSON and parses to Infinity, which JSON.stringify turns into null: the leader would

@@ -13,7 +13,7 @@ import {
   type ProgramOptions,
   type StoredRun,
   TASK_OPTIONS,
-  type TaskOptions,
+  type TaskSpecOptions,
   type TaskSpec,
   type TaskState,
 } from '../../model/model.js';
@@ -95,7 +95,7 @@ export const sameHandlerAndOptions = (a: TaskSpec, b: TaskSpec): boolean =>
   a.run.type === 'handler' &&
   b.run.type === 'handler' &&
   a.run.name === b.run.name &&
-  sameFields<TaskOptions>(TASK_OPTIONS, a, b);
+  sameFields<TaskSpecOptions>(TASK_OPTIONS, a, b);
 
 /** Whether an id can be written between tabs without escapes. Every id that the API accepts can. */
 export function isPrintableAscii(id: string): boolean {
@@ -122,7 +122,7 @@ export function* readSimilarSpecs(
 }
 
 export const packOptions = (spec: TaskSpec): PackedFields =>
-  packFields<TaskOptions>(TASK_OPTIONS, spec);
+  packFields<TaskSpecOptions>(TASK_OPTIONS, spec);
 
 /** Without a handler's input, which follows the JSON. */
 export function packRun(run: StoredRun): PackedRun {
@@ -138,7 +138,11 @@ export function packRun(run: StoredRun): PackedRun {
 }
 
 /** Reads a spec from SPEC_WIDTH values. `readInput` is called for handlers only. */
-export function unpackSpec(values: readonly unknown[], offset: number, readInput: () => string): TaskSpec {
+export function unpackSpec(
+  values: readonly unknown[],
+  offset: number,
+  readInput: () => string,
+): TaskSpec {
   return createSpec(
     values[offset] as TaskId,
     unpackRun(values[offset + 1] as PackedRun, readInput),

@@ -47,10 +47,11 @@ export const nodeOwnerKey = (id: NodeId): string => `o/${id}`;
  * The lowest queuedSeq of the group to which a task belongs. A group is stored as one pack, and one
  * more for each large task.
  */
-export const groupStart = (queuedSeq: number): number => queuedSeq - (queuedSeq % TASKS_PER_UNFINISHED_PACK);
+export const groupStart = (queuedSeq: number): number =>
+  queuedSeq - (queuedSeq % TASKS_PER_UNFINISHED_PACK);
 /**
- * The key of a pack of unfinished tasks. A large task has a pack of its own, which sorts after the pack
- * that it would otherwise be in.
+ * The key of a pack of unfinished tasks. A large task has a pack of its own, which sorts after the
+ * pack that it would otherwise be in.
  */
 export const packKey = (first: number, large: boolean): string =>
   large ? `t/${formatSeq(first)}+` : `t/${formatSeq(first)}`;
@@ -77,7 +78,7 @@ export const NODE_OWNER_RANGE: KeyRange = { gte: 'o/', lt: 'o0' };
 export const FINISHED_RANGE: KeyRange = { gte: 'f/', lt: 'f0' };
 
 /** Sets or, with a null value, deletes one record. The same shape as in storage/storage.ts. */
-export interface StateChange {
+export interface RecordChange {
   readonly key: string;
   readonly value: Uint8Array | null;
 }
@@ -130,7 +131,8 @@ export interface FinishedHeader {
   readonly states: readonly TaskState[];
   readonly finishedAt: readonly ClusterTime[];
   /**
-   * Hashes by which lists find the tasks (state/pack-header.ts); null in a record of an older build.
+   * Hashes by which lists find the tasks (state/pack-header.ts); null in a record of an older
+   * build.
    */
   readonly hashes: readonly number[] | null;
 }
@@ -288,7 +290,14 @@ export const encodeRetainedKey = ({
   state,
   submittedRevision,
 }: RetainedKey): Uint8Array =>
-  encodeRecord({ key, expiresAt, taskId, queuedSeq, state, submittedRevision } satisfies RetainedKey);
+  encodeRecord({
+    key,
+    expiresAt,
+    taskId,
+    queuedSeq,
+    state,
+    submittedRevision,
+  } satisfies RetainedKey);
 export const decodeRetainedKey = (value: Uint8Array): RetainedKey =>
   parseVersioned(value, RECORD_VERSION, 'record of a unique key') as RetainedKey;
 

@@ -85,8 +85,7 @@ const {
 } = NEW_TASK;
 
 function packFirstTry(task: Task): FirstTryTask {
-  const { epoch, nodeId, submittedAt, submittedRevision, revision, queuedSeq, finishedSeq } =
-    task;
+  const { epoch, nodeId, submittedAt, submittedRevision, revision, queuedSeq, finishedSeq } = task;
   const { assignedAt, startedAt } = task.attempts[0] as Attempt;
   const assigned = assignedAt - submittedAt;
   const started = startedAt === null ? null : startedAt - submittedAt;

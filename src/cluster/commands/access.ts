@@ -1,4 +1,9 @@
-import { type CertificateAuthority, type JoinToken, type Token, MAX_TOKENS } from '../../model/access.js';
+import {
+  type CertificateAuthority,
+  type JoinToken,
+  type Token,
+  MAX_TOKENS,
+} from '../../model/access.js';
 import type { Outcome } from '../../model/command.js';
 import type { WallTime } from '../../model/time.js';
 import { toWallTime } from '../../model/dates.js';
@@ -45,7 +50,8 @@ function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: WallTime):
   if (token.role !== 'admin' || getExpiry(token) <= date) return false;
   const minExpiry = Math.min(getExpiry(token), date + ADMIN_MARGIN_MS);
   for (const other of tokens)
-    if (other.id !== token.id && other.role === 'admin' && getExpiry(other) >= minExpiry) return false;
+    if (other.id !== token.id && other.role === 'admin' && getExpiry(other) >= minExpiry)
+      return false;
   return true;
 }
 

@@ -6,12 +6,17 @@ import type { ApplyContext } from '../state/state.js';
 const MAX_CLOCK_SEGMENTS = 100;
 
 /**
- * Begins a new clock segment after the whole cluster was down for `downtimeMs`. With 0 it corrects the date of
- * the current clock segment.
+ * Begins a new clock segment after the whole cluster was down for `downtimeMs`. With 0 it corrects
+ * the date of the current clock segment.
  */
-export function setClock({ state, index }: ApplyContext, downtimeMs: number, aheadMs: number): Outcome {
+export function setClock(
+  { state, index }: ApplyContext,
+  downtimeMs: number,
+  aheadMs: number,
+): Outcome {
   const { clockSegments } = state;
-  if (downtimeMs === 0) clockSegments.splice(-1, 1, { ...lastClockSegment(clockSegments), aheadMs });
+  if (downtimeMs === 0)
+    clockSegments.splice(-1, 1, { ...lastClockSegment(clockSegments), aheadMs });
   else {
     if (clockSegments.length === 0) clockSegments.push(lastClockSegment(clockSegments));
     clockSegments.push({ startAt: state.nowMs, downtimeMs, aheadMs });

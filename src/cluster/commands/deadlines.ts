@@ -24,7 +24,11 @@ export function failOverdueTasks(context: ApplyContext): void {
     if (due === undefined || due.at > state.nowMs) return;
     const task = state.tasks.getForUpdate(due.id);
     const missed = task === undefined ? null : nextDeadline(task);
-    invariant(task !== undefined && missed !== null, 'a deadline belongs to an unfinished task', due.id);
+    invariant(
+      task !== undefined && missed !== null,
+      'a deadline belongs to an unfinished task',
+      due.id,
+    );
     const reason = MISSED[missed.deadline];
     if (task.state === 'pending') finishTask(context, task, 'failed', null, reason);
     else {

@@ -32,7 +32,7 @@ export function checkClaim(
   state: ClusterState,
   nodeId: NodeId,
   claimant: WorkerCredential,
-  atMs: number,
+  at: number,
 ): ClaimRejection | null {
   if (ownsNode(state, nodeId, claimant)) return null;
   if (!state.access.tokens.has(claimant.tokenId)) return { code: 'credentialRevoked', nodeId };
@@ -41,7 +41,7 @@ export function checkClaim(
     return { code: 'nodeOwned', nodeId, reason: 'otherToken' };
   const isAlive = (state.nodes.get(nodeId)?.state ?? 'lost') !== 'lost';
   const isReserved =
-    owner !== undefined && !owner.hasRegistered && atMs < owner.claimedAt + RESERVATION_MS;
+    owner !== undefined && !owner.hasRegistered && at < owner.claimedAt + RESERVATION_MS;
   return isAlive || isReserved ? { code: 'nodeOwned', nodeId, reason: 'inUse' } : null;
 }
 
@@ -55,8 +55,17 @@ function claimNode(
   const { tokens, nodeOwners } = state.access;
   if (!nodeOwners.has(nodeId) && nodeOwners.size >= MAX_NODE_OWNERS)
     evictOwner(state, claimant.tokenId);
-  const { id, name, role, createdAt, expiresAt, labels } = tokens.get(claimant.tokenId) as JoinToken;
-  const token = { id, name, role, createdAt, expiresAt, ...(labels === undefined ? {} : { labels }) };
+  const { id, name, role, createdAt, expiresAt, labels } = tokens.get(
+    claimant.tokenId,
+  ) as JoinToken;
+  const token = {
+    id,
+    name,
+    role,
+    createdAt,
+    expiresAt,
+    ...(labels === undefined ? {} : { labels }),
+  };
   putOwner(state, {
     nodeId,
     key: claimant.key,

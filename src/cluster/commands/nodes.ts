@@ -66,7 +66,10 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
 function normalizeSpec(command: RegisterCommand): NodeSpec {
   const node = pickFields(NODE_SPEC, command);
   if (node.capabilities !== null)
-    node.capabilities = { ...node.capabilities, handlers: [...new Set(node.capabilities.handlers)].sort() };
+    node.capabilities = {
+      ...node.capabilities,
+      handlers: [...new Set(node.capabilities.handlers)].sort(),
+    };
   // Duplicates count once.
   node.devices = sortedKeys(
     Object.fromEntries(
@@ -77,7 +80,10 @@ function normalizeSpec(command: RegisterCommand): NodeSpec {
   return node;
 }
 
-function addNode({ state, index }: ApplyContext, { nodeId, incarnation }: RegisterCommand): NodeEntry {
+function addNode(
+  { state, index }: ApplyContext,
+  { nodeId, incarnation }: RegisterCommand,
+): NodeEntry {
   const node = createNodeEntry(
     {
       ...NODE_SPEC,
@@ -115,7 +121,8 @@ function endMissingAttempts(
     (task) => !kept.has(task.spec.id) && !(same && task.state === 'assigned'),
   );
   const cause: LossCause =
-    parseWorkerId(incarnation) !== null && parseWorkerId(incarnation) === parseWorkerId(node.incarnation)
+    parseWorkerId(incarnation) !== null &&
+    parseWorkerId(incarnation) === parseWorkerId(node.incarnation)
       ? 'restarted'
       : 'replaced';
   if (!same) loseTasks(context, lost, cause, 'the worker was restarted');
@@ -138,7 +145,12 @@ export function setDraining(context: ApplyContext, id: NodeId, draining: boolean
 }
 
 /** Marks a node as lost, unless it has registered again since the leader decided it. */
-export function loseNode(context: ApplyContext, id: NodeId, expectedSession: Session, reason: string): Outcome {
+export function loseNode(
+  context: ApplyContext,
+  id: NodeId,
+  expectedSession: Session,
+  reason: string,
+): Outcome {
   const node = context.state.nodes.get(id);
   if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
   if (node.session !== expectedSession)
@@ -157,7 +169,11 @@ export function loseNode(context: ApplyContext, id: NodeId, expectedSession: Ses
  * Removes a node. If `lostSession` is not null, only if the node is still lost under that session;
  * its name then keeps its owner.
  */
-export function removeNode(context: ApplyContext, id: NodeId, lostSession: Session | null): Outcome {
+export function removeNode(
+  context: ApplyContext,
+  id: NodeId,
+  lostSession: Session | null,
+): Outcome {
   const { state } = context;
   const node = state.nodes.get(id);
   const wasReleased = lostSession === null && releaseName(state, id);
@@ -166,7 +182,10 @@ export function removeNode(context: ApplyContext, id: NodeId, lostSession: Sessi
       ? { code: 'ok', revision: context.index }
       : { code: 'nodeNotFound', nodeId: id };
   if (lostSession !== null && (node.session !== lostSession || node.state !== 'lost'))
-    return { code: 'stale', reason: `node ${id} is not lost under session ${lostSession} any more` };
+    return {
+      code: 'stale',
+      reason: `node ${id} is not lost under session ${lostSession} any more`,
+    };
   for (const task of [...node.assigned.values()])
     endAttempt(context, task, 'lost', `node ${id} was removed`, null);
   removeLabels(state.labels, node);

@@ -6,7 +6,11 @@ import type { Outcome } from '../../model/command.js';
 export const MAX_PAUSES = 1000;
 
 /** Pauses or resumes a handler, or with null all tasks. A repeat keeps the first time. */
-export function pause(context: ApplyContext, handler: string | null, shouldPause: boolean): Outcome {
+export function pause(
+  context: ApplyContext,
+  handler: string | null,
+  shouldPause: boolean,
+): Outcome {
   const { state, index } = context;
   const { paused } = state;
   const name = handler ?? ALL_TASKS;

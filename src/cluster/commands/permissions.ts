@@ -8,7 +8,10 @@ import { findTask } from '../queries/views.js';
  * for any other command. The API cannot decide this, because an earlier command in the log may
  * still create or replace the target.
  */
-export function rejectUnlessHandler({ state, lookup }: ApplyContext, command: Command): Outcome | null {
+export function rejectUnlessHandler(
+  { state, lookup }: ApplyContext,
+  command: Command,
+): Outcome | null {
   switch (command.type) {
     case 'cancel':
     case 'retry':

@@ -3,8 +3,8 @@ import type { TaskEntry, ApplyContext } from '../state/state.js';
 import { endAttempt, lastAttempt } from './tasks.js';
 
 /**
- * Quarantined tasks run alone for this time plus twice the time that they had run, so that each can get as
- * far again.
+ * Quarantined tasks run alone for this time plus twice the time that they had run, so that each can
+ * get as far again.
  */
 const MIN_QUARANTINE_MS = 60_000;
 const MAX_QUARANTINE_MS = 600_000;
@@ -23,9 +23,9 @@ export type LossCause = 'restarted' | 'replaced' | 'silent';
 /**
  * Ends the attempts of `tasks`, which ran side by side. Any of them may have killed the worker
  * process, for example by using all memory. So each is quarantined, and for some minutes it runs
- * only on nodes without other tasks. A quarantined task that kills a worker while it runs alone fails for
- * good. If a node only fell silent, a task is quarantined when it is lost for the second time in
- * a row, and fails when it is lost for the third time, alone.
+ * only on nodes without other tasks. A quarantined task that kills a worker while it runs alone
+ * fails for good. If a node only fell silent, a task is quarantined when it is lost for the second
+ * time in a row, and fails when it is lost for the third time, alone.
  */
 export function loseTasks(
   context: ApplyContext,
@@ -46,7 +46,14 @@ export function loseTasks(
     task.quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
   for (const task of tasks) {
     if (poisonTasks.has(task))
-      endAttempt(context, task, 'lost', POISON_TASK_ERROR, { ...NO_RESULT, error: POISON_TASK_ERROR }, true);
+      endAttempt(
+        context,
+        task,
+        'lost',
+        POISON_TASK_ERROR,
+        { ...NO_RESULT, error: POISON_TASK_ERROR },
+        true,
+      );
     else endAttempt(context, task, 'lost', reason, null);
   }
 }

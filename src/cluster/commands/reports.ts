@@ -4,7 +4,12 @@ import { findFinished } from '../state/finished.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import { unreachable } from '../../model/invariant.js';
 import type { AttemptResult, Progress, Task } from '../../model/model.js';
-import { MAX_RETAINED_ATTEMPTS, type NodeEntry, type TaskEntry, type ApplyContext } from '../state/state.js';
+import {
+  MAX_RETAINED_ATTEMPTS,
+  type NodeEntry,
+  type TaskEntry,
+  type ApplyContext,
+} from '../state/state.js';
 import { endAttempt, lastAttempt } from './tasks.js';
 
 /**
@@ -50,7 +55,14 @@ function applyToCurrent(context: ApplyContext, task: TaskEntry, item: ReportItem
     case 'timedOut':
     case 'cancelled':
     case 'released':
-      endAttempt(context, task, item.state, formatReason(item.result), item.result, item.result.nonRetryable);
+      endAttempt(
+        context,
+        task,
+        item.state,
+        formatReason(item.result),
+        item.result,
+        item.result.nonRetryable,
+      );
       break;
     default:
       unreachable(item);
@@ -102,7 +114,9 @@ function checkLateReport(task: Task, nodeId: NodeId, item: ReportItem): ReportVe
     return attempt.outcome === item.state ? 'accepted' : 'superseded';
   }
   const oldest = task.attempts[0];
-  return oldest !== undefined && task.attempts.length === MAX_RETAINED_ATTEMPTS && item.epoch < oldest.epoch
+  return oldest !== undefined &&
+    task.attempts.length === MAX_RETAINED_ATTEMPTS &&
+    item.epoch < oldest.epoch
     ? 'superseded'
     : 'unknown';
 }

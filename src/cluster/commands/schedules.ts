@@ -42,8 +42,7 @@ export function upsertSchedule(
     recordEvent(state, spec.id, existing, existing);
     return { code: 'ok', revision: index };
   }
-  if (dueAt === null)
-    return { code: 'stale', reason: `schedule ${spec.id} was removed meanwhile` };
+  if (dueAt === null) return { code: 'stale', reason: `schedule ${spec.id} was removed meanwhile` };
   const before = existing ?? { ...NEW_SCHEDULE, createdAt: state.nowMs };
   let { lastDueAt } = before;
   // Intervals are due by the cluster time, all other triggers by the date.
@@ -67,7 +66,10 @@ export function removeSchedule(
   return { code: 'ok', revision: index };
 }
 
-export function pauseSchedule({ state, index }: ApplyContext, { id }: CommandOf<'pauseSchedule'>): Outcome {
+export function pauseSchedule(
+  { state, index }: ApplyContext,
+  { id }: CommandOf<'pauseSchedule'>,
+): Outcome {
   const existing = state.schedules.get(id);
   if (existing === undefined) return notFound(id);
   if (existing.paused) return { code: 'ok', revision: index };
@@ -108,7 +110,8 @@ export function runSchedule(
   const { state, index } = context;
   const existing = state.schedules.get(id);
   if (existing === undefined) return notFound(id);
-  if (existing.revision !== revision || existing.paused || existing.dueAt === null) return changed(id);
+  if (existing.revision !== revision || existing.paused || existing.dueAt === null)
+    return changed(id);
   if (existing.dueAt > toTriggerTime(existing.trigger, state.clockSegments, state.nowMs))
     return { code: 'stale', reason: `schedule ${id} is not due yet` };
   const submitted: TaskSpec[] = [];
@@ -155,8 +158,12 @@ function submitRun(context: ApplyContext, task: TaskSpec, run: ScheduledRun): Ta
 type Pausable = Pick<Schedule, 'paused'> | undefined;
 
 /** Records an event; undefined means no schedule. Runs are recorded only as their tasks. */
-const recordEvent = ({ recorder }: ClusterState, id: ScheduleId, before: Pausable, after: Pausable): void =>
-  recorder.record('schedule', id, getState(before), getState(after));
+const recordEvent = (
+  { recorder }: ClusterState,
+  id: ScheduleId,
+  before: Pausable,
+  after: Pausable,
+): void => recorder.record('schedule', id, getState(before), getState(after));
 const getState = (schedule: Pausable): string | null =>
   schedule === undefined ? null : schedule.paused ? 'paused' : 'active';
 

@@ -23,7 +23,7 @@ import {
   type Resources,
   type StoredRun,
   TASK_OPTIONS,
-  type TaskOptions,
+  type TaskSpecOptions,
   type TaskSpec,
 } from '../../model/model.js';
 
@@ -32,7 +32,7 @@ import {
  * may not import.
  */
 export interface SpecRequest
-  extends Partial<Omit<TaskOptions, 'backoff' | 'resources' | 'constraints' | 'submittedBy'>> {
+  extends Partial<Omit<TaskSpecOptions, 'backoff' | 'resources' | 'constraints' | 'submittedBy'>> {
   readonly run:
     | (Partial<ProgramOptions> & {
         readonly type: 'exec';
@@ -46,7 +46,7 @@ export interface SpecRequest
         readonly mounts?: readonly (Omit<Mount, 'readOnly'> & Partial<Mount>)[];
       })
     | { readonly type: 'handler'; readonly name: string; readonly input?: unknown };
-  readonly backoff?: Partial<TaskOptions['backoff']>;
+  readonly backoff?: Partial<TaskSpecOptions['backoff']>;
   readonly resources?: { readonly [Name in keyof Resources]?: number };
   readonly constraints?: readonly {
     readonly label: string;
@@ -62,10 +62,10 @@ export interface SpecRequest
 export function specFromRequest(request: SpecRequest, id: TaskId, submittedBy = ''): TaskSpec {
   const { backoff, resources, constraints, devices, secrets } = request;
   const blank: Mutable<TaskSpec> = { ...BLANK_SPEC, id, run: runFromRequest(request.run) };
-  const spec = assignFields<TaskOptions, Mutable<TaskSpec>>(
+  const spec = assignFields<TaskSpecOptions, Mutable<TaskSpec>>(
     blank,
     TASK_OPTIONS,
-    request as Partial<TaskOptions>,
+    request as Partial<TaskSpecOptions>,
   );
   if (submittedBy !== '') spec.submittedBy = submittedBy;
   if (backoff !== undefined) spec.backoff = pickFields(TASK_OPTIONS.backoff, backoff);
@@ -124,8 +124,11 @@ const sameInput = (a: string, b: string): boolean =>
 
 /** Whether two submits are the same task. The sender does not matter. */
 export function sameSpec(a: TaskSpec, requested: TaskSpec): boolean {
-  const b = requested.submittedBy === a.submittedBy ? requested : { ...requested, submittedBy: a.submittedBy };
-  return a.id === b.id && sameFields<TaskOptions>(TASK_OPTIONS, a, b) && sameRun(a.run, b.run);
+  const b =
+    requested.submittedBy === a.submittedBy
+      ? requested
+      : { ...requested, submittedBy: a.submittedBy };
+  return a.id === b.id && sameFields<TaskSpecOptions>(TASK_OPTIONS, a, b) && sameRun(a.run, b.run);
 }
 
 function sameRun(a: StoredRun, b: StoredRun): boolean {

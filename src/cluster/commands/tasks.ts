@@ -16,22 +16,21 @@ import {
   NO_RESULT,
   type TaskSpec,
 } from '../../model/model.js';
-import {
-  dequeue,
-  dueAt,
-  joinClass,
-  leaveClass,
-  waitsSinceMs,
-} from '../state/queue.js';
+import { dequeue, dueAt, joinClass, leaveClass, waitsSinceMs } from '../state/queue.js';
 import { isPaused } from '../state/paused.js';
 import { enqueueUnlessBlocked } from '../state/unique-keys.js';
-import { MAX_RETAINED_ATTEMPTS, type NodeEntry, type TaskEntry, type ApplyContext } from '../state/state.js';
+import {
+  MAX_RETAINED_ATTEMPTS,
+  type NodeEntry,
+  type TaskEntry,
+  type ApplyContext,
+} from '../state/state.js';
 import { attemptBytes, taskBytes } from '../state/sizes.js';
 import { checkSpace } from '../state/usage.js';
 
 /**
- * Adds a task at the end of the queue. No unfinished task may have its id. `carriedOver` has the fields that a
- * retried task keeps, or is null.
+ * Adds a task at the end of the queue. No unfinished task may have its id. `carriedOver` has the
+ * fields that a retried task keeps, or is null.
  */
 export function addTask(
   context: ApplyContext,
@@ -212,10 +211,18 @@ export function endAttempt(
   else if (outcome === 'released') {
     task.attempt--;
     retry(context, task, 0);
-  } else if (last || task.attempt >= task.spec.maxAttempts || hasNonRetryableExit(task.spec, outcome, result))
+  } else if (
+    last ||
+    task.attempt >= task.spec.maxAttempts ||
+    hasNonRetryableExit(task.spec, outcome, result)
+  )
     finishTask(context, task, 'failed', result, why);
   else
-    retry(context, task, outcome === 'lost' && task.attempts.at(-2)?.outcome !== 'lost' ? 0 : computeBackoff(task));
+    retry(
+      context,
+      task,
+      outcome === 'lost' && task.attempts.at(-2)?.outcome !== 'lost' ? 0 : computeBackoff(task),
+    );
 }
 
 const hasNonRetryableExit = (
@@ -233,9 +240,7 @@ const hasNonRetryableExit = (
 function computeBackoff({ spec, attempt, idHash: hash, epoch: seed }: TaskEntry): number {
   const { delay, maxDelay, jitter } = spec.backoff;
   const delayMs = Math.min(delay * 2 ** (attempt - 1), Math.max(delay, maxDelay));
-  return jitter === 0
-    ? delayMs
-    : Math.round(delayMs * (1 - jitter * seededRandom(hash, seed)));
+  return jitter === 0 ? delayMs : Math.round(delayMs * (1 - jitter * seededRandom(hash, seed)));
 }
 
 /**
@@ -330,8 +335,8 @@ export function finishTask(
   });
 }
 
-const runDuration = ({ startedAt, assignedAt }: Attempt, untilMs: ClusterTime): number =>
-  untilMs - (startedAt ?? assignedAt);
+const runDuration = ({ startedAt, assignedAt }: Attempt, until: ClusterTime): number =>
+  until - (startedAt ?? assignedAt);
 
 function leaveNode(context: ApplyContext, task: TaskEntry): void {
   const node = context.state.nodes.get(task.nodeId as NodeId);

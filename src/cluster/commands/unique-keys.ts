@@ -5,7 +5,10 @@ import type { TaskSpec } from '../../model/model.js';
 import { cancel } from './tasks.js';
 
 /** The outcome of a unique key conflict, or null if the task may take or await the key. */
-export function uniqueConflict(context: ApplyContext, { id, unique, run }: TaskSpec): Outcome | null {
+export function uniqueConflict(
+  context: ApplyContext,
+  { id, unique, run }: TaskSpec,
+): Outcome | null {
   const { state } = context;
   const holder = unique === null ? null : state.uniqueKeys.getHolder(unique.key, state.nowMs);
   if (unique === null || holder === null) return null;

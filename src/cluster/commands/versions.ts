@@ -2,7 +2,7 @@ import { sameJson } from '../codec/json.js';
 import type { ApplyContext } from '../state/state.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Command, Outcome } from '../../model/command.js';
-import { type Json, TASK_OPTIONS, type TaskOptions } from '../../model/model.js';
+import { type Json, TASK_OPTIONS, type TaskSpecOptions } from '../../model/model.js';
 import type { ClusterVersion, Versions } from '../../model/versions.js';
 
 /** Sets or cancels the next version. */
@@ -13,7 +13,11 @@ export function planVersion({ state, index }: ApplyContext, next: ClusterVersion
 }
 
 /** Raises the version, starting with the next command. */
-export function setVersion({ state, index }: ApplyContext, number: number, release: string): Outcome {
+export function setVersion(
+  { state, index }: ApplyContext,
+  number: number,
+  release: string,
+): Outcome {
   if (number > state.version.number) {
     state.recorder.record('version', String(number), null, null);
     state.version = { number, release, next: null };
@@ -67,12 +71,12 @@ export interface GatedOption {
 
 /** Returns null if the task may be written. */
 export function findGatedOption(
-  task: { readonly [Name in keyof TaskOptions]?: unknown },
+  task: { readonly [Name in keyof TaskSpecOptions]?: unknown },
   number: number,
   { options }: Versions,
 ): GatedOption | null {
   for (const option in options) {
-    const name = option as keyof TaskOptions;
+    const name = option as keyof TaskSpecOptions;
     const version = options[name] as number;
     if (
       version > number &&

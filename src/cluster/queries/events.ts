@@ -42,7 +42,8 @@ export function packMayMatch(
   { actor, action, task, node, handler }: EventLogFilter,
 ): boolean {
   const bytes = asBuffer(pack);
-  const user = actor === undefined || actor === BY_MANAGERS || actor.includes(' ') ? undefined : actor;
+  const user =
+    actor === undefined || actor === BY_MANAGERS || actor.includes(' ') ? undefined : actor;
   for (const text of [user, action, task, node, handler])
     if (text !== undefined && !bytes.includes(text)) return false;
   return true;
@@ -53,21 +54,17 @@ export const findEventPack = (log: EventLog, revision: number, lookup: RecordLoo
   lastPackWhere(log, lookup, (head) => head.revision <= revision);
 
 /** A position before all events since `at`, and after most older ones. */
-export function positionSince(
-  log: EventLog,
-  atMs: ClusterTime,
-  lookup: RecordLookup,
-): EventPosition {
+export function positionSince(log: EventLog, at: ClusterTime, lookup: RecordLookup): EventPosition {
   const pack = log.pack(
-    lastPackWhere(log, lookup, (head) => head.at < atMs),
+    lastPackWhere(log, lookup, (head) => head.at < at),
     lookup,
   );
   return pack === null ? log.begin : readEventPackHeader(pack).end;
 }
 
 /**
- * Binary search for the last pack whose head satisfies `predicate`, or else the first pack. `predicate` must
- * hold for a prefix of the packs.
+ * Binary search for the last pack whose head satisfies `predicate`, or else the first pack.
+ * `predicate` must hold for a prefix of the packs.
  */
 function lastPackWhere(
   log: EventLog,

@@ -12,20 +12,22 @@ import { FINISHED, type Task, type TaskState } from '../../model/model.js';
 import type { ClusterState } from '../state/state.js';
 
 /** Selects the tasks of a list. A null field matches everything. */
-export interface TaskFilter {
+export interface TaskQuery {
   readonly state: TaskState | null;
   readonly nodeId: string | null;
   readonly handler: string | null;
   /** A unique key. */
   readonly key: string | null;
   readonly label: { readonly name: string; readonly value: string } | null;
-  /** Bounds, inclusive, of the time at which a task finished or, if it is unfinished, was submitted. */
+  /**
+   * Bounds, inclusive, of the time at which a task finished or, if it is unfinished, was submitted.
+   */
   readonly sinceMs: ClusterTime;
   readonly untilMs: ClusterTime;
   /** A substring of its id, key, labels, run or result. */
   readonly text: string | null;
 }
-export const ANY_TASK: TaskFilter = {
+export const ANY_TASK: TaskQuery = {
   state: null,
   nodeId: null,
   handler: null,
@@ -39,7 +41,7 @@ export const ANY_TASK: TaskFilter = {
 export const getTaskTime = ({ finishedAt, submittedAt }: Task): ClusterTime =>
   finishedAt ?? submittedAt;
 
-export function matches(filter: TaskFilter, task: Task): boolean {
+export function matches(filter: TaskQuery, task: Task): boolean {
   const { state, nodeId, handler, key, label, text } = filter;
   const { run, unique, labels } = task.spec;
   if (state !== null && task.state !== state) return false;
@@ -77,19 +79,15 @@ function containsText({ spec, attempts, result }: Task, text: string): boolean {
 /** Whether a pack of finished tasks may have one that matches. `hashes` is filterHashes(filter). */
 export function packMayMatch(
   head: PackSummary,
-  { state, sinceMs, untilMs }: TaskFilter,
+  { state, sinceMs, untilMs: until }: TaskQuery,
   hashes: readonly number[],
 ): boolean {
-  if (
-    head.untilMs < sinceMs ||
-    head.fromMs > untilMs ||
-    (state !== null && !hasState(head, state))
-  )
+  if (head.untilMs < sinceMs || head.fromMs > until || (state !== null && !hasState(head, state)))
     return false;
   return hashes.every((hash) => hasHash(head, hash));
 }
 
-export function filterHashes({ handler, key, label }: TaskFilter): number[] {
+export function filterHashes({ handler, key, label }: TaskQuery): number[] {
   const hashes: number[] = [];
   if (handler !== null) hashes.push(handlerHash(handler));
   if (key !== null) hashes.push(uniqueKeyHash(key));
@@ -98,14 +96,14 @@ export function filterHashes({ handler, key, label }: TaskFilter): number[] {
 }
 
 /**
- * Lists unfinished tasks, if the filter allows to find them without a scan of the backlog: by unique
- * key, or on nodes. Returns at most `limit` tasks after queuedSeq `from`, in order of submission
- * or, with `newestFirst`, in reverse. Returns null if the filter matches other tasks, too. Those
- * are listed from the records (src/manager/api/handlers/list-tasks.ts).
+ * Lists unfinished tasks, if the filter allows to find them without a scan of the backlog: by
+ * unique key, or on nodes. Returns at most `limit` tasks after queuedSeq `from`, in order of
+ * submission or, with `newestFirst`, in reverse. Returns null if the filter matches other tasks,
+ * too. Those are listed from the records (src/manager/api/handlers/list-tasks.ts).
  */
 export function listFromIndex(
   state: ClusterState,
-  filter: TaskFilter,
+  filter: TaskQuery,
   from: number,
   limit: number,
   newestFirst = false,
@@ -125,7 +123,8 @@ export function listFromIndex(
     if (page.length > limit) page.pop();
   };
   if (filter.key !== null) {
-    for (const id of state.uniqueKeys.getUnfinished(filter.key)) add(state.tasks.get(id as TaskId) as Task);
+    for (const id of state.uniqueKeys.getUnfinished(filter.key))
+      add(state.tasks.get(id as TaskId) as Task);
     return page;
   }
   if (filter.handler !== null && !hasHandler(state, filter.handler)) return page;

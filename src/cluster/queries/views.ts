@@ -19,19 +19,17 @@ import {
   type Task,
   TASK_OPTIONS,
   type TaskStatus,
-  type TaskOptions,
+  type TaskSpecOptions,
   type TaskSpec,
   type TimeOption,
 } from '../../model/model.js';
 import type { ClusterState, RecordLookup, NodeEntry } from '../state/state.js';
 import { isLargeRun } from '../codec/json.js';
 
-export { specFromRequest } from '../commands/spec.js';
-
 /**
  * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes
- * of TaskSnapshot, NodeSnapshot and Assignment in src/protocol, which this folder may not import; a test
- * compares them.
+ * of TaskSnapshot, NodeSnapshot and Assignment in src/protocol, which this folder may not import; a
+ * test compares them.
  */
 
 /** The unfinished or finished task with this id, or null. Possibly a copy. */
@@ -77,7 +75,7 @@ export class LazyHandlerRun {
 }
 
 type StatusView = Omit<TaskStatus, 'finishedSeq'>;
-export interface TaskSnapshot extends TaskOptions, StatusView {
+export interface TaskSnapshot extends TaskSpecOptions, StatusView {
   id: string;
   run: Run;
   submittedAt: ClusterTime;
@@ -92,7 +90,7 @@ export function taskView(task: Task): TaskSnapshot {
   return {
     id: spec.id,
     run: runView(spec.run),
-    ...pickFields<TaskOptions>(TASK_OPTIONS, spec),
+    ...pickFields<TaskSpecOptions>(TASK_OPTIONS, spec),
     ...pickFields<StatusView>(VIEW_FIELDS, task),
     attempts: task.attempts.map((attempt) => ({ ...attempt })),
     submittedAt,
@@ -102,8 +100,13 @@ export function taskView(task: Task): TaskSnapshot {
 }
 
 /** The task of a schedule, without id and dates. */
-export function scheduledTaskView(spec: TaskSpec): { run: Run } & Omit<TaskOptions, TimeOption> {
-  return { run: runView(spec.run), ...omitTimeOptions(pickFields<TaskOptions>(TASK_OPTIONS, spec)) };
+export function scheduledTaskView(
+  spec: TaskSpec,
+): { run: Run } & Omit<TaskSpecOptions, TimeOption> {
+  return {
+    run: runView(spec.run),
+    ...omitTimeOptions(pickFields<TaskSpecOptions>(TASK_OPTIONS, spec)),
+  };
 }
 
 export interface NodeSnapshot extends Omit<Node, 'draining'> {

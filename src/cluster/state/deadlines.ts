@@ -15,8 +15,8 @@ const soonerFirst = (a: DeadlineEntry, b: DeadlineEntry): boolean =>
   a.at < b.at || (a.at === b.at && a.queuedSeq < b.queuedSeq);
 
 /**
- * Unfinished tasks that must begin or end by a time, the soonest first. Holds ids rather than tasks,
- * because TaskStore may replace the objects.
+ * Unfinished tasks that must begin or end by a time, the soonest first. Holds ids rather than
+ * tasks, because TaskStore may replace the objects.
  */
 export class Deadlines {
   readonly #heap = new Heap<DeadlineEntry>(soonerFirst, (due, index) => {
@@ -37,8 +37,8 @@ export class Deadlines {
   }
 
   /**
-   * Updates the deadline after each change of an unfinished task's state. PERF: most tasks have none and
-   * take two comparisons.
+   * Updates the deadline after each change of an unfinished task's state. PERF: most tasks have
+   * none and take two comparisons.
    */
   update(task: Task): void {
     if (task.spec.startDeadline === 0 && task.spec.deadline === 0) return;
@@ -71,7 +71,8 @@ export function nextDeadline(
   task: Task,
 ): { readonly at: ClusterTime; readonly deadline: Deadline } | null {
   const { startDeadline, deadline } = task.spec;
-  const mustBegin = startDeadline !== 0 && task.state === 'pending' && !task.attempts.some(hasBegun);
+  const mustBegin =
+    startDeadline !== 0 && task.state === 'pending' && !task.attempts.some(hasBegun);
   if (mustBegin && (deadline === 0 || startDeadline <= deadline))
     return { at: startDeadline, deadline: 'startDeadline' };
   return deadline === 0 ? null : { at: deadline, deadline: 'deadline' };

@@ -1,4 +1,4 @@
-import type { StateChange } from '../codec/records.js';
+import type { RecordChange } from '../codec/records.js';
 import { finishedDurable } from './finished.js';
 import type { ClusterState, NodeEntry, TaskEntry } from './state.js';
 import { ENTITY_KINDS } from './entities.js';
@@ -21,10 +21,7 @@ export function markNode({ dirty, recorder }: ClusterState, node: NodeEntry): vo
   dirty.nodes.set(node.id, node);
 }
 
-export function markNodeRemoved(
-  { dirty, recorder }: ClusterState,
-  { id, state }: NodeEntry,
-): void {
+export function markNodeRemoved({ dirty, recorder }: ClusterState, { id, state }: NodeEntry): void {
   recorder.record('node', id, state, null);
   dirty.nodes.set(id, null);
 }
@@ -53,7 +50,7 @@ export function dirtyCount({ tasks, dirty, finishedSeq, finished }: ClusterState
  * Returns the records that changed since the last write, with the meta record; none if no batch was
  * applied. `writeSeq` identifies the write for markDurable.
  */
-export function takeChanges(state: ClusterState): { changes: StateChange[]; writeSeq: number } {
+export function takeChanges(state: ClusterState): { changes: RecordChange[]; writeSeq: number } {
   const writeSeq = ++state.dirty.writeSeq;
   return { changes: ENTITY_KINDS.flatMap((kind) => kind.takeDirty(state)), writeSeq };
 }
@@ -65,7 +62,7 @@ export function markDurable(state: ClusterState, writeSeq: number): void {
 }
 
 /** All records in memory, sorted by key, for comparing states. */
-export function liveRecords(state: ClusterState): StateChange[] {
+export function liveRecords(state: ClusterState): RecordChange[] {
   return ENTITY_KINDS.flatMap((kind) => kind.records(state)).sort((a, b) =>
     a.key < b.key ? -1 : 1,
   );

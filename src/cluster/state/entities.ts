@@ -1,6 +1,6 @@
 import { pickFields } from '../codec/fields.js';
 import * as codec from '../codec/records.js';
-import type { KeyRange, StateChange } from '../codec/records.js';
+import type { KeyRange, RecordChange } from '../codec/records.js';
 import { invariant } from '../../model/invariant.js';
 import { NEW_TASK, type Task, type TaskStatus } from '../../model/model.js';
 import { completeSchedule } from '../../model/schedule.js';
@@ -18,9 +18,9 @@ interface EntityKind {
   /** The keys that a restart reads. */
   readonly range: KeyRange;
   /** The records that changed since the last call. */
-  takeDirty(state: ClusterState): StateChange[];
+  takeDirty(state: ClusterState): RecordChange[];
   /** The records of all entities in memory. Equal states give equal records. */
-  records(state: ClusterState): StateChange[];
+  records(state: ClusterState): RecordChange[];
   loader(state: ClusterState): Loader;
 }
 
@@ -133,7 +133,8 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   },
   collection({ gte: 'u/', lt: 'u0' }, codec.retainedKeyKey, codec.encodeRetainedKey, {
     dirty: ({ uniqueKeys }) => uniqueKeys.dirty,
-    entries: ({ uniqueKeys }) => uniqueKeys.retained.map((retained) => [retained.queuedSeq, retained]),
+    entries: ({ uniqueKeys }) =>
+      uniqueKeys.retained.map((retained) => [retained.queuedSeq, retained]),
     load: ({ uniqueKeys }, value) => uniqueKeys.retain(codec.decodeRetainedKey(value)),
   }),
 ];
@@ -175,7 +176,7 @@ function collection<Id, Entity>(
   encode: (entity: Entity) => Uint8Array,
   kind: Collection<Id, Entity>,
 ): EntityKind {
-  const toRecord = ([id, entity]: [Id, Entity | null]): StateChange => ({
+  const toRecord = ([id, entity]: [Id, Entity | null]): RecordChange => ({
     key: toKey(id),
     value: entity === null ? null : encode(entity),
   });
@@ -220,7 +221,8 @@ function taskLoader(state: ClusterState): Loader {
     finish() {
       finishGroup();
       // `assigned` of a node is in order of epoch.
-      for (const task of placed.splice(0).sort((a, b) => a.epoch - b.epoch)) attachToNode(state, task);
+      for (const task of placed.splice(0).sort((a, b) => a.epoch - b.epoch))
+        attachToNode(state, task);
     },
   };
 }

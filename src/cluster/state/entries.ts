@@ -25,8 +25,8 @@ export interface TaskEntry extends Task {
   readonly idHash: number;
   readonly schedulingClass: SchedulingClass;
   /**
-   * The structure that holds it while it is pending: the list or the heap of its priority queue, or a heap
-   * of Queues. blocked: none, see unique-keys.ts.
+   * The structure that holds it while it is pending: the list or the heap of its priority queue, or
+   * a heap of Queues. blocked: none, see unique-keys.ts.
    */
   queued: 'no' | 'listed' | 'requeued' | 'delayed' | 'quarantined' | 'blocked';
   previous: QueueItem | null;
@@ -44,7 +44,9 @@ export interface NodeEntry extends Node {
    * less.
    */
   readonly used: { -readonly [Name in keyof Resources]: number };
-  /** How many devices of each kind those tasks use, without zeros. May exceed the node's spec, too. */
+  /**
+   * How many devices of each kind those tasks use, without zeros. May exceed the node's spec, too.
+   */
   readonly usedDevices: Map<string, number>;
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
@@ -56,11 +58,11 @@ export interface NodeEntry extends Node {
 export type LabelIndex = Map<string, Map<string, Set<NodeEntry>>>;
 
 /**
- * Pending tasks, arranged so that a backlog of a million needs no scan. Tasks with the same requirements
- * share a scheduling class, so whether a node fits is checked once for all of them. A scheduling class has a
- * PriorityQueue for each priority. A priority queue holds its tasks in order of queuedSeq: a linked list, and a heap
- * for tasks that return after the list has grown beyond them. Delayed tasks are in one heap for the
- * whole cluster, and so are tasks that must run alone.
+ * Pending tasks, arranged so that a backlog of a million needs no scan. Tasks with the same
+ * requirements share a scheduling class, so whether a node fits is checked once for all of them. A
+ * scheduling class has a PriorityQueue for each priority. A priority queue holds its tasks in order
+ * of queuedSeq: a linked list, and a heap for tasks that return after the list has grown beyond
+ * them. Delayed tasks are in one heap for the whole cluster, and so are tasks that must run alone.
  */
 export interface Queues {
   readonly classes: Map<string, SchedulingClass>;
@@ -110,7 +112,9 @@ export interface PriorityQueue {
 /** An element in the list of a priority queue. */
 export type QueueItem = TaskEntry | TaskRange;
 
-/** Consecutive tasks of a priority queue, as one element. Only TaskStore links and unlinks these. */
+/**
+ * Consecutive tasks of a priority queue, as one element. Only TaskStore links and unlinks these.
+ */
 export interface TaskRange {
   readonly queued: 'range';
   readonly schedulingClass: SchedulingClass;
@@ -139,13 +143,13 @@ export function createTaskEntry(
   idHash: number,
   schedulingClass: SchedulingClass,
   queuedSeq: number,
-  atMs: ClusterTime,
+  at: ClusterTime,
   index: Revision,
 ): TaskEntry {
   return {
     ...BLANK_ENTRY,
     spec,
-    submittedAt: atMs,
+    submittedAt: at,
     submittedRevision: index,
     revision: index,
     queuedSeq,

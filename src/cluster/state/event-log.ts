@@ -18,8 +18,8 @@ export interface Retention {
  */
 const PACK_BYTES = 128 << 10;
 /**
- * The open pack is closed at the next write if it has this size. A smaller one is written again with
- * each write that adds to it.
+ * The open pack is closed at the next write if it has this size. A smaller one is written again
+ * with each write that adds to it.
  */
 const SMALL_BYTES = 4 << 10;
 
@@ -109,14 +109,14 @@ export class EventLog {
   }
 
   /** Sets the position of the next event. `nextSeq` is the next task's queuedSeq. */
-  position(revision: number, atMs: ClusterTime, index: number, nextSeq: number): void {
+  position(revision: number, at: ClusterTime, index: number, nextSeq: number): void {
     const { writer } = this;
     if (writer.length === 0) writer.begin(this.#end, nextSeq);
     else if (writer.length >= PACK_BYTES && revision !== writer.revision) {
       this.#close();
       writer.begin(this.#end, nextSeq);
     }
-    writer.position(revision, atMs, index);
+    writer.position(revision, at, index);
   }
 
   /**

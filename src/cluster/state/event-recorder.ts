@@ -51,14 +51,14 @@ export class EventRecorder {
   }
 
   /** Called before a batch is applied. */
-  begin(revision: Revision, atMs: ClusterTime, queuedSeq: number, lookup: RecordLookup): void {
+  begin(revision: Revision, at: ClusterTime, queuedSeq: number, lookup: RecordLookup): void {
     this.#command = null;
     this.#revision = revision;
-    this.#atMs = atMs;
+    this.#atMs = at;
     this.#index = 0;
     this.#nextSeq = queuedSeq + 1;
-    this.all.purge(atMs, lookup);
-    this.users.purge(atMs, lookup);
+    this.all.purge(at, lookup);
+    this.users.purge(at, lookup);
   }
 
   /** Attributes the following events to this command. */
@@ -82,8 +82,7 @@ export class EventRecorder {
     const handler = schedulingClass.run.type === 'handler' ? schedulingClass.run.name : null;
     const node = getNodeId(task, before);
     this.all.writer.task(spec.id, task.queuedSeq, handler, node, before, state);
-    if (this.#byUser)
-      this.users.writer.task(spec.id, task.queuedSeq, handler, node, before, state);
+    if (this.#byUser) this.users.writer.task(spec.id, task.queuedSeq, handler, node, before, state);
   }
 
   recordNode(node: NodeEntry): void {

@@ -1,4 +1,9 @@
-import { type FinishedHeader, decodeFinishedHeader, finishedKey, taskInPack } from '../codec/records.js';
+import {
+  type FinishedHeader,
+  decodeFinishedHeader,
+  finishedKey,
+  taskInPack,
+} from '../codec/records.js';
 import { FinishedIndex } from './finished-index.js';
 import { FinishedPackBuilder } from './finished-pack.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -47,7 +52,9 @@ export const createFinishedTasks = (): FinishedTasks => ({
 export function addFinished(finished: FinishedTasks, task: Task): void {
   let pack = finished.unwritten.at(-1);
   if (pack === undefined || pack.full) {
-    pack = new FinishedPackBuilder(createPackSummary(task.finishedSeq, task.finishedAt as ClusterTime));
+    pack = new FinishedPackBuilder(
+      createPackSummary(task.finishedSeq, task.finishedAt as ClusterTime),
+    );
     finished.unwritten.push(pack);
     finished.heads.push(pack.head);
     finished.unflushed.set(pack.first, pack);
@@ -58,7 +65,11 @@ export function addFinished(finished: FinishedTasks, task: Task): void {
 }
 
 /** The newest finished task with this id, or null. */
-export function findFinished(finished: FinishedTasks, id: TaskId, lookup: RecordLookup): Task | null {
+export function findFinished(
+  finished: FinishedTasks,
+  id: TaskId,
+  lookup: RecordLookup,
+): Task | null {
   if (finished.index.size === 0) return null;
   return finished.index.find(id, (first) => {
     const pack = finished.unflushed.get(first);
@@ -103,7 +114,10 @@ function recordAt(first: number, lookup: RecordLookup): Uint8Array {
 }
 
 /** Returns the packs to write. Tasks that finish later go into a new pack. */
-export function takeFinished(finished: FinishedTasks, writeSeq: number): readonly FinishedPackBuilder[] {
+export function takeFinished(
+  finished: FinishedTasks,
+  writeSeq: number,
+): readonly FinishedPackBuilder[] {
   const packs = finished.unwritten;
   if (packs.length > 0) {
     finished.taken.push({ writeSeq, packs });
@@ -137,7 +151,11 @@ export function purgeFinished(
   const dropped: number[] = [];
   let headIndex = finished.purgedHeads;
   for (; headIndex < heads.length && (heads[headIndex] as PackSummary).first <= upTo; headIndex++) {
-    const { first, ids, states } = readPackHeader(finished, (heads[headIndex] as PackSummary).first, lookup);
+    const { first, ids, states } = readPackHeader(
+      finished,
+      (heads[headIndex] as PackSummary).first,
+      lookup,
+    );
     for (let offset = 0; offset < ids.length; offset++) {
       const seq = first + offset;
       if (seq <= purgedSeq || seq > upTo) continue;

@@ -77,11 +77,7 @@ export function addUsage(
 }
 
 /** Deletes kinds whose count becomes 0. */
-export function addDevices(
-  counts: Map<string, number>,
-  devices: DeviceCounts,
-  sign: 1 | -1,
-): void {
+export function addDevices(counts: Map<string, number>, devices: DeviceCounts, sign: 1 | -1): void {
   for (const kind in devices) {
     const count = (counts.get(kind) ?? 0) + sign * (devices[kind] as number);
     if (count === 0) counts.delete(kind);
@@ -102,7 +98,9 @@ export function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolea
   }
 }
 
-/** The part of the condition that does not depend on other tasks: labels, capabilities and secrets. */
+/**
+ * The part of the condition that does not depend on other tasks: labels, capabilities and secrets.
+ */
 export const isSuitable = (node: NodeEntry, { constraints, run, secrets }: Requirements): boolean =>
   satisfiesAll(node.labels, constraints) && hasCapability(node, run) && hasSecrets(node, secrets);
 
@@ -124,5 +122,9 @@ export function findQuarantinedTask({ assigned }: NodeEntry, nowMs: ClusterTime)
 }
 
 /** Whether the task may run beside the tasks of the node. */
-export const canColocate = (node: NodeEntry, { quarantinedUntil }: Task, nowMs: ClusterTime): boolean =>
+export const canColocate = (
+  node: NodeEntry,
+  { quarantinedUntil }: Task,
+  nowMs: ClusterTime,
+): boolean =>
   quarantinedUntil > nowMs ? node.assigned.size === 0 : findQuarantinedTask(node, nowMs) === null;

@@ -22,9 +22,13 @@ const HANDLER = '\0handler';
 const ANY_HANDLER = '\0any';
 
 /** The pairs of label and value that the index has for a node. */
-export function indexedPairs({ labels, capabilities }: NodeEntry): [label: string, value: string][] {
+export function indexedPairs({
+  labels,
+  capabilities,
+}: NodeEntry): [label: string, value: string][] {
   const pairs: [string, string][] = Object.entries(labels);
-  for (const name of capabilities === null ? [ANY_HANDLER] : capabilities.handlers) pairs.push([HANDLER, name]);
+  for (const name of capabilities === null ? [ANY_HANDLER] : capabilities.handlers)
+    pairs.push([HANDLER, name]);
   return pairs;
 }
 

@@ -28,7 +28,8 @@ export const hasHash = ({ hashes }: PackSummary, hash: number): boolean =>
 
 export const handlerHash = (name: string): number => hashString(`h ${name}`);
 export const uniqueKeyHash = (key: string): number => hashString(`u ${key}`);
-export const labelHash = (label: string, value: string): number => hashString(`l ${label} ${value}`);
+export const labelHash = (label: string, value: string): number =>
+  hashString(`l ${label} ${value}`);
 
 /** The approximate heap size of a head. */
 export const headBytes = ({ hashes }: PackSummary): number => 256 + 12 * (hashes?.length ?? 0);

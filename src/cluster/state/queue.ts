@@ -18,7 +18,8 @@ const dueFirst = (a: TaskEntry, b: TaskEntry): boolean =>
   dueAt(a) < dueAt(b) || (dueAt(a) === dueAt(b) && a.queuedSeq < b.queuedSeq);
 
 const quarantineEndsFirst = (a: TaskEntry, b: TaskEntry): boolean =>
-  a.quarantinedUntil < b.quarantinedUntil || (a.quarantinedUntil === b.quarantinedUntil && olderFirst(a, b));
+  a.quarantinedUntil < b.quarantinedUntil ||
+  (a.quarantinedUntil === b.quarantinedUntil && olderFirst(a, b));
 
 /** The cluster time before which a pending task is not placed. */
 export const dueAt = ({ spec, submittedAt, backoffUntil }: Task): ClusterTime =>
@@ -60,8 +61,8 @@ export const sameKind = (a: RunKind, b: RunKind): boolean =>
   a.type === b.type && (a.type !== 'handler' || a.name === (b as typeof a).name);
 
 /**
- * A key that is equal if and only if the requirements are equal. Relies on specFromRequest for the order
- * of keys within an option.
+ * A key that is equal if and only if the requirements are equal. Relies on specFromRequest for the
+ * order of keys within an option.
  */
 export const requirementsKey = (requirements: Requirements): string =>
   JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements)) + formatKind(requirements.run);
@@ -148,7 +149,11 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     if (task.queued === 'requeued') queue.requeued.remove(task.heapIndex);
     else unlink(queue, task);
     if (--schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
-    if (queue.first === null && queue.requeued.items.length === 0 && schedulingClass.priorityQueues.length > 1)
+    if (
+      queue.first === null &&
+      queue.requeued.items.length === 0 &&
+      schedulingClass.priorityQueues.length > 1
+    )
       schedulingClass.priorityQueues.splice(index, 1);
   }
   task.queued = 'no';
@@ -227,7 +232,12 @@ function getOrCreateQueue(schedulingClass: SchedulingClass, priority: number): P
     sole.priority = priority;
     return sole;
   }
-  const added: PriorityQueue = { priority, first: null, last: null, requeued: newTaskHeap(olderFirst) };
+  const added: PriorityQueue = {
+    priority,
+    first: null,
+    last: null,
+    requeued: newTaskHeap(olderFirst),
+  };
   priorityQueues.splice(index, 0, added);
   return added;
 }

@@ -70,8 +70,8 @@ export class Schedules {
    * Schedules that wake by this time or date, in no particular order. PERF: visits only these and
    * their children in the heaps.
    */
-  *due(atMs: ClusterTime, dateMs: WallTime): Generator<Schedule, void, undefined> {
-    yield* dueIn(this.#byTime, atMs);
+  *due(at: ClusterTime, dateMs: WallTime): Generator<Schedule, void, undefined> {
+    yield* dueIn(this.#byTime, at);
     yield* dueIn(this.#byDate, dateMs);
   }
 
@@ -87,11 +87,11 @@ export class Schedules {
   }
 }
 
-function* dueIn({ items }: Heap<Entry>, atMs: number): Generator<Schedule, void, undefined> {
+function* dueIn({ items }: Heap<Entry>, at: number): Generator<Schedule, void, undefined> {
   const indexes = [0];
   for (let index = indexes.pop(); index !== undefined; index = indexes.pop()) {
     const entry = items[index];
-    if (entry === undefined || entry.wakeMs > atMs) continue;
+    if (entry === undefined || entry.wakeMs > at) continue;
     yield entry.schedule;
     indexes.push(2 * index + 2, 2 * index + 1);
   }

@@ -1,4 +1,11 @@
-import type { Attempt, RetainedKey, NodeSpec, StoredRun, Task, TaskSpec } from '../../model/model.js';
+import type {
+  Attempt,
+  RetainedKey,
+  NodeSpec,
+  StoredRun,
+  Task,
+  TaskSpec,
+} from '../../model/model.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 
 /*

@@ -4,7 +4,7 @@ import {
   encodeUnfinishedPack,
   groupStart,
   packKey,
-  type StateChange,
+  type RecordChange,
   decodePack,
 } from '../codec/records.js';
 import { isUntouched } from '../codec/task-record.js';
@@ -128,7 +128,11 @@ export class TaskStore {
     const entry = this.#table.get(id);
     if (entry === undefined) return undefined;
     if (!isPack(entry))
-      return { schedulingClass: entry.schedulingClass, queued: entry.queued, ahead: countAhead(entry, max) };
+      return {
+        schedulingClass: entry.schedulingClass,
+        queued: entry.queued,
+        ahead: countAhead(entry, max),
+      };
     const isWanted = ({ spec }: Task): boolean => spec.id === id;
     const range = rangeAt(entry, decode(entry).findIndex(isWanted));
     return {
@@ -215,8 +219,8 @@ export class TaskStore {
   }
 
   /** The records that changed since the last call. Compacts their tasks too. */
-  takeDirty(): StateChange[] {
-    const changes: StateChange[] = [];
+  takeDirty(): RecordChange[] {
+    const changes: RecordChange[] = [];
     for (const pack of this.#dirty) {
       const value = pack.dehydrated === null && pack.tasks.length === 0 ? null : encode(pack);
       if (value !== null || pack.stored)
@@ -231,7 +235,7 @@ export class TaskStore {
     return changes;
   }
 
-  records(): StateChange[] {
+  records(): RecordChange[] {
     return Array.from(this.#usedPacks(), (pack) => ({
       key: packKey(pack.first, pack.large),
       value: encode(pack),
@@ -271,7 +275,9 @@ export class TaskStore {
       const previous = task.previous as TaskEntry | PackRange | null;
       let range = previous?.queued === 'range' && previous.pack === pack ? previous : null;
       if (range === null) {
-        const queue = schedulingClass.priorityQueues[findQueueIndex(schedulingClass.priorityQueues, spec.priority)] as PriorityQueue;
+        const queue = schedulingClass.priorityQueues[
+          findQueueIndex(schedulingClass.priorityQueues, spec.priority)
+        ] as PriorityQueue;
         range = {
           queued: 'range',
           pack,

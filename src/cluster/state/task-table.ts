@@ -59,8 +59,8 @@ export class TaskTable<Value> {
 }
 
 /**
- * A hash table with open addressing. A slot is two numbers: a hash, and the index in `values` plus 1,
- * or 0 if the slot is empty.
+ * A hash table with open addressing. A slot is two numbers: a hash, and the index in `values` plus
+ * 1, or 0 if the slot is empty.
  */
 class Shard<Value> {
   #slots = new Int32Array(2 * MIN_SLOTS);

@@ -9,7 +9,9 @@ import { olderFirst, waitsSinceMs } from './queue.js';
  * The placeable tasks of a scheduling class in order of placement: by priority, then by
  * age. They may be copies. The queue must not change during the iteration.
  */
-export function* placeableTasks({ priorityQueues }: SchedulingClass): Generator<Task, void, undefined> {
+export function* placeableTasks({
+  priorityQueues,
+}: SchedulingClass): Generator<Task, void, undefined> {
   for (const { first, requeued } of priorityQueues) {
     if (requeued.items.length === 0) {
       yield* tasksInList(first);
@@ -41,7 +43,8 @@ export function longestWaitSinceMs(
 ): ClusterTime | null {
   let since = Number.POSITIVE_INFINITY;
   for (const schedulingClass of active)
-    if (!isPaused(paused, schedulingClass.run)) since = Math.min(since, waitingSinceMs(schedulingClass));
+    if (!isPaused(paused, schedulingClass.run))
+      since = Math.min(since, waitingSinceMs(schedulingClass));
   for (const task of quarantined.items)
     if (!isPaused(paused, task.schedulingClass.run)) since = Math.min(since, waitsSinceMs(task));
   return since === Number.POSITIVE_INFINITY ? null : since;
@@ -84,10 +87,14 @@ export function* byAge(items: readonly TaskEntry[]): Generator<TaskEntry, void, 
 }
 
 /**
- * How many placeable tasks of a scheduling class come before this priority and queuedSeq. PERF: one step
- * for each range, so up to 15 too few.
+ * How many placeable tasks of a scheduling class come before this priority and queuedSeq. PERF: one
+ * step for each range, so up to 15 too few.
  */
-export function countBefore({ priorityQueues }: SchedulingClass, priority: number, queuedSeq: number): number {
+export function countBefore(
+  { priorityQueues }: SchedulingClass,
+  priority: number,
+  queuedSeq: number,
+): number {
   let before = 0;
   for (const { priority: queuePriority, first, requeued } of priorityQueues) {
     if (queuePriority < priority) break;

@@ -14,7 +14,9 @@ const STEP = 10;
  */
 const merge = (counts: readonly number[], skip: number): number[] =>
   Array.from({ length: Math.ceil((counts.length - skip) / MINUTES_PER_BAR) }, (_, at) =>
-    counts.slice(skip + at * MINUTES_PER_BAR, skip + (at + 1) * MINUTES_PER_BAR).reduce((sum, each) => sum + each, 0),
+    counts
+      .slice(skip + at * MINUTES_PER_BAR, skip + (at + 1) * MINUTES_PER_BAR)
+      .reduce((sum, each) => sum + each, 0),
   );
 
 /**
@@ -23,13 +25,16 @@ const merge = (counts: readonly number[], skip: number): number[] =>
  */
 export function FinishedChart({ finished }: { readonly finished: Overview['finished'] }) {
   const [chosen, setChosen] = useState<number | null>(null);
-  const skip = (MINUTES_PER_BAR - (Math.round(finished.startAt / finished.stepMs) % MINUTES_PER_BAR)) % MINUTES_PER_BAR;
+  const skip =
+    (MINUTES_PER_BAR - (Math.round(finished.startAt / finished.stepMs) % MINUTES_PER_BAR)) %
+    MINUTES_PER_BAR;
   const failed = merge(finished.failed, skip);
   const succeeded = merge(finished.succeeded, skip);
   const most = Math.max(1, ...succeeded);
   const mostFailed = Math.max(1, ...failed);
   const bars = failed.length;
-  const at = (bar: number): number => finished.startAt + (skip + bar * MINUTES_PER_BAR) * finished.stepMs;
+  const at = (bar: number): number =>
+    finished.startAt + (skip + bar * MINUTES_PER_BAR) * finished.stepMs;
   const move = (by: number): void =>
     setChosen(Math.min(bars - 1, Math.max(0, (chosen ?? bars) + by)));
   const bar = (counts: readonly number[], max: number, height: number, top: number, name: string) =>

@@ -19,11 +19,11 @@ const SPAN_TEXT = {
 } as const;
 
 /** Adds a page to the families: one group can be on several pages. */
-function merge(families: Map<string, ErrorGroupView>, page: readonly ErrorGroupView[]): void {
+function merge(groups: Map<string, ErrorGroupView>, page: readonly ErrorGroupView[]): void {
   for (const group of page) {
     const key = `${group.what}\n${group.error}`;
-    const known = families.get(key);
-    families.set(
+    const known = groups.get(key);
+    groups.set(
       key,
       known === undefined
         ? group
@@ -55,26 +55,29 @@ export function Failures({
   const sequence = useRef(0);
   const load = useCallback(async (): Promise<void> => {
     const ours = ++sequence.current;
-    const families = new Map<string, ErrorGroupView>();
+    const groups = new Map<string, ErrorGroupView>();
     const since = Math.round(clusterNow() - SPANS[span]);
     let seen = 0;
     let cursor: string | null = null;
     try {
       do {
-        const page: Awaited<ReturnType<typeof callApi<'listFailures'>>> = await callApi('listFailures', {
-          query: {
-            since,
-            ...(handler === undefined ? {} : { handler }),
-            ...(cursor === null ? {} : { cursor }),
+        const page: Awaited<ReturnType<typeof callApi<'listFailures'>>> = await callApi(
+          'listFailures',
+          {
+            query: {
+              since,
+              ...(handler === undefined ? {} : { handler }),
+              ...(cursor === null ? {} : { cursor }),
+            },
           },
-        });
+        );
         if (ours !== sequence.current) return;
-        merge(families, page.groups);
+        merge(groups, page.groups);
         seen += page.groups.reduce((sum, each) => sum + each.count, 0);
         cursor = page.cursor;
       } while (cursor !== null && seen < MAX_FAILURES);
       setState({
-        groups: [...families.values()].sort((a, b) => b.count - a.count),
+        groups: [...groups.values()].sort((a, b) => b.count - a.count),
         whole: cursor === null,
         error: null,
       });

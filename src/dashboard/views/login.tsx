@@ -35,8 +35,8 @@ export function Login({ why, done }: { readonly why: ApiError; readonly done: ()
       </form>
       <ErrorMessage error={enter.error} />
       <p class="quiet">
-        An admin can make one that only reads: <code>quorate tokens create NAME --role read</code>. On
-        a machine that is logged in, <code>quorate dashboard</code> needs none.
+        An admin can make one that only reads: <code>quorate tokens create NAME --role read</code>.
+        On a machine that is logged in, <code>quorate dashboard</code> needs none.
       </p>
     </main>
   );

@@ -72,7 +72,11 @@ export function OverviewPage({ overview, events }: ViewProps) {
           <Managers overview={overview} />
         </Section>
         <Section title="Recent events">
-          {events.length === 0 ? <p class="quiet">None.</p> : <EventList events={events.slice(0, 10)} />}
+          {events.length === 0 ? (
+            <p class="quiet">None.</p>
+          ) : (
+            <EventList events={events.slice(0, 10)} />
+          )}
         </Section>
       </div>
     </>

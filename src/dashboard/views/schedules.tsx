@@ -51,7 +51,9 @@ export function Schedules({ role }: ViewProps) {
                     ) : next[0] === undefined ? (
                       'over'
                     ) : (
-                      <time title={formatDateTime(next[0])}>in {duration(next[0] - clusterNow())}</time>
+                      <time title={formatDateTime(next[0])}>
+                        in {duration(next[0] - clusterNow())}
+                      </time>
                     )}
                   </td>
                   <td class="wide">{formatTrigger(schedule)}</td>

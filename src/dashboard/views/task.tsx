@@ -7,7 +7,16 @@ import { follow } from '../follow.js';
 import { useAction, useQuery } from '../hooks.js';
 import { Log } from '../components/log.js';
 import { Ago, ErrorMessage, Section, State, ConfirmButton } from '../components/common.js';
-import { formatTime, pluralize, clusterNow, duration, formatDateTime, hasRole, memory, formatRun } from '../text.js';
+import {
+  formatTime,
+  pluralize,
+  clusterNow,
+  duration,
+  formatDateTime,
+  hasRole,
+  memory,
+  formatRun,
+} from '../text.js';
 import { Scheduling } from './scheduling.js';
 
 const POLL_MS = 5000;
@@ -75,16 +84,12 @@ export function Task({ id, role }: ViewProps & { readonly id: string }) {
 }
 
 /** Shows the attempts over time, with a line for each node. */
-function Attempts({
-  task: { attempts, submittedAt, finishedAt },
-}: {
-  readonly task: TaskView;
-}) {
-  const untilMs = finishedAt ?? clusterNow();
+function Attempts({ task: { attempts, submittedAt, finishedAt } }: { readonly task: TaskView }) {
+  const until = finishedAt ?? clusterNow();
   // Most of a long wait is left out, otherwise the attempts would be too thin to see.
   const firstMs = attempts[0]?.assignedAt ?? submittedAt;
-  const fromMs = Math.max(submittedAt, firstMs - (untilMs - firstMs) / 4);
-  const spanMs = Math.max(1, untilMs - fromMs);
+  const fromMs = Math.max(submittedAt, firstMs - (until - firstMs) / 4);
+  const spanMs = Math.max(1, until - fromMs);
   const nodes = [...new Set(attempts.map(({ nodeId }) => nodeId))];
   const percent = (ms: number): string => `${Math.max(0, Math.min(100, (ms / spanMs) * 100))}%`;
   return (
@@ -102,7 +107,7 @@ function Attempts({
                     class={outcome ?? 'running'}
                     style={{
                       left: percent(assignedAt - fromMs),
-                      width: percent((finishedAt ?? untilMs) - assignedAt),
+                      width: percent((finishedAt ?? until) - assignedAt),
                     }}
                   />
                 ))}
@@ -111,9 +116,7 @@ function Attempts({
         ))}
         <p>
           <span>{formatTime(fromMs, spanMs < SECONDS_BELOW_MS)}</span>
-          <span>
-            {finishedAt === null ? 'now' : formatTime(untilMs, spanMs < SECONDS_BELOW_MS)}
-          </span>
+          <span>{finishedAt === null ? 'now' : formatTime(until, spanMs < SECONDS_BELOW_MS)}</span>
         </p>
       </div>
       <table class="attempts">

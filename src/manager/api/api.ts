@@ -17,7 +17,7 @@ export interface CallContext {
  * The API without HTTP: a function for each route. The input is validated, and a rejection is a
  * thrown QuorateError. The simulation calls the same functions.
  */
-export type Handlers = {
+export type ApiHandlers = {
   readonly [Name in JsonRoute]: (
     input: RequestInput<Name>,
     context: CallContext,

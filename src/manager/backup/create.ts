@@ -52,7 +52,7 @@ export async function createBackup({
     return packBackup(
       createHeader(snapshot, {
         clusterId: replica.config.clusterId,
-        madeBy: replica.config.name,
+        createdBy: replica.config.name,
         createdAt: clock.wallMs(),
         version,
       }),
@@ -66,15 +66,14 @@ export async function createBackup({
 
 function createHeader(
   snapshot: LocalSnapshot,
-  origin: Pick<BackupHeader, 'clusterId' | 'madeBy' | 'createdAt' | 'version'>,
+  origin: Pick<BackupHeader, 'clusterId' | 'createdBy' | 'createdAt' | 'version'>,
 ): BackupHeader {
   const { meta } = snapshot;
   const counters = snapshot.get(META_KEY);
   const record = snapshot.get(ACCESS_KEY);
   const { counts, version }: Pick<Meta, 'counts' | 'version'> =
     counters === undefined ? { counts: createState().counts } : decodeMeta(counters);
-  const { cas: cas, recoveryKey } =
-    record === undefined ? createState().access : decodeAccess(record);
+  const { cas, recoveryKey } = record === undefined ? createState().access : decodeAccess(record);
   return {
     format: BACKUP_FORMAT,
     recordVersion: RECORD_VERSION,

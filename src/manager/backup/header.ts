@@ -15,7 +15,7 @@ export interface BackupHeader {
   /** Milliseconds since 1970, by the clock of the manager that made it. */
   readonly createdAt: WallTime;
   /** The name of that manager, and its version of Quorate. */
-  readonly madeBy: string;
+  readonly createdBy: string;
   readonly version: string;
   /** The version of the records in the state. A manager reads only its own. */
   readonly recordVersion: number;

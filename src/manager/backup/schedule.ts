@@ -29,9 +29,9 @@ export interface BackupSchedule {
 }
 
 /**
- * Creates backups while this manager leads, so that managers with the same settings make each backup
- * once. The names of the existing files say when the next one is due, also after a restart and
- * under a new leader.
+ * Creates backups while this manager leads, so that managers with the same settings make each
+ * backup once. The names of the existing files say when the next one is due, also after a restart
+ * and under a new leader.
  */
 export function scheduleBackups(
   source: BackupSource & { readonly logger: Logger },
@@ -50,7 +50,7 @@ export function scheduleBackups(
     stats.newestAt =
       (await listBackups(plan.directory, prefix))
         .map(({ at }) => at)
-        .findLast((atMs) => atMs <= nowMs + CLOCK_SKEW_MS) ?? null;
+        .findLast((at) => at <= nowMs + CLOCK_SKEW_MS) ?? null;
     if (stats.newestAt !== null && nowMs - stats.newestAt < plan.everyMs) return;
     const path = join(plan.directory, `${prefix}${formatTimestamp(nowMs)}${SUFFIX}`);
     const startedAt = clock.nowMs();

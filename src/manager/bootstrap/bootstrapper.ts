@@ -164,7 +164,10 @@ export class Bootstrapper {
         return null;
       case 'bootstrap':
         // After a crash during bootstrapping, continue with the same cluster id.
-        return this.#createCluster(newClusterId ?? randomString(random, 20), identities as ManagerIdentity[]);
+        return this.#createCluster(
+          newClusterId ?? randomString(random, 20),
+          identities as ManagerIdentity[],
+        );
       case 'wait':
         this.#reportWait(decision.text);
         return null;
@@ -180,7 +183,11 @@ export class Bootstrapper {
         : [{ name: settings.name, ...settings.at }, ...others].sort((a, b) =>
             a.name < b.name ? -1 : 1,
           );
-    const book = createAddressBook({ number: 1, word: randomString(random, 8) }, this.#request(), initialManagers);
+    const book = createAddressBook(
+      { number: 1, word: randomString(random, 8) },
+      this.#request(),
+      initialManagers,
+    );
     logger.log('info', 'this manager bootstraps a cluster', {
       cluster: clusterId,
       expected: initialManagers.map(({ name }) => name),
@@ -195,7 +202,10 @@ export class Bootstrapper {
     };
   }
 
-  async #joinCluster(addresses: readonly string[], clusterId: string): Promise<ClusterIdentity | null> {
+  async #joinCluster(
+    addresses: readonly string[],
+    clusterId: string,
+  ): Promise<ClusterIdentity | null> {
     const { transport } = this.#options;
     // A response from a member of the cluster matters more than managers that wait too, or are
     // unreachable.
@@ -230,7 +240,8 @@ export class Bootstrapper {
       );
       return null;
     }
-    const permanent = rejection !== null && rejection.retryAfterMs === undefined ? rejection.code : null;
+    const permanent =
+      rejection !== null && rejection.retryAfterMs === undefined ? rejection.code : null;
     this.#reportWait(
       `cluster ${clusterId} has not accepted it: ${rejection?.detail ?? others.join('; ')}`,
       permanent,
@@ -278,5 +289,9 @@ function toPeerState(name: string, identity: ManagerIdentity | null): PeerState 
   if (identity.name !== name)
     return { state: 'unreachable', reason: `${identity.name} responds at its address` };
   if (identity.clusterId !== null) return { state: 'member', clusterId: identity.clusterId };
-  return { state: 'empty', bootstrapper: identity.bootstrapper, initialCluster: identity.initialCluster };
+  return {
+    state: 'empty',
+    bootstrapper: identity.bootstrapper,
+    initialCluster: identity.initialCluster,
+  };
 }

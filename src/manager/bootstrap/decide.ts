@@ -33,7 +33,10 @@ export type BootstrapDecision =
   | { readonly action: 'wait'; readonly text: string };
 
 /** `responses` has one entry for each other manager in --initial-cluster. */
-export function decideBootstrap(local: LocalState, responses: ReadonlyMap<string, PeerState>): BootstrapDecision {
+export function decideBootstrap(
+  local: LocalState,
+  responses: ReadonlyMap<string, PeerState>,
+): BootstrapDecision {
   const clusters = new Set<string>();
   let via: string | null = null;
   for (const [name, response] of responses)

@@ -14,7 +14,12 @@ import { requireKeyring } from './keyring.js';
 import { parseAddressBook, findManager } from '../members/address-book.js';
 import { ConfigError, type ManagerConfig, type ManagerSettings } from '../shared/config.js';
 import { listenError } from '../shared/listen-error.js';
-import { Bootstrapper, type BootstrapperOptions, type BootstrapIntent, type ClusterIdentity } from './bootstrapper.js';
+import {
+  Bootstrapper,
+  type BootstrapperOptions,
+  type BootstrapIntent,
+  type ClusterIdentity,
+} from './bootstrapper.js';
 import type { Transport } from '../../protocol/transport.js';
 import { isPermanent, QuorateError } from '../../protocol/errors.js';
 import { createJoinIntent } from './join-intent.js';
@@ -40,7 +45,11 @@ export async function inspectDirectory(
   { expected, token }: DiskOptions,
 ): Promise<
   | { readonly config: ManagerConfig }
-  | { readonly config: null; readonly intent: BootstrapIntent | null; readonly token: string | undefined }
+  | {
+      readonly config: null;
+      readonly intent: BootstrapIntent | null;
+      readonly token: string | undefined;
+    }
 > {
   const { directory, tls } = settings;
   const identity = await readIdentity(directory);
@@ -52,7 +61,8 @@ export async function inspectDirectory(
   const intent = readIntent(directory);
   rejectDowngrade(settings, intent?.joinTarget?.addresses[0]);
   if (intent === null && expected.length === 0) throw new ConfigError(formatUnprepared(directory));
-  const joinToken = intent?.newClusterId == null ? (token() ?? readJoinToken(directory)) : undefined;
+  const joinToken =
+    intent?.newClusterId == null ? (token() ?? readJoinToken(directory)) : undefined;
   if (tls === true && hasNoCluster(intent) && joinToken === undefined)
     throw new ConfigError(formatTokenRequired(directory));
   if (tls === true) requireKeyring(directory, () => joinToken);
@@ -63,9 +73,10 @@ const hasNoCluster = (intent: BootstrapIntent | null): boolean =>
   intent === null || (intent.newClusterId === null && intent.joinTarget === null);
 
 /**
- * Returns the manager's configuration with its cluster identity. A blank disk first gets an identity,
- * which can take as long as the other managers need to start. Resolves with null if `stop` settles
- * before. Rejects with ConfigError, StorageError, or the error of the listening socket.
+ * Returns the manager's configuration with its cluster identity. A blank disk first gets an
+ * identity, which can take as long as the other managers need to start. Resolves with null if
+ * `stop` settles before. Rejects with ConfigError, StorageError, or the error of the listening
+ * socket.
  */
 export async function enterCluster(
   settings: ManagerSettings,
@@ -94,7 +105,10 @@ export async function enterCluster(
     throw openFailed(settings.directory, error);
   });
   options.onWait?.();
-  const transport = createHttpTransport({ clock: systemClock, ...(token === undefined ? {} : { token }) });
+  const transport = createHttpTransport({
+    clock: systemClock,
+    ...(token === undefined ? {} : { token }),
+  });
   // With TLS, blank managers cannot authenticate each other, so they do not bootstrap a cluster
   // together: they join one.
   if (hasNoCluster(intent) && settings.tls === true) {
@@ -122,7 +136,9 @@ export async function enterCluster(
   void options.stop.then(() => bootstrapper.close());
   try {
     const identity = await bootstrapper.acquireIdentity();
-    return identity === null ? null : { config: withIdentity(settings, identity), newIdentity: identity };
+    return identity === null
+      ? null
+      : { config: withIdentity(settings, identity), newIdentity: identity };
   } finally {
     await closeServer();
     await transport.close();
@@ -188,7 +204,10 @@ async function findCluster(
       }
     }
     if (permanentError !== null) throw permanentError;
-    logger.log('info', `no manager in --initial-cluster could be asked for the cluster yet: ${reason}`);
+    logger.log(
+      'info',
+      `no manager in --initial-cluster could be asked for the cluster yet: ${reason}`,
+    );
     await sleep(systemClock, RETRY_MS);
   }
   return null;

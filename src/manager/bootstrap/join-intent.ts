@@ -13,8 +13,11 @@ export async function createJoinIntent(
   random: Random,
 ): Promise<BootstrapIntent> {
   const input = { params: {}, query: {}, body: null };
-  const result = await transport.call(address, 'getManager', input, { timeoutMs: REQUEST_TIMEOUT_MS });
-  if (result.kind === 'rejected') throw new QuorateError(result.problem.code, result.problem.detail);
+  const result = await transport.call(address, 'getManager', input, {
+    timeoutMs: REQUEST_TIMEOUT_MS,
+  });
+  if (result.kind === 'rejected')
+    throw new QuorateError(result.problem.code, result.problem.detail);
   if (result.kind === 'unreachable')
     throw new QuorateError(
       result.permanent?.code ?? 'noLeader',
@@ -28,7 +31,9 @@ export async function createJoinIntent(
     );
   await checkToken(transport, address);
   // This manager may be down when the new one starts.
-  const all = await transport.call(address, 'listManagers', input, { timeoutMs: REQUEST_TIMEOUT_MS });
+  const all = await transport.call(address, 'listManagers', input, {
+    timeoutMs: REQUEST_TIMEOUT_MS,
+  });
   const others = all.kind === 'ok' ? all.response.managers.map(({ api }) => api) : [];
   return {
     key: randomString(random, 24),

@@ -133,10 +133,12 @@ export async function openKeyring(
               );
               if (result.kind === 'ok') return result.response;
               const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
-              if (rejection !== undefined && isPermanent(rejection.code)) permanentError = rejection;
+              if (rejection !== undefined && isPermanent(rejection.code))
+                permanentError = rejection;
               reason = `${address}: ${rejection?.detail ?? (result as Unreachable).reason}`;
             }
-            if (permanentError !== null) throw new QuorateError(permanentError.code, permanentError.detail);
+            if (permanentError !== null)
+              throw new QuorateError(permanentError.code, permanentError.detail);
             if (stopped || local.hasCertificate) throw new Error(reason);
             logger.log('info', `no manager has signed this manager's certificate yet: ${reason}`);
             await sleep(clock, RETRY_MS);
@@ -176,9 +178,7 @@ export function syncCas(
   let timer: Timer | null = null;
   let closed = false;
   const sync = async (): Promise<void> => {
-    const cas = replica.isWitness
-      ? await fetchCas(replica, transport)
-      : replica.state.access.cas;
+    const cas = replica.isWitness ? await fetchCas(replica, transport) : replica.state.access.cas;
     if (closed) return;
     const [first] = keyring.cas;
     if (cas.length > 0) await keyring.updateCas(cas);
@@ -212,10 +212,7 @@ export function syncCas(
 }
 
 /** A witness has no state, so it asks the leader. Returns none if the leader does not respond. */
-async function fetchCas(
-  { leader }: Replica,
-  transport: Transport,
-): Promise<Keyring['cas']> {
+async function fetchCas({ leader }: Replica, transport: Transport): Promise<Keyring['cas']> {
   if (leader === null) return [];
   const result = await transport.call(
     leader.api,

@@ -62,9 +62,10 @@ export interface RestoreOptions {
 }
 
 /**
- * Restores the cluster of a backup into an empty directory: a new timeline with one manager, paused.
- * Attempts that ran at the time of the backup are lost, and their tasks are pending again. Rejects
- * with ClusterRunningError, ConfigError, StorageError or BackupError, leaving the directory empty.
+ * Restores the cluster of a backup into an empty directory: a new timeline with one manager,
+ * paused. Attempts that ran at the time of the backup are lost, and their tasks are pending again.
+ * Rejects with ClusterRunningError, ConfigError, StorageError or BackupError, leaving the directory
+ * empty.
  */
 export async function restore(
   backup: Backup,
@@ -90,8 +91,8 @@ export async function restore(
   const directory = await ensureEmptyDirectory(path);
   const oldBook = parseAddressBook(meta.configuration);
   const self = serverId(oldBook.nextId + ID_STEP);
-  // The old cluster may have begun more timelines since, and others may have restored this backup too.
-  // The time makes the latest restore the newest timeline.
+  // The old cluster may have begun more timelines since, and others may have restored this backup
+  // too. The time makes the latest restore the newest timeline.
   const timeline = {
     number: Math.max(oldBook.timeline.number + 1, Math.floor(wallMs / 1000)),
     word: randomString(random, 8),
@@ -117,7 +118,8 @@ export async function restore(
     if (key < NODE_RANGE.gte || key >= NODE_RANGE.lt) return true;
     const { id, session, state } = decodeNode(value);
     // Its attempts belong to the old timeline. A worker that comes back registers again.
-    if (state !== 'lost') commands.push({ type: 'loseNode', nodeId: id, session, reason: LOST_REASON });
+    if (state !== 'lost')
+      commands.push({ type: 'loseNode', nodeId: id, session, reason: LOST_REASON });
     if (isIndependent) commands.push({ type: 'removeNode', nodeId: id });
     return true;
   };
@@ -129,7 +131,8 @@ export async function restore(
   );
   if (cas === null) createInitialCa(random, directory, clusterId, wallMs);
   else writeKeyring(directory, { cas, own: null });
-  const entries = () => createTimelineEntries({ after: meta.index, term: newTerm, self, book }, commands);
+  const entries = () =>
+    createTimelineEntries({ after: meta.index, term: newTerm, self, book }, commands);
   new PeerStore(directory).saveBook({ index: plus(meta.index, 1), text: book });
   await fillDirectory(
     {
@@ -156,7 +159,12 @@ export async function restore(
 }
 
 /** Uses addresses at which nothing listens. The manager reports its own when it first starts. */
-function createPlaceholderEntry(id: ServerId, name: string, tls: boolean, random: Random): ManagerEntry {
+function createPlaceholderEntry(
+  id: ServerId,
+  name: string,
+  tls: boolean,
+  random: Random,
+): ManagerEntry {
   const api = `${tls ? 'https' : 'http'}://127.0.0.1:1`;
   return {
     id,

@@ -48,16 +48,17 @@ export function inspectRecoverable({ recovered }: Pick<Storage, 'recovered'>): R
 }
 
 /**
- * Begins a new timeline, in which this manager is the only one: appends a configuration with it alone,
- * in a new term. Keeps the whole log. Nothing else may write to the storage while it is open. The
- * caller must save the returned address book.
+ * Begins a new timeline, in which this manager is the only one: appends a configuration with it
+ * alone, in a new term. Keeps the whole log. Nothing else may write to the storage while it is
+ * open. The caller must save the returned address book.
  */
 export async function beginTimeline(
   storage: Storage,
   random: Random,
 ): Promise<{ readonly timeline: Timeline; readonly known: KnownBook }> {
   const inspected = inspectRecoverable(storage);
-  if ('error' in inspected) throw new Error(`no timeline can begin from this disk: it ${inspected.error}`);
+  if ('error' in inspected)
+    throw new Error(`no timeline can begin from this disk: it ${inspected.error}`);
   const { lastIndex, hardState } = storage.recovered;
   const { self } = inspected;
   const timeline = { number: inspected.book.timeline.number + 1, word: randomString(random, 8) };
@@ -68,7 +69,10 @@ export async function beginTimeline(
     managers: [{ ...self, votes: true, replaces: 0 }],
   });
   const newTerm = term(hardState.term + 1);
-  const entries = createTimelineEntries({ after: lastIndex, term: newTerm, self: self.id, book }, []);
+  const entries = createTimelineEntries(
+    { after: lastIndex, term: newTerm, self: self.id, book },
+    [],
+  );
   await storage.write({
     writes: [
       {
@@ -123,7 +127,12 @@ export function createTimelineEntries(
 /** The audit log's actor for someone with access to a manager's files (keys/console.ts). */
 const CONSOLE = 'console';
 
-const createEntry = (index: LogIndex, entryTerm: Term, kind: Entry['kind'], data: Uint8Array): Entry => ({
+const createEntry = (
+  index: LogIndex,
+  entryTerm: Term,
+  kind: Entry['kind'],
+  data: Uint8Array,
+): Entry => ({
   index,
   term: entryTerm,
   kind,

@@ -14,11 +14,11 @@ export function countRunsByHour(
   hours: number,
 ): number[] {
   const counts = Array.from({ length: hours }, () => 0);
-  const untilMs = fromMs + hours * HOUR_MS;
+  const until = fromMs + hours * HOUR_MS;
   const first =
     dueAt === null ? null : dueAt >= fromMs ? dueAt : nextOccurrence(trigger, fromMs - 1, dueAt);
   let runsPerHour: number | null = null;
-  for (let next = first; next !== null && next < untilMs; ) {
+  for (let next = first; next !== null && next < until; ) {
     const hour = Math.floor((next - fromMs) / HOUR_MS);
     const beginMs = fromMs + hour * HOUR_MS;
     const endMs = beginMs + HOUR_MS;

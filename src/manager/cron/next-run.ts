@@ -72,13 +72,13 @@ function find(pattern: string, timeZone: string, afterMs: number): number | null
   for (;;) {
     const wall = wallClock.nextRun(new Date(from))?.getTime();
     if (wall === undefined) return null;
-    const { untilMs, offsetMs } = current;
-    if (wall - offsetMs < untilMs) return wall - offsetMs;
-    current = periodAt(timeZone, untilMs);
-    const set = untilMs + current.offsetMs;
+    const { untilMs: until, offsetMs } = current;
+    if (wall - offsetMs < until) return wall - offsetMs;
+    current = periodAt(timeZone, until);
+    const set = until + current.offsetMs;
     // The clock skips this time.
-    if (fixed && wall < set) return untilMs;
-    from = (fixed ? Math.max(untilMs + offsetMs, set) : set) - 1;
+    if (fixed && wall < set) return until;
+    from = (fixed ? Math.max(until + offsetMs, set) : set) - 1;
   }
 }
 
@@ -107,13 +107,13 @@ function parsePattern(pattern: string): { readonly fixed: boolean; readonly wall
   }
 }
 
-function periodAt(timeZone: string, atMs: number): Period {
+function periodAt(timeZone: string, at: number): Period {
   const existing = zones.get(timeZone, () => []);
   let found = existing.find(
-    ({ since, untilMs }) => (since === null || since.at <= atMs) && atMs < untilMs,
+    ({ since, untilMs: until }) => (since === null || since.at <= at) && at < until,
   );
   if (found === undefined) {
-    found = readPeriod(timeZone, atMs);
+    found = readPeriod(timeZone, at);
     existing.push(found);
     // Few are needed: the current one, and those of the next runs.
     if (existing.length > MAX_CACHED_PERIODS) existing.shift();
@@ -122,10 +122,10 @@ function periodAt(timeZone: string, atMs: number): Period {
 }
 const MAX_CACHED_PERIODS = 20;
 
-function readPeriod(timeZone: string, atMs: number): Period {
+function readPeriod(timeZone: string, at: number): Period {
   let current: Temporal.ZonedDateTime;
   try {
-    current = Temporal.Instant.fromEpochMilliseconds(atMs).toZonedDateTimeISO(timeZone);
+    current = Temporal.Instant.fromEpochMilliseconds(at).toZonedDateTimeISO(timeZone);
   } catch {
     throw new TriggerError(
       'timeZone',

@@ -36,49 +36,49 @@ export interface Occurrences {
 /** The runs of a schedule that are due at `at`. Throws TriggerError. */
 export function getDueOccurrences(
   { trigger, catchUp, dueAt }: Pick<Schedule, 'trigger' | 'catchUp' | 'dueAt'>,
-  atMs: number,
+  at: number,
 ): Occurrences {
-  if (dueAt === null || dueAt > atMs) return { runs: [], missedRuns: 0, nextDueAt: dueAt };
+  if (dueAt === null || dueAt > at) return { runs: [], missedRuns: 0, nextDueAt: dueAt };
   // Its only run is never skipped, however late it is.
   if (trigger.type === 'once') return { runs: [dueAt], missedRuns: 0, nextDueAt: null };
-  return catchUp === 'latest' ? catchUpLatest(trigger, dueAt, atMs) : catchUpAll(trigger, dueAt, atMs);
+  return catchUp === 'latest' ? catchUpLatest(trigger, dueAt, at) : catchUpAll(trigger, dueAt, at);
 }
 
-function catchUpLatest(trigger: Trigger, dueAt: number, atMs: number): Occurrences {
-  const sinceMs = atMs - CATCH_UP_WINDOW_MS;
+function catchUpLatest(trigger: Trigger, dueAt: number, at: number): Occurrences {
+  const sinceMs = at - CATCH_UP_WINDOW_MS;
   let nextDueAt: number | null =
     dueAt >= sinceMs ? dueAt : nextOccurrence(trigger, sinceMs - 1, dueAt);
   let run: number | null = null;
-  while (nextDueAt !== null && nextDueAt <= atMs) {
+  while (nextDueAt !== null && nextDueAt <= at) {
     run = nextDueAt;
     // PERF: computes the last interval directly instead of iterating over all of them.
     nextDueAt =
       trigger.type === 'every'
-        ? nextOccurrence(trigger, atMs, dueAt)
+        ? nextOccurrence(trigger, at, dueAt)
         : nextOccurrence(trigger, nextDueAt, dueAt);
     if (trigger.type === 'every' && nextDueAt !== null) run = nextDueAt - trigger.everyMs;
   }
   return { runs: run === null ? [] : [run], missedRuns: 0, nextDueAt };
 }
 
-function catchUpAll(trigger: Trigger, dueAt: number, atMs: number): Occurrences {
+function catchUpAll(trigger: Trigger, dueAt: number, at: number): Occurrences {
   const runs: number[] = [];
   let nextDueAt: number | null = dueAt;
   for (
     ;
-    nextDueAt !== null && nextDueAt <= atMs && runs.length < MAX_CATCH_UP_RUNS;
+    nextDueAt !== null && nextDueAt <= at && runs.length < MAX_CATCH_UP_RUNS;
     nextDueAt = nextOccurrence(trigger, nextDueAt, dueAt)
   )
     runs.push(nextDueAt);
-  if (nextDueAt === null || nextDueAt > atMs) return { runs, missedRuns: 0, nextDueAt };
+  if (nextDueAt === null || nextDueAt > at) return { runs, missedRuns: 0, nextDueAt };
   const firstMs = nextDueAt;
-  nextDueAt = nextOccurrence(trigger, atMs, dueAt);
+  nextDueAt = nextOccurrence(trigger, at, dueAt);
   if (trigger.type === 'every')
-    return { runs, missedRuns: Math.floor((atMs - firstMs) / trigger.everyMs) + 1, nextDueAt };
+    return { runs, missedRuns: Math.floor((at - firstMs) / trigger.everyMs) + 1, nextDueAt };
   let missedRuns = 0;
   for (
     let time: number | null = firstMs;
-    time !== null && time <= atMs && missedRuns < MAX_COUNTED_RUNS;
+    time !== null && time <= at && missedRuns < MAX_COUNTED_RUNS;
     time = nextOccurrence(trigger, time, dueAt)
   )
     missedRuns++;

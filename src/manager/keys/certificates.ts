@@ -42,7 +42,10 @@ import {
 import { isIP } from 'node:net';
 import type { CertificateAuthority } from '../../model/access.js';
 import type { WallTime } from '../../model/time.js';
-import { type CertificateSubject, formatCertificateSubject } from '../../protocol/certificate-subject.js';
+import {
+  type CertificateSubject,
+  formatCertificateSubject,
+} from '../../protocol/certificate-subject.js';
 import type { Random } from '../../random.js';
 
 /** Certificates (RFC 5280) of the cluster's CA: ECDSA on P-256, passed as PEM. */
@@ -206,7 +209,9 @@ function signCertificate(
       ),
     ]),
   });
-  const signatureValue = toArrayBuffer(sign('sha256', Buffer.from(AsnConvert.serialize(body)), signer));
+  const signatureValue = toArrayBuffer(
+    sign('sha256', Buffer.from(AsnConvert.serialize(body)), signer),
+  );
   const certificate = new Certificate({
     tbsCertificate: body,
     signatureAlgorithm: algorithm,
@@ -253,4 +258,5 @@ const normalizeIpv6 = (ipv6: string): string =>
   new URL(`http://[${ipv6.replace(/%.*/, '')}]`).hostname.slice(1, -1);
 
 /** Copies the bytes, because Node's small buffers are views of a larger one. */
-const toArrayBuffer = (bytes: Uint8Array): ArrayBuffer => new Uint8Array(bytes).buffer as ArrayBuffer;
+const toArrayBuffer = (bytes: Uint8Array): ArrayBuffer =>
+  new Uint8Array(bytes).buffer as ArrayBuffer;

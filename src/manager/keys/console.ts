@@ -13,8 +13,8 @@ export interface ConsoleKey {
 const CONSOLE = 'console';
 
 /**
- * Creates a new key, once per start. `write` stores it when the API address is known, and again when
- * the CA changes, because the token contains it.
+ * Creates a new key, once per start. `write` stores it when the API address is known, and again
+ * when the CA changes, because the token contains it.
  */
 export function newConsoleKey(
   random: Random,

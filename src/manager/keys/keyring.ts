@@ -5,7 +5,10 @@ import type { Clock, Timer } from '../../clock.js';
 import type { CertificateAuthority } from '../../model/access.js';
 import type { Logger } from '../../logger.js';
 import type { CertificateResponse } from '../../protocol/access-schemas.js';
-import { type CertificateSubject, parseCertificateSubject } from '../../protocol/certificate-subject.js';
+import {
+  type CertificateSubject,
+  parseCertificateSubject,
+} from '../../protocol/certificate-subject.js';
 import type { Random } from '../../random.js';
 import { CERTIFICATE_TTL_MS, issueCertificate } from './certificates.js';
 import { readSecret, writeSecret } from './secrets.js';
@@ -36,7 +39,10 @@ export interface KeyringOptions {
   readonly random: Random;
   readonly logger: Logger;
   /** Asks another manager to sign a certificate. Called if the CA's private key is not here. */
-  readonly requestCertificate: (keyring: Keyring, publicKey: string) => Promise<CertificateResponse>;
+  readonly requestCertificate: (
+    keyring: Keyring,
+    publicKey: string,
+  ) => Promise<CertificateResponse>;
 }
 
 const FILE = 'ring';
@@ -64,8 +70,7 @@ export class Keyring {
       stored.own === null
         ? null
         : parseCertificateSubject(new X509Certificate(stored.own.certificate).subjectAltName);
-    this.#stored =
-      holder?.name === options.holder.name ? stored : { cas: stored.cas, own: null };
+    this.#stored = holder?.name === options.holder.name ? stored : { cas: stored.cas, own: null };
   }
 
   get cas(): readonly CertificateAuthority[] {
@@ -114,11 +119,7 @@ export class Keyring {
 
   /** Adopts the CAs of the cluster's state, and renews the certificate if one is new. */
   async updateCas(cas: readonly CertificateAuthority[]): Promise<void> {
-    if (
-      cas.length === 0 ||
-      JSON.stringify(cas) === JSON.stringify(this.#stored.cas)
-    )
-      return;
+    if (cas.length === 0 || JSON.stringify(cas) === JSON.stringify(this.#stored.cas)) return;
     // Copied, because the state changes its list in place.
     this.#save({ ...this.#stored, cas: [...cas] });
     if (this.#needsRenewal) await this.#renew();

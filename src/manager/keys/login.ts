@@ -19,5 +19,7 @@ export function parseLogin(
   authorization: string,
 ): { readonly tokenId: string; readonly hash: string } | null {
   const [, tokenId, secret] = /^Login ([a-z0-9]+)\.([a-z0-9]+)$/.exec(authorization) ?? [];
-  return tokenId === undefined || secret === undefined ? null : { tokenId, hash: hashSecret(secret) };
+  return tokenId === undefined || secret === undefined
+    ? null
+    : { tokenId, hash: hashSecret(secret) };
 }

@@ -10,9 +10,9 @@ import {
 } from 'node:crypto';
 
 /**
- * Backups contain the CA encrypted for the cluster's recovery key. People keep the
- * private key; the cluster knows only the public key. Each encryption uses an ephemeral X25519 key (RFC
- * 7748), HKDF with SHA-256 (RFC 5869), and AES-256-GCM.
+ * Backups contain the CA encrypted for the cluster's recovery key. People keep the private key; the
+ * cluster knows only the public key. Each encryption uses an ephemeral X25519 key (RFC 7748), HKDF
+ * with SHA-256 (RFC 5869), and AES-256-GCM.
  */
 export interface EncryptedBox {
   /** The public ephemeral key: SPKI, base64. */

@@ -22,7 +22,13 @@ export function newToken(
   const digest = createHash('sha256').update(`${token.name} ${token.role} ${secret}`).digest();
   const id = digest.readUIntBE(0, 5).toString(32).padStart(ID_LENGTH, '0');
   return {
-    text: formatToken({ role: token.role, cluster: clusterDigest(clusterId), id, secret, caFingerprint: ca }),
+    text: formatToken({
+      role: token.role,
+      cluster: clusterDigest(clusterId),
+      id,
+      secret,
+      caFingerprint: ca,
+    }),
     token: { ...token, id, hash: hashSecret(secret) },
   };
 }

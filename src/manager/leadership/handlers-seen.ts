@@ -21,7 +21,8 @@ export class HandlerHistory {
 
   /** Records the current state of a node, or undefined if it was removed. */
   update(nodeId: NodeId, node: NodeEntry | undefined, nowMs: ClusterTime): void {
-    const has = node === undefined || node.state === 'lost' ? [] : (node.capabilities?.handlers ?? []);
+    const has =
+      node === undefined || node.state === 'lost' ? [] : (node.capabilities?.handlers ?? []);
     const had = this.#byNode.get(nodeId) ?? [];
     if (has.length === 0) this.#byNode.delete(nodeId);
     else this.#byNode.set(nodeId, has);

@@ -5,8 +5,8 @@ import type { HandoffState } from '../peers/transport.js';
 const NONE: ReadonlySet<Session> = new Set();
 
 /**
- * The last leader's handoff state, which may be this manager's own, for when this manager leads next.
- * Times are milliseconds on this manager's monotonic clock, unless stated otherwise.
+ * The last leader's handoff state, which may be this manager's own, for when this manager leads
+ * next. Times are milliseconds on this manager's monotonic clock, unless stated otherwise.
  */
 export class HandoffCache {
   #last: HandoffState | null = null;
@@ -27,7 +27,9 @@ export class HandoffCache {
     return this.#last === null ? null : this.#last.at + (nowMs - this.#receivedMs);
   }
 
-  /** The sessions that were silent in the last handoff state; none if it is older than `withinMs`. */
+  /**
+   * The sessions that were silent in the last handoff state; none if it is older than `withinMs`.
+   */
   silent(nowMs: MonotonicTime, withinMs: number): ReadonlySet<Session> {
     return this.#last === null || nowMs - this.#receivedMs > withinMs
       ? NONE

@@ -21,13 +21,16 @@ interface Declaration {
   readonly session: Session;
   seenSince: boolean;
   /** In lease time; infinite while the declaration is being proposed. */
-  retryAtMs: number;
+  retryAt: number;
 }
 
 /** The pause after a declaration that could not be committed. */
 const RETRY_MS = 1000;
 
-/** The outage grace period needs at least this many silent nodes, because two machines often fail together. */
+/**
+ * The outage grace period needs at least this many silent nodes, because two machines often fail
+ * together.
+ */
 const MIN_OUTAGE_NODES = 3;
 const MAX_OUTAGE_GRACE_MS = 15_000;
 /** The share of its lease after which a node counts as silent for the outage grace period. */
@@ -57,9 +60,9 @@ export const livenessOptions = (leaseMs: number): LivenessOptions => ({
  * Under a new leader every node has a full lease, because it must find the leader first. Nodes that
  * were silent under the last leader have half a lease left (docs/decisions/0013).
  *
- * The outage grace period: if a lease expires while more than half of all nodes (and at least 3) have been silent
- * for half a lease, the cause is probably the network near this leader. Then no node is declared
- * lost for up to `outageGraceMs`, and nodes that are seen again keep their tasks.
+ * The outage grace period: if a lease expires while more than half of all nodes (and at least 3)
+ * have been silent for half a lease, the cause is probably the network near this leader. Then no
+ * node is declared lost for up to `outageGraceMs`, and nodes that are seen again keep their tasks.
  */
 export class Liveness {
   readonly #options: LivenessOptions;
@@ -67,7 +70,9 @@ export class Liveness {
   readonly #declared = new Map<NodeId, Declaration>();
   #stalledMs = 0;
   #graceStartedAt: number | null = null;
-  /** The outage grace period has lasted its time. It cannot be used again until no lease is expired. */
+  /**
+   * The outage grace period has lasted its time. It cannot be used again until no lease is expired.
+   */
   #graceExpired = false;
   #silentCount = 0;
 
@@ -157,13 +162,13 @@ export class Liveness {
     const leaseTime = nowMs - this.#stalledMs;
     const lost = this.#newlyLost(leaseTime);
     for (const [nodeId, declaration] of this.#declared)
-      if (declaration.retryAtMs <= leaseTime) lost.push({ nodeId, session: declaration.session });
+      if (declaration.retryAt <= leaseTime) lost.push({ nodeId, session: declaration.session });
     for (const { nodeId, session } of lost) {
       this.#leases.delete(nodeId);
       this.#declared.set(nodeId, {
         session,
         seenSince: false,
-        retryAtMs: Number.POSITIVE_INFINITY,
+        retryAt: Number.POSITIVE_INFINITY,
       });
     }
     return lost;
@@ -195,7 +200,7 @@ export class Liveness {
     const declaration = this.#declared.get(nodeId);
     if (declaration?.session !== session) return;
     if (declaration.seenSince) this.admit(nodeId, session, nowMs);
-    else declaration.retryAtMs = nowMs - this.#stalledMs + RETRY_MS;
+    else declaration.retryAt = nowMs - this.#stalledMs + RETRY_MS;
   }
 
   /**

@@ -52,7 +52,8 @@ export class WallClocks {
       .sort((a, b) => a - b);
     const majority = Math.floor(managers.length / 2) + 1;
     const agree = times.some(
-      (wallMs, index) => (times[index + majority - 1] ?? Number.POSITIVE_INFINITY) - wallMs <= MAX_CLOCK_SKEW_MS,
+      (wallMs, index) =>
+        (times[index + majority - 1] ?? Number.POSITIVE_INFINITY) - wallMs <= MAX_CLOCK_SKEW_MS,
     );
     // The median is within the majority that agrees.
     return agree

@@ -14,21 +14,21 @@ export interface WatchSource {
 /** If more starts and stops wait for a slow reader, it gets the whole set instead. */
 const MAX_PENDING = 4096;
 /**
- * An update ends with the assignment that reaches this size, and the rest follows in the next update,
- * because workers reject longer updates.
+ * An update ends with the assignment that reaches this size, and the rest follows in the next
+ * update, because workers reject longer updates.
  */
 const MAX_UPDATE_BYTES = 4 << 20;
 
 /**
- * At most this many watches get an update in one pass of the event loop. Commits proceed in between,
- * and the other watches gather more assignments per update.
+ * At most this many watches get an update in one pass of the event loop. Commits proceed in
+ * between, and the other watches gather more assignments per update.
  */
 const MAX_FLUSHED_WATCHES = 64;
 
 /**
  * The stream of assignments for one node. Updates are built only when the reader asks for them: a
- * slow reader gets all changes since its last update in one `change`, or a new `set` if they are too
- * many. So its memory is bounded.
+ * slow reader gets all changes since its last update in one `change`, or a new `set` if they are
+ * too many. So its memory is bounded.
  */
 export class Watch
   implements AsyncIterable<AssignmentUpdate>, AsyncIterator<AssignmentUpdate, undefined>
@@ -36,8 +36,8 @@ export class Watch
   readonly nodeId: NodeId;
   readonly session: Session;
   /**
-   * Whether the reader calls `received` for each update. If not, an update counts as received when the
-   * reader asks for the next one.
+   * Whether the reader calls `received` for each update. If not, an update counts as received when
+   * the reader asks for the next one.
    */
   confirms = false;
   /** When the next heartbeat update is due, on the monotonic clock. */
@@ -99,8 +99,9 @@ export class Watch
   }
 
   /**
-   * Ends without a last update, because a newer watch replaces this one or the reader has gone. Sent
-   * updates count as received, or a task that crashes its worker at once would be tried forever.
+   * Ends without a last update, because a newer watch replaces this one or the reader has gone.
+   * Sent updates count as received, or a task that crashes its worker at once would be tried
+   * forever.
    */
   close(): void {
     if (this.#ended) return;
@@ -130,7 +131,10 @@ export class Watch
 
   stop(request: StopRequest): void {
     if (this.#setDue) return;
-    if (request.reason === 'superseded' && this.#starts.get(request.taskId as TaskId) === request.epoch)
+    if (
+      request.reason === 'superseded' &&
+      this.#starts.get(request.taskId as TaskId) === request.epoch
+    )
       this.#starts.delete(request.taskId as TaskId);
     else this.#stops.push(request);
     this.#enforceLimit();
@@ -216,7 +220,7 @@ export class Watch
     }
     if (!this.#heartbeatDue) return null;
     this.#heartbeatDue = false;
-    return { type: 'beat', term, revision: state.revision };
+    return { type: 'heartbeat', term, revision: state.revision };
   }
 
   /** Assignments that do not fit into this update follow in the next ones. */
@@ -250,8 +254,8 @@ const getAssignments = (update: AssignmentUpdate): readonly Assignment[] =>
   update.type === 'set' ? update.assignments : update.type === 'change' ? update.start : [];
 
 /**
- * The watches of one leadership, at most one for each node. PERF: an iteration touches only watches with
- * changes, a tick only those whose heartbeat is due.
+ * The watches of one leadership, at most one for each node. PERF: an iteration touches only watches
+ * with changes, a tick only those whose heartbeat is due.
  */
 export class Watches {
   readonly #byNode = new Map<NodeId, Watch>();
@@ -306,7 +310,8 @@ export class Watches {
 
   stop(nodeId: NodeId, request: StopRequest): void {
     // The attempt is over, and may never be sent.
-    if (request.reason === 'superseded') this.#unconfirmed.get(nodeId)?.delete(request.epoch as Epoch);
+    if (request.reason === 'superseded')
+      this.#unconfirmed.get(nodeId)?.delete(request.epoch as Epoch);
     const watch = this.#byNode.get(nodeId);
     if (watch === undefined) return;
     watch.stop(request);
@@ -314,8 +319,8 @@ export class Watches {
   }
 
   /**
-   * Sends updates to nodes with changes, the longest waiting first. Returns whether more nodes wait,
-   * for which the caller must call again later.
+   * Sends updates to nodes with changes, the longest waiting first. Returns whether more nodes
+   * wait, for which the caller must call again later.
    */
   flush(nowMs: MonotonicTime): boolean {
     let flushed = 0;

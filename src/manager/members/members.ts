@@ -49,7 +49,8 @@ export class Members {
     this.versions = versions;
     this.#overrides = overrides;
     this.#known = known ?? { index: 0 as LogIndex, text: '' };
-    this.#book = this.#known.text === '' ? EMPTY_BOOK : parseAddressBook({ book: this.#known.text });
+    this.#book =
+      this.#known.text === '' ? EMPTY_BOOK : parseAddressBook({ book: this.#known.text });
     this.#save = save;
   }
 

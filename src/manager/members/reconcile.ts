@@ -1,7 +1,12 @@
 import type { Configuration, TargetMembership } from '../../../raft/entry.js';
 import type { ServerId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
-import { type AddressBook, parseAddressBook, encodeAddressBook, hasJoined } from './address-book.js';
+import {
+  type AddressBook,
+  parseAddressBook,
+  encodeAddressBook,
+  hasJoined,
+} from './address-book.js';
 
 /** More voters only make every write slower. */
 export const MAX_VOTERS = 5;
@@ -19,11 +24,18 @@ export interface Reachability {
  * 1. A disk that takes over a name also takes over the vote of the disk before it.
  * 2. The number of voters stays odd: the second manager is a learner until there is a third.
  */
-export function reconcile(configuration: Configuration, reachability: Reachability): TargetMembership | null {
+export function reconcile(
+  configuration: Configuration,
+  reachability: Reachability,
+): TargetMembership | null {
   if (configuration.outgoing !== null) return null;
   const book = parseAddressBook(configuration);
   if (book.managers.length === 0) return null;
-  const voters = withNewVoters(book, withReplacements(configuration, book, reachability), reachability);
+  const voters = withNewVoters(
+    book,
+    withReplacements(configuration, book, reachability),
+    reachability,
+  );
   const target = toTarget(withoutReplaced(configuration, book), voters);
   return isCurrent(configuration, target) ? null : target;
 }
@@ -73,7 +85,10 @@ function withNewVoters(
   }
 }
 
-export function hasTooManyWitnesses({ managers }: AddressBook, voters: readonly ServerId[]): boolean {
+export function hasTooManyWitnesses(
+  { managers }: AddressBook,
+  voters: readonly ServerId[],
+): boolean {
   return (
     managers.filter(({ id, witness }) => witness && voters.includes(id)).length >=
     majority(voters.length)
@@ -106,7 +121,10 @@ export function toTarget(book: AddressBook, voters: readonly ServerId[]): Target
   return { voters, learners, witnesses, book: encodeAddressBook(book) };
 }
 
-function isCurrent({ voters, learners, next, book }: Configuration, target: TargetMembership): boolean {
+function isCurrent(
+  { voters, learners, next, book }: Configuration,
+  target: TargetMembership,
+): boolean {
   const current = next ?? { voters, learners };
   return (
     sameSet(current.voters, target.voters) &&

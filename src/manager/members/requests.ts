@@ -13,10 +13,10 @@ import { type Reachability, toTarget, hasTooManyWitnesses, MAX_VOTERS } from './
 
 /**
  * A change of the membership that an operator or a new manager asks for. Takes the newest
- * configuration, and returns the target for the Raft core or a rejection that says what to do first.
- * Pure.
+ * configuration, and returns the target for the Raft core or a rejection that says what to do
+ * first. Pure.
  */
-export type MembershipRequest<Health = PeerHealth> = (
+export type MemberChangeRequest<Health = PeerHealth> = (
   configuration: Configuration,
   health: Health,
 ) => MembershipDecision;
@@ -75,7 +75,7 @@ export interface JoinRequest {
 
 /** Assigns an id to a new disk. It may replace a namesake that is silent for `replaceAfterMs`. */
 export const join =
-  (request: JoinRequest, replaceAfterMs: number): MembershipRequest =>
+  (request: JoinRequest, replaceAfterMs: number): MemberChangeRequest =>
   (configuration, health) => {
     const book = parseAddressBook(configuration);
     const existing = book.managers.find((entry) => hasJoined(entry) && entry.key === request.key);
@@ -160,7 +160,7 @@ function checkReplace(
 
 /** Removes a manager permanently. */
 export const remove =
-  (name: string): MembershipRequest<ProbedHealth> =>
+  (name: string): MemberChangeRequest<ProbedHealth> =>
   (configuration, health) => {
     const book = parseAddressBook(configuration);
     const manager = findManagerByName(book, name);
@@ -178,7 +178,7 @@ export const remove =
 
 /** Promotes a manager to voter, or demotes it to learner until it is promoted again. */
 export const setVotes =
-  (name: string, votes: boolean): MembershipRequest<ProbedHealth> =>
+  (name: string, votes: boolean): MemberChangeRequest<ProbedHealth> =>
   (configuration, health) => {
     const book = parseAddressBook(configuration);
     const entry = findManagerByName(book, name);
@@ -211,7 +211,7 @@ export const setVotes =
 
 /** Sets a manager's addresses. Rejected for a connected manager, which reports its own. */
 export const moveDisconnected =
-  (name: string, to: { readonly peer: string; readonly api: string }): MembershipRequest =>
+  (name: string, to: { readonly peer: string; readonly api: string }): MemberChangeRequest =>
   (configuration, health) => {
     const book = parseAddressBook(configuration);
     const entry = findManagerByName(book, name);
@@ -226,7 +226,7 @@ export const moveDisconnected =
 
 /** Changes the addresses of a manager. */
 export const move =
-  (id: ServerId, to: { readonly peer: string; readonly api: string }): MembershipRequest =>
+  (id: ServerId, to: { readonly peer: string; readonly api: string }): MemberChangeRequest =>
   (configuration) => {
     const book = parseAddressBook(configuration);
     const entry = book.managers.find((other) => other.id === id);
@@ -237,7 +237,10 @@ export const move =
       (other) => other.name !== entry.name && (other.peer === to.peer || other.api === to.api),
     );
     if (conflicting !== undefined)
-      return rejected('addressConflict', `${conflicting.name} already uses that address: choose another one`);
+      return rejected(
+        'addressConflict',
+        `${conflicting.name} already uses that address: choose another one`,
+      );
     const manager = { ...entry, peer: to.peer, api: to.api };
     const managers = book.managers.map((other) => (other === entry ? manager : other));
     return {
@@ -322,7 +325,9 @@ export function checkOkToStop(
       )}`,
       true,
     );
-  const full = remaining.some((id) => book.managers.some((other) => other.id === id && !other.witness));
+  const full = remaining.some((id) =>
+    book.managers.some((other) => other.id === id && !other.witness),
+  );
   return full
     ? null
     : rejected(

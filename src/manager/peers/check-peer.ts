@@ -28,7 +28,10 @@ export function checkPeer(
       `this is manager ${members.getName(self)} of cluster ${clusterId}, not of ${handshake.clusterId}: check the addresses`,
     ];
   const { timeline } = members.book;
-  const peerTimeline = handshake.book.text === '' ? NO_TIMELINE : parseAddressBook({ book: handshake.book.text }).timeline;
+  const peerTimeline =
+    handshake.book.text === ''
+      ? NO_TIMELINE
+      : parseAddressBook({ book: handshake.book.text }).timeline;
   if (timeline.number > 0 && peerTimeline.number > 0) {
     const order = compareTimelines(timeline, peerTimeline);
     if (order === 'older')

@@ -26,7 +26,9 @@ const MAX_IDLE_TICKS = 4;
 const MAX_COPY_BYTES = 4096;
 const NO_CHUNKS: readonly Uint8Array[] = [];
 
-/** Frames over one socket. PERF: all frames of one iteration of the event loop leave in one writev. */
+/**
+ * Frames over one socket. PERF: all frames of one iteration of the event loop leave in one writev.
+ */
 export class PeerConnection {
   readonly #socket: Socket;
   readonly #events: PeerConnectionEvents;

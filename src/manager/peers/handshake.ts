@@ -49,8 +49,8 @@ export type RejectionCode =
   | 'shuttingDown';
 
 /**
- * A manager that is rejected with one of these codes stops permanently. One such response is enough:
- * other managers may not know that its disk is an old copy, and would count its votes.
+ * A manager that is rejected with one of these codes stops permanently. One such response is
+ * enough: other managers may not know that its disk is an old copy, and would count its votes.
  */
 const FATAL_CODES = [
   'managerRemoved',
@@ -163,7 +163,11 @@ export function decodeHello(payload: Uint8Array): Hello | null {
   const raw = decodeJson(payload);
   const handshake = parseHandshake(raw);
   const to = asServer(raw?.to);
-  if (handshake === null || to === null || (raw?.purpose !== 'messages' && raw?.purpose !== 'snapshot'))
+  if (
+    handshake === null ||
+    to === null ||
+    (raw?.purpose !== 'messages' && raw?.purpose !== 'snapshot')
+  )
     return null;
   return { ...handshake, purpose: raw.purpose, to };
 }
@@ -183,7 +187,8 @@ export function decodeBoots(payload: Uint8Array): SeenBoots | null {
   return seen;
 }
 
-export const decodeWelcome = (payload: Uint8Array): Handshake | null => parseHandshake(decodeJson(payload));
+export const decodeWelcome = (payload: Uint8Array): Handshake | null =>
+  parseHandshake(decodeJson(payload));
 
 export function decodeRejection(payload: Uint8Array): HandshakeRejection {
   const raw = decodeJson(payload);

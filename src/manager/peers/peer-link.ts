@@ -46,7 +46,8 @@ export class PeerLink {
     this.#redial = null;
     this.#connection = dial(this.#context, this.server, 'messages', {
       connected: (connection) => this.#onConnected(connection),
-      frame: (type) => this.#connection?.close(type === 'rejection' ? 'rejected' : 'unexpectedFrame'),
+      frame: (type) =>
+        this.#connection?.close(type === 'rejection' ? 'rejected' : 'unexpectedFrame'),
       ended: (reason, rejected) => this.#onClosed(reason, rejected),
     });
     if (this.#connection === null) this.#onClosed('noAddress', false);
@@ -95,7 +96,8 @@ export class PeerLink {
 
   /** Sends the newest known boot of each server. */
   sendBoots(): void {
-    if (this.#isConnected) this.#connection?.write('boots', [encodeBoots(this.#context.boots.seen)]);
+    if (this.#isConnected)
+      this.#connection?.write('boots', [encodeBoots(this.#context.boots.seen)]);
   }
 
   /** Closes the connection. The next handshake checks the peer again. */

@@ -142,7 +142,8 @@ export class PeerServer {
         } else if (receiver !== null) receiver.frame(type, payload);
         else if (type === 'message') this.#onMessage(connection, hello.serverId, payload);
         else if (type === 'handoff') this.#onHandoff(connection, hello.serverId, payload);
-        else if (type === 'machineStatus') this.#onMachineStatus(connection, hello.serverId, payload);
+        else if (type === 'machineStatus')
+          this.#onMachineStatus(connection, hello.serverId, payload);
         else if (type === 'boots') this.#onBoots(connection, hello.serverId, payload);
         else
           this.#end(connection, 'unexpectedFrame', `a ${type} frame where messages are expected`);

@@ -92,8 +92,10 @@ export async function sendSnapshotTo(
         connection.write('snapshotChunk', [chunk]);
         sent += 1;
         return (
-          (await until(() => sent - acked < limit || response !== null, limits.snapshotProgressMs)) &&
-          response === null
+          (await until(
+            () => sent - acked < limit || response !== null,
+            limits.snapshotProgressMs,
+          )) && response === null
         );
       };
       let open = true;
@@ -186,7 +188,8 @@ export class SnapshotReceiver {
       this.#receivedChunks += 1;
       return true;
     }
-    if (type !== 'snapshotEnd' || decodeJson(payload)?.chunks !== this.#receivedChunks) return false;
+    if (type !== 'snapshotEnd' || decodeJson(payload)?.chunks !== this.#receivedChunks)
+      return false;
     this.#complete = true;
     return true;
   }

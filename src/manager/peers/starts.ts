@@ -97,8 +97,8 @@ export class BootCounters {
   }
 
   /**
-   * `listener` runs after each change. `outdated` are servers whose connections here belong to an old
-   * disk, and must be closed.
+   * `listener` runs after each change. `outdated` are servers whose connections here belong to an
+   * old disk, and must be closed.
    */
   onChange(listener: (outdated: readonly ServerId[]) => void): void {
     this.#listeners.push(listener);

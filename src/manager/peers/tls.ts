@@ -27,7 +27,10 @@ export function checkCertificate(
     // A string with OpenSSL's code, although its type is Error.
     const code = String(socket.authorizationError);
     if (isTimeError(code))
-      return [code === 'CERT_NOT_YET_VALID' ? 'certificateNotYetValid' : 'certificateExpired', formatValidityError('its certificate', certificate, clock)];
+      return [
+        code === 'CERT_NOT_YET_VALID' ? 'certificateNotYetValid' : 'certificateExpired',
+        formatValidityError('its certificate', certificate, clock),
+      ];
     return [
       'certificateUntrusted',
       `its certificate was not signed by the CA of cluster ${clusterId} (${code})`,

@@ -65,7 +65,7 @@ export class LeaderRole {
       heaps,
       voters,
       nameOf: (server) => members.getName(server),
-      stepAside: (reason) => this.#stepAside(reason),
+      stepDown: (reason) => this.#stepDown(reason),
       versions: members.versions.own,
       versionsKnown: () => this.versionsKnown,
       counts: this.counts,
@@ -134,7 +134,7 @@ export class LeaderRole {
    * Hands leadership over once, until this machine is well again. If the others elect this manager
    * again, there is no better one.
    */
-  #stepAside(reason: string): void {
+  #stepDown(reason: string): void {
     const { voters, logger, handOver } = this.#options;
     if (this.#steppedAside || voters().length === 1) return;
     this.#steppedAside = true;

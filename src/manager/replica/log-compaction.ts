@@ -17,8 +17,8 @@ const MARKS = 8;
 const STREAMING_FACTOR = 4;
 
 /**
- * Decides up to which index the log may be compacted. Sets a mark after every `retainedBytes / MARKS`
- * of applied entries, and compacts from mark to mark.
+ * Decides up to which index the log may be compacted. Sets a mark after every
+ * `retainedBytes / MARKS` of applied entries, and compacts from mark to mark.
  */
 export class LogCompaction {
   readonly #retainedBytes: number;

@@ -63,8 +63,8 @@ const TICK: RaftEvent = { type: 'tick' };
 const STALLED_TICK: RaftEvent = { type: 'tick', stalled: true };
 
 /**
- * Drives the Raft core. Events are stepped into the core as they arrive. An *iteration*, scheduled once
- * after them, then proposes queued commands, executes the core's effects, and starts the next
+ * Drives the Raft core. Events are stepped into the core as they arrive. An *iteration*, scheduled
+ * once after them, then proposes queued commands, executes the core's effects, and starts the next
  * write. The simulation runs the same code: time, random numbers, disk and network come in through
  * ports.
  */
@@ -138,11 +138,18 @@ export class Loop {
     const logRetentionBytes = witness
       ? Math.min(limits.logRetentionBytes, WITNESS_LOG_BYTES)
       : limits.logRetentionBytes;
-    this.machine = new StateMachine(storage, clock, random, timing.flushIntervalMs, logRetentionBytes, {
-      hotTasks: options.hotTasks,
-      eventRetention: config.eventRetention,
-      versions: this.members.versions.own,
-    });
+    this.machine = new StateMachine(
+      storage,
+      clock,
+      random,
+      timing.flushIntervalMs,
+      logRetentionBytes,
+      {
+        hotTasks: options.hotTasks,
+        eventRetention: config.eventRetention,
+        versions: this.members.versions.own,
+      },
+    );
     this.members.versions.current = () => this.machine.state.version;
     this.ticker = new Ticker(clock, timing.tickMs, (ticks, nowMs, stalledMs) =>
       this.#tick(ticks, nowMs, stalledMs),
@@ -156,7 +163,8 @@ export class Loop {
     this.groupCommit = new GroupCommit(storage, clock, {
       takeState: () => this.machine.takeWrite(),
       takeCompaction: () => this.machine.takeCompaction(this.snapshots.sending),
-      written: (seq, snapshot, state, compacted) => this.#onWritten(seq, snapshot, state, compacted),
+      written: (seq, snapshot, state, compacted) =>
+        this.#onWritten(seq, snapshot, state, compacted),
       writeFailed: (error) => this.#writeFailed(error),
     });
     this.proposals = new Proposals({

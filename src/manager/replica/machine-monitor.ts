@@ -86,7 +86,7 @@ export class MachineMonitor {
         'warn',
         'the clock of this machine differs from those of most managers: set it (NTP)',
         {
-          byMs: Math.round(this.clockOffsetMs as number),
+          skewMs: Math.round(this.clockOffsetMs as number),
         },
       );
   }

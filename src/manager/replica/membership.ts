@@ -11,7 +11,7 @@ import type { Members } from '../members/members.js';
 import {
   type PeerHealth,
   move,
-  type MembershipRequest,
+  type MemberChangeRequest,
   type MembershipDecision,
 } from '../members/requests.js';
 import { reconcile } from '../members/reconcile.js';
@@ -30,7 +30,7 @@ export interface MembershipHost {
 }
 
 interface PendingRequest {
-  readonly request: MembershipRequest;
+  readonly request: MemberChangeRequest;
   readonly deadline: number;
   readonly resolve: (entry: ManagerEntry) => void;
   readonly reject: (error: QuorateError) => void;
@@ -60,7 +60,7 @@ export class Membership {
    * follow by themselves. Rejects with a QuorateError: the reason of the rejection, or noLeader and
    * outcomeUnknown as for every write.
    */
-  request(request: MembershipRequest): Promise<ManagerEntry> {
+  request(request: MemberChangeRequest): Promise<ManagerEntry> {
     return new Promise((resolve, reject) => {
       this.#pending.push({
         request,
@@ -124,11 +124,14 @@ export class Membership {
         text: outcome.text,
         isTemporary: false,
       });
-    // All other rejections are temporary: another change or a transfer is in progress, or this leader
-    // is new.
+    // All other rejections are temporary: another change or a transfer is in progress, or this
+    // leader is new.
   }
 
-  #settle(pending: PendingRequest, decision: Exclude<MembershipDecision, { code: 'target' }>): void {
+  #settle(
+    pending: PendingRequest,
+    decision: Exclude<MembershipDecision, { code: 'target' }>,
+  ): void {
     this.#pending.splice(this.#pending.indexOf(pending), 1);
     if (decision.code === 'done') pending.resolve(decision.manager);
     else

@@ -58,8 +58,8 @@ export type AppendResult = { readonly index: LogIndex; readonly term: Term } | '
 export type BatchCompleter = (commands: readonly Command[], maxBytes: number) => Command | null;
 
 /**
- * Commands from their proposal until they are applied: first in a queue, then in batches in the log.
- * Limits count both. Commands enter the log in order.
+ * Commands from their proposal until they are applied: first in a queue, then in batches in the
+ * log. Limits count both. Commands enter the log in order.
  */
 export class Proposals {
   readonly stats: ProposalStats = {

@@ -27,8 +27,9 @@ interface Waiter {
 }
 
 /**
- * Decides when changes of the state are written to disk: at most `flushIntervalMs` after the first of them.
- * The log has them meanwhile, and a task that starts and finishes in between is written only once.
+ * Decides when changes of the state are written to disk: at most `flushIntervalMs` after the first
+ * of them. The log has them meanwhile, and a task that starts and finishes in between is written
+ * only once.
  *
  * All managers apply the same entries at the same time. Each uses a random share of its limits, or
  * all would block to encode their changes at once, and no quorum would be left to commit new

@@ -4,7 +4,9 @@ import { QuorateError } from '../../protocol/errors.js';
 const BURST_MS = 500;
 const MAX_WAIT_MS = 4000;
 
-/** Delays writes, in order, to the rate that the managers' disks can take (shared/disk-space.ts). */
+/**
+ * Delays writes, in order, to the rate that the managers' disks can take (shared/disk-space.ts).
+ */
 export class WritePacer {
   readonly #clock: Clock;
   /** When the admitted writes have used up their share of the rate. */

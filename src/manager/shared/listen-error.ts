@@ -11,7 +11,12 @@ export class ListenError extends Error {
 }
 
 /** Maps a known socket error to a ListenError. Returns other errors unchanged. */
-export function listenError(error: unknown, subject: string, endpoint: Endpoint, flags: string): unknown {
+export function listenError(
+  error: unknown,
+  subject: string,
+  endpoint: Endpoint,
+  flags: string,
+): unknown {
   const { code, message } = error as NodeJS.ErrnoException;
   const address = `${endpoint.host}:${endpoint.port}`;
   if (code === 'EADDRINUSE')

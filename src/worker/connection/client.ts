@@ -77,7 +77,11 @@ export class ConnectionClient implements ConnectionPort {
       }
       case 'request':
         void this.#readLog(event.request.log).then((log) =>
-          this.#post({ type: 'response', address: event.address, response: { responseTo: event.request.requestId, log } }),
+          this.#post({
+            type: 'response',
+            address: event.address,
+            response: { responseTo: event.request.requestId, log },
+          }),
         );
         return;
       case 'summary':
@@ -154,7 +158,8 @@ export class ConnectionClient implements ConnectionPort {
       };
       this.#pending.set(id, {
         onMessage: (message) => {
-          if ('response' in message) settle({ kind: 'ok', response: message.response as ResponseOf<Name> });
+          if ('response' in message)
+            settle({ kind: 'ok', response: message.response as ResponseOf<Name> });
           else if ('problem' in message) settle({ kind: 'rejected', problem: message.problem });
         },
         onError: (sent, reason) => settle(unreachable(sent, reason)),

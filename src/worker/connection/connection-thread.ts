@@ -7,8 +7,18 @@ import { systemClock } from '../../clock.js';
 import { systemRandom } from '../../random.js';
 import { inspectMainThread } from './inspect-main.js';
 import { WorkerKeys } from './keys.js';
-import { ManagerConnections, type ConnectionCommand, type ConnectionEvent } from './manager-connections.js';
-import { type OpenCommand, MESSAGE_COUNT, type ThreadData, type Envelope, TICK_COUNT } from './thread.js';
+import {
+  ManagerConnections,
+  type ConnectionCommand,
+  type ConnectionEvent,
+} from './manager-connections.js';
+import {
+  type OpenCommand,
+  MESSAGE_COUNT,
+  type ThreadData,
+  type Envelope,
+  TICK_COUNT,
+} from './thread.js';
 import { createDialer } from './websocket.js';
 
 const { counts, port } = workerData as ThreadData;
@@ -64,7 +74,10 @@ function emit(worker: number, event: ConnectionEvent): void {
   });
 }
 
-const workers = new Map<number, { readonly connections: ManagerConnections; readonly keys: WorkerKeys }>();
+const workers = new Map<
+  number,
+  { readonly connections: ManagerConnections; readonly keys: WorkerKeys }
+>();
 
 port.on('message', (commands: readonly Envelope<ConnectionCommand | OpenCommand>[]) => {
   for (const [worker, command] of commands) {

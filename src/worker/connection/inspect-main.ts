@@ -8,7 +8,11 @@ export const LOOP_BLOCKED = 'quorate.loopBlocked';
  * function there. Only the inspector of Node.js can do this. Native code such as execSync is
  * interrupted when it returns.
  */
-export function inspectMainThread(blockedMs: number, tick: number, onResult: (recheckMs: number) => void): void {
+export function inspectMainThread(
+  blockedMs: number,
+  tick: number,
+  onResult: (recheckMs: number) => void,
+): void {
   const session = new Session();
   session.connectToMainThread();
   const expression = `globalThis[Symbol.for('${LOOP_BLOCKED}')]?.(${Math.round(blockedMs)}, ${tick})`;

@@ -101,7 +101,11 @@ export class WorkerKeys {
 
   /** Records a rejected connection. If the certificate was the cause, the retry replaces it. */
   onRejected(tls: TlsOptions, code: ErrorCode): void {
-    if (tls !== this.#current?.tls || !(isPermanent(code) || code === 'certificateExpired' || code === 'certificateNotYetValid')) return;
+    if (
+      tls !== this.#current?.tls ||
+      !(isPermanent(code) || code === 'certificateExpired' || code === 'certificateNotYetValid')
+    )
+      return;
     this.#rejection = code;
     if (code === 'certificateRevoked' && this.#privateKey === tls.key && this.#hasJoinToken)
       this.#privateKey = null;
@@ -113,7 +117,12 @@ export class WorkerKeys {
 
   #hasWrongDates({ validAt, expiresAt }: ParsedKeys): boolean {
     const nowMs = this.#clock.wallMs();
-    return nowMs < validAt || nowMs >= expiresAt || this.#rejection === 'certificateExpired' || this.#rejection === 'certificateNotYetValid';
+    return (
+      nowMs < validAt ||
+      nowMs >= expiresAt ||
+      this.#rejection === 'certificateExpired' ||
+      this.#rejection === 'certificateNotYetValid'
+    );
   }
 
   /** Whether the worker authenticates with a certificate instead of its token. */
@@ -148,7 +157,9 @@ export class WorkerKeys {
   }
 
   get #hasJoinToken(): boolean {
-    return this.#credentials.token !== null && parseToken(this.#credentials.token)?.caFingerprint != null;
+    return (
+      this.#credentials.token !== null && parseToken(this.#credentials.token)?.caFingerprint != null
+    );
   }
 
   #isRenewalDue(current: ParsedKeys): boolean {

@@ -173,7 +173,10 @@ export class ManagerConnections {
 
   /** Tells every manager, because one that was cut off may still run in an old timeline. */
   #announceCluster(cluster: ClusterRef | null): void {
-    if (cluster === null || (cluster.id === this.#cluster?.id && cluster.timeline === this.#cluster.timeline))
+    if (
+      cluster === null ||
+      (cluster.id === this.#cluster?.id && cluster.timeline === this.#cluster.timeline)
+    )
       return;
     this.#cluster = cluster;
     for (const connection of this.#connections.values()) this.#sendHello(connection);
@@ -240,7 +243,10 @@ export class ManagerConnections {
     };
     const socket = this.#dial(connection.address, events, this.#cluster?.id ?? null);
     const connectTimer = this.#clock.after(connection.connectTimeoutMs, () => {
-      connection.connectTimeoutMs = Math.min(MAX_CONNECT_TIMEOUT_MS, connection.connectTimeoutMs * 2);
+      connection.connectTimeoutMs = Math.min(
+        MAX_CONNECT_TIMEOUT_MS,
+        connection.connectTimeoutMs * 2,
+      );
       socket.close();
     });
     connection.socket = socket;
@@ -275,7 +281,10 @@ export class ManagerConnections {
     this.#failPending(connection, reason);
     if (this.#closed) return;
     const allDisconnected = ![...this.#connections.values()].some((other) => other.open);
-    const waitMs = Math.min(connection.retryMs, allDisconnected ? MAX_DISCONNECTED_RETRY_MS : MAX_RETRY_MS);
+    const waitMs = Math.min(
+      connection.retryMs,
+      allDisconnected ? MAX_DISCONNECTED_RETRY_MS : MAX_RETRY_MS,
+    );
     connection.retryMs = Math.min(MAX_RETRY_MS, connection.retryMs * (allDisconnected ? 2 : 4));
     connection.redial = this.#clock.after(jitter(this.#random, waitMs), () =>
       this.#reconnect(connection, MAX_RETRY_MS - waitMs),
@@ -296,13 +305,18 @@ export class ManagerConnections {
    */
   #reconnect(connection: Connection, standbyDelayMs: number): void {
     if (this.#reachesLeader())
-      connection.redial = this.#clock.after(jitter(this.#random, standbyDelayMs), () => this.#connect(connection));
+      connection.redial = this.#clock.after(jitter(this.#random, standbyDelayMs), () =>
+        this.#connect(connection),
+      );
     else this.#connect(connection);
   }
 
   #reachesLeader(): boolean {
     const leaderInfo = this.#bestInformed()?.leaderInfo;
-    return leaderInfo != null && (leaderInfo.ready || this.#connections.get(leaderInfo.address as string)?.open === true);
+    return (
+      leaderInfo != null &&
+      (leaderInfo.ready || this.#connections.get(leaderInfo.address as string)?.open === true)
+    );
   }
 
   /** PERF: responses for the main thread are not parsed here. */
@@ -323,7 +337,11 @@ export class ManagerConnections {
       Extract<FromManager, { readonly leader: unknown }> & ManagerRequest
     >;
     if (message.requestId !== undefined)
-      this.#emit({ type: 'request', address: connection.address, request: message as ManagerRequest });
+      this.#emit({
+        type: 'request',
+        address: connection.address,
+        request: message as ManagerRequest,
+      });
     if (message.leader === undefined) return;
     connection.leaderInfo = message.leader;
     const { term, address, ready } = message.leader;
@@ -339,10 +357,21 @@ export class ManagerConnections {
       this.#failPending(connection, connection.status);
   }
 
-  #send({ address, id, text, timeoutMs, stream }: Extract<ConnectionCommand, { readonly type: 'send' }>): void {
+  #send({
+    address,
+    id,
+    text,
+    timeoutMs,
+    stream,
+  }: Extract<ConnectionCommand, { readonly type: 'send' }>): void {
     const connection = this.#connections.get(address);
     if (connection === undefined || !connection.open || connection.socket === null) {
-      this.#emit({ type: 'broken', id, sent: false, reason: connection?.status ?? 'no such manager' });
+      this.#emit({
+        type: 'broken',
+        id,
+        sent: false,
+        reason: connection?.status ?? 'no such manager',
+      });
       return;
     }
     const timer = this.#clock.after(timeoutMs, () => {
@@ -357,7 +386,10 @@ export class ManagerConnections {
     connection.pending.set(id, {
       timer,
       stream,
-      relayTerm: connection.leaderInfo?.ready === false ? connection.leaderInfo.term : Number.POSITIVE_INFINITY,
+      relayTerm:
+        connection.leaderInfo?.ready === false
+          ? connection.leaderInfo.term
+          : Number.POSITIVE_INFINITY,
     });
     connection.socket.send(text);
   }
@@ -395,10 +427,15 @@ export class ManagerConnections {
       this.#heartbeat.timer = next();
       const connection = this.#connections.get(config.address);
       if (connection === undefined || !connection.open) return;
-      if (this.#clock.nowMs() - connection.lastMessageAt > config.silenceMs) connection.socket?.close();
+      if (this.#clock.nowMs() - connection.lastMessageAt > config.silenceMs)
+        connection.socket?.close();
       else
         this.#write(connection, {
-          heartbeat: { nodeId: config.nodeId, session: config.session, blockedMs: Math.round(this.#blockedMs()) },
+          heartbeat: {
+            nodeId: config.nodeId,
+            session: config.session,
+            blockedMs: Math.round(this.#blockedMs()),
+          },
           ack: connection.updatesReceived,
         });
     };
@@ -418,14 +455,17 @@ export class ManagerConnections {
     const target = this.#closed ? null : this.#chooseTarget();
     this.#emit({
       type: 'summary',
-      text: [...this.#connections.values()].map((connection) => `${connection.address}: ${connection.status}`).join('; '),
+      text: [...this.#connections.values()]
+        .map((connection) => `${connection.address}: ${connection.status}`)
+        .join('; '),
       permanentError: this.#permanentError,
     });
     if (target === this.#target) return;
     this.#target = target;
     this.#emit({ type: 'target', address: target });
     const leaderInfo = target === null ? null : this.#connections.get(target)?.leaderInfo;
-    if (leaderInfo?.ready === true) this.#failStaleRequests(leaderInfo.term, `${target} leads term ${leaderInfo.term}`);
+    if (leaderInfo?.ready === true)
+      this.#failStaleRequests(leaderInfo.term, `${target} leads term ${leaderInfo.term}`);
   }
 
   /**
@@ -435,7 +475,10 @@ export class ManagerConnections {
   #failStaleRequests(term: number, reason: string): void {
     for (const connection of this.#connections.values()) {
       const { leaderInfo } = connection;
-      if (leaderInfo !== null && (leaderInfo.term < term || (leaderInfo.term === term && !leaderInfo.ready)))
+      if (
+        leaderInfo !== null &&
+        (leaderInfo.term < term || (leaderInfo.term === term && !leaderInfo.ready))
+      )
         this.#failPending(connection, reason);
     }
   }
@@ -460,7 +503,8 @@ export class ManagerConnections {
       if (
         leaderInfo === null ||
         leaderInfo.address === null ||
-        (newest !== null && (leaderInfo.term < newest.term || (leaderInfo.term === newest.term && !leaderInfo.ready)))
+        (newest !== null &&
+          (leaderInfo.term < newest.term || (leaderInfo.term === newest.term && !leaderInfo.ready)))
       )
         continue;
       newest = leaderInfo;
@@ -480,8 +524,8 @@ export class ManagerConnections {
     const leader = this.#connections.get(newest.address as string);
     // The leader itself will say when it is ready.
     if (leader === undefined || leader.open) return null;
-    // Only a recent response justifies a relay. After the leader's death, thousands of workers would
-    // otherwise use one.
+    // Only a recent response justifies a relay. After the leader's death, thousands of workers
+    // would otherwise use one.
     const relayAt = leader.unreachableAt + RELAY_DELAY_MS;
     if (source.lastMessageAt >= relayAt) return source.address;
     this.#relayTimer = this.#clock.after(Math.max(1, relayAt - this.#clock.nowMs()), () =>

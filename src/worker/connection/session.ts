@@ -73,7 +73,7 @@ const STREAM_BROKEN = 'the assignment stream ended unexpectedly';
  * failover it does the same with the next leader. Tasks keep running while no manager can be
  * reached.
  */
-export class Session {
+export class WorkerSession {
   readonly stats: SessionStats = { registrations: 0, reports: 0, items: 0, updates: 0 };
   readonly #options: SessionOptions;
   readonly #attempts: Attempts;
@@ -167,7 +167,13 @@ export class Session {
   reportSync(timeoutMs: number): void {
     if (this.#leaderAddress === null) return;
     this.#outbox.requeue();
-    sendLastReport(this.#connection, this.#leaderAddress, this.#registration(), this.#outbox, timeoutMs);
+    sendLastReport(
+      this.#connection,
+      this.#leaderAddress,
+      this.#registration(),
+      this.#outbox,
+      timeoutMs,
+    );
   }
 
   /** Registers again, because the node spec has changed. Attempts keep running. */
@@ -219,7 +225,10 @@ export class Session {
         continue;
       }
       if (rejection !== null)
-        throw new QuorateError(rejection.code, `the managers reject this worker: ${rejection.detail}`);
+        throw new QuorateError(
+          rejection.code,
+          `the managers reject this worker: ${rejection.detail}`,
+        );
       this.#logger.log(
         'warn',
         'no leader is found: running tasks continue, and no new ones arrive',
@@ -241,12 +250,24 @@ export class Session {
   }
 
   #registration(): BodyOf<'registerNode'> {
-    const { nodeId, labels, capacity, devices, secrets, limits, capabilities, incarnation, metrics } =
-      this.#options;
-    // The epoch of an finished attempt must stay valid until its report is acknowledged, so it is held
-    // like one that runs.
+    const {
+      nodeId,
+      labels,
+      capacity,
+      devices,
+      secrets,
+      limits,
+      capabilities,
+      incarnation,
+      metrics,
+    } = this.#options;
+    // The epoch of an finished attempt must stay valid until its report is acknowledged, so it is
+    // held like one that runs.
     const held = new Map(
-      [...this.#attempts.held(), ...this.#outbox.unacknowledged()].map((attempt) => [attempt.epoch, attempt]),
+      [...this.#attempts.held(), ...this.#outbox.unacknowledged()].map((attempt) => [
+        attempt.epoch,
+        attempt,
+      ]),
     );
     return {
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
@@ -280,7 +301,8 @@ export class Session {
       this.#onRegistered(leader, result.response, body.held);
       return result.response;
     }
-    if (result.kind === 'unreachable') this.#connection.markFailed(leader, `not reached (${result.reason})`);
+    if (result.kind === 'unreachable')
+      this.#connection.markFailed(leader, `not reached (${result.reason})`);
     else {
       const { code, detail, retryAfterMs } = result.problem;
       this.#logger.log(
@@ -410,7 +432,11 @@ export class Session {
         this.#connection.markFailed(leader, `${code} (${detail})`);
         return 'lost';
       }
-      await pause(this.#clock, jitter(this.#options.random, 2 * (retryAfterMs ?? RETRY_MS)), signal);
+      await pause(
+        this.#clock,
+        jitter(this.#options.random, 2 * (retryAfterMs ?? RETRY_MS)),
+        signal,
+      );
       if (signal.aborted) return 'lost';
     }
   }
@@ -419,7 +445,7 @@ export class Session {
   #onUpdate(leader: string, update: AssignmentUpdate): SessionEnd | null {
     this.stats.updates++;
     switch (update.type) {
-      case 'beat':
+      case 'heartbeat':
         return update.term < this.#latestVersion.term ? this.#leaveDeposed(leader) : null;
       case 'end':
         if (update.reason === 'sessionSuperseded') return 'superseded';
@@ -447,7 +473,8 @@ export class Session {
     this.#latestVersion = { term: update.term, revision: update.revision };
     const plan = reconcile(update, {
       running: attempts.epochs(),
-      isKnown: (epoch) => attempts.has(epoch) || outbox.hasOutcome(epoch) || finishedEpochs.has(epoch),
+      isKnown: (epoch) =>
+        attempts.has(epoch) || outbox.hasOutcome(epoch) || finishedEpochs.has(epoch),
     });
     for (const { epoch, reason } of plan.stop) attempts.stop(epoch, reason);
     for (const { taskId, epoch } of plan.neverStarted) attempts.neverStarted(taskId, epoch);

@@ -43,7 +43,8 @@ let shared: SharedThread | null = null;
 let lastWorker = 0;
 
 /** How often the main loop has ticked, or -1 without a connection thread. */
-export const getTickCount = (): number => (shared === null ? -1 : Atomics.load(shared.counts, TICK_COUNT));
+export const getTickCount = (): number =>
+  shared === null ? -1 : Atomics.load(shared.counts, TICK_COUNT);
 
 /**
  * Opens the connections of one worker in the connection thread. That thread responds to the
@@ -95,7 +96,11 @@ function dispatch(state: SharedThread, events: readonly Envelope<ConnectionEvent
 }
 
 /** Blocks until messages arrive. Returns those for this worker, and dispatches the rest. */
-function receive(state: SharedThread, worker: number, timeoutMs: number): readonly ConnectionEvent[] {
+function receive(
+  state: SharedThread,
+  worker: number,
+  timeoutMs: number,
+): readonly ConnectionEvent[] {
   flush(state);
   const messageCount = Atomics.load(state.counts, MESSAGE_COUNT);
   const next = (): readonly Envelope<ConnectionEvent>[] | undefined =>

@@ -4,7 +4,7 @@ import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { Executors } from '../task/attempts.js';
 import { findDockerSocket } from './docker/client.js';
-import { ContainerExecutor, type ContainerOptions } from './docker/executor.js';
+import { ContainerExecutor, type ContainerExecutorOptions } from './docker/executor.js';
 import { ALLOW_ALL } from './docker/policy.js';
 import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from '../resources/cgroups.js';
 import type { Devices } from '../resources/devices.js';
@@ -146,7 +146,7 @@ export function getThreadCount({ threads = availableParallelism() }: WorkerOptio
 /** Returns null if tasks may not run containers here. */
 export function createContainerExecutor(
   options: WorkerOptions,
-  rest: Omit<ContainerOptions, 'socket' | 'policy' | 'limits'>,
+  rest: Omit<ContainerExecutorOptions, 'socket' | 'policy' | 'limits'>,
 ): ContainerExecutor | null {
   const { containers = options.exec !== false && runsProgramsByDefault(options), executors } =
     options;

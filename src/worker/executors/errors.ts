@@ -61,7 +61,11 @@ function formatCause(cause: unknown): string {
 function toErrorChain(error: unknown): SerializedError[] {
   const chain: SerializedError[] = [];
   try {
-    for (let next = error; next instanceof Error && chain.length < MAX_CHAIN_LENGTH; next = next.cause) {
+    for (
+      let next = error;
+      next instanceof Error && chain.length < MAX_CHAIN_LENGTH;
+      next = next.cause
+    ) {
       const { name, message } = next;
       const { code } = next as { readonly code?: unknown };
       const known = typeof code === 'number' ? Number.isFinite(code) : typeof code === 'string';
@@ -83,7 +87,9 @@ function toErrorChain(error: unknown): SerializedError[] {
 
 function isNonRetryable(error: unknown): boolean {
   try {
-    return error instanceof Error && (error as { readonly nonRetryable?: unknown }).nonRetryable === true;
+    return (
+      error instanceof Error && (error as { readonly nonRetryable?: unknown }).nonRetryable === true
+    );
   } catch {
     return false;
   }

@@ -130,7 +130,8 @@ export class OutputRing {
   /** Drops the oldest parts: an even number of them, so that the first one is still of stdout. */
   #dropOldestSegments(): void {
     const surplus = this.#segments.length - MAX_SEGMENTS;
-    for (const length of this.#segments.splice(0, surplus + (surplus % 2))) this.#droppedBytes += length;
+    for (const length of this.#segments.splice(0, surplus + (surplus % 2)))
+      this.#droppedBytes += length;
   }
 }
 
@@ -292,11 +293,19 @@ function withOutputSoFar(store: OutputStore, { bytes, segments }: OutputChunk): 
 }
 
 /** `isComplete` returns whether the output is complete and ends at this position. */
-export function toLogResponse(chunk: OutputChunk, isComplete: (to: number) => boolean): NonNullable<LogResponse> {
+export function toLogResponse(
+  chunk: OutputChunk,
+  isComplete: (to: number) => boolean,
+): NonNullable<LogResponse> {
   const end = chunk.from + chunk.bytes.length;
   const whole = isComplete(end) ? chunk : trimPartialCharacter(chunk);
   const to = whole.from + whole.bytes.length;
-  return { ...encodeOutput(whole.bytes, whole.segments), from: whole.from, to, finished: isComplete(to) };
+  return {
+    ...encodeOutput(whole.bytes, whole.segments),
+    from: whole.from,
+    to,
+    finished: isComplete(to),
+  };
 }
 
 /** Cuts off an incomplete character (UTF-8) at the end. The next chunk has all of it. */
@@ -309,5 +318,9 @@ function trimPartialCharacter(chunk: OutputChunk): OutputChunk {
   const surplus = bytes.length - lead;
   const last = segments.at(-1) ?? 0;
   if (lead <= 0 || surplus >= length || last < surplus) return chunk;
-  return { from, bytes: bytes.subarray(0, lead), segments: [...segments.slice(0, -1), last - surplus] };
+  return {
+    from,
+    bytes: bytes.subarray(0, lead),
+    segments: [...segments.slice(0, -1), last - surplus],
+  };
 }

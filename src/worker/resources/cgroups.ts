@@ -18,7 +18,11 @@ export interface CgroupPath {
  * `groups` is the text of /proc/self/cgroup, `mounts` that of /proc/self/mountinfo. Returns null if
  * the controller is not mounted.
  */
-export function parseCgroupPath(controller: CgroupController, groups: string, mounts: string): CgroupPath | null {
+export function parseCgroupPath(
+  controller: CgroupController,
+  groups: string,
+  mounts: string,
+): CgroupPath | null {
   const mounted = mounts.split('\n').flatMap((line) => {
     const [before = '', after = ''] = line.split(' - ');
     const [, , , root = '', mount = ''] = before.split(' ');
@@ -64,7 +68,10 @@ export function findOwnCgroup(controller: CgroupController): CgroupPath | null {
 }
 
 /** The lowest limit of a group and its ancestors (bytes, millicores or processes), or Infinity. */
-export function readEffectiveLimit(controller: CgroupController, { version, mount, directory }: CgroupPath): number {
+export function readEffectiveLimit(
+  controller: CgroupController,
+  { version, mount, directory }: CgroupPath,
+): number {
   let least = Number.POSITIVE_INFINITY;
   for (let group = directory; group.startsWith(mount); group = dirname(group))
     least = Math.min(least, readLimit(controller, version, group));
@@ -73,7 +80,8 @@ export function readEffectiveLimit(controller: CgroupController, { version, moun
 
 /** The limit of one group, without its ancestors. */
 export function readLimit(controller: CgroupController, version: 1 | 2, group: string): number {
-  const readFields = (name: string): string[] => (tryReadFile(join(group, name)) ?? '').trim().split(' ');
+  const readFields = (name: string): string[] =>
+    (tryReadFile(join(group, name)) ?? '').trim().split(' ');
   const amount = (text: string | undefined): number =>
     text !== undefined && /^\d+$/.test(text) ? Number(text) : Number.POSITIVE_INFINITY;
   if (controller === 'memory')

@@ -57,6 +57,8 @@ export class Devices {
   }
 
   #ids(kind: string, matches: (state: DeviceState) => boolean): string[] {
-    return [...(this.#states.get(kind) ?? [])].filter(([, state]) => matches(state)).map(([id]) => id);
+    return [...(this.#states.get(kind) ?? [])]
+      .filter(([, state]) => matches(state))
+      .map(([id]) => id);
   }
 }

@@ -39,13 +39,15 @@ export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[
     child.stdout?.setEncoding('utf8').on('data', (chunk: string) => {
       text += chunk;
     });
-    // 'close' follows. EACCES: this user may not read a directory in PATH, and the other directories have
-    // no nvidia-smi.
+    // 'close' follows. EACCES: this user may not read a directory in PATH, and the other
+    // directories have no nvidia-smi.
     child.on('error', (error: NodeJS.ErrnoException) =>
       end([], error.code === 'ENOENT' || error.code === 'EACCES' ? null : error.message),
     );
     child.on('close', (code, signal) =>
-      code === 0 ? end(parseGpuList(text)) : end([], `it ended with ${signal ?? `exit code ${code}`}`),
+      code === 0
+        ? end(parseGpuList(text))
+        : end([], `it ended with ${signal ?? `exit code ${code}`}`),
     );
   });
 }

@@ -379,10 +379,14 @@ export class Attempts {
         );
       else
         attempt.run =
-          secretsFailure === null ? executor.start(assignment, hooks, attempt.resources) : finishedAttempt(secretsFailure);
+          secretsFailure === null
+            ? executor.start(assignment, hooks, attempt.resources)
+            : finishedAttempt(secretsFailure);
     } catch (error) {
       // Executors must not throw. If one does, only this attempt fails, not the worker.
-      attempt.run = finishedAttempt(failure(`the ${run.type} executor failed: ${safeString(error)}`));
+      attempt.run = finishedAttempt(
+        failure(`the ${run.type} executor failed: ${safeString(error)}`),
+      );
     }
     // PERF: most tasks have no timeout, and need no timer.
     if (timeout > 0)
@@ -416,7 +420,10 @@ export class Attempts {
 
   #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {
     const { assignment, next } = attempt;
-    const outcome = attempt.mask === null ? unmasked : { ...unmasked, result: attempt.mask.result(unmasked.result) };
+    const outcome =
+      attempt.mask === null
+        ? unmasked
+        : { ...unmasked, result: attempt.mask.result(unmasked.result) };
     attempt.timeout?.cancel();
     this.#logs.end(assignment);
     if (assignment.devices !== undefined) this.#releaseDevices(attempt);
@@ -430,7 +437,10 @@ export class Attempts {
       });
     } else {
       this.stats[outcome.state]++;
-      this.ends.count(outcome.state, assignment.run.type === 'handler' ? assignment.run.name : null);
+      this.ends.count(
+        outcome.state,
+        assignment.run.type === 'handler' ? assignment.run.name : null,
+      );
       this.runSeconds?.observe((this.#clock.nowMs() - attempt.startedAt) / 1000);
       if (outcome.state === 'failed' && assignment.run.type === 'handler')
         this.#logger.log('warn', 'a handler failed', {

@@ -64,7 +64,9 @@ export class LogStore implements OutputStoreFactory {
     this.#maxBytes = options.maxBytes ?? getDefaultMaxBytes(this.#directory);
     const found = readdirSync(this.#directory).flatMap((file) => {
       const [, epoch, retentionMs, taskId] = NAME.exec(file) ?? [];
-      return taskId === undefined ? [] : [{ epoch: Number(epoch), retentionMs: Number(retentionMs), taskId }];
+      return taskId === undefined
+        ? []
+        : [{ epoch: Number(epoch), retentionMs: Number(retentionMs), taskId }];
     });
     for (const { epoch, retentionMs, taskId } of found.sort((a, b) => a.epoch - b.epoch)) {
       const path = this.#buildPath(epoch, retentionMs, taskId);
@@ -163,7 +165,8 @@ export class LogStore implements OutputStoreFactory {
     this.#entries.delete(epoch);
     this.bytes -= entry.bytes;
     // The data file last: if the process crashes in between, the next one finds the log by it.
-    for (const path of [segmentsPath(entry.path), dataPath(entry.path)]) rmSync(path, { force: true });
+    for (const path of [segmentsPath(entry.path), dataPath(entry.path)])
+      rmSync(path, { force: true });
   }
 }
 

@@ -97,11 +97,15 @@ export class MaskedStream {
   }
 
   /** Finds the first value in the text, and the longest of those that begin there. */
-  #findMatch(text: string, from: number): { readonly offset: number; readonly length: number } | null {
+  #findMatch(
+    text: string,
+    from: number,
+  ): { readonly offset: number; readonly length: number } | null {
     let first: { readonly offset: number; readonly length: number } | null = null;
     for (const value of this.#values) {
       const offset = text.indexOf(value, from);
-      if (offset >= 0 && (first === null || offset < first.offset)) first = { offset, length: value.length };
+      if (offset >= 0 && (first === null || offset < first.offset))
+        first = { offset, length: value.length };
     }
     return first;
   }

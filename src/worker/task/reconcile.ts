@@ -47,7 +47,8 @@ export function reconcile(update: StateUpdate, local: LocalAttempts): ReconcileP
   }
   for (const assignment of assignments) {
     if (local.isKnown(assignment.epoch)) continue;
-    if (update.stop.length > 0 && update.stop.some((stop) => stop.epoch === assignment.epoch)) continue;
+    if (update.stop.length > 0 && update.stop.some((stop) => stop.epoch === assignment.epoch))
+      continue;
     plan.start.push(assignment);
   }
   return plan;

@@ -9,7 +9,7 @@ import { createOutcome, toReportedResult } from '../executors/executor.js';
 import { MAX_REPORT_BYTES, MAX_REPORT_ITEMS } from './last-report.js';
 import type { ConnectionPort } from '../connection/port.js';
 import type { FinishedEpochs } from './reconcile.js';
-import type { Outbox, ReportItem } from './reports.js';
+import type { Outbox, PendingReport } from './reports.js';
 
 /** `nodeId` and `connection` can change while the worker runs, so they are read at each use. */
 export interface ReportSenderOptions {
@@ -61,7 +61,11 @@ export class ReportSender {
   }
 
   /** Runs until `signal` is aborted, or until this manager does not accept reports any more. */
-  async run(leader: string, { session }: RegisterResponse, signal: AbortSignal): Promise<ReportsEnd> {
+  async run(
+    leader: string,
+    { session }: RegisterResponse,
+    signal: AbortSignal,
+  ): Promise<ReportsEnd> {
     const { outbox, clock, random } = this.#options;
     signal.addEventListener('abort', () => this.#wakeSoon(), { once: true });
     let failures = 0;
@@ -97,14 +101,14 @@ export class ReportSender {
     return 'lost';
   }
 
-  #onResponse(items: readonly ReportItem[], { verdicts, revision }: ReportsResponse): void {
+  #onResponse(items: readonly PendingReport[], { verdicts, revision }: ReportsResponse): void {
     const { attempts, outbox, logger } = this.#options;
     this.#stats.reports++;
     this.#stats.items += items.length;
     this.#maxItems = Math.min(MAX_REPORT_ITEMS, this.#maxItems * 2);
     outbox.acknowledge();
     for (let index = 0; index < items.length; index++) {
-      const { taskId, epoch, state } = items[index] as ReportItem;
+      const { taskId, epoch, state } = items[index] as PendingReport;
       const verdict = verdicts[index];
       if (state !== 'running') this.#finishedEpochs.add(epoch, revision);
       if (verdict === 'accepted') continue;
@@ -121,7 +125,7 @@ export class ReportSender {
   /** Returns why reports to this manager must end, or null if the report can be sent again. */
   #onFailure(
     leader: string,
-    items: readonly ReportItem[],
+    items: readonly PendingReport[],
     result: RequestResult<'reportNode'>,
   ): ReportsEnd | null {
     const { connection, logger } = this.#options;
@@ -162,7 +166,7 @@ export class ReportSender {
    * An item that managers always reject must not block the others. Smaller reports find it. It is
    * then replaced by a plain failure, and dropped if that is rejected, too.
    */
-  #isolateRejected(items: readonly ReportItem[], detail: string): void {
+  #isolateRejected(items: readonly PendingReport[], detail: string): void {
     const { outbox, logger } = this.#options;
     if (items.length > 1) {
       this.#maxItems = Math.max(1, items.length >> 1);
@@ -172,7 +176,9 @@ export class ReportSender {
     if (item === undefined) return;
     const { taskId, epoch } = item;
     logger.log('error', 'a manager rejected the report of an attempt', { taskId, epoch, detail });
-    const failed = createOutcome('failed', { error: `${REJECTED_PREFIX} ${detail}`.slice(0, 1000) });
+    const failed = createOutcome('failed', {
+      error: `${REJECTED_PREFIX} ${detail}`.slice(0, 1000),
+    });
     if (item.state !== 'running' && item.result?.error?.startsWith(REJECTED_PREFIX) !== true)
       outbox.end(
         { taskId, epoch, state: failed.state, result: toReportedResult(failed.result) },

@@ -2,15 +2,15 @@ import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { ReportsBody } from '../../protocol/worker-schemas.js';
 import type { Progress } from '../../model/model.js';
 
-export type ReportItem = ReportsBody['items'][number];
-export type OutcomeItem = Exclude<ReportItem, { readonly state: 'running' }>;
+export type PendingReport = ReportsBody['items'][number];
+export type OutcomeItem = Exclude<PendingReport, { readonly state: 'running' }>;
 
 interface Entry {
-  readonly item: ReportItem;
+  readonly item: PendingReport;
   readonly bytes: number;
 }
 
-const isOutcome = (item: ReportItem): item is OutcomeItem => item.state !== 'running';
+const isOutcome = (item: PendingReport): item is OutcomeItem => item.state !== 'running';
 const RUNNING_BYTES = 150;
 
 /**
@@ -39,7 +39,10 @@ export class Outbox {
 
   /** Attempts that finished here and whose outcome the cluster has not acknowledged. */
   unacknowledged(): { taskId: string; epoch: number }[] {
-    return [...this.#outcomes.values()].map(({ item }) => ({ taskId: item.taskId, epoch: item.epoch }));
+    return [...this.#outcomes.values()].map(({ item }) => ({
+      taskId: item.taskId,
+      epoch: item.epoch,
+    }));
   }
 
   running(taskId: string, epoch: number, progress: Progress | null): void {
@@ -67,8 +70,8 @@ export class Outbox {
   }
 
   /** Returns the oldest items. They are in flight until `acknowledge` or `requeue`. */
-  take(maxItems: number, maxBytes: number): ReportItem[] {
-    const items: ReportItem[] = [];
+  take(maxItems: number, maxBytes: number): PendingReport[] {
+    const items: PendingReport[] = [];
     let bytes = 0;
     for (const [epoch, entry] of this.#pending) {
       bytes += entry.bytes;

@@ -42,7 +42,10 @@ export class StoredLog implements OutputStore {
       return;
     }
     try {
-      this.#files ??= { data: create(dataPath(this.#path)), segments: create(segmentsPath(this.#path)) };
+      this.#files ??= {
+        data: create(dataPath(this.#path)),
+        segments: create(segmentsPath(this.#path)),
+      };
       if (stream !== this.#stream) {
         const position = Buffer.alloc(POSITION_BYTES);
         position.writeBigUInt64BE(BigInt(this.total));

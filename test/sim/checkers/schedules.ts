@@ -31,7 +31,9 @@ export class ScheduleChecker {
   /** Describes the schedules that are overdue at `at`. */
   late(atMs: number): string[] {
     return [...this.#accounts].flatMap(([id, { paused, nextDueAt }]) =>
-      !paused && nextDueAt < atMs ? [`${id}, due at ${nextDueAt}, overdue by ${atMs - nextDueAt} ms`] : [],
+      !paused && nextDueAt < atMs
+        ? [`${id}, due at ${nextDueAt}, overdue by ${atMs - nextDueAt} ms`]
+        : [],
     );
   }
 
@@ -98,7 +100,8 @@ export class ScheduleChecker {
     const { everyMs, catchUp } = account;
     const due = runs.map(({ dueAt }) => dueAt);
     const all: number[] = [];
-    for (let each = account.nextDueAt; each < (nextDueAt as number); each += everyMs) all.push(each);
+    for (let each = account.nextDueAt; each < (nextDueAt as number); each += everyMs)
+      all.push(each);
     // These are the due times before the next one, regardless of the leader's clock.
     if (nextDueAt !== account.nextDueAt + all.length * everyMs)
       fail(

@@ -2,7 +2,11 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from 'tap';
-import { currentContext, updateContextManagers, writeContexts } from '../../../src/cli/lib/contexts.js';
+import {
+  currentContext,
+  updateContextManagers,
+  writeContexts,
+} from '../../../src/cli/lib/contexts.js';
 
 t.test('a login discovers managers that joined later, but none of another cluster', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-contexts-'));

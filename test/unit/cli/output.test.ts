@@ -11,7 +11,11 @@ import { formatError } from '../../../src/cli/lib/exit.js';
 import { formatExplanation } from '../../../src/cli/commands/tasks/explain.js';
 import { formatCount, pluralize, formatDuration } from '../../../src/cli/lib/output.js';
 import { formatProgressLine } from '../../../src/cli/lib/progress.js';
-import { toTaskExitCode, formatFailure, formatTaskState } from '../../../src/cli/commands/tasks/run.js';
+import {
+  toTaskExitCode,
+  formatFailure,
+  formatTaskState,
+} from '../../../src/cli/commands/tasks/run.js';
 import { formatFields, formatTable } from '../../../src/cli/lib/table.js';
 import handlers from '../../../src/cli/lib/local/sample-handlers.js';
 import { parseTaskLine } from '../../../src/cli/commands/tasks/submit.js';
@@ -202,18 +206,17 @@ t.test("control sequences in a task's fields never reach the terminal", async (t
 });
 
 t.test('numbers and times are formatted for people', async (t) => {
-  t.strictSame([0, 240, 1500, 14_000, 119_000, 180_000, 7_200_000, 200_000_000].map(formatDuration), [
-    '0.00 s',
-    '0.24 s',
-    '1.5 s',
-    '14 s',
-    '119 s',
-    '3 min',
-    '2 h',
-    '2 d',
-  ]);
   t.strictSame(
-    [formatCount(1234567), pluralize(1, 'task'), pluralize(2, 'task'), pluralize(2, 'process', 'processes')],
+    [0, 240, 1500, 14_000, 119_000, 180_000, 7_200_000, 200_000_000].map(formatDuration),
+    ['0.00 s', '0.24 s', '1.5 s', '14 s', '119 s', '3 min', '2 h', '2 d'],
+  );
+  t.strictSame(
+    [
+      formatCount(1234567),
+      pluralize(1, 'task'),
+      pluralize(2, 'task'),
+      pluralize(2, 'process', 'processes'),
+    ],
     ['1,234,567', '1 task', '2 tasks', '2 processes'],
   );
 });
@@ -362,16 +365,22 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
   );
   const defaults = { env: { A: 'flag', B: 'flag' } };
   t.strictSame(
-    parseTaskLine('{"id":"a","run":{"type":"exec","argv":["true"],"env":{"B":"line"}}}', {}, defaults)
-      .run,
+    parseTaskLine(
+      '{"id":"a","run":{"type":"exec","argv":["true"],"env":{"B":"line"}}}',
+      {},
+      defaults,
+    ).run,
     { type: 'exec', argv: ['true'], env: { A: 'flag', B: 'line' } },
     '--env is a default for each variable',
   );
-  t.strictSame(parseTaskLine('{"id":"a","run":{"type":"exec","argv":["true"]}}', {}, defaults).run, {
-    type: 'exec',
-    argv: ['true'],
-    env: { A: 'flag', B: 'flag' },
-  });
+  t.strictSame(
+    parseTaskLine('{"id":"a","run":{"type":"exec","argv":["true"]}}', {}, defaults).run,
+    {
+      type: 'exec',
+      argv: ['true'],
+      env: { A: 'flag', B: 'flag' },
+    },
+  );
   t.strictSame(
     parseTaskLine(
       '{"id":"a","run":{"type":"container","image":"a"}}',

@@ -25,9 +25,14 @@ t.test('durations need a unit, and units can be combined', async (t) => {
     '1.5s': 1500,
     '1m30s': 90_000,
   };
-  for (const [text, ms] of Object.entries(good)) t.equal(parseDurationFlag(text, '--timeout'), ms, text);
+  for (const [text, ms] of Object.entries(good))
+    t.equal(parseDurationFlag(text, '--timeout'), ms, text);
   for (const text of ['', '5', '-1s', '5 s', 's', '1w', '1s!', 'NaN', '1e3s'])
-    t.throws(() => parseDurationFlag(text, '--timeout'), usage(/^--timeout .*30s/), JSON.stringify(text));
+    t.throws(
+      () => parseDurationFlag(text, '--timeout'),
+      usage(/^--timeout .*30s/),
+      JSON.stringify(text),
+    );
 });
 
 t.test('memory is given in MiB, and CPU in cores', async (t) => {
@@ -74,7 +79,8 @@ t.test('constraints are parsed from expressions such as "zone in a,b"', async (t
     '!gpu': { label: 'gpu', operator: 'notExists' },
     'gpu notexists': { label: 'gpu', operator: 'notExists' },
   };
-  for (const [text, value] of Object.entries(good)) t.strictSame(parseConstraint(text), value, text);
+  for (const [text, value] of Object.entries(good))
+    t.strictSame(parseConstraint(text), value, text);
   for (const text of [
     '',
     '=',
@@ -93,7 +99,10 @@ t.test('manager addresses are base URLs or HOST:PORT', async (t) => {
     'http://a:1',
     'https://b:2',
   ]);
-  t.strictSame(parseManagerAddresses('a:1,[::1]:2', '--managers'), ['http://a:1', 'http://[::1]:2']);
+  t.strictSame(parseManagerAddresses('a:1,[::1]:2', '--managers'), [
+    'http://a:1',
+    'http://[::1]:2',
+  ]);
   t.strictSame(
     parseManagerAddresses('a:1,http://b:2', '--managers', (address) => `https://${address}`),
     ['https://a:1', 'http://b:2'],
@@ -211,7 +220,10 @@ t.test('flags are turned into a task request', async (t) => {
     () => buildTaskRequest({ stopSignal: 'NOTHING' }, ['ls'], fixedId),
     usage(/there is no such signal/),
   );
-  t.throws(() => buildTaskRequest({ input: '1' }, ['ls'], fixedId), usage(/--input is for handlers/));
+  t.throws(
+    () => buildTaskRequest({ input: '1' }, ['ls'], fixedId),
+    usage(/--input is for handlers/),
+  );
   t.throws(
     () => buildTaskRequest({ handler: 'x', input: '{' }, [], fixedId),
     usage(/--input: not JSON/),

@@ -38,7 +38,12 @@ t.test(
     const [lasting, once] = [doorway.address('reusable'), doorway.address('once')];
     const base = new URL(lasting).origin;
     const enter = (address: string) => sendRequest(base, 'GET', new URL(address).pathname);
-    isProblem(t, await sendRequest(base, 'GET', '/v1/overview'), 'tokenMissing', /open the address/);
+    isProblem(
+      t,
+      await sendRequest(base, 'GET', '/v1/overview'),
+      'tokenMissing',
+      /open the address/,
+    );
     isProblem(t, await enter(`${base}/enter/letmein`), 'tokenInvalid', /earlier start/);
     const entered = await enter(once);
     t.match(entered, { status: 303, headers: { location: '/' } });
@@ -56,13 +61,19 @@ t.test(
     );
     isProblem(
       t,
-      await sendRequest(base, 'GET', '/v1/tasks', undefined, { ...headers, origin: 'http://127.0.0.1:1' }),
+      await sendRequest(base, 'GET', '/v1/tasks', undefined, {
+        ...headers,
+        origin: 'http://127.0.0.1:1',
+      }),
       'tokenMissing',
       /./,
     );
     isProblem(
       t,
-      await sendRequest(base, 'GET', '/v1/tasks', undefined, { ...headers, 'sec-fetch-site': 'same-site' }),
+      await sendRequest(base, 'GET', '/v1/tasks', undefined, {
+        ...headers,
+        'sec-fetch-site': 'same-site',
+      }),
       'tokenMissing',
       /./,
     );
@@ -80,7 +91,13 @@ t.test(
     for (const prefix of ['http://', '//', '/\\'])
       isProblem(
         t,
-        await sendRequest(base, 'GET', `${prefix}127.0.0.1:${other.port}/v1/tasks`, undefined, headers),
+        await sendRequest(
+          base,
+          'GET',
+          `${prefix}127.0.0.1:${other.port}/v1/tasks`,
+          undefined,
+          headers,
+        ),
         'invalidRequest',
         /must be a path/,
         prefix,
@@ -90,7 +107,8 @@ t.test(
     await trio.leads();
     // During an election, no manager can answer.
     await until(
-      async () => (await sendRequest(base, 'GET', '/v1/tasks/a', undefined, headers)).status === 200,
+      async () =>
+        (await sendRequest(base, 'GET', '/v1/tasks/a', undefined, headers)).status === 200,
       'the task, from another manager',
     );
     isProblem(
@@ -99,9 +117,12 @@ t.test(
       'taskNotFound',
       /./,
     );
-    t.match(await sendRequest(base, 'DELETE', '/session', undefined, { ...headers, origin: base }), {
-      status: 200,
-    });
+    t.match(
+      await sendRequest(base, 'DELETE', '/session', undefined, { ...headers, origin: base }),
+      {
+        status: 200,
+      },
+    );
     isProblem(
       t,
       await sendRequest(base, 'GET', '/v1/tasks', undefined, headers),

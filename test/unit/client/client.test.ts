@@ -566,7 +566,8 @@ t.test(
       message: /^managers: [^@]*$/,
     });
     t.throws(
-      () => new Managers({ addresses: [], transport: cluster.port(), clock, random: seededRandom(3) }),
+      () =>
+        new Managers({ addresses: [], transport: cluster.port(), clock, random: seededRandom(3) }),
       TypeError,
     );
     cluster.term = 7;

@@ -364,7 +364,7 @@ t.test(
         ],
         stop: [],
       },
-      { type: 'beat', term: 1, revision: 7 },
+      { type: 'heartbeat', term: 1, revision: 7 },
       { type: 'end', reason: 'shuttingDown', leader: null },
     ];
     const { address } = await listen(t, (request, response) => {
@@ -407,7 +407,7 @@ t.test(
       else if (session === '2') return;
       else {
         response.writeHead(200);
-        response.write('{"type":"beat","term":1,"revision":1}\n');
+        response.write('{"type":"heartbeat","term":1,"revision":1}\n');
         if (session === '4') response.write('this is no JSON\n');
         if (session === '5') response.write(`"${'x'.repeat(5000)}`);
       }
@@ -458,7 +458,7 @@ t.test('watch: a stalled reader causes back pressure instead of buffering', asyn
   let written = 0;
   const { address } = await listen(t, (_request, response) => {
     response.writeHead(200);
-    const line = `${JSON.stringify({ type: 'beat', term: 1, revision: 1, filler: 'x'.repeat(8000) })}\n`;
+    const line = `${JSON.stringify({ type: 'heartbeat', term: 1, revision: 1, filler: 'x'.repeat(8000) })}\n`;
     const write = (): void => {
       while (written < 64 << 20) {
         written += line.length;

@@ -539,7 +539,8 @@ t.test(
     t.equal(back(tasks), views(tasks));
     t.same(decodeTaskIds(encodeUnfinishedPack(tasks)), ['a', 'b', 'c', 'd', 'e', 'f']);
     t.equal(
-      decodePack(encodeUnfinishedPack(tasks)).find(({ spec }) => spec.id === 'd')?.submittedRevision,
+      decodePack(encodeUnfinishedPack(tasks)).find(({ spec }) => spec.id === 'd')
+        ?.submittedRevision,
       2,
     );
     const gap = tasks.filter(({ spec }) => spec.id !== 'd' && spec.id !== 'c');
@@ -565,7 +566,11 @@ t.test(
           : task,
       ),
     ]) {
-      t.equal(encodeUnfinishedPack(mixed).indexOf(10) > 0, true, 'a mixed pack is encoded as lines');
+      t.equal(
+        encodeUnfinishedPack(mixed).indexOf(10) > 0,
+        true,
+        'a mixed pack is encoded as lines',
+      );
       t.equal(back(mixed), views(mixed));
       t.same(
         decodeTaskIds(encodeUnfinishedPack(mixed)),

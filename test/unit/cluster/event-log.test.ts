@@ -1,7 +1,11 @@
 /** The event log: what it contains, what it never contains, and how much of it is kept. */
 import t from 'tap';
 import { EventReader } from '../../../src/cluster/codec/event-reader.js';
-import { eventPackKey, USER_EVENTS_PREFIX, ALL_EVENTS_PREFIX } from '../../../src/cluster/codec/records.js';
+import {
+  eventPackKey,
+  USER_EVENTS_PREFIX,
+  ALL_EVENTS_PREFIX,
+} from '../../../src/cluster/codec/records.js';
 import { StateRestorer } from '../../../src/cluster/state/restore.js';
 import { createState } from '../../../src/cluster/state/state.js';
 import { type Event, getEventType } from '../../../src/model/event.js';
@@ -90,7 +94,7 @@ t.test(
       '12 0 alice removeNode node.removed n lost -',
       '13 0 root putToken token.submit ci - -',
       '13 1 root removeToken token.removed ci submit -',
-      '13 2 root pruneCas cas.changed  - -',
+      '13 2 root pruneCas ca.changed  - -',
       '14 0 root removeManager manager.changed m3 - -',
     ]);
     const { recorder: history } = cluster.leader.state;
@@ -203,11 +207,7 @@ t.test(
       t.ok(all.begin.revision < first.revision, 'the record begins after the dropped changes');
       t.equal(changes.length, (1500 - first.revision) * 8, 'and has no gap');
       if (kept.maxBytes < 1e12) t.ok(all.bytes < kept.maxBytes + 20_000, `${all.bytes}`);
-      else
-        t.ok(
-          first.at > 1500 - kept.ageMs - 400 && first.at <= 1500 - kept.ageMs,
-          `${first.at}`,
-        );
+      else t.ok(first.at > 1500 - kept.ageMs - 400 && first.at <= 1500 - kept.ageMs, `${first.at}`);
       t.equal(changesIn(people, replica.finished)[0]?.action, 'promoteManager');
     }
   },

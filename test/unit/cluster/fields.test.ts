@@ -145,7 +145,13 @@ t.test(
     const c = new Cluster();
     const request = { remindAt: 2e12 };
     const submitNow = () =>
-      submit('a', parseTaskOptions({ ...request, run: { type: 'handler' } } as never, c.state.clockSegments) as object);
+      submit(
+        'a',
+        parseTaskOptions(
+          { ...request, run: { type: 'handler' } } as never,
+          c.state.clockSegments,
+        ) as object,
+      );
     c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });
     c.one(submitNow(), 'submitted');
     const task = c.state.tasks.get(taskId('a')) as TaskEntry;

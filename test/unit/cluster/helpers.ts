@@ -31,7 +31,8 @@ import {
   type RecordLookup,
   createState,
 } from '../../../src/cluster/state/state.js';
-import { findTask, specFromRequest } from '../../../src/cluster/queries/views.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { findTask } from '../../../src/cluster/queries/views.js';
 import { plan } from '../../../src/scheduler/plan.js';
 
 /** A cluster state and the records it has written: a manager without log, disk or network. */

@@ -220,27 +220,24 @@ t.test('undraining a node triggers placement', async (t) => {
   t.same(c.events.at(-1), { type: 'placeable' });
 });
 
-t.test(
-  'a node that has long been lost is purged, unless it has returned meanwhile',
-  async (t) => {
-    const c = busy();
-    const forget = (of: number): Command => ({
-      type: 'removeNode',
-      nodeId: nodeId('n'),
-      session: session(of),
-    });
-    c.one(forget(1), 'stale');
-    t.equal(states(c), 'running running assigned assigned', 'it is not lost');
-    c.one(lose('n', 1), 'ok');
-    c.one(forget(2), 'stale');
-    c.register('n');
-    c.one(forget(1), 'stale');
-    t.equal(c.node('n').state, 'ready');
-    c.one(lose('n', 2), 'ok');
-    c.one(forget(2), 'ok');
-    c.one(forget(2), 'nodeNotFound');
-  },
-);
+t.test('a node that has long been lost is purged, unless it has returned meanwhile', async (t) => {
+  const c = busy();
+  const forget = (of: number): Command => ({
+    type: 'removeNode',
+    nodeId: nodeId('n'),
+    session: session(of),
+  });
+  c.one(forget(1), 'stale');
+  t.equal(states(c), 'running running assigned assigned', 'it is not lost');
+  c.one(lose('n', 1), 'ok');
+  c.one(forget(2), 'stale');
+  c.register('n');
+  c.one(forget(1), 'stale');
+  t.equal(c.node('n').state, 'ready');
+  c.one(lose('n', 2), 'ok');
+  c.one(forget(2), 'ok');
+  c.one(forget(2), 'nodeNotFound');
+});
 
 t.test('removing a node ends its attempts', async (t) => {
   const c = busy();

@@ -191,21 +191,24 @@ t.test('if every node is busy, one is reserved for quarantined tasks', async (t)
   t.same(c.place(), { b: 'l' }, 'two at once, each alone on its worker');
 });
 
-t.test('a stale plan never puts a quarantined task and another task on the same node', async (t) => {
-  const c = afterDeath(['a', 'b']);
-  c.submit('new');
-  const pair = (id: string) => ({ taskId: c.task(id).spec.id, nodeId: nodeId('n') });
-  t.same(
-    c
-      .one({ type: 'assign', pairs: [pair('a'), pair('b'), pair('new')] }, 'assigned')
-      .epochs.map(Boolean),
-    [true, false, false],
-  );
-  c.report('a', 'succeeded');
-  t.same(
-    c.one({ type: 'assign', pairs: [pair('new'), pair('b')] }, 'assigned').epochs.map(Boolean),
-    [true, false],
-  );
-  c.one({ type: 'cancel', taskId: c.task('b').spec.id, reason: '' }, 'ok');
-  t.equal(c.stateOf('b'), 'cancelled');
-});
+t.test(
+  'a stale plan never puts a quarantined task and another task on the same node',
+  async (t) => {
+    const c = afterDeath(['a', 'b']);
+    c.submit('new');
+    const pair = (id: string) => ({ taskId: c.task(id).spec.id, nodeId: nodeId('n') });
+    t.same(
+      c
+        .one({ type: 'assign', pairs: [pair('a'), pair('b'), pair('new')] }, 'assigned')
+        .epochs.map(Boolean),
+      [true, false, false],
+    );
+    c.report('a', 'succeeded');
+    t.same(
+      c.one({ type: 'assign', pairs: [pair('new'), pair('b')] }, 'assigned').epochs.map(Boolean),
+      [true, false],
+    );
+    c.one({ type: 'cancel', taskId: c.task('b').spec.id, reason: '' }, 'ok');
+    t.equal(c.stateOf('b'), 'cancelled');
+  },
+);

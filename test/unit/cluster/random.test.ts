@@ -189,7 +189,11 @@ function commandOf(replica: Replica, what: Step): Command {
     case 'retry':
       return { type: 'retry', taskId: task(what.task), actor: 'alice' };
     case 'pause':
-      return { type: what.wanted === 0 ? 'pause' : 'resume', handler: what.handler, actor: 'alice' };
+      return {
+        type: what.wanted === 0 ? 'pause' : 'resume',
+        handler: what.handler,
+        actor: 'alice',
+      };
     case 'lose':
       return {
         type: 'loseNode',
@@ -284,7 +288,8 @@ class Promises {
         'nothing but the death of workers makes a task poisonous',
       );
     } else if (/^(start|end)Before: /.test(task.result?.error ?? '')) {
-      const missed = task.result?.error?.startsWith('start') === true ? 'startDeadline' : 'deadline';
+      const missed =
+        task.result?.error?.startsWith('start') === true ? 'startDeadline' : 'deadline';
       this.#count(missed);
       assert.ok(
         (task.finishedAt as number) >= task.spec[missed],
@@ -316,7 +321,10 @@ class Promises {
         task.spec.backoff.delay === 0
           ? 0
           : (last.finishedAt as number) +
-              Math.min(task.spec.backoff.delay * 2 ** (task.attempt - 1), task.spec.backoff.maxDelay),
+              Math.min(
+                task.spec.backoff.delay * 2 ** (task.attempt - 1),
+                task.spec.backoff.maxDelay,
+              ),
       );
     }
   }

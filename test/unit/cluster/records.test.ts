@@ -12,11 +12,12 @@ import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import { TASK_OPTIONS } from '../../../src/model/model.js';
 import { handlerHash } from '../../../src/cluster/state/pack-header.js';
-import { ANY_TASK, listFromIndex, type TaskFilter } from '../../../src/cluster/queries/pages.js';
+import { ANY_TASK, listFromIndex, type TaskQuery } from '../../../src/cluster/queries/pages.js';
 import { FinishedIndex } from '../../../src/cluster/state/finished-index.js';
 import { hashString } from '../../../src/cluster/state/id-hash.js';
 import type { createState } from '../../../src/cluster/state/state.js';
-import { findTask, specFromRequest, taskView } from '../../../src/cluster/queries/views.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { findTask, taskView } from '../../../src/cluster/queries/views.js';
 import type {
   NodeView as ProtocolNodeView,
   TaskView as ProtocolTaskView,
@@ -369,7 +370,7 @@ t.test(
         .slice(0, 9)
         .map((id, i) => ({ taskId: taskId(id), nodeId: nodeId(i < 5 ? 'n' : 'm') })),
     });
-    const walk = (filter: Partial<TaskFilter>, limit: number, newestFirst = false) => {
+    const walk = (filter: Partial<TaskQuery>, limit: number, newestFirst = false) => {
       const seen: string[] = [];
       for (let from = newestFirst ? Number.MAX_SAFE_INTEGER : 0; seen.length <= ids.length; ) {
         const page = listFromIndex(state, { ...ANY_TASK, ...filter }, from, limit, newestFirst);

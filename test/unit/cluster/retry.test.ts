@@ -134,9 +134,7 @@ t.test(
     const c = new Cluster();
     const ids = Array.from({ length: 200 }, (_, at) => `t${at}`);
     c.register('n', { capacity: { slots: 400 } });
-    c.apply(
-      ...ids.map((id) => submit(id, { backoff: { delay: 1000, maxDelay: 0, jitter: 0.5 } })),
-    );
+    c.apply(...ids.map((id) => submit(id, { backoff: { delay: 1000, maxDelay: 0, jitter: 0.5 } })));
     c.place();
     const epochs = ids.map((id) => c.task(id).epoch);
     c.one(

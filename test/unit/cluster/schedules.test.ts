@@ -193,9 +193,7 @@ t.test('due() returns all schedules that are due, however many', async (t) => {
     if (dueAt <= 100) expected.push(dueAt);
   }
   t.same(
-    [...schedules.due(100, Number(100))]
-      .map(({ dueAt }) => dueAt as number)
-      .sort((a, b) => a - b),
+    [...schedules.due(100, Number(100))].map(({ dueAt }) => dueAt as number).sort((a, b) => a - b),
     expected.sort((a, b) => a - b),
   );
   t.ok(expected.length > 20);

@@ -125,10 +125,7 @@ t.test(
     const replica = new Replica(0);
     replica.apply({ at: 1, commands: many(0, 64) }, 1);
     t.equal(dehydratedPacks(replica.state), 4);
-    replica.apply(
-      { at: 2, commands: [{ type: 'cancel', taskId: taskId('t20'), reason: '' }] },
-      2,
-    );
+    replica.apply({ at: 2, commands: [{ type: 'cancel', taskId: taskId('t20'), reason: '' }] }, 2);
     t.equal(dehydratedPacks(replica.state), 3);
     replica.take();
     replica.durable();

@@ -1,6 +1,10 @@
 /** The table of unfinished tasks finds exactly the tasks that it holds, by id. */
 import t from 'tap';
-import { createTaskEntry, type SchedulingClass, type TaskEntry } from '../../../src/cluster/state/entries.js';
+import {
+  createTaskEntry,
+  type SchedulingClass,
+  type TaskEntry,
+} from '../../../src/cluster/state/entries.js';
 import { hashString, idHash } from '../../../src/cluster/state/id-hash.js';
 import { revision, type TaskId, taskId } from '../../../src/model/ids.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
@@ -9,7 +13,14 @@ import { SimRandom } from '../../sim/random.js';
 
 const run = { type: 'handler', name: 'x' } as const;
 const task = (id: TaskId): TaskEntry =>
-  createTaskEntry(specFromRequest({ run }, id), idHash(id), {} as SchedulingClass, 1, 0, revision(1));
+  createTaskEntry(
+    specFromRequest({ run }, id),
+    idHash(id),
+    {} as SchedulingClass,
+    1,
+    0,
+    revision(1),
+  );
 
 /** Pairs of ids with the same 32-bit hash. */
 function collisions(pairs: number): TaskId[] {

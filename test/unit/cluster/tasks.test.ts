@@ -531,7 +531,10 @@ t.test(
       for (const end of ['failed', 'timedOut', 'cancelled'] as const) {
         const c = new Cluster();
         c.register('n');
-        c.submit('a', { backoff: { delay: backoffMs, maxDelay: backoffMaxMs }, maxAttempts: waits.length + 1 });
+        c.submit('a', {
+          backoff: { delay: backoffMs, maxDelay: backoffMaxMs },
+          maxAttempts: waits.length + 1,
+        });
         for (const wait of waits) {
           t.same(c.place(), { a: 'n' });
           c.report('a', end);
@@ -888,7 +891,10 @@ t.test('schedule commands have their own outcomes', async (t) => {
   t.match(
     c
       .wait(5)
-      .one({ type: 'runSchedule', id, revision, runs, missedRuns: 0, nextDueAt: null }, 'scheduleRun'),
+      .one(
+        { type: 'runSchedule', id, revision, runs, missedRuns: 0, nextDueAt: null },
+        'scheduleRun',
+      ),
     { submitted: [{ id: 'nightly:1' }] },
   );
 });

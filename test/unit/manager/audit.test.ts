@@ -60,7 +60,10 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   drainNode: { input: named('n1'), told: 'setDraining node.draining n1' },
   undrainNode: { input: named('n1'), told: 'setDraining node.ready n1' },
   removeNode: { input: named('n1'), told: 'removeNode node.removed n1' },
-  createToken: { input: { body: { name: 'ci', role: 'submit' } }, told: 'putToken token.submit ci' },
+  createToken: {
+    input: { body: { name: 'ci', role: 'submit' } },
+    told: 'putToken token.submit ci',
+  },
   revokeToken: {
     input: {
       get params() {
@@ -70,7 +73,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
     told: 'removeToken token.removed ci',
   },
   rotateCa: { input: {}, told: 'addCa ca.changed ' },
-  pruneCas: { input: {}, told: 'pruneCas cas.changed ' },
+  pruneCas: { input: {}, told: 'pruneCas ca.changed ' },
   setRecoveryKey: {
     input: { body: { publicKey: createRecoveryKey().publicKey } },
     told: 'setRecoveryKey recoveryKey.changed ',

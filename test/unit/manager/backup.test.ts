@@ -24,7 +24,7 @@ const HEAD: BackupHeader = {
   clusterId: 'c',
   timeline: '1.a',
   createdAt: 5,
-  madeBy: 'm1',
+  createdBy: 'm1',
   version: '1.2.3',
   recordVersion: 1,
   meta: { index: 7, term: 2, configuration: UNKNOWN_CLUSTER } as never,
@@ -176,7 +176,7 @@ t.test('a backup from any manager contains everything acknowledged before it', a
     const { header: head, chunks } = await openBackup(file);
     t.match(head, {
       clusterId: trio.at(id).config.clusterId,
-      madeBy: `m${id}`,
+      createdBy: `m${id}`,
       tasks: { pending: 300 },
       tls: false,
     });
@@ -243,7 +243,7 @@ t.test(
     await until(async () => (await readdir(directory)).length === 2, 'the oldest goes');
     t.same((await readdir(directory)).sort(), names.slice(1));
     t.match(names[0], /^c-2023-11-14T\d\d-\d\d-\d\dZ\.backup$/);
-    t.same((await openBackup(join(directory, names[2] as string))).header.madeBy, 'm1');
+    t.same((await openBackup(join(directory, names[2] as string))).header.createdBy, 'm1');
     await first.stop();
 
     const second = start();

@@ -1,6 +1,6 @@
 /**
- * Bootstrapping a cluster, while three managers start, are cut off and return with empty disks in any
- * order.
+ * Bootstrapping a cluster, while three managers start, are cut off and return with empty disks in
+ * any order.
  */
 import fc from 'fast-check';
 import t from 'tap';
@@ -29,7 +29,8 @@ const own = (name: string, more: Partial<LocalState> = {}): LocalState => ({
   requestedCluster: null,
   ...more,
 });
-const sendRequest = (who: LocalState, ...responses: [string, PeerState][]): BootstrapDecision => decideBootstrap(who, new Map(responses));
+const sendRequest = (who: LocalState, ...responses: [string, PeerState][]): BootstrapDecision =>
+  decideBootstrap(who, new Map(responses));
 
 t.test(
   'the manager with the smallest name bootstraps the cluster, once all others have durably agreed',
@@ -38,12 +39,17 @@ t.test(
       action: 'wait',
       text: /^m2 must first record/,
     });
-    t.same(sendRequest(own('m2'), ['m1', blank()], ['m3', blank()]), { action: 'follow', seed: 'm1' });
+    t.same(sendRequest(own('m2'), ['m1', blank()], ['m3', blank()]), {
+      action: 'follow',
+      seed: 'm1',
+    });
     t.match(sendRequest(own('m2', { bootstrapper: 'm1' }), ['m1', blank()], ['m3', blank()]), {
       action: 'wait',
       text: /m1 will bootstrap/,
     });
-    t.same(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', blank('m1')]), { action: 'bootstrap' });
+    t.same(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', blank('m1')]), {
+      action: 'bootstrap',
+    });
     t.same(sendRequest(own('m1', { initialCluster: ['m1'] })), { action: 'bootstrap' }, 'alone');
   },
 );
@@ -55,16 +61,22 @@ t.test(
       action: 'wait',
       text: /^m3 must respond.*may already exist/,
     });
-    t.same(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', member()]), { action: 'join', via: 'm3' });
+    t.same(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', member()]), {
+      action: 'join',
+      via: 'm3',
+    });
     t.same(sendRequest(own('m1'), ['m2', silent], ['m3', member()]), { action: 'join', via: 'm3' });
     t.match(sendRequest(own('m1'), ['m2', member('a')], ['m3', member('b')]), {
       action: 'wait',
       text: /different clusters \(a, b\)/,
     });
-    t.match(sendRequest(own('m1', { requestedCluster: 'c' }), ['m2', blank('m1')], ['m3', blank('m1')]), {
-      action: 'wait',
-      text: /asked this manager for cluster c/,
-    });
+    t.match(
+      sendRequest(own('m1', { requestedCluster: 'c' }), ['m2', blank('m1')], ['m3', blank('m1')]),
+      {
+        action: 'wait',
+        text: /asked this manager for cluster c/,
+      },
+    );
     t.match(sendRequest(own('m1'), ['m2', blank('m1', ['m1', 'm2'])], ['m3', blank('m1')]), {
       action: 'wait',
       text: /m2 was started with --initial-cluster m1,m2.*same list/,
@@ -96,7 +108,9 @@ t.test(
       'without a leader there is no list',
     );
     Object.assign(responses, { getManager: { name: 'm1', clusterId: null } });
-    await t.rejects(createJoinIntent(call, 'http://m1', false, systemRandom), { code: 'notBootstrapped' });
+    await t.rejects(createJoinIntent(call, 'http://m1', false, systemRandom), {
+      code: 'notBootstrapped',
+    });
   },
 );
 
@@ -137,7 +151,10 @@ t.test(
                     ? blank(other.bootstrapper)
                     : member(other.cluster),
               ]);
-            const decision = decideBootstrap(own(disk.name, { bootstrapper: disk.bootstrapper }), new Map(responses));
+            const decision = decideBootstrap(
+              own(disk.name, { bootstrapper: disk.bootstrapper }),
+              new Map(responses),
+            );
             if (decision.action === 'follow') disk.bootstrapper = decision.seed;
             else if (decision.action === 'join')
               disk.cluster = disks.find(({ name }) => name === decision.via)?.cluster ?? null;

@@ -61,24 +61,21 @@ async function judged(
   }
 }
 
-t.test(
-  'two CAs with the same name are both trusted, in either order',
-  async (t) => {
-    t.equal(
-      new X509Certificate(first.certificate).subject,
-      new X509Certificate(second.certificate).subject,
-    );
-    for (const signer of [first, second]) {
-      t.equal(await judged([by(signer)], [first, second]), null);
-      t.equal(await judged([by(signer)], [second, first]), null);
-    }
-    t.equal(
-      await judged([by(second)], [first]),
-      'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
-      'an unknown CA is not trusted',
-    );
-  },
-);
+t.test('two CAs with the same name are both trusted, in either order', async (t) => {
+  t.equal(
+    new X509Certificate(first.certificate).subject,
+    new X509Certificate(second.certificate).subject,
+  );
+  for (const signer of [first, second]) {
+    t.equal(await judged([by(signer)], [first, second]), null);
+    t.equal(await judged([by(signer)], [second, first]), null);
+  }
+  t.equal(
+    await judged([by(second)], [first]),
+    'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
+    'an unknown CA is not trusted',
+  );
+});
 
 t.test(
   'a client that knows only the first CA trusts the third, because each is signed by its predecessor',
@@ -91,7 +88,12 @@ t.test(
 t.test('a certificate covers the requested IPv6 addresses, in any notation', async (t) => {
   for (const host of ['::1', 'fd00::a', '::ffff:10.0.0.3', '64:ff9b::192.0.2.1']) {
     const certificate = new X509Certificate(
-      issueCertificate(systemRandom, first, { holder, publicKey: keys.publicKey, hosts: [host], nowMs }),
+      issueCertificate(systemRandom, first, {
+        holder,
+        publicKey: keys.publicKey,
+        hosts: [host],
+        nowMs,
+      }),
     );
     t.equal(certificate.checkIP(host), host);
   }

@@ -98,7 +98,9 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
     'tokenInvalid',
     /./,
   );
-  const entered = await sendRequest(base, 'POST', '/session', JSON.stringify({ token }), { origin: base });
+  const entered = await sendRequest(base, 'POST', '/session', JSON.stringify({ token }), {
+    origin: base,
+  });
   t.match(entered, { status: 200, text: '{"name":"ann","role":"submit"}' });
   const [set = ''] = entered.headers['set-cookie'] ?? [];
   t.match(set, /; Path=\/; HttpOnly; SameSite=Strict$/);
@@ -135,7 +137,10 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   );
   isProblem(
     t,
-    await sendRequest(base, 'GET', '/v1/tasks', undefined, { cookie, 'sec-fetch-site': 'same-site' }),
+    await sendRequest(base, 'GET', '/v1/tasks', undefined, {
+      cookie,
+      'sec-fetch-site': 'same-site',
+    }),
     'tokenMissing',
     /./,
     'the same',
@@ -171,7 +176,9 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   while (cookies.length <= MAX_LOGINS_PER_TOKEN)
     cookies.push(
       String(
-        (await sendRequest(base, 'POST', '/session', JSON.stringify({ token }))).headers['set-cookie'],
+        (await sendRequest(base, 'POST', '/session', JSON.stringify({ token }))).headers[
+          'set-cookie'
+        ],
       ).split(';')[0] as string,
     );
   await sendRequest(base, 'DELETE', '/session', undefined, { cookie: cookies[1] as string });
@@ -179,7 +186,9 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   await trio.start(1);
   await trio.leads();
   const responses = await Promise.all(
-    cookies.slice(0, 3).map((each) => sendRequest(base, 'GET', '/v1/tasks', undefined, { cookie: each })),
+    cookies
+      .slice(0, 3)
+      .map((each) => sendRequest(base, 'GET', '/v1/tasks', undefined, { cookie: each })),
   );
   t.match(
     responses,

@@ -63,9 +63,7 @@ t.test(
 /** A cluster with a finished task, and a function that reads the task's dates. */
 async function withFinished(limits: { taskRetentionMs: number }): Promise<{
   sim: VirtualCluster;
-  dates: (
-    manager: VirtualManager,
-  ) => Promise<{ submittedAt: number; finishedAt: number | null }>;
+  dates: (manager: VirtualManager) => Promise<{ submittedAt: number; finishedAt: number | null }>;
 }> {
   const sim = await VirtualCluster.open({ managers: 3, limits });
   const { session } = await sim.wait(sim.register(sim.leader, 'n1'));

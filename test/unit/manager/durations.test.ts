@@ -21,7 +21,10 @@ t.test('both notations give the same task, and an invalid one names its field', 
     sim.wait(sim.call(sim.leader, 'submitTasks', { body: { id, run, ...option } }));
   for (const text of ['soon', '30', '-1s', '36501d'])
     for (const [id, option] of Object.entries(options(text)))
-      await t.rejects(submit('a', option), { code: 'invalidRequest', message: `${id} is "${text}"` });
+      await t.rejects(submit('a', option), {
+        code: 'invalidRequest',
+        message: `${id} is "${text}"`,
+      });
   await t.rejects(submit('a', { stopTimeout: '61m' }), /1h at most/);
   for (const [id, option] of Object.entries(options('30s'))) await submit(id, option);
   for (const [id, option] of Object.entries(options(30_000))) {
@@ -44,7 +47,8 @@ t.test('long polls, purges, schedules and tokens take strings', async (t) => {
   }
 
   await sim.wait(sim.call(leader, 'cancelTask', { params, body: {} }));
-  const purge = (olderThan: string) => sim.wait(sim.call(leader, 'purgeTasks', { body: { olderThan } }));
+  const purge = (olderThan: string) =>
+    sim.wait(sim.call(leader, 'purgeTasks', { body: { olderThan } }));
   await t.rejects(purge('old'), { code: 'invalidRequest' });
   t.match(await purge('1h'), { purged: 0 });
 
@@ -54,7 +58,8 @@ t.test('long polls, purges, schedules and tokens take strings', async (t) => {
   });
 
   const request = { name: 'ci', role: 'read' as const, ttl: '1h', secret: 'a'.repeat(40) };
-  const create = (extra = {}) => sim.wait(sim.call(leader, 'createToken', { body: { ...request, ...extra } }));
+  const create = (extra = {}) =>
+    sim.wait(sim.call(leader, 'createToken', { body: { ...request, ...extra } }));
   const token = await create();
   t.equal(token.expiresAt, token.createdAt + 3_600_000);
   t.same(await create(), token, 'a repeated request does not extend it');

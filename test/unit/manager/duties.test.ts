@@ -30,7 +30,13 @@ t.test(
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 4 }));
     for (const id of ['done-1', 'done-2', 'fails', 'runs-on'])
       await sim.wait(
-        sim.submit(leader, { id, maxAttempts: 2, backoff: { delay: 2000 }, timeout: 1000, stopTimeout: 0 }),
+        sim.submit(leader, {
+          id,
+          maxAttempts: 2,
+          backoff: { delay: 2000 },
+          timeout: 1000,
+          stopTimeout: 0,
+        }),
       );
     await sim.until(() => task('runs-on')?.state === 'assigned', 'all are assigned');
     const epochs = ['done-1', 'done-2', 'fails', 'runs-on'].map((id) => task(id)?.epoch as number);
@@ -73,7 +79,7 @@ t.test(
         heaps: () => [],
         voters: () => [],
         nameOf: () => '',
-        stepAside: () => {},
+        stepDown: () => {},
         versions: VERSIONS,
         versionsKnown: () => [],
         counts: new LeaderCounts(),

@@ -30,7 +30,7 @@ t.test(
 
     const all = getLines((await sendRequest(base, 'GET', '/v1/events?since=0&follow=no')).text);
     t.match(all, [
-      { type: 'beat' },
+      { type: 'heartbeat' },
       {
         type: 'task.pending',
         id: 'a-0',
@@ -43,7 +43,13 @@ t.test(
       },
       { type: 'task.pending', id: 'a-1' },
       { type: 'task.pending', id: 'a-2' },
-      { type: 'task.cancelled', id: 'a-1', action: 'cancel', before: 'pending', after: 'cancelled' },
+      {
+        type: 'task.cancelled',
+        id: 'a-1',
+        action: 'cancel',
+        before: 'pending',
+        after: 'cancelled',
+      },
       { type: 'end', reason: 'upToDate' },
     ]);
     const path = (query: Record<string, string>): string =>
@@ -97,7 +103,10 @@ t.test(
       await rejected(path({ type: 'node,task.sucseeded' })),
       /"task.sucseeded" is unknown. Did you mean task.succeeded\?/,
     );
-    t.match(await rejected('/v1/audit?action=sumbit'), /"sumbit" is unknown. Did you mean submit\?/);
+    t.match(
+      await rejected('/v1/audit?action=sumbit'),
+      /"sumbit" is unknown. Did you mean submit\?/,
+    );
     t.match(await rejected('/v1/audit?action=xyz'), /There are submit, cancel/);
     const [timeline] = (all[0] as EventLine).cursor.split(':') as [string];
     const [number, nonce] = timeline.split('.') as [string, string];

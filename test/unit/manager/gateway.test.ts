@@ -1,5 +1,5 @@
 import t from 'tap';
-import type { Handlers } from '../../../src/manager/api/api.js';
+import type { ApiHandlers } from '../../../src/manager/api/api.js';
 import {
   ANONYMOUS_PEER,
   MAX_INVITED,
@@ -15,14 +15,14 @@ import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { memoryLogger } from './process-helpers.js';
 
-const HEARTBEAT: AssignmentUpdate = { type: 'beat', term: 1, revision: 2 };
+const HEARTBEAT: AssignmentUpdate = { type: 'heartbeat', term: 1, revision: 2 };
 
 function setUp(handlers: object = {}, options: Partial<GatewayOptions> = {}) {
   const clock = new ManualClock();
   const leading = { word: { term: 0, address: null, ready: false } as LeaderInfo };
   const logger = memoryLogger();
   const server = new WorkerGateway({
-    handlers: handlers as Handlers,
+    handlers: handlers as ApiHandlers,
     checkCluster: () => {},
     leader: () => leading.word,
     onWaiting: () => {},
@@ -55,7 +55,12 @@ function setUp(handlers: object = {}, options: Partial<GatewayOptions> = {}) {
       },
       visitor,
     );
-    return { heard: received, state, say: (message: unknown) => line.onMessage(JSON.stringify(message)), line };
+    return {
+      heard: received,
+      state,
+      say: (message: unknown) => line.onMessage(JSON.stringify(message)),
+      line,
+    };
   };
   return { clock, server, leading, connect, logger };
 }

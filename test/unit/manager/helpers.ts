@@ -4,7 +4,7 @@ import type { Message } from '../../../raft/message.js';
 import type { Logger } from '../../../src/logger.js';
 import { getNewestVersion } from '../../../src/model/versions.js';
 import { nodeId, session } from '../../../src/model/ids.js';
-import type { CallContext, Handlers } from '../../../src/manager/api/api.js';
+import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
 import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.js';
 import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
@@ -35,7 +35,7 @@ export interface VirtualManager {
   readonly disk: SimDisk;
   process: Process;
   replica: Replica;
-  handlers: Handlers;
+  handlers: ApiHandlers;
   /** The manager's requests to workers. */
   questions: WorkerRequests;
   up: boolean;
@@ -279,12 +279,12 @@ export class VirtualCluster {
     name: Name,
     input: { params?: unknown; query?: unknown; body?: unknown },
     context: Partial<CallContext> = {},
-  ): ReturnType<Handlers[Name]> {
+  ): ReturnType<ApiHandlers[Name]> {
     const full = { params: input.params ?? {}, query: input.query ?? {}, body: input.body ?? null };
     const handler = manager.handlers[name] as (
       input: unknown,
       context: CallContext,
-    ) => ReturnType<Handlers[Name]>;
+    ) => ReturnType<ApiHandlers[Name]>;
     return handler(full, { forwarded: false, signal: new AbortController().signal, ...context });
   }
 
@@ -322,7 +322,7 @@ export class VirtualCluster {
     id: string,
     session: number,
     items: unknown[] = [],
-  ): ReturnType<Handlers['reportNode']> {
+  ): ReturnType<ApiHandlers['reportNode']> {
     return this.call(manager, 'reportNode', { params: { id }, body: { session, items } });
   }
 
@@ -479,7 +479,8 @@ class Link implements PeerTransport {
   async sendSnapshot(to: ServerId, inTerm: Term, reader: SnapshotReader): Promise<boolean> {
     const target = this.#network.links.get(`m${to}`);
     if (
-      target === undefined || target.#events === null ||
+      target === undefined ||
+      target.#events === null ||
       !target.#process.alive ||
       this.#network.isCut(this.#name, `m${to}`)
     )

@@ -1,7 +1,7 @@
 import { request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import type t from 'tap';
 import { systemClock } from '../../../src/clock.js';
-import type { CallContext, Handlers } from '../../../src/manager/api/api.js';
+import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { HostCheck } from '../../../src/manager/api/http/host-check.js';
 import {
@@ -37,7 +37,7 @@ export const taken = (id: string | undefined): SubmitResult => ({
 
 /** A server on a free port whose handlers record their calls. */
 export async function serve(
-  overrides: Partial<Handlers> = {},
+  overrides: Partial<ApiHandlers> = {},
   options: Partial<HttpOptions> = {},
 ): Promise<{
   server: HttpServer;
@@ -64,7 +64,7 @@ export async function serve(
         return { answerOf: name };
       },
     ]),
-  ) as unknown as Handlers;
+  ) as unknown as ApiHandlers;
   const server = await createHttpServer({
     handlers,
     hostCheck: new HostCheck(directoryOf(founded(1, { api: () => 'http://manager-1.test:7101' }))),
@@ -176,4 +176,8 @@ export function pushed(): {
   };
 }
 
-export const heartbeat = (revision: number): AssignmentUpdate => ({ type: 'beat', term: 1, revision });
+export const heartbeat = (revision: number): AssignmentUpdate => ({
+  type: 'heartbeat',
+  term: 1,
+  revision,
+});

@@ -34,7 +34,11 @@ t.test(
       body: {
         submitTasks: TASK,
         cancelTask: { reason: 'why' },
-        upsertSchedule: { id: 's', every: '1h', task: { run: { type: 'handler', name: 'report' } } },
+        upsertSchedule: {
+          id: 's',
+          every: '1h',
+          task: { run: { type: 'handler', name: 'report' } },
+        },
         purgeTasks: { olderThan: 60_000 },
         updateSettings: { maxStateBytes: 2 ** 28 },
         pause: { handler: 'resize' },

@@ -1,5 +1,6 @@
 /**
- * Runs every API read on an idle cluster: no response may wait for the next write. Uses virtual time.
+ * Runs every API read on an idle cluster: no response may wait for the next write. Uses virtual
+ * time.
  */
 import t, { type Test } from 'tap';
 import type { routes } from '../../../src/protocol/routes.js';
@@ -54,15 +55,13 @@ const getRequests = (
     },
   ],
   listAuditEvents: eachConsistency((query) => sim.call(manager, 'listAuditEvents', { query })),
-  watchEvents: [{}, { since: 0 }, { since: 0, follow: 'no' as const }].map(
-    (query) => async () => {
-      const lines = await manager.handlers.watchEvents(
-        { params: {}, query, body: null },
-        { forwarded: false, signal: new AbortController().signal },
-      );
-      return lines[Symbol.asyncIterator]().next();
-    },
-  ),
+  watchEvents: [{}, { since: 0 }, { since: 0, follow: 'no' as const }].map((query) => async () => {
+    const lines = await manager.handlers.watchEvents(
+      { params: {}, query, body: null },
+      { forwarded: false, signal: new AbortController().signal },
+    );
+    return lines[Symbol.asyncIterator]().next();
+  }),
   getLeader: [() => sim.call(manager, 'getLeader', {})],
   getCluster: [() => sim.call(manager, 'getCluster', {})],
   getManager: [() => sim.call(manager, 'getManager', {})],

@@ -53,7 +53,10 @@ t.test(
       'the next one is given to the node',
     );
     t.equal(await read(leader.replica.leaderCounts.waitSeconds, 'count'), 2);
-    t.ok((await read(leader.replica.leaderCounts.waitSeconds, 'sum')) >= 2, 'the wait time of both');
+    t.ok(
+      (await read(leader.replica.leaderCounts.waitSeconds, 'sum')) >= 2,
+      'the wait time of both',
+    );
     t.equal(longestWaitSinceMs(state.queues, state.paused), null);
 
     const lags = () =>

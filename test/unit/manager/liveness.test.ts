@@ -153,7 +153,8 @@ t.test('liveness: the brake delays the loss of nodes when most are silent at onc
     return liveness;
   };
   const say = (liveness: Liveness, from: number, to: number, nowMs: number): void => {
-    for (let at = from; at < to; at += 1) liveness.recordHeartbeat(nodeId(`n${at}`), session(at + 1), nowMs);
+    for (let at = from; at < to; at += 1)
+      liveness.recordHeartbeat(nodeId(`n${at}`), session(at + 1), nowMs);
   };
   const two = make(2);
   t.equal(two.due(6000).length, 2, 'the brake needs at least three silent nodes');

@@ -270,7 +270,9 @@ t.test(
     );
     const socket: Socket = {
       send: (text) =>
-        leader.questions.onResponse(socket, (JSON.parse(text) as { requestId: number }).requestId, { from: 'far' }),
+        leader.questions.onResponse(socket, (JSON.parse(text) as { requestId: number }).requestId, {
+          from: 'far',
+        }),
       close() {},
     };
     leader.questions.opened('n1', socket);

@@ -107,7 +107,8 @@ t.test(
         { logger: () => silentLogger, stop: stopped },
       );
     const getAddress = (at: number): string => `http://127.0.0.1:${ports[at]}`;
-    const sendRequest = (at: number) => call.call(getAddress(at), 'getManager', EMPTY_INPUT, { timeoutMs: 1000 });
+    const sendRequest = (at: number) =>
+      call.call(getAddress(at), 'getManager', EMPTY_INPUT, { timeoutMs: 1000 });
     const managers = [start(0), start(1)];
     t.teardown(async () => {
       stop();
@@ -235,7 +236,9 @@ t.test('managers find each other after one, or all three, have changed address',
   );
   const expect = ports.map((port, at) => `m${at + 1}=127.0.0.1:${port.api}`);
   await Promise.all(
-    ports.map((port, at) => trio.start(at + 1, { initialCluster: expect, listenPeer: `127.0.0.1:${port.peer}` })),
+    ports.map((port, at) =>
+      trio.start(at + 1, { initialCluster: expect, listenPeer: `127.0.0.1:${port.peer}` }),
+    ),
   );
   await trio.leads();
   const known = (): boolean =>

@@ -37,7 +37,8 @@ const {
   managers,
 } = await startTlsCluster(t);
 
-const newestCa = (): CertificateAuthority => m1.replica.state.access.cas.at(-1) as CertificateAuthority;
+const newestCa = (): CertificateAuthority =>
+  m1.replica.state.access.cas.at(-1) as CertificateAuthority;
 const newKey = (): string =>
   generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey.export({
     type: 'pkcs8',
@@ -137,7 +138,10 @@ t.test('a token obtains no certificate for a stranger, nor for a member', async 
   for (const token of [managerToken, adminToken])
     for (const name of ['99', '1', '2'])
       t.equal(
-        await results(withToken(token), 'issueCertificate', { ...request('manager', name), joinSecret }),
+        await results(withToken(token), 'issueCertificate', {
+          ...request('manager', name),
+          joinSecret,
+        }),
         'certificateUntrusted',
       );
 });
@@ -170,7 +174,10 @@ t.test('only current members forward and renew', async (t) => {
   });
   for (const [name, call] of Object.entries({ 4: removed, 99: stranger })) {
     t.equal(await results(call, 'listTokens', null, AS_ADMIN), 'certificateUntrusted');
-    t.equal(await results(call, 'issueCertificate', request('manager', name)), 'certificateUntrusted');
+    t.equal(
+      await results(call, 'issueCertificate', request('manager', name)),
+      'certificateUntrusted',
+    );
   }
 });
 
@@ -211,13 +218,20 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
   const first = await startWorker(t, 'n', ours, 'first');
   const { incarnation, capacity } = await admin.getNode('n');
   for (const token of [ours, theirs])
-    t.equal(await results(withToken(token), 'issueCertificate', request('worker', 'n')), 'nodeConflict');
+    t.equal(
+      await results(withToken(token), 'issueCertificate', request('worker', 'n')),
+      'nodeConflict',
+    );
   for (const token of [ours, theirs, managerToken])
     t.equal(
       await results(withToken(token), 'registerNode', { id: 'n', incarnation, capacity, held: [] }),
       'permissionDenied',
     );
-  await results(withToken(theirs), 'issueCertificate', request('worker', 'n', workerKeys('first').key));
+  await results(
+    withToken(theirs),
+    'issueCertificate',
+    request('worker', 'n', workerKeys('first').key),
+  );
   t.equal(
     (await admin.getNode('n')).joinToken?.name,
     'ours',
@@ -329,9 +343,7 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
   t.same(await requesters(), ['manager 1', 'managers', 'managers']);
   const old = withKeys(getKeys('m2'));
   t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'ok');
-  const { publicKey } = new X509Certificate(
-    (await admin.rotateCa()).certificates.at(-1) as string,
-  );
+  const { publicKey } = new X509Certificate((await admin.rotateCa()).certificates.at(-1) as string);
   await until(
     () => names.every((name) => new X509Certificate(getKeys(name).certificate).verify(publicKey)),
     'new certificates',

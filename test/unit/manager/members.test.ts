@@ -370,7 +370,10 @@ t.test(
     t.match([...directory.moved], [[id, moved]], 'the leader still records the move');
     directory.noteUnreachable(id);
     t.equal(tried(), 'm2:9999');
-    directory.learn({ index: 2 as LogIndex, text: encodeAddressBook(book([entry(1), entry(2, moved)])) });
+    directory.learn({
+      index: 2 as LogIndex,
+      text: encodeAddressBook(book([entry(1), entry(2, moved)])),
+    });
     t.equal(directory.moved.size, 0);
     t.equal(tried(), 'm2:9999');
   },

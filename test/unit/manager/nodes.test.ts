@@ -223,7 +223,7 @@ t.test(
     t.match(whole, { stop: [{ taskId: 'b', reason: 'cancelled' }] });
     void reader.drain();
     await sim.elapse(1600);
-    const heartbeats = reader.ofType('beat');
+    const heartbeats = reader.ofType('heartbeat');
     t.ok(heartbeats.length >= 1 && heartbeats.length <= 2, `${heartbeats.length} beats`);
     t.match(heartbeats[0], {
       term: leader.replica.leadership?.term,
@@ -353,7 +353,9 @@ t.test(
           ...(cluster === undefined ? {} : { cluster }),
         },
       });
-    const { cluster } = (await sim.wait(register())) as { cluster: { id: string; timeline: string } };
+    const { cluster } = (await sim.wait(register())) as {
+      cluster: { id: string; timeline: string };
+    };
     t.same(cluster, { id: 'virtual', timeline: '2.test' });
     t.equal(await sim.codeOf(register(cluster)), 'ok');
     t.equal(

@@ -2,7 +2,12 @@ import { resolve } from 'node:path';
 import t from 'tap';
 import { command } from '../../../src/cli/commands/manager.js';
 import { type ManagerOptions, parseManagerOptions } from '../../../src/manager/options.js';
-import { ConfigError, DEFAULT_LIMITS, DEFAULT_TIMING, toFlag } from '../../../src/manager/shared/config.js';
+import {
+  ConfigError,
+  DEFAULT_LIMITS,
+  DEFAULT_TIMING,
+  toFlag,
+} from '../../../src/manager/shared/config.js';
 
 const THREE = ['m1=127.0.0.1:7101', 'm2=127.0.0.1:7102', 'm3=localhost:7103'];
 const GOOD: ManagerOptions = { name: 'm1', dataDir: './data', initialCluster: THREE };
@@ -78,8 +83,8 @@ t.test('valid options are turned into settings', async (t) => {
     api: 'http://10.0.0.1:7101',
   });
   t.same(
-    parseManagerOptions({ ...open, advertise: '10.0.0.1:80', advertisePeer: '10.0.0.2:81' }).settings
-      .at,
+    parseManagerOptions({ ...open, advertise: '10.0.0.1:80', advertisePeer: '10.0.0.2:81' })
+      .settings.at,
     { peer: '10.0.0.2:81', api: 'http://10.0.0.1:80' },
   );
 });
@@ -145,7 +150,10 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
       { initialCluster: [1, 2, 3, 4, 5, 6, 7].map((id) => `m${id}=127.0.0.1:710${id}`) },
       /names 7 managers.*more than five/,
     ],
-    [{ initialCluster: [...THREE.slice(0, 2), 'm1=127.0.0.1:9'] }, /^--initial-cluster names m1 twice/],
+    [
+      { initialCluster: [...THREE.slice(0, 2), 'm1=127.0.0.1:9'] },
+      /^--initial-cluster names m1 twice/,
+    ],
     [
       { initialCluster: [...THREE.slice(0, 2), 'm3=127.0.0.1:7101'] },
       /^--initial-cluster gives http:\/\/127.0.0.1:7101 twice/,
@@ -178,7 +186,10 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
     ],
     [{ maxTaskBytes: '999999999999999999' }, /^--max-task-bytes/],
     [{ maxBodyBytes: '2048' }, /^--max-body-bytes 2048 must be at least --max-task-bytes/],
-    [{ initialCluster: [], witness: true }, /^--witness needs --initial-cluster.*quorate join ADDRESS --witness/],
+    [
+      { initialCluster: [], witness: true },
+      /^--witness needs --initial-cluster.*quorate join ADDRESS --witness/,
+    ],
     [{ backupEvery: '1h' }, /^--backup-every and --backup-to belong together/],
     [{ backupKeep: '3' }, /^--backup-every and --backup-to belong together/],
     [{ backupEvery: '60', backupTo: 'b' }, /^--backup-every "60": expected a duration/],
@@ -205,7 +216,10 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
 
 t.test('every duration flag has no unit in its name, and takes one in its value', async (t) => {
   const manager = command();
-  t.same(manager.options.filter(({ long }) => long?.endsWith('-ms')), []);
+  t.same(
+    manager.options.filter(({ long }) => long?.endsWith('-ms')),
+    [],
+  );
   for (const [name, ms] of Object.entries({ ...DEFAULT_TIMING, ...DEFAULT_LIMITS })) {
     if (!name.endsWith('Ms')) continue;
     manager.parseOptions([toFlag(name), `${ms / 500}s`]);

@@ -8,9 +8,15 @@ import {
   STEP_MS,
   STEPS,
 } from '../../../src/manager/api/handlers/overview/finished-counts.js';
-import { normalizeError, groupErrors } from '../../../src/manager/api/handlers/overview/error-groups.js';
+import {
+  normalizeError,
+  groupErrors,
+} from '../../../src/manager/api/handlers/overview/error-groups.js';
 import { collectRuns } from '../../../src/manager/api/handlers/past-runs.js';
-import { utilizationPercent, findUnschedulable } from '../../../src/manager/api/handlers/overview/overview.js';
+import {
+  utilizationPercent,
+  findUnschedulable,
+} from '../../../src/manager/api/handlers/overview/overview.js';
 import { computeAlerts } from '../../../src/manager/api/handlers/overview/alerts.js';
 import type { TaskEntry } from '../../../src/cluster/state/state.js';
 import { nodeId, type Session, taskId } from '../../../src/model/ids.js';
@@ -73,7 +79,9 @@ t.test(
 
 t.test('failures are grouped by error, ignoring the numbers and names in it', async (t) => {
   t.equal(
-    normalizeError('no user 3f2b8c1e-0000-4000-8000-1234567890ab at 10.0.0.1:80 in "a b" after 31.5 s'),
+    normalizeError(
+      'no user 3f2b8c1e-0000-4000-8000-1234567890ab at 10.0.0.1:80 in "a b" after 31.5 s',
+    ),
     'no user … at … in … after … s',
   );
   t.equal(normalizeError('decade is no hash, deadbeef01 is'), 'decade is no hash, … is');
@@ -207,7 +215,10 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
   const { state, apply } = bareAt();
   apply(
     1,
-    register('n', { capabilities: { programs: false, handlers: ['work'] }, capacity: { slots: 1 } }),
+    register('n', {
+      capabilities: { programs: false, handlers: ['work'] },
+      capacity: { slots: 1 },
+    }),
   );
   apply(
     1,

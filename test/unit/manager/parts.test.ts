@@ -72,7 +72,7 @@ t.test(
     t.equal(waiting.text, 'waiting');
     watches.tick(1000);
     await tick();
-    t.match(JSON.parse(waiting.text), { type: 'beat', term: 3 });
+    t.match(JSON.parse(waiting.text), { type: 'heartbeat', term: 3 });
     const last = track(next());
     watch.close();
     await tick();
@@ -90,7 +90,12 @@ t.test(
     const inputText = JSON.stringify('x'.repeat(1_500_000));
     const assign = (epoch: number, taskState: string, cancelRequested = false): void => {
       const id = `t${epoch}`;
-      const spec = { id, run: { type: 'handler', name: 'x', inputText }, timeout: 0, stopTimeout: 0 };
+      const spec = {
+        id,
+        run: { type: 'handler', name: 'x', inputText },
+        timeout: 0,
+        stopTimeout: 0,
+      };
       const task = {
         spec,
         idHash: idHash(id as never),
@@ -182,7 +187,7 @@ t.test('a watch gets a heartbeat only after a whole interval without a line', as
   t.equal(heartbeat.text, 'waiting');
   watches.tick(1600);
   await tick();
-  t.match(heartbeat.text, /"type":"beat"/);
+  t.match(heartbeat.text, /"type":"heartbeat"/);
 });
 
 t.test(
@@ -390,7 +395,7 @@ t.test('an assignment line built from parts equals the JSON of the whole', async
     { type: 'set', term: 3, revision: 9, assignments: some.slice(0, 1), stop, later: [8, 9] },
     { type: 'change', term: 3, revision: 10, start: some.slice(0, 1), stop: [] },
     { type: 'change', term: 3, revision: 10, start: some, stop },
-    { type: 'beat', term: 3, revision: 11 },
+    { type: 'heartbeat', term: 3, revision: 11 },
     { type: 'end', reason: 'leadershipMoved', leader: null },
   ] satisfies AssignmentUpdate[]) {
     const text = serializeUpdate(line);

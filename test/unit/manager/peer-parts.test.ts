@@ -46,7 +46,9 @@ t.test(
           ...cuts.map((cut) => cut % bytes.length).sort((x, y) => x - y),
           bytes.length,
         ];
-        const { got: actual, fault } = read(at.slice(1).map((end, i) => bytes.subarray(at[i], end)));
+        const { got: actual, fault } = read(
+          at.slice(1).map((end, i) => bytes.subarray(at[i], end)),
+        );
         t.equal(fault, null);
         t.same(
           actual.map(([type, payload]) => [type, [...payload]]),
@@ -95,31 +97,38 @@ const turnEnds = (): Promise<void> =>
     setImmediate(done);
   });
 
-t.test('written data is sent once: at the end of the iteration, or immediately on flush', async (t) => {
-  const listener = createServer((socket) => socket.on('data', () => {}).on('error', () => {}));
-  await new Promise<void>((done) => {
-    listener.listen(0, '127.0.0.1', done);
-  });
-  const socket = connect((listener.address() as { port: number }).port, '127.0.0.1');
-  await new Promise<void>((done) => {
-    socket.once('connect', done);
-  });
-  const connection = new PeerConnection(socket, { frame: () => {}, fault: () => {}, closed: () => {} });
-  connection.write('keepalive');
-  t.equal(socket.bytesWritten, 0, 'not yet: more may come');
-  connection.flush();
-  const flushed = socket.bytesWritten;
-  t.ok(flushed > 0, 'before the iteration ends');
-  await turnEnds();
-  t.equal(socket.bytesWritten, flushed, 'it is not sent again');
-  connection.write('keepalive');
-  await turnEnds();
-  t.ok(socket.bytesWritten > flushed, 'at the end of the iteration');
-  connection.close('done');
-  await new Promise((done) => {
-    listener.close(done);
-  });
-});
+t.test(
+  'written data is sent once: at the end of the iteration, or immediately on flush',
+  async (t) => {
+    const listener = createServer((socket) => socket.on('data', () => {}).on('error', () => {}));
+    await new Promise<void>((done) => {
+      listener.listen(0, '127.0.0.1', done);
+    });
+    const socket = connect((listener.address() as { port: number }).port, '127.0.0.1');
+    await new Promise<void>((done) => {
+      socket.once('connect', done);
+    });
+    const connection = new PeerConnection(socket, {
+      frame: () => {},
+      fault: () => {},
+      closed: () => {},
+    });
+    connection.write('keepalive');
+    t.equal(socket.bytesWritten, 0, 'not yet: more may come');
+    connection.flush();
+    const flushed = socket.bytesWritten;
+    t.ok(flushed > 0, 'before the iteration ends');
+    await turnEnds();
+    t.equal(socket.bytesWritten, flushed, 'it is not sent again');
+    connection.write('keepalive');
+    await turnEnds();
+    t.ok(socket.bytesWritten > flushed, 'at the end of the iteration');
+    connection.close('done');
+    await new Promise((done) => {
+      listener.close(done);
+    });
+  },
+);
 
 t.test('endpoints are parsed, and invalid ones are rejected', async (t) => {
   t.same(parseEndpoint('127.0.0.1:7201'), { host: '127.0.0.1', port: 7201 });

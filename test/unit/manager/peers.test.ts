@@ -107,8 +107,8 @@ async function server(
 }
 
 /**
- * Writes `bytes` to a raw socket. Returns the frames of the response, and whether the peer closed the
- * connection.
+ * Writes `bytes` to a raw socket. Returns the frames of the response, and whether the peer closed
+ * the connection.
  */
 class Raw {
   readonly socket: Socket;
@@ -202,7 +202,10 @@ t.test(
       expected.set(code, (expected.get(code) ?? 0) + 1);
     }
     for (const [code, bytes] of [
-      ['frameTooLarge', Buffer.concat([PREAMBLE, encodeFrameHeader('hello', [new Uint8Array(30_000)])])],
+      [
+        'frameTooLarge',
+        Buffer.concat([PREAMBLE, encodeFrameHeader('hello', [new Uint8Array(30_000)])]),
+      ],
       ['frameChecksum', Buffer.concat([PREAMBLE, Buffer.from([0, 0, 0, 1, 0, 0, 0, 0, 1, 7])])],
       ['frameType', Buffer.concat([PREAMBLE, Buffer.from([0, 0, 0, 1, 0, 0, 0, 0, 77, 7])])],
     ] as [string, Uint8Array][]) {
@@ -376,8 +379,8 @@ t.test('a silent link is closed, even if TCP reports no error', async (t) => {
 });
 
 /**
- * The response that server 2 gets for this start. Retries until the connection of its previous start
- * has closed.
+ * The response that server 2 gets for this start. Retries until the connection of its previous
+ * start has closed.
  */
 async function responseTo(transport: TcpTransport, number: number, nonce: string): Promise<string> {
   let reply = '';
@@ -531,7 +534,9 @@ t.test(
     );
     t.same(overrides, []);
     t.match(
-      await sendRequest({ book: { index: 1, text: bookWith({ timeline: { number: 3, word: 'new' } }) } }),
+      await sendRequest({
+        book: { index: 1, text: bookWith({ timeline: { number: 3, word: 'new' } }) },
+      }),
       { code: 'timelineConflict' },
     );
     t.same(overrides, ['staleTimeline'], 'this manager has to stop');

@@ -10,7 +10,10 @@ import { track, tick } from './promises.js';
 const submit = (id: string): Command => ({ type: 'cancel', taskId: id as never, reason: '' });
 const ok = (index: number): Outcome => ({ code: 'ok', revision: revision(index) });
 /** A fake log in which the n-th block gets index n. */
-function log(responses: AppendResult[] = []): { blocks: CommandBatch[]; pack: (proposals: Proposals) => boolean } {
+function log(responses: AppendResult[] = []): {
+  blocks: CommandBatch[];
+  pack: (proposals: Proposals) => boolean;
+} {
   const batches: CommandBatch[] = [];
   return {
     blocks: batches,

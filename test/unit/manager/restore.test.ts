@@ -123,8 +123,7 @@ t.test(
     const old = await fixture.start(join(folder, 'first'));
     await until(
       () =>
-        old.replica.state.access.recoveryKey !== null &&
-        old.replica.state.access.cas.length === 1,
+        old.replica.state.access.recoveryKey !== null && old.replica.state.access.cas.length === 1,
       'what init made is in the state',
     );
 
@@ -160,11 +159,7 @@ t.test(
     const backup = await createTestBackup(fixture);
     t.match(backup.header, { tls: true, tasks: { succeeded: 1, running: 1, pending: 1 } });
     const content = gunzipSync(readFileSync(join(folder, 'backup'))).toString('latin1');
-    t.notMatch(
-      content,
-      /PRIVATE KEY/,
-      'the key of the CA is not stored in the clear',
-    );
+    t.notMatch(content, /PRIVATE KEY/, 'the key of the CA is not stored in the clear');
     const { epoch, session } = old.replica.state;
     await client.submit({ id: 'later', run });
     await old.stop();
@@ -188,7 +183,10 @@ t.test(
     );
 
     const next = await fixture.start(data);
-    t.equal(`${next.replica.members.book.timeline.number}.${next.replica.members.book.timeline.word}`, timeline);
+    t.equal(
+      `${next.replica.members.book.timeline.number}.${next.replica.members.book.timeline.word}`,
+      timeline,
+    );
     await until(
       () => next.replica.state.nodes.get('n1' as never)?.state === 'ready',
       'the worker is back, with the certificate that it has',

@@ -19,7 +19,9 @@ const SLOW: VirtualClusterOptions = {
 };
 
 const put = (sim: VirtualCluster, body: Partial<ScheduleBody>): Promise<ScheduleView> =>
-  sim.wait(sim.call(sim.leader, 'upsertSchedule', { body: { id: 'nightly', task: TASK, ...body } }));
+  sim.wait(
+    sim.call(sim.leader, 'upsertSchedule', { body: { id: 'nightly', task: TASK, ...body } }),
+  );
 /** The ids of all tasks, as the leader knows them. */
 const tasks = async (sim: VirtualCluster): Promise<string[]> =>
   (await sim.wait(sim.call(sim.leader, 'listTasks', { query: { limit: 1000 } }))).tasks
@@ -38,7 +40,11 @@ t.test(
       catchUp: 'latest' | 'all',
       dueAt: number,
     ) => getDueOccurrences({ trigger, catchUp, dueAt }, at);
-    t.same(occurrences(minutely, 'latest', due), { runs: [due], missedRuns: 0, nextDueAt: due + MINUTE });
+    t.same(occurrences(minutely, 'latest', due), {
+      runs: [due],
+      missedRuns: 0,
+      nextDueAt: due + MINUTE,
+    });
     t.same(occurrences(minutely, 'latest', due - 5 * MINUTE), {
       runs: [due],
       missedRuns: 0,
@@ -82,7 +88,10 @@ t.test(
       'the oldest run first, and the rest are counted',
     );
     const intervals = occurrences(hourly, 'all', at - 1000 * HOUR);
-    t.same([intervals.runs.length, intervals.missedRuns, intervals.nextDueAt], [100, 901, at + HOUR]);
+    t.same(
+      [intervals.runs.length, intervals.missedRuns, intervals.nextDueAt],
+      [100, 901, at + HOUR],
+    );
     t.same(
       getDueOccurrences({ trigger: { type: 'once', at: 5 }, catchUp: 'latest', dueAt: 5 }, at),
       { runs: [5], missedRuns: 0, nextDueAt: null },

@@ -128,7 +128,11 @@ for (const [what, keys, code] of [
     getKeys(2, { at: Date.now() - 400 * DAY_MS }),
     /certificateExpired.*valid from .* to .* here it is/,
   ],
-  ['one that does not begin yet', getKeys(2, { at: Date.now() + 10 * DAY_MS }), /certificateNotYetValid/],
+  [
+    'one that does not begin yet',
+    getKeys(2, { at: Date.now() + 10 * DAY_MS }),
+    /certificateNotYetValid/,
+  ],
   ['no TLS at all', null, /noTls/],
 ] as const)
   t.test(`${what}: refused, and the log says so`, async (t) => {

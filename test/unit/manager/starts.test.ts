@@ -83,7 +83,12 @@ t.test(
  * The next `count` starts of a disk. With `confirmed` they meet no peer; without it a peer confirms
  * each one.
  */
-function restarts(from: BootRecord, count: number, disk: string, confirmed?: BootRecord): BootRecord[] {
+function restarts(
+  from: BootRecord,
+  count: number,
+  disk: string,
+  confirmed?: BootRecord,
+): BootRecord[] {
   let last = from;
   return Array.from({ length: count }, (_, at) => {
     last = nextBoot(last, confirmed ?? last, `${disk}${at}`);

@@ -10,7 +10,16 @@ import { QuorateError } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
 import type { AssignmentUpdate } from '../../../src/protocol/worker-schemas.js';
 import { until } from './process-helpers.js';
-import { type HttpResponse, sendRequest, heartbeat, isProblem, pushed, serve, TASK, taken } from './http-helpers.js';
+import {
+  type HttpResponse,
+  sendRequest,
+  heartbeat,
+  isProblem,
+  pushed,
+  serve,
+  TASK,
+  taken,
+} from './http-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -92,7 +101,15 @@ t.test(
       'an empty body gets an empty answer',
     );
     t.match(
-      lines(await sendRequest(base, 'POST', '/v1/tasks', `\ufeff${line('a')}\n\ufeff${line('b')}`, ndjson)),
+      lines(
+        await sendRequest(
+          base,
+          'POST',
+          '/v1/tasks',
+          `\ufeff${line('a')}\n\ufeff${line('b')}`,
+          ndjson,
+        ),
+      ),
       [
         { id: 'a', error: null },
         { error: { code: 'invalidRequest', detail: /^line 2: not JSON/ } },
@@ -139,26 +156,29 @@ t.test(
   },
 );
 
-t.test('NDJSON submit: a body that breaks off ends the response without adding to it', async (t) => {
-  const { server, port } = await serve();
-  const socket = connect(port, '127.0.0.1').setEncoding('utf8');
-  let text = '';
-  socket.on('data', (data) => {
-    text += data;
-  });
-  socket.on('error', () => {});
-  const closed = once(socket, 'close');
-  const line = `${JSON.stringify({ ...TASK, id: 'a' })}\n`;
-  socket.write(
-    'POST /v1/tasks HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/x-ndjson\r\ntransfer-encoding: chunked\r\n\r\n',
-  );
-  socket.write(`${line.length.toString(16)}\r\n${line}\r\n`);
-  await until(() => text.includes('"id":"a"'), 'the first line is answered');
-  socket.write('zz\r\n');
-  await closed;
-  t.equal(text.match(/HTTP\/1\.1/g)?.length, 1, text);
-  await server.close();
-});
+t.test(
+  'NDJSON submit: a body that breaks off ends the response without adding to it',
+  async (t) => {
+    const { server, port } = await serve();
+    const socket = connect(port, '127.0.0.1').setEncoding('utf8');
+    let text = '';
+    socket.on('data', (data) => {
+      text += data;
+    });
+    socket.on('error', () => {});
+    const closed = once(socket, 'close');
+    const line = `${JSON.stringify({ ...TASK, id: 'a' })}\n`;
+    socket.write(
+      'POST /v1/tasks HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/x-ndjson\r\ntransfer-encoding: chunked\r\n\r\n',
+    );
+    socket.write(`${line.length.toString(16)}\r\n${line}\r\n`);
+    await until(() => text.includes('"id":"a"'), 'the first line is answered');
+    socket.write('zz\r\n');
+    await closed;
+    t.equal(text.match(/HTTP\/1\.1/g)?.length, 1, text);
+    await server.close();
+  },
+);
 
 t.test(
   'NDJSON submit: waits for a full queue, and reports a lost leader on each line',

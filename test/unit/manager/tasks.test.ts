@@ -174,7 +174,8 @@ t.test(
     for (const [id] of reply) await sim.wait(sim.submit(leader, { id }));
     const getEpoch = (id: string) => leader.replica.state.tasks.get(id as never)?.epoch;
     await sim.until(
-      () => reply.every(([id]) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'),
+      () =>
+        reply.every(([id]) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'),
       'assigned',
     );
     const items = reply.map(([taskId, result]) => ({
@@ -435,25 +436,28 @@ t.test(
   },
 );
 
-t.test('a cluster that is being bootstrapped accepts no work until it has three voters', async (t) => {
-  const sim = await VirtualCluster.open();
-  const { members } = sim.leader.replica;
-  const reported = (index: number, minVoters: number): void => {
-    members.learn({
-      index: index as LogIndex,
-      text: JSON.stringify({ ...members.book, minVoters }),
-    });
-  };
-  reported(1, 3);
-  t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'notBootstrapped');
-  t.equal(await sim.codeOf(sim.register(sim.leader, 'n1')), 'notBootstrapped');
-  t.equal(sim.leader.replica.state.tasks.size, 0);
-  t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings, [
-    /bootstrapping.*before 3 managers vote/,
-  ]);
-  reported(2, 0);
-  t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'ok');
-});
+t.test(
+  'a cluster that is being bootstrapped accepts no work until it has three voters',
+  async (t) => {
+    const sim = await VirtualCluster.open();
+    const { members } = sim.leader.replica;
+    const reported = (index: number, minVoters: number): void => {
+      members.learn({
+        index: index as LogIndex,
+        text: JSON.stringify({ ...members.book, minVoters }),
+      });
+    };
+    reported(1, 3);
+    t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'notBootstrapped');
+    t.equal(await sim.codeOf(sim.register(sim.leader, 'n1')), 'notBootstrapped');
+    t.equal(sim.leader.replica.state.tasks.size, 0);
+    t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings, [
+      /bootstrapping.*before 3 managers vote/,
+    ]);
+    reported(2, 0);
+    t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'ok');
+  },
+);
 
 t.test('a cursor is valid for one timeline only', async (t) => {
   const sim = await VirtualCluster.open();

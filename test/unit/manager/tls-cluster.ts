@@ -58,7 +58,12 @@ export async function startTlsCluster(
   const clusterId = intent.newClusterId as string;
   await prepareDirectory(join(root, 'm1'), intent);
   const ca = createInitialCa(random, join(root, 'm1'), clusterId, Date.now());
-  const adminToken = createInitialToken(random, join(root, 'm1'), { clusterId, authority: ca }, Date.now());
+  const adminToken = createInitialToken(
+    random,
+    join(root, 'm1'),
+    { clusterId, authority: ca },
+    Date.now(),
+  );
   const m1 = await startManager('m1');
   const admin = closing(new QuorateClient({ managers: [m1.apiAddress], token: adminToken }));
   const managerToken = (await admin.createToken({ name: 'managers', role: 'manager' })).token;

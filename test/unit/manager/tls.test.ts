@@ -27,7 +27,11 @@ import {
 import { writeKeyring, readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { type OpenOptions, openManager } from '../../../src/manager/open.js';
-import type { UnaryTransport, RequestResult, Unreachable } from '../../../src/protocol/transport.js';
+import type {
+  UnaryTransport,
+  RequestResult,
+  Unreachable,
+} from '../../../src/protocol/transport.js';
 import type { CertificateSubject } from '../../../src/protocol/certificate-subject.js';
 import type { RequestInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
@@ -51,7 +55,11 @@ interface Fixture {
   readonly authority: CertificateAuthority;
   readonly clusterId: string;
   /** Returns `code: detail` for a rejection, or 'in' if the caller is admitted. */
-  ask<Name extends RouteName>(how: UnaryTransport, name: Name, input: RequestInput<Name>): Promise<string>;
+  ask<Name extends RouteName>(
+    how: UnaryTransport,
+    name: Name,
+    input: RequestInput<Name>,
+  ): Promise<string>;
   withToken(token: string): UnaryTransport;
   /** Presents a certificate from this cluster's CA, unless another is given. */
   certified(
@@ -182,7 +190,10 @@ const registration = (id: string): RequestInput<'registerNode'> => ({
     capabilities: { programs: true, handlers: [] },
   },
 });
-const forNode = (name: string, kind: 'worker' | 'manager' = 'worker'): RequestInput<'issueCertificate'> => ({
+const forNode = (
+  name: string,
+  kind: 'worker' | 'manager' = 'worker',
+): RequestInput<'issueCertificate'> => ({
   params: {},
   query: {},
   body: { kind, name, publicKey: pair.publicKey },
@@ -281,13 +292,22 @@ t.test(
       'a certificate that is not valid yet',
     );
     const leader = withToken((await make('admin')).token);
-    t.equal(await sendRequest(leader, 'revokeToken', { params: { id }, query: {}, body: null }), 'in');
-    t.match(await sendRequest(old(), 'issueCertificate', forNode('n1')), /^certificateRevoked: .*revoked/);
+    t.equal(
+      await sendRequest(leader, 'revokeToken', { params: { id }, query: {}, body: null }),
+      'in',
+    );
+    t.match(
+      await sendRequest(old(), 'issueCertificate', forNode('n1')),
+      /^certificateRevoked: .*revoked/,
+    );
     t.match(
       await sendRequest(certified({ token: id }), 'registerNode', registration('n1')),
       /^certificateRevoked: .*revoked/,
     );
-    t.match(await sendRequest(withToken(token), 'issueCertificate', forNode('n1')), /^tokenInvalid/);
+    t.match(
+      await sendRequest(withToken(token), 'issueCertificate', forNode('n1')),
+      /^tokenInvalid/,
+    );
     t.ok(manager.replica.isLeader);
   },
 );
@@ -303,7 +323,11 @@ t.test(
     );
     const other = await open(t);
     t.match(
-      await sendRequest(withToken((await other.make('worker')).token), 'issueCertificate', forNode('n1')),
+      await sendRequest(
+        withToken((await other.make('worker')).token),
+        'issueCertificate',
+        forNode('n1'),
+      ),
       /certificateUntrusted/,
       'the token was not sent to the wrong cluster',
     );
@@ -328,7 +352,14 @@ t.test("a forwarded caller identity is trusted only with a manager's certificate
       how.call(address, name, input, { ...options, authorization: admin }),
     close: () => how.close(),
   });
-  t.equal(await sendRequest(asAdmin(certified({ kind: 'manager', name: '1' })), 'listTokens', EMPTY_INPUT), 'in');
+  t.equal(
+    await sendRequest(
+      asAdmin(certified({ kind: 'manager', name: '1' })),
+      'listTokens',
+      EMPTY_INPUT,
+    ),
+    'in',
+  );
   t.match(await sendRequest(asAdmin(certified({})), 'listTokens', EMPTY_INPUT), /^tokenInvalid/);
   t.match(
     await sendRequest(asAdmin(withToken((await make('worker')).token)), 'listTokens', EMPTY_INPUT),
@@ -344,38 +375,40 @@ t.test("a forwarded caller identity is trusted only with a manager's certificate
   );
 });
 
-t.test(
-  'the CA is rotated without interruption, and the old one is dropped',
-  async (t) => {
-    const { ask: sendRequest, certified, make, withToken, manager, authority: ca } = await open(t);
-    const leader = withToken((await make('admin')).token);
-    t.equal(await sendRequest(leader, 'rotateCa', EMPTY_INPUT), 'in');
-    const { access } = manager.replica.state;
-    t.equal(access.cas.length, 2);
-    const second = access.cas.at(-1) as CertificateAuthority;
-    t.equal(
-      await sendRequest(certified({}), 'registerNode', registration('n1')),
-      'in',
-      'an old certificate is presented to a manager with a new one',
-    );
-    t.equal(
-      await sendRequest(certified({ name: 'n2' }, { actor: second }), 'registerNode', registration('n2')),
-      'in',
-    );
-    const kept = certified({ name: 'n3' });
-    t.equal(await sendRequest(kept, 'registerNode', registration('n3')), 'in');
-    t.equal(await sendRequest(leader, 'pruneCas', EMPTY_INPUT), 'in');
-    t.same(
-      access.cas.map(({ certificate }) => certificate),
-      [second.certificate],
-    );
-    await until(
-      async () => /^certificateUntrusted/.test(await sendRequest(kept, 'registerNode', registration('n3'))),
-      'an open connection counts no more either',
-    );
-    t.not(second.certificate, ca.certificate);
-  },
-);
+t.test('the CA is rotated without interruption, and the old one is dropped', async (t) => {
+  const { ask: sendRequest, certified, make, withToken, manager, authority: ca } = await open(t);
+  const leader = withToken((await make('admin')).token);
+  t.equal(await sendRequest(leader, 'rotateCa', EMPTY_INPUT), 'in');
+  const { access } = manager.replica.state;
+  t.equal(access.cas.length, 2);
+  const second = access.cas.at(-1) as CertificateAuthority;
+  t.equal(
+    await sendRequest(certified({}), 'registerNode', registration('n1')),
+    'in',
+    'an old certificate is presented to a manager with a new one',
+  );
+  t.equal(
+    await sendRequest(
+      certified({ name: 'n2' }, { actor: second }),
+      'registerNode',
+      registration('n2'),
+    ),
+    'in',
+  );
+  const kept = certified({ name: 'n3' });
+  t.equal(await sendRequest(kept, 'registerNode', registration('n3')), 'in');
+  t.equal(await sendRequest(leader, 'pruneCas', EMPTY_INPUT), 'in');
+  t.same(
+    access.cas.map(({ certificate }) => certificate),
+    [second.certificate],
+  );
+  await until(
+    async () =>
+      /^certificateUntrusted/.test(await sendRequest(kept, 'registerNode', registration('n3'))),
+    'an open connection counts no more either',
+  );
+  t.not(second.certificate, ca.certificate);
+});
 
 t.test(
   "browsers trust a custom API certificate, and clients that use the cluster's CA are unaffected",
@@ -400,7 +433,10 @@ t.test(
     t.teardown(() => browser.close());
     t.equal(await sendRequest(browser, 'getManager', EMPTY_INPUT), 'in');
     t.match(await sendRequest(browser, 'listTasks', EMPTY_INPUT), /^tokenMissing/);
-    t.equal(await sendRequest(withToken((await make('admin')).token), 'listTasks', EMPTY_INPUT), 'in');
+    t.equal(
+      await sendRequest(withToken((await make('admin')).token), 'listTasks', EMPTY_INPUT),
+      'in',
+    );
     t.equal(await sendRequest(certified({}), 'registerNode', registration('n1')), 'in');
   },
 );
@@ -505,7 +541,11 @@ t.test(
       ...systemClock,
       after: (ms, call) => systemClock.after(ms === 60_000 ? 10 : ms, call),
     };
-    const { manager, ask: sendRequest, certified } = await open(t, files, { clock, logger: () => logger });
+    const {
+      manager,
+      ask: sendRequest,
+      certified,
+    } = await open(t, files, { clock, logger: () => logger });
     const shown = async (servername?: string): Promise<string> => {
       const port = Number(new URL(manager.apiAddress).port);
       const socket = connect({

@@ -20,7 +20,12 @@ import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
 import { systemRandom } from '../../../src/random.js';
 import type { Problem } from '../../../src/protocol/errors.js';
-import { type RequiredRole, type Route, type RouteName, routes } from '../../../src/protocol/routes.js';
+import {
+  type RequiredRole,
+  type Route,
+  type RouteName,
+  routes,
+} from '../../../src/protocol/routes.js';
 import { ALLOWED_ROLES } from './route-roles.js';
 import { sendRequest } from './http-helpers.js';
 import { freePort, until } from './process-helpers.js';
@@ -29,7 +34,8 @@ import { CALL_MS, EMPTY_INPUT, Trio } from './trio.js';
 t.setTimeout(300_000);
 
 /**
- * Returns the code of the authorization rejection, or 'in'. Other errors in the request are ignored.
+ * Returns the code of the authorization rejection, or 'in'. Other errors in the request are
+ * ignored.
  */
 async function tryConnect(
   base: string,
@@ -120,7 +126,9 @@ t.test(
       const headers: Record<string, string> =
         token === undefined ? {} : { authorization: `Bearer ${token}` };
       return (
-        JSON.parse((await sendRequest(leader, 'GET', '/v1/tasks', undefined, headers)).text) as Problem
+        JSON.parse(
+          (await sendRequest(leader, 'GET', '/v1/tasks', undefined, headers)).text,
+        ) as Problem
       ).detail;
     };
     t.match(await detail(), /option 'token' of QuorateClient.*--token-file FILE/);
@@ -170,7 +178,9 @@ t.test(
     t.teardown(() => call.close());
     const rejections = new Set<string>();
     const isIn = async (): Promise<boolean> => {
-      const result = await call.call(manager.apiAddress, 'whoAmI', EMPTY_INPUT, { timeoutMs: CALL_MS });
+      const result = await call.call(manager.apiAddress, 'whoAmI', EMPTY_INPUT, {
+        timeoutMs: CALL_MS,
+      });
       if (result.kind === 'rejected') rejections.add(result.problem.code);
       return result.kind === 'ok';
     };
@@ -212,7 +222,11 @@ t.test('malformed, foreign and expired tokens are rejected', async (t) => {
     { authorization: `Bearer ${admin}` },
   );
   t.equal(
-    await tryConnect(leader, routes.listTasks, (JSON.parse(created.text) as { token: string }).token),
+    await tryConnect(
+      leader,
+      routes.listTasks,
+      (JSON.parse(created.text) as { token: string }).token,
+    ),
     'tokenInvalid',
   );
   const listed = await sendRequest(leader, 'GET', '/v1/tokens', undefined, {
@@ -318,7 +332,10 @@ t.test(
       const { text } = await sendRequest(leader, 'GET', path, undefined, as(other));
       t.match(text, /"PASSWORD":"\(hidden\)".*"submittedBy":"ann"/);
     }
-    t.notMatch((await sendRequest(leader, 'POST', '/v1/tasks/a/cancel', '{}', as(other))).text, /hunter2/);
+    t.notMatch(
+      (await sendRequest(leader, 'POST', '/v1/tasks/a/cancel', '{}', as(other))).text,
+      /hunter2/,
+    );
   },
 );
 

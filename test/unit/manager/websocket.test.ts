@@ -3,7 +3,7 @@ import { connect } from 'node:net';
 import t from 'tap';
 import { WebSocket } from 'ws';
 import { systemClock } from '../../../src/clock.js';
-import type { Handlers } from '../../../src/manager/api/api.js';
+import type { ApiHandlers } from '../../../src/manager/api/api.js';
 import { HostCheck } from '../../../src/manager/api/http/host-check.js';
 import { WorkerGateway } from '../../../src/manager/api/workers/gateway.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
@@ -15,11 +15,11 @@ import { until } from './process-helpers.js';
 
 async function setUp(
   t: Pick<typeof import('tap').t, 'teardown'>,
-  overrides: Partial<Handlers> = {},
+  overrides: Partial<ApiHandlers> = {},
 ) {
   const { server, port, logger } = await serve(overrides);
   const lines = new WorkerGateway({
-    handlers: { getNode: async () => ({ id: 'n' }) } as unknown as Handlers,
+    handlers: { getNode: async () => ({ id: 'n' }) } as unknown as ApiHandlers,
     checkCluster: () => {},
     leader: () => ({ term: 3, address: 'http://a:1', ready: false }),
     onWaiting: () => {},

@@ -38,7 +38,9 @@ t.test(
 
     t.match(await sim.wait(sim.submit(witness, { id: 'a' })), { id: 'a', state: 'pending' });
     t.match(
-      await sendRequest('submitTasks', { body: [{ id: 'b', run: { type: 'handler', name: 'work' } }] }),
+      await sendRequest('submitTasks', {
+        body: [{ id: 'b', run: { type: 'handler', name: 'work' } }],
+      }),
       { results: [{ id: 'b', state: 'pending' }] },
     );
     const { session } = await sim.wait(sim.register(witness, 'n1', { slots: 1 }));
@@ -72,7 +74,9 @@ t.test(
       );
     }
     t.match(await sendRequest('explainTask', { params: { id: 'b' } }), { id: 'b' });
-    t.match(await sendRequest('cancelTask', { params: { id: 'b' }, body: {} }), { state: 'cancelled' });
+    t.match(await sendRequest('cancelTask', { params: { id: 'b' }, body: {} }), {
+      state: 'cancelled',
+    });
     t.match(await sendRequest('drainNode', { params: { id: 'n1' } }), { state: 'draining' });
     t.match(await sendRequest('undrainNode', { params: { id: 'n1' } }), { state: 'ready' });
     const watch = witness.handlers.watchAssignments(

@@ -76,7 +76,10 @@ t.test(
     const sim = await VirtualCluster.open();
     const { leader } = sim;
     const first = await sim.wait(sim.register(leader, 'n1', { incarnation: 'mine.1' }));
-    t.equal(await sim.codeOf(sim.register(leader, 'n1', { incarnation: 'other.1' })), 'nodeConflict');
+    t.equal(
+      await sim.codeOf(sim.register(leader, 'n1', { incarnation: 'other.1' })),
+      'nodeConflict',
+    );
     const again = await sim.wait(sim.register(leader, 'n1', { incarnation: 'mine.2' }));
     t.ok(again.session > first.session);
     leader.replica.leadership?.watches.get(nodeId('n1'))?.close();

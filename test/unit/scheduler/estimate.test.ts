@@ -207,12 +207,7 @@ class Cluster {
   }
 }
 
-const isRight = ({
-  at,
-  fromMs,
-  toMs,
-  startedMs,
-}: Said & { readonly startedMs: number }): boolean =>
+const isRight = ({ at, fromMs, toMs, startedMs }: Said & { readonly startedMs: number }): boolean =>
   startedMs >= at + fromMs && startedMs <= at + toMs;
 
 function simulateDay(seed: number): Cluster {

@@ -167,10 +167,7 @@ t.test('a task that may not start yet is not assigned in its batch', async (t) =
     submit('known'),
   );
   const later = leader.state.nowMs + 1000;
-  t.same(
-    leader.propose(submit('delayed', { delay: 5 }), submit('tomorrow', { runAt: later })),
-    [],
-  );
+  t.same(leader.propose(submit('delayed', { delay: 5 }), submit('tomorrow', { runAt: later })), []);
   t.same(
     leader.propose(submit('held', { run: { type: 'handler', name: 'paused' } })),
     ['known:n'],

@@ -161,7 +161,9 @@ function writing(check: Check): void {
     const first = await home.open();
     await first.write(batch({ hardState: hard(1, 1, 0), entries: run(1, 1, 1) }));
     await first.write(batch({}));
-    await first.write(batch({ writes: [writeRequest({}), writeRequest({ hardState: hard(1, 1, 0) })] }));
+    await first.write(
+      batch({ writes: [writeRequest({}), writeRequest({ hardState: hard(1, 1, 0) })] }),
+    );
     await first.close();
     const again = await home.open();
     t.same(again.recovered.hardState, hard(1, 1, 0));
@@ -770,7 +772,11 @@ function snapshots(check: Check): void {
       [...chunks, chunks.at(-1) as Uint8Array],
       /follows the last one/,
     );
-    await rejected('cut short', [(chunks[0] as Uint8Array).subarray(0, 10)], /not a snapshot chunk/);
+    await rejected(
+      'cut short',
+      [(chunks[0] as Uint8Array).subarray(0, 10)],
+      /not a snapshot chunk/,
+    );
     await rejected('another index', chunks, /is of index 40 and term 4, but index 41/, meta(41, 4));
 
     const like = await home.another().open();

@@ -3,7 +3,12 @@ import { logIndex, type LogIndex, serverId, term, writeSeq } from '../../../raft
 import type { WriteRequest } from '../../../raft/effects.js';
 import type { Random } from '../../../src/random.js';
 import type { EngineOptions } from '../../../storage/recover.js';
-import type { StorageBatch, SnapshotReader, StateChange, Storage } from '../../../storage/storage.js';
+import type {
+  StorageBatch,
+  SnapshotReader,
+  StateChange,
+  Storage,
+} from '../../../storage/storage.js';
 
 /** Shared builders and helpers for storage tests. */
 export const CONFIGURATION: Configuration = {

@@ -9,7 +9,12 @@ import { type Head, serializeHead, encodeHead, decodeHead } from '../../../stora
 import { planWrite } from '../../../storage/plan.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { PositionFile } from '../../../storage/position-file.js';
-import { RecordEncoder, encodeRecord, decodeRecord, decodeLogRecord } from '../../../storage/record.js';
+import {
+  RecordEncoder,
+  encodeRecord,
+  decodeRecord,
+  decodeLogRecord,
+} from '../../../storage/record.js';
 import { batch, entry, hard, meta, OPTIONS, run } from './helpers.js';
 
 const noRecord = (): never => {
@@ -85,7 +90,8 @@ t.test(
       const body = Buffer.alloc(bytes, bytes & 0xff);
       const value = sealer.encode(key, body);
       t.ok(
-        decodeRecord(key, value).every((byte) => byte === (bytes & 0xff)) && value.length === bytes + 4,
+        decodeRecord(key, value).every((byte) => byte === (bytes & 0xff)) &&
+          value.length === bytes + 4,
         `${bytes} bytes`,
       );
       t.equal(value.readUInt32BE(0), sealer.checksum);

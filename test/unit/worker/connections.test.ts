@@ -1,6 +1,13 @@
 import t from 'tap';
-import type { FromWorker, LeaderInfo, SocketEvents } from '../../../src/protocol/worker-messages.js';
-import { ManagerConnections, type ConnectionEvent } from '../../../src/worker/connection/manager-connections.js';
+import type {
+  FromWorker,
+  LeaderInfo,
+  SocketEvents,
+} from '../../../src/protocol/worker-messages.js';
+import {
+  ManagerConnections,
+  type ConnectionEvent,
+} from '../../../src/worker/connection/manager-connections.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { seededRandom } from '../../seeded-random.js';
 
@@ -87,22 +94,33 @@ t.test(
     t.equal(target(), null);
     leads(B, { term: 2, address: B, ready: true });
     t.equal(target(), B);
-    t.equal(sockets.filter(({ address }) => address === B).length, 1, 'no new connection was opened');
+    t.equal(
+      sockets.filter(({ address }) => address === B).length,
+      1,
+      'no new connection was opened',
+    );
   },
 );
 
-t.test('a manager that is slow to open a connection is given more time with each try', async (t) => {
-  const { clock, wires: sockets } = setUp([A], new Set(), new Set([A]));
-  const triedMs: number[] = [];
-  const tookMs: number[] = [];
-  for (let tries = 1; tries <= 5; tries += 1) {
-    await clock.until(() => sockets.length === tries, `try ${tries}`, 10_000);
-    triedMs.push(clock.nowMs());
-    await clock.until(() => sockets[tries - 1]?.closed === true, `the end of try ${tries}`, 20_000);
-    tookMs.push(Math.round((clock.nowMs() - (triedMs.at(-1) as number)) / 1000) * 1000);
-  }
-  t.same(tookMs, [2000, 4000, 8000, 16_000, 16_000]);
-});
+t.test(
+  'a manager that is slow to open a connection is given more time with each try',
+  async (t) => {
+    const { clock, wires: sockets } = setUp([A], new Set(), new Set([A]));
+    const triedMs: number[] = [];
+    const tookMs: number[] = [];
+    for (let tries = 1; tries <= 5; tries += 1) {
+      await clock.until(() => sockets.length === tries, `try ${tries}`, 10_000);
+      triedMs.push(clock.nowMs());
+      await clock.until(
+        () => sockets[tries - 1]?.closed === true,
+        `the end of try ${tries}`,
+        20_000,
+      );
+      tookMs.push(Math.round((clock.nowMs() - (triedMs.at(-1) as number)) / 1000) * 1000);
+    }
+    t.same(tookMs, [2000, 4000, 8000, 16_000, 16_000]);
+  },
+);
 
 t.test(
   'the worker tells every manager its cluster, including a manager that restarts',
@@ -187,7 +205,14 @@ t.test('a relay ends when its manager reports a new term', async (t) => {
   const broken = () => emitted.some(({ type }) => type === 'broken');
   await settle();
   leads(B, { term: 1, address: A, ready: false });
-  connections.handle({ type: 'send', address: B, id: 1, text: '{"id":1}', timeoutMs: 6000, stream: true });
+  connections.handle({
+    type: 'send',
+    address: B,
+    id: 1,
+    text: '{"id":1}',
+    timeoutMs: 6000,
+    stream: true,
+  });
   leads(B, { term: 1, address: A, ready: false });
   t.notOk(broken());
   leads(B, { term: 2, address: C, ready: false });
@@ -233,7 +258,10 @@ t.test(
     t.same(heartbeats(), [{ heartbeat: { nodeId: 'n1', session: 7, blockedMs: 0 }, ack: 0 }]);
     hold(8000);
     await clock.advance(1000);
-    t.same(heartbeats().at(-1), { heartbeat: { nodeId: 'n1', session: 7, blockedMs: 8000 }, ack: 0 });
+    t.same(heartbeats().at(-1), {
+      heartbeat: { nodeId: 'n1', session: 7, blockedMs: 8000 },
+      ack: 0,
+    });
     connections.handle({ type: 'heartbeat', config: null });
     await clock.advance(3000);
     t.equal(heartbeats().length, 2);
@@ -294,7 +322,9 @@ t.test(
   async (t) => {
     const { clock, lines: connections, wire: socket, words: emitted } = setUp([A]);
     const of = (id: number) =>
-      emitted.filter((event) => (event.type === 'text' || event.type === 'broken') && event.id === id);
+      emitted.filter(
+        (event) => (event.type === 'text' || event.type === 'broken') && event.id === id,
+      );
     connections.handle({
       type: 'send',
       address: A,

@@ -5,8 +5,8 @@ import type { Random } from '../../../src/random.js';
 import type { HeartbeatConfig, ConnectionPort } from '../../../src/worker/connection/port.js';
 
 /**
- * A worker's connection to a fake cluster that supports only calls. It looks the leader up, and sends
- * empty reports as heartbeats.
+ * A worker's connection to a fake cluster that supports only calls. It looks the leader up, and
+ * sends empty reports as heartbeats.
  */
 export function createFakeConnection(
   call: Transport,

@@ -13,7 +13,11 @@ import { pathToFileURL } from 'node:url';
 import t from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
-import { readEffectiveLimit, findOwnCgroup, parseCgroupPath } from '../../../src/worker/resources/cgroups.js';
+import {
+  readEffectiveLimit,
+  findOwnCgroup,
+  parseCgroupPath,
+} from '../../../src/worker/resources/cgroups.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
@@ -88,7 +92,9 @@ t.test('the smallest limit of a control group and its ancestors applies', async 
 t.test('cgroup v2: the worker moves into its own group, and creates sibling groups', async (t) => {
   const mount = folder(t);
   const place = { version: 2, mount, directory: mount } as const;
-  const limits = new CgroupLimits(systemClock, { cgroups: { memory: place, cpu: place, pids: null } });
+  const limits = new CgroupLimits(systemClock, {
+    cgroups: { memory: place, cpu: place, pids: null },
+  });
   t.ok(existsSync(join(mount, 'quorate-worker', 'cgroup.procs')));
   const group = limits.create(7, { cpuMillis: 500, memoryMiB: 64 });
   t.equal(group.directories.length, 1);

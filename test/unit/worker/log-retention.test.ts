@@ -7,7 +7,12 @@ t.test('a log is kept for its retention time, even if the wall clock jumps', asy
   const folder = t.testdir();
   for (const byMs of [86_400_000, -86_400_000]) {
     const clock = new ManualClock();
-    const logs = new LogStore({ directory: folder, maxBytes: 1 << 20, clock, logger: silentLogger });
+    const logs = new LogStore({
+      directory: folder,
+      maxBytes: 1 << 20,
+      clock,
+      logger: silentLogger,
+    });
     logs.open({ taskId: 'a', epoch: 1, logRetention: 600_000 } as never).end();
     logs.markFinished(1);
     clock.wallOffsetMs += byMs;

@@ -26,7 +26,8 @@ async function readAll(
     const response = await read(from);
     if (response === null) throw new Error('nothing is known of it');
     gone += response.from - from;
-    for (const { stream, bytes } of splitByStream(response)) (stream === 'stdout' ? out : err).push(bytes);
+    for (const { stream, bytes } of splitByStream(response))
+      (stream === 'stdout' ? out : err).push(bytes);
     if (response.finished || response.to === from)
       return {
         out: Buffer.concat(out).toString(),
@@ -109,9 +110,19 @@ t.test(
       long.write(stream, Buffer.from(line));
     }
     t.equal(readdirSync(directory).length, 2);
-    t.same(await readAll(read(2)), { out: status.stdout, err: status.stderr, gone: 0, finished: false });
+    t.same(await readAll(read(2)), {
+      out: status.stdout,
+      err: status.stderr,
+      gone: 0,
+      finished: false,
+    });
     logs.end(assignment(2, 'task-1'));
-    t.same(await readAll(read(2)), { out: status.stdout, err: status.stderr, gone: 0, finished: true });
+    t.same(await readAll(read(2)), {
+      out: status.stdout,
+      err: status.stderr,
+      gone: 0,
+      finished: true,
+    });
 
     const program = {
       ...assignment(9, 'task-1'),
@@ -137,7 +148,12 @@ t.test(
       finished: true,
     });
     t.same(await readAll(readLater(3)), { out: '', err: 'in short', gone: 0, finished: true });
-    t.match(await readLater(3)(-5), { from: 3, output: 'short', outputSegments: [0, 5], finished: true });
+    t.match(await readLater(3)(-5), {
+      from: 3,
+      output: 'short',
+      outputSegments: [0, 5],
+      finished: true,
+    });
     t.equal(await later.read({ taskId: 'another', epoch: 3, from: 0, waitMs: 0 }), null);
   },
 );

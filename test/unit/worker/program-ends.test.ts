@@ -46,14 +46,8 @@ const SHAPES: readonly {
   },
 ];
 
-for (const isolation of [
-  'namespace',
-  'tree',
-  'group',
-] as const satisfies readonly Isolation[]) {
-  const shapes = SHAPES.filter(
-    ({ leavesGroup }) => leavesGroup !== true || isolation !== 'group',
-  );
+for (const isolation of ['namespace', 'tree', 'group'] as const satisfies readonly Isolation[]) {
+  const shapes = SHAPES.filter(({ leavesGroup }) => leavesGroup !== true || isolation !== 'group');
 
   t.test(
     `${isolation}: the grace period covers every process of the attempt, and ends with the last one`,

@@ -22,14 +22,22 @@ t.test(
     const devices = new Devices({ ...GPUS, fpga: ['x'] });
     t.same(devices.allocate({ gpu: 2, fpga: 1 }), { gpu: ['0', '1'], fpga: ['x'] });
     t.equal(devices.allocate({ gpu: 1, fpga: 1 }), null);
-    t.same(devices.allocate({ gpu: 2 }), { gpu: ['2', '3'] }, 'a failed allocation takes no device');
+    t.same(
+      devices.allocate({ gpu: 2 }),
+      { gpu: ['2', '3'] },
+      'a failed allocation takes no device',
+    );
     t.equal(devices.allocate({ gpu: 1 }), null);
     t.equal(devices.allocate({ tpu: 1 }), null);
     devices.mark({ gpu: ['1', '3'] }, 'free');
     devices.mark({ gpu: ['2'] }, 'stuck');
     t.same(devices.allocatable, { gpu: ['0', '1', '3'], fpga: ['x'] });
     t.same(
-      [devices.canSatisfy({ gpu: 3 }), devices.canSatisfy({ gpu: 4 }), devices.canSatisfy({ tpu: 1 })],
+      [
+        devices.canSatisfy({ gpu: 3 }),
+        devices.canSatisfy({ gpu: 4 }),
+        devices.canSatisfy({ tpu: 1 }),
+      ],
       [true, false, false],
     );
     t.same(devices.allocate({ gpu: 1 }), { gpu: ['1'] });

@@ -39,7 +39,10 @@ export function formatExplanation(explanation: Explanation): string {
       sanitize(reasons.map(({ detail }) => detail).join('; ')),
     ]);
     parts.push(
-      formatTable([{ title: 'NODE' }, { title: 'FITS' }, { title: 'WHY NOT', shrinks: true }], rows),
+      formatTable(
+        [{ title: 'NODE' }, { title: 'FITS' }, { title: 'WHY NOT', shrinks: true }],
+        rows,
+      ),
     );
   }
   return parts.join('\n\n');

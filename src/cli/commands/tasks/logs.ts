@@ -13,7 +13,10 @@ interface Flags extends ClusterFlags {
 }
 
 export const command = (): Command =>
-  createClusterCommand('logs', 'Print the output of a task: its stdout to stdout, its stderr to stderr.')
+  createClusterCommand(
+    'logs',
+    'Print the output of a task: its stdout to stdout, its stderr to stderr.',
+  )
     .argument('<id>', 'the task')
     .option(
       '-f, --follow',
@@ -27,7 +30,8 @@ export const command = (): Command =>
     )
     .action(async (taskId: string, flags: Flags) => {
       const task = parseId(taskId, 'task');
-      const lines = flags.tail === undefined ? null : parseInteger(flags.tail, '--tail', 0, MAX_LINES);
+      const lines =
+        flags.tail === undefined ? null : parseInteger(flags.tail, '--tail', 0, MAX_LINES);
       if (lines !== null && flags.all === true)
         throw new UsageError(
           '--tail begins in the latest attempt, and --all with the first one: use one of them',
@@ -95,7 +99,8 @@ export async function printLog(
   pieces: AsyncIterable<LogChunk>,
   to: LogChunk['stream'] | null = null,
 ): Promise<boolean> {
-  const report = (text: string): void => printStderr(colorize(process.stderr, 'dim', `${task}: ${text}`));
+  const report = (text: string): void =>
+    printStderr(colorize(process.stderr, 'dim', `${task}: ${text}`));
   let last: LogChunk | null = null;
   for await (const piece of pieces) {
     const { stream, bytes, attempt, epoch, nodeId, skipped, missing } = piece;

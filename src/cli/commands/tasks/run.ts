@@ -9,7 +9,13 @@ import type { TaskView } from '../../../protocol/schemas.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { formatProgress } from '../../lib/describe.js';
 import { EXIT, ExitError, formatError } from '../../lib/exit.js';
-import { formatDuration, printStderr, continueOnOutputError, colorize, printJson } from '../../lib/output.js';
+import {
+  formatDuration,
+  printStderr,
+  continueOnOutputError,
+  colorize,
+  printJson,
+} from '../../lib/output.js';
 import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../../lib/task-flags.js';
 import { printLog } from './logs.js';
 import { firstLine } from '../../lib/text.js';
@@ -104,7 +110,8 @@ async function runTask(
   onSubmitted: () => void,
 ): Promise<number> {
   const report = (line: string): void => {
-    if (flags.quiet !== true && flags.json !== true) printStderr(colorize(process.stderr, 'dim', line));
+    if (flags.quiet !== true && flags.json !== true)
+      printStderr(colorize(process.stderr, 'dim', line));
   };
   const interruption = cancelOnSignal(client, request.id, report);
   try {
@@ -162,7 +169,11 @@ interface Interruption {
  * The first signal cancels the task as soon as it is submitted, and waits for its end. A second
  * signal, or a task that does not end, ends the command.
  */
-function cancelOnSignal(client: Client, taskId: string, report: (line: string) => void): Interruption {
+function cancelOnSignal(
+  client: Client,
+  taskId: string,
+  report: (line: string) => void,
+): Interruption {
   const abandoned = new AbortController();
   let isCancelRequested = false;
   let submitted = false;
@@ -171,7 +182,10 @@ function cancelOnSignal(client: Client, taskId: string, report: (line: string) =
   const cancel = (): void => {
     client.cancel(taskId, 'cancelled from the command line').then(
       (task) => {
-        if (!done) exitTimer = systemClock.after(task.stopTimeout + CANCEL_EXTRA_MS, () => abandoned.abort());
+        if (!done)
+          exitTimer = systemClock.after(task.stopTimeout + CANCEL_EXTRA_MS, () =>
+            abandoned.abort(),
+          );
       },
       (error: unknown) => {
         // The task has finished. waitFor() has returned, or soon will.
@@ -232,7 +246,8 @@ async function printStates(
     if (done.signal.aborted) return;
     const line = task === null || task.finishedAt !== null ? last : formatTaskState(task);
     if (task !== null && line !== last) {
-      const reason = line === formatPending(task.id) ? await findUnmetRequirement(client, task) : null;
+      const reason =
+        line === formatPending(task.id) ? await findUnmetRequirement(client, task) : null;
       if (done.signal.aborted) return;
       report(reason ?? line);
     }

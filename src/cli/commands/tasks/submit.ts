@@ -9,7 +9,7 @@ import {
   type ExecRun,
   type ProgramOptions,
   TASK_OPTIONS,
-  type TaskOptions,
+  type TaskSpecOptions,
 } from '../../../model/model.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
@@ -283,17 +283,27 @@ export function parseTaskLine(
       'invalidRequest',
     );
   }
-  const task =
-    'submittedRevision' in value ? toRequest(value as TaskView) : (value as TaskRequest);
+  const task = 'submittedRevision' in value ? toRequest(value as TaskView) : (value as TaskRequest);
   const run = withDefaults(task.run, commandDefaults);
   const merged =
-    task.backoff?.constructor === Object ? { backoff: { ...defaults.backoff, ...task.backoff } } : {};
-  return { ...defaults, ...task, ...merged, run, id: task.id === undefined ? uuidv7() : parseId(task.id, 'id') };
+    task.backoff?.constructor === Object
+      ? { backoff: { ...defaults.backoff, ...task.backoff } }
+      : {};
+  return {
+    ...defaults,
+    ...task,
+    ...merged,
+    run,
+    id: task.id === undefined ? uuidv7() : parseId(task.id, 'id'),
+  };
 }
 
 /** Turns a line of `quorate tasks --json` back into the request, without the results. */
 function toRequest(view: TaskView): TaskRequest {
-  const { submittedBy: _, ...options } = pickFields<TaskOptions>(TASK_OPTIONS, view as TaskOptions);
+  const { submittedBy: _, ...options } = pickFields<TaskSpecOptions>(
+    TASK_OPTIONS,
+    view as TaskSpecOptions,
+  );
   const { cwd, ...run } = view.run as ExecRun;
   if (Object.values(run.env ?? {}).includes(HIDDEN))
     throw new UsageError(
@@ -379,7 +389,9 @@ async function waitForAll(
     }
   };
   try {
-    await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_WAITS, ids.length) }, processQueue));
+    await Promise.all(
+      Array.from({ length: Math.min(MAX_CONCURRENT_WAITS, ids.length) }, processQueue),
+    );
   } finally {
     removeListeners();
     bar.stop();

@@ -37,7 +37,7 @@ export interface SettingOrigin {
   readonly location: string | null;
 }
 
-export interface Configuration<Flags> {
+export interface ResolvedConfig<Flags> {
   readonly flags: Flags;
   /** The origins by flag. A missing one means that the default is used. */
   readonly origins: ReadonlyMap<string, SettingOrigin>;
@@ -105,7 +105,7 @@ interface Sources {
 export async function loadConfiguration<Flags>(
   command: Command,
   { file: named, environment = process.env, origins = new Map() }: Sources,
-): Promise<Configuration<Flags>> {
+): Promise<ResolvedConfig<Flags>> {
   const settings = listSettings(command);
   const path = named ?? defaultFile(command);
   const entries = await readSettings(
@@ -122,7 +122,8 @@ export async function loadConfiguration<Flags>(
       continue;
     }
     const provided =
-      readFromEnvironment(setting, environment[setting.variable]) ?? readFromFile(path, key, entries?.get(key));
+      readFromEnvironment(setting, environment[setting.variable]) ??
+      readFromFile(path, key, entries?.get(key));
     if (provided === null) continue;
     origins.set(flag, provided.origin);
     flags[key] = parseValue(setting, provided.texts);
@@ -140,7 +141,10 @@ interface RawValue {
   readonly origin: SettingOrigin;
 }
 
-function readFromEnvironment({ option, variable }: Setting, text: string | undefined): RawValue | null {
+function readFromEnvironment(
+  { option, variable }: Setting,
+  text: string | undefined,
+): RawValue | null {
   if (text === undefined) return null;
   return {
     texts: option.parseArg === collect ? text.split(',') : [text],
@@ -148,10 +152,17 @@ function readFromEnvironment({ option, variable }: Setting, text: string | undef
   };
 }
 
-const readFromFile = (path: string, key: string, entry: FileSetting | undefined): RawValue | null =>
+const readFromFile = (
+  path: string,
+  key: string,
+  entry: FileSetting | undefined,
+): RawValue | null =>
   entry === undefined
     ? null
-    : { texts: entry.texts, origin: { kind: 'file', name: key, location: `${path}:${entry.line}` } };
+    : {
+        texts: entry.texts,
+        origin: { kind: 'file', name: key, location: `${path}:${entry.line}` },
+      };
 
 /** Parses the value like commander. */
 function parseValue({ option, flag }: Setting, texts: readonly string[]): unknown {
@@ -178,7 +189,10 @@ function parseValue({ option, flag }: Setting, texts: readonly string[]): unknow
  * Replaces the flags in an error message with the names and places that the person has used:
  * `quorate.yaml:7: lease ...`.
  */
-export function rewriteFlagNames(message: string, origins: ReadonlyMap<string, SettingOrigin>): string {
+export function rewriteFlagNames(
+  message: string,
+  origins: ReadonlyMap<string, SettingOrigin>,
+): string {
   let location: string | null = null;
   const text = message.replace(/(?<![\w-])--[a-z]+(?:-[a-z]+)*/g, (flag) => {
     const origin = origins.get(flag);

@@ -201,7 +201,10 @@ export async function allocateManagers(
   const members: LocalManager[] = [];
   for (let serverId = 1; serverId <= total; serverId += 1) {
     const apiPort = await freePort(taken, requested === null ? null : requested.api + serverId - 1);
-    const peerPort = await freePort(taken, requested === null ? null : requested.peer + serverId - 1);
+    const peerPort = await freePort(
+      taken,
+      requested === null ? null : requested.peer + serverId - 1,
+    );
     members.push({
       serverId,
       name: `m${serverId}`,

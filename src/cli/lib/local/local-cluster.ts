@@ -249,7 +249,7 @@ export class LocalCluster {
 
   /** Waits for a leader, and returns the server id of its place. */
   async leader(withinMs = READY_MS): Promise<number> {
-    const untilMs = systemClock.nowMs() + withinMs;
+    const until = systemClock.nowMs() + withinMs;
     for (;;) {
       const view = await this.view();
       // By name: a manager whose disk was replaced has another server id than its place.
@@ -257,7 +257,7 @@ export class LocalCluster {
       const member = this.places.find((each) => each.name === name);
       if (member !== undefined) return member.serverId;
       this.assertNobodyDied();
-      if (systemClock.nowMs() > untilMs)
+      if (systemClock.nowMs() > until)
         throw new Error(
           `no manager leads after ${withinMs} ms: ${this.#lastResponses.join('; ') || 'none of them runs'}${this.lastLines()}`,
         );
@@ -267,14 +267,14 @@ export class LocalCluster {
 
   /** Resolves when the cluster accepts tasks, and all managers vote. */
   async #waitUntilOpen(): Promise<void> {
-    const untilMs = systemClock.nowMs() + READY_MS;
+    const until = systemClock.nowMs() + READY_MS;
     for (;;) {
       await this.leader();
       const { open, managers } = await this.client.listManagers();
       if (open && managers.every(({ role }) => ['leader', 'voter', 'witness'].includes(role)))
         return;
       this.assertNobodyDied();
-      if (systemClock.nowMs() > untilMs)
+      if (systemClock.nowMs() > until)
         throw new Error(
           `the cluster is not founded after ${READY_MS} ms: ${managers.map(({ name, role }) => `${name} is ${role}`).join(', ')}${this.lastLines()}`,
         );

@@ -42,8 +42,8 @@ const CACHE_TTL_MS = 3000;
 const LEADER_TIMEOUT_MS = 2000;
 
 /**
- * Decides which caller may use a route. A manager without an authorizer allows everything. PERF: a token
- * is hashed only at its first request. After that a request costs two look-ups.
+ * Decides which caller may use a route. A manager without an authorizer allows everything. PERF: a
+ * token is hashed only at its first request. After that a request costs two look-ups.
  */
 export class Authorizer {
   readonly #options: AuthorizerOptions;
@@ -74,7 +74,11 @@ export class Authorizer {
   }
 
   /** Returns the caller. Throws a QuorateError, or rejects with it after a remote lookup. */
-  admit(requiredRole: RequiredRole, authorization: string | undefined, socket: Socket): Caller | Promise<Caller> {
+  admit(
+    requiredRole: RequiredRole,
+    authorization: string | undefined,
+    socket: Socket,
+  ): Caller | Promise<Caller> {
     if (requiredRole === 'anybody') return ANONYMOUS;
     const caller = this.#authenticate(requiredRole, authorization, socket);
     if (!(caller instanceof Promise)) this.#known.add(socket);
@@ -96,7 +100,12 @@ export class Authorizer {
     if (certified instanceof Promise)
       return certified.then((caller) => this.#requireRole(requiredRole, caller));
     if (certified !== null) return this.#requireRole(requiredRole, certified);
-    if (keyring === null && requiredRole === 'manager' && authorization === undefined && this.#isBootstrapping)
+    if (
+      keyring === null &&
+      requiredRole === 'manager' &&
+      authorization === undefined &&
+      this.#isBootstrapping
+    )
       return ANONYMOUS;
     if (authorization === undefined)
       throw new QuorateError(
@@ -122,12 +131,18 @@ export class Authorizer {
   #requireRole(requiredRole: RequiredRole, caller: Caller): Caller {
     if (!allows(caller.role, requiredRole)) throw permissionDenied(caller, requiredRole);
     const { clock, replica, ring: keyring } = this.#options;
-    if (requiredRole === 'worker' && keyring !== null && caller.boundTo === null && caller.role !== 'admin')
+    if (
+      requiredRole === 'worker' &&
+      keyring !== null &&
+      caller.boundTo === null &&
+      caller.role !== 'admin'
+    )
       throw new QuorateError(
         'permissionDenied',
         `join token ${caller.name} only obtains a certificate (POST /v1/certificates): connect with that certificate`,
       );
-    // Workers can do nothing without a leader, but their connections must stay open for the next one.
+    // Workers can do nothing without a leader, but their connections must stay open for the next
+    // one.
     if (
       requiredRole !== 'metrics' &&
       requiredRole !== 'read' &&

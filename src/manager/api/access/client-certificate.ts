@@ -48,7 +48,7 @@ const LEADER_TIMEOUT_MS = 2000;
 export class CertificateVerifier {
   readonly #options: VerifierOptions;
   readonly #certificates = new WeakMap<Socket, PeerCertificate | null>();
-  readonly #confirmedUntilMs = new WeakMap<Caller, number>();
+  readonly #confirmedUntil = new WeakMap<Caller, number>();
 
   constructor(options: VerifierOptions) {
     this.#options = options;
@@ -123,9 +123,8 @@ export class CertificateVerifier {
   #isTrusted(peer: PeerCertificate): boolean {
     const cas = getTrustedCas(this.#options.replica, this.#options.ring);
     peer.issuer ??=
-      cas.find(({ certificate }) =>
-        peer.x509.verify(new X509Certificate(certificate).publicKey),
-      )?.certificate ?? null;
+      cas.find(({ certificate }) => peer.x509.verify(new X509Certificate(certificate).publicKey))
+        ?.certificate ?? null;
     return cas.some(({ certificate }) => certificate === peer.issuer);
   }
 
@@ -156,7 +155,7 @@ export class CertificateVerifier {
   /** A witness has no state, so it asks the leader whether the worker still owns its node. */
   async #confirm(caller: Caller): Promise<Caller> {
     const { replica, call, clock } = this.#options;
-    if (clock.nowMs() < (this.#confirmedUntilMs.get(caller) ?? 0)) return caller;
+    if (clock.nowMs() < (this.#confirmedUntil.get(caller) ?? 0)) return caller;
     const { leader } = replica;
     if (leader === null || leader.id === replica.config.serverId) throw replica.noLeader();
     const options = {
@@ -178,7 +177,7 @@ export class CertificateVerifier {
         `manager ${leader.name} leads, but did not confirm the certificate of ${caller.name}`,
         200,
       );
-    this.#confirmedUntilMs.set(caller, clock.nowMs() + CONFIRMATION_MS);
+    this.#confirmedUntil.set(caller, clock.nowMs() + CONFIRMATION_MS);
     return caller;
   }
 }
@@ -220,9 +219,7 @@ export const getTrustedCas = (
   replica: Replica,
   keyring: Keyring | null | undefined,
 ): readonly CertificateAuthority[] =>
-  replica.state.access.cas.length > 0
-    ? replica.state.access.cas
-    : (keyring?.cas ?? []);
+  replica.state.access.cas.length > 0 ? replica.state.access.cas : (keyring?.cas ?? []);
 
 const FORWARDED_SCHEME = 'Quorate ';
 
@@ -231,7 +228,8 @@ const FORWARDED_SCHEME = 'Quorate ';
  * on a connection with a manager's certificate.
  */
 export const formatForwardedCaller = (caller: Caller): string =>
-  FORWARDED_SCHEME + Buffer.from(JSON.stringify({ ...caller, authorization: null })).toString('base64url');
+  FORWARDED_SCHEME +
+  Buffer.from(JSON.stringify({ ...caller, authorization: null })).toString('base64url');
 
 /** Returns null if the header does not describe a caller. */
 function parseForwardedCaller(authorization: string): Caller | null {

@@ -66,7 +66,10 @@ export function requireOwnNode(caller: Caller | null | undefined, nodeId: string
     );
 }
 
-export const permissionDenied = ({ name, role }: Caller, requiredRole: RequiredRole): QuorateError =>
+export const permissionDenied = (
+  { name, role }: Caller,
+  requiredRole: RequiredRole,
+): QuorateError =>
   new QuorateError(
     'permissionDenied',
     `${name} has the role ${role}, and this needs ${requiredRole}${requiredRole === 'submit' ? ' (execute for programs and containers)' : ''}: ask for another token (quorate tokens create)`,

@@ -15,7 +15,7 @@ import type { QueryOf } from '../../../protocol/http.js';
 import { nearest } from '../../../protocol/nearest.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE } from './reads.js';
@@ -27,12 +27,12 @@ import { untilConsistent, DEFAULT_PAGE_SIZE } from './reads.js';
 const MAX_PAGE_COST = 64;
 
 /** The event log, newest first. */
-export function auditHandlers({ replica }: HandlersOptions): Pick<Handlers, 'listAuditEvents'> {
+export function auditHandlers({ replica }: HandlersOptions): Pick<ApiHandlers, 'listAuditEvents'> {
   return {
     listAuditEvents: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const offset = parseCursor(replica, query.cursor);
-      const { events: events, next } = readEventPage(
+      const { events, next } = readEventPage(
         replica,
         query,
         caller ?? null,
@@ -82,30 +82,40 @@ function readEventPage(
     ) {
       const pack = log.pack(number, finished);
       if (pack === null) continue;
-      if (cost >= MAX_PAGE_COST) return { events: events, next: formatPosition(position) };
+      if (cost >= MAX_PAGE_COST) return { events, next: formatPosition(position) };
       const found = packMayMatch(pack, filter) ? new EventReader().read(pack) : [];
       cost += 1 + found.length / 1000;
       for (let index = found.length - 1; index >= 0; index--) {
         const event = found[index] as Event;
         if (!isBefore(event, position)) continue;
-        if (event.at < sinceMs) return { events: events, next: null };
+        if (event.at < sinceMs) return { events, next: null };
         if (!matchesEvent(event, filter) || !mayRead(caller, event)) continue;
         events.push(event);
-        if (events.length >= limit) return { events: events, next: formatPosition(event) };
+        if (events.length >= limit) return { events, next: formatPosition(event) };
       }
       const head = readEventPackHeader(pack);
-      if (head.at < sinceMs) return { events: events, next: null };
+      if (head.at < sinceMs) return { events, next: null };
       if (isBefore({ revision: head.revision, index: 0 }, position))
         position = { revision: head.revision, index: 0 };
     }
   }
-  return { events: events, next: null };
+  return { events, next: null };
 }
 
-type FilterQuery = Pick<QueryOf<'listAuditEvents'>, 'actor' | 'action' | 'task' | 'node' | 'handler' | 'type'>;
+type FilterQuery = Pick<
+  QueryOf<'listAuditEvents'>,
+  'actor' | 'action' | 'task' | 'node' | 'handler' | 'type'
+>;
 
 /** Throws QuorateError invalidRequest for an unknown type or verb. */
-export function toEventFilter({ actor, action, task, node, handler, type }: FilterQuery): EventLogFilter {
+export function toEventFilter({
+  actor,
+  action,
+  task,
+  node,
+  handler,
+  type,
+}: FilterQuery): EventLogFilter {
   const types = type?.split(',');
   for (const item of types ?? []) requireKnown('type', item, EVENT_TYPES);
   if (action !== undefined) requireKnown('action', action, EVENT_ACTIONS);
@@ -139,7 +149,8 @@ const ADMIN_ONLY_KINDS: ReadonlySet<string> = new Set([
   'recoveryKey',
 ]);
 
-export const formatPosition = ({ revision, index }: EventPosition): string => `${revision}.${index}`;
+export const formatPosition = ({ revision, index }: EventPosition): string =>
+  `${revision}.${index}`;
 
 export function parsePosition(text: string): EventPosition {
   const [, revision, offset] = /^(\d{1,16})\.(\d{1,10})$/.exec(text) ?? [];

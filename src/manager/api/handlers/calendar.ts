@@ -2,7 +2,7 @@ import { toWallTime } from '../../../model/dates.js';
 import type { Schedule } from '../../../model/schedule.js';
 import { countRunsByHour, HOUR_MS } from '../../cron/calendar.js';
 import { TriggerError } from '../../cron/next-run.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent } from './reads.js';
 
@@ -15,7 +15,7 @@ const MAX_COUNT_MS = 500;
 export function calendarHandlers({
   replica,
   clock,
-}: HandlersOptions): Pick<Handlers, 'getCalendar'> {
+}: HandlersOptions): Pick<ApiHandlers, 'getCalendar'> {
   return {
     getCalendar: async ({ query }) => {
       await untilConsistent(replica, query.consistency);

@@ -6,14 +6,19 @@ import { nodeId as toNodeId } from '../../../model/ids.js';
 import { checkClaim } from '../../../cluster/commands/node-owners.js';
 import type { CertificateBody } from '../../../protocol/access-schemas.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import { issueCertificate, keyFingerprint, parsePublicKey, createCa } from '../../keys/certificates.js';
+import {
+  issueCertificate,
+  keyFingerprint,
+  parsePublicKey,
+  createCa,
+} from '../../keys/certificates.js';
 import { isPublicKey } from '../../keys/recovery-key.js';
 import { buildChain } from '../../keys/keyring.js';
 import { deriveJoinKey } from '../../keys/token.js';
 import { parseAddressBook } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import { OnePerPass } from '../../shared/one-per-pass.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { type Caller, permissionDenied } from '../access/roles.js';
 import { ownershipError } from '../access/node-owners.js';
@@ -21,13 +26,8 @@ import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 
 type CertificateHandlers = Pick<
-  Handlers,
-  | 'getCa'
-  | 'issueCertificate'
-  | 'recordCertificate'
-  | 'rotateCa'
-  | 'pruneCas'
-  | 'setRecoveryKey'
+  ApiHandlers,
+  'getCa' | 'issueCertificate' | 'recordCertificate' | 'rotateCa' | 'pruneCas' | 'setRecoveryKey'
 >;
 
 /** Signing takes milliseconds, so callers in a longer queue would time out. */
@@ -125,7 +125,7 @@ export function certificateHandlers({
       const ca = createCa(random, config.clusterId, clock.wallMs(), previous);
       const outcome = await proposeOne(
         replica,
-        { type: 'addCa', ca: ca, after: previous.certificate },
+        { type: 'addCa', ca, after: previous.certificate },
         caller,
       );
       if (outcome.code !== 'ok')
@@ -155,8 +155,8 @@ export function certificateHandlers({
 }
 
 /**
- * A token with the role worker can get certificates only for workers, and one with the role manager only
- * managers. A certificate can be renewed only by its owner.
+ * A token with the role worker can get certificates only for workers, and one with the role manager
+ * only managers. A certificate can be renewed only by its owner.
  */
 function requireOwnIdentity(caller: Caller, { kind, name }: CertificateBody): void {
   if (caller.role !== 'admin' && caller.role !== kind) throw permissionDenied(caller, kind);
@@ -179,13 +179,18 @@ function requestedKey(publicKey: string): string {
  * A token alone is not enough for a manager's certificate, not even an admin's: the certificate
  * would outlive it, under the name of another machine.
  */
-function requireMember(replica: Replica, caller: Caller, { name, joinSecret }: CertificateBody): void {
+function requireMember(
+  replica: Replica,
+  caller: Caller,
+  { name, joinSecret }: CertificateBody,
+): void {
   const entry = parseAddressBook(replica.status().configuration).managers.find(
     ({ id }) => String(id) === name,
   );
   if (
     entry !== undefined &&
-    (caller.boundTo === name || (joinSecret !== undefined && deriveJoinKey(joinSecret) === entry.key))
+    (caller.boundTo === name ||
+      (joinSecret !== undefined && deriveJoinKey(joinSecret) === entry.key))
   )
     return;
   const reason =

@@ -4,9 +4,9 @@ import type { HandlersOptions } from './options.js';
 import { getClusterRef } from './reads.js';
 
 /**
- * Throws a QuorateError if the worker belongs to another cluster or a newer timeline. A manager that
- * learns of a newer timeline must stop. It may be cut off from the managers of that timeline, and then only
- * workers can tell it.
+ * Throws a QuorateError if the worker belongs to another cluster or a newer timeline. A manager
+ * that learns of a newer timeline must stop. It may be cut off from the managers of that timeline,
+ * and then only workers can tell it.
  */
 export function checkWorkerCluster(
   { replica, retire }: Pick<HandlersOptions, 'replica' | 'retire'>,

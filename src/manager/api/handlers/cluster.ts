@@ -9,7 +9,7 @@ import type { RequestInput } from '../../../protocol/http.js';
 import type { ClusterVersionView, ClusterView, SettingsView } from '../../../protocol/schemas.js';
 import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
-import type { CallContext, Handlers } from '../api.js';
+import type { CallContext, ApiHandlers } from '../api.js';
 import { forward } from './forward.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
@@ -23,7 +23,7 @@ import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 const VIEW_TIMEOUT_MS = 2000;
 
 type ClusterHandlers = Pick<
-  Handlers,
+  ApiHandlers,
   'getLeader' | 'getCluster' | 'finishUpgrade' | 'getSettings' | 'updateSettings'
 >;
 
@@ -60,7 +60,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
     finishUpgrade: async (_input, { caller }) => {
       const known = replica.versionsKnown;
       const newest = Math.max(...known.map(({ version }) => version ?? 0));
-      for (const { name, version, isConnected: isConnected } of known) {
+      for (const { name, version, isConnected } of known) {
         if (version !== null && isConnected && version >= newest) continue;
         const reason =
           isConnected && version !== null

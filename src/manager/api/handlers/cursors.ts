@@ -3,8 +3,8 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 
 /**
- * A cursor is `TIMELINE:POSITION`: the end of a page in one timeline of the cluster. In another timeline the same
- * position can mean something else.
+ * A cursor is `TIMELINE:POSITION`: the end of a page in one timeline of the cluster. In another
+ * timeline the same position can mean something else.
  */
 
 /** Returns null after the last page. */
@@ -12,13 +12,17 @@ export const formatCursor = ({ members }: Replica, position: string | null): str
   position === null ? null : `${formatTimeline(members.book.timeline)}:${position}`;
 
 /**
- * Returns the position of a cursor, or null for the beginning. `createExpiredError` creates the error for a cursor
- * of an old timeline.
+ * Returns the position of a cursor, or null for the beginning. `createExpiredError` creates the
+ * error for a cursor of an old timeline.
  */
 export function parseCursor(
   { members }: Replica,
   cursor: string | undefined,
-  createExpiredError: (timeline: string, ours: string, position: string) => QuorateError = cursorExpired,
+  createExpiredError: (
+    timeline: string,
+    ours: string,
+    position: string,
+  ) => QuorateError = cursorExpired,
 ): string | null {
   if (cursor === undefined) return null;
   const { timeline: timeline } = members.book;

@@ -67,5 +67,8 @@ export function superseded(id: string, session: number, node: NodeEntry | undefi
 }
 
 /** Managers of the previous release could not read the option. */
-export const formatTooEarly = ({ option, version }: GatedOption, { number }: ClusterVersion): string =>
+export const formatTooEarly = (
+  { option, version }: GatedOption,
+  { number }: ClusterVersion,
+): string =>
   `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when, quorate upgrade finish finishes it now`;

@@ -7,7 +7,7 @@ import type { QueryOf } from '../../../protocol/http.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import { toEventView, toEventFilter, mayRead, formatPosition, parsePosition } from './audit.js';
 import { formatCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
@@ -21,8 +21,12 @@ const HEARTBEAT_MS = 5000;
  * Streams the event log, on every manager with the state. Each reader has its own pace,
  * because unread events stay in the log.
  */
-export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'watchEvents'> {
-  const cursor = (position: EventPosition): string => formatCursor(replica, formatPosition(position)) as string;
+export function eventHandlers({
+  replica,
+  clock,
+}: HandlersOptions): Pick<ApiHandlers, 'watchEvents'> {
+  const cursor = (position: EventPosition): string =>
+    formatCursor(replica, formatPosition(position)) as string;
   /** PERF: readers at the end of the log get the same events, so the lines are shared. */
   const views = new WeakMap<Event, EventView>();
   const toView = (event: Event): EventView => {
@@ -49,7 +53,7 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
       { type: 'end', reason, cursor: cursor(position) },
     ];
     let tail = new EventTail(replica.state.recorder.all, from, filter, replica.finished);
-    yield [{ type: 'beat', cursor: cursor(from) }];
+    yield [{ type: 'heartbeat', cursor: cursor(from) }];
     let heartbeatAt = clock.nowMs() + HEARTBEAT_MS;
     while (!signal.aborted) {
       const { all } = replica.state.recorder;
@@ -79,7 +83,7 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
         }
       }
       if (clock.nowMs() >= heartbeatAt) {
-        yield [{ type: 'beat', cursor: cursor(tail.position) }];
+        yield [{ type: 'heartbeat', cursor: cursor(tail.position) }];
         heartbeatAt = clock.nowMs() + HEARTBEAT_MS;
       }
       await replica.waiters.events.wait(Math.max(0, heartbeatAt - clock.nowMs()), signal);

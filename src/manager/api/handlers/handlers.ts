@@ -1,7 +1,7 @@
 import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
 import { type JsonRoute, type Route, routes } from '../../../protocol/routes.js';
 import type { Replica } from '../../replica/replica.js';
-import type { CallContext, Handlers } from '../api.js';
+import type { CallContext, ApiHandlers } from '../api.js';
 import { createBackup } from '../../backup/create.js';
 import { calendarHandlers } from './calendar.js';
 import { certificateHandlers } from './certificates.js';
@@ -24,8 +24,8 @@ import { loginHandlers, tokenHandlers } from './tokens.js';
 import { workerHandlers } from './workers.js';
 
 /** Creates the functions of the API. */
-export function createHandlers(options: HandlersOptions): Handlers {
-  const local: Handlers = {
+export function createHandlers(options: HandlersOptions): ApiHandlers {
+  const local: ApiHandlers = {
     ...taskHandlers(options),
     ...logHandlers(options),
     ...scheduleHandlers(options),
@@ -64,7 +64,7 @@ export function createHandlers(options: HandlersOptions): Handlers {
 function handleOrForward<Name extends JsonRoute>(
   options: HandlersOptions,
   name: Name,
-  local: Handlers,
+  local: ApiHandlers,
 ) {
   const handle = local[name] as (
     input: RequestInput<Name>,

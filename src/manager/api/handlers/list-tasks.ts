@@ -17,7 +17,7 @@ import {
   matches,
   packMayMatch,
   listFromIndex,
-  type TaskFilter,
+  type TaskQuery,
   getTaskTime,
 } from '../../../cluster/queries/pages.js';
 import type { ClusterTime } from '../../../model/time.js';
@@ -58,7 +58,7 @@ export const createListSource = (replica: Replica, clock: Clock): ListSource => 
 });
 
 export interface TaskPageOptions {
-  readonly filter: TaskFilter;
+  readonly filter: TaskQuery;
   readonly limit: number;
   /** null for unfinished tasks by their submit, then finished ones newest first. */
   readonly order: 'newest' | 'oldest' | null;
@@ -101,7 +101,8 @@ export async function readTaskPage(
   const position = parseListCursor(cursor, queuedSeq);
   let next: ListCursor | null = position;
   if (position.part === 'unfinished') {
-    next = state === null || !FINISHED.has(state) ? await scanUnfinished(source, page, position) : null;
+    next =
+      state === null || !FINISHED.has(state) ? await scanUnfinished(source, page, position) : null;
     next ??= {
       part: 'finished',
       seq: 0,
@@ -237,7 +238,8 @@ async function scanUnfinished(
     reverse: newest,
   })) {
     const current = groupStart(parsePackKey(key));
-    if (current !== group && (addToPage() || (group >= 0 && (await page.pause())))) return cursorAfter(last);
+    if (current !== group && (addToPage() || (group >= 0 && (await page.pause()))))
+      return cursorAfter(last);
     group = current;
     ids.push(...decodeTaskIds(value));
   }
@@ -270,7 +272,8 @@ async function scanFinished(
     if (newest ? head.untilMs < filter.sinceMs : head.fromMs > filter.untilMs) return null;
     const last = (finished.heads[index + 1]?.first ?? state.finishedSeq + 1) - 1;
     if (packMayMatch(head, filter, marks)) {
-      const record = finished.unflushed.get(head.first)?.encode() ?? lookup(finishedKey(head.first));
+      const record =
+        finished.unflushed.get(head.first)?.encode() ?? lookup(finishedKey(head.first));
       const header = readPackHeader(finished, head.first, lookup);
       const tasks =
         record !== undefined && texts.every((forms) => forms.some((text) => contains(record, text)))

@@ -6,7 +6,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { LogResponse, LogPage, LogOffset } from '../../../protocol/log-schemas.js';
 import { hasJoined } from '../../members/address-book.js';
 import { stoppingError } from '../../replica/errors.js';
-import type { CallContext, Handlers } from '../api.js';
+import type { CallContext, ApiHandlers } from '../api.js';
 import type { NoResponse } from '../workers/requests.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, requireTask } from './reads.js';
@@ -33,7 +33,7 @@ interface Chunk {
  * manager asks the worker for the rest, over the connection between them. So a reader can continue
  * without a leader.
  */
-export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> {
+export function logHandlers(options: HandlersOptions): Pick<ApiHandlers, 'getLog'> {
   const { replica, clock } = options;
   let readers = 0;
 
@@ -53,7 +53,8 @@ export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> 
     context: CallContext,
   ): Promise<LogPage> => {
     const deadline = clock.nowMs() + waitMs;
-    const remainingMs = (): number => (context.signal.aborted ? 0 : Math.max(0, deadline - clock.nowMs()));
+    const remainingMs = (): number =>
+      context.signal.aborted ? 0 : Math.max(0, deadline - clock.nowMs());
     let position = first;
     for (;;) {
       const task = await loadTask(id, position);
@@ -64,7 +65,14 @@ export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> 
       if (attempt !== undefined) {
         const { epoch } = attempt;
         if (epoch !== position.epoch) position = { epoch, from: 0 };
-        const chunk = await readChunk(options, task, attempt, position.from, remainingMs(), context);
+        const chunk = await readChunk(
+          options,
+          task,
+          attempt,
+          position.from,
+          remainingMs(),
+          context,
+        );
         const isLast = FINISHED.has(task.state) && epoch === task.epoch;
         const next =
           chunk.to !== null
@@ -137,7 +145,8 @@ async function readChunk(
 ): Promise<Chunk> {
   const { outcome, nodeId, startedAt } = attempt;
   const result = findResult(task, attempt);
-  if (result !== null && (from < 0 || from >= result.outputOffset)) return readStoredTail(result, from, null);
+  if (result !== null && (from < 0 || from >= result.outputOffset))
+    return readStoredTail(result, from, null);
   const start = Math.max(0, from);
   const empty = { written: NO_OUTPUT, from: start, to: start, missing: null };
   // The worker may not know the attempt yet.
@@ -226,7 +235,14 @@ async function fetchOutput(
     };
     const result = await call.call(manager.api, 'getLog', input, limits);
     if (result.kind !== 'ok' || result.response.missing !== null) continue;
-    const { epoch: responseEpoch, from: start, next, output, outputSegments, outputBase64 } = result.response;
+    const {
+      epoch: responseEpoch,
+      from: start,
+      next,
+      output,
+      outputSegments,
+      outputBase64,
+    } = result.response;
     if (responseEpoch !== epoch) return { ...NO_OUTPUT, from: 0, to: 0, finished: true };
     const written = { output, outputSegments, outputBase64 };
     return {

@@ -14,19 +14,19 @@ import {
   join,
   checkOkToStop,
   moveDisconnected,
-  type MembershipRequest,
+  type MemberChangeRequest,
   type ProbedHealth,
   remove,
   setVotes,
 } from '../../members/requests.js';
 import { probeVoters } from '../../replica/readiness.js';
 import type { Replica } from '../../replica/replica.js';
-import type { CallContext, Handlers } from '../api.js';
+import type { CallContext, ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne } from './outcomes.js';
 
 export type ManagerHandlers = Pick<
-  Handlers,
+  ApiHandlers,
   | 'getManager'
   | 'listManagers'
   | 'joinCluster'
@@ -43,14 +43,18 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
   const { config, members, membership } = replica;
   const book = (): AddressBook => parseAddressBook(replica.status().configuration);
   /** Membership is not part of the state, so the request is audited before it is carried out. */
-  const record = async (action: ManagerAction, id: string, { caller }: CallContext): Promise<void> => {
+  const record = async (
+    action: ManagerAction,
+    id: string,
+    { caller }: CallContext,
+  ): Promise<void> => {
     if (book().minVoters === 0)
-      await proposeOne(replica, { type: 'note', action: action, kind: 'manager', id }, caller);
+      await proposeOne(replica, { type: 'note', action, kind: 'manager', id }, caller);
   };
   const changeMembership = async (
     action: ManagerAction,
     id: string,
-    request: MembershipRequest<ProbedHealth>,
+    request: MemberChangeRequest<ProbedHealth>,
     context: CallContext,
   ): Promise<ManagerView> => {
     await record(action, id, context);
@@ -92,7 +96,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
 
     listManagers: async () => {
       const status = replica.status();
-      const { timeline: timeline, minVoters, managers } = book();
+      const { timeline, minVoters, managers } = book();
       return {
         clusterId: config.clusterId,
         timeline: formatTimeline(timeline),
@@ -151,7 +155,9 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
       requireManager(params.id);
       const decide = (facts: ProbedHealth) =>
         checkOkToStop(replica.status().configuration, params.id, facts);
-      const rejection = decide(await probeVoters(replica, clock, (facts) => decide(facts) === null));
+      const rejection = decide(
+        await probeVoters(replica, clock, (facts) => decide(facts) === null),
+      );
       return rejection === null
         ? { ok: true, code: null, reason: null }
         : { ok: false, code: rejection.reason, reason: rejection.text };
@@ -175,11 +181,7 @@ function toView(
     api,
     labels,
     role: getRole(status, managers, entry),
-    lag: self
-      ? 0
-      : progress === undefined
-        ? null
-        : Math.max(0, status.lastIndex - progress.match),
+    lag: self ? 0 : progress === undefined ? null : Math.max(0, status.lastIndex - progress.match),
     silentMs: Math.round(replica.membership.health.silentMs(id)),
   };
 }

@@ -4,7 +4,7 @@ import { nodeWithDates } from '../../../cluster/queries/dates.js';
 import { nodeView } from '../../../cluster/queries/views.js';
 import type { NodeView } from '../../../protocol/schemas.js';
 import type { Caller } from '../access/roles.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { getActor, proposeOne, unexpected } from './outcomes.js';
@@ -12,7 +12,7 @@ import { untilConsistent, requireLeadership, requireNode, DEFAULT_PAGE_SIZE } fr
 import { nodeNotFound } from './errors.js';
 
 type NodeHandlers = Pick<
-  Handlers,
+  ApiHandlers,
   'listNodes' | 'getNode' | 'drainNode' | 'undrainNode' | 'removeNode'
 >;
 
@@ -54,7 +54,10 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
       const nodes = ids.slice(0, limit).map((id) => toView(state.nodes.get(id) as NodeEntry));
       return {
         nodes,
-        cursor: formatCursor(replica, ids.length > limit ? `${CURSOR_PREFIX}${ids[limit - 1]}` : null),
+        cursor: formatCursor(
+          replica,
+          ids.length > limit ? `${CURSOR_PREFIX}${ids[limit - 1]}` : null,
+        ),
         revision: state.revision,
       };
     },

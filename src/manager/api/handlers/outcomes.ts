@@ -5,7 +5,8 @@ import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 
 /** The name of the caller in the event log. */
-export const getActor = (caller: Caller | null | undefined): string => caller?.name ?? ANONYMOUS_ACTOR;
+export const getActor = (caller: Caller | null | undefined): string =>
+  caller?.name ?? ANONYMOUS_ACTOR;
 
 /**
  * Proposes one command for a caller, and returns its outcome. Rejects if the caller's role does not

@@ -4,7 +4,12 @@ import { dueAt } from '../../../cluster/state/queue.js';
 import { handlerHash, hasHash, type PackSummary } from '../../../cluster/state/pack-header.js';
 import type { ClusterState, RecordLookup } from '../../../cluster/state/state.js';
 import type { Task } from '../../../model/model.js';
-import { MIN_STARTS, similarityKey, type RunSample, type RunSamples } from '../../../scheduler/estimate.js';
+import {
+  MIN_STARTS,
+  similarityKey,
+  type RunSample,
+  type RunSamples,
+} from '../../../scheduler/estimate.js';
 
 /**
  * How many packs are read for all waiting tasks, and at most again for the task in question. PERF:
@@ -56,7 +61,8 @@ export function collectRuns(
   };
   const { heads, purgedHeads } = finished;
   let index = heads.length - 1;
-  const coveredSince = (): number => (index < purgedHeads ? 0 : (heads[index] as PackSummary).untilMs);
+  const coveredSince = (): number =>
+    index < purgedHeads ? 0 : (heads[index] as PackSummary).untilMs;
   for (let packs = 0; index >= purgedHeads && packs < MAX_PACKS_READ; index--, packs++)
     read(heads[index] as PackSummary, null);
   const sinceMs = coveredSince();
@@ -64,7 +70,8 @@ export function collectRuns(
   const mark = run.type === 'handler' ? handlerHash(run.name) : null;
   const targetKey = similarityKey(target.spec);
   const enough = (): boolean =>
-    (runs.get(targetKey) ?? []).filter(({ startedMs: startedAt }) => startedAt >= coveredSince()).length >= MIN_STARTS;
+    (runs.get(targetKey) ?? []).filter(({ startedMs: startedAt }) => startedAt >= coveredSince())
+      .length >= MIN_STARTS;
   for (let packs = 0; index >= purgedHeads && packs < MAX_PACKS_READ && !enough(); index--) {
     const head = heads[index] as PackSummary;
     if (mark !== null && !hasHash(head, mark)) continue;
@@ -76,7 +83,9 @@ export function collectRuns(
     const from = key === targetKey ? targetSinceMs : sinceMs;
     runs.set(
       key,
-      group.filter(({ startedMs: startedAt }) => startedAt >= from).sort((a, b) => b.startedMs - a.startedMs),
+      group
+        .filter(({ startedMs: startedAt }) => startedAt >= from)
+        .sort((a, b) => b.startedMs - a.startedMs),
     );
   }
   return runs;

@@ -3,7 +3,7 @@ import { ALL_TASKS } from '../../../cluster/state/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { PausesResponse } from '../../../protocol/schemas.js';
-import type { CallContext, Handlers } from '../api.js';
+import type { CallContext, ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 
@@ -13,7 +13,7 @@ export const listPauses = ({ paused, clockSegments }: ClusterState): PausesRespo
     pausedAt: toWallTime(clockSegments, sinceMs),
   }));
 
-export function pauseHandlers({ replica }: HandlersOptions): Pick<Handlers, 'pause' | 'resume'> {
+export function pauseHandlers({ replica }: HandlersOptions): Pick<ApiHandlers, 'pause' | 'resume'> {
   const change =
     (type: 'pause' | 'resume') =>
     async (

@@ -1,6 +1,6 @@
 import type { ResponseOf } from '../../../protocol/http.js';
 import { hasJoined, type ManagerEntry } from '../../members/address-book.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, requireLeadership } from './reads.js';
 
@@ -13,7 +13,7 @@ type Target = ResponseOf<'listTargets'>[number];
 export function prometheusHandlers({
   replica,
   config,
-}: HandlersOptions): Pick<Handlers, 'listTargets'> {
+}: HandlersOptions): Pick<ApiHandlers, 'listTargets'> {
   return {
     listTargets: async () => {
       requireLeadership(replica);
@@ -42,8 +42,8 @@ export function prometheusHandlers({
 }
 
 /**
- * `userLabels` are the labels of the node or manager. Prometheus rejects the whole response for one invalid
- * name, so they get a prefix, and other characters become `_`.
+ * `userLabels` are the labels of the node or manager. Prometheus rejects the whole response for one
+ * invalid name, so they get a prefix, and other characters become `_`.
  */
 function toTarget(
   address: string,
@@ -55,5 +55,8 @@ function toTarget(
     `label_${name.replace(/[^A-Za-z0-9_]/g, '_')}`,
     value,
   ]);
-  return { targets: [hostPort], labels: { __scheme__: scheme, ...labels, ...Object.fromEntries(prefixed) } };
+  return {
+    targets: [hostPort],
+    labels: { __scheme__: scheme, ...labels, ...Object.fromEntries(prefixed) },
+  };
 }

@@ -1,5 +1,5 @@
 import { expiredUpTo, purgeStepEnd } from '../../leadership/controllers/retention.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { requireDuration } from './task-options.js';
@@ -7,7 +7,10 @@ import { requireDuration } from './task-options.js';
 /** The longest call. The caller repeats it for the rest. */
 const MAX_CALL_MS = 1000;
 
-export function purgeHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'purgeTasks'> {
+export function purgeHandlers({
+  replica,
+  clock,
+}: HandlersOptions): Pick<ApiHandlers, 'purgeTasks'> {
   return {
     purgeTasks: async ({ body: { olderThan } }, { caller }) => {
       const minAgeMs = requireDuration('olderThan', olderThan);
@@ -25,8 +28,8 @@ export function purgeHandlers({ replica, clock }: HandlersOptions): Pick<Handler
           leadership.time.nowMs(),
           maxSeq,
         );
-        if (upTo <= purgedSeq) return { purged: purged, more: false };
-        if (clock.nowMs() > deadline) return { purged: purged, more: true };
+        if (upTo <= purgedSeq) return { purged, more: false };
+        if (clock.nowMs() > deadline) return { purged, more: true };
         const outcome = await proposeOne(replica, { type: 'purge', upTo }, caller);
         if (outcome.code !== 'ok') throw unexpected(outcome);
         purged += upTo - purgedSeq;

@@ -59,7 +59,10 @@ function normalizeResult(
   valueBytes: number,
   maxValueBytes: number,
 ): AttemptResult {
-  const result: AttemptResult = pickFields<AttemptResult>(NO_RESULT, reported as Partial<AttemptResult>);
+  const result: AttemptResult = pickFields<AttemptResult>(
+    NO_RESULT,
+    reported as Partial<AttemptResult>,
+  );
   if (valueBytes >= 0 && !largerThan(result.value, valueBytes, maxValueBytes)) return result;
   const reason =
     valueBytes < 0

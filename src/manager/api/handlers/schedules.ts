@@ -11,7 +11,7 @@ import { TriggerError } from '../../cron/next-run.js';
 import { nextOccurrence, upcoming } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';
 import { type Caller, redactFor } from '../access/roles.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { requireDuration, TIME_TEXT, timeMs } from './task-options.js';
@@ -21,7 +21,7 @@ import { scheduleNotFound, stateFullError } from './errors.js';
 import { validateTask, toTaskSpec } from './submit.js';
 
 type ScheduleHandlers = Pick<
-  Handlers,
+  ApiHandlers,
   | 'listSchedules'
   | 'getSchedule'
   | 'upsertSchedule'
@@ -75,14 +75,22 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
         schedules: schedules.map((schedule) =>
           toView(replica.state.clockSegments, schedule, 1, caller),
         ),
-        cursor: formatCursor(replica, found.length > limit ? `${CURSOR_PREFIX}${schedules.at(-1)?.id}` : null),
+        cursor: formatCursor(
+          replica,
+          found.length > limit ? `${CURSOR_PREFIX}${schedules.at(-1)?.id}` : null,
+        ),
         revision: replica.state.revision,
       };
     },
 
     getSchedule: async ({ params, query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
-      return toView(replica.state.clockSegments, requireSchedule(params.id), UPCOMING_COUNT, caller);
+      return toView(
+        replica.state.clockSegments,
+        requireSchedule(params.id),
+        UPCOMING_COUNT,
+        caller,
+      );
     },
 
     upsertSchedule: async ({ body }, { caller = null }) => {
@@ -119,7 +127,12 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
         type: 'pauseSchedule',
         id: scheduleId(params.id),
       }));
-      return toView(replica.state.clockSegments, requireSchedule(params.id), UPCOMING_COUNT, caller);
+      return toView(
+        replica.state.clockSegments,
+        requireSchedule(params.id),
+        UPCOMING_COUNT,
+        caller,
+      );
     },
 
     resumeSchedule: async ({ params }, { caller = null }) => {
@@ -128,17 +141,25 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
         // The clock may have been set back, but the last due time must not repeat.
         const nowMs = Math.max(
           lastDueAt ?? 0,
-          toTriggerTime(trigger, replica.state.clockSegments, requireLeadership(replica).time.nowMs()),
+          toTriggerTime(
+            trigger,
+            replica.state.clockSegments,
+            requireLeadership(replica).time.nowMs(),
+          ),
         );
         return {
           type: 'resumeSchedule',
           id,
           revision,
-          dueAt:
-            dueAt === null ? null : checkTrigger(() => nextOccurrence(trigger, nowMs, dueAt)),
+          dueAt: dueAt === null ? null : checkTrigger(() => nextOccurrence(trigger, nowMs, dueAt)),
         };
       });
-      return toView(replica.state.clockSegments, requireSchedule(params.id), UPCOMING_COUNT, caller);
+      return toView(
+        replica.state.clockSegments,
+        requireSchedule(params.id),
+        UPCOMING_COUNT,
+        caller,
+      );
     },
   };
 }
@@ -179,7 +200,8 @@ function parseTrigger({ cron, timeZone, every, at }: ScheduleBody): Trigger {
     return { type: 'every', everyMs };
   }
   const atMs = timeMs(at as number | string);
-  if (!(atMs > 0)) throw invalidField('at', `${JSON.stringify(at)} is not a valid time: ${TIME_TEXT}`);
+  if (!(atMs > 0))
+    throw invalidField('at', `${JSON.stringify(at)} is not a valid time: ${TIME_TEXT}`);
   return { type: 'once', at: atMs };
 }
 
@@ -187,7 +209,11 @@ function parseTrigger({ cron, timeZone, every, at }: ScheduleBody): Trigger {
 function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | null {
   const existing = replica.state.schedules.get(id);
   if (existing !== undefined && sameJson(existing.trigger, trigger)) return null;
-  const nowMs = toTriggerTime(trigger, replica.state.clockSegments, requireLeadership(replica).time.nowMs());
+  const nowMs = toTriggerTime(
+    trigger,
+    replica.state.clockSegments,
+    requireLeadership(replica).time.nowMs(),
+  );
   const first = checkTrigger(() => nextOccurrence(trigger, nowMs, nowMs));
   if (first !== null) return first;
   if (trigger.type === 'cron')
@@ -234,7 +260,8 @@ function toView(
     revision,
     task,
   } = schedule;
-  const dueDate = (ms: number): number => (trigger.type === 'every' ? toWallTime(clockSegments, ms) : ms);
+  const dueDate = (ms: number): number =>
+    trigger.type === 'every' ? toWallTime(clockSegments, ms) : ms;
   return {
     id,
     cron: trigger.type === 'cron' ? trigger.pattern : null,

@@ -2,7 +2,7 @@ import type { Command, Outcome } from '../../../model/command.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import type { SpecRequest } from '../../../cluster/commands/spec.js';
-import { specFromRequest } from '../../../cluster/queries/views.js';
+import { specFromRequest } from '../../../cluster/commands/spec.js';
 import type { TaskSpec } from '../../../model/model.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import { MAX_JSON_DEPTH, type SubmitResult, type TaskRequest } from '../../../protocol/schemas.js';
@@ -103,7 +103,10 @@ export async function submitMany(
     try {
       const outcomes = await batch.outcomes;
       batch.indexes.forEach((position, index) => {
-        results[position] = toResult(taskId((results[position] as SubmitResult).id), outcomes[index]);
+        results[position] = toResult(
+          taskId((results[position] as SubmitResult).id),
+          outcomes[index],
+        );
       });
       committed += 1;
     } catch (error) {
@@ -186,7 +189,9 @@ export function validateTask(
     };
   }
   const validationError = validateSemantics(request);
-  return validationError === null ? size : { code: 'invalidRequest', detail: `task ${id}: ${validationError}` };
+  return validationError === null
+    ? size
+    : { code: 'invalidRequest', detail: `task ${id}: ${validationError}` };
 }
 
 /**

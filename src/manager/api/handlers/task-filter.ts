@@ -1,4 +1,4 @@
-import { ANY_TASK, type TaskFilter } from '../../../cluster/queries/pages.js';
+import { ANY_TASK, type TaskQuery } from '../../../cluster/queries/pages.js';
 import { type ClockSegment, toClusterTime } from '../../../model/dates.js';
 import type { WallTime } from '../../../model/time.js';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -9,20 +9,26 @@ import { timeMs } from './task-options.js';
 export function taskFilter(
   { state, nodeId, handler, key, label, since, until, text }: QueryOf<'listTasks'>,
   clockSegments: readonly ClockSegment[],
-): TaskFilter {
+): TaskQuery {
   return {
     state: state ?? null,
     nodeId: nodeId ?? null,
     handler: handler ?? null,
     key: key ?? null,
     label: label === undefined ? null : parseLabel(label),
-    sinceMs: since === undefined ? ANY_TASK.sinceMs : toClusterTime(clockSegments, parseDate(since, 'since')),
-    untilMs: until === undefined ? ANY_TASK.untilMs : toClusterTime(clockSegments, parseDate(until, 'until')),
+    sinceMs:
+      since === undefined
+        ? ANY_TASK.sinceMs
+        : toClusterTime(clockSegments, parseDate(since, 'since')),
+    untilMs:
+      until === undefined
+        ? ANY_TASK.untilMs
+        : toClusterTime(clockSegments, parseDate(until, 'until')),
     text: text ?? null,
   };
 }
 
-function parseLabel(text: string): TaskFilter['label'] {
+function parseLabel(text: string): TaskQuery['label'] {
   const index = text.indexOf('=');
   if (index < 1)
     throw new QuorateError(

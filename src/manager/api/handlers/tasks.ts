@@ -7,7 +7,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskView } from '../../../protocol/schemas.js';
 import { explain } from '../../../scheduler/explain.js';
 import { type Caller, redactFor } from '../access/roles.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import type { ClusterTime, WallTime } from '../../../model/time.js';
 import { formatCursor, parseCursor } from './cursors.js';
 import { createListSource, readTaskPage } from './list-tasks.js';
@@ -23,13 +23,13 @@ import { taskBytes } from '../../../cluster/state/sizes.js';
 import { requireDuration } from './task-options.js';
 
 type TaskHandlers = Pick<
-  Handlers,
+  ApiHandlers,
   'submitTasks' | 'listTasks' | 'getTask' | 'cancelTask' | 'retryTask' | 'explainTask'
 >;
 
 /** `2026-12-24 17:00:00` */
-const formatTime = (atMs: WallTime): string =>
-  new Date(atMs).toISOString().slice(0, 19).replace('T', ' ');
+const formatTime = (at: WallTime): string =>
+  new Date(at).toISOString().slice(0, 19).replace('T', ' ');
 
 export function taskHandlers({ replica, config, clock, random }: HandlersOptions): TaskHandlers {
   const submitDeps = {
@@ -77,8 +77,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       await untilConsistent(replica, query.consistency);
       const task = requireTask(replica, params.id);
       const waitMs = requireDuration('wait', query.wait);
-      if (waitMs === 0 || FINISHED.has(task.state))
-        return toView(context.caller, taskView(task));
+      if (waitMs === 0 || FINISHED.has(task.state)) return toView(context.caller, taskView(task));
       const waiters = replica.waiters.finished;
       if (waiters.full)
         throw new QuorateError(
@@ -143,7 +142,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const task = requireTask(replica, params.id);
       return explain(replica.state, task, {
         nowMs: replica.clusterMs(),
-        runs: task.state === 'pending' ? collectRuns(replica.state, replica.finished, task) : new Map(),
+        runs:
+          task.state === 'pending' ? collectRuns(replica.state, replica.finished, task) : new Map(),
         isConnected: (node) => leadership === null || leadership.watches.get(node) !== undefined,
         describeFormerWorkers: (name) => {
           const last = leadership?.handlerHistory.last(name, leadership.time.nowMs()) ?? null;
@@ -151,7 +151,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
             ? ''
             : `${last.workers} had it until ${formatTime(date(last.untilMs)).slice(0, 16)} UTC`;
         },
-        time: (atMs) => `${formatTime(date(atMs))} UTC`,
+        time: (at) => `${formatTime(date(at))} UTC`,
       });
     },
   };

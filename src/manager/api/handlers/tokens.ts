@@ -6,7 +6,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';
 import type { Caller } from '../access/roles.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { newestCaFingerprint } from './certificates.js';
 import type { HandlersOptions } from './options.js';
@@ -14,9 +14,14 @@ import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent } from './reads.js';
 import { requireDuration } from './task-options.js';
 
-type TokenHandlers = Pick<Handlers, 'whoAmI' | 'listTokens' | 'createToken' | 'revokeToken'>;
+type TokenHandlers = Pick<ApiHandlers, 'whoAmI' | 'listTokens' | 'createToken' | 'revokeToken'>;
 
-export function tokenHandlers({ replica, config, random, ring: keyring }: HandlersOptions): TokenHandlers {
+export function tokenHandlers({
+  replica,
+  config,
+  random,
+  ring: keyring,
+}: HandlersOptions): TokenHandlers {
   const propose = async (command: Command, caller: Caller | null | undefined): Promise<Outcome> => {
     const outcome = await proposeOne(replica, command, caller);
     switch (outcome.code) {
@@ -54,7 +59,10 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
       return { tokens: [...revocableTokens(replica.state).values()].map(toView) };
     },
 
-    createToken: async ({ body: { name, role, secret, expiresAt = null, ttl, labels } }, { caller }) => {
+    createToken: async (
+      { body: { name, role, secret, expiresAt = null, ttl, labels } },
+      { caller },
+    ) => {
       if (ttl !== undefined && expiresAt !== null)
         throw new QuorateError('invalidRequest', 'body.ttl: give ttl or expiresAt, not both');
       const createdAt = Math.round(replica.dateMs());
@@ -116,7 +124,7 @@ const COMMAND_BYTES = 256;
 export function loginHandlers({
   replica,
   random,
-}: HandlersOptions): Pick<Handlers, 'createLogin' | 'deleteLogin'> {
+}: HandlersOptions): Pick<ApiHandlers, 'createLogin' | 'deleteLogin'> {
   return {
     createLogin: async (_input, { caller = null }) => {
       // A login that could create another one would outlive its logout.

@@ -18,7 +18,7 @@ import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
 import { type Caller, requireOwnNode } from '../access/roles.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import { checkWorkerCluster } from './check-cluster.js';
 import { toWorkerCredential, ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
@@ -28,7 +28,7 @@ import { nodeNotFound, stateFullError, superseded } from './errors.js';
 import { splitReport } from './reports.js';
 
 type WorkerHandlers = Pick<
-  Handlers,
+  ApiHandlers,
   'registerNode' | 'reportNode' | 'leaveNode' | 'heartbeatNodes' | 'watchAssignments'
 >;
 
@@ -116,13 +116,12 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       leadership.recordHeartbeat(node.id, node.session);
       if (body.items.length === 0) return { verdicts: [], revision: replica.state.revision };
       const outcomes = await Promise.all(
-        splitReport(body.items, config.limits.maxTaskBytes, allowedResult).map(
-          ({ items, bytes }) =>
-            replica.propose(
-              [{ type: 'report', nodeId: node.id, session: toSession(body.session), items }],
-              bytes,
-              'worker',
-            ),
+        splitReport(body.items, config.limits.maxTaskBytes, allowedResult).map(({ items, bytes }) =>
+          replica.propose(
+            [{ type: 'report', nodeId: node.id, session: toSession(body.session), items }],
+            bytes,
+            'worker',
+          ),
         ),
       );
       const verdicts: ResponseOf<'reportNode'>['verdicts'] = [];
@@ -140,7 +139,11 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
 
     leaveNode: async ({ params, body }, { caller }) => {
       requireOwnNode(caller, params.id);
-      const { id: nodeId, session, draining } = requireSession(replica, params.id, body.session, caller);
+      const {
+        id: nodeId,
+        session,
+        draining,
+      } = requireSession(replica, params.id, body.session, caller);
       const actor = formatWorkerActor(nodeId);
       const lost: Command = {
         type: 'loseNode',

@@ -3,7 +3,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
 import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
 import { serializeUpdate } from '../../leadership/assignment-update.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
 import type { Replies } from './replies.js';
 
@@ -11,12 +11,12 @@ import type { Replies } from './replies.js';
 export class AssignmentStreams {
   /** The number of open streams. */
   open = 0;
-  readonly #handle: Handlers['watchAssignments'];
+  readonly #handle: ApiHandlers['watchAssignments'];
   readonly #replies: Replies;
   readonly #maxOpen: number;
   readonly #stops = new Set<() => void>();
 
-  constructor(handle: Handlers['watchAssignments'], replies: Replies, maxOpen: number) {
+  constructor(handle: ApiHandlers['watchAssignments'], replies: Replies, maxOpen: number) {
     this.#handle = handle;
     this.#replies = replies;
     this.#maxOpen = maxOpen;

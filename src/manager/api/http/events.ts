@@ -4,7 +4,7 @@ import type { Clock } from '../../../clock.js';
 import { type EventLine, isEvent } from '../../../protocol/events.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
 import type { Replies } from './replies.js';
 
@@ -34,18 +34,20 @@ const SSE: Format = {
   text(line) {
     const id = `id: ${line.cursor}\n`;
     if (isEvent(line)) return `${id}data: ${toJson(line)}\n\n`;
-    return line.type === 'beat' ? `${id}\n` : `${id}event: end\ndata: ${JSON.stringify(line)}\n\n`;
+    return line.type === 'heartbeat'
+      ? `${id}\n`
+      : `${id}event: end\ndata: ${JSON.stringify(line)}\n\n`;
   },
 };
 
 /** The event streams. Only a bounded number of unsent lines is in memory per reader. */
 export class EventStreams {
   open = 0;
-  readonly #handle: Handlers['watchEvents'];
+  readonly #handle: ApiHandlers['watchEvents'];
   readonly #replies: Replies;
   readonly #clock: Clock;
 
-  constructor(handle: Handlers['watchEvents'], replies: Replies, clock: Clock) {
+  constructor(handle: ApiHandlers['watchEvents'], replies: Replies, clock: Clock) {
     this.#handle = handle;
     this.#replies = replies;
     this.#clock = clock;

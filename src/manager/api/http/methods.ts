@@ -75,7 +75,9 @@ function findAllowedMethods(url: string): string | null {
     const actual = path.split('/');
     if (
       parts.length === actual.length &&
-      parts.every((part, index) => part === actual[index] || (part.startsWith(':') && actual[index] !== ''))
+      parts.every(
+        (part, index) => part === actual[index] || (part.startsWith(':') && actual[index] !== ''),
+      )
     )
       return [...methods].join(', ');
   }

@@ -132,7 +132,9 @@ function readTask(
     return { code: 'invalidRequest', detail: `not JSON: ${(error as Error).message}` };
   }
   const validationError = validate(task);
-  return validationError === null ? { task: task as TaskRequest } : { code: 'invalidRequest', detail: validationError };
+  return validationError === null
+    ? { task: task as TaskRequest }
+    : { code: 'invalidRequest', detail: validationError };
 }
 
 const failed = (id: string, code: string, detail: string): SubmitResult => ({

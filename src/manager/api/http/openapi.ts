@@ -6,8 +6,8 @@ import { ProblemSchema } from '../../../protocol/schemas.js';
 import { compileValidator } from './validate.js';
 
 /**
- * Serves /v1/openapi.json, which follows from the registered routes. Responses are listed only here,
- * because fastify would compile their schemas.
+ * Serves /v1/openapi.json, which follows from the registered routes. Responses are listed only
+ * here, because fastify would compile their schemas.
  */
 export async function registerOpenApi(
   app: FastifyInstance,

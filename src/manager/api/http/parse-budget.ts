@@ -15,7 +15,8 @@ function parsedBytes(json: Uint8Array): number {
   for (let index = 0; index < json.length; index++) {
     const byte = json[index];
     if (byte === 0x22)
-      for (index++; index < json.length && json[index] !== 0x22; index++) index += json[index] === 0x5c ? 1 : 0;
+      for (index++; index < json.length && json[index] !== 0x22; index++)
+        index += json[index] === 0x5c ? 1 : 0;
     else if (byte === 0x5b || byte === 0x7b) bytes += CONTAINER_BYTES;
     else if (byte === 0x2c || byte === 0x3a) bytes += MEMBER_BYTES;
   }

@@ -9,7 +9,7 @@ import {
   type TaskRequest,
   TaskRequestSchema,
 } from '../../../protocol/schemas.js';
-import type { CallContext, Handlers } from '../api.js';
+import type { CallContext, ApiHandlers } from '../api.js';
 import type { AssignmentStreams } from './assignments.js';
 import { NdjsonBody } from './bodies.js';
 import type { EventStreams } from './events.js';
@@ -20,7 +20,7 @@ import type { Replies } from './replies.js';
 import { compileValidator, queryCoercion } from './validate.js';
 
 export interface RoutesOptions {
-  readonly handlers: Handlers;
+  readonly handlers: ApiHandlers;
   readonly replies: Replies;
   readonly assignments: AssignmentStreams;
   readonly events: EventStreams;
@@ -66,7 +66,12 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
           body: contract.body === null ? null : (request.body ?? null),
         };
         if (name === 'watchAssignments')
-          void assignments.serve(request, reply, input as RequestInput<'watchAssignments'>, context);
+          void assignments.serve(
+            request,
+            reply,
+            input as RequestInput<'watchAssignments'>,
+            context,
+          );
         else if (name === 'watchEvents')
           void events.serve(request, reply, input as RequestInput<'watchEvents'>, context);
         else if (name === 'getBackup')
@@ -158,7 +163,10 @@ const noBody = compileValidator(
   'body',
 );
 
-function toRouteSchema(summary: string, { params, query, body }: Contract): Record<string, unknown> {
+function toRouteSchema(
+  summary: string,
+  { params, query, body }: Contract,
+): Record<string, unknown> {
   return { summary, params, querystring: query, ...(body === null ? {} : { body }) };
 }
 
@@ -169,7 +177,9 @@ function createValidator(
   httpPart: string | undefined,
 ): (value: unknown) => ValidationResult {
   const check = (value: unknown, validationError: string | null): ValidationResult =>
-    validationError === null ? { value } : { error: new QuorateError('invalidRequest', validationError) };
+    validationError === null
+      ? { value }
+      : { error: new QuorateError('invalidRequest', validationError) };
   if (httpPart === 'querystring') {
     const coerce = queryCoercion(query);
     const valid = compileValidator(query, 'query');

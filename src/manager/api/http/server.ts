@@ -8,7 +8,7 @@ import type { Endpoint, Limits } from '../../shared/config.js';
 import type { Authorizer } from '../access/authorizer.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import type { Histogram } from 'prom-client';
-import type { Handlers } from '../api.js';
+import type { ApiHandlers } from '../api.js';
 import { admitRequests, reauthorize } from './admission.js';
 import { rejectPlainHttp, watchCertificates, type ServerTls, tlsOptions } from './tls.js';
 import { AssignmentStreams } from './assignments.js';
@@ -28,7 +28,7 @@ import { registerRoutes } from './routes.js';
 import { registerSession } from './session.js';
 
 export interface HttpOptions extends OperationsOptions {
-  readonly handlers: Handlers;
+  readonly handlers: ApiHandlers;
   /** Missing or null if all callers are allowed. */
   readonly authorizer?: Authorizer | null;
   /** Missing or null for plain HTTP. */
@@ -66,8 +66,8 @@ export interface HttpServer {
 }
 
 /**
- * Serves the API over HTTP/1.1. A request passes the host check, the authorizer, the budget for bodies, the
- * parser and the schemas of its route, and then reaches its handler.
+ * Serves the API over HTTP/1.1. A request passes the host check, the authorizer, the budget for
+ * bodies, the parser and the schemas of its route, and then reaches its handler.
  */
 export async function createHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { handlers, limits, logger, clock } = options;
@@ -92,8 +92,8 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     logger: false,
     bodyLimit: limits.maxBodyBytes,
     // Limits for slow clients: 10 s for the headers, 5 minutes for a request (also with NDJSON), 90
-    // s without a byte (long polls end after 60). requireHostHeader is off, because the host check below
-    // rejects such requests with a problem document.
+    // s without a byte (long polls end after 60). requireHostHeader is off, because the host check
+    // below rejects such requests with a problem document.
     ...(tls === null ? { http } : { https: { ...http, ...tlsOptions(tls) } as object }),
     requestTimeout: 300_000,
     connectionTimeout: 90_000,

@@ -5,7 +5,7 @@ import { bearer, parseToken } from '../../../protocol/token.js';
 import { loginHeader } from '../../keys/login.js';
 import type { Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
-import type { CallContext, Handlers } from '../api.js';
+import type { CallContext, ApiHandlers } from '../api.js';
 
 /** A browser logs in with POST and `{"token": ...}`, and out with DELETE. */
 export const SESSION_PATH = '/session';
@@ -44,7 +44,7 @@ const createContext = (caller: Caller): CallContext => ({
 
 export function registerSession(
   app: FastifyInstance,
-  handlers: Handlers,
+  handlers: ApiHandlers,
   authorizer: Authorizer | null,
   tls: boolean,
   count: (name: string, status: number) => void,
@@ -97,12 +97,12 @@ export function registerSession(
 }
 
 /**
- * Resolves only when the request's cookie is no longer valid. The host check has rejected requests of
- * other pages, so no `origin` is required.
+ * Resolves only when the request's cookie is no longer valid. The host check has rejected requests
+ * of other pages, so no `origin` is required.
  */
 async function logOut(
   { headers, raw }: FastifyRequest,
-  handlers: Handlers,
+  handlers: ApiHandlers,
   authorizer: Authorizer,
 ): Promise<void> {
   const authorization = readLoginCookie(headers.cookie ?? '', authorizer.cluster);

@@ -106,7 +106,8 @@ export function watchCertificates(
   let pem = own === null ? null : readPem(own);
   const renew = (): void => {
     server.setSecureContext({ ...keyring.tls, ...pem, minVersion: MIN_TLS_VERSION });
-    if (pem !== null) server.addContext(CLUSTER_NAME, { ...keyring.tls, minVersion: MIN_TLS_VERSION });
+    if (pem !== null)
+      server.addContext(CLUSTER_NAME, { ...keyring.tls, minVersion: MIN_TLS_VERSION });
   };
   renew();
   keyring.onChange(renew);

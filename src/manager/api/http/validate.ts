@@ -55,7 +55,9 @@ function mismatch(schema: JsonSchema, value: unknown, path: string): Mismatch | 
   if (schema.anyOf !== undefined) return unionMismatch(schema.anyOf, value, path);
   const fail = (text: string): Mismatch => ({ path, text });
   if (schema.const !== undefined)
-    return value === schema.const ? null : fail(`expected ${show(schema.const)}, got ${show(value)}`);
+    return value === schema.const
+      ? null
+      : fail(`expected ${show(schema.const)}, got ${show(value)}`);
   if (schema.enum !== undefined)
     return schema.enum.includes(value)
       ? null
@@ -151,7 +153,11 @@ function objectMismatch(
   return null;
 }
 
-function unionMismatch(branches: readonly JsonSchema[], value: unknown, path: string): Mismatch | null {
+function unionMismatch(
+  branches: readonly JsonSchema[],
+  value: unknown,
+  path: string,
+): Mismatch | null {
   const open = branches.filter((branch) => matchesType(branch, value));
   const candidates =
     open.length > 1 && isObject(value) ? open.filter((branch) => tagsMatch(branch, value)) : open;
@@ -251,7 +257,9 @@ export function isWithinDepth(text: string, maxDepth = MAX_TEXT_DEPTH): boolean 
 /** Converts query strings to numbers where the schema says so. The validator rejects the rest. */
 export function queryCoercion(schema: TSchema): (query: { [name: string]: unknown }) => void {
   const numbers = Object.entries((schema as JsonSchema).properties ?? {})
-    .filter(([, field]) => (field.anyOf ?? [field]).some(({ type }) => type === 'integer' || type === 'number'))
+    .filter(([, field]) =>
+      (field.anyOf ?? [field]).some(({ type }) => type === 'integer' || type === 'number'),
+    )
     .map(([name]) => name);
   return (query) => {
     for (const name of numbers) {

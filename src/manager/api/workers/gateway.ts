@@ -5,7 +5,7 @@ import type { ClusterRef } from '../../../protocol/timeline.js';
 import { ERROR_STATUS, isPermanent, problem, QuorateError } from '../../../protocol/errors.js';
 import { type RequestInput, type Contract, contracts } from '../../../protocol/http.js';
 import {
-  type Heartbeat,
+  type WorkerHeartbeat,
   WORKER_ROUTES,
   type LeaderInfo,
   type WorkerRoute,
@@ -16,13 +16,13 @@ import { serializeUpdate } from '../../leadership/assignment-update.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import { type Caller, requireOwnNode } from '../access/roles.js';
-import type { CallContext, Handlers } from '../api.js';
+import type { CallContext, ApiHandlers } from '../api.js';
 import { toProblem } from '../http/errors.js';
 import { compileValidator, type Validator } from '../http/validate.js';
 import type { WorkerRequests } from './requests.js';
 
 export interface GatewayOptions {
-  readonly handlers: Handlers;
+  readonly handlers: ApiHandlers;
   /** Called with the cluster that a worker belongs to. Throws if that is not this one. */
   readonly checkCluster: (cluster: ClusterRef) => void;
   /** The identity for forwarding heartbeats. Defaults to that of one of the workers. */
@@ -96,8 +96,8 @@ export interface AcceptedConnection {
 }
 
 /**
- * The managers' end of the workers' connections. A new leader invites the workers whose connections it holds,
- * some at a time; each registers over the connection that is there.
+ * The managers' end of the workers' connections. A new leader invites the workers whose connections
+ * it holds, some at a time; each registers over the connection that is there.
  */
 export class WorkerGateway {
   readonly #options: GatewayOptions;
@@ -112,7 +112,7 @@ export class WorkerGateway {
   readonly #registering = new Set<Connection>();
   #reportWaitingAt = 0;
   #leader: LeaderInfo = { term: 0, address: null, ready: false };
-  #heartbeats: Heartbeat[] = [];
+  #heartbeats: WorkerHeartbeat[] = [];
   #notifying = false;
   #pollTimer: Timer;
   #isClosed = false;
@@ -167,7 +167,8 @@ export class WorkerGateway {
     this.#waiting.delete(connection);
     this.#invited.delete(connection);
     this.#registering.delete(connection);
-    if (connection.node !== null) this.#options.workerRequests.closed(connection.node, connection.socket);
+    if (connection.node !== null)
+      this.#options.workerRequests.closed(connection.node, connection.socket);
     for (const stream of connection.streams.values()) stream.abort();
     connection.streams.clear();
   }
@@ -185,8 +186,8 @@ export class WorkerGateway {
       for (const connection of this.#connections) this.#waiting.add(connection);
     }
     const nowMs = this.#clock.nowMs();
-    for (const [connection, atMs] of this.#invited) {
-      if (atMs > nowMs - INVITATION_TTL_MS) break;
+    for (const [connection, at] of this.#invited) {
+      if (at > nowMs - INVITATION_TTL_MS) break;
       this.#invited.delete(connection);
     }
     this.#notifyBatch();
@@ -236,7 +237,11 @@ export class WorkerGateway {
     else if (typeof stop === 'number') connection.streams.get(stop)?.abort();
     else if (message.hello === true) this.#onHello(connection, message.cluster, message.node);
     else if (responseTo !== undefined) {
-      const validationError = this.#options.workerRequests.onResponse(connection.socket, responseTo, message.log);
+      const validationError = this.#options.workerRequests.onResponse(
+        connection.socket,
+        responseTo,
+        message.log,
+      );
       if (validationError !== null) this.#disconnect(connection, validationError);
     } else this.#disconnect(connection, 'unknown message type');
   }
@@ -247,9 +252,10 @@ export class WorkerGateway {
   }
 
   #onHello(connection: Connection, cluster: unknown, node: unknown): void {
-    const { id, timeline: timeline } = (cluster ?? {}) as Partial<ClusterRef>;
+    const { id, timeline } = (cluster ?? {}) as Partial<ClusterRef>;
     try {
-      if (typeof id === 'string' && typeof timeline === 'string') this.#options.checkCluster({ id, timeline: timeline });
+      if (typeof id === 'string' && typeof timeline === 'string')
+        this.#options.checkCluster({ id, timeline });
       if (typeof node === 'string' && node !== connection.node) this.#bindNode(connection, node);
     } catch (error) {
       this.#disconnect(connection, (error as Error).message);
@@ -258,16 +264,16 @@ export class WorkerGateway {
     if (this.#leader.ready && connection.registeredTerm !== this.#leader.term) {
       this.#waiting.add(connection);
       this.#notifyBatch();
-      // It is not its turn yet. Without a response it would give up the connection, and stand at the end
-      // of the queue with a new one.
+      // It is not its turn yet. Without a response it would give up the connection, and stand at
+      // the end of the queue with a new one.
       if (this.#waiting.has(connection))
         connection.socket.send(JSON.stringify({ leader: { ...this.#leader, ready: false } }));
     } else connection.socket.send(JSON.stringify({ leader: this.#leader }));
   }
 
   /**
-   * Called only when the node of a connection changes, because a worker that lost its node to another one
-   * keeps naming it until it ends.
+   * Called only when the node of a connection changes, because a worker that lost its node to
+   * another one keeps naming it until it ends.
    */
   #bindNode(connection: Connection, node: string): void {
     requireOwnNode(connection.peer.caller, node);
@@ -278,7 +284,7 @@ export class WorkerGateway {
   }
 
   #onHeartbeat(connection: Connection, value: unknown, ack: unknown): void {
-    const { nodeId, session, blockedMs } = (value ?? {}) as Partial<Heartbeat>;
+    const { nodeId, session, blockedMs } = (value ?? {}) as Partial<WorkerHeartbeat>;
     if (
       typeof nodeId !== 'string' ||
       !Number.isSafeInteger(session) ||
@@ -309,7 +315,7 @@ export class WorkerGateway {
       // Without a leader nobody counts silence either.
       this.#options.handlers
         .heartbeatNodes(
-          { params: {}, query: {}, body: { heartbeats: heartbeats } },
+          { params: {}, query: {}, body: { heartbeats } },
           createContext(this.#options.self ?? connection.peer.caller),
         )
         .catch(() => {});
@@ -319,7 +325,9 @@ export class WorkerGateway {
   async #call(connection: Connection, id: number, name: unknown, input: unknown): Promise<void> {
     const validate = this.#validators.get(name as WorkerRoute);
     const validationError =
-      validate === undefined ? `call: expected one of ${WORKER_ROUTES.join(', ')}` : validate(input);
+      validate === undefined
+        ? `call: expected one of ${WORKER_ROUTES.join(', ')}`
+        : validate(input);
     const registers = name === 'registerNode';
     if (registers) {
       this.#invited.delete(connection);
@@ -373,10 +381,15 @@ export class WorkerGateway {
     connection.registeredTerm = this.#leader.term;
     // The worker registered without an invitation, and may still believe that this leader is not
     // ready.
-    if (this.#waiting.delete(connection)) connection.socket.send(JSON.stringify({ leader: this.#leader }));
+    if (this.#waiting.delete(connection))
+      connection.socket.send(JSON.stringify({ leader: this.#leader }));
   }
 
-  async #stream(connection: Connection, id: number, input: RequestInput<'watchAssignments'>): Promise<void> {
+  async #stream(
+    connection: Connection,
+    id: number,
+    input: RequestInput<'watchAssignments'>,
+  ): Promise<void> {
     const { handlers, relay, leader } = this.#options;
     const { caller } = connection.peer;
     const controller = new AbortController();
@@ -398,8 +411,8 @@ export class WorkerGateway {
         // one change.
         await new Promise<void>((resolve) => {
           connection.socket.send(`{"id":${id},"update":${serializeUpdate(update)}}`, resolve);
-          // PERF: a task waits for it. A response that comes out of the same batch shares the system
-          // call.
+          // PERF: a task waits for it. A response that comes out of the same batch shares the
+          // system call.
           if (connection.calls === 0) connection.socket.flush?.();
         });
       }
@@ -415,10 +428,7 @@ export class WorkerGateway {
     if (known !== null) return known;
     const { message, stack } = error as Error;
     this.#log.log(`internal:${name}`, 'error', `${name} failed: ${message}`, { stack });
-    return problem(
-      'internal',
-      `${name} failed with an unexpected error; see the manager's log`,
-    );
+    return problem('internal', `${name} failed with an unexpected error; see the manager's log`);
   }
 }
 

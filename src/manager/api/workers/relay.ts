@@ -32,7 +32,8 @@ export function createGatewaySource(
 ): GatewaySource {
   return {
     isWitness: replica.isWitness,
-    checkCluster: (cluster) => checkWorkerCluster({ replica, ...(retire === undefined ? {} : { retire }) }, cluster),
+    checkCluster: (cluster) =>
+      checkWorkerCluster({ replica, ...(retire === undefined ? {} : { retire }) }, cluster),
     leader: () => {
       const { leader } = replica;
       return {

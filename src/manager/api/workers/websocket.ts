@@ -17,9 +17,9 @@ export interface UpgradeOptions {
 }
 
 /**
- * Accepts the workers' connections at WORKER_CONNECT_PATH of the API's port. A request that asks for another protocol
- * (curl offers HTTP/2 with --http2) is answered as if it had not asked, as RFC 9110, section 7.8
- * allows.
+ * Accepts the workers' connections at WORKER_CONNECT_PATH of the API's port. A request that asks
+ * for another protocol (curl offers HTTP/2 with --http2) is answered as if it had not asked, as RFC
+ * 9110, section 7.8 allows.
  */
 export function acceptWorkerConnections(
   server: Server,
@@ -43,7 +43,8 @@ export function acceptWorkerConnections(
       return;
     }
     const validationError = hostCheck.check(request.headers.host, request.headers.origin);
-    if (validationError !== null) reject(request, socket, problem('invalidRequest', validationError));
+    if (validationError !== null)
+      reject(request, socket, problem('invalidRequest', validationError));
     else if (request.url?.split('?', 1)[0] !== WORKER_CONNECT_PATH)
       reject(
         request,

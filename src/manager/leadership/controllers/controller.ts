@@ -92,7 +92,7 @@ export interface LeadershipHost {
   voters(): readonly ServerId[];
   nameOf(server: ServerId): string;
   /** Hands leadership over, if another manager can lead. */
-  stepAside(reason: string): void;
+  stepDown(reason: string): void;
   /** The cluster versions that this build knows, and those that each manager knows. */
   readonly versions: Versions;
   versionsKnown(): readonly VersionReport[];

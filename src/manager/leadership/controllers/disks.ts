@@ -27,7 +27,7 @@ export function diskController(context: ControllerContext): Controller {
           isAtLeast(getDiskLevel(space), 'short') &&
           !isAtLeast(context.diskLevel, 'short')
         )
-          host.stepAside('its disk is nearly full');
+          host.stepDown('its disk is nearly full');
       }
       if (isAtLeast(context.diskLevel, 'short'))
         warnings.push(

@@ -19,14 +19,14 @@ export class PlacementController implements Controller {
   readonly #inFlight = new InFlight();
   readonly #isWatched = (nodeId: NodeId): boolean =>
     this.#context.watches.get(nodeId) !== undefined;
-  #replanAtMs: MonotonicTime = Number.NEGATIVE_INFINITY;
+  #replanAt: MonotonicTime = Number.NEGATIVE_INFINITY;
 
   constructor(context: ControllerContext) {
     this.#context = context;
   }
 
   wake(): void {
-    this.#replanAtMs = Number.NEGATIVE_INFINITY;
+    this.#replanAt = Number.NEGATIVE_INFINITY;
   }
 
   onEvent({ type }: ClusterEvent): void {
@@ -34,8 +34,8 @@ export class PlacementController implements Controller {
   }
 
   *reconcile(state: ClusterState, now: Now): Iterable<Decision> {
-    if (now.monotonic < this.#replanAtMs || this.#context.diskLevel === 'out') return;
-    this.#replanAtMs = now.monotonic + REPLAN_MS;
+    if (now.monotonic < this.#replanAt || this.#context.diskLevel === 'out') return;
+    this.#replanAt = now.monotonic + REPLAN_MS;
     if (!hasPlaceable(state)) return;
     const pairs = plan(state, MAX_PAIRS, this.#inFlight, this.#isWatched, now.cluster);
     if (pairs.length === 0) return;

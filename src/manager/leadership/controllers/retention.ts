@@ -41,20 +41,22 @@ const isIndexFull = ({ finished, settings }: ClusterState): boolean =>
 export function taskRetentionController({ host }: ControllerContext): Controller {
   const { maxFinishedTasks: maxCount, taskRetentionMs: ageMs } = host.config.limits;
   const lookup: RecordLookup = (key) => host.storage.getState(key);
-  let nextAtMs: MonotonicTime = 0;
+  let nextAt: MonotonicTime = 0;
   return {
-    // PERF: compares a few numbers. Reads records once in IDLE_INTERVAL_MS, and while there is much to
-    // purge.
-    *reconcile(state, { cluster: atMs, monotonic: nowMs }) {
-      const excess = isIndexFull(state) ? Number.POSITIVE_INFINITY : finishedCount(state) - maxCount;
-      if (nowMs < nextAtMs && excess <= MAX_PURGED_TASKS) return;
+    // PERF: compares a few numbers. Reads records once in IDLE_INTERVAL_MS, and while there is much
+    // to purge.
+    *reconcile(state, { cluster: at, monotonic: nowMs }) {
+      const excess = isIndexFull(state)
+        ? Number.POSITIVE_INFINITY
+        : finishedCount(state) - maxCount;
+      if (nowMs < nextAt && excess <= MAX_PURGED_TASKS) return;
       const { purgedSeq } = state.finished;
       const max = purgeStepEnd(state);
       const upTo = Math.min(
-        Math.max(purgedSeq + excess, expiredUpTo(state, lookup, ageMs, atMs, max)),
+        Math.max(purgedSeq + excess, expiredUpTo(state, lookup, ageMs, at, max)),
         max,
       );
-      if (upTo < max || upTo === state.finishedSeq) nextAtMs = nowMs + IDLE_INTERVAL_MS;
+      if (upTo < max || upTo === state.finishedSeq) nextAt = nowMs + IDLE_INTERVAL_MS;
       if (upTo > purgedSeq) yield { commands: [{ type: 'purge', upTo }] };
     },
   };
@@ -68,19 +70,19 @@ export function expiredUpTo(
   { finished, clockSegments }: ClusterState,
   lookup: RecordLookup,
   ageMs: number,
-  atMs: ClusterTime,
+  at: ClusterTime,
   max: number,
 ): number {
   let last = 0;
   for (let index = finished.purgedHeads; index < finished.heads.length && last < max; index++) {
     const head = finished.heads[index] as PackSummary;
-    if (head.fromMs + ageMs > atMs) return last;
+    if (head.fromMs + ageMs > at) return last;
     const { first, finishedAt } = readPackHeader(finished, head.first, lookup);
     for (let offset = 0; offset < finishedAt.length; offset++) {
       const endedMs = finishedAt[offset] as ClusterTime;
       // Time during which all managers were down does not count, because nobody could look at the
       // task.
-      if (endedMs + downtimeSince(clockSegments, endedMs) + ageMs > atMs) return last;
+      if (endedMs + downtimeSince(clockSegments, endedMs) + ageMs > at) return last;
       last = first + offset;
     }
   }
@@ -91,24 +93,24 @@ export function expiredUpTo(
 const MAX_NODES_PER_TICK = 1000;
 
 /**
- * Removes nodes that have been lost for too long. PERF: checks all nodes once in IDLE_INTERVAL_MS, a part
- * of them in each tick.
+ * Removes nodes that have been lost for too long. PERF: checks all nodes once in IDLE_INTERVAL_MS,
+ * a part of them in each tick.
  */
 export function nodeRetentionController({ host, liveness }: ControllerContext): Controller {
-  let nextAtMs: MonotonicTime = 0;
+  let nextAt: MonotonicTime = 0;
   let cursor: Iterator<NodeEntry> | null = null;
   return {
     *reconcile({ nodes, clockSegments }, now) {
       // Not while many nodes are silent: operators need the list then, and the cause is probably
       // the network near this manager.
-      if (liveness.inOutageGrace || now.monotonic < nextAtMs) return;
+      if (liveness.inOutageGrace || now.monotonic < nextAt) return;
       const due: NodeEntry[] = [];
       cursor ??= nodes.values();
       for (let checked = 0; checked < MAX_NODES_PER_TICK; checked++) {
         const { value: node, done } = cursor.next();
         if (done === true) {
           cursor = null;
-          nextAtMs = now.monotonic + IDLE_INTERVAL_MS;
+          nextAt = now.monotonic + IDLE_INTERVAL_MS;
           break;
         }
         if (

@@ -5,7 +5,7 @@ import type { Controller, ControllerContext } from './controller.js';
 interface Slot {
   readonly controller: Controller;
   inFlight: number;
-  nextAtMs: MonotonicTime;
+  nextAt: MonotonicTime;
 }
 
 /** Runs controllers in order and proposes their decisions until the leadership ends. */
@@ -20,7 +20,7 @@ export class ControllerRunner {
     this.#slots = controllers.map((controller) => ({
       controller,
       inFlight: 0,
-      nextAtMs: Number.NEGATIVE_INFINITY,
+      nextAt: Number.NEGATIVE_INFINITY,
     }));
     for (const slot of this.#slots)
       if (slot.controller.intervalMs !== undefined) this.#run(slot, nowMs);
@@ -46,8 +46,8 @@ export class ControllerRunner {
   #run(slot: Slot, nowMs: MonotonicTime): void {
     const { host, time } = this.#context;
     const { intervalMs, maxInFlight = 1 } = slot.controller;
-    if (this.stopped || slot.inFlight >= maxInFlight || nowMs < slot.nextAtMs) return;
-    if (intervalMs !== undefined) slot.nextAtMs = nowMs + intervalMs;
+    if (this.stopped || slot.inFlight >= maxInFlight || nowMs < slot.nextAt) return;
+    if (intervalMs !== undefined) slot.nextAt = nowMs + intervalMs;
     for (const decision of slot.controller.reconcile(host.state, {
       monotonic: nowMs,
       cluster: time.nowMs(),

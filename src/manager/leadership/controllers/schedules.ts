@@ -71,9 +71,10 @@ export class DueSchedules {
   }
 
   /**
-   * Returns commands for schedules that are due and not in a proposal yet. `at` is the cluster time. PERF: one comparison while none is due.
+   * Returns commands for schedules that are due and not in a proposal yet. `at` is the cluster
+   * time. PERF: one comparison while none is due.
    */
-  take(state: ClusterState, atMs: ClusterTime): ScheduleBatch {
+  take(state: ClusterState, at: ClusterTime): ScheduleBatch {
     const { schedules, clockSegments } = state;
     const batch: ScheduleBatch = { commands: [], schedules: [], full: false };
     const { commands } = batch;
@@ -81,7 +82,7 @@ export class DueSchedules {
     let tasks = 0;
     let searches = 0;
     let waiting = 0;
-    for (const schedule of schedules.due(atMs, toWallTime(clockSegments, atMs))) {
+    for (const schedule of schedules.due(at, toWallTime(clockSegments, at))) {
       // It stays due until its task fits.
       if (schedule.exhaustedAt === null && checkRunSpace(state, schedule) !== null) {
         if (++waiting >= MAX_TASKS) break;
@@ -89,7 +90,7 @@ export class DueSchedules {
       }
       const command = this.#inFlight.has(schedule)
         ? null
-        : this.#createCommand(schedule, toTriggerTime(schedule.trigger, clockSegments, atMs));
+        : this.#createCommand(schedule, toTriggerTime(schedule.trigger, clockSegments, at));
       if (command === null) continue;
       commands.push(command);
       batch.schedules.push(schedule);
@@ -114,14 +115,14 @@ export class DueSchedules {
     for (const schedule of schedules) this.#inFlight.delete(schedule);
   }
 
-  #createCommand(schedule: Schedule, atMs: number): Command | null {
+  #createCommand(schedule: Schedule, at: number): Command | null {
     const { id, revision, exhaustedAt, trigger } = schedule;
     if (exhaustedAt !== null) return { type: 'removeSchedule', id, revision };
     const nowMs = this.#clock.nowMs();
     if ((this.#stuck.get(id) ?? 0) > nowMs) return null;
     this.#stuck.delete(id);
     try {
-      const { runs, missedRuns, nextDueAt } = getDueOccurrences(schedule, atMs);
+      const { runs, missedRuns, nextDueAt } = getDueOccurrences(schedule, at);
       if (missedRuns > 0)
         this.#logger.log(
           'warn',

@@ -30,7 +30,14 @@ export function timeoutController({ host }: ControllerContext): Controller {
     maxInFlight: Number.POSITIVE_INFINITY,
     onEvent(event, nowMs) {
       if (event.type === 'started')
-        timeouts.add(event.taskId, event.epoch, event.timeout, event.stopTimeout, nowMs, host.state);
+        timeouts.add(
+          event.taskId,
+          event.epoch,
+          event.timeout,
+          event.stopTimeout,
+          nowMs,
+          host.state,
+        );
     },
     onStall: (ms) => timeouts.onStall(ms),
     *reconcile(state, now) {

@@ -16,7 +16,12 @@ import {
   stoppedState,
   formatStopReason,
 } from '../executor.js';
-import { type ContainerState, type DockerClient, DockerApiError, DockerUnavailableError } from './client.js';
+import {
+  type ContainerState,
+  type DockerClient,
+  DockerApiError,
+  DockerUnavailableError,
+} from './client.js';
 import { LogFrameDecoder } from './log-frames.js';
 import { findRegistryLogin } from './registry-login.js';
 import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
@@ -79,8 +84,8 @@ export class ContainerAttempt implements RunningAttempt {
   #timer: Timer | null = null;
 
   /**
-   * `existingId` is the container of this attempt that an earlier process of the worker has left, or
-   * null.
+   * `existingId` is the container of this attempt that an earlier process of the worker has left,
+   * or null.
    */
   constructor(
     assignment: Assignment,
@@ -130,7 +135,10 @@ export class ContainerAttempt implements RunningAttempt {
 
   #requestStop(): void {
     if (this.#id === null) return;
-    const remainingSeconds = Math.max(0, Math.ceil((this.#killAt - this.#context.clock.nowMs()) / 1000));
+    const remainingSeconds = Math.max(
+      0,
+      Math.ceil((this.#killAt - this.#context.clock.nowMs()) / 1000),
+    );
     this.#context.docker.stop(this.#id, remainingSeconds).catch(() => {});
   }
 
@@ -182,7 +190,8 @@ export class ContainerAttempt implements RunningAttempt {
       this.#exitedUnobserved = state === 'exited';
     }
     const id = this.#id;
-    if (id === null || (state === 'created' && this.#stopReason !== null)) return this.#stoppedOutcome();
+    if (id === null || (state === 'created' && this.#stopReason !== null))
+      return this.#stoppedOutcome();
     if (state === 'created') await docker.start(id);
     if (this.#stopReason !== null) this.#requestStop();
     const log = this.#followLog(id);
@@ -200,11 +209,15 @@ export class ContainerAttempt implements RunningAttempt {
     for (;;) {
       if (this.#stopReason !== null) return null;
       try {
-        return await docker.create(containerName(this.#assignment.epoch), this.#buildCreateRequest(run));
+        return await docker.create(
+          containerName(this.#assignment.epoch),
+          this.#buildCreateRequest(run),
+        );
       } catch (error) {
         if (!(error instanceof DockerApiError)) throw error;
         // An earlier call created the container, and its response was lost.
-        if (error.status === 409) return this.#findCreated(containerName(this.#assignment.epoch), error);
+        if (error.status === 409)
+          return this.#findCreated(containerName(this.#assignment.epoch), error);
         if (error.status !== 404 || run.pull === 'never' || this.#pulled) throw error;
         await this.#pull(run.image);
       }
@@ -336,9 +349,13 @@ export class ContainerAttempt implements RunningAttempt {
     const { image } = this.#run;
     if (this.#stopReason !== null) return this.#stoppedOutcome();
     if (error instanceof PolicyError)
-      return codedFailure(error.code, error.message, { nonRetryable: error.code !== 'mountMissing' });
+      return codedFailure(error.code, error.message, {
+        nonRetryable: error.code !== 'mountMissing',
+      });
     if (error instanceof ImagePullError)
-      return codedFailure(error.code, error.message, { nonRetryable: error.code === 'imageNotFound' });
+      return codedFailure(error.code, error.message, {
+        nonRetryable: error.code === 'imageNotFound',
+      });
     if (!(error instanceof DockerApiError))
       return failure(`the container could not be run: ${error.message}`);
     const { status, message } = error;

@@ -208,9 +208,14 @@ export class DockerClient {
       // dockerode's prefix guesses the reason from the status, such as "no such container" for a
       // missing network.
       if (statusCode !== undefined)
-        throw new DockerApiError(statusCode, message.replace(/^\(HTTP code \d+\) .*? - /, '').trim());
+        throw new DockerApiError(
+          statusCode,
+          message.replace(/^\(HTTP code \d+\) .*? - /, '').trim(),
+        );
       aborter.abort();
-      throw new DockerUnavailableError(`the container engine at ${this.socket} does not respond: ${message}`);
+      throw new DockerUnavailableError(
+        `the container engine at ${this.socket} does not respond: ${message}`,
+      );
     } finally {
       timer?.cancel();
     }
@@ -256,8 +261,12 @@ async function readField(stream: NodeJS.ReadableStream, field: string): Promise<
  */
 export function findDockerSocket(environment: NodeJS.ProcessEnv = process.env): string | null {
   const { DOCKER_HOST: dockerHost = '', XDG_RUNTIME_DIR: runtimeDir = '' } = environment;
-  if (dockerHost !== '') return dockerHost.startsWith('unix://') ? dockerHost.slice('unix://'.length) : null;
-  const userSockets = runtimeDir === '' ? [] : [join(runtimeDir, 'docker.sock'), join(runtimeDir, 'podman', 'podman.sock')];
+  if (dockerHost !== '')
+    return dockerHost.startsWith('unix://') ? dockerHost.slice('unix://'.length) : null;
+  const userSockets =
+    runtimeDir === ''
+      ? []
+      : [join(runtimeDir, 'docker.sock'), join(runtimeDir, 'podman', 'podman.sock')];
   const candidates = ['/var/run/docker.sock', ...userSockets, '/run/podman/podman.sock'];
   return candidates.find((path) => existsSync(path)) ?? (candidates[0] as string);
 }

@@ -6,11 +6,15 @@ import { NO_GPUS } from '../exec/exec.js';
 import { type Executor, type ExecutorHooks, failure, type RunningAttempt } from '../executor.js';
 import { type AttemptContext, ContainerAttempt } from './attempt.js';
 import { DockerClient, type ContainerSummary } from './client.js';
-import { type AttemptResources, NO_ATTEMPT_RESOURCES, toEnvironment } from '../../resources/attempt-resources.js';
+import {
+  type AttemptResources,
+  NO_ATTEMPT_RESOURCES,
+  toEnvironment,
+} from '../../resources/attempt-resources.js';
 import { ContainerReaper } from './reaper.js';
 import type { ContainerPolicy } from './policy.js';
 
-export interface ContainerOptions {
+export interface ContainerExecutorOptions {
   /** The engine's unix socket. */
   readonly socket: string;
   readonly policy: ContainerPolicy;
@@ -58,7 +62,7 @@ const LAST_SWEEP_MS = 10_000;
  * to run containers.
  */
 export class ContainerExecutor implements Executor {
-  readonly #options: ContainerOptions;
+  readonly #options: ContainerExecutorOptions;
   readonly #docker: DockerClient;
   readonly #context: Omit<AttemptContext, 'defaults' | 'variables'>;
   /** Containers of an earlier process of this worker, by epoch. */
@@ -74,7 +78,7 @@ export class ContainerExecutor implements Executor {
   #engineWaiters: (() => void)[] = [];
   #closed = false;
 
-  constructor(options: ContainerOptions) {
+  constructor(options: ContainerExecutorOptions) {
     this.#options = options;
     const { policy, clock, logger, worker } = options;
     this.#docker = new DockerClient(options.socket);

@@ -52,7 +52,8 @@ export class LogFrameDecoder {
     const space = chunk.indexOf(0x20);
     const timestamp = chunk.toString('latin1', 0, space);
     const last = this.#positions[stream];
-    const repeated = isEarlier(timestamp, last.timestamp) || (timestamp === last.timestamp && !last.open);
+    const repeated =
+      isEarlier(timestamp, last.timestamp) || (timestamp === last.timestamp && !last.open);
     if (space < 0 || repeated) return;
     const text = chunk.subarray(space + 1);
     last.timestamp = timestamp;

@@ -44,7 +44,10 @@ export function applyPolicy(run: ContainerRun, policy: ContainerPolicy): Contain
     );
   return {
     ...run,
-    mounts: mounts.map((mount) => ({ ...mount, source: resolveMountSource(mount.source, policy.mounts) })),
+    mounts: mounts.map((mount) => ({
+      ...mount,
+      source: resolveMountSource(mount.source, policy.mounts),
+    })),
     user: user ?? policy.users?.[0] ?? null,
   };
 }

@@ -15,7 +15,11 @@ import {
   stoppedState,
   formatStopReason,
 } from '../executor.js';
-import { type AttemptResources, NO_ATTEMPT_RESOURCES, toEnvironment } from '../../resources/attempt-resources.js';
+import {
+  type AttemptResources,
+  NO_ATTEMPT_RESOURCES,
+  toEnvironment,
+} from '../../resources/attempt-resources.js';
 import type {
   Isolation,
   Program,
@@ -197,7 +201,10 @@ function ownLoginVariables(): Record<string, string> {
   }
 }
 
-const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({ stop() {}, done: Promise.resolve(outcome) });
+const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({
+  stop() {},
+  done: Promise.resolve(outcome),
+});
 
 class ExecAttempt implements RunningAttempt, ProgramEvents {
   readonly done: Promise<ExecutionOutcome>;
@@ -399,7 +406,9 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
         `the node ran out of memory for tasks, and the kernel killed a process of this one (${cause})`,
         fields,
       );
-    return code === 0 ? createOutcome('succeeded', fields) : createOutcome('failed', { ...fields, error: cause });
+    return code === 0
+      ? createOutcome('succeeded', fields)
+      : createOutcome('failed', { ...fields, error: cause });
   }
 
   #end(outcome: ExecutionOutcome): void {

@@ -47,7 +47,8 @@ export class LauncherPool {
 
   /** The launcher must be idle: after `empty`, or never used. */
   release(launcher: ProcessLauncher): void {
-    if (!this.#closed && launcher.reusable && this.#idle.length < MAX_IDLE) this.#idle.push(launcher);
+    if (!this.#closed && launcher.reusable && this.#idle.length < MAX_IDLE)
+      this.#idle.push(launcher);
     else launcher.close();
   }
 

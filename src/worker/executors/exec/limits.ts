@@ -109,7 +109,10 @@ export class CgroupLimits {
       Number(tryReadFile(`/proc/sys/kernel/${file}`) ?? 32_768),
     );
     this.#maxPoolProcesses = Math.ceil(
-      Math.min(...kernelLimits, hasPids ? readEffectiveLimit('pids', pids) : Number.POSITIVE_INFINITY) / 2,
+      Math.min(
+        ...kernelLimits,
+        hasPids ? readEffectiveLimit('pids', pids) : Number.POSITIVE_INFINITY,
+      ) / 2,
     );
     this.#maxProcesses = Math.min(
       options.maxProcesses ?? DEFAULT_MAX_PROCESSES,
@@ -188,7 +191,8 @@ export class CgroupLimits {
 
   /** Version 1 does not record whose limit caused a kill, so the peak usage decides. */
   #reachedLimit(group: string, bytes: number): boolean {
-    if (this.#version === 2) return /^oom [1-9]/m.test(tryReadFile(join(group, 'memory.events')) ?? '');
+    if (this.#version === 2)
+      return /^oom [1-9]/m.test(tryReadFile(join(group, 'memory.events')) ?? '');
     return Number(tryReadFile(join(group, 'memory.max_usage_in_bytes'))) >= bytes * 0.99;
   }
 
@@ -230,7 +234,8 @@ export class CgroupLimits {
         const [, processKey] = /^quorate-(\d+\.\d+)-\d+$/.exec(name) ?? [];
         return processKey !== undefined && !isAlive(processKey);
       });
-      if (remaining.length > 0) this.#remove(remaining.flatMap((name) => withChildren(join(parent, name))));
+      if (remaining.length > 0)
+        this.#remove(remaining.flatMap((name) => withChildren(join(parent, name))));
     }
   }
 
@@ -291,7 +296,11 @@ function withChildren(pool: string): string[] {
 }
 
 /** Returns null if limits do not work here, and logs the reason. */
-export function openLimits(clock: Clock, logger: Logger, options: CgroupLimitsOptions): CgroupLimits | null {
+export function openLimits(
+  clock: Clock,
+  logger: Logger,
+  options: CgroupLimitsOptions,
+): CgroupLimits | null {
   try {
     return new CgroupLimits(clock, options);
   } catch (error) {

@@ -19,7 +19,8 @@ function readProcessKey(pid: number | string): string {
   }
 }
 
-export const isAlive = (processKey: string): boolean => readProcessKey(processKey.split('.')[0] as string) === processKey;
+export const isAlive = (processKey: string): boolean =>
+  readProcessKey(processKey.split('.')[0] as string) === processKey;
 
 /**
  * The process name of a supervisor. Its worker's process key follows, then the devices of its

@@ -80,7 +80,8 @@ export class ScratchDirectories {
       const processKey = name.startsWith(this.#prefix)
         ? /^(\d+\.\d+)-\w{6}$/.exec(name.slice(this.#prefix.length))?.[1]
         : undefined;
-      if (processKey !== undefined && !isAlive(processKey)) await this.remove(join(this.#parent, name));
+      if (processKey !== undefined && !isAlive(processKey))
+        await this.remove(join(this.#parent, name));
     }
   }
 }

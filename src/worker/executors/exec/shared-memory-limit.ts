@@ -1,4 +1,9 @@
-import { countOomKills, readLimit, findOwnCgroup, type CgroupPath } from '../../resources/cgroups.js';
+import {
+  countOomKills,
+  readLimit,
+  findOwnCgroup,
+  type CgroupPath,
+} from '../../resources/cgroups.js';
 import type { AttemptCgroup } from './limits.js';
 
 /**

@@ -101,7 +101,9 @@ function directoryProblem(cwd: string): string | null {
 function find({ argv, cwd, environment }: Program): string | null {
   const name = argv[0] as string;
   const from = cwd ?? process.cwd();
-  const directories = name.includes('/') ? [''] : (environment['PATH'] ?? '/bin:/usr/bin').split(':');
+  const directories = name.includes('/')
+    ? ['']
+    : (environment['PATH'] ?? '/bin:/usr/bin').split(':');
   for (const directory of directories) {
     const path = isAbsolute(name) ? name : resolve(from, join(directory, name));
     if (existsSync(path)) return path;

@@ -2,7 +2,13 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import type { Writable } from 'node:stream';
 import type { Clock } from '../../../clock.js';
-import type { OutputStream, Program, ProgramEvents, ProcessLauncher, StartStep } from './launcher.js';
+import type {
+  OutputStream,
+  Program,
+  ProgramEvents,
+  ProcessLauncher,
+  StartStep,
+} from './launcher.js';
 import { OWN_PROCESS_KEY, SUPERVISOR } from './processes.js';
 import { REMOVE_SCRATCH } from './scratch.js';
 

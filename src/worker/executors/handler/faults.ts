@@ -10,8 +10,8 @@ import { getTickCount } from '../../connection/thread.js';
  */
 interface ExitListener {
   /**
-   * The process ends now, and nothing asynchronous runs any more. `owner` is the attempt that caused
-   * it, or null, and `state` how that attempt ends.
+   * The process ends now, and nothing asynchronous runs any more. `owner` is the attempt that
+   * caused it, or null, and `state` how that attempt ends.
    */
   onProcessExit(owner: CodeOwner | null, state: 'failed' | 'timedOut', cause: Error): void;
 }
@@ -84,7 +84,8 @@ function onExit(code: number): void {
   // The stack then begins where the handler made the call.
   if (blockedError === null) Error.captureStackTrace(cause, process.exit);
   const owner = getCurrentOwner();
-  const state = blockedError !== null && owner !== null && owner.timeoutMs > 0 ? 'timedOut' : 'failed';
+  const state =
+    blockedError !== null && owner !== null && owner.timeoutMs > 0 ? 'timedOut' : 'failed';
   for (const worker of workers) worker.onProcessExit(owner, state, cause);
   // The service manager must not take this for a planned end.
   if (owner !== null && code === 0) process.exitCode = 1;

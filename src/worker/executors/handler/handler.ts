@@ -121,7 +121,9 @@ export function createHandlerExecutor(options: {
       resources: AttemptResources = NO_ATTEMPT_RESOURCES,
     ): RunningAttempt {
       if (assignment.run.type !== 'handler')
-        return finishedAttempt(failure(`handler executor: cannot run a task of type ${assignment.run.type}`));
+        return finishedAttempt(
+          failure(`handler executor: cannot run a task of type ${assignment.run.type}`),
+        );
       const handler = handlers.get(assignment.run.name);
       if (handler === undefined) {
         const known = [...handlers.keys()].sort().join(', ');
@@ -131,12 +133,22 @@ export function createHandlerExecutor(options: {
           ),
         );
       }
-      return new HandlerAttempt(assignment, handler, assignment.run.input, hooks, resources, options);
+      return new HandlerAttempt(
+        assignment,
+        handler,
+        assignment.run.input,
+        hooks,
+        resources,
+        options,
+      );
     },
   };
 }
 
-const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({ stop() {}, done: Promise.resolve(outcome) });
+const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({
+  stop() {},
+  done: Promise.resolve(outcome),
+});
 
 /** PERF: on the hot path, so the timer and the AbortController are created lazily. */
 class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
@@ -334,7 +346,9 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
 
   #stoppedOutcome(): ExecutionOutcome {
     const reason = this.#stopReason as StopReason;
-    return createOutcome(stoppedState(reason), { error: formatStopReason(reason, this.#assignment.timeout) });
+    return createOutcome(stoppedState(reason), {
+      error: formatStopReason(reason, this.#assignment.timeout),
+    });
   }
 
   #stoppedError(reason: StopReason): StoppedError {
@@ -346,7 +360,8 @@ function valueToOutcome(value: unknown): ExecutionOutcome {
   // PERF: these are JSON values already.
   if (value === undefined || value === null) return createOutcome('succeeded', {});
   if (typeof value === 'boolean') return createOutcome('succeeded', { value });
-  if (typeof value === 'number' && Number.isFinite(value)) return createOutcome('succeeded', { value });
+  if (typeof value === 'number' && Number.isFinite(value))
+    return createOutcome('succeeded', { value });
   let text: string | undefined;
   try {
     text = JSON.stringify(value);

@@ -19,7 +19,11 @@ import type { OutputStream } from '../exec/launcher.js';
 
 /** The messages to a handler thread and from it (handler-thread.ts). */
 export type ThreadCommand =
-  | { readonly type: 'start'; readonly assignment: Assignment; readonly resources: AttemptResources }
+  | {
+      readonly type: 'start';
+      readonly assignment: Assignment;
+      readonly resources: AttemptResources;
+    }
   | { readonly type: 'stop'; readonly reason: StopReason };
 export type ThreadEvent =
   | { readonly type: 'ready'; readonly handlers: readonly string[] }
@@ -241,19 +245,23 @@ class ThreadAttempt implements RunningAttempt {
     this.#timer?.cancel();
     this.#timer = this.#clock.after(graceMs, () => {
       const { taskId, epoch } = this.assignment;
-      this.#logger.log('warn', 'a handler did not stop within its stop timeout: terminating its thread', {
-        taskId,
-        epoch,
-        reason: this.#stopReason,
-        graceMs,
-      });
+      this.#logger.log(
+        'warn',
+        'a handler did not stop within its stop timeout: terminating its thread',
+        {
+          taskId,
+          epoch,
+          reason: this.#stopReason,
+          graceMs,
+        },
+      );
       thread.end();
     });
   }
 
   /**
-   * The thread ended while the attempt ran. If the attempt is not `causedExit`, code that an earlier
-   * attempt left in the thread ended it, and the task is tried again.
+   * The thread ended while the attempt ran. If the attempt is not `causedExit`, code that an
+   * earlier attempt left in the thread ended it, and the task is tried again.
    */
   onThreadExit(reason: string, causedExit: boolean): void {
     if (this.#stopReason !== null)
@@ -277,4 +285,5 @@ const stoppedOutcome = (
   reason: StopReason,
   { timeout }: Assignment,
   suffix: string,
-): ExecutionOutcome => createOutcome(stoppedState(reason), { error: formatStopReason(reason, timeout) + suffix });
+): ExecutionOutcome =>
+  createOutcome(stoppedState(reason), { error: formatStopReason(reason, timeout) + suffix });

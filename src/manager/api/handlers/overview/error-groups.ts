@@ -31,14 +31,20 @@ export function describeFailure({ run, result, attempts }: TaskSnapshot): {
       text: firstLine(thrown.message),
     };
   if (last !== undefined && last.outcome !== 'failed')
-    return { what: subject, cause: last.outcome ?? 'failed', text: firstLine(last.reason ?? result?.error ?? '') };
-  if (result?.signal != null) return { what: subject, cause: result.signal, text: lastLine(result.output) };
+    return {
+      what: subject,
+      cause: last.outcome ?? 'failed',
+      text: firstLine(last.reason ?? result?.error ?? ''),
+    };
+  if (result?.signal != null)
+    return { what: subject, cause: result.signal, text: lastLine(result.output) };
   if (result?.exitCode != null)
     return { what: subject, cause: `exit code ${result.exitCode}`, text: lastLine(result.output) };
   return { what: subject, cause: 'failed', text: firstLine(result?.error ?? last?.reason ?? '') };
 }
 
-const firstLine = (text: string): string => (text.trim().split('\n', 1)[0] ?? '').slice(0, MAX_TEXT_LENGTH);
+const firstLine = (text: string): string =>
+  (text.trim().split('\n', 1)[0] ?? '').slice(0, MAX_TEXT_LENGTH);
 /** The last line of a program's output usually says why it failed. */
 const lastLine = (output: string): string =>
   output.slice(-4096).trimEnd().split('\n').at(-1)?.trim().slice(0, MAX_TEXT_LENGTH) ?? '';
@@ -48,7 +54,8 @@ export function groupErrors(tasks: readonly TaskSnapshot[]): ErrorGroupView[] {
   const groups = new Map<string, ErrorGroupView>();
   for (const task of tasks) {
     const { what: subject, cause, text } = describeFailure(task);
-    const withCause = (message: string): string => (message === '' ? cause : `${cause}: ${message}`);
+    const withCause = (message: string): string =>
+      message === '' ? cause : `${cause}: ${message}`;
     const error = withCause(normalizeError(text));
     const finishedAt = task.finishedAt ?? task.submittedAt;
     const key = `${subject}\n${error}`;

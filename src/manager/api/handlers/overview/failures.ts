@@ -1,5 +1,5 @@
 import { toWallTime } from '../../../../model/dates.js';
-import type { Handlers } from '../../api.js';
+import type { ApiHandlers } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
 import { groupErrors } from './error-groups.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
@@ -14,7 +14,7 @@ const LIMIT = 1000;
 export function failureHandlers({
   replica,
   clock,
-}: HandlersOptions): Pick<Handlers, 'listFailures'> {
+}: HandlersOptions): Pick<ApiHandlers, 'listFailures'> {
   const source = createListSource(replica, clock);
   return {
     listFailures: async ({ query }) => {
@@ -32,14 +32,15 @@ export function failureHandlers({
         parseCursor(replica, cursor),
         queuedSeq,
       );
-      const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
+      const date = (timeMs: ClusterTime): WallTime =>
+        toWallTime(replica.state.clockSegments, timeMs);
       const groups = groupErrors(tasks).map((group) => ({
         ...group,
         firstSeenAt: date(group.firstSeenAt),
         lastSeenAt: date(group.lastSeenAt),
       }));
       return {
-        groups: groups,
+        groups,
         cursor: formatCursor(replica, next),
         lastScannedAt: lastScannedAt === null ? null : date(lastScannedAt),
       };

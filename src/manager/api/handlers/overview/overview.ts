@@ -4,7 +4,7 @@ import { isPaused } from '../../../../cluster/state/paused.js';
 import { firstWaiting } from '../../../../cluster/state/walk.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import type { Overview } from '../../../../protocol/overview-schemas.js';
-import type { Handlers } from '../../api.js';
+import type { ApiHandlers } from '../../api.js';
 import { clusterView } from '../cluster.js';
 import { explain } from '../../../../scheduler/explain.js';
 import { FinishedCounts } from './finished-counts.js';
@@ -16,13 +16,13 @@ import { MAX_LISTED_GROUPS, type UnschedulableGroup, computeAlerts } from './ale
 /** The overview is computed at most this often, for any number of readers. */
 const CACHE_TTL_MS = 500;
 
-export function overviewHandlers(options: HandlersOptions): Pick<Handlers, 'getOverview'> {
+export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'getOverview'> {
   const { replica, clock } = options;
   const { listManagers } = managerHandlers(options);
   const finished = new FinishedCounts();
   let latest: { readonly createdAt: number; readonly overview: Promise<Overview> } | null = null;
 
-  const compute = async (context: Parameters<Handlers['getOverview']>[1]): Promise<Overview> => {
+  const compute = async (context: Parameters<ApiHandlers['getOverview']>[1]): Promise<Overview> => {
     const managers = replica.isLeader
       ? (await listManagers({ params: {}, query: {}, body: null }, context)).managers
       : null;
@@ -70,19 +70,21 @@ export function findUnschedulable(state: ClusterState): {
   const stuck = largest
     .slice(0, MAX_CLASSES)
     .filter((schedulingClass) => !empty.some((node) => canPlace(node, schedulingClass)));
-  const listed = stuck.slice(0, MAX_LISTED_GROUPS).flatMap((schedulingClass): UnschedulableGroup[] => {
-    const first = firstWaiting(schedulingClass);
-    return first === null
-      ? []
-      : [
-          {
-            tasks: schedulingClass.placeable,
-            run: schedulingClass.run,
-            id: first.spec.id,
-            help: explain(state, first).unblock[0] ?? '',
-          },
-        ];
-  });
+  const listed = stuck
+    .slice(0, MAX_LISTED_GROUPS)
+    .flatMap((schedulingClass): UnschedulableGroup[] => {
+      const first = firstWaiting(schedulingClass);
+      return first === null
+        ? []
+        : [
+            {
+              tasks: schedulingClass.placeable,
+              run: schedulingClass.run,
+              id: first.spec.id,
+              help: explain(state, first).unblock[0] ?? '',
+            },
+          ];
+    });
   return { listed, more: stuck.length - listed.length };
 }
 const NO_RESOURCES: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };

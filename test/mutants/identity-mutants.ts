@@ -2,7 +2,7 @@ import { type Mutant, mutant, sim, unit } from './mutant.js';
 
 /**
  * Bugs in manager identity: founding, disk replacement, old copies of disks, eras
- * (docs/decisions/0011-who-a-manager-is.md).
+ * (docs/decisions/0011-manager-identity.md).
  */
 
 const DECIDE = 'src/manager/bootstrap/decide.ts';
@@ -18,7 +18,7 @@ const founding: readonly Mutant[] = [
     DECIDE,
     'if (silent.length > 0)',
     'if (silent.length > 1)',
-    unit('no cluster is founded while some manager may remember an existing one (trap A59)'),
+    unit('no cluster is bootstrapped while some manager may remember an existing one (trap A59)'),
   ),
   mutant(
     'founds-before-all-follow',
@@ -26,34 +26,34 @@ const founding: readonly Mutant[] = [
     DECIDE,
     'return undecided.length === 0\n    ?',
     'return undecided.length <= 1 ?',
-    unit('the manager with the smallest name founds the cluster'),
+    unit('the manager with the smallest name bootstraps the cluster, once all'),
   ),
   mutant(
     'founds-although-a-cluster-is-asked-for',
     'a worker asks for its cluster at an empty manager, which founds another one',
     DECIDE,
-    'if (own.requestedCluster !== null)',
-    "if (own.requestedCluster === '')",
-    unit('no cluster is founded while some manager may remember an existing one (trap A59)'),
+    'if (local.requestedCluster !== null)',
+    "if (local.requestedCluster === '')",
+    unit('no cluster is bootstrapped while some manager may remember an existing one (trap A59)'),
   ),
   mutant(
     'empty-manager-deaf-to-workers',
     'a worker looks for its cluster at an empty manager, which founds another one all the same',
     'src/manager/bootstrap/bootstrap-server.ts',
-    'path === LINE_PATH',
+    'path === WORKER_CONNECT_PATH',
     "path === ''",
     unit(
-      'an empty manager founds no new cluster once a worker or client has asked it for an existing one',
+      'an empty manager bootstraps no new cluster once a worker or client has asked it for an existing one',
     ),
   ),
   mutant(
     'work-before-three-vote',
     'the founder accepts tasks while only its own disk holds them',
     'src/manager/replica/replica.ts',
-    'if (votersWanted > 0)',
-    'if (votersWanted > 3)',
+    'if (minVoters > 0)',
+    'if (minVoters > 3)',
     sim('disks', 3, 'founding'),
-    unit('a cluster that is being founded accepts no work until it has three voters'),
+    unit('a cluster that is being bootstrapped accepts no work until it has three voters'),
   ),
   mutant(
     'recover-keeps-the-old-voters',
@@ -61,7 +61,7 @@ const founding: readonly Mutant[] = [
     'src/manager/bootstrap/timeline.ts',
     '...plainConfiguration([self])',
     '...plainConfiguration([self, ((self % 3) + 1) as ServerId])',
-    unit('recover begins a new era, in which the survivor is the only voter'),
+    unit('recover begins a new timeline, in which the survivor is the only voter'),
   ),
 ];
 
@@ -94,9 +94,9 @@ const replacing: readonly Mutant[] = [
     'counts-on-a-voter-that-lags',
     'a rolling restart continues while the last restarted manager is still copying the state, which blocks all writes',
     REQUESTS,
-    'id !== entry.id && facts.isCaughtUp(id)',
-    'id !== entry.id && facts.isReachable(id)',
-    unit('requests that would lose the quorum are refused'),
+    'id !== entry.id && health.isCaughtUp(id)',
+    'id !== entry.id && health.isReachable(id)',
+    unit('requests that would lose the quorum are rejected, with advice'),
   ),
   mutant(
     'server-id-used-again',
@@ -118,8 +118,8 @@ const replacing: readonly Mutant[] = [
     'replaced-disk-keeps-its-place',
     'a replaced disk stays in the address book and is admitted again',
     RECONCILE,
-    'const stay = managers.filter(({ id }) => !isReplaced(id));',
-    'const stay = managers;',
+    'const remaining = managers.filter(({ id }) => !isReplaced(id));',
+    'const remaining = managers;',
     unit('a new disk replaces its predecessor'),
   ),
 ];
@@ -137,26 +137,26 @@ const meeting: readonly Mutant[] = [
     'rolled-back-disk-let-in',
     'a disk restored from an old copy votes and acknowledges again',
     STARTS,
-    "if (start.number < known.number) return 'older';",
-    "if (start.number < known.number) return 'fine';",
+    "if (boot.number < known.number) return 'older';",
+    "if (boot.number < known.number) return 'ok';",
     sim('disks', 20, 'identity'),
-    unit('a disk that was copied or rolled back is refused'),
+    unit('a disk that was copied or rolled back is rejected, even after'),
   ),
   mutant(
     'copied-disk-let-in',
     'two copies of one disk both vote and acknowledge',
     STARTS,
-    "if (haveDiverged(known, start)) return 'copied';",
+    "if (haveDiverged(known, boot)) return 'copied';",
     '',
     sim('disks', 20, 'identity'),
-    unit('a disk that was copied or rolled back is refused'),
+    unit('a disk that was copied or rolled back is rejected, even after'),
   ),
   mutant(
     'higher-start-trusted',
     'an old copy of a disk is admitted once it has restarted often enough',
     STARTS,
-    "if (known === undefined) return 'fine';",
-    "if (known === undefined || start.number > known.number) return 'fine';",
+    "if (known === undefined) return 'ok';",
+    "if (known === undefined || boot.number > known.number) return 'ok';",
     sim('disks', 20, 'identity'),
     unit('an old copy of a disk is rejected however often it restarts'),
   ),
@@ -164,10 +164,10 @@ const meeting: readonly Mutant[] = [
     'later-starts-kept-to-itself',
     "a manager learns of a disk's later start from a peer, but still admits an old copy",
     STARTS,
-    'const isNewer = known === undefined || start.number > known.number;',
+    'const isNewer = known === undefined || boot.number > known.number;',
     'const isNewer = known === undefined;',
     unit(
-      'a manager that missed a later start refuses an old copy of the disk once a peer has told it',
+      'a manager that missed a later start rejects an old copy of the disk once a peer has told it',
     ),
   ),
   mutant(
@@ -182,9 +182,9 @@ const meeting: readonly Mutant[] = [
     'cursor-of-another-era',
     'a list resumes from a cursor that meant something else before the recovery',
     'src/manager/api/handlers/cursors.ts',
-    'const ours = eraText(era);',
+    'const ours = formatTimeline(timeline);',
     "const ours = cursor.split(':', 1)[0] ?? '';",
-    unit('a cursor is valid for one era only'),
+    unit('a cursor is valid for one timeline only'),
   ),
   mutant(
     'workers-keep-the-new-era-to-themselves',
@@ -199,7 +199,7 @@ const meeting: readonly Mutant[] = [
     'a manager from the era before the recovery is treated as a member',
     CHECK_PEER,
     "if (order === 'older')",
-    "if (order === 'older' && era.number === 0)",
+    "if (order === 'older' && timeline.number === 0)",
     unit('a removed server is told so'),
   ),
   mutant(
@@ -207,7 +207,7 @@ const meeting: readonly Mutant[] = [
     'a manager learns that its era is over, but keeps running',
     CHECK_PEER,
     "if (order === 'newer') {",
-    "if (order === 'newer' && era.number === 0) {",
+    "if (order === 'newer' && timeline.number === 0) {",
     unit('a removed server is told so'),
   ),
 ];

@@ -6,7 +6,7 @@ const STATE_WRITES = `    if (plan.includeState) {
       for (const change of batch.state) {
         const key = stateKey(before.generation, change.key);
         if (change.value === null) records.delete(key);
-        else records.put(key, sealer.seal(key, change.value));
+        else records.put(key, encoder.encode(key, change.value));
       }
     }
 `;
@@ -32,7 +32,7 @@ const storage: readonly Mutant[] = [
     for (const change of early === null ? [] : batch.state) {
       const key = stateKey(before.generation, change.key);
       if (change.value === null) early?.delete(key);
-      else early?.put(key, sealer.seal(key, change.value));
+      else early?.put(key, encoder.encode(key, change.value));
     }
 `,
       },
@@ -52,15 +52,21 @@ const storage: readonly Mutant[] = [
     'failed-write-tried-again',
     'A8: a write is accepted after an earlier one failed',
     'storage/engine.ts',
-    '    return this.#failure;\n  }\n\n  #refuse(): void {',
-    '    return null;\n  }\n\n  #refuse(): void {',
+    `    return this.#failure;
+  }
+
+  #assertUsable(): void {`,
+    `    return null;
+  }
+
+  #assertUsable(): void {`,
     unit('the first failed write is final'),
   ),
   mutant(
     'plan-forgets-the-word',
     'a batch keeps the term and vote of the one before it',
     'storage/plan.ts',
-    'if (order.hardState !== null) hardState = order.hardState;',
+    'if (request.hardState !== null) hardState = request.hardState;',
     '',
     unit('a crash at any point keeps all acknowledged writes'),
   ),
@@ -133,23 +139,23 @@ const cluster: readonly Mutant[] = [
     'schedule-as-it-was',
     'a leader that knew an older timetable sets the next due time',
     'src/cluster/commands/schedules.ts',
-    'if (known.revision !== revision || known.paused || known.dueAtMs === null)',
-    'if (known.paused || known.dueAtMs === null)',
-    unit('updating a schedule keeps its due time unless the timetable changes'),
+    'if (existing.revision !== revision || existing.paused || existing.dueAt === null)',
+    'if (existing.paused || existing.dueAt === null)',
+    unit('updating a schedule keeps its due time unless the trigger changes'),
   ),
   mutant(
     'schedule-twice-an-hour',
     'when daylight saving time ends, a fixed time runs twice and a repeating schedule skips an hour',
     'src/manager/cron/next-run.ts',
-    'if (fixed && here.since !== null)\n    from',
-    'if (!fixed && here.since !== null) from',
+    'if (fixed && current.since !== null)\n    from',
+    'if (!fixed && current.since !== null) from',
     unit('cases that cron libraries often get wrong are handled correctly'),
   ),
   mutant(
     'alike-but-for-the-options',
     'tasks with different options share one run of a pack, so all get the options of the first',
     'src/cluster/codec/packing.ts',
-    ' &&\n  sameFields<TaskOptions>(TASK_OPTIONS, a, b);',
+    ' &&\n  sameFields<TaskSpecOptions>(TASK_OPTIONS, a, b);',
     ';',
     unit('tasks that never ran share their common fields in a pack'),
   ),
@@ -167,12 +173,12 @@ const cluster: readonly Mutant[] = [
     edits: [
       {
         file: 'src/cluster/commands/tasks.ts',
-        find: '  else leaveNode(turn, task);\n  leaveRequirement',
-        replace: "  else if (as !== 'succeeded') leaveNode(turn, task);\n  leaveRequirement",
+        find: '  else leaveNode(context, task);\n  leaveClass',
+        replace: "  else if (finalState !== 'succeeded') leaveNode(context, task);\n  leaveClass",
       },
       {
         file: 'src/cluster/commands/tasks.ts',
-        find: "  invariant(task.finishedSeq === 0, 'a task finishes once', task.spec.id, task.state, as);\n",
+        find: "  invariant(task.finishedSeq === 0, 'a task finishes once', task.spec.id, task.state, finalState);\n",
         replace: '',
       },
     ],
@@ -188,8 +194,8 @@ const cluster: readonly Mutant[] = [
     'returned-costs-a-try',
     'an attempt that its worker returned counts against the attempt limit',
     'src/cluster/commands/tasks.ts',
-    '    task.attempt--;\n    retry(turn, task, 0);',
-    '    retry(turn, task, 0);',
+    '    task.attempt--;\n    retry(context, task, 0);',
+    '    retry(context, task, 0);',
     unit('an attempt that its worker returns does not count and causes no backoff'),
     unit('random histories keep every guarantee'),
   ),
@@ -219,7 +225,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/state/fit.ts',
     `return (
     node.state === 'ready' &&
-    hasRoom(node, needs.resources) &&
+    hasCapacity(node, requirements.resources) &&
     hasDevices`,
     "return node.state === 'ready' && hasDevices",
     unit('an assign is checked again'),
@@ -228,7 +234,7 @@ const cluster: readonly Mutant[] = [
     'devices-not-counted',
     'an assign is carried out as planned, though the devices were given away meanwhile',
     'src/cluster/state/fit.ts',
-    ' &&\n    hasDevices(node, needs.devices) &&\n    isSuitable',
+    ' &&\n    hasDevices(node, requirements.devices) &&\n    isSuitable',
     ' && isSuitable',
     unit('devices and secrets are considered in placement and in explain'),
   ),
@@ -244,7 +250,7 @@ const cluster: readonly Mutant[] = [
     'id-taken-over',
     'a different task submitted under an existing id is treated as a resubmission',
     'src/cluster/commands/submit.ts',
-    "    if (!sameSpec(known.spec, spec) && !sameButForDates(turn, known.spec, spec))\n      return { code: 'taskConflict', taskId: spec.id };\n",
+    "    if (!sameSpec(existing.spec, spec) && !sameIgnoringDates(context, existing.spec, spec))\n      return { code: 'taskConflict', taskId: spec.id };\n",
     '',
     unit('a repeated submit returns the same task'),
     sim('quiet', 10, 'idempotent submit'),
@@ -253,16 +259,16 @@ const cluster: readonly Mutant[] = [
     'time-runs-backwards',
     'a block sets the time back although the previous block was later',
     'src/cluster/commands/apply.ts',
-    'if (block.atMs > state.nowMs) state.nowMs = block.atMs;',
-    'state.nowMs = block.atMs;',
+    'if (batch.at > state.nowMs) state.nowMs = batch.at;',
+    'state.nowMs = batch.at;',
     unit('time never runs backwards'),
   ),
   mutant(
     'backoff-from-the-second-attempt',
     'the first retry does not wait',
     'src/cluster/commands/tasks.ts',
-    'Math.min(backoffMs * 2 ** (attempt - 1), Math.max(backoffMs, backoffMaxMs))',
-    'attempt === 1 ? 0 : Math.min(backoffMs * 2 ** (attempt - 1), Math.max(backoffMs, backoffMaxMs))',
+    'Math.min(delay * 2 ** (attempt - 1), Math.max(delay, maxDelay))',
+    'attempt === 1 ? 0 : Math.min(delay * 2 ** (attempt - 1), Math.max(delay, maxDelay))',
     unit('the backoff after attempt n is min(backoff x 2^(n-1)'),
   ),
   mutant(
@@ -279,11 +285,11 @@ const cluster: readonly Mutant[] = [
     'src/cluster/state/task-store.ts',
     `if (
         task.queued !== 'listed' ||
-        task.requirement.placeable <= this.#hotTasks ||
+        task.schedulingClass.placeable <= this.#hotTasks ||
         !isUntouched(task)
       )
         return false;`,
-    'if (task.requirement.placeable <= this.#hotTasks) return false;',
+    'if (task.schedulingClass.placeable <= this.#hotTasks) return false;',
     unit('random backlogs'),
   ),
   mutant(
@@ -298,8 +304,8 @@ const cluster: readonly Mutant[] = [
     'dehydrated-under-another-id',
     'a dehydrated pack matches any task whose hash collides with one of its own',
     'src/cluster/state/task-store.ts',
-    '(isPack(held) ? aliveIds(encode(held)).includes(id) : held.spec.id === id)',
-    '(isPack(held) || held.spec.id === id)',
+    'isPack(entry) ? decodeTaskIds(encode(entry)).includes(id) : entry.spec.id === id',
+    'isPack(entry) || entry.spec.id === id',
     unit('two tasks with the same hash are both found'),
   ),
 ];
@@ -354,7 +360,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/loop.ts',
     'if (raft.isLeader || this.proposals.queued === 0) return;',
     'if (this.proposals.queued >= 0) return;',
-    unit('proposals that are not yet in the log are refused as soon as leadership is lost'),
+    unit('proposals that are not yet in the log are rejected as soon as leadership is lost'),
   ),
   mutant(
     'handed-over-is-refused',
@@ -364,15 +370,15 @@ const manager: readonly Mutant[] = [
           outcome.code === 'transferring' ||
           this.#transfer.successor !== NO_SERVER
           ? 'busy'
-          : 'refused';`,
-    "return outcome.code === 'busy' || outcome.code === 'transferring' ? 'busy' : 'refused';",
+          : 'rejected';`,
+    "return outcome.code === 'busy' || outcome.code === 'transferring' ? 'busy' : 'rejected';",
     unit('a stopping leader first transfers leadership'),
   ),
   mutant(
     'guess-kept-for-ever',
     'node capacity reserved for a block stays reserved after the block is applied',
     'src/manager/leadership/controllers/placement.ts',
-    'this.#ahead.remove(commands);',
+    'this.#inFlight.remove(commands);',
     '',
     unit('when reports arrive faster than commits'),
   ),
@@ -390,7 +396,7 @@ const manager: readonly Mutant[] = [
     'assign-trusts-the-plan',
     'assign accepts a planned pair without rechecking that the node has room',
     'src/cluster/commands/tasks.ts',
-    'isDue(task, state.nowMs) &&\n      mayRun(node, task.requirement)',
+    'isDue(task, state.nowMs) &&\n      canPlace(node, task.schedulingClass)',
     'isDue(task, state.nowMs)',
     unit('when a report is in flight twice'),
   ),
@@ -398,23 +404,23 @@ const manager: readonly Mutant[] = [
     'suspect-beside-others',
     'a task suspected of killing a worker shares a node with others if a plan puts it there',
     'src/cluster/commands/tasks.ts',
-    'fits &&\n      mayJoin(node, task, state.nowMs)',
+    'fits &&\n      canColocate(node, task, state.nowMs)',
     'fits',
-    unit('a stale plan never puts a suspect and another task on the same node'),
+    unit('a stale plan never puts a quarantined task and another task on the same node'),
   ),
   mutant(
     'suspects-side-by-side',
     'tasks that were running when a worker died are retried together and kill the next worker',
     'src/cluster/state/queue.ts',
-    'if (task.aloneUntilMs > nowMs) {',
-    'if (task.aloneUntilMs < 0) {',
+    'if (task.quarantinedUntil > nowMs) {',
+    'if (task.quarantinedUntil < 0) {',
     unit('after a worker crash its tasks are retried one at a time'),
   ),
   mutant(
     'silence-is-guilt',
     'a task is stopped as poisonous after another worker took its node',
     'src/cluster/commands/quarantine.ts',
-    "(how === 'restarted' || lostBefore(task, 2))",
+    "(cause === 'restarted' || wasLostBefore(task, 2))",
     'true',
     unit('takeovers of its node by another worker fail a task only the third time'),
   ),
@@ -422,16 +428,16 @@ const manager: readonly Mutant[] = [
     'hole-hides-a-task',
     'deleting a task from the hash table makes later colliding tasks unreachable',
     'src/cluster/state/task-table.ts',
-    'if (((at - home) & mask) < ((at - to) & mask)) continue;',
-    'if (((at - home) & mask) <= ((at - to) & mask)) continue;',
+    'if (((slot - home) & mask) < ((slot - to) & mask)) continue;',
+    'if (((slot - home) & mask) <= ((slot - to) & mask)) continue;',
     unit('the table agrees with a Map under random inserts and deletes'),
   ),
   mutant(
     'same-hash-same-task',
     'a lookup returns any task whose id has the same hash',
     'src/cluster/state/task-table.ts',
-    'slots[at] === hash && hasId(this.held[place - 1] as Value, id)',
-    'slots[at] === hash',
+    'slots[slot] === hash && hasId(this.values[index - 1] as Value, id)',
+    'slots[slot] === hash',
     unit('ids with the same hash coexist'),
   ),
   mutant(
@@ -470,7 +476,7 @@ const manager: readonly Mutant[] = [
     'list-forgets-the-unwritten',
     'a finished task that is not yet in a record is missing from lists',
     'src/manager/api/handlers/list-tasks.ts',
-    'finished.unread.get(head.first)?.encode() ?? lookup(',
+    'finished.unflushed.get(head.first)?.encode() ?? lookup(',
     'lookup(',
     unit('a task that finishes during a listing appears exactly once'),
   ),
@@ -512,7 +518,7 @@ const manager: readonly Mutant[] = [
     'waiting-counts-as-silent',
     'a node whose worker waits for its turn to register at a new leader is declared lost',
     'src/manager/api/workers/gateway.ts',
-    'if (node !== null) this.#options.waits(node);',
+    'if (node !== null) this.#options.onWaiting(node);',
     'void node;',
     unit('slow registrations do not let more workers in'),
   ),
@@ -520,9 +526,9 @@ const manager: readonly Mutant[] = [
     'asked-too-early',
     'a worker that asks before its turn gets no answer, and gives up its line',
     'src/manager/api/workers/gateway.ts',
-    'if (this.#waiting.has(line))\n        line.wire.send(',
-    'if (!this.#waiting.has(line)) line.wire.send(',
-    unit('a worker that asks before its turn gets an answer'),
+    'if (this.#waiting.has(connection))\n        connection.socket.send(',
+    'if (!this.#waiting.has(connection)) connection.socket.send(',
+    unit('a worker that asks before its turn gets a response, and keeps'),
   ),
 ];
 
@@ -531,7 +537,7 @@ const worker: readonly Mutant[] = [
     'forgets-what-ended',
     'a delayed, older message starts an attempt that has already ended on this worker',
     'src/worker/task/report-sender.ts',
-    "      if (state !== 'running') this.#endedEpochs.add(epoch, revision);\n",
+    "      if (state !== 'running') this.#finishedEpochs.add(epoch, revision);\n",
     '',
     unit("an assignment line older than a report's answer restarts nothing"),
   ),
@@ -547,7 +553,7 @@ const worker: readonly Mutant[] = [
     'stopped-counts-as-failed',
     'attempts left unfinished by a stopping worker are reported as failed',
     'src/worker/executors/executor.ts',
-    "return 'returned';",
+    "return 'released';",
     "return 'failed';",
     unit('stop: accepts no new tasks'),
   ),
@@ -555,16 +561,16 @@ const worker: readonly Mutant[] = [
     'older-view-acted-upon',
     'an outdated message changes which attempts run',
     'src/worker/connection/session.ts',
-    '        if (!isOlder(line, this.#seen)) this.#apply(line);\n',
-    '        this.#apply(line);\n',
-    unit('assignment lines from older terms are ignored'),
+    '        if (!isOlder(update, this.#latestVersion)) this.#apply(update);\n',
+    '        this.#apply(update);\n',
+    unit('assignment updates from older terms are ignored'),
   ),
   mutant(
     'listener-ends-the-worker',
     "an error thrown in a handler's abort listener kills the worker, because it is not attributed to the attempt",
     'src/worker/executors/handler/handler.ts',
-    'runFor(this, () => controller.abort(why))',
-    'controller.abort(why)',
+    'runAs(this, () => controller.abort(reason))',
+    'controller.abort(reason)',
     unit('handler: stop aborts the signal with the reason'),
   ),
   mutant(
@@ -587,15 +593,15 @@ const worker: readonly Mutant[] = [
     'secret-in-a-result',
     "a handler's result is reported without redacting secrets",
     'src/worker/task/attempts.ts',
-    'attempt.mask === null ? how :',
-    'attempt.mask !== null ? how :',
-    unit('secrets: each is a file that is read for every attempt'),
+    'attempt.mask === null\n        ? unmasked\n        :',
+    'attempt.mask !== null ? unmasked :',
+    unit('secrets: each is a file that is read forevery attempt; new names are'),
   ),
   mutant(
     'secret-in-pieces',
     'a secret that a program writes in two pieces stays in its output',
     'src/worker/task/mask.ts',
-    'more ? this.#begun(text, at) : text.length',
+    'hasMore ? this.#findPartialMatch(text, offset) : text.length',
     'text.length',
     unit('a secret is redacted however the output is chunked'),
   ),
@@ -604,10 +610,10 @@ const worker: readonly Mutant[] = [
     'the end of an attempt is not reported again after a lost response',
     'src/worker/task/reports.ts',
     `if (
-        isEnd(item)
-          ? this.#ends.get(item.epoch) === entry
+        isOutcome(item)
+          ? this.#outcomes.get(item.epoch) === entry
           : `,
-    'if (isEnd(item) ? false : ',
+    'if (isOutcome(item) ? false : ',
     unit('outbox: keeps the latest item per attempt'),
   ),
 ];
@@ -617,7 +623,7 @@ const logs: readonly Mutant[] = [
     'log-ends-where-a-manager-is-behind',
     "a follower that has not seen a task's retry reports its log as complete",
     'src/manager/api/handlers/logs.ts',
-    '(from <= 0 || epoch <= known.epoch)',
+    '(from <= 0 || epoch <= local.epoch)',
     'epoch >= 0',
     unit('a manager that does not know the latest attempt yet does not report the log as complete'),
   ),
@@ -625,24 +631,24 @@ const logs: readonly Mutant[] = [
     'log-needs-the-line-of-this-manager',
     'a manager without a line to the worker does not ask the other managers',
     'src/manager/api/handlers/logs.ts',
-    "if (answer !== 'unconnected' || forwarded) return answer;",
-    "if (answer !== 'unconnected' || forwarded || clock !== null) return answer;",
+    "if (response !== 'unconnected' || forwarded) return response;",
+    "if (response !== 'unconnected' || forwarded || clock !== null) return response;",
     unit('any manager serves the log of a running task'),
   ),
   mutant(
     'log-without-its-beginning',
     'output buffered in memory is not written when the log moves to disk',
     'src/worker/executors/output.ts',
-    'withOutputSoFar(shelf.open(assignment), ring.slice(ring.begin, ring.total))',
-    'withOutputSoFar(shelf.open(assignment), ring.slice(ring.total, ring.total))',
+    'withOutputSoFar(logStore.open(assignment), ring.slice(ring.begin, ring.total))',
+    'withOutputSoFar(logStore.open(assignment), ring.slice(ring.total, ring.total))',
     unit('output that exceeds the memory buffer is read from disk'),
   ),
   mutant(
     'log-over-its-share',
     'logs exceed their disk limit',
     'src/worker/task/log-store.ts',
-    'return this.bytes + bytes <= this.#bytesMax;',
-    'return bytes <= this.#bytesMax;',
+    'return this.bytes + bytes <= this.#maxBytes;',
+    'return bytes <= this.#maxBytes;',
     unit('logs on disk have a size limit'),
   ),
 ];

@@ -1,12 +1,12 @@
 import { type Mutant, mutant, sim, unit } from './mutant.js';
 
-/** Bugs in task options, one for each rule in test/sim/checkers/asked.ts. */
+/** Bugs in task options, one for each rule in test/sim/checkers/task-options.ts. */
 export const ASKED: readonly Mutant[] = [
   mutant(
     'delay-forgotten',
     'a task that asks for a delay does not wait',
     'src/cluster/state/queue.ts',
-    'spec.delay === 0 ? 0 : submittedAtMs + spec.delay',
+    'spec.delay === 0 ? 0 : submittedAt + spec.delay',
     '0',
     sim('quiet', 10, 'delays'),
   ),
@@ -14,16 +14,16 @@ export const ASKED: readonly Mutant[] = [
     'begins-too-late',
     'a task starts although its startBefore has passed',
     'src/cluster/state/deadlines.ts',
-    'const mustBegin = startBefore !== 0 && ',
-    'const mustBegin = startBefore < 0 && ',
+    'const mustBegin =\n    startDeadline !== 0 && ',
+    'const mustBegin = startDeadline < 0 && ',
     sim('storm', 20, 'deadlines'),
   ),
   mutant(
     'begun-only-if-it-said-so',
     'a task counts as not started if its first attempt ended before it was reported as running',
     'src/cluster/state/deadlines.ts',
-    "startedAtMs !== null || (end !== null && end !== 'lost' && end !== 'returned')",
-    'startedAtMs !== null',
+    "startedAt !== null || (outcome !== null && outcome !== 'lost' && outcome !== 'released')",
+    'startedAt !== null',
     unit('a task that started in time is retried'),
   ),
   {
@@ -32,20 +32,20 @@ export const ASKED: readonly Mutant[] = [
     edits: [
       {
         file: 'src/scheduler/plan.ts',
-        find: ' || isPaused(state.paused, needs.run)) return;',
+        find: ' || isPaused(state.paused, requirements.run))\n      return;',
         replace: ') return;',
       },
       {
         file: 'src/scheduler/plan.ts',
         find: ` ||
-    state.paused.has(EVERYTHING)
+    state.paused.has(ALL_TASKS)
   )
     return [];`,
         replace: ') return [];',
       },
       {
         file: 'src/cluster/commands/tasks.ts',
-        find: ' &&\n      !isPaused(state.paused, task.requirement.run);',
+        find: ' &&\n      !isPaused(state.paused, task.schedulingClass.run);',
         replace: ';',
       },
     ],
@@ -55,8 +55,8 @@ export const ASKED: readonly Mutant[] = [
     'key-free-too-early',
     'a unique key with a hold time is freed as soon as its task finishes',
     'src/cluster/state/unique-keys.ts',
-    '(holder.kept !== null && holder.kept.untilMs <= nowMs)',
-    'holder.kept !== null',
+    '(holder.retained !== null && holder.retained.expiresAt <= nowMs)',
+    'holder.retained !== null',
     sim('quiet', 20, 'unique'),
   ),
   mutant(
@@ -73,6 +73,6 @@ export const ASKED: readonly Mutant[] = [
     'src/manager/api/handlers/list-tasks.ts',
     'queuedSeq: position.queuedSeq,\n      finishedSeq',
     'queuedSeq: source.live().queuedSeq, finishedSeq',
-    unit('a task retried after the alive tasks were read is listed exactly once'),
+    unit('a task retried after the unfinished tasks were read is listed exactly once'),
   ),
 ];

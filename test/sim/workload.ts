@@ -322,6 +322,11 @@ export class Workload {
     const { oracle, plan, raft } = this.#world;
     const known = this.#known.length > 0 ? random.pick(this.#known) : null;
     const id = known?.request.id ?? 'none-yet';
+    // A resubmit can overtake the first submit, and a retry can overtake the response.
+    const wasFinished = (error: unknown, request: TaskRequest): boolean =>
+      error instanceof QuorateError &&
+      error.code === 'taskFinished' &&
+      (oracle.ledger.unsuccessfulUntil.get(request.id as string) ?? 0) > committed;
     switch (name) {
       case 'submit': {
         const request = this.#newTask();
@@ -330,7 +335,7 @@ export class Workload {
         try {
           this.#acknowledged(entry, await client.submit(request), who);
         } catch (error) {
-          if (!isRejection(error, request)) throw error;
+          if (!isRejection(error, request) && !wasFinished(error, request)) throw error;
         }
         return;
       }
@@ -353,7 +358,10 @@ export class Workload {
         results.forEach((result, at) => {
           const entry = entries[at] as Known;
           if (result.error === null) this.#acknowledged(entry, result, who);
-          else if (!mayReject(entry.request, result.error.code))
+          else if (
+            !mayReject(entry.request, result.error.code) &&
+            !wasFinished(result.error, entry.request)
+          )
             fail('client', `${who}: task ${at} was refused: ${result.error.code}`);
         });
         return;
@@ -368,13 +376,7 @@ export class Workload {
             (error instanceof QuorateError && error.code === 'taskConflict' && known.disputed)
           )
             return;
-          const state = oracle.ledger.accounts.get(id)?.state;
-          if (
-            !(error instanceof QuorateError) ||
-            error.code !== 'taskFinished' ||
-            (state !== 'failed' && state !== 'cancelled')
-          )
-            throw error;
+          if (!wasFinished(error, known.request)) throw error;
         }
         return;
       case 'conflict': {

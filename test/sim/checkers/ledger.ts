@@ -78,6 +78,8 @@ const NEVER = Number.POSITIVE_INFINITY;
  */
 export class Ledger {
   readonly accounts = new Map<string, Account>();
+  /** For each task that has failed or was cancelled, the log index at which it came back. */
+  readonly unsuccessfulUntil = new Map<string, number>();
   readonly stats: LedgerStats = {
     submitted: 0,
     existing: 0,
@@ -552,6 +554,9 @@ export class Ledger {
           `block ${index} finishes ${id} with a result that differs from the reported one`,
         );
     }
+    if (task.state === 'failed' || task.state === 'cancelled')
+      this.unsuccessfulUntil.set(id, NEVER);
+    else if (this.unsuccessfulUntil.get(id) === NEVER) this.unsuccessfulUntil.set(id, index);
     account.state = task.state;
     account.attempt = task.attempt;
     if (!FINISHED.has(task.state)) return;

@@ -18,7 +18,7 @@ import { type Message, MESSAGE_TYPES } from './message.js';
  * Booleans are one byte, 0 or 1. There is no checksum, because storage and transport
  * have their own. Decoding throws a DecodeError, or returns exactly what was encoded.
  */
-export const CODEC_VERSION = 1;
+export const CODEC_VERSION = 2;
 
 export type DecodeErrorCode = 'truncated' | 'trailing' | 'version' | 'type' | 'range' | 'order';
 

@@ -168,12 +168,7 @@ export function decodeIdentity(bytes: Uint8Array): StorageIdentity {
   } catch (error) {
     throw damaged('The identity cannot be read, although its checksum is valid', error);
   }
-  if (identityBytes.formatVersion !== FORMAT_VERSION) {
-    throw new StorageError(
-      'formatVersion',
-      `The data directory has format version ${identityBytes.formatVersion}; this version of Quorate reads ${FORMAT_VERSION}. Start the version that wrote it.`,
-    );
-  }
+  checkFormatVersion(identityBytes.formatVersion);
   return {
     clusterId: identityBytes.clusterId,
     serverId: identityBytes.serverId,
@@ -337,4 +332,14 @@ async function oldestRecord(device: Device, head: Head): Promise<number> {
     for (const [key] of page) return parseLogIndex(key);
   }
   return head.base.index + 1;
+}
+
+/** Throws `formatVersion` unless this build reads data directories of that version. */
+export function checkFormatVersion(version: unknown): void {
+  if (version === FORMAT_VERSION) return;
+  const found = version === undefined ? 'an older format' : `format version ${version}`;
+  throw new StorageError(
+    'formatVersion',
+    `The data directory has ${found}; this version of Quorate reads ${FORMAT_VERSION}. Nothing was changed. Start the version that wrote it, or use an empty directory.`,
+  );
 }

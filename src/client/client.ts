@@ -521,8 +521,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /** Removes all CAs but the newest. */
-  pruneCas(): Promise<ResponseOf<'pruneCas'>> {
-    return this.#request('pruneCas', { params: {}, query: {}, body: null });
+  pruneCa(): Promise<ResponseOf<'pruneCa'>> {
+    return this.#request('pruneCa', { params: {}, query: {}, body: null });
   }
 
   /**

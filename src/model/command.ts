@@ -114,7 +114,7 @@ type CommandBody =
    */
   | { readonly type: 'addCa'; readonly ca: CertificateAuthority; readonly after: string | null }
   /** Removes all CAs but the newest. */
-  | { readonly type: 'pruneCas' }
+  | { readonly type: 'pruneCa' }
   /** Sets the public key with which backups encrypt the CAs. */
   | { readonly type: 'setRecoveryKey'; readonly publicKey: string }
   /** Records a change of something that is not in this state, such as a manager. */

@@ -337,7 +337,7 @@ export const contracts = {
     response: Type.Object({ revision: Type.Integer() }),
   },
   rotateCa: { params: none, query: none, body: null, response: CaResponseSchema },
-  pruneCas: { params: none, query: none, body: null, response: CaResponseSchema },
+  pruneCa: { params: none, query: none, body: null, response: CaResponseSchema },
   listTokens: {
     params: none,
     query: none,

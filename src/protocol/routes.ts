@@ -430,7 +430,7 @@ export const routes = {
     summary:
       'Create a new CA, which signs from now on. Earlier ones stay trusted until they are removed',
   },
-  pruneCas: {
+  pruneCa: {
     method: 'DELETE',
     path: '/v1/ca/previous',
     where: 'leader',

@@ -36,7 +36,7 @@ export function command(): Command {
       const flags = mergeFlags(self);
       return show(flags, async (client) => {
         assertNoLockout(resolveTarget(flags).pass, (await client.getCa()).certificates);
-        return client.pruneCas();
+        return client.pruneCa();
       });
     }),
   );

@@ -16,7 +16,7 @@ import {
 } from './packing.js';
 
 /** Incremented with every change of the format. An entry of another version is rejected. */
-const BATCH_VERSION = 11;
+const BATCH_VERSION = 12;
 
 /**
  * Throws CodecError `unwritable` for a value that managers could not decode or encode again: it
@@ -95,7 +95,7 @@ const OBJECT_COMMANDS: ReadonlySet<unknown> = new Set<
   'logout',
   'issueCertificate',
   'addCa',
-  'pruneCas',
+  'pruneCa',
   'setRecoveryKey',
   'note',
   'beginTimeline',

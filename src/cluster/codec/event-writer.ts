@@ -16,7 +16,7 @@ import type { TaskState } from '../../model/model.js';
  *   who does what          0xc1                          actor, action
  *   another entity changed  0xc2                          kind, id, before, after
  */
-export const EVENTS_VERSION = 1;
+export const EVENTS_VERSION = 2;
 export const SUBMITTED = 0;
 export const TASK_BY_ORDINAL = 0x40;
 export const TASK_BY_ID = 0x80;

@@ -29,7 +29,7 @@ import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js'
  * Incremented with every change of the format. A directory of another version is rejected. Never 9,
  * 10 or 13, which separate the parts of a record.
  */
-export const RECORD_VERSION = 11;
+export const RECORD_VERSION = 12;
 
 // Keys of records. 16 hex digits sort like the numbers.
 const formatSeq = (seq: number): string => seq.toString(16).padStart(16, '0');

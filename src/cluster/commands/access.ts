@@ -69,7 +69,7 @@ export function addCa(
   return { code: 'ok', revision: index };
 }
 
-export function pruneCas({ state, index }: ApplyContext): Outcome {
+export function pruneCa({ state, index }: ApplyContext): Outcome {
   const { cas } = state.access;
   const newest = cas.splice(0).at(-1);
   if (newest !== undefined) cas.push({ ...newest, crossSigned: null });

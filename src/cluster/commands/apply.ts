@@ -1,4 +1,4 @@
-import { pruneCas, addCa, putToken, removeToken, setRecoveryKey } from './access.js';
+import { pruneCa, addCa, putToken, removeToken, setRecoveryKey } from './access.js';
 import { failOverdueTasks } from './deadlines.js';
 import type { CommandBatch, Command, Outcome } from '../../model/command.js';
 import { epoch, type Revision, session } from '../../model/ids.js';
@@ -113,8 +113,8 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
       return issueCertificate(context, command);
     case 'addCa':
       return addCa(context, command.ca, command.after);
-    case 'pruneCas':
-      return pruneCas(context);
+    case 'pruneCa':
+      return pruneCa(context);
     case 'setRecoveryKey':
       return setRecoveryKey(context, command.publicKey);
     case 'beginTimeline':

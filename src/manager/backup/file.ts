@@ -163,7 +163,7 @@ function parseHeader(path: string, line: string): BackupHeader {
   if (header.format !== BACKUP_FORMAT)
     throw new BackupError(
       'backupFormat',
-      `${path} has format ${header.format}, but this version reads only format ${BACKUP_FORMAT}: restore it with Quorate ${header.version}, which made it`,
+      `${path} has format ${header.format}, but this version reads only format ${BACKUP_FORMAT}: restore it with the build of Quorate ${header.version} that created it`,
     );
   return header;
 }

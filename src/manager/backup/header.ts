@@ -4,7 +4,7 @@ import type { TaskState } from '../../model/model.js';
 import type { EncryptedBox } from '../keys/recovery-key.js';
 
 /** Must be raised with every change of the format. */
-export const BACKUP_FORMAT = 1;
+export const BACKUP_FORMAT = 2;
 
 /** The first line of a backup. */
 export interface BackupHeader {

@@ -1,6 +1,8 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { JOINING, createDirectory, openFailed } from '../../../storage/directory.js';
+import { FORMAT_VERSION } from '../../../storage/keys.js';
+import { checkFormatVersion } from '../../../storage/recover.js';
 import { readIdentity } from '../../../storage/peek.js';
 import { PeerStore } from '../../../storage/peer-book.js';
 import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
@@ -238,15 +240,18 @@ export const readJoinToken = (directory: string): string | undefined =>
 /** Returns null if there is none. */
 export function readIntent(directory: string): BootstrapIntent | null {
   const path = join(directory, JOINING);
-  const inspected = readChecksummed(path);
-  if (inspected === null)
+  const stored = readChecksummed(path);
+  if (stored === undefined) return null;
+  if (stored === null)
     throw new StorageError(
       'storageDamaged',
       `${path} is damaged. The directory holds no other data: remove the file, and prepare the directory again`,
     );
-  return (inspected as BootstrapIntent | undefined) ?? null;
+  const { formatVersion, ...intent } = stored as BootstrapIntent & { formatVersion?: number };
+  checkFormatVersion(formatVersion);
+  return intent;
 }
 
 export function writeIntent(directory: string, intent: BootstrapIntent): void {
-  writeChecksummed(join(directory, JOINING), intent);
+  writeChecksummed(join(directory, JOINING), { formatVersion: FORMAT_VERSION, ...intent });
 }

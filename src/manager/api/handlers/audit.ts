@@ -145,7 +145,6 @@ const ADMIN_ONLY_KINDS: ReadonlySet<string> = new Set([
   'token',
   'certificate',
   'ca',
-  'cas',
   'recoveryKey',
 ]);
 

@@ -27,7 +27,7 @@ import { proposeOne, unexpected } from './outcomes.js';
 
 type CertificateHandlers = Pick<
   ApiHandlers,
-  'getCa' | 'issueCertificate' | 'recordCertificate' | 'rotateCa' | 'pruneCas' | 'setRecoveryKey'
+  'getCa' | 'issueCertificate' | 'recordCertificate' | 'rotateCa' | 'pruneCa' | 'setRecoveryKey'
 >;
 
 /** Signing takes milliseconds, so callers in a longer queue would time out. */
@@ -136,8 +136,8 @@ export function certificateHandlers({
       return toResponse(cas());
     },
 
-    pruneCas: async (_input, { caller }) => {
-      await proposeOne(replica, { type: 'pruneCas' }, caller);
+    pruneCa: async (_input, { caller }) => {
+      await proposeOne(replica, { type: 'pruneCa' }, caller);
       return toResponse(cas());
     },
 

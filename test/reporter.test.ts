@@ -45,7 +45,7 @@ t.test('a file is one line, and tests are counted instead of assertions', async 
 
 const SKIPS = `t.test('disk', { skip: 'not root' }, async () => {});
 t.test('page', async (t) => { t.ok(1); t.pass('click', { skip: 'no Chromium' }); });
-t.test('good', async (t) => { t.ok(1); });`;
+t.test('does not throw', async () => {});`;
 
 t.test('tests that were skipped, in whole or in part, are listed with their reasons', async (t) => {
   t.match(run(t, SKIPS), {

@@ -690,7 +690,7 @@ t.test('the CLI commands', async (t) => {
     });
     t.match(
       await cluster.cli('restore', file, '--data-dir', data),
-      { code: 2, stderr: /belongs to server/ },
+      { code: 2, stderr: /belongs to a manager/ },
       'it is not empty any more',
     );
     writeFileSync(file, 'nonsense');

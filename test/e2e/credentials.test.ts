@@ -346,7 +346,7 @@ async function rotateCa(): Promise<void> {
       ),
     'new certificates',
   );
-  await admin.pruneCas();
+  await admin.pruneCa();
   await until(() => keyrings().every((ring) => ring?.cas.length === 1), 'the old CA to be dropped');
 }
 

@@ -113,7 +113,7 @@ t.test('a worker that finds no manager says so', async (t) => {
   const program = start(t, ['http://127.0.0.1:1'], temporary(t));
   await waitFor(
     'a message on stderr',
-    () => /no leader is found.*ECONNREFUSED/.test(program.said()),
+    () => /ECONNREFUSED.*no leader/.test(program.said()),
     program.said,
   );
   program.child.kill('SIGTERM');

@@ -142,7 +142,7 @@ t.test(
       '--listen',
       await port(),
       '--initial-cluster',
-      `${expect.replace('m3=', 'm4=')}`,
+      expect.replace(/m3=.*/, `m4=${await port()}`),
       '--token-file',
       work,
     ]);

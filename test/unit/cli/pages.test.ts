@@ -31,7 +31,7 @@ function commandsIn(shell: string): string[][] {
     if (/^[|&;>()\n]/.test(token)) current = null;
     else if (current !== null) current.push(token.replace(/'([^']*)'|"([^"]*)"/g, '$1$2'));
     // In `--tag quorate` the word is a value, not a command.
-    else if (/^(?:.*\/)?quorate(?:\.js)?$/.test(token) && !/^--./.test(before)) {
+    else if (/^(?:.*\/)?quorate(?:\.js)?$/.test(token) && !/^--?\w/.test(before)) {
       current = [];
       commands.push(current);
     }

@@ -71,7 +71,7 @@ t.test(
     cluster.apply(
       { type: 'putToken', token, actor: 'root' },
       { type: 'removeToken', id: 'k1', actor: 'root' },
-      { type: 'pruneCas', actor: 'root' },
+      { type: 'pruneCa', actor: 'root' },
     );
     cluster.apply(
       { type: 'note', action: 'removeManager', kind: 'manager', id: 'm3', actor: 'root' },
@@ -94,7 +94,7 @@ t.test(
       '12 0 alice removeNode node.removed n lost -',
       '13 0 root putToken token.submit ci - -',
       '13 1 root removeToken token.removed ci submit -',
-      '13 2 root pruneCas ca.changed  - -',
+      '13 2 root pruneCa ca.changed  - -',
       '14 0 root removeManager manager.changed m3 - -',
     ]);
     const { recorder: history } = cluster.leader.state;

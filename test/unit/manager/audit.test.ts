@@ -73,7 +73,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
     told: 'removeToken token.removed ci',
   },
   rotateCa: { input: {}, told: 'addCa ca.changed ' },
-  pruneCas: { input: {}, told: 'pruneCas ca.changed ' },
+  pruneCa: { input: {}, told: 'pruneCa ca.changed ' },
   setRecoveryKey: {
     input: { body: { publicKey: createRecoveryKey().publicKey } },
     told: 'setRecoveryKey recoveryKey.changed ',

@@ -16,6 +16,8 @@ type Ask = () => Promise<unknown>;
  * less than any time-out.
  */
 const SOON_MS = 250;
+/** ok-to-stop writes an entry, and waits for the next status report of the followers. */
+const STATUS_INTERVAL_MS = 1000;
 
 /** The requests for each read route. Omitting a route is a compile error. */
 const getRequests = (
@@ -118,7 +120,8 @@ async function readAll(
           who,
         );
         t.ok(
-          sim.scheduler.nowMs - startedAt < SOON_MS,
+          sim.scheduler.nowMs - startedAt <
+            SOON_MS + (route === 'okToStopManager' ? STATUS_INTERVAL_MS : 0),
           `${who} took ${sim.scheduler.nowMs - startedAt} ms`,
         );
       }

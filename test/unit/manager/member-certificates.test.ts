@@ -349,7 +349,7 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
     'new certificates',
   );
   t.same(await requesters(), ['manager 1', 'manager 2', 'manager 3']);
-  await admin.pruneCas();
+  await admin.pruneCa();
   await until(
     () => names.every((name) => readKeyring(join(root, name))?.cas.length === 1),
     'the old CA to be dropped',

@@ -64,7 +64,7 @@ export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
   recordCertificate: ['manager', 'admin'],
   issueCertificate: ['worker', 'manager', 'admin'],
   rotateCa: ['admin'],
-  pruneCas: ['admin'],
+  pruneCa: ['admin'],
   listTokens: ['admin'],
   createToken: ['admin'],
   revokeToken: ['admin'],

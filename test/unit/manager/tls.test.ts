@@ -397,7 +397,7 @@ t.test('the CA is rotated without interruption, and the old one is dropped', asy
   );
   const kept = certified({ name: 'n3' });
   t.equal(await sendRequest(kept, 'registerNode', registration('n3')), 'in');
-  t.equal(await sendRequest(leader, 'pruneCas', EMPTY_INPUT), 'in');
+  t.equal(await sendRequest(leader, 'pruneCa', EMPTY_INPUT), 'in');
   t.same(
     access.cas.map(({ certificate }) => certificate),
     [second.certificate],

@@ -227,7 +227,7 @@ const cluster: readonly Mutant[] = [
     node.state === 'ready' &&
     hasCapacity(node, requirements.resources) &&
     hasDevices`,
-    "return node.state === 'ready' && hasDevices",
+    "return (node.state === 'ready' && hasDevices",
     unit('an assign is checked again'),
   ),
   mutant(

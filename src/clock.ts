@@ -1,19 +1,13 @@
 import type { MonotonicTime, WallTime } from './model/time.js';
 
-/**
- * The port for time. `nowMs` is monotonic with an arbitrary start. `wallMs` is the date, for people
- * and records only.
- */
+/** The port for time. `nowMs` is monotonic with an arbitrary start, `wallMs` is the date. */
 export interface Clock {
   nowMs(): MonotonicTime;
   /** Milliseconds since 1970 (UTC). It can jump, so it must not decide about safety or leases. */
   wallMs(): WallTime;
   /** Calls once after at least `ms`. */
   after(ms: number, call: () => void): Timer;
-  /**
-   * Calls after the current work of the event loop, before timers. The real clock uses
-   * setImmediate.
-   */
+  /** Calls after the event loop's current work, before timers. The real clock uses setImmediate. */
   soon(call: () => void): void;
 }
 

@@ -1,7 +1,4 @@
-/**
- * The main exports of the package: typed handlers, workers and clients. HTTP clients, WebSockets
- * and other parts are loaded when they are used.
- */
+/** The main exports of the package. HTTP, WebSockets and other parts are loaded on first use. */
 export {
   InvalidInputError,
   type CheckedHandler,

@@ -28,6 +28,6 @@ export function uuidBytes(random: Random): Uint8Array {
 
 const LETTERS = 'abcdefghjkmnpqrstuvwxyz23456789';
 
-/** A random word without letters that are easily confused. */
+/** A random string without letters that are easily confused. */
 export const randomString = (random: Random, length: number): string =>
   Array.from({ length }, () => LETTERS[Math.floor(fraction(random) * LETTERS.length)]).join('');

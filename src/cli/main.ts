@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /**
  * The entry point. Most of the time of a command goes into loading modules, so each command loads
- * only what it needs. `--version` and `--help` are answered here, everything else by program.ts.
+ * only what it needs. `--version` and `--help` are handled here, everything else by program.ts.
  * test/unit/cli/loading.test.ts checks which command loads what.
  */
 const [first, ...rest] = process.argv.slice(2);

@@ -27,13 +27,11 @@ import { estimateBytes, SubmitBatcher } from './submit-batcher.js';
 import { type LogOptions, type LogChunk, readLog } from './logs.js';
 import { Managers } from './managers.js';
 import { toErrorCode, TasksRejectedError } from './errors.js';
-import { type RetryContext, execute } from './retry.js';
+import { type RetryContext, type RetryLimits, execute } from './retry.js';
 import { TaskWaiter, type WaitOptions } from './wait.js';
 
 export interface ClientOptions {
-  /**
-   * Base URLs of one or more managers, such as http://127.0.0.1:7101. The client finds the others.
-   */
+  /** Base URLs of some managers, such as http://127.0.0.1:7101. The client finds the others. */
   readonly managers: readonly string[];
   /** The limit for one operation with all its retries: `'30s'` (the default), or milliseconds. */
   readonly requestTimeout?: number | string;
@@ -63,7 +61,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   readonly #transport: UnaryTransport;
   readonly #clock: Clock;
   readonly #managers: Managers;
-  readonly #caller: RetryContext;
+  readonly #context: RetryContext;
   /** The limit for one operation with all its retries. */
   readonly timeoutMs: number;
   readonly #attemptMs: number;
@@ -90,14 +88,14 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       poll: (id, waitMs, limits) =>
         this.#request('getTask', { params: { id }, query: { wait: waitMs }, body: null }, limits),
     });
-    this.#caller = {
+    this.#context = {
       transport: this.#transport,
       managers: this.#managers,
       clock: this.#clock,
       random,
     };
     this.#batcher = new SubmitBatcher({
-      caller: this.#caller,
+      context: this.#context,
       timeoutMs: this.timeoutMs,
       attemptMs: this.#attemptMs,
     });
@@ -155,10 +153,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#request(
       'getTask',
       { params: { id }, query: { ...options }, body: null },
-      {
-        attemptMs: this.#attemptMs + waitMs,
-        timeoutMs: this.timeoutMs + waitMs,
-      },
+      { attemptMs: this.#attemptMs + waitMs, timeoutMs: this.timeoutMs + waitMs },
     );
   }
 
@@ -166,7 +161,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * Waits until the task is finished, and resolves with it. Continues after a failover.
    *
    * @throws WaitTimeoutError after `timeout`; the signal's reason; QuorateError when no manager
-   * answers for the client's `requestTimeout`.
+   * responds for the client's `requestTimeout`.
    */
   waitFor(id: string, options: WaitOptions = {}): Promise<TaskView> {
     return this.#waiter.waitFor(id, options);
@@ -176,13 +171,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#request('listTasks', { params: {}, query: filter, body: null });
   }
 
-  /**
-   * Iterates over all matching tasks, page by page. `onProgress` gets the progress of the search:
-   * the time of the last task that was checked.
-   */
+  /** Iterates over all matching tasks. `onProgress` gets the time of the last task scanned. */
   async *tasks(
     filter: Omit<TaskFilter<Name>, 'cursor'> = {},
-    onProgress: (timeMs: number) => void = () => {},
+    onProgress: (scannedAt: number) => void = () => {},
   ): AsyncIterable<TaskView> {
     let page = await this.listTasks(filter);
     for (;;) {
@@ -202,7 +194,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * oldest one that works.
    */
   events(options: ByHandler<EventOptions, Name> = {}): AsyncGenerator<EventView, void, undefined> {
-    return follow(this.#caller, options, this.timeoutMs);
+    return follow(this.#context, options, this.timeoutMs);
   }
 
   /**
@@ -223,7 +215,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return readLog(fetchPage, options, this.#clock);
   }
 
-  /** The event log and their callers, newest first, page by page. */
+  /** Iterates over the event log, newest first. */
   async *audit(
     filter: Omit<ByHandler<QueryOf<'listAuditEvents'>, Name>, 'cursor'> = {},
   ): AsyncIterable<AuditEvent> {
@@ -241,10 +233,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   async cancel(id: string, reason?: string): Promise<TaskView> {
     const input = { params: { id }, query: {}, body: reason === undefined ? {} : { reason } };
-    const result = await execute(this.#caller, 'cancelTask', input, {
-      timeoutMs: this.timeoutMs,
-      attemptMs: this.#attemptMs,
-    });
+    const result = await this.#execute('cancelTask', input);
     if (result.kind === 'ok') return result.response;
     if (result.ambiguous && result.problem.code === 'taskFinished') {
       // An earlier attempt of this call may have cancelled the task.
@@ -254,17 +243,9 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     throw toError(result.problem);
   }
 
-  /**
-   * Runs a failed or cancelled task again, with all its attempts. If the task waits between two
-   * attempts, the next one starts at once.
-   */
+  /** Reruns a failed or cancelled task with all its attempts, or ends a pending task's backoff. */
   async retry(id: string): Promise<TaskView> {
-    const result = await execute(
-      this.#caller,
-      'retryTask',
-      { params: { id }, query: {}, body: null },
-      { timeoutMs: this.timeoutMs, attemptMs: this.#attemptMs },
-    );
+    const result = await this.#execute('retryTask', { params: { id }, query: {}, body: null });
     if (result.kind === 'ok') return result.response;
     // The task may have succeeded after an earlier attempt of this call.
     if (result.ambiguous && result.problem.code === 'taskFinished') return this.getTask(id);
@@ -275,18 +256,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#request('explainTask', { params: { id }, query: {}, body: null });
   }
 
-  /**
-   * Deletes tasks that finished more than `olderThan` ago, with their results. If the response has
-   * `more`, call it again.
-   */
+  /** Deletes tasks that finished more than `olderThan` ago, with results. Repeat while `more`. */
   purgeTasks(olderThan: number | string): Promise<ResponseOf<'purgeTasks'>> {
     return this.#request('purgeTasks', { params: {}, query: {}, body: { olderThan } });
   }
 
-  /**
-   * Returns the configured limit for the size of the state, the limit in effect, and the current
-   * size, all in bytes.
-   */
+  /** Returns the configured and effective limits of the state, and its size, all in bytes. */
   getSettings(): Promise<ResponseOf<'getSettings'>> {
     return this.#request('getSettings', { params: {}, query: {}, body: null });
   }
@@ -301,18 +276,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#request('updateSettings', { params: {}, query: {}, body: settings });
   }
 
-  /**
-   * Lets the newest cluster version that all managers know take effect now. The previous release
-   * cannot come back afterwards.
-   */
+  /** Activates the newest cluster version that all managers know. There is no downgrade then. */
   finishUpgrade(): Promise<ResponseOf<'finishUpgrade'>> {
     return this.#request('finishUpgrade', { params: {}, query: {}, body: null });
   }
 
-  /**
-   * Stops new starts of this handler's tasks, or of all tasks. Running tasks continue. Resolves
-   * with everything that is paused.
-   */
+  /** Stops starting this handler's tasks, or all. Running ones continue. Returns all pauses. */
   pause(handler?: Name): Promise<PausesResponse> {
     return this.#request('pause', {
       params: {},
@@ -397,26 +366,18 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#request('undrainNode', { params: { id }, query: {}, body: null });
   }
 
-  /**
-   * Removes the node, revokes its certificate and frees its name. Also works for a node whose
-   * worker has stopped.
-   */
+  /** Removes the node, revokes its certificate and frees its name, even if its worker is down. */
   removeNode(id: string): Promise<void> {
     return this.#remove('removeNode', id, 'nodeNotFound');
   }
 
-  /** If an earlier attempt had no response, "not found" means that it has removed the thing. */
+  /** If an earlier attempt had no response, "not found" means that it succeeded. */
   async #remove(
-    route: 'removeNode' | 'removeSchedule',
+    route: 'removeNode' | 'removeSchedule' | 'removeManager',
     id: string,
     notFoundCode: ErrorCode,
   ): Promise<void> {
-    const result = await execute(
-      this.#caller,
-      route,
-      { params: { id }, query: {}, body: null },
-      { timeoutMs: this.timeoutMs, attemptMs: this.#attemptMs },
-    );
+    const result = await this.#execute(route, { params: { id }, query: {}, body: null });
     if (result.kind === 'ok' || (result.ambiguous && result.problem.code === notFoundCode)) return;
     throw toError(result.problem);
   }
@@ -432,18 +393,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /** Resolves when the removal is committed. The manager itself may run for a moment longer. */
-  async removeManager(name: string): Promise<void> {
-    const input = { params: { id: name }, query: {}, body: null };
-    const result = await execute(this.#caller, 'removeManager', input, {
-      timeoutMs: this.timeoutMs,
-      attemptMs: this.#attemptMs,
-    });
-    // A leader that removes itself may not answer. The next attempt then does not find it.
-    if (
-      result.kind === 'rejected' &&
-      !(result.ambiguous && result.problem.code === 'managerNotFound')
-    )
-      throw toError(result.problem);
+  removeManager(name: string): Promise<void> {
+    return this.#remove('removeManager', name, 'managerNotFound');
   }
 
   promoteManager(name: string): Promise<ManagerView> {
@@ -458,10 +409,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#request('transferLeadership', { params: { id: name }, query: {}, body: null });
   }
 
-  /**
-   * Changes the addresses of a manager. `peer` is HOST:PORT for the other managers, `api` the base
-   * URL for clients.
-   */
+  /** Changes a manager's addresses: `peer` is HOST:PORT for managers, `api` a base URL. */
   moveManager(
     name: string,
     to: { readonly peer: string; readonly api: string },
@@ -495,12 +443,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   async revokeToken(
     id: string,
   ): Promise<ResponseOf<'revokeToken'> | { readonly revision: null; readonly schedules: null }> {
-    const result = await execute(
-      this.#caller,
-      'revokeToken',
-      { params: { id }, query: {}, body: null },
-      { timeoutMs: this.timeoutMs, attemptMs: this.#attemptMs },
-    );
+    const result = await this.#execute('revokeToken', { params: { id }, query: {}, body: null });
     if (result.kind === 'ok') return result.response;
     if (result.ambiguous && result.problem.code === 'tokenNotFound')
       return { revision: null, schedules: null };
@@ -512,10 +455,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#request('getCa', { params: {}, query: {}, body: null });
   }
 
-  /**
-   * Creates a new CA that signs certificates from now on. A repeated call can create one
-   * more than needed, which does no harm.
-   */
+  /** Creates a new CA that signs from now on. A retry can create an extra one, harmlessly. */
   rotateCa(): Promise<ResponseOf<'rotateCa'>> {
     return this.#request('rotateCa', { params: {}, query: {}, body: null });
   }
@@ -525,10 +465,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#request('pruneCa', { params: {}, query: {}, body: null });
   }
 
-  /**
-   * From now on backups contain the CA, encrypted for this recovery key. `publicKey` is its
-   * public half.
-   */
+  /** From now on backups contain the CA, encrypted for the recovery key with this public key. */
   setRecoveryKey(publicKey: string): Promise<ResponseOf<'setRecoveryKey'>> {
     return this.#request('setRecoveryKey', { params: {}, query: {}, body: { publicKey } });
   }
@@ -550,8 +487,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const queried = managers.target;
     const view = await this.#request('getCluster', { params: {}, query: {}, body: null });
     if (view.role === 'leader') return view;
-    // The target may have lost leadership and still answer. Without this check it would stay the
-    // target.
+    // The target may have lost leadership and still respond, and would then stay the target.
     await managers.check();
     return managers.target === null || managers.target === queried
       ? view
@@ -597,7 +533,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     if (best === null)
       throw new QuorateError(
         'noLeader',
-        `no manager answered: tried ${this.#managers.addresses.join(', ')}`,
+        `no manager responded: tried ${this.#managers.addresses.join(', ')}`,
       );
     return best;
   }
@@ -642,43 +578,28 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.#batcher.add({ task, bytes: estimateBytes(task), settle, fail });
   }
 
+  #execute<Name extends RouteName>(name: Name, input: RequestInput<Name>, limits?: RetryLimits) {
+    const defaults = { timeoutMs: this.timeoutMs, attemptMs: this.#attemptMs };
+    return execute(this.#context, name, input, limits ?? defaults);
+  }
+
   async #request<Name extends RouteName>(
     name: Name,
     input: RequestInput<Name>,
-    limits?: {
-      readonly attemptMs: number;
-      readonly timeoutMs: number;
-      readonly signal?: AbortSignal;
-    },
+    limits?: RetryLimits,
   ): Promise<ResponseOf<Name>> {
-    const result = await execute(this.#caller, name, input, {
-      timeoutMs: this.timeoutMs,
-      attemptMs: this.#attemptMs,
-      ...limits,
-    });
+    const result = await this.#execute(name, input, limits);
     if (result.kind === 'rejected') throw toError(result.problem);
     this.#learnManagers();
     return result.response;
   }
 
-  /**
-   * A client with a single address would fail with that manager, so it asks once for the others.
-   */
+  /** A client with one address would fail with that manager, so it asks once for the others. */
   #learnManagers(): void {
     if (this.#learned) return;
     this.#learned = true;
     if (this.#managers.addresses.length > 1 || this.#managers.target === null) return;
-    void this.#transport
-      .call(
-        this.#managers.target,
-        'getCluster',
-        { params: {}, query: {}, body: null },
-        { timeoutMs: this.#attemptMs },
-      )
-      .then((result) => {
-        if (result.kind === 'ok')
-          this.#managers.learn(result.response.managers.map((manager) => manager.address));
-      });
+    void this.#managers.discover(this.#managers.target, this.#attemptMs);
   }
 }
 

@@ -6,10 +6,7 @@ import type { SubmitResult, TaskView } from '../protocol/schemas.js';
 export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>
   Object.hasOwn(ERROR_STATUS, code) ? (code as ErrorCode) : 'internal';
 
-/**
- * Some tasks of a submitMany() were rejected, and the others were accepted. `code` is that of the
- * first rejection.
- */
+/** Some tasks of a submitMany() were rejected, the others accepted. `code` is the first error's. */
 export class TasksRejectedError extends QuorateError {
   /** One result for each task, in the same order. `error` is null for an accepted task. */
   readonly results: readonly SubmitResult[];
@@ -31,10 +28,7 @@ export class TasksRejectedError extends QuorateError {
  * threw. The stack begins with that of the handler.
  */
 export class TaskFailedError extends Error {
-  /**
-   * The code of the handler's error, or else how the last attempt ended: `failed`, `timedOut`,
-   * `lost` or `cancelled`.
-   */
+  /** The code of the handler's error, or else `failed`, `timedOut`, `lost` or `cancelled`. */
   readonly code: string | number;
   readonly taskId: string;
   readonly #task: TaskView;

@@ -76,7 +76,7 @@ export async function* follow(
         signal: reading.signal,
       });
       if (result.kind === 'ok') {
-        if (managers.addresses.length === 1) learn({ transport, managers }, address);
+        if (managers.addresses.length === 1) void managers.discover(address, SILENCE_MS);
         for await (const line of result.lines) {
           servedAt = clock.nowMs();
           after = line.cursor;
@@ -99,19 +99,6 @@ export async function* follow(
     }
     await sleep(clock, jitter(random, PAUSE_MS));
   }
-}
-
-/** A reader with a single address would fail with that manager, so it asks for the others. */
-function learn(
-  { transport, managers }: Pick<RetryContext, 'transport' | 'managers'>,
-  address: string,
-): void {
-  void transport
-    .call(address, 'getCluster', { params: {}, query: {}, body: null }, { timeoutMs: SILENCE_MS })
-    .then((result) => {
-      if (result.kind === 'ok')
-        managers.learn(result.response.managers.map((manager) => manager.address));
-    });
 }
 
 const toCompactedError = ({ cursor }: EventLine): CompactedError =>

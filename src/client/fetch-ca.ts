@@ -27,9 +27,7 @@ export async function fetchCa(
       ? new Error(result.reason)
       : new QuorateError(result.permanent.code, result.reason);
   if (result.kind === 'rejected')
-    throw new Error(
-      `${address} did not return the authorities of its cluster (${result.problem.code})`,
-    );
+    throw new Error(`${address} did not return the CAs of its cluster (${result.problem.code})`);
   // An untrusted server can send any JSON.
   const certificates: unknown = result.response?.certificates;
   const found = (Array.isArray(certificates) ? certificates : []).find(
@@ -39,7 +37,7 @@ export async function fetchCa(
   if (found !== undefined) return new X509Certificate(found).toString();
   throw new QuorateError(
     'certificateUntrusted',
-    `${address} does not know the authority that the token names (${fingerprint}): it belongs to another cluster, or its cluster has removed that authority, and you need a new token`,
+    `${address} does not know the CA that the token names (${fingerprint}): it belongs to another cluster, or its cluster has removed that CA, and you need a new token`,
   );
 }
 

@@ -2,20 +2,14 @@ import type { Handlers, InputOf, NameOf } from '../protocol/handlers.js';
 import type { ScheduleBody, ScheduledTask } from '../protocol/schedule-schemas.js';
 import type { TaskRequest } from '../protocol/schemas.js';
 
-/**
- * The types of requests. A client that knows the handlers of the workers accepts only their names
- * and inputs. Another client accepts all.
- */
+/** Request types. A client that knows the handlers accepts only their names and inputs. */
 
 export type AnyRun = TaskRequest['run'];
 type HandlerRun<Name, Input> = {
   readonly type: 'handler';
   readonly name: Name;
 } & (undefined extends Input ? { readonly input?: Input } : { readonly input: Input });
-/**
- * What a task can run if the workers have these handlers: a program, a container, or a handler with
- * its type of input.
- */
+/** What a task can run: a program, a container, or one of these handlers with its input type. */
 export type RunOf<HandlerMap extends Handlers> =
   | Exclude<AnyRun, { type: 'handler' }>
   | {
@@ -24,7 +18,7 @@ export type RunOf<HandlerMap extends Handlers> =
 
 /** A task of which `run` has this type. */
 export type RequestOf<Run> = Omit<TaskRequest, 'run'> & { readonly run: Run };
-/** What `QuorateClient<Jobs>` submits. */
+/** What `QuorateClient<HandlerMap>` submits. */
 export type TypedTaskRequest<HandlerMap extends Handlers> = RequestOf<RunOf<HandlerMap>>;
 /** A task with an id, so that a repeated submit is the same task. */
 export type TaskWithId<Run = AnyRun> = RequestOf<Run> & { readonly id: string };

@@ -7,20 +7,14 @@ export type { HttpTransportOptions };
 const createTransport = (options: HttpTransportOptions): HttpTransport =>
   new HttpTransport(options, (signal) => options.trust ?? createTrust(options.token, signal));
 
-/**
- * Creates a Transport over HTTP/1.1 with keep-alive connections. Idle connections do not keep the
- * process running.
- */
+/** Creates a keep-alive HTTP/1.1 Transport. Idle connections do not keep the process running. */
 export function createHttpTransport(
   options: HttpTransportOptions = {},
 ): Required<Transport> & Pick<HttpTransport, 'reconnect'> {
   return createTransport(options);
 }
 
-/**
- * Streams a response that is too large for memory, on its own connection. Fails after `silenceMs`
- * without a byte. Never rejects.
- */
+/** Streams a large response on its own connection. Fails after `silenceMs` idle. Never rejects. */
 export function download(
   address: string,
   name: 'getBackup',

@@ -1,24 +1,20 @@
-/**
- * A queue with one reader. `onFull` and `onDrained` are for back-pressure. `onLeft` is called when
- * the reader stops before the end.
- */
+interface QueueHooks {
+  readonly onFull: () => void;
+  readonly onDrained: () => void;
+  /** The reader stopped before the end. */
+  readonly onLeft: () => void;
+}
+
+/** A queue with one reader and back-pressure. */
 export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line> {
   readonly #queued: Line[] = [];
-  readonly #hooks: {
-    readonly onFull: () => void;
-    readonly onDrained: () => void;
-    readonly onLeft: () => void;
-  };
+  readonly #hooks: QueueHooks;
   #index = 0;
   #full = false;
   #ended = false;
   #waiting: ((result: IteratorResult<Line>) => void) | null = null;
 
-  constructor(hooks: {
-    readonly onFull: () => void;
-    readonly onDrained: () => void;
-    readonly onLeft: () => void;
-  }) {
+  constructor(hooks: QueueHooks) {
     this.#hooks = hooks;
   }
 

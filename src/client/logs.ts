@@ -6,10 +6,7 @@ import { splitByStream } from './output.js';
 export type { LogOffset };
 
 export interface LogOptions {
-  /**
-   * Continue over all attempts until the task is finished. Default: false, which ends with the
-   * current output.
-   */
+  /** Continue over all attempts until the task is finished. Default: false. */
   readonly follow?: boolean;
   /**
    * Where to begin: the `next` of a chunk, or `{ epoch: 0, from: 0 }` for the first attempt.

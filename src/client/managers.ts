@@ -14,20 +14,11 @@ const MAX_SEARCH_MS = 500;
 const SEARCH_FAST_MS = 3000;
 
 const PROBE_TIMEOUT_MS = 1000;
-/**
- * After a leader failed, other managers may still name it. They are ignored for this long, unless
- * the term is newer.
- */
+/** How long managers that still name a failed leader are ignored, unless the term is newer. */
 const DISTRUST_OTHERS_MS = 1000;
-/**
- * A manager that failed can name itself as the leader again after this long. A new leader can serve
- * one round trip after its election.
- */
+/** How long a failed manager's own claim to lead is ignored: a new leader needs one round trip. */
 const DISTRUST_SELF_MS = 25;
-/**
- * After this long without a leader, an older term is accepted: a cluster that was set up again
- * starts at term 1.
- */
+/** After this long without a leader an older term is accepted: a new cluster starts at term 1. */
 const TERM_RESET_MS = 5000;
 const CONNECT_BACKOFF_MS = 250;
 const MAX_ADDRESSES = 32;
@@ -40,18 +31,16 @@ interface ManagerState {
   nextProbeAt: number;
   /** Its last response or error, for error messages. */
   status: string;
-  /**
-   * When the last try ended without a response. -Infinity if there was a response, or no try yet.
-   */
+  /** When the last attempt ended without a response. Otherwise -Infinity. */
   unreachableAt: number;
-  /** Why the manager can never answer, or null. */
+  /** Why the manager can never respond, or null. */
   permanent: Problem | null;
   failedAt: number;
   failedTerm: number;
 }
 
 interface Waiter {
-  readonly sinceMs: number;
+  readonly startedAt: number;
   readonly resolve: (address: string | null) => void;
   timer: Timer | null;
 }
@@ -92,9 +81,7 @@ export function checkAddresses(addresses: readonly string[]): void {
     throw new AddressError('managers: give at least one address, such as http://127.0.0.1:7101');
 }
 
-/**
- * Knows the managers of the cluster, finds the leader, and chooses the manager for the next call.
- */
+/** Tracks the managers, finds the leader, and chooses the manager for the next call. */
 export class Managers {
   /** The leader, or a follower that has forwarded a call. null while no leader is known. */
   target: string | null = null;
@@ -108,7 +95,7 @@ export class Managers {
   readonly #random: Random;
   readonly #managers = new Map<string, ManagerState>();
   readonly #waiters = new Set<Waiter>();
-  #leaderLostAt: number | null;
+  #leaderLostAt: number | null = null;
   #polling = false;
   #nextIndex = 0;
   #checking: Promise<void> | null = null;
@@ -122,7 +109,6 @@ export class Managers {
     this.#transport = options.transport;
     this.#clock = options.clock;
     this.#random = options.random;
-    this.#leaderLostAt = null;
     checkAddresses(options.addresses);
     this.learn(options.addresses);
     this.#nextIndex = options.random.uint32() % this.#managers.size;
@@ -136,7 +122,14 @@ export class Managers {
     for (const address of addresses) this.#getState(address);
   }
 
-  /** Reports that the cluster answered a call to `address`. */
+  /** Asks one manager for the addresses of the others, so that the client can fail over. */
+  async discover(address: string, timeoutMs: number): Promise<void> {
+    const input = { params: {}, query: {}, body: null };
+    const result = await this.#transport.call(address, 'getCluster', input, { timeoutMs });
+    if (result.kind === 'ok') this.learn(result.response.managers.map((each) => each.address));
+  }
+
+  /** Reports that `address` served a call. */
   succeeded(address: string): void {
     this.#leaderLostAt = null;
     if (this.target === null) this.#setTarget(address);
@@ -157,7 +150,7 @@ export class Managers {
     }
   }
 
-  /** Reports that `address` did not answer. */
+  /** Reports that `address` did not respond. */
   markUnreachable(address: string, { reason, permanent }: Unreachable): void {
     this.failed(address, `not reached (${reason})`);
     const manager = this.#managers.get(address);
@@ -166,14 +159,11 @@ export class Managers {
     manager.permanent = permanent ?? null;
   }
 
-  /**
-   * Returns a permanent problem if every manager was tried after `sinceMs`, none answered, and at
-   * least one never will. Otherwise returns null.
-   */
-  permanentErrorSince(sinceMs: number): Problem | null {
+  /** Returns a permanent error if all managers were unreachable after `startedAt`, one for good. */
+  permanentErrorSince(startedAt: number): Problem | null {
     let rejection: Problem | null = null;
     for (const { unreachableAt, permanent } of this.#managers.values()) {
-      if (unreachableAt <= sinceMs) return null;
+      if (unreachableAt <= startedAt) return null;
       rejection ??= permanent;
     }
     return rejection;
@@ -188,7 +178,7 @@ export class Managers {
     if (this.target !== null || this.closed)
       return Promise.resolve(this.closed ? null : this.target);
     return new Promise((resolve) => {
-      const waiter: Waiter = { sinceMs: this.#clock.nowMs(), resolve, timer: null };
+      const waiter: Waiter = { startedAt: this.#clock.nowMs(), resolve, timer: null };
       if (timeoutMs !== null) {
         waiter.timer = this.#clock.after(timeoutMs, () => {
           this.#waiters.delete(waiter);
@@ -200,10 +190,7 @@ export class Managers {
     });
   }
 
-  /**
-   * Asks all managers once whether there is a newer leader than `target`. Resolves when all have
-   * answered, or after 300 ms.
-   */
+  /** Asks all managers once for a newer leader than `target`. Waits for at most 300 ms. */
   check(): Promise<void> {
     this.#checking ??= new Promise<void>((resolve) => {
       const timer = this.#clock.after(CHECK_MS, resolve);
@@ -219,9 +206,7 @@ export class Managers {
     return this.#checking;
   }
 
-  /**
-   * Returns each manager in turn. Followers forward calls, and answer those that need no leader.
-   */
+  /** Returns each manager in turn. Followers forward the calls that need a leader. */
   next(): string {
     const addresses = this.addresses;
     return addresses[this.#nextIndex++ % addresses.length] as string;
@@ -257,10 +242,7 @@ export class Managers {
     );
   }
 
-  /**
-   * Each manager has one question at a time, and its own timeout, so one that hangs does not delay
-   * the others.
-   */
+  /** Each manager has one probe at a time with its own timeout, so none can delay the others. */
   async #probe(manager: ManagerState): Promise<void> {
     if (manager.probing || this.closed || this.#clock.nowMs() < manager.nextProbeAt) return;
     manager.probing = true;
@@ -281,8 +263,8 @@ export class Managers {
     if (result.kind === 'unreachable') {
       manager.status = `not reached (${result.reason})`;
       manager.permanent = result.permanent ?? null;
-      this.#wake(null, ({ sinceMs }) => this.permanentErrorSince(sinceMs) !== null);
-      // No process listens there. It needs time to start, and rejected connections are expensive.
+      this.#wake(null, ({ startedAt }) => this.permanentErrorSince(startedAt) !== null);
+      // No process listens there. It needs time to start, and failed connects are expensive.
       if (!result.sent)
         manager.nextProbeAt = this.#clock.nowMs() + jitter(this.#random, CONNECT_BACKOFF_MS);
     } else if (result.kind === 'rejected')
@@ -298,10 +280,7 @@ export class Managers {
     }
   }
 
-  /**
-   * The first cluster that answers counts. Later only a newer timeline of the same cluster can
-   * replace it.
-   */
+  /** The first cluster to respond counts. Only a newer timeline of that cluster replaces it. */
   #isOurs(cluster: ClusterRef): boolean {
     const order = this.cluster === null ? 'newer' : compareClusters(this.cluster, cluster);
     if (order === 'newer') {

@@ -1,10 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 import type { AttemptResult } from '../model/model.js';
 
-/**
- * The bytes of stdout and stderr as they are in results and logs: see NO_RESULT in
- * model/model.ts.
- */
+/** stdout and stderr as stored in results and logs: see NO_RESULT in model/model.ts. */
 export type EncodedOutput = Pick<AttemptResult, 'output' | 'outputSegments' | 'outputBase64'>;
 
 /** `segments` has the lengths in bytes of alternating parts: stdout, stderr, stdout... */

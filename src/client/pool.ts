@@ -15,10 +15,7 @@ export interface TlsOptions {
   readonly checkServerIdentity?: (host: string, certificate: PeerCertificate) => Error | undefined;
 }
 
-/**
- * Called for each new connection to this base URL, so that certificates can change. Rejects if the
- * server cannot be trusted.
- */
+/** Called for each new connection, so certificates can change. Rejects an untrusted server. */
 export type Trust = (address: string) => Promise<TlsOptions>;
 
 export interface PoolOptions {
@@ -27,9 +24,7 @@ export interface PoolOptions {
   readonly trust: Trust;
 }
 
-/**
- * Shorter than the managers' limit, so that no request meets a connection that they are closing.
- */
+/** Shorter than the managers' limit, so no request uses a connection that they are closing. */
 const MAX_IDLE_MS = 30_000;
 
 /**
@@ -46,10 +41,7 @@ export class ConnectionPool {
   #free: number;
   #closed = false;
 
-  /**
-   * If `maxConnections` is null, each request has its own connection. Throws if `address` is not an
-   * HTTP URL.
-   */
+  /** With `maxConnections` null, each request has its own connection. Throws for a non-HTTP URL. */
   constructor(address: string, maxConnections: number | null, options: PoolOptions) {
     this.url = new URL(address);
     if (!/^https?:$/.test(this.url.protocol))

@@ -18,26 +18,18 @@ import { TaskFailedError } from './errors.js';
 
 export interface QuorateClientOptions<HandlerMap extends Handlers = Handlers>
   extends Omit<ClientOptions, 'transport'> {
-  /**
-   * The handlers of the workers, as passed to `defineHandlers`. With them the client checks inputs
-   * before it sends them.
-   */
+  /** The workers' handlers (`defineHandlers`), to validate inputs before they are sent. */
   readonly handlers?: HandlerMap;
-  /**
-   * A transport that close() does not close. Default: HTTP connections that belong to this client.
-   */
+  /** A transport that close() does not close. Default: the client's own HTTP connections. */
   readonly transport?: UnaryTransport;
-  /**
-   * The token, if the managers require one: `quorate tokens create`. Not used together with
-   * `transport`.
-   */
+  /** The token, if the managers require one: `quorate tokens create`. Ignored with `transport`. */
   readonly token?: string | undefined;
 }
 
 /** The options of a task, without what it runs. */
 export type TaskOptions = Omit<TaskRequest, 'run'>;
 
-/** The trigger of a schedule (one of `cron`, `every` and `index`), and the options of its tasks. */
+/** The trigger of a schedule (one of `cron`, `every` and `at`), and the options of its tasks. */
 export type ScheduleOptions = Omit<ScheduleBody, 'id' | 'task'> & Omit<ScheduledTask, 'run'>;
 
 /** An input that can be undefined can be left out. */
@@ -59,7 +51,7 @@ export class QuorateClient<
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #handlers: HandlerMap | null;
-  #lastIdMs = 0;
+  #lastIdAt = 0;
   #idSeq = 0;
 
   constructor(options: QuorateClientOptions<HandlerMap>) {
@@ -130,8 +122,7 @@ export class QuorateClient<
       if (task.state !== 'succeeded') throw new TaskFailedError(task);
       return (task.result?.value ?? null) as ResultOf<HandlerMap, Name>;
     } catch (error) {
-      // The caller gets the reason of its abort, even if the task has ended meanwhile or cannot be
-      // cancelled.
+      // The caller gets the reason of its abort, even if the task cannot be cancelled.
       if (signal?.aborted === true)
         await this.cancel(id, 'the caller does not wait for the result any more').catch(() => {});
       throw error;
@@ -151,9 +142,9 @@ export class QuorateClient<
     input: InputOf<HandlerMap, Name>,
     options: ScheduleOptions,
   ): Promise<ScheduleView> {
-    const { cron, timeZone, every, at: index, overlap, catchUp, ...task } = options;
+    const { cron, timeZone, every, at, overlap, catchUp, ...task } = options;
     await this.#check(name, input);
-    const trigger = { cron, timeZone, every, at: index, overlap, catchUp };
+    const trigger = { cron, timeZone, every, at, overlap, catchUp };
     const args = Object.fromEntries(
       Object.entries(trigger).filter(([, value]) => value !== undefined),
     ) as Omit<ScheduleBody, 'id' | 'task'>;
@@ -190,19 +181,19 @@ export class QuorateClient<
 
   /** Adds an id if there is none. The client rejects a value that is not an object. */
   #withId(task: RequestOf<Run>): TaskWithId<Run> {
-    const nameless =
+    const lacksId =
       typeof task === 'object' && task !== null && !Array.isArray(task) && task.id === undefined;
-    return (nameless ? { ...task, id: this.#newId() } : task) as TaskWithId<Run>;
+    return (lacksId ? { ...task, id: this.#newId() } : task) as TaskWithId<Run>;
   }
 
   /** Returns a UUID v7. Each is larger than the previous one of this client. */
   #newId(): string {
     const wallMs = Math.floor(this.#clock.wallMs());
-    if (wallMs > this.#lastIdMs) {
-      this.#lastIdMs = wallMs;
+    if (wallMs > this.#lastIdAt) {
+      this.#lastIdAt = wallMs;
       this.#idSeq = this.#random.uint32() >>> 2;
     } else this.#idSeq++;
-    return v7({ msecs: this.#lastIdMs, seq: this.#idSeq, random: uuidBytes(this.#random) });
+    return v7({ msecs: this.#lastIdAt, seq: this.#idSeq, random: uuidBytes(this.#random) });
   }
 }
 

@@ -41,10 +41,7 @@ const UNKNOWN_CA_CODES: ReadonlySet<string> = new Set([
   'CERT_SIGNATURE_FAILURE',
 ]);
 
-/**
- * Returns the problem if another try cannot succeed, such as an untrusted certificate. Otherwise
- * returns null.
- */
+/** Returns the problem if no retry can succeed, as with an untrusted certificate, or else null. */
 export function toPermanentProblem(error: unknown, address: string): Problem | null {
   if (!(error instanceof Error)) return null;
   if (error instanceof QuorateError)
@@ -58,7 +55,7 @@ export function toPermanentProblem(error: unknown, address: string): Problem | n
   if (UNKNOWN_CA_CODES.has(code))
     return problem(
       'certificateUntrusted',
-      `${address}: its certificate is from an unknown authority (${errorMessage(error)}). A token of the cluster names the authority to trust: ${TOKEN_HINT}`,
+      `${address}: its certificate is from an unknown CA (${errorMessage(error)}). A token of the cluster names the CA to trust: ${TOKEN_HINT}`,
     );
   return code === 'ERR_TLS_CERT_ALTNAME_INVALID'
     ? problem(
@@ -85,7 +82,7 @@ export function parseResponse<Name extends RouteName>(
         kind: 'rejected',
         problem: problem(
           'internal',
-          `${label}: the answer is not JSON (${errorMessage(error)}): ${start(text)}`,
+          `${label}: the response is not JSON (${errorMessage(error)}): ${excerpt(text)}`,
         ),
       };
     }
@@ -96,10 +93,7 @@ export function parseResponse<Name extends RouteName>(
     : { kind: 'rejected', problem: rejection };
 }
 
-/**
- * Reads the problem document of a rejection. A response without one, for example of a proxy,
- * becomes `internal` with the beginning of its text.
- */
+/** Parses a problem document. Any other body, such as a proxy's, becomes `internal`. */
 export function parseProblem(label: string, status: number, text: string): Problem {
   try {
     const value = JSON.parse(text) as Partial<Problem> | null;
@@ -123,11 +117,11 @@ export function parseProblem(label: string, status: number, text: string): Probl
   }
   return problem(
     'internal',
-    `${label}: answered with status ${status} and no problem document. Is this a Quorate manager? Its answer: ${start(text)}`,
+    `${label}: responded with status ${status} and no problem document. Is this a Quorate manager? Its response: ${excerpt(text)}`,
   );
 }
 
-const start = (text: string): string => (text.length > 200 ? `${text.slice(0, 200)}...` : text);
+const excerpt = (text: string): string => (text.length > 200 ? `${text.slice(0, 200)}...` : text);
 
 /** The message of an error, or its code or name if the message is empty. */
 export function errorMessage(error: unknown): string {

@@ -28,18 +28,13 @@ export type OperationResult<Name extends RouteName> =
 
 /** How often a call that waits for its response checks for a newer leader. */
 const CHECK_LEADER_MS = 750;
-/**
- * After this long without a known leader, the call goes to any manager, which may reach a leader
- * that this process does not.
- */
+/** After this long without a leader any manager is called: it may reach one that we cannot. */
 const FIND_MS = 1000;
-/**
- * If the time left was shorter than this, a missing response does not mean that the manager failed.
- */
+/** With less time left than this, a missing response does not mean that the manager failed. */
 const FAIR_ATTEMPT_MS = 250;
 
 /**
- * Carries out one operation. Repeats it, also at other managers, until it is answered or
+ * Carries out one operation. Repeats it, also at other managers, until it gets a response or
  * `timeoutMs` is over. That is safe, because all operations of the API can be sent again when their
  * outcome is unknown.
  *
@@ -47,12 +42,12 @@ const FAIR_ATTEMPT_MS = 250;
  * out; the signal's reason when aborted.
  */
 export async function execute<Name extends RouteName>(
-  caller: RetryContext,
+  context: RetryContext,
   name: Name,
   input: RequestInput<Name>,
   limits: RetryLimits,
 ): Promise<OperationResult<Name>> {
-  const { managers, clock } = caller;
+  const { managers, clock } = context;
   const startedAt = clock.nowMs();
   const deadlineAt = startedAt + limits.timeoutMs;
   const leaderless =
@@ -74,7 +69,7 @@ export async function execute<Name extends RouteName>(
     const permanent = managers.permanentErrorSince(startedAt);
     if (permanent !== null) return { kind: 'rejected', problem: permanent, ambiguous };
     const result = await attemptAt(
-      caller,
+      context,
       address,
       name,
       input,
@@ -87,7 +82,7 @@ export async function execute<Name extends RouteName>(
     }
     if (result.kind === 'moved') {
       ambiguous = true;
-      last = `${address}: had not answered when another manager became the leader`;
+      last = `${address}: had not responded when another manager became the leader`;
       continue;
     }
     let waitMs = 0;
@@ -108,16 +103,15 @@ export async function execute<Name extends RouteName>(
       code = rejection.code === 'overloaded' ? 'overloaded' : 'noLeader';
       if (rejection.code === 'overloaded') {
         waitMs = Math.max(MIN_WAIT_MS, rejection.retryAfterMs ?? 50 * 2 ** Math.min(attempt, 5));
-        waitMs += jitter(caller.random, waitMs);
+        waitMs += jitter(context.random, waitMs);
       } else {
         managers.failed(address, `${rejection.code} (${rejection.detail})`);
         if (rejection.code === 'outcomeUnknown') ambiguous = true;
       }
     }
-    // find() limits the rate of calls that need a leader. For the others there is a pause after
-    // each round.
+    // find() paces the calls that need a leader. The others pause after each round.
     if (leaderless && attempt % managers.addresses.length === managers.addresses.length - 1)
-      waitMs = jitter(caller.random, 100);
+      waitMs = jitter(context.random, 100);
     if (waitMs > 0)
       await pause(clock, Math.min(waitMs, Math.max(0, deadlineAt - clock.nowMs())), limits.signal);
   }
@@ -148,20 +142,17 @@ const MIN_WAIT_MS = 25;
 
 type AttemptResult<Name extends RouteName> = RequestResult<Name> | { readonly kind: 'moved' };
 
-/**
- * One attempt at one manager. Ends early if another manager has become the leader, because the
- * connection to a dead leader can stay half-open.
- */
+/** One attempt. Ends early on a new leader: a connection to a dead one can stay half-open. */
 function attemptAt<Name extends RouteName>(
-  caller: RetryContext,
+  context: RetryContext,
   address: string,
   name: Name,
   input: RequestInput<Name>,
   timeoutMs: number,
   signal: AbortSignal | undefined,
 ): Promise<AttemptResult<Name>> {
-  const { managers, clock } = caller;
-  const pending = caller.transport.call(
+  const { managers, clock } = context;
+  const pending = context.transport.call(
     address,
     name,
     input,

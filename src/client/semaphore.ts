@@ -21,10 +21,7 @@ export class Semaphore {
     return this.#waiters.length > 0;
   }
 
-  /**
-   * Resolves to true when the caller may run: it must then call release(). Resolves to false if the
-   * deadline or the signal comes first.
-   */
+  /** True when acquired: the caller must then release(). False after the deadline or an abort. */
   acquire(deadlineAt: number, signal: AbortSignal | undefined): Promise<boolean> {
     if (this.#acquired < this.#max) {
       this.#acquired++;

@@ -15,14 +15,11 @@ export interface Submission {
 
 const MAX_BATCH_TASKS = 1000;
 const MAX_BYTES = 4 << 20;
-/**
- * With fewer tasks than this in flight the next request does not wait, so that a single submit is
- * as fast next to another one as alone.
- */
+/** With fewer tasks in flight a request does not wait, which keeps single submits fast. */
 const BATCHING_THRESHOLD = 4;
 
 export interface SubmitBatcherOptions {
-  readonly caller: RetryContext;
+  readonly context: RetryContext;
   readonly timeoutMs: number;
   readonly attemptMs: number;
 }
@@ -45,7 +42,7 @@ export class SubmitBatcher {
 
   constructor(options: SubmitBatcherOptions) {
     this.#options = options;
-    this.#clock = options.caller.clock;
+    this.#clock = options.context.clock;
   }
 
   add(submission: Submission): void {
@@ -67,10 +64,7 @@ export class SubmitBatcher {
       );
   }
 
-  /**
-   * Schedules the next request. Callers that just got their response may submit again at once, and
-   * can share it.
-   */
+  /** Defers the next request, so that callers that just got their response can share it. */
   #schedule(): void {
     if (this.#scheduled || this.#queue.length === 0 || this.#inFlight >= BATCHING_THRESHOLD) return;
     this.#scheduled = true;
@@ -107,17 +101,14 @@ export class SubmitBatcher {
     return this.#queue.splice(0, count);
   }
 
-  /**
-   * Never rejects. If a request is rejected as a whole, it is halved until the invalid task is
-   * alone.
-   */
+  /** Never rejects. A batch that is rejected as a whole is halved to isolate the invalid task. */
   async #send(batch: readonly Submission[]): Promise<void> {
     this.stats.requests++;
     this.stats.tasks += batch.length;
     try {
-      const { caller, timeoutMs, attemptMs } = this.#options;
+      const { context, timeoutMs, attemptMs } = this.#options;
       const result = await execute(
-        caller,
+        context,
         'submitTasks',
         { params: {}, query: {}, body: batch.map((submission) => submission.task) },
         { timeoutMs, attemptMs },
@@ -127,11 +118,11 @@ export class SubmitBatcher {
         if (results.length !== batch.length)
           throw new QuorateError(
             'internal',
-            `a manager answered ${batch.length} tasks with ${results.length} results`,
+            `a manager returned ${results.length} results for ${batch.length} tasks`,
           );
         for (let index = 0; index < batch.length; index++)
           (batch[index] as Submission).settle(
-            ownResult(results[index] as SubmitResult, result.ambiguous),
+            resolveAmbiguity(results[index] as SubmitResult, result.ambiguous),
           );
         return;
       }
@@ -157,11 +148,8 @@ export class SubmitBatcher {
   }
 }
 
-/**
- * If an earlier attempt had no response, it may have submitted this task, which has finished since.
- * That is no rejection.
- */
-function ownResult(result: SubmitResult, ambiguous: boolean): SubmitResult {
+/** `taskFinished` is no error if an earlier attempt without a response may have submitted it. */
+function resolveAmbiguity(result: SubmitResult, ambiguous: boolean): SubmitResult {
   return ambiguous && result.error?.code === 'taskFinished'
     ? { ...result, existing: true, error: null }
     : result;

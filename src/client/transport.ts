@@ -23,10 +23,7 @@ import { type EncodedRequest, encodeRequest } from './request.js';
 export interface HttpTransportOptions {
   /** The most connections to each manager for short calls (default 128). Further calls wait. */
   readonly maxConnections?: number;
-  /**
-   * The most connections to each manager for long polls (`wait`), which must not block short
-   * calls (default 256).
-   */
+  /** The same for long polls (`wait`), which must not block short calls (default 256). */
   readonly maxPollConnections?: number;
   /** `'2s'` (the default), or milliseconds. */
   readonly connectTimeout?: number | string;
@@ -35,10 +32,7 @@ export interface HttpTransportOptions {
   readonly clock?: Clock;
   /** The token, if the managers require one: `quorate tokens create`. */
   readonly token?: string;
-  /**
-   * Which CAs to trust at an https address. Default: the one that the token names, else
-   * those of Node.js.
-   */
+  /** Which CAs to trust for https. Default: the one that the token names, else those of Node.js. */
   readonly trust?: Trust;
   /** Receives the `date` header of each response. */
   readonly onDate?: (date: string | undefined) => void;
@@ -117,9 +111,7 @@ export class HttpTransport implements Transport {
     );
   }
 
-  /**
-   * Later calls use new connections. Calls in progress finish on the old ones, which then time out.
-   */
+  /** Later calls use new connections. Calls in flight finish on the old ones, which time out. */
   reconnect(): void {
     this.#generation++;
   }
@@ -232,7 +224,7 @@ export class HttpTransport implements Transport {
         }
       };
       const timer = clock.after(timeoutMs, () =>
-        fail(`no answer within ${Math.round(timeoutMs)} ms`),
+        fail(`no response within ${Math.round(timeoutMs)} ms`),
       );
       signal?.addEventListener('abort', onAbort);
       pool.acquire(start);
@@ -272,10 +264,7 @@ export class HttpTransport implements Transport {
   }
 }
 
-/**
- * Parses NDJSON with back-pressure. Ends with the response, at an invalid line, or after
- * `silenceMs` without a byte.
- */
+/** Parses NDJSON with back-pressure. Also ends at an invalid line, or after `silenceMs` idle. */
 function readLines<Line>(
   response: IncomingMessage,
   clock: Clock,

@@ -6,16 +6,10 @@ import type { TlsOptions, Trust } from './pool.js';
 
 export type { TlsOptions, Trust };
 
-/**
- * For this server name a manager presents its certificate from the cluster's own CA, even if
- * it has another one for browsers.
- */
+/** The server name (SNI) for which a manager presents its certificate from the cluster's CA. */
 export const CLUSTER_NAME = 'manager.quorate.internal';
 
-/**
- * The CA of a cluster issues server certificates only to its managers. So a server with such
- * a certificate is a manager, whatever its address is.
- */
+/** Ignores the address, because the cluster's CA issues server certificates only to managers. */
 export function isManager(_host: string, certificate: PeerCertificate): Error | undefined {
   if (parseCertificateSubject(certificate.subjectaltname)?.kind === 'manager') return undefined;
   return new QuorateError(

@@ -12,10 +12,7 @@ export interface WaitOptions {
   readonly timeout?: number | string;
 }
 
-/**
- * The task did not finish within the time that its caller was ready to wait. The task itself
- * continues.
- */
+/** The task did not finish within the caller's timeout. The task itself continues. */
 export class WaitTimeoutError extends Error {
   readonly code = 'waitTimeout';
   /** The last known state of the task, or null. */
@@ -42,7 +39,7 @@ interface WaiterOptions {
   readonly clock: Clock;
   readonly timeoutMs: number;
   readonly attemptMs: number;
-  /** Long-polls a task: answers when it is finished, or after `waitMs`. */
+  /** Long-polls a task: resolves when it is finished, or after `waitMs`. */
   readonly poll: (id: string, waitMs: number, limits: RetryLimits) => Promise<TaskView>;
 }
 

@@ -2,9 +2,7 @@ import type { Problem } from '../protocol/errors.js';
 import type { ResponseOf, BodyOf, ParamsOf, QueryOf } from '../protocol/http.js';
 import { type JsonRoute, routes } from '../protocol/routes.js';
 
-/**
- * The code is `unreachable` without a response, otherwise that of the problem (protocol/errors.ts).
- */
+/** `code` is `unreachable` without a response, otherwise one from protocol/errors.ts. */
 export class ApiError extends Error {
   readonly code: string;
   constructor(code: string, detail: string) {

@@ -16,10 +16,7 @@ import { Tasks } from './views/tasks.js';
 
 const POLL_MS = 2000;
 const MAX_EVENTS = 30;
-/**
- * The types of events that are listed. Ordinary events of tasks are not: there can be thousands a
- * second.
- */
+/** The event types that are listed. Ordinary task events can come by the thousand per second. */
 const EVENT_TYPES =
   'task.failed,node.ready,node.draining,node.lost,node.removed,handler,cluster.paused,cluster.active,schedule.active,schedule.paused,schedule.removed,manager,timeline';
 /** Errors that another token can fix. */
@@ -46,7 +43,7 @@ export function App() {
   if (error !== null && AUTH_ERRORS.has(error.code))
     return (
       <Login
-        why={error}
+        error={error}
         done={() => {
           caller.refresh();
           void refresh();
@@ -158,7 +155,7 @@ function StaleBanner({
     <div role="status" class="trouble">
       {error.code === 'unreachable' ? (
         <>
-          <b>This manager does not answer.</b> {old} The page reconnects by itself.{' '}
+          <b>This manager does not respond.</b> {old} The page reconnects by itself.{' '}
           {others.length > 0 && (
             <>
               Other managers:{' '}
@@ -205,10 +202,7 @@ function useOverview() {
   return { ...state, since: since.current, refresh };
 }
 
-/**
- * Returns recent events, newest first. A hidden page has no connection, and continues after its
- * last event when it is visible again.
- */
+/** Returns recent events, newest first. A hidden page disconnects, and catches up when visible. */
 function useRecentEvents(loggedIn: boolean): {
   readonly events: readonly EventView[];
   readonly live: boolean;

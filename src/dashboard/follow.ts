@@ -11,17 +11,11 @@ const RETRY_MS = 1000;
 export interface StreamListener {
   /** Called with new events, in order. */
   onEvents(events: readonly EventView[]): void;
-  /**
-   * Called with true when data arrives, and with false when the stream breaks. It then continues
-   * after the last event.
-   */
+  /** Called with true when data arrives, and with false when the stream breaks. */
   live(now: boolean): void;
 }
 
-/**
- * Reads events until `signal` aborts, and reconnects after errors. Only events that the record no
- * longer has are skipped.
- */
+/** Reads events until `signal` aborts, reconnecting after errors. Skips only compacted events. */
 export async function follow(
   filter: { readonly type?: string; readonly task?: string },
   listener: StreamListener,
@@ -41,9 +35,7 @@ export async function follow(
     try {
       const response = await fetch(
         `${routes.watchEvents.path}${formatQuery({ ...filter, after })}`,
-        {
-          signal: broken.signal,
-        },
+        { signal: broken.signal },
       );
       if (response.status === 410)
         after = ((await response.json()) as { readonly cursor?: string }).cursor;

@@ -11,10 +11,7 @@ export interface QueryState<Data> {
   refresh(): void;
 }
 
-/**
- * Waits until the page is visible. Browsers limit the connections to one manager over all tabs, so
- * hidden pages use none.
- */
+/** Hidden pages wait here, because browsers limit the connections to a host across all tabs. */
 export const untilVisible = async (): Promise<void> => {
   while (document.hidden)
     await new Promise((resolve) =>
@@ -56,11 +53,7 @@ export function useQuery<Name extends JsonRoute>(
     readonly key: string;
     readonly response: ResponseOf<Name> | null;
     readonly error: ApiError | null;
-  }>({
-    key,
-    response: null,
-    error: null,
-  });
+  }>({ key, response: null, error: null });
   const latest = useRef(0);
   const refresh = useCallback(async (): Promise<void> => {
     const sequence = ++latest.current;

@@ -1,9 +1,6 @@
 import { useEffect, useState } from 'preact/hooks';
 
-/**
- * The view and its filters, stored in the address after the #, so that a link shows others the
- * same.
- */
+/** The view and its filters, stored in the URL fragment so that links can be shared. */
 export interface HashLocation {
   /** For example `tasks`, or `tasks` and an id. */
   readonly path: readonly string[];

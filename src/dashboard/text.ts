@@ -86,7 +86,6 @@ const EVENT_TEXT: { readonly [type: string]: string } = {
   'manager.changed': 'was changed',
 };
 
-/** Describes what happened. */
 export const describeEvent = ({ type, action }: EventView): string =>
   type === 'manager.changed'
     ? action.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)

@@ -2,7 +2,6 @@ import type { Role } from '../model/access.js';
 import type { EventView } from '../protocol/events.js';
 import type { Overview } from '../protocol/overview-schemas.js';
 
-/** The properties of all views. */
 export interface ViewProps {
   readonly overview: Overview;
   /** Recent events, newest first. */

@@ -1,7 +1,4 @@
-/**
- * Each handler adds a series for each outcome. After this many handlers, all others share one name.
- * The names with brackets cannot be those of handlers.
- */
+/** Limits the number of series: further handlers share one name. No real name has brackets. */
 const MAX_HANDLERS = 50;
 const PROGRAMS = '(programs)';
 const OTHERS = '(others)';

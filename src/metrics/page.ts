@@ -19,10 +19,7 @@ export function createHistogram(
   return new Histogram({ name: `quorate_${name}`, help, buckets, labelNames, registers: [] });
 }
 
-/**
- * The standard `process_*` and `nodejs_*` metrics. Their monitors cannot be stopped, so all pages
- * of a process share them.
- */
+/** The `process_*` and `nodejs_*` metrics. All pages share them: their monitors cannot stop. */
 let processRegistry: Registry | null = null;
 
 function createProcessRegistry(): Registry {

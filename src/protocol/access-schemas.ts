@@ -20,13 +20,13 @@ export const TokenViewSchema = Type.Object({
 });
 export type TokenView = Static<typeof TokenViewSchema>;
 
-/** With `labels`, nodes that join with this worker token have exactly these labels. */
 const TokenSecret = Type.String({
   pattern: '^[a-z0-9]{40}$',
   description:
     'The secret part of the token, which must be random. A repeated request with the same secret returns the same token. Default: chosen by the manager',
 });
 
+/** With `labels`, nodes that join with this worker token have exactly these labels. */
 export const CreateTokenBodySchema = Type.Object(
   {
     name: Id,
@@ -55,10 +55,7 @@ export const CallerSchema = Type.Object({
 
 const Pem = Type.String({ maxLength: 4096, pattern: '^-----BEGIN ' });
 
-/**
- * The `name` is the server id of a manager, or the node id of a worker. `hosts` are the names and
- * addresses of a manager.
- */
+/** `name` is a manager's server id or a worker's node id. `hosts` are a manager's names and IPs. */
 export const CertificateBodySchema = Type.Object(
   {
     kind: Type.Enum(['manager', 'worker']),

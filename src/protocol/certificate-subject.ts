@@ -7,10 +7,7 @@ export interface CertificateSubject {
   readonly kind: 'manager' | 'worker';
   /** The server id of a manager, the node id of a worker. */
   readonly name: string;
-  /**
-   * The id of the token with which a worker got the certificate. Revoking the token also revokes
-   * the certificate. Empty for managers.
-   */
+  /** The id of the worker's join token, whose revocation revokes this too. Empty for managers. */
   readonly token: string;
 }
 
@@ -22,10 +19,7 @@ export const formatCertificateSubject = ({
 }: CertificateSubject): string =>
   `quorate:${clusterId}/${kind}/${name}${token === '' ? '' : `/${token}`}`;
 
-/**
- * Parses the alternative names of a certificate, in the format of Node.js. Returns null if the
- * certificate is not from a cluster's CA.
- */
+/** Parses Node.js's `subjectaltname`. Null if the certificate is not from a cluster's CA. */
 export function parseCertificateSubject(
   alternativeNames: string | undefined,
 ): CertificateSubject | null {

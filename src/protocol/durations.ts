@@ -6,10 +6,7 @@ const UNIT_MS: Readonly<Record<string, number>> = {
   d: 86_400_000,
 };
 
-/**
- * Parses `250ms`, `30s`, `5m`, `2h`, `1d`, `1m30s` or `0` into whole milliseconds. Returns NaN for
- * other texts, and for values that are too large.
- */
+/** Parses `250ms`, `1m30s`, `2h`, `1d` or `0` into milliseconds. NaN if invalid or too large. */
 export function parseDurationMs(text: string): number {
   if (text === '0') return 0;
   if (!/^(\d+(\.\d+)?(ms|s|m|h|d))+$/.test(text)) return Number.NaN;

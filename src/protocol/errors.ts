@@ -53,10 +53,7 @@ export type ErrorCode = keyof typeof ERROR_STATUS;
 export const TOKEN_HINT =
   "the option 'token' of QuorateClient and Worker; on the command line --token-file FILE, or quorate login";
 
-/**
- * Rejections that depend on the caller's token or address, not on its request. Another try cannot
- * succeed until a person changes these.
- */
+/** Errors caused by the caller's token or address. No retry can succeed until these change. */
 const PERMANENT_CODES: ReadonlySet<string> = new Set<ErrorCode>([
   'tokenMissing',
   'tokenInvalid',
@@ -88,15 +85,12 @@ export function problem(
   retryAfterMs?: number,
   cursor?: string,
 ): Problem {
-  const base = {
+  return {
     type: `urn:quorate:error:${code}`,
     title: TITLE[code],
     status: ERROR_STATUS[code],
     code,
     detail,
-  };
-  return {
-    ...base,
     ...(retryAfterMs === undefined ? {} : { retryAfterMs }),
     ...(cursor === undefined ? {} : { cursor }),
   };
@@ -150,10 +144,7 @@ const TITLE: Record<ErrorCode, string> = {
   internal: 'Something unexpected happened',
 };
 
-/**
- * An error with a stable code. The handlers of the API throw it, and the client throws it again for
- * its caller.
- */
+/** An error with a stable code. API handlers throw it, and the client rethrows it. */
 export class QuorateError extends Error {
   readonly code: ErrorCode;
   readonly retryAfterMs: number | null;
@@ -170,10 +161,7 @@ export class QuorateError extends Error {
   }
 }
 
-/**
- * The requested events were deleted. `cursor` is the position to begin again. The events before it
- * are lost for this reader.
- */
+/** The requested events were deleted. `cursor` is the oldest position that can still be read. */
 export class CompactedError extends QuorateError {
   readonly cursor: string;
   constructor(detail: string, cursor: string) {

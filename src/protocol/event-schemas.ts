@@ -4,10 +4,7 @@ import { Id } from './schemas.js';
 
 const TextOrNull = Type.Union([Type.String(), Type.Null()]);
 
-/**
- * An event: who did what to which entity. `type` names the event: task.succeeded, node.lost,
- * token.removed.
- */
+/** Who did what to which entity. `type` is, for example, task.succeeded or node.lost. */
 export const AuditEventSchema = Type.Object({
   revision: Type.Integer(),
   index: Type.Integer(),

@@ -11,10 +11,7 @@ export type EventView = AuditEvent & { readonly cursor: string };
  */
 export type EventsEnd = 'shuttingDown' | 'slow' | 'compacted' | 'upToDate';
 
-/**
- * A line of the stream. A heartbeat (`beat`) means that there are no more matching events before
- * its cursor.
- */
+/** A line of the stream. A heartbeat means that all events before its cursor have been sent. */
 export type EventLine =
   | EventView
   | { readonly type: 'heartbeat'; readonly cursor: string }

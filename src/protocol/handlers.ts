@@ -11,8 +11,8 @@ export interface HandlerContext {
   /** 1 for the first try. */
   readonly attempt: number;
   /**
-   * Aborted when the attempt must stop. The reason is a StoppedError. After the grace of the task
-   * the attempt counts as ended, even if the handler still runs.
+   * Aborted when the attempt must stop. The reason is a StoppedError. After `stopTimeout` the
+   * attempt counts as finished, even if the handler still runs.
    */
   readonly signal: AbortSignal;
   /** The ids of its devices, by kind. No other attempt uses them until this one ends. */
@@ -28,10 +28,7 @@ export interface HandlerContext {
   readonly log: (text: string) => void;
 }
 
-/**
- * A schema of any library that implements https://standardschema.dev, such as zod, valibot and
- * arktype.
- */
+/** A schema of any library that implements https://standardschema.dev, such as zod or valibot. */
 export interface StandardSchema<Input = unknown, Output = Input> {
   readonly '~standard': {
     readonly version: 1;
@@ -88,10 +85,7 @@ type HandlerResult<Entry> = Entry extends { readonly run: (...args: never[]) => 
 // biome-ignore lint/suspicious/noConfusingVoidType: a handler that returns nothing has this type
 type Nothing = undefined | void;
 type Unserializable = ((...args: never[]) => unknown) | symbol;
-/**
- * The type of a value after it was written as JSON and parsed: a Date is a string, and undefined is
- * null.
- */
+/** The type of a value after a JSON round trip: a Date is a string, and undefined is null. */
 export type AsJson<Value> = 0 extends 1 & Value
   ? Value
   : unknown extends Value
@@ -112,10 +106,7 @@ export type AsJson<Value> = 0 extends 1 & Value
                 }
               : never;
 
-/**
- * The schema of a handler rejected an input. The task fails at once, because another try would be
- * rejected, too.
- */
+/** A handler's schema rejected an input. The task fails at once, because no retry could help. */
 export class InvalidInputError extends Error {
   readonly code = 'invalidInput';
   readonly nonRetryable = true;

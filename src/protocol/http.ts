@@ -70,6 +70,9 @@ export interface Contract {
 const closed = { additionalProperties: false } as const;
 const none = Type.Object({}, closed);
 const byId = Type.Object({ id: Id }, closed);
+const Session = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER });
+const bySession = Type.Object({ session: Session }, closed);
+const RevisionSchema = Type.Object({ revision: Type.Integer() });
 const Consistency = Type.Optional(Type.Enum(['linearizable', 'stale']));
 const Limit = Type.Optional(Type.Integer({ minimum: 1, maximum: 1000 }));
 const Cursor = Type.Optional(Type.String({ maxLength: 512 }));
@@ -103,10 +106,7 @@ const TaskQuerySchema = Type.Object(
   closed,
 );
 
-/**
- * One contract for each route. The server's validation, the types of server and client, and the
- * OpenAPI document are derived from it.
- */
+/** The source of the server's validation, the types of both sides, and the OpenAPI document. */
 export const contracts = {
   submitTasks: {
     params: none,
@@ -165,12 +165,7 @@ export const contracts = {
     body: ScheduleBodySchema,
     response: ScheduleViewSchema,
   },
-  removeSchedule: {
-    params: byId,
-    query: none,
-    body: null,
-    response: Type.Object({ revision: Type.Integer() }),
-  },
+  removeSchedule: { params: byId, query: none, body: null, response: RevisionSchema },
   pauseSchedule: { params: byId, query: none, body: null, response: ScheduleViewSchema },
   resumeSchedule: { params: byId, query: none, body: null, response: ScheduleViewSchema },
   getCalendar: { params: none, query: read, body: null, response: CalendarSchema },
@@ -193,42 +188,21 @@ export const contracts = {
   },
   drainNode: { params: byId, query: none, body: null, response: NodeViewSchema },
   undrainNode: { params: byId, query: none, body: null, response: NodeViewSchema },
-  removeNode: {
-    params: byId,
-    query: none,
-    body: null,
-    response: Type.Object({ revision: Type.Integer() }),
-  },
+  removeNode: { params: byId, query: none, body: null, response: RevisionSchema },
   reportNode: {
     params: byId,
     query: none,
     body: ReportsBodySchema,
     response: ReportsResponseSchema,
   },
-  leaveNode: {
-    params: byId,
-    query: none,
-    body: Type.Object(
-      { session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }) },
-      closed,
-    ),
-    response: Type.Object({ revision: Type.Integer() }),
-  },
+  leaveNode: { params: byId, query: none, body: bySession, response: RevisionSchema },
   heartbeatNodes: {
     params: none,
     query: none,
     body: HeartbeatsBodySchema,
-    response: Type.Object({ revision: Type.Integer() }),
+    response: RevisionSchema,
   },
-  watchAssignments: {
-    params: byId,
-    query: Type.Object(
-      { session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }) },
-      closed,
-    ),
-    body: null,
-    response: null,
-  },
+  watchAssignments: { params: byId, query: bySession, body: null, response: null },
   getLeader: {
     params: none,
     query: Type.Object({ cluster: Type.Optional(Type.String({ maxLength: 128 })) }, closed),
@@ -280,7 +254,7 @@ export const contracts = {
     params: none,
     query: none,
     body: RecoveryKeyBodySchema,
-    response: Type.Object({ revision: Type.Integer() }),
+    response: RevisionSchema,
   },
   listAuditEvents: {
     params: none,
@@ -304,7 +278,7 @@ export const contracts = {
     query: Type.Object(
       {
         ...EventFilterFields,
-        /** The cursor of the last known event. Without it and `sinceMs`, the stream begins now. */
+        /** The cursor of the last known event. Without it and `since`, the stream begins now. */
         after: Cursor,
         since: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
         /** With `no` the stream ends after the newest event. */
@@ -334,7 +308,7 @@ export const contracts = {
     params: none,
     query: none,
     body: RecordCertificateBodySchema,
-    response: Type.Object({ revision: Type.Integer() }),
+    response: RevisionSchema,
   },
   rotateCa: { params: none, query: none, body: null, response: CaResponseSchema },
   pruneCa: { params: none, query: none, body: null, response: CaResponseSchema },

@@ -1,7 +1,4 @@
-/**
- * Names of container images. The grammar is in reference.go of
- * https://github.com/distribution/reference.
- */
+/** Image names, by the grammar in reference.go of https://github.com/distribution/reference. */
 
 const HOST =
   '(?:[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?(?:\\.[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?)*|\\[[A-Fa-f0-9:]+\\])(?::[0-9]+)?';
@@ -12,10 +9,7 @@ const DIGEST = /^[A-Za-z][A-Za-z0-9]*(?:[-_+.][A-Za-z][A-Za-z0-9]*)*:[0-9a-fA-F]
 export const MAX_IMAGE_CHARS = 512;
 const MAX_NAME_CHARS = 255;
 
-/**
- * Returns what is wrong with the name of an image, or null for a valid one (`alpine`,
- * `ghcr.io/team/app:1.2`, `app@sha256:...`).
- */
+/** Returns a validation error, or null for a name such as `alpine` or `ghcr.io/team/app:1.2`. */
 export function validateImageName(image: string): string | null {
   const shown = JSON.stringify(image.slice(0, 200));
   if (/^\w+:\/\//.test(image))

@@ -10,17 +10,11 @@ const outputFields = { output, outputSegments, outputBase64 };
 /** How much of the output stays with a result. */
 export const MAX_OUTPUT_TAIL_BYTES = 65_536;
 
-/**
- * A position in the log of a task: `from` bytes after the beginning of the attempt with this epoch,
- * or of the first one after it.
- */
+/** A log position: `from` bytes into the attempt with this epoch, or the first one after it. */
 const LogOffsetSchema = Type.Object({ epoch: Offset, from: Offset }, closed);
 export type LogOffset = Static<typeof LogOffsetSchema>;
 
-/**
- * A chunk of the log of a task. The log is the output of all attempts in order. A chunk belongs to
- * one attempt.
- */
+/** A chunk of one attempt's output. A task's log is the output of all its attempts in order. */
 export const LogPageSchema = Type.Object({
   /** The state of the task, as the responding manager knows it. */
   state: TaskStateSchema,
@@ -49,10 +43,7 @@ export interface LogRequest extends LogOffset {
   readonly waitMs: number;
 }
 
-/**
- * `finished` means that the attempt has finished, and this is the end of its output. null means
- * that the worker has no output of this attempt.
- */
+/** `finished` marks the end of the attempt's output. Null if the worker has no output of it. */
 export const LogResponseSchema = Type.Union([
   Type.Object({ from: Offset, to: Offset, ...outputFields, finished: Type.Boolean() }, closed),
   Type.Null(),

@@ -1,10 +1,9 @@
 import { type Static, Type } from 'typebox';
-import { Id } from './schemas.js';
+import { Id, Nullable } from './schemas.js';
 
 /** The schemas for managers: their identity, their addresses, and how one joins. */
 
 const closed = { additionalProperties: false } as const;
-const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 /** host:port */
 const PeerAddress = Type.String({ minLength: 3, maxLength: 300 });
 /** Base URL */
@@ -26,10 +25,7 @@ export const ManagerIdentitySchema = Type.Object({
   timeline: Nullable(Type.String()),
   peer: Type.String(),
   api: Type.String(),
-  /**
-   * For a manager without a cluster: the manager that will bootstrap it, those of
-   * --initial-cluster, and what this one waits for.
-   */
+  /** Until it has a cluster: who will bootstrap it, --initial-cluster, and what it waits for. */
   bootstrapper: Nullable(Type.String()),
   initialCluster: Type.Array(Type.String()),
   waitsFor: Nullable(Type.String()),
@@ -41,10 +37,7 @@ export const JoinBodySchema = Type.Object(
   {
     clusterId: Id,
     name: Id,
-    /**
-     * The first 32 hexadecimal digits of the SHA-256 of a secret that the joining disk chooses
-     * once.
-     */
+    /** The first 32 hex digits of the SHA-256 of a secret that the joining disk chooses once. */
     key: Id,
     peer: PeerAddress,
     api: ApiAddress,
@@ -83,10 +76,7 @@ export const ManagersResponseSchema = Type.Object({
 export type ManagersResponse = Static<typeof ManagersResponseSchema>;
 
 export const MoveManagerBodySchema = Type.Object({ peer: PeerAddress, api: ApiAddress }, closed);
-/**
- * `ok` means that the cluster keeps working without the manager. Otherwise `code` and `reason` say
- * why not.
- */
+/** `ok` if the cluster keeps working without the manager. Else `code` and `reason` say why not. */
 export const OkToStopResponseSchema = Type.Object({
   ok: Type.Boolean(),
   code: Nullable(Type.String()),

@@ -1,9 +1,6 @@
 import { distance as editDistance } from 'fastest-levenshtein';
 
-/**
- * Returns the known word that is most similar to `word`, or null if none is similar. Ignores case
- * and separators.
- */
+/** Returns the most similar known word, or null if none is close. Ignores case and separators. */
 export function nearest(word: string, known: readonly string[]): string | null {
   const target = normalize(word);
   let found: string | null = null;

@@ -10,9 +10,9 @@ export interface Route {
   /** In the format of fastify: /v1/tasks/:id */
   readonly path: string;
   /**
-   * Which manager answers. leader: only the leader, and the others forward the request. any: every
+   * Which manager responds. leader: only the leader, and the others forward the request. any: every
    * manager, from its own copy of the state. local: each manager, about itself. A read with
-   * `consistency=stale` is always answered by the manager that gets it.
+   * `consistency=stale` is always served by the manager that gets it.
    */
   readonly where: 'leader' | 'any' | 'local';
   /**
@@ -462,11 +462,8 @@ export const routes = {
 } as const satisfies Record<string, Route>;
 
 export type RouteName = keyof typeof routes;
-/** The routes that answer with a JSON value, not with a stream. */
+/** The routes that respond with a JSON value, not with a stream. */
 export type JsonRoute = Exclude<RouteName, 'watchAssignments' | 'watchEvents' | 'getBackup'>;
 
-/**
- * A follower that forwards a request to the leader sets this header to 1, so that it is not
- * forwarded twice.
- */
+/** Set to 1 by a follower that forwards a request, so that it is not forwarded twice. */
 export const FORWARDED_HEADER = 'x-quorate-forwarded';

@@ -210,9 +210,7 @@ const OptionSchemas = {
       ),
       Type.Null(),
     ],
-    {
-      description: 'At most one task with this key is unfinished at a time',
-    },
+    { description: 'At most one task with this key is unfinished at a time' },
   ),
   labels: Labels,
   devices: Devices,
@@ -253,10 +251,7 @@ const OptionViewSchemas = {
   }),
 };
 
-/**
- * The task that a client submits. Everything but `run` has a default. Without an id the cluster
- * chooses one (UUID v7).
- */
+/** A task to submit. Everything but `run` has a default; the default id is a new UUID v7. */
 export const TaskRequestSchema = Type.Object(
   { id: Type.Optional(Id), run: RunSchema, ...Type.Partial(Type.Object(OptionSchemas)).properties },
   closed,
@@ -389,15 +384,9 @@ export const NodeViewSchema = Type.Object({
   /** HOST:PORT of the metrics of its worker, or null. */
   metrics: Nullable(Type.String()),
   tasks: Type.Integer(),
-  /**
-   * How long a handler has blocked the worker's main loop, or 0. null if not known (a stale read of
-   * a follower).
-   */
+  /** How long a handler has blocked the worker's main loop, or 0. Null in a follower's view. */
   busyMs: Nullable(Type.Integer()),
-  /**
-   * The token with which it joined, even if that has expired. null if it needed none, or if the
-   * token was revoked.
-   */
+  /** The token that it joined with, even if expired. Null if it needed none, or it was revoked. */
   joinToken: Nullable(Type.Object({ id: Type.String(), name: Type.String() })),
   incarnation: Type.String(),
   session: Type.Integer(),
@@ -435,10 +424,7 @@ export const PurgeResponseSchema = Type.Object({ purged: Type.Integer(), more: T
 export const PausesResponseSchema = Type.Object({ paused: PausesSchema });
 export type PausesResponse = Static<typeof PausesResponseSchema>;
 
-/**
- * The cluster version in effect. `release` is the oldest release that can read the log. `next`
- * takes effect at `at`.
- */
+/** The version in effect, the oldest `release` that can read the log, and the planned `next`. */
 export const ClusterVersionSchema = Type.Object({
   number: Type.Integer(),
   release: Type.String(),
@@ -559,9 +545,7 @@ export const ProblemSchema = Type.Object({
   retryAfterMs: Type.Optional(Type.Integer()),
 });
 
-/**
- * For http_sd_configs of Prometheus, which rejects the whole response if one value is not a string.
- */
+/** For http_sd_configs of Prometheus, which rejects the response if any value is not a string. */
 export const TargetsResponseSchema = Type.Array(
   Type.Object({
     targets: Type.Array(Type.String()),

@@ -1,7 +1,4 @@
-/**
- * Parses a size with a unit into bytes, or returns NaN. As in Kubernetes, `2G` is 2 * 1000^3 and
- * `2Gi` is 2 * 1024^3. A final `B` is optional.
- */
+/** Parses a size into bytes, or NaN. As in Kubernetes, `G` or `GB` is 1000^3 and `Gi` 1024^3. */
 export function parseBytes(text: string): number {
   const [, amount, prefix = '', binary] = /^(\d{1,15}(?:\.\d+)?)([KMGT])(i)?B?$/.exec(text) ?? [];
   return Math.round(

@@ -24,20 +24,14 @@ export function compareTimelines(
   return theirs.word === ours.word ? 'same' : 'stranger';
 }
 
-/**
- * A cluster and its newest known timeline. Clients and workers remember it, and reject managers of
- * any other.
- */
+/** A cluster and its newest known timeline. Clients and workers reject managers of any other. */
 export interface ClusterRef {
   readonly id: string;
   /** In the format of `formatTimeline`. */
   readonly timeline: string;
 }
 
-/**
- * older: `other` is in a timeline that is over. other: it is another cluster, or one that was
- * recovered independently.
- */
+/** older: `other` is in a past timeline. other: another cluster, or one recovered independently. */
 export function compareClusters(
   known: ClusterRef,
   other: ClusterRef,

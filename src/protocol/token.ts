@@ -1,18 +1,13 @@
 import { ROLES, type Role } from '../model/access.js';
 
-/**
- * The parts of a token: `quorate_ROLE_CLUSTER_ID_SECRET`, and `_AUTHORITY` if the cluster has TLS.
- */
+/** The parts of a token: `quorate_ROLE_CLUSTER_ID_SECRET`, and `_FINGERPRINT` with TLS. */
 export interface ParsedToken {
   readonly role: Role;
   /** Eight hexadecimal digits that are computed from the cluster's id. */
   readonly cluster: string;
   readonly id: string;
   readonly secret: string;
-  /**
-   * The first 32 hexadecimal digits of the SHA-256 of the CA's certificate. With it a client
-   * can check a manager at the first contact.
-   */
+  /** The first 32 hex digits of the CA certificate's SHA-256, to verify the first contact. */
   readonly caFingerprint: string | null;
 }
 

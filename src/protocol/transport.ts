@@ -4,20 +4,17 @@ import type { RouteName } from './routes.js';
 import type { Problem } from './errors.js';
 import type { AssignmentUpdate } from './worker-schemas.js';
 
-/** The manager did not answer. */
+/** The manager did not respond. */
 export interface Unreachable {
   readonly kind: 'unreachable';
   /** If false, the request did not reach the manager. */
   readonly sent: boolean;
   readonly reason: string;
-  /**
-   * Set if another try cannot succeed, because the manager belongs to another cluster or does not
-   * use TLS.
-   */
+  /** Set if no retry can succeed: the manager belongs to another cluster, or does not use TLS. */
   readonly permanent?: Problem;
 }
 
-/** rejected: the manager answered with a problem document. */
+/** rejected: the manager responded with a problem document. */
 export type RequestResult<Name extends RouteName> =
   | { readonly kind: 'ok'; readonly response: ResponseOf<Name> }
   | { readonly kind: 'rejected'; readonly problem: Problem }
@@ -27,10 +24,7 @@ export interface RequestOptions {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal;
   readonly forwarded?: boolean;
-  /**
-   * The header of the original caller, if a manager forwards its call. Default: the header of the
-   * port.
-   */
+  /** The original caller's header, in a forwarded call. Default: the transport's own token. */
   readonly authorization?: string | null;
 }
 

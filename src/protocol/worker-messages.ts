@@ -70,9 +70,7 @@ export interface LeaderInfo {
 
 /** A connection that delivers texts in order, or breaks. */
 export interface Socket {
-  /**
-   * Calls `onWritten` when the text has left the memory of this process, or the connection broke.
-   */
+  /** Calls `onWritten` when the text has left this process, or the connection broke. */
   send(text: string, onWritten?: () => void): void;
   /** Sends buffered messages now. Absent if the socket does not buffer. */
   flush?(): void;

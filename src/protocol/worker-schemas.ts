@@ -24,10 +24,7 @@ export const HeldAttemptSchema = Type.Object({
 });
 
 export const RegisterBodySchema = Type.Object({
-  /**
-   * The cluster of the worker's last registration. Managers of another cluster or an old timeline
-   * reject the worker.
-   */
+  /** From the last registration. Managers of another cluster or an old timeline reject it. */
   cluster: Type.Optional(ClusterRefSchema),
   id: Id,
   /** What the worker can run. If it is missing, the worker gets all types of tasks. */
@@ -40,10 +37,7 @@ export const RegisterBodySchema = Type.Object({
   secrets: Type.Optional(
     Type.Unsafe<readonly string[]>(Type.Array(SecretName, { maxItems: 10_000 })),
   ),
-  /**
-   * Whether programs are limited to the memory and CPU time that they asked for. Default:
-   * false.
-   */
+  /** Whether programs are limited to the memory and CPU that they asked for. Default: false. */
   limits: Type.Optional(Type.Boolean()),
   /** HOST:PORT of its metrics. */
   metrics: Type.Optional(Type.String({ pattern: '^[^\\s/@]+:\\d{1,5}$', maxLength: 300 })),
@@ -88,10 +82,7 @@ export const ReportItemSchema = Type.Union([
   Type.Object({
     taskId: Id,
     epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
-    /**
-     * released: the worker could not finish the attempt, for example because it stops. The task
-     * does not lose an attempt.
-     */
+    /** released: the worker gave up the attempt, as in a shutdown. It does not count. */
     state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released']),
     result: Type.Optional(ReportedResultSchema),
   }),
@@ -129,10 +120,7 @@ export interface Assignment extends RunOptions {
     | ExecRun
     | ContainerRun
     | { readonly type: 'handler'; readonly name: string; readonly input: unknown };
-  /**
-   * The limits for a program or container. Missing if the task asked for no memory and no processor
-   * time.
-   */
+  /** The limits for a program or container. Missing if the task asked for no memory or CPU. */
   readonly resources?: Resources;
   /** Missing if the task needs no devices. */
   readonly devices?: DeviceCounts;
@@ -171,10 +159,7 @@ export type AssignmentUpdate =
       readonly reason: 'leadershipMoved' | 'sessionSuperseded' | 'nodeRemoved' | 'shuttingDown';
       readonly leader: string | null;
     };
-/**
- * cancelled: the worker stops the attempt, and reports `cancelled`. superseded: it stops the
- * attempt without a report.
- */
+/** The worker stops the attempt. It reports a cancelled one, but not a superseded one. */
 export interface StopRequest {
   readonly taskId: string;
   readonly epoch: number;

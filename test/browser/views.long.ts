@@ -216,7 +216,7 @@ t.test(
     const { page: direct } = await openPage(browser, local.addressOf(before));
     for (const page of [passed, direct]) await page.getByText(/live, .* leads/).waitFor();
     await cluster.killLeader();
-    await direct.getByText('This manager does not answer.').waitFor();
+    await direct.getByText('This manager does not respond.').waitFor();
     t.equal(await direct.getByRole('status').getByRole('link').count(), 2, 'it names the others');
     await client.submit({
       id: 'after',

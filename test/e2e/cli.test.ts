@@ -410,14 +410,14 @@ t.test('the CLI commands', async (t) => {
     t.match(many.stderr, /line 604: .*odd/);
     t.match(
       many.stderr,
-      /1,203 lines read, 1,200 tasks submitted, 0 known before, 3 refused, 1,200 finished, 0 of them without success/,
+      /1,203 lines read, 1,200 tasks submitted, 0 known before, 3 rejected, 1,200 finished, 0 of them without success/,
     );
     t.equal(many.stdout.split('\n').filter((line) => line.endsWith('succeeded')).length, 1200);
     const again = await cli(t, ['submit', '--file', '-'], {
       managers: cluster.local.addresses,
       input: good.join('\n'),
     });
-    t.match(again, { code: 0, stderr: /1,200 known before, 0 refused/ });
+    t.match(again, { code: 0, stderr: /1,200 known before, 0 rejected/ });
     t.match(await cluster.cli('submit', '--file', '/no/such/file'), {
       code: 2,
       stderr: /^error \[usage\]: --file \/no\/such\/file: /m,
@@ -489,7 +489,7 @@ t.test('the CLI commands', async (t) => {
       stdout: /broken-1[\s\S]*broken-2[\s\S]*broken-3/,
       stderr: /3 tasks would be tried again/,
     });
-    t.match(await cluster.cli(...chosen), { code: 0, stderr: /3 tasks tried again, 0 refused/ });
+    t.match(await cluster.cli(...chosen), { code: 0, stderr: /3 tasks tried again, 0 rejected/ });
     for (const id of ids) t.match(await cluster.client.waitFor(id), { state: 'succeeded' });
     t.match(await cluster.cli('retry', 'broken-1'), {
       code: 5,
@@ -518,7 +518,7 @@ t.test('the CLI commands', async (t) => {
       stdout: /vain-1[\s\S]*vain-2/,
       stderr: /2 tasks would be cancelled/,
     });
-    t.match(await cluster.cli(...chosen), { code: 0, stderr: /2 tasks cancelled, 0 refused/ });
+    t.match(await cluster.cli(...chosen), { code: 0, stderr: /2 tasks cancelled, 0 rejected/ });
     t.match(await cluster.client.getTask('vain-2'), { state: 'cancelled' });
     t.match(await cluster.client.getTask('spared'), { state: 'pending' });
     t.match(await cluster.cli('cancel', 'spared'), { code: 0 });
@@ -662,7 +662,10 @@ t.test('the CLI commands', async (t) => {
       code: 0,
       stderr: /3,000 tasks submitted/,
     });
-    t.match(await leftBy(['submit', '--file', '-'], '{"run":1}'), { code: 1, stderr: /1 refused/ });
+    t.match(await leftBy(['submit', '--file', '-'], '{"run":1}'), {
+      code: 1,
+      stderr: /1 rejected/,
+    });
     t.match(
       await leftBy(['cancel', 'with-env', 'nobody']),
       { code: /[45]/, stderr: /nobody/ },

@@ -106,7 +106,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   const first = (addresses[0] as string).replace('https://', '');
   t.match(
     await operator.run('init', '--data-dir', operator.dataOf('m1'), '--out', operator.tokenFile),
-    { code: 0, stdout: /founds cluster/ },
+    { code: 0, stdout: /bootstraps cluster/ },
   );
   t.match(await operator.run('init', '--data-dir', operator.dataOf('m1')), {
     code: 2,

@@ -95,7 +95,7 @@ export class SimCallPort implements Transport {
       );
       if (connection.over) return;
       timer = this.#process.at(options.timeoutMs, 'callTimeout', () =>
-        connection.breakNow(`no answer within ${options.timeoutMs} ms`),
+        connection.breakNow(`no response within ${options.timeoutMs} ms`),
       );
       connection.request(route, input, (server, parsed) => {
         const handler = (server.handlers as unknown as Record<string, AnyHandler>)[

@@ -59,7 +59,7 @@ export const command = (): Command =>
         let shown = 0;
         let more = false;
         const limit = max === 0 ? 1000 : Math.min(max + 1, 1000);
-        for await (const change of client.audit({
+        for await (const event of client.audit({
           ...filter,
           ...since,
           ...(people ? { of: 'people' } : {}),
@@ -70,8 +70,8 @@ export const command = (): Command =>
             break;
           }
           shown += 1;
-          if (flags.json === true) printJson(change);
-          else found.push(change);
+          if (flags.json === true) printJson(event);
+          else found.push(event);
         }
         if (flags.json === true) return;
         if (found.length === 0)
@@ -95,14 +95,14 @@ const COLUMNS: readonly Column[] = [
   { title: 'AFTER' },
 ];
 
-const formatAuditTable = (changes: readonly AuditEvent[]): string =>
+const formatAuditTable = (events: readonly AuditEvent[]): string =>
   formatTable(
     COLUMNS,
-    changes.map(({ at, actor, action, kind, id: about, node, before, after }) => [
+    events.map(({ at, actor, action, kind, id, node, before, after }) => [
       formatTime(at),
       sanitize(actor ?? '-'),
       sanitize(action),
-      sanitize(`${kind} ${about}`.trim()),
+      sanitize(`${kind} ${id}`.trim()),
       node ?? '-',
       before === null ? '-' : colorizeState(before),
       after === null ? '-' : colorizeState(after),

@@ -36,13 +36,13 @@ export const command = (): Command =>
       const bytes = await withProgress('backup', async (onBytes) =>
         saveBackup(file, await downloadBackup(flags), onBytes),
       );
-      const { header: head } = await openBackup(file);
-      if (flags.json === true) printJson(toJson(file, bytes, head));
+      const { header } = await openBackup(file);
+      if (flags.json === true) printJson(toJson(file, bytes, header));
       else
         print(
-          `${file}: ${formatSize(bytes)}, ${formatTaskCounts(head)}, revision ${head.meta.index}`,
+          `${file}: ${formatSize(bytes)}, ${formatTaskCounts(header)}, revision ${header.meta.index}`,
         );
-      if (head.tls && head.cas === null) printStderr(NO_KEY);
+      if (header.tls && header.cas === null) printStderr(NO_KEY);
     })
     .addCommand(inspect())
     .addCommand(newKey());
@@ -53,12 +53,12 @@ const inspect = (): Command =>
     .argument('<file>')
     .addOption(jsonOption())
     .action(async (file: string, _flags: unknown, self: Command) => {
-      const { header: head, bytes } = await withProgress('checking', (onBytes) =>
+      const { header, bytes } = await withProgress('checking', (onBytes) =>
         openBackup(file, onBytes),
       ).catch(rethrowReadError(file));
       if (self.optsWithGlobals<{ readonly json?: boolean }>().json === true)
-        printJson(toJson(file, bytes, head));
-      else print(formatBackup(head, bytes));
+        printJson(toJson(file, bytes, header));
+      else print(formatBackup(header, bytes));
     });
 
 const newKey = (): Command =>
@@ -104,7 +104,7 @@ const NO_KEY =
 async function downloadBackup(flags: ClusterFlags): Promise<AsyncIterable<Uint8Array>> {
   const idleTimeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
   let rejection: QuorateError | null = null;
-  const { managers, pass: credentials } = resolveTarget(flags);
+  const { managers, credentials } = resolveTarget(flags);
   for (const address of managers) {
     const response = await download(address, 'getBackup', idleTimeoutMs, credentials);
     if (response.kind === 'ok') return response.bytes;
@@ -145,18 +145,18 @@ const formatSize = (bytes: number): string =>
 
 const sum = ({ tasks }: BackupHeader, states: readonly (keyof BackupHeader['tasks'])[]): number =>
   states.reduce((all, state) => all + tasks[state], 0);
-const countUnfinished = (head: BackupHeader): number =>
-  sum(head, ['pending', 'assigned', 'running']);
-const countFinished = (head: BackupHeader): number =>
-  sum(head, ['succeeded', 'failed', 'cancelled']);
-const formatTaskCounts = (head: BackupHeader): string =>
-  `${pluralize(countUnfinished(head), 'task')} not finished, ${pluralize(countFinished(head), 'finished one')}`;
+const countUnfinished = (header: BackupHeader): number =>
+  sum(header, ['pending', 'assigned', 'running']);
+const countFinished = (header: BackupHeader): number =>
+  sum(header, ['succeeded', 'failed', 'cancelled']);
+const formatTaskCounts = (header: BackupHeader): string =>
+  `${pluralize(countUnfinished(header), 'task')} not finished, ${pluralize(countFinished(header), 'finished one')}`;
 
-export const formatBackup = (head: BackupHeader, bytes: number): string =>
+export const formatBackup = (header: BackupHeader, bytes: number): string =>
   [
-    `Cluster ${head.clusterId}, timeline ${head.timeline}, as of revision ${head.meta.index}.`,
-    `Made ${formatTime(head.createdAt)} by manager ${head.createdBy} (Quorate ${head.version}); ${formatSize(bytes)}, complete.`,
-    `It holds ${formatTaskCounts(head)}.`,
+    `Cluster ${header.clusterId}, timeline ${header.timeline}, as of revision ${header.meta.index}.`,
+    `Made ${formatTime(header.createdAt)} by manager ${header.createdBy} (Quorate ${header.version}); ${formatSize(bytes)}, complete.`,
+    `It holds ${formatTaskCounts(header)}.`,
   ].join('\n');
 
 const toJson = (

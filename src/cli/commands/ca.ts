@@ -35,7 +35,7 @@ export function command(): Command {
     ).action((_flags: ClusterFlags, self: Command) => {
       const flags = mergeFlags(self);
       return show(flags, async (client) => {
-        assertNoLockout(resolveTarget(flags).pass, (await client.getCa()).certificates);
+        assertNoLockout(resolveTarget(flags).credentials, (await client.getCa()).certificates);
         return client.pruneCa();
       });
     }),

@@ -16,10 +16,7 @@ import { nearest } from '../../protocol/nearest.js';
 /** The module of a process that has a configuration. */
 interface ServiceModule {
   command(): Command;
-  /**
-   * Checks the flags without starting anything. Throws if the process would not start with them.
-   * Returns a summary.
-   */
+  /** Returns a summary, or throws if the process would not start with these flags. */
   check(flags: object): Promise<string>;
 }
 const SERVICES = {
@@ -60,8 +57,7 @@ async function check(file: string | undefined, { for: requested, json }: Flags):
   const origins = new Map<string, SettingOrigin>();
   try {
     const configuration = await loadConfiguration<object>(serviceCommand, { file, origins });
-    // The settings are shown even if the manager could not start, because its directory may be
-    // prepared later.
+    // Shown even if the manager could not start: its directory may be prepared later.
     show(listSettings(serviceCommand), configuration, json === true);
     const summary = await service.check(configuration.flags);
     if (json !== true)
@@ -73,10 +69,7 @@ async function check(file: string | undefined, { for: requested, json }: Flags):
   await warnAboutUnknownVariables();
 }
 
-/**
- * Returns the first process that knows all settings in the file. If there is none, the error of the
- * manager is shown.
- */
+/** Returns the first process that knows all settings in the file, or else the manager. */
 async function detectKind(file: string | undefined): Promise<Kind> {
   for (const kind of KINDS) {
     const serviceCommand = (await SERVICES[kind]()).command();

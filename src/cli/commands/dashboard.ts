@@ -29,7 +29,7 @@ export const command = (): Command =>
       const port = parseInteger(flags.port, '--port', 0, 65_535);
       // A rejected token is reported here, not in the browser.
       const listed = await withClient(flags, (client) => client.listManagers());
-      const { managers, pass: credentials } = resolveTarget(flags);
+      const { managers, credentials } = resolveTarget(flags);
       const all = [
         ...new Set([...managers, ...listed.managers.map(({ api }) => new URL(api).origin)]),
       ];

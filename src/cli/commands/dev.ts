@@ -96,10 +96,7 @@ export const command = (): Command =>
       throw new ExitError(code);
     });
 
-/**
- * @throws StorageError storageOpenFailed; UsageError if the directory has a cluster of another
- * size.
- */
+/** @throws StorageError storageOpenFailed; UsageError if it has a cluster of another size. */
 async function dataDirectory(
   flags: Flags,
   managers: number,
@@ -109,18 +106,18 @@ async function dataDirectory(
     if (flags.dataDir === undefined)
       return { path: mkdtempSync(join(path, 'quorate-dev-')), temporary: true };
     await createDirectory(path);
-    const note = join(path, 'dev.json');
-    const before = existsSync(note) ? parseManagerCount(readFileSync(note, 'utf8')) : managers;
+    const file = join(path, 'dev.json');
+    const before = existsSync(file) ? parseManagerCount(readFileSync(file, 'utf8')) : managers;
     if (before === null)
       throw new UsageError(
-        `--data-dir ${path}: ${note} does not have the number of managers; write {"managers":3} into it (the number of directories manager-N), or use another directory`,
+        `--data-dir ${path}: ${file} does not have the number of managers; write {"managers":3} into it (the number of directories manager-N), or use another directory`,
         'invalidConfig',
       );
     if (before !== managers)
       throw new UsageError(
         `--managers ${managers}: the data in ${path} belongs to ${before} managers; use --managers ${before}, or another directory`,
       );
-    writeFileSync(note, `${JSON.stringify({ managers })}\n`);
+    writeFileSync(file, `${JSON.stringify({ managers })}\n`);
     return { path, temporary: false };
   } catch (error) {
     throw error instanceof UsageError ? error : openFailed(path, error);
@@ -142,18 +139,17 @@ class DevCluster {
   readonly #directory: string;
   readonly #managers: Child[] = [];
   readonly #workers: Child[] = [];
-  readonly #startedMs = systemClock.nowMs();
+  readonly #startedAt = systemClock.nowMs();
   #client: QuorateClient | null = null;
   #ending = false;
   #printedTasks = '';
-  #printedMs = Number.NEGATIVE_INFINITY;
+  #printedAt = Number.NEGATIVE_INFINITY;
 
   constructor(flags: Flags, directory: string) {
     this.#flags = flags;
     this.#directory = directory;
   }
 
-  /** Prints an event. */
   report(event: string, line: string, more: Record<string, unknown> = {}): void {
     if (this.#flags.json === true) printJson({ event, at: systemClock.wallMs(), ...more });
     else
@@ -178,11 +174,7 @@ class DevCluster {
       this.report(
         'managerReady',
         `manager ${member.serverId}  serves ${member.address}  pid ${pid}`,
-        {
-          manager: member.serverId,
-          address: member.address,
-          pid,
-        },
+        { manager: member.serverId, address: member.address, pid },
       );
     }
     const addresses = members.map((member) => member.address);
@@ -190,7 +182,7 @@ class DevCluster {
     this.#client = new QuorateClient({ managers: addresses });
     const view = await this.#waitForLeader(this.#client);
     if (view === null || this.#ending) return;
-    this.#reportLeader(view, systemClock.nowMs() - this.#startedMs);
+    this.#reportLeader(view, systemClock.nowMs() - this.#startedAt);
     for (let index = 1; index <= workers; index += 1) {
       this.#workers.push(
         this.#start(`worker node-${index}`, [
@@ -237,11 +229,7 @@ class DevCluster {
       this.report(
         'processDied',
         `${colorize(process.stdout, 'red', `${name} (pid ${child.pid}) died`)}: ${formatExit(exit)}${child.lastLines()}`,
-        {
-          name,
-          pid: child.pid,
-          ...exit,
-        },
+        { name, pid: child.pid, ...exit },
       );
       if (this.#flags.json !== true)
         print(`          start it again with: quorate ${args.map(shellQuote).join(' ')}`);
@@ -268,10 +256,7 @@ class DevCluster {
     this.report(
       'leader',
       `manager ${view.leader ?? '?'}  ${colorize(process.stdout, 'green', 'leads')} in term ${view.term}${after}`,
-      {
-        manager: view.leader,
-        term: view.term,
-      },
+      { manager: view.leader, term: view.term },
     );
   }
 
@@ -284,18 +269,15 @@ class DevCluster {
         'bold',
         `ready: ${pluralize(this.#managers.length, 'manager')}, ${pluralize(this.#workers.length, 'worker')}; data in ${this.#directory}`,
       ),
-      {
-        managers: members.map((member) => member.address),
-        data: this.#directory,
-      },
+      { managers: members.map((member) => member.address), data: this.#directory },
     );
     if (this.#flags.json === true) return;
-    const provided =
+    const exportHint =
       addresses.split(',')[0] === DEFAULT_MANAGERS && currentContext() === null
         ? ''
         : `\n  export QUORATE_MANAGERS=${addresses}`;
     print(`
-Talk to it from another terminal:${provided}
+Talk to it from another terminal:${exportHint}
   quorate status
   quorate run -- echo hello
   quorate submit --handler sleep --input '{"ms":3000}' --wait
@@ -305,10 +287,7 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
 `);
   }
 
-  /**
-   * Polls the state of the cluster and prints changes. Ignores errors, because there may be no
-   * leader for a moment.
-   */
+  /** Polls the cluster and prints changes. Ignores errors, which any failover causes. */
   async #watch(client: QuorateClient, first: ClusterView): Promise<void> {
     let before = first;
     this.#printedTasks = JSON.stringify(first.tasks);
@@ -330,27 +309,24 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
       this.report(
         'nodes',
         `nodes  ${formatCount(view.nodes.ready)} ready, ${formatCount(view.nodes.draining)} draining, ${formatCount(view.nodes.lost)} lost`,
-        {
-          nodes: view.nodes,
-        },
+        { nodes: view.nodes },
       );
     }
     this.#reportTasks(view.tasks);
-    for (const notice of view.warnings)
-      if (!before.warnings.includes(notice)) this.report('notice', `notice  ${notice}`, { notice });
+    for (const warning of view.warnings)
+      if (!before.warnings.includes(warning))
+        this.report('notice', `notice  ${warning}`, { notice: warning });
   }
 
-  /**
-   * Prints the counts every few seconds while they change, and once when all tasks are finished.
-   */
+  /** Prints the counts every few seconds while they change, and when all tasks are finished. */
   #reportTasks(tasks: ClusterView['tasks']): void {
     const { pending, assigned, running, succeeded, failed, cancelled } = tasks;
     const text = JSON.stringify(tasks);
     const idle = pending + assigned + running === 0;
-    if (text === this.#printedTasks || (!idle && systemClock.nowMs() - this.#printedMs < TASKS_MS))
+    if (text === this.#printedTasks || (!idle && systemClock.nowMs() - this.#printedAt < TASKS_MS))
       return;
     this.#printedTasks = text;
-    this.#printedMs = systemClock.nowMs();
+    this.#printedAt = systemClock.nowMs();
     this.report(
       'tasks',
       `tasks  ${formatCount(pending)} pending, ${formatCount(assigned + running)} on nodes, ${formatCount(succeeded)} succeeded, ${formatCount(failed)} failed, ${formatCount(cancelled)} cancelled`,
@@ -358,10 +334,7 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
     );
   }
 
-  /**
-   * Stops all processes. Workers stop first, so that managers can accept their last reports.
-   * Returns whether all ended cleanly.
-   */
+  /** Stops workers, then managers, which accept their last reports. True if all exited cleanly. */
   async end(): Promise<boolean> {
     this.#ending = true;
     await this.#client?.close();
@@ -382,9 +355,7 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
     this.report(
       'ended',
       `all ${pluralize(this.#workers.length + this.#managers.length, 'process', 'processes')} ended${clean ? '' : ', not all of them cleanly'}`,
-      {
-        clean,
-      },
+      { clean },
     );
     return clean;
   }

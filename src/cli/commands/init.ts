@@ -53,7 +53,7 @@ async function init({ dataDir, out, recoveryKeyFile, json }: Flags): Promise<voi
     json === true,
     { event: 'prepared', cluster: clusterId, data: directory, ...secrets },
     [
-      `${directory} is ready. Its manager founds cluster ${clusterId} when you start it: quorate manager --data-dir ${directory}`,
+      `${directory} is ready. Its manager bootstraps cluster ${clusterId} when you start it: quorate manager --data-dir ${directory}`,
       ...lines,
     ].join('\n'),
   );

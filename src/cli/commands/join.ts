@@ -38,10 +38,10 @@ export const command = (): Command =>
     )
     .action(async (address: string, { dataDir, rejoin, witness, tokenFile, json }: Flags) => {
       const credentials = readCredentials(tokenFile);
-      const call = createHttpTransport(credentials);
+      const transport = createHttpTransport(credentials);
       try {
         const [first = ''] = parseManagerAddresses(address, 'ADDRESS', baseUrlFor(credentials));
-        const intent = await createJoinIntent(call, first, witness === true, systemRandom);
+        const intent = await createJoinIntent(transport, first, witness === true, systemRandom);
         const aside = rejoin === true ? await retireDirectory(dataDir) : null;
         const directory = await prepareDirectory(dataDir, intent);
         if (credentials.token !== undefined) writeJoinToken(directory, credentials.token);
@@ -52,6 +52,6 @@ export const command = (): Command =>
           `${directory} is ready. Its manager joins cluster ${cluster} when you start it: quorate manager --data-dir ${directory} --name NAME --listen HOST:PORT${aside === null ? '' : ` (its old data is in ${aside})`}`,
         );
       } finally {
-        await call.close();
+        await transport.close();
       }
     });

@@ -57,11 +57,11 @@ async function addContext(
     context ?? new URL(provided[0] as string).host.replace(/[^A-Za-z0-9._:-]/g, ''),
     'context',
   );
-  const call = createHttpTransport(credentials);
+  const transport = createHttpTransport(credentials);
   const client = new Client({
     managers: provided,
     requestTimeout: parseDurationFlag(requestTimeout, '--request-timeout'),
-    transport: call,
+    transport,
   });
   try {
     const caller = await client.whoAmI();
@@ -83,7 +83,7 @@ async function addContext(
     }
   } finally {
     await client.close();
-    await call.close();
+    await transport.close();
   }
 }
 

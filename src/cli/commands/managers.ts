@@ -111,14 +111,11 @@ function change(
     });
 }
 
-/**
- * Waits until `done` returns true, or for the timeout of the client. The change continues in any
- * case.
- */
+/** Waits until `done` returns true, or the client times out. The change continues in any case. */
 async function until(client: Client, done: (response: ManagersResponse) => boolean): Promise<void> {
-  const untilMs = systemClock.nowMs() + client.timeoutMs;
+  const deadlineAt = systemClock.nowMs() + client.timeoutMs;
   while (!done(await client.listManagers())) {
-    if (systemClock.nowMs() > untilMs) {
+    if (systemClock.nowMs() > deadlineAt) {
       printStderr(
         formatErrorMessage(
           'membershipChangeInProgress',
@@ -153,7 +150,8 @@ const add = (): Command =>
           const through =
             managers.find(({ role }) => role === 'leader') ?? managers.find(isConnected);
           // If this command needs a token, the new manager needs one with the role manager.
-          const token = resolveTarget(flags).pass.token === undefined ? '' : ' --token-file FILE';
+          const token =
+            resolveTarget(flags).credentials.token === undefined ? '' : ' --token-file FILE';
           const commands = [
             `quorate join ${through?.api.replace(/^https?:\/\//, '')} --data-dir DIRECTORY${witness === true ? ' --witness' : ''}${token}`,
             `quorate manager --data-dir DIRECTORY --name ${name} --listen HOST:PORT`,
@@ -180,7 +178,7 @@ const address = (): Command =>
             api: parseManagerAddresses(
               api,
               'API',
-              baseUrlFor(resolveTarget(flags).pass),
+              baseUrlFor(resolveTarget(flags).credentials),
             )[0] as string,
             peer,
           });
@@ -240,7 +238,7 @@ function formatManagers({ managers, open }: ManagersResponse): string {
       .map(([label, value]) => `${label}=${value}`)
       .join(','),
   ]);
-  const heads = [
+  const columns = [
     { title: 'NAME' },
     { title: 'ROLE' },
     { title: 'ADDRESS' },
@@ -248,8 +246,8 @@ function formatManagers({ managers, open }: ManagersResponse): string {
     { title: 'SERVER', align: 'right' as const },
     { title: 'LABELS' },
   ];
-  const text = formatTable(heads, rows);
+  const text = formatTable(columns, rows);
   return open
     ? text
-    : `${text}\nThe cluster is being founded: no work is accepted before three managers vote.`;
+    : `${text}\nThe cluster is being bootstrapped: no work is accepted before three managers vote.`;
 }

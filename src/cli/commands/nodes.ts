@@ -62,7 +62,6 @@ function change(
   return createClusterCommand(name, description)
     .argument('<id...>', 'the nodes')
     .action(async (nodeIds: string[], _flags: ClusterFlags, self: Command) => {
-      // Flags can come before and after the word `drain`.
       const flags = mergeFlags(self);
       continueOnOutputError('changes that were made stay, and the rest continues');
       const requested = nodeIds.map((each) => parseId(each, 'node'));

@@ -6,6 +6,12 @@ import { jsonOption } from '../lib/command.js';
 import { EXIT, ExitError } from '../lib/exit.js';
 import { formatCount, printStderr, print, printJson } from '../lib/output.js';
 
+interface Flags {
+  readonly dataDir: string;
+  readonly yes?: boolean;
+  readonly json?: boolean;
+}
+
 export const command = (): Command =>
   new Command('recover')
     .description(
@@ -17,36 +23,26 @@ export const command = (): Command =>
     )
     .option('--yes', 'do not ask for confirmation')
     .addOption(jsonOption())
-    .action(
-      async ({
-        dataDir,
-        yes,
-        json,
-      }: {
-        readonly dataDir: string;
-        readonly yes?: boolean;
-        readonly json?: boolean;
-      }) => {
-        const recovery = await Recovery.open(dataDir);
-        try {
-          const { survivor } = recovery;
-          if (json === true) printJson({ event: 'survivor', ...survivor });
-          else print(formatSurvivor(survivor, dataDir));
-          if (yes !== true && !(await confirm('Start again from this data?'))) {
-            printStderr('nothing was changed');
-            throw new ExitError(EXIT.failed);
-          }
-          const timeline = await recovery.begin(systemRandom);
-          if (json === true) printJson({ event: 'recovered', timeline });
-          else
-            print(
-              `Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate manager --data-dir ${dataDir} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
-            );
-        } finally {
-          await recovery.close();
+    .action(async ({ dataDir, yes, json }: Flags) => {
+      const recovery = await Recovery.open(dataDir);
+      try {
+        const { survivor } = recovery;
+        if (json === true) printJson({ event: 'survivor', ...survivor });
+        else print(formatSurvivor(survivor, dataDir));
+        if (yes !== true && !(await confirm('Start again from this data?'))) {
+          printStderr('nothing was changed');
+          throw new ExitError(EXIT.failed);
         }
-      },
-    );
+        const timeline = await recovery.begin(systemRandom);
+        if (json === true) printJson({ event: 'recovered', timeline });
+        else
+          print(
+            `Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate manager --data-dir ${dataDir} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
+          );
+      } finally {
+        await recovery.close();
+      }
+    });
 
 function formatSurvivor(
   { clusterId, name, timeline, lastIndex, tasks, finished, nodes, others }: Survivor,
@@ -58,7 +54,7 @@ function formatSurvivor(
     'Later entries, which only the other managers have, are lost.',
     others.length === 0
       ? 'It is the only manager of its cluster.'
-      : `Never start these again with their old data, or they could continue the old cluster: ${others.map((one) => `${one.name} (${one.api})`).join(', ')}.`,
+      : `Never start these again with their old data, or they could continue the old cluster: ${others.map((peer) => `${peer.name} (${peer.api})`).join(', ')}.`,
     'If a majority of them can still be started, do that instead. Then nothing is lost.',
   ].join('\n');
 }

@@ -57,19 +57,19 @@ async function run(
 ): Promise<void> {
   if (takeOver === true && out !== undefined)
     throw new UsageError('--out: a take-over keeps the tokens of the backup, and creates none');
-  const own = parseId(name ?? hostname().replace(/[^A-Za-z0-9._:-]/g, '-'), '--name');
+  const managerName = parseId(name ?? hostname().replace(/[^A-Za-z0-9._:-]/g, '-'), '--name');
   const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes)).catch(
     rethrowReadError(file),
   );
-  const { header: head, bytes } = backup;
+  const { header, bytes } = backup;
   const cas =
-    recoveryKeyFile === undefined ? null : decryptCas(head, readRecoveryKey(recoveryKeyFile));
-  if (json !== true) print(formatBackup(head, bytes));
-  const fill = (mode: Pick<RestoreOptions, 'takeOver'>) =>
+    recoveryKeyFile === undefined ? null : decryptCas(header, readRecoveryKey(recoveryKeyFile));
+  if (json !== true) print(formatBackup(header, bytes));
+  const restoreAs = (mode: Pick<RestoreOptions, 'takeOver'>) =>
     withProgress('restoring', (onBytes) =>
-      restore(counting(backup, onBytes), {
+      restore(withByteCount(backup, onBytes), {
         directory: dataDir,
-        name: own,
+        name: managerName,
         ...mode,
         random: systemRandom,
         wallMs: systemClock.wallMs(),
@@ -78,8 +78,8 @@ async function run(
   const event = {
     event: 'restored',
     takeOver: takeOver === true,
-    manager: own,
-    revision: head.meta.index,
+    manager: managerName,
+    revision: header.meta.index,
   };
   if (takeOver !== true) {
     if (cas !== null)
@@ -87,30 +87,30 @@ async function run(
     const { directory, clusterId, timeline, secrets, lines } = await withFirstCredentials(
       out,
       undefined,
-      () => fill({}),
+      () => restoreAs({}),
     );
     announce(
       json === true,
       { ...event, cluster: clusterId, timeline, data: directory, ...secrets },
       [
-        `Cluster ${clusterId} is an independent copy, without the tokens and workers of ${head.clusterId}. To replace that cluster, restore with --take-over instead.`,
-        `Start the copy: quorate manager --data-dir ${directory} --name ${own} --listen HOST:PORT`,
+        `Cluster ${clusterId} is an independent copy, without the tokens and workers of ${header.clusterId}. To replace that cluster, restore with --take-over instead.`,
+        `Start the copy: quorate manager --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
         'No task is started before you run: quorate resume',
         ...lines,
       ].join('\n'),
     );
     return;
   }
-  if (head.tls && cas === null) {
-    printStderr(formatMissingCaWarning(head, recoveryKeyFile));
+  if (header.tls && cas === null) {
+    printStderr(formatMissingCaWarning(header, recoveryKeyFile));
     if (yes !== true && !(await confirm('Continue without it?'))) throw new ExitError(EXIT.failed);
   }
-  const { directory, timeline } = await fill({ takeOver: { cas } });
+  const { directory, timeline } = await restoreAs({ takeOver: { cas } });
   announce(
     json === true,
-    { ...event, cluster: head.clusterId, timeline, data: directory },
+    { ...event, cluster: header.clusterId, timeline, data: directory },
     [
-      `Timeline ${timeline} begins when its manager starts: quorate manager --data-dir ${directory} --name ${own} --listen HOST:PORT`,
+      `Timeline ${timeline} begins when its manager starts: quorate manager --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
       'No task is started before you run: quorate resume',
       'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',
     ].join('\n'),
@@ -118,7 +118,7 @@ async function run(
 }
 
 /** Reports how many uncompressed bytes of the state were read. */
-function counting(backup: Backup, onBytes: (bytes: number) => void): Backup {
+function withByteCount(backup: Backup, onBytes: (bytes: number) => void): Backup {
   return {
     ...backup,
     async *chunks() {
@@ -137,6 +137,6 @@ const formatMissingCaWarning = ({ cas }: BackupHeader, file: string | undefined)
     cas === null
       ? 'This backup was made without a recovery key, so it does not contain the CA of the cluster.'
       : 'Without its recovery key (--recovery-key-file) the CA in this backup cannot be read.'
-  } The cluster gets a new authority: every worker must join again with a new token, and you need a new token, too (quorate tokens reset --data-dir DIRECTORY).${
+  } The cluster gets a new CA: every worker must join again with a new token, and you need a new token, too (quorate tokens reset --data-dir DIRECTORY).${
     cas === null && file !== undefined ? ' The given recovery key is not used.' : ''
   }`;

@@ -36,7 +36,7 @@ export function command(): Command {
             : [await client.getSchedule(parseId(scheduleId, 'schedule'))];
         if (flags.json === true) for (const schedule of found) printJson(schedule);
         else if (scheduleId !== undefined)
-          for (const schedule of found) print(description(schedule));
+          for (const schedule of found) print(formatSchedule(schedule));
         else if (found.length === 0)
           printStderr(
             "no schedules yet; make one with quorate schedules add ID --cron '30 2 * * *' -- COMMAND",
@@ -135,7 +135,7 @@ function add(): Command {
       // reports what is missing.
       if (before > 1 && (flags.cron ?? flags.every ?? flags.at) !== undefined)
         throw new UsageError(
-          `${JSON.stringify(argv[0])} stands before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,
+          `${JSON.stringify(argv[0])} comes before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,
         );
       for (const name of SINGLE_TASK_FLAGS)
         if (flags[name] !== undefined)
@@ -157,22 +157,19 @@ function add(): Command {
           task,
         });
         if (common.json === true) printJson(schedule);
-        else print(description(schedule));
+        else print(formatSchedule(schedule));
       });
     },
   );
 }
 
-/**
- * Counts the arguments after `--`, which commander removes. Otherwise the first word of a command
- * could be taken for the id.
- */
+/** Counts the arguments after `--`, which commander removes, so that none is taken for the id. */
 function countTrailingArgs(subcommand: Command): () => number {
   let trailing = 0;
   const parse = subcommand.parseOptions.bind(subcommand);
   subcommand.parseOptions = (args) => {
-    const at = args.indexOf('--');
-    trailing = at < 0 ? 0 : args.length - at - 1;
+    const index = args.indexOf('--');
+    trailing = index < 0 ? 0 : args.length - index - 1;
     return parse(args);
   };
   return () => trailing;
@@ -222,22 +219,11 @@ const formatTrigger = ({ cron, timeZone, every, at }: ScheduleView): string =>
       ? `every ${formatDuration(every)}`
       : `once, ${formatTime(at as number)}`;
 
-function description(schedule: ScheduleView): string {
-  const {
-    id: scheduleId,
-    overlap,
-    catchUp,
-    next,
-    lastDueAt,
-    lastTaskId,
-    submitted,
-    skipped,
-    missedRuns,
-    task,
-  } = schedule;
-
+function formatSchedule(schedule: ScheduleView): string {
+  const { id, overlap, catchUp, next, lastDueAt, lastTaskId, task } = schedule;
+  const { submitted, skipped, missedRuns } = schedule;
   return formatFields([
-    ['schedule', scheduleId],
+    ['schedule', id],
     ['when', formatTrigger(schedule)],
     ['runs', formatRun(task.run)],
     ['next', next.length === 0 ? formatIdleState(schedule) : next.map(formatTime).join('\n')],

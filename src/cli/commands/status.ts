@@ -29,7 +29,7 @@ interface ManagerStatus {
   readonly error: string | null;
 }
 
-type StatusResult = ManagerStatus & { readonly thrown: unknown };
+type StatusResult = ManagerStatus & { readonly cause: unknown };
 
 export const command = (): Command =>
   createClusterCommand(
@@ -41,18 +41,18 @@ export const command = (): Command =>
       const best = bestView(statuses);
       if (best !== null) updateContextManagers(best.managers.map(({ address }) => address));
       if (flags.json === true) {
-        printJson({ cluster: best, managers: statuses.map(({ thrown: _, ...each }) => each) });
+        printJson({ cluster: best, managers: statuses.map(({ cause: _, ...each }) => each) });
       } else if (best !== null) {
         print(formatStatus(best, statuses));
       }
       if (best === null) {
         const first = statuses[0];
-        const rejected = statuses.find(({ thrown }) => isPermanent(toErrorCode(thrown)));
-        if (rejected !== undefined) throw rejected.thrown;
+        const rejected = statuses.find(({ cause }) => isPermanent(toErrorCode(cause)));
+        if (rejected !== undefined) throw rejected.cause;
         printStderr(
           formatErrorMessage(
             'noLeader',
-            `no manager answered at ${statuses.map(({ address }) => address).join(', ')} (${first?.error ?? 'no address'}); start one, or name others with --managers`,
+            `no manager responded at ${statuses.map(({ address }) => address).join(', ')} (${first?.error ?? 'no address'}); start one, or name others with --managers`,
           ),
         );
         throw new ExitError(EXIT.unreachable);
@@ -74,12 +74,12 @@ async function queryManagers(client: Client, known: readonly string[]): Promise<
   const requests = new Map<string, Promise<StatusResult>>();
   const query = (address: string): Promise<StatusResult> => {
     const request = client.clusterAt(address).then(
-      (view): StatusResult => ({ address, view, error: null, thrown: null }),
+      (view): StatusResult => ({ address, view, error: null, cause: null }),
       (error: unknown): StatusResult => ({
         address,
         view: null,
         error: formatError(error).replace(/^error /, ''),
-        thrown: error,
+        cause: error,
       }),
     );
     requests.set(address, request);
@@ -99,20 +99,10 @@ async function queryManagers(client: Client, known: readonly string[]): Promise<
 
 /** Returns the view of the leader, or without one the view with the highest term and revision. */
 function bestView(statuses: readonly ManagerStatus[]): ClusterView | null {
-  const rank = (view: ClusterView): number[] => [
-    view.role === 'leader' ? 1 : 0,
-    view.term,
-    view.revision,
-  ];
+  const isLeader = ({ role }: ClusterView): number => Number(role === 'leader');
   const views = statuses.flatMap(({ view }) => (view === null ? [] : [view]));
-  return (
-    views.sort((a, b) => {
-      const [left, right] = [rank(a), rank(b)];
-      for (const [index, value] of left.entries())
-        if (value !== right[index]) return (right[index] as number) - value;
-      return 0;
-    })[0] ?? null
-  );
+  views.sort((a, b) => isLeader(b) - isLeader(a) || b.term - a.term || b.revision - a.revision);
+  return views[0] ?? null;
 }
 
 function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): string {
@@ -128,25 +118,15 @@ function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): st
     const free =
       view.disk === null ? '-' : formatMemory(Math.floor(view.disk.freeBytes / 1_048_576));
     // A witness has no state. The revision in its view is the leader's.
-    if (member.role === 'witness')
-      return [
-        member.name,
-        member.address,
-        colorizeState(view.role),
-        formatCount(view.term),
-        formatCount(view.commit),
-        '-',
-        '-',
-        free,
-      ];
+    const isWitness = member.role === 'witness';
     return [
       member.name,
       member.address,
       colorizeState(view.role),
       formatCount(view.term),
       formatCount(view.commit),
-      formatCount(view.revision),
-      lag <= 0 ? '0' : formatCount(lag),
+      isWitness ? '-' : formatCount(view.revision),
+      isWitness ? '-' : formatCount(Math.max(0, lag)),
       free,
     ];
   });

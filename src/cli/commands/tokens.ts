@@ -3,7 +3,7 @@ import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { clusterNowMs } from '../lib/date.js';
 import { ROLES, type Role } from '../../model/access.js';
-import type { CreatedToken } from '../../protocol/access-schemas.js';
+import type { CreatedToken, TokenView } from '../../protocol/access-schemas.js';
 import { systemRandom, randomString } from '../../random.js';
 import { withPendingSecret } from '../lib/pending-secret.js';
 import { createTokenFile, outOption } from '../lib/token-file.js';
@@ -59,27 +59,20 @@ export function command(): Command {
   return tokens;
 }
 
-function toRow({
-  id: tokenId,
-  name,
-  role,
-  createdAt,
-  expiresAt,
-  labels = {},
-}: Awaited<ReturnType<Client['listTokens']>>['tokens'][number]): string[] {
+function toRow({ id, name, role, createdAt, expiresAt, labels = {} }: TokenView): string[] {
   const nowMs = clusterNowMs();
-  const ends =
+  const expires =
     expiresAt === null
       ? 'never'
       : expiresAt <= nowMs
         ? 'expired'
         : `in ${formatDuration(expiresAt - nowMs)}`;
   return [
-    tokenId,
+    id,
     name,
     role,
     `${formatDuration(nowMs - createdAt)} ago`,
-    ends,
+    expires,
     formatLabels(labels),
   ];
 }
@@ -168,14 +161,14 @@ const reset = (): Command =>
           throw new UsageError(
             `--data-dir ${dataDir}: the key of a running manager with --tokens is not there, or you may not read it: run this as the user of the manager`,
           );
-        const call = createHttpTransport({ token: key.token });
+        const transport = createHttpTransport({ token: key.token });
         const client = new Client({
           managers: [key.address],
           requestTimeout: parseDurationFlag(mergeFlags(self).requestTimeout, '--request-timeout'),
-          transport: call,
+          transport,
         });
         try {
-          const own = await call.call(
+          const own = await transport.call(
             key.address,
             'getManager',
             { params: {}, query: {}, body: null },
@@ -192,7 +185,7 @@ const reset = (): Command =>
           );
         } finally {
           await client.close();
-          await call.close();
+          await transport.close();
         }
       },
     );

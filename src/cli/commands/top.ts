@@ -113,7 +113,7 @@ export function formatTop(
   width: number,
   rows: number,
 ): string[] {
-  const wide = Math.min(width, MAX_WIDTH);
+  const columns = Math.min(width, MAX_WIDTH);
   const bold = (text: string): string => colorize(process.stdout, 'bold', text);
   const leader = cluster.managers.find(({ serverId }) => serverId === cluster.leader)?.name;
   const { tasks } = cluster;
@@ -126,11 +126,11 @@ export function formatTop(
       ? [colorize(process.stdout, 'green', 'No problems.')]
       : alerts.map(
           ({ level, text }) =>
-            `${colorize(process.stdout, level === 'bad' ? 'red' : 'yellow', level === 'bad' ? '!!' : ' !')} ${text.slice(0, wide - 3)}`,
+            `${colorize(process.stdout, level === 'bad' ? 'red' : 'yellow', level === 'bad' ? '!!' : ' !')} ${text.slice(0, columns - 3)}`,
         )),
     '',
-    `succeeded  ${sparkline(finished.succeeded, wide - 28)}  last 6 hours`,
-    `failed     ${sparkline(finished.failed, wide - 28)}`,
+    `succeeded  ${sparkline(finished.succeeded, columns - 28)}  last 6 hours`,
+    `failed     ${sparkline(finished.failed, columns - 28)}`,
     '',
     formatTable(
       [{ title: 'MANAGER' }, { title: 'ROLE' }, { title: 'BEHIND', align: 'right' }],
@@ -139,7 +139,7 @@ export function formatTop(
         colorizeState(role),
         lag === null ? '-' : formatCount(lag),
       ]) ?? cluster.managers.map(({ name, role }) => [name, colorizeState(role), '-']),
-      wide,
+      columns,
     ),
     '',
   ].flatMap((line) => line.split('\n'));
@@ -170,7 +170,7 @@ export function formatTop(
         `${utilization}%`,
         bar(utilization),
       ]),
-      wide,
+      columns,
     ).split('\n'),
   );
   if (fullest.length > shown.length)
@@ -183,10 +183,7 @@ const bar = (percent: number): string => '█'.repeat(Math.round(percent / 10)).
 
 const LEVELS = ' ▁▂▃▄▅▆▇█';
 
-/**
- * Draws the counts as bars. Joins steps so that they fit into `width`. A count above 0 is always
- * visible.
- */
+/** Draws the counts as bars, merged to fit into `width`. A count above 0 is always visible. */
 export function sparkline(counts: readonly number[], width: number): string {
   const join = Math.ceil(counts.length / Math.max(1, Math.min(width, 72)));
   const bars = Array.from({ length: Math.ceil(counts.length / join) }, (_, index) =>

@@ -164,7 +164,7 @@ const worker = (): Command =>
     .addOption(new Option('--json', 'events on stdout as JSON lines'))
     .addOption(new Option('--with-parent', 'stop when stdin ends').hideHelp());
 
-function readable(directory: string, flag: string): string {
+function checkReadable(directory: string, flag: string): string {
   try {
     readdirSync(directory);
     return directory;
@@ -202,8 +202,7 @@ function parseWorkerFlags(flags: Flags) {
     return isLoopback(url) || flags.insecure === true ? url : url.replace(/^http:/, 'https:');
   });
   const remoteAddress = managers.find((address) => !isLoopback(address));
-  // A worker runs what its manager sends. Over plain HTTP, an attacker in between could send
-  // anything.
+  // A worker runs what its manager sends, and over plain HTTP an attacker could send anything.
   const plain = managers.find((address) => !isLoopback(address) && address.startsWith('http:'));
   if (plain !== undefined && flags.insecure !== true)
     throw new UsageError(
@@ -226,7 +225,9 @@ function parseWorkerFlags(flags: Flags) {
             : parseInteger(flags.slots, '--slots', 0, 100_000),
       },
       devices: parseDeviceIds(flags.device ?? []),
-      ...(flags.secrets === undefined ? {} : { secrets: readable(flags.secrets, '--secrets') }),
+      ...(flags.secrets === undefined
+        ? {}
+        : { secrets: checkReadable(flags.secrets, '--secrets') }),
       ...(threads === null ? {} : { threads }),
       ...parseAllowFlags(flags, remoteAddress === undefined),
       ...(flags.execUser === undefined ? {} : { execUser: checkExecUser(flags.execUser) }),
@@ -246,7 +247,7 @@ function parseWorkerFlags(flags: Flags) {
       ...(flags.isolation === undefined ? {} : { isolation: flags.isolation }),
     },
     file,
-    graceMs: parseDurationFlag(flags.drainTimeout, '--drain-timeout'),
+    drainTimeoutMs: parseDurationFlag(flags.drainTimeout, '--drain-timeout'),
   };
 }
 
@@ -254,10 +255,7 @@ const KINDS = ['exec', 'container', 'handlers'];
 /** USER or USER:GROUP, each a name or a number. */
 const USER = /^[\w.-]+(:[\w.-]+)?$/;
 
-/**
- * With `local`, all managers are on this machine, and so are their clients. Then everything is
- * allowed by default.
- */
+/** If `local`, all managers and clients are on this machine, and the default allows everything. */
 function parseAllowFlags(
   flags: Flags,
   local: boolean,
@@ -291,10 +289,10 @@ function parseAllowFlags(
   const missing = allowMount?.find((folder) => !existsSync(folder));
   if (missing !== undefined)
     throw new UsageError(`--allow-mount ${missing}: not on this machine`, 'invalidConfig');
-  const noUser = allowUser?.find((user) => !USER.test(user));
-  if (noUser !== undefined)
+  const invalidUser = allowUser?.find((user) => !USER.test(user));
+  if (invalidUser !== undefined)
     throw new UsageError(
-      `--allow-user ${noUser}: expected a user such as 1000, 1000:1000 or www-data`,
+      `--allow-user ${invalidUser}: expected a user such as 1000, 1000:1000 or www-data`,
       'invalidConfig',
     );
   const otherwise = local ? null : [];
@@ -324,7 +322,7 @@ async function serve(
   onStarted: () => void,
 ): Promise<void> {
   continueOnOutputError('the worker keeps running', 'own');
-  const { options, file, graceMs: drainTimeoutMs } = parseWorkerFlags(flags);
+  const { options, file, drainTimeoutMs } = parseWorkerFlags(flags);
   const { nodeId: node, managers, exec } = options;
   // Loaded after the flags were checked, because it takes time.
   const { Worker } = await import('../../worker/index.js');

@@ -19,10 +19,10 @@ export interface ClusterFlags {
   requestTimeout: string;
 }
 
-export const managersOption = (standard = DEFAULT_MANAGERS): Option =>
+export const managersOption = (defaultValue = DEFAULT_MANAGERS): Option =>
   new Option('--managers <urls>', 'addresses of one or more managers, separated by commas')
     .env('QUORATE_MANAGERS')
-    .default(standard);
+    .default(defaultValue);
 
 export const jsonOption = (): Option => new Option('--json', 'print one JSON value per line');
 
@@ -91,18 +91,20 @@ const SILENT_MS = 3000;
  */
 export function resolveTarget({ managers, tokenFile }: ClusterFlags): {
   readonly managers: string[];
-  readonly pass: Credentials;
+  readonly credentials: Credentials;
 } {
-  const as = (credentials: Credentials) => ({
+  const toTarget = (credentials: Credentials) => ({
     managers: parseManagerAddresses(managers, '--managers', baseUrlFor(credentials)),
-    pass: credentials,
+    credentials,
   });
   const provided = readCredentials(tokenFile);
   const context = currentContext();
   if (provided.token !== undefined || context === null || context.token === null)
-    return as(provided);
-  const kept = as({ token: context.token });
-  return kept.managers.every((address) => context.managers.includes(address)) ? kept : as({});
+    return toTarget(provided);
+  const stored = toTarget({ token: context.token });
+  return stored.managers.every((address) => context.managers.includes(address))
+    ? stored
+    : toTarget({});
 }
 
 /** Runs `work` with a client, and closes the client in any case. */
@@ -110,10 +112,10 @@ export async function withClient<T>(
   flags: ClusterFlags,
   work: (client: Client) => Promise<T>,
 ): Promise<T> {
-  const { managers, pass: credentials } = resolveTarget(flags);
+  const { managers, credentials } = resolveTarget(flags);
   const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
-  const call = createHttpTransport({ ...credentials, onDate: readDate });
-  const client = new Client({ managers, requestTimeout: timeoutMs, transport: call });
+  const transport = createHttpTransport({ ...credentials, onDate: readDate });
+  const client = new Client({ managers, requestTimeout: timeoutMs, transport });
   const notice = systemClock.after(SILENT_MS, () => {
     const status = client.withoutLeader;
     if (status !== null)
@@ -126,6 +128,6 @@ export async function withClient<T>(
   } finally {
     notice.cancel();
     await client.close();
-    await call.close();
+    await transport.close();
   }
 }

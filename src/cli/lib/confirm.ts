@@ -7,10 +7,10 @@ export async function confirm(question: string): Promise<boolean> {
     printStderr('there is no terminal to ask on: confirm with --yes');
     return false;
   }
-  const ask = createInterface({ input: process.stdin, output: process.stderr });
+  const prompt = createInterface({ input: process.stdin, output: process.stderr });
   try {
-    return (await ask.question(`${question} Type yes: `)).trim() === 'yes';
+    return (await prompt.question(`${question} Type yes: `)).trim() === 'yes';
   } finally {
-    ask.close();
+    prompt.close();
   }
 }

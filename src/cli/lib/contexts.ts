@@ -17,15 +17,12 @@ export interface Contexts {
 
 const NONE: Contexts = { current: null, contexts: {} };
 
-/** The place follows from the XDG base directory specification. */
+/** Follows the XDG base directory specification. */
 export const configDirectory = (): string =>
   join(process.env['XDG_CONFIG_HOME'] || join(homedir(), '.config'), 'quorate');
 const contextsPath = (): string => join(configDirectory(), 'contexts.json');
 
-/**
- * Returns no contexts if the file cannot be read, because every command reads it. `quorate login`
- * then replaces it.
- */
+/** An unreadable file counts as empty, because every command reads it. A login replaces it. */
 export function readContexts(): Contexts {
   try {
     const { current, contexts } = JSON.parse(
@@ -47,10 +44,7 @@ export function writeContexts(contexts: Contexts): void {
   renameSync(`${file}.new`, file);
 }
 
-/**
- * Updates the managers of the current context to the list of the cluster, because the one from the
- * login can be down later. Ignores the list of another cluster.
- */
+/** Refreshes the managers of the current context, unless the list is from another cluster. */
 export function updateContextManagers(listed: readonly string[]): void {
   const { current, contexts } = readContexts();
   const context = current === null ? undefined : contexts[current];

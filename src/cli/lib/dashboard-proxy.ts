@@ -59,14 +59,11 @@ export class DashboardProxy {
     });
   }
 
-  /**
-   * Returns an address that a browser can open. One that is an argument of a process must work only
-   * `once`, because other users can see it.
-   */
+  /** Returns a login URL. Use `once` for a process argument, which other users can see. */
   address(validity: 'reusable' | 'once'): string {
     const key = randomString(systemRandom, KEY_LENGTH);
     this.#keys.set(key, validity);
-    return `http://${this.#host}${ENTER}${key}`;
+    return `http://${this.#host}${LOGIN_PATH}${key}`;
   }
 
   close(): void {
@@ -92,7 +89,7 @@ export class DashboardProxy {
         'invalidRequest',
         'the request target must be a path, such as /v1/tasks',
       );
-    if (url.startsWith(ENTER)) return this.#logIn(url.slice(ENTER.length), reply);
+    if (url.startsWith(LOGIN_PATH)) return this.#logIn(url.slice(LOGIN_PATH.length), reply);
     if (!this.#isAllowed(headers))
       return sendError(
         reply,
@@ -117,7 +114,7 @@ export class DashboardProxy {
           `the request may have been carried out (${reason}): check before you repeat it`,
         );
     }
-    sendError(reply, 'noLeader', `no manager answers (${reason})`);
+    sendError(reply, 'noLeader', `no manager responds (${reason})`);
   }
 
   #logIn(key: string, reply: ServerResponse): void {
@@ -151,10 +148,7 @@ export class DashboardProxy {
       .end('{}', () => this.#server.closeAllConnections());
   }
 
-  /**
-   * SameSite=Strict does not protect against pages on other ports of this machine, so the origin
-   * headers are checked, too.
-   */
+  /** Also checks the origin: SameSite=Strict does not keep out pages on other local ports. */
   #isAllowed({
     cookie = '',
     origin,
@@ -166,10 +160,7 @@ export class DashboardProxy {
     return own && parseCookie(cookie)[this.#cookie] === this.#secret;
   }
 
-  /**
-   * Returns null if the manager has responded. Otherwise `sent` says whether it may have received
-   * the request.
-   */
+  /** Returns null if the manager responded. `sent` means that it may have received the request. */
   async #forward(
     manager: string,
     request: IncomingMessage,
@@ -202,7 +193,7 @@ export class DashboardProxy {
       });
       let connected = false;
       const timer = systemClock.after(HEADERS_MS, () =>
-        sent.destroy(new Error(`no answer within ${HEADERS_MS} ms`)),
+        sent.destroy(new Error(`no response within ${HEADERS_MS} ms`)),
       );
       sent.on('socket', (socket) => {
         connected = !socket.connecting;
@@ -232,7 +223,7 @@ export class DashboardProxy {
   }
 }
 
-const ENTER = '/enter/';
+const LOGIN_PATH = '/enter/';
 /** RFC 9112, section 3.2.1, without the paths that a URL parser reads as a host. */
 const ORIGIN_FORM = /^\/(?![/\\])/;
 

@@ -1,9 +1,7 @@
 import { systemClock } from '../../clock.js';
 import type { WallTime } from '../../model/time.js';
 
-/**
- * Smaller differences are ignored: the header has whole seconds, and the response took some time.
- */
+/** Smaller differences are ignored: the header has whole seconds, and arrives late. */
 const TOLERANCE_MS = 3000;
 
 /** How far the clock of the cluster is ahead of the local one. */
@@ -16,8 +14,5 @@ export function readDate(header: string | undefined): void {
   aheadMs = Math.abs(offsetMs) < TOLERANCE_MS ? 0 : offsetMs;
 }
 
-/**
- * The time of the cluster, in milliseconds since 1970. Ages are computed with it, because the local
- * clock can be wrong.
- */
+/** The cluster's time in milliseconds since 1970, for ages: the local clock can be wrong. */
 export const clusterNowMs = (): WallTime => systemClock.wallMs() + aheadMs;

@@ -89,19 +89,11 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
     ['epoch', task.epoch === 0 ? '-' : String(task.epoch)],
     ['priority', String(task.priority)],
     ['takes', formatResources(task.resources)],
-    ...(Object.keys(task.devices).length === 0
-      ? []
-      : [
-          [
-            'devices',
-            Object.entries(task.devices)
-              .map(([kind, count]) => `${count} ${kind}`)
-              .join(', '),
-          ] as [string, string],
-        ]),
-    ...(task.secrets.length === 0
-      ? []
-      : [['secrets', task.secrets.join(', ')] as [string, string]]),
+  ];
+  const devices = Object.entries(task.devices).map(([kind, count]) => `${count} ${kind}`);
+  if (devices.length > 0) rows.push(['devices', devices.join(', ')]);
+  if (task.secrets.length > 0) rows.push(['secrets', task.secrets.join(', ')]);
+  rows.push(
     [
       'constraints',
       task.constraints.length === 0 ? 'none' : task.constraints.map(formatConstraint).join('; '),
@@ -111,22 +103,22 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
       'submitted',
       `${formatTime(task.submittedAt)} (${formatDuration(wallMs - task.submittedAt)} ago)${task.submittedBy === '' ? '' : ` by ${task.submittedBy}`}`,
     ],
-  ];
-  if (task.runAt > 0) rows.push(['not before', formatTime(task.runAt)]);
+  );
+  if (task.runAt > 0) rows.push(['run at', formatTime(task.runAt)]);
   if (task.delay > 0) rows.push(['delay', formatDuration(task.delay)]);
   if (task.logRetention > 0)
     rows.push(['log', `kept on its node for ${formatDuration(task.logRetention)}`]);
-  if (task.startDeadline > 0) rows.push(['start before', formatTime(task.startDeadline)]);
-  if (task.deadline > 0) rows.push(['end before', formatTime(task.deadline)]);
-  const dueMs = Math.max(
+  if (task.startDeadline > 0) rows.push(['start deadline', formatTime(task.startDeadline)]);
+  if (task.deadline > 0) rows.push(['deadline', formatTime(task.deadline)]);
+  const dueAt = Math.max(
     task.runAt,
     task.delay === 0 ? 0 : task.submittedAt + task.delay,
     task.backoffUntil,
   );
-  if (task.state === 'pending' && dueMs > wallMs)
+  if (task.state === 'pending' && dueAt > wallMs)
     rows.push([
       'waits',
-      `until ${formatTime(dueMs)}: ${formatDuration(dueMs - wallMs)} more before the next attempt`,
+      `until ${formatTime(dueAt)}: ${formatDuration(dueAt - wallMs)} more before the next attempt`,
     ]);
   if (task.finishedAt !== null)
     rows.push([

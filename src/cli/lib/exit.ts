@@ -6,10 +6,7 @@ import type { ListenError } from '../../manager/shared/listen-error.js';
 import { ERROR_STATUS, type ErrorCode, QuorateError } from '../../protocol/errors.js';
 import { sanitize } from './text.js';
 
-/**
- * The exit codes. `run` exits with the code of its task instead, and with `lost` if the cluster
- * cannot be reached.
- */
+/** The exit codes. `run` exits with its task's code, or `lost` if the cluster is unreachable. */
 export const EXIT = {
   ok: 0,
   failed: 1,
@@ -19,15 +16,9 @@ export const EXIT = {
   conflict: 5,
   /** EX_IOERR of sysexits: the work is done, but stdout could not be written. */
   outputFailed: 74,
-  /**
-   * `run` only: EX_UNAVAILABLE of sysexits, because `unreachable` could also be the code of the
-   * task.
-   */
+  /** `run` only: EX_UNAVAILABLE of sysexits, because a task could exit with `unreachable`. */
   lost: 69,
-  /**
-   * `manager` only: EX_CONFIG of sysexits. The manager no longer belongs to the cluster, or its
-   * release is too old, so a restart will not help.
-   */
+  /** `manager` only: EX_CONFIG of sysexits. Not a member any more, or too old: do not restart. */
   out: 78,
   /** `run` only: the same code as timeout(1). */
   timedOut: 124,
@@ -153,10 +144,7 @@ export const CLI_CODES: ReadonlySet<string> = new Set<CliCode>([
   ...(Object.keys(ERROR_STATUS) as ErrorCode[]),
 ]);
 
-/**
- * Returns one of `CLI_CODES`. Codes of the operating system and of Node.js are not stable, so they
- * become `systemError` or `internal`.
- */
+/** Returns one of `CLI_CODES`. Unstable OS and Node.js codes become `systemError` or `internal`. */
 export function toErrorCode(error: unknown): CliCode {
   const code =
     error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : '';

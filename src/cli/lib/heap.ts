@@ -30,11 +30,11 @@ export function tuneHeap(): void {
   // Right after a major collection the heap has only live objects.
   new PerformanceObserver((list) => {
     for (const entry of list.getEntries())
-      if (kindOf(entry) === constants.NODE_PERFORMANCE_GC_MAJOR) adjust();
+      if (getGcKind(entry) === constants.NODE_PERFORMANCE_GC_MAJOR) adjust();
   }).observe({ entryTypes: ['gc'] });
 }
 
-const kindOf = (entry: PerformanceEntry): number | undefined =>
+const getGcKind = (entry: PerformanceEntry): number | undefined =>
   (entry as PerformanceEntry & { readonly detail?: { readonly kind?: number } }).detail?.kind;
 
 /** The value for --heap-growing-percent, in steps. 0 leaves it to V8. */

@@ -35,10 +35,7 @@ export function untilStopped(withParent: boolean): Promise<ShutdownReason> {
   });
 }
 
-/**
- * How long a failed or interrupted process gets to close what it has opened, and to flush its
- * output.
- */
+/** How long a failed or interrupted process gets to clean up and flush its output. */
 const CLEANUP_MS = 2000;
 
 const exitSoon = (code: number): NodeJS.Timeout =>

@@ -40,10 +40,7 @@ interface OutputErrorPolicy {
 }
 let outputErrorPolicy: OutputErrorPolicy | null = null;
 
-/**
- * For a command that does more than print: it continues when stdout cannot be written. A later call
- * replaces the text.
- */
+/** Keeps the command running when stdout cannot be written. A later call replaces the text. */
 export function continueOnOutputError(
   anyway: string,
   code: OutputErrorPolicy['code'] = 'outputFailed',
@@ -115,10 +112,7 @@ export function formatDuration(ms: number): string {
   return `${Math.round(seconds / 86_400)} d`;
 }
 
-/**
- * Formats a whole number with commas: 1,234,567. Intl would take longer to load than most commands
- * take to run.
- */
+/** Formats an integer as 1,234,567. Intl takes longer to load than most commands take to run. */
 export const formatCount = (value: number): string =>
   String(value).replace(/\B(?=(\d{3})+$)/g, ',');
 
@@ -131,7 +125,4 @@ export function formatMemory(miB: number): string {
 }
 
 export const formatTime = (wallMs: WallTime): string =>
-  new Date(wallMs)
-    .toISOString()
-    .replace('T', ' ')
-    .replace(/\.(\d{3})Z$/, '.$1Z');
+  new Date(wallMs).toISOString().replace('T', ' ');

@@ -173,10 +173,7 @@ export function parseEndpointFlag(text: string, flag: string): Endpoint {
   return parsed;
 }
 
-/**
- * Parses URL,URL or HOST:PORT,HOST:PORT into base URLs without a slash at the end. `baseUrl`
- * returns the URL of a HOST:PORT.
- */
+/** Parses a comma-separated list of URL or HOST:PORT into origins. `baseUrl` adds the scheme. */
 export function parseManagerAddresses(
   text: string,
   flag: string,

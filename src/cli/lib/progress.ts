@@ -1,10 +1,7 @@
 import { type Clock, systemClock, type Timer } from '../../clock.js';
 import { terminalWidth, formatCount, formatDuration, isTerminal, colorize } from './output.js';
 
-/**
- * When the progress first appears, and how often it is updated: on a terminal, and without one.
- * Milliseconds.
- */
+/** When the progress first appears, and how often it is updated with and without a terminal. */
 const SILENT_MS = 1000;
 const DRAW_MS = 100;
 const LINE_MS = 3000;
@@ -24,7 +21,7 @@ export class ProgressBar {
   readonly #snapshot: () => ProgressSnapshot;
   readonly #stream: NodeJS.WriteStream;
   readonly #clock: Clock;
-  readonly #startedMs: number;
+  readonly #startedAt: number;
   #timer: Timer | null = null;
   #drawn = false;
 
@@ -37,7 +34,7 @@ export class ProgressBar {
     this.#snapshot = snapshot;
     this.#stream = options.stream ?? process.stderr;
     this.#clock = options.clock ?? systemClock;
-    this.#startedMs = this.#clock.nowMs();
+    this.#startedAt = this.#clock.nowMs();
     this.#scheduleDraw(SILENT_MS);
   }
 
@@ -48,7 +45,7 @@ export class ProgressBar {
     if (
       isTerminal(this.#stream) &&
       this.#timer !== null &&
-      this.#clock.nowMs() - this.#startedMs >= SILENT_MS
+      this.#clock.nowMs() - this.#startedAt >= SILENT_MS
     )
       this.#draw();
   }
@@ -68,7 +65,7 @@ export class ProgressBar {
   }
 
   #draw(): void {
-    const elapsedMs = this.#clock.nowMs() - this.#startedMs;
+    const elapsedMs = this.#clock.nowMs() - this.#startedAt;
     const line = formatProgressLine(
       this.#label,
       this.#snapshot(),

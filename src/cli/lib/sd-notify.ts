@@ -36,8 +36,7 @@ export function serviceManager(environment = process.env): ServiceManager {
   // It must not keep a process alive whose start has failed.
   shell.unref();
   const report = (message: string): void => void shell.stdin.write(`${message}\n`);
-  // Sent by a timer of the event loop, so that systemd restarts a process whose event loop is
-  // blocked.
+  // Sent by a timer, so that systemd restarts a process whose event loop is blocked.
   const watchdogMs = watched === String(process.pid) ? Number(watchdogUs) / 1000 : 0;
   let started = false;
   return {

@@ -16,31 +16,31 @@ export interface Column {
  * row.
  */
 export function formatTable(
-  headers: readonly Column[],
+  columns: readonly Column[],
   rows: readonly (readonly string[])[],
   width = terminalWidth(process.stdout),
 ): string {
   const lines = rows.map((row) =>
-    headers.map(({ maxWidth: max }, index) =>
+    columns.map(({ maxWidth: max }, index) =>
       cut((row[index] ?? '').replace(CONTROL, ' '), max ?? Number.POSITIVE_INFINITY),
     ),
   );
-  const widths = headers.map((head, index) =>
+  const widths = columns.map((column, index) =>
     lines.reduce(
       (widest, line) => Math.max(widest, displayWidth(line[index] as string)),
-      head.title.length,
+      column.title.length,
     ),
   );
-  const overflow = widths.reduce((sum, each) => sum + each, 0) + 2 * (headers.length - 1) - width;
-  const shrinking = headers.findIndex((head) => head.shrinks === true);
+  const overflow = widths.reduce((sum, each) => sum + each, 0) + 2 * (columns.length - 1) - width;
+  const shrinking = columns.findIndex((column) => column.shrinks === true);
   if (overflow > 0 && shrinking >= 0)
     widths[shrinking] = Math.max(8, (widths[shrinking] as number) - overflow);
-  const titles = headers.map((head) => colorize(process.stdout, 'bold', head.title));
+  const titles = columns.map((column) => colorize(process.stdout, 'bold', column.title));
   return [titles, ...lines]
     .map((line) =>
-      headers
-        .map((head, index) =>
-          pad(line[index] as string, widths[index] as number, head, index === headers.length - 1),
+      columns
+        .map((column, index) =>
+          pad(line[index] as string, widths[index] as number, column, index === columns.length - 1),
         )
         .join('  ')
         .trimEnd(),
@@ -74,10 +74,7 @@ const CONTROL = /[\u0000-\u001a\u001c-\u001f\u007f-\u009f]|\u001b(?!\[[0-9;]*m)/
 const ASCII = /^[ -~…]*$/;
 /** Splitting text into graphemes is slow, so only this many code units of a cell are measured. */
 const MAX_MEASURED_LENGTH = 2048;
-/**
- * The Unicode libraries slow down the start of a command, so they are loaded only for text beyond
- * ASCII.
- */
+/** The Unicode libraries slow down the start, so they are loaded only for text beyond ASCII. */
 const load = createRequire(import.meta.url);
 
 /** The width of `text` in terminal cells, without colours. */

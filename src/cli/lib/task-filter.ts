@@ -69,8 +69,8 @@ export async function* search(
   let lastScannedAt = 0;
   // Created with the first response. Until then the client reports what it waits for.
   let bar: ProgressBar | null = null;
-  const reached = (timeMs: number): void => {
-    lastScannedAt = timeMs;
+  const onProgress = (scannedAt: number): void => {
+    lastScannedAt = scannedAt;
     bar ??= new ProgressBar('found', () => ({
       done: found,
       total: null,
@@ -78,7 +78,7 @@ export async function* search(
     }));
   };
   try {
-    for await (const task of client.tasks(filter, reached)) {
+    for await (const task of client.tasks(filter, onProgress)) {
       found += 1;
       yield task;
     }

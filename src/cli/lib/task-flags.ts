@@ -26,10 +26,7 @@ interface OptionFlag {
   readonly parse: (text: string, flag: string) => unknown;
 }
 
-/**
- * The flag of each option of a task (TASK_OPTIONS in model/model.ts). The flags of
- * resources, constraints, devices and secrets are below.
- */
+/** The flags of the simple options of a task (TASK_OPTIONS in model/model.ts). */
 const OPTION_FLAGS = {
   priority: {
     flag: '--priority <n>',
@@ -122,10 +119,7 @@ type OptionValues = {
   [Name in NameOf<(typeof OPTION_FLAGS)[keyof typeof OPTION_FLAGS]['flag']>]?: string;
 };
 
-/**
- * Adds the flags that describe a task, for `submit` and `run`. The manager fills in the defaults
- * (`model/model.ts`), except the attempts of `run`.
- */
+/** Adds the flags that describe a task. The manager fills in the defaults (model/model.ts). */
 export function addTaskOptions(command: Command): Command {
   command
     .option(
@@ -249,10 +243,7 @@ export interface TaskFlags extends OptionValues {
   pull?: 'missing' | 'always' | 'never';
 }
 
-/**
- * The options of a task, without `run` and `parseId`. They are also the defaults for the lines of
- * --file.
- */
+/** The options of a task, without `run` and `id`. Also the defaults for the lines of --file. */
 export function taskDefaults(flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> {
   const resources: Partial<{ -readonly [K in keyof Resources]: number }> = {};
   if (flags.cpu !== undefined) resources.cpuMillis = parseCpuMillis(flags.cpu, '--cpu');
@@ -273,19 +264,11 @@ export function taskDefaults(flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> 
             onConflict: flags.onConflict ?? 'reject',
           },
         }),
-    ...(flags.label === undefined || flags.label.length === 0
-      ? {}
-      : { labels: parsePairs(flags.label, '--label') }),
+    ...(flags.label?.length ? { labels: parsePairs(flags.label, '--label') } : {}),
     ...(Object.keys(resources).length === 0 ? {} : { resources }),
-    ...(flags.constraint === undefined || flags.constraint.length === 0
-      ? {}
-      : { constraints: flags.constraint.map(parseConstraint) }),
-    ...(flags.device === undefined || flags.device.length === 0
-      ? {}
-      : { devices: parseDeviceCounts(flags.device) }),
-    ...(flags.secret === undefined || flags.secret.length === 0
-      ? {}
-      : { secrets: flags.secret.map(parseSecretName) }),
+    ...(flags.constraint?.length ? { constraints: flags.constraint.map(parseConstraint) } : {}),
+    ...(flags.device?.length ? { devices: parseDeviceCounts(flags.device) } : {}),
+    ...(flags.secret?.length ? { secrets: flags.secret.map(parseSecretName) } : {}),
   };
 }
 
@@ -349,9 +332,7 @@ function containerRun(
     type: 'container',
     image,
     ...(argv.length === 0 ? {} : { command: [...argv] }),
-    ...(flags.env === undefined || flags.env.length === 0
-      ? {}
-      : { env: parsePairs(flags.env, '--env') }),
+    ...(flags.env?.length ? { env: parsePairs(flags.env, '--env') } : {}),
     ...(flags.mount === undefined ? {} : { mounts: flags.mount.map(parseMount) }),
     ...(cwd === undefined ? {} : { cwd }),
     ...(user === undefined ? {} : { user }),
@@ -403,10 +384,7 @@ export function buildTaskRequest(
     throw new UsageError(
       `nothing to run: quorate ${commandName} [flags] -- COMMAND ARGS..., such as 'quorate ${commandName} -- sha256sum /etc/hostname', or name a --handler`,
     );
-  const env =
-    flags.env === undefined || flags.env.length === 0
-      ? {}
-      : { env: parsePairs(flags.env, '--env') };
+  const env = flags.env?.length ? { env: parsePairs(flags.env, '--env') } : {};
   const cwd = flags.cwd === undefined ? {} : { cwd: flags.cwd };
   return {
     id: taskId,

@@ -63,8 +63,7 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
         );
       const requested = taskIds.map((each) => parseId(each, 'task'));
       await withClient(flags, async (client) => {
-        // The search ends before the first change. Otherwise a task that fails again could be found
-        // again and again.
+        // Search first, or a task that fails again could be found again and again.
         const tasks = hasFilter ? await find(client, filter, flags.dryRun === true) : [];
         if (flags.dryRun === true)
           return show(
@@ -112,7 +111,7 @@ async function applyToAll<Flags extends SelectionFlags>(
   const bar = new ProgressBar(action.done, () => ({
     done,
     total: tasks.length,
-    note: rejected === 0 ? '' : `${formatCount(rejected)} refused`,
+    note: rejected === 0 ? '' : `${formatCount(rejected)} rejected`,
   }));
   const processQueue = async (): Promise<void> => {
     for (let task = tasks[next++]; task !== undefined; task = tasks[next++]) {
@@ -133,6 +132,6 @@ async function applyToAll<Flags extends SelectionFlags>(
   } finally {
     bar.stop();
   }
-  printStderr(`${pluralize(done, 'task')} ${action.done}, ${formatCount(rejected)} refused`);
+  printStderr(`${pluralize(done, 'task')} ${action.done}, ${formatCount(rejected)} rejected`);
   if (rejected > 0) throw new ExitError(EXIT.failed);
 }

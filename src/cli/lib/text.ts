@@ -1,4 +1,4 @@
-/** Makes text of others safe for a terminal. */
+/** Makes untrusted text safe for a terminal. */
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what must not reach the terminal
 const ESCAPES = /\u001b\[[0-9;?]*[ -/]*[@-~]|[\u0000-\u001f\u007f-\u009f]/g;

@@ -3,15 +3,11 @@ import { Option } from 'commander';
 import { parseToken } from '../../protocol/token.js';
 import { UsageError } from './exit.js';
 
-/** The credentials of a command. */
 export interface Credentials {
   readonly token?: string;
 }
 
-/**
- * A token comes from a file or the environment, because other users can see the arguments of a
- * process.
- */
+/** A token comes from a file or the environment: other users can see a process's arguments. */
 export const tokenFileOption = (): Option =>
   new Option(
     '--token-file <file>',
@@ -39,10 +35,7 @@ function read(file: string): string {
   }
 }
 
-/**
- * Returns the base URL of a HOST:PORT. Uses https if the token names a CA, which means that
- * the cluster has TLS.
- */
+/** Returns the base URL of a HOST:PORT, with https if the token names a CA. */
 export const baseUrlFor =
   ({ token }: Credentials) =>
   (address: string): string =>

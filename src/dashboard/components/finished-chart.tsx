@@ -2,27 +2,20 @@ import { useState } from 'preact/hooks';
 import type { Overview } from '../../protocol/overview-schemas.js';
 import { formatTime, count } from '../text.js';
 
-/** Minutes in a bar. */
 const MINUTES_PER_BAR = 5;
 const HEIGHT = 72;
 const FAILED_HEIGHT = 28;
 const STEP = 10;
 
-/**
- * Sums up the counts of each bar. The first `skip` are left out, so that bars begin at multiples of
- * five minutes.
- */
+/** Sums the counts of each bar. Drops the first `skip`, to align the bars to five minutes. */
 const merge = (counts: readonly number[], skip: number): number[] =>
-  Array.from({ length: Math.ceil((counts.length - skip) / MINUTES_PER_BAR) }, (_, at) =>
+  Array.from({ length: Math.ceil((counts.length - skip) / MINUTES_PER_BAR) }, (_, index) =>
     counts
-      .slice(skip + at * MINUTES_PER_BAR, skip + (at + 1) * MINUTES_PER_BAR)
+      .slice(skip + index * MINUTES_PER_BAR, skip + (index + 1) * MINUTES_PER_BAR)
       .reduce((sum, each) => sum + each, 0),
   );
 
-/**
- * Shows ended tasks in bars of five minutes. Failures have their own scale below, so that three
- * among ten thousand are visible.
- */
+/** Finished tasks per five minutes. Failures have their own scale, so that a few are visible. */
 export function FinishedChart({ finished }: { readonly finished: Overview['finished'] }) {
   const [chosen, setChosen] = useState<number | null>(null);
   const skip =
@@ -30,29 +23,29 @@ export function FinishedChart({ finished }: { readonly finished: Overview['finis
     MINUTES_PER_BAR;
   const failed = merge(finished.failed, skip);
   const succeeded = merge(finished.succeeded, skip);
-  const most = Math.max(1, ...succeeded);
-  const mostFailed = Math.max(1, ...failed);
+  const maxCount = Math.max(1, ...succeeded);
+  const maxFailed = Math.max(1, ...failed);
   const bars = failed.length;
-  const at = (bar: number): number =>
+  const barStartAt = (bar: number): number =>
     finished.startAt + (skip + bar * MINUTES_PER_BAR) * finished.stepMs;
   const move = (by: number): void =>
     setChosen(Math.min(bars - 1, Math.max(0, (chosen ?? bars) + by)));
   const bar = (counts: readonly number[], max: number, height: number, top: number, name: string) =>
     counts.map((value, index) => {
-      const tall = value === 0 ? 0 : Math.max(2, (value / max) * height);
+      const barHeight = value === 0 ? 0 : Math.max(2, (value / max) * height);
       return (
         <rect
           key={`${name}${index}`}
           class={`${name}${index === chosen ? ' chosen' : ''}`}
           x={index * STEP + 1}
           width={STEP - 2}
-          y={top + height - tall}
-          height={tall}
+          y={top + height - barHeight}
+          height={barHeight}
         />
       );
     });
   const hours = Array.from({ length: bars }, (_, index) => index).filter(
-    (index) => new Date(at(index)).getMinutes() < MINUTES_PER_BAR,
+    (index) => new Date(barStartAt(index)).getMinutes() < MINUTES_PER_BAR,
   );
   return (
     <figure class="ended">
@@ -87,13 +80,13 @@ export function FinishedChart({ finished }: { readonly finished: Overview['finis
             y2={HEIGHT + FAILED_HEIGHT + 10}
           />
         ))}
-        {bar(succeeded, most, HEIGHT, 0, 'succeeded')}
-        {bar(failed, mostFailed, FAILED_HEIGHT, HEIGHT + 10, 'failed')}
+        {bar(succeeded, maxCount, HEIGHT, 0, 'succeeded')}
+        {bar(failed, maxFailed, FAILED_HEIGHT, HEIGHT + 10, 'failed')}
       </svg>
       <div class="hours" aria-hidden="true">
         {hours.map((index) => (
           <span key={index} style={{ left: `${(index / bars) * 100}%` }}>
-            {formatTime(at(index))}
+            {formatTime(barStartAt(index))}
           </span>
         ))}
       </div>
@@ -102,7 +95,7 @@ export function FinishedChart({ finished }: { readonly finished: Overview['finis
           ? succeeded.every((each) => each === 0) && failed.every((each) => each === 0)
             ? 'No task has ended yet.'
             : `At most ${count(Math.max(...succeeded))} succeeded and ${count(Math.max(0, ...failed))} failed in five minutes.`
-          : `${formatTime(at(chosen))} to ${formatTime(at(chosen + 1))}: ${count(succeeded[chosen] ?? 0)} succeeded, ${count(failed[chosen] ?? 0)} failed.`}
+          : `${formatTime(barStartAt(chosen))} to ${formatTime(barStartAt(chosen + 1))}: ${count(succeeded[chosen] ?? 0)} succeeded, ${count(failed[chosen] ?? 0)} failed.`}
       </figcaption>
     </figure>
   );

@@ -53,7 +53,7 @@ async function read(
   id: string,
   signal: AbortSignal,
   add: (text: string) => void,
-  miss: (why: string | null) => void,
+  onMissing: (reason: string | null) => void,
 ): Promise<void> {
   let position: LogOffset = { epoch: 0, from: 0 };
   let last = 0;
@@ -66,12 +66,12 @@ async function read(
     if (signal.aborted) return;
     if (page !== null) {
       const { attempt, epoch, nodeId, from, output, missing, next } = page;
-      const gone = from - (epoch === position.epoch ? position.from : 0);
+      const skipped = from - (epoch === position.epoch ? position.from : 0);
       if (epoch !== last && last !== 0) add(`\n--- attempt ${attempt}, on ${nodeId}\n`);
-      if (gone > 0) add(`--- ${count(gone)} bytes before this are not available any more\n`);
+      if (skipped > 0) add(`--- ${count(skipped)} bytes before this are not available any more\n`);
       if (output !== '') add(output);
       if (output !== '' || epoch !== position.epoch) last = epoch;
-      miss(missing);
+      onMissing(missing);
       if (next === null) return;
       const same = next.epoch === position.epoch && next.from === position.from;
       position = next;

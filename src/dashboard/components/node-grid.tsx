@@ -54,7 +54,7 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
   const canvas = useRef<HTMLCanvasElement>(null);
   const [width, setWidth] = useState(0);
   const [chosen, setChosen] = useState<number | null>(null);
-  const { side, across } = useMemo(() => layout(tiles.length, width), [tiles.length, width]);
+  const { side, columns } = useMemo(() => layout(tiles.length, width), [tiles.length, width]);
   useEffect(() => {
     const element = canvas.current?.parentElement;
     if (element == null) return;
@@ -66,7 +66,7 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
   }, []);
   useEffect(() => {
     if (canvas.current !== null && width > 0)
-      draw(canvas.current, tiles, side, across, width, chosen);
+      draw(canvas.current, tiles, side, columns, width, chosen);
   });
   const tile = chosen === null ? undefined : tiles[chosen];
   const move = (by: number): void =>
@@ -81,8 +81,8 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
         aria-label={`${pluralize(tiles.length, 'node')}, ${busy} of them at least 90% full. Use the arrow keys to select a node, and Enter to show its tasks.`}
         onPointerMove={({ offsetX, offsetY }) => {
           const index =
-            Math.floor(offsetY / (side + GAP)) * across +
-            Math.min(across - 1, Math.floor(offsetX / (side + GAP)));
+            Math.floor(offsetY / (side + GAP)) * columns +
+            Math.min(columns - 1, Math.floor(offsetX / (side + GAP)));
           setChosen(index < tiles.length ? index : null);
         }}
         onPointerLeave={() => setChosen(null)}
@@ -91,7 +91,7 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
           location.assign(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }))
         }
         onKeyDown={(event) => {
-          const by = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -across, ArrowDown: across }[
+          const by = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -columns, ArrowDown: columns }[
             event.key
           ];
           if (by !== undefined) move(by);
@@ -111,26 +111,26 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
 }
 
 /** Returns the largest tiles that fit into the height. */
-function layout(count: number, width: number): { readonly side: number; readonly across: number } {
+function layout(count: number, width: number): { readonly side: number; readonly columns: number } {
   for (let side = 24; side > 3; side--) {
-    const across = Math.max(1, Math.floor((width + GAP) / (side + GAP)));
-    if (Math.ceil(count / across) * (side + GAP) <= MAX_HEIGHT) return { side, across };
+    const columns = Math.max(1, Math.floor((width + GAP) / (side + GAP)));
+    if (Math.ceil(count / columns) * (side + GAP) <= MAX_HEIGHT) return { side, columns };
   }
-  return { side: 3, across: Math.max(1, Math.floor((width + GAP) / (3 + GAP))) };
+  return { side: 3, columns: Math.max(1, Math.floor((width + GAP) / (3 + GAP))) };
 }
 
 function draw(
   canvas: HTMLCanvasElement,
   tiles: readonly Tile[],
   side: number,
-  across: number,
+  columns: number,
   width: number,
   chosen: number | null,
 ): void {
   const context = canvas.getContext('2d');
   if (context === null) return;
   const scale = devicePixelRatio;
-  const height = Math.ceil(tiles.length / across) * (side + GAP);
+  const height = Math.ceil(tiles.length / columns) * (side + GAP);
   if (canvas.width !== width * scale || canvas.height !== height * scale) {
     canvas.width = width * scale;
     canvas.height = height * scale;
@@ -149,13 +149,13 @@ function draw(
   context.setTransform(scale, 0, 0, scale, 0, 0);
   context.clearRect(0, 0, width, height);
   for (const [index, { state, utilization }] of tiles.entries()) {
-    const x = (index % across) * (side + GAP);
-    const y = Math.floor(index / across) * (side + GAP);
-    const tall = Math.round((side * utilization) / 100);
+    const x = (index % columns) * (side + GAP);
+    const y = Math.floor(index / columns) * (side + GAP);
+    const barHeight = Math.round((side * utilization) / 100);
     context.fillStyle = state === 'lost' ? lost : empty;
     context.fillRect(x, y, side, side);
     context.fillStyle = state === 'draining' ? draining : full;
-    if (state !== 'lost') context.fillRect(x, y + side - tall, side, tall);
+    if (state !== 'lost') context.fillRect(x, y + side - barHeight, side, barHeight);
     if (index !== chosen) continue;
     context.strokeStyle = text;
     context.lineWidth = 2;

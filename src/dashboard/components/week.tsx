@@ -10,8 +10,8 @@ const HOURS = Array.from({ length: 24 }, (_, hour) => hour);
 export function Week() {
   const { response, error } = useQuery('getCalendar', {}, 60_000);
   if (response === null) return <ErrorMessage error={error} />;
-  const { startAt, stepMs, occurrences, counted: known, schedules } = response;
-  const most = Math.max(1, ...occurrences);
+  const { startAt, stepMs, occurrences, counted, schedules } = response;
+  const maxCount = Math.max(1, ...occurrences);
   const days = new Map<string, (number | undefined)[]>();
   for (const [index, due] of occurrences.entries()) {
     const date = new Date(startAt + index * stepMs);
@@ -23,7 +23,7 @@ export function Week() {
   return (
     <Section
       title="The next seven days"
-      aside={known < schedules ? `${known} of ${schedules} schedules` : 'runs in each hour'}
+      aside={counted < schedules ? `${counted} of ${schedules} schedules` : 'runs in each hour'}
     >
       <p>{formatLongestGap(response)}</p>
       <table class="week">
@@ -47,7 +47,7 @@ export function Week() {
                   class={
                     due === undefined
                       ? 'out'
-                      : `l${due === 0 ? 0 : Math.ceil((due / most) * LEVELS)}`
+                      : `l${due === 0 ? 0 : Math.ceil((due / maxCount) * LEVELS)}`
                   }
                   title={due === undefined ? '' : `${day}, ${hour}:00: ${pluralize(due, 'run')}`}
                 >
@@ -65,13 +65,13 @@ export function Week() {
 /** Names the longest time without a run, from now on. Only the rest of the current hour counts. */
 function formatLongestGap({ startAt, stepMs, occurrences }: Calendar): string {
   const nowMs = clusterNow();
-  let best = { startAt: 0, toMs: 0 };
-  let beganMs = nowMs;
+  let best = { startAt: 0, endAt: 0 };
+  let gapStartAt = nowMs;
   for (const [index, due] of occurrences.entries()) {
-    const toMs = startAt + (index + 1) * stepMs;
-    if (due > 0) beganMs = toMs;
-    else if (toMs - beganMs > best.toMs - best.startAt) best = { startAt: beganMs, toMs };
+    const endAt = startAt + (index + 1) * stepMs;
+    if (due > 0) gapStartAt = endAt;
+    else if (endAt - gapStartAt > best.endAt - best.startAt) best = { startAt: gapStartAt, endAt };
   }
-  if (best.toMs - best.startAt < stepMs) return 'There is a run in every hour.';
-  return `The longest time without a run is from ${formatDayTime(best.startAt)} to ${formatDayTime(best.toMs)}.`;
+  if (best.endAt - best.startAt < stepMs) return 'There is a run in every hour.';
+  return `The longest time without a run is from ${formatDayTime(best.startAt)} to ${formatDayTime(best.endAt)}.`;
 }

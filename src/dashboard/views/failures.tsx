@@ -18,7 +18,7 @@ const SPAN_TEXT = {
   '7d': 'last 7 days',
 } as const;
 
-/** Adds a page to the families: one group can be on several pages. */
+/** Adds a page to the groups: one group can be on several pages. */
 function merge(groups: Map<string, ErrorGroupView>, page: readonly ErrorGroupView[]): void {
   for (const group of page) {
     const key = `${group.what}\n${group.error}`;
@@ -49,7 +49,7 @@ export function Failures({
   const { handler } = query;
   const [state, setState] = useState<{
     readonly groups: readonly ErrorGroupView[];
-    readonly whole: boolean;
+    readonly isComplete: boolean;
     readonly error: ApiError | null;
   } | null>(null);
   const sequence = useRef(0);
@@ -78,13 +78,13 @@ export function Failures({
       } while (cursor !== null && seen < MAX_FAILURES);
       setState({
         groups: [...groups.values()].sort((a, b) => b.count - a.count),
-        whole: cursor === null,
+        isComplete: cursor === null,
         error: null,
       });
     } catch (error) {
       setState((before) => ({
         groups: before?.groups ?? [],
-        whole: before?.whole ?? true,
+        isComplete: before?.isComplete ?? true,
         error: error as ApiError,
       }));
     }
@@ -115,7 +115,7 @@ export function Failures({
         <>
           <p class="quiet">
             {pluralize(total, 'failure')} of {pluralize(state.groups.length, 'kind')}
-            {state.whole ? '.' : '. There are older ones.'}
+            {state.isComplete ? '.' : '. There are older ones.'}
           </p>
           {state.groups.map((group) => (
             <GroupCard
@@ -147,7 +147,7 @@ function GroupCard({
     readonly done: number;
     readonly rejected: number;
     readonly of: number;
-    readonly why: string;
+    readonly reason: string;
     readonly lastSeenAt: number;
   } | null>(null);
   // What failed again since then can be retried again.
@@ -155,21 +155,22 @@ function GroupCard({
   const retry = async (): Promise<void> => {
     const { ids, lastSeenAt } = group;
     const left = [...ids];
-    const now = { done: 0, rejected: 0, of: ids.length, why: '', lastSeenAt };
+    const progress = { done: 0, rejected: 0, of: ids.length, reason: '', lastSeenAt };
     const work = async (): Promise<void> => {
       for (let id = left.shift(); id !== undefined; id = left.shift()) {
         try {
           await callApi('retryTask', { params: { id } });
-          now.done++;
+          progress.done++;
         } catch (error) {
-          now.rejected++;
-          now.why = (error as ApiError).message;
+          progress.rejected++;
+          progress.reason = (error as ApiError).message;
         }
-        if ((now.done + now.rejected) % 20 === 0 || left.length === 0) setRetried({ ...now });
+        if ((progress.done + progress.rejected) % 20 === 0 || left.length === 0)
+          setRetried({ ...progress });
       }
     };
     await Promise.all(Array.from({ length: CONCURRENCY }, work));
-    setRetried({ ...now });
+    setRetried({ ...progress });
     await refresh();
   };
   return (
@@ -202,7 +203,7 @@ function GroupCard({
         {retried !== null && (
           <p role="status">
             {count(retried.done)} of {count(retried.of)} wait for another try.
-            {retried.rejected > 0 && ` ${count(retried.rejected)} were rejected: ${retried.why}`}
+            {retried.rejected > 0 && ` ${count(retried.rejected)} were rejected: ${retried.reason}`}
           </p>
         )}
       </div>

@@ -4,17 +4,17 @@ import { useAction } from '../hooks.js';
 import { ErrorMessage } from '../components/common.js';
 
 /** Asks for a token. The manager exchanges it for a cookie that scripts cannot read. */
-export function Login({ why, done }: { readonly why: ApiError; readonly done: () => void }) {
+export function Login({ error, done }: { readonly error: ApiError; readonly done: () => void }) {
   const [token, setToken] = useState('');
-  const enter = useAction(done);
+  const login = useAction(done);
   return (
     <main class="alone">
       <h1>Quorate</h1>
-      <p>{why.code === 'tokenMissing' ? 'This cluster requires a token.' : why.message}</p>
+      <p>{error.code === 'tokenMissing' ? 'This cluster requires a token.' : error.message}</p>
       <form
         onSubmit={(event) => {
           event.preventDefault();
-          enter.run(() => request('POST', '/session', { token }));
+          login.run(() => request('POST', '/session', { token }));
         }}
       >
         <label>
@@ -29,11 +29,11 @@ export function Login({ why, done }: { readonly why: ApiError; readonly done: ()
             onInput={({ currentTarget }) => setToken(currentTarget.value)}
           />
         </label>
-        <button type="submit" class="first" disabled={enter.busy}>
+        <button type="submit" class="first" disabled={login.busy}>
           Enter
         </button>
       </form>
-      <ErrorMessage error={enter.error} />
+      <ErrorMessage error={login.error} />
       <p class="quiet">
         An admin can make one that only reads: <code>quorate tokens create NAME --role read</code>.
         On a machine that is logged in, <code>quorate dashboard</code> needs none.

@@ -87,9 +87,9 @@ export function Task({ id, role }: ViewProps & { readonly id: string }) {
 function Attempts({ task: { attempts, submittedAt, finishedAt } }: { readonly task: TaskView }) {
   const until = finishedAt ?? clusterNow();
   // Most of a long wait is left out, otherwise the attempts would be too thin to see.
-  const firstMs = attempts[0]?.assignedAt ?? submittedAt;
-  const fromMs = Math.max(submittedAt, firstMs - (until - firstMs) / 4);
-  const spanMs = Math.max(1, until - fromMs);
+  const firstAssignedAt = attempts[0]?.assignedAt ?? submittedAt;
+  const startAt = Math.max(submittedAt, firstAssignedAt - (until - firstAssignedAt) / 4);
+  const spanMs = Math.max(1, until - startAt);
   const nodes = [...new Set(attempts.map(({ nodeId }) => nodeId))];
   const percent = (ms: number): string => `${Math.max(0, Math.min(100, (ms / spanMs) * 100))}%`;
   return (
@@ -106,7 +106,7 @@ function Attempts({ task: { attempts, submittedAt, finishedAt } }: { readonly ta
                     key={epoch}
                     class={outcome ?? 'running'}
                     style={{
-                      left: percent(assignedAt - fromMs),
+                      left: percent(assignedAt - startAt),
                       width: percent((finishedAt ?? until) - assignedAt),
                     }}
                   />
@@ -115,7 +115,7 @@ function Attempts({ task: { attempts, submittedAt, finishedAt } }: { readonly ta
           </div>
         ))}
         <p>
-          <span>{formatTime(fromMs, spanMs < SECONDS_BELOW_MS)}</span>
+          <span>{formatTime(startAt, spanMs < SECONDS_BELOW_MS)}</span>
           <span>{finishedAt === null ? 'now' : formatTime(until, spanMs < SECONDS_BELOW_MS)}</span>
         </p>
       </div>
@@ -207,7 +207,7 @@ function Details({ task }: { readonly task: TaskView }) {
     'Takes',
     `${resources.cpuMillis / 1000} cores, ${memory(resources.memoryMiB)}, ${pluralize(resources.slots, 'slot')}`,
   ]);
-  const requested = Object.entries(devices).map(([kind, many]) => `${many} ${kind}`);
+  const requested = Object.entries(devices).map(([kind, count]) => `${count} ${kind}`);
   if (requested.length > 0) rows.push(['Devices', requested.join(', ')]);
   if (secrets.length > 0) rows.push(['Secrets', secrets.join(', ')]);
   if (priority !== 0) rows.push(['Priority', priority]);

@@ -16,7 +16,7 @@ t.test('schedules add does not mistake a word of the command for the id', async 
   });
   await t.rejects(call(...add, 'nightly', 'rm', 'x'), {
     name: 'UsageError',
-    message: /^"rm" stands before --/,
+    message: /^"rm" comes before --/,
   });
   const meant = ['schedules', 'add', 'nightly', '--every', '1h', '--managers', '', '--', 'rm', 'x'];
   await t.rejects(

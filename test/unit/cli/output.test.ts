@@ -239,8 +239,8 @@ t.test('progress is shown as a bar if a width is given, and as text otherwise', 
       `width ${width}`,
     );
   t.equal(
-    formatProgressLine('read', { done: 7, total: null, note: '2 refused' }, 1000, null),
-    'read: 7  1.0 s  2 refused',
+    formatProgressLine('read', { done: 7, total: null, note: '2 rejected' }, 1000, null),
+    'read: 7  1.0 s  2 rejected',
   );
 });
 

@@ -616,7 +616,7 @@ t.test('joiner: outcomes that do not match their tasks are given to no caller', 
     random: seededRandom(3),
   });
   const joiner = new SubmitBatcher({
-    caller: { transport: cluster.port(), managers, clock, random: seededRandom(4) },
+    context: { transport: cluster.port(), managers, clock, random: seededRandom(4) },
     timeoutMs: 1000,
     attemptMs: 1000,
   });
@@ -711,6 +711,6 @@ t.test(
       code: 'noLeader',
       message: /Last: \S+ connect ECONNREFUSED\. Managers: .*ECONNREFUSED/,
     });
-    t.notMatch(asked.error?.message, /no answer\b(?! that counts)/);
+    t.notMatch(asked.error?.message, /no response\b(?! that counts)/);
   },
 );

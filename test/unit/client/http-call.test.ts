@@ -249,7 +249,7 @@ t.test('an unreachable result says whether the request may have arrived', async 
   await clock.advance(200);
   t.match(
     await late,
-    { kind: 'unreachable', sent: true, reason: /no answer within 200 ms/ },
+    { kind: 'unreachable', sent: true, reason: /no response within 200 ms/ },
     'each call has its own deadline',
   );
 
@@ -304,7 +304,7 @@ t.test('connections are reused, and connecting ends on a timeout or an abort', a
   const left = late.call(deaf, 'getLeader', leaderInput, { timeoutMs: 50 });
   await condition('both wait for their connection', () => clock.pending === 4);
   await clock.advance(100);
-  t.match(await left, { kind: 'unreachable', sent: false, reason: /no answer within 50 ms/ });
+  t.match(await left, { kind: 'unreachable', sent: false, reason: /no response within 50 ms/ });
   t.match(await asked, { kind: 'unreachable', sent: false, reason: /no connection within 100 ms/ });
 });
 
@@ -424,7 +424,11 @@ t.test(
     const unheard = watch(2);
     await condition('the request arrives', () => came.includes('2'));
     await clock.advance(300);
-    t.match(await unheard, { kind: 'unreachable', sent: true, reason: /no answer within 300 ms/ });
+    t.match(await unheard, {
+      kind: 'unreachable',
+      sent: true,
+      reason: /no response within 300 ms/,
+    });
     t.match(await watch(3, undefined, `http://127.0.0.1:${await freePort()}`), {
       kind: 'unreachable',
       sent: false,

@@ -47,7 +47,7 @@ export const command = (): Command =>
             ),
           );
         const follow = flags.follow === true;
-        const pieces =
+        const chunks =
           lines === null
             ? client.logs(task, {
                 follow,
@@ -55,9 +55,9 @@ export const command = (): Command =>
               })
             : tail(client, task, lines, follow);
         if (flags.json === true)
-          for await (const { bytes, ...piece } of pieces)
-            printJson({ ...piece, text: bytes.toString() });
-        else if (!(await printLog(task, pieces)) && finishedAt !== null)
+          for await (const { bytes, ...chunk } of chunks)
+            printJson({ ...chunk, text: bytes.toString() });
+        else if (!(await printLog(task, chunks)) && finishedAt !== null)
           printStderr(colorize(process.stderr, 'dim', `${task} has written nothing (${state})`));
       });
     });
@@ -75,42 +75,39 @@ async function* tail(
   follow: boolean,
 ): AsyncGenerator<LogChunk> {
   const chunks: LogChunk[] = [];
-  for await (const piece of client.logs(task, { last: MAX_TAIL_BYTES })) chunks.push(piece);
-  const bytes = Buffer.concat(chunks.map((piece) => piece.bytes));
+  for await (const chunk of client.logs(task, { last: MAX_TAIL_BYTES })) chunks.push(chunk);
+  const bytes = Buffer.concat(chunks.map((chunk) => chunk.bytes));
   // A newline at the end belongs to the last line.
   let cut = bytes.at(-1) === NEWLINE ? bytes.length - 1 : bytes.length;
   for (let left = lines; left > 0 && cut > 0; left--) cut = bytes.lastIndexOf(NEWLINE, cut - 1);
   let skip = lines === 0 ? bytes.length : cut + 1;
-  for (const piece of chunks) {
-    yield { ...piece, bytes: piece.bytes.subarray(skip) };
-    skip = Math.max(0, skip - piece.bytes.length);
+  for (const chunk of chunks) {
+    yield { ...chunk, bytes: chunk.bytes.subarray(skip) };
+    skip = Math.max(0, skip - chunk.bytes.length);
   }
   const last = chunks.at(-1);
   if (follow)
     yield* client.logs(task, { follow, ...(last === undefined ? {} : { after: last.next }) });
 }
 
-/**
- * Writes each piece to its stream, or all to `to`. Notices go to stderr. Resolves with whether
- * there was any output.
- */
+/** Writes each chunk to its stream or `to`, and notices to stderr. False if there was none. */
 export async function printLog(
   task: string,
-  pieces: AsyncIterable<LogChunk>,
+  chunks: AsyncIterable<LogChunk>,
   to: LogChunk['stream'] | null = null,
 ): Promise<boolean> {
   const report = (text: string): void =>
     printStderr(colorize(process.stderr, 'dim', `${task}: ${text}`));
   let last: LogChunk | null = null;
-  for await (const piece of pieces) {
-    const { stream, bytes, attempt, epoch, nodeId, skipped, missing } = piece;
+  for await (const chunk of chunks) {
+    const { stream, bytes, attempt, epoch, nodeId, skipped, missing } = chunk;
     if (last !== null && last.epoch !== epoch) report(`attempt ${attempt}, on ${nodeId}`);
     if (skipped > 0) report(`${formatCount(skipped)} bytes before this are missing`);
     if (missing !== null) report(missing);
     // Node.js writes to files, pipes and terminals synchronously, so stdout and stderr keep their
     // order if both go to the same place.
     if (bytes.length > 0) process[to ?? stream].write(bytes);
-    last = piece;
+    last = chunk;
   }
   return last !== null;
 }

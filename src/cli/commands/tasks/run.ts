@@ -24,15 +24,8 @@ interface Flags extends ClusterFlags, TaskFlags {
   quiet?: boolean;
 }
 
-/**
- * A person who watches a command fail does not expect it to run again, so there are more attempts
- * only on request.
- */
+/** A user who watches a command fail does not expect it to run again. */
 const ATTEMPTS = 1;
-/**
- * The interval at which the state of the task is polled grows from the first value to the second.
- * Milliseconds.
- */
 const MIN_POLL_MS = 100;
 const MAX_POLL_MS = 1000;
 /** After Ctrl-C: how long to wait for the end of the task, beyond its own stop timeout. */
@@ -84,19 +77,16 @@ export const command = (): Command =>
       if (code !== 0) throw new ExitError(code);
     });
 
-/**
- * Prints the output of the task while it runs. A failure here changes neither the task nor the exit
- * code.
- */
+/** Prints the output of the task. A failure here changes neither the task nor the exit code. */
 async function followLog(
   client: Client,
   { id: taskId, run }: ReturnType<typeof buildTaskRequest>,
   signal: AbortSignal,
 ): Promise<void> {
   try {
-    const pieces = client.logs(taskId, { follow: true, after: { epoch: 0, from: 0 }, signal });
+    const chunks = client.logs(taskId, { follow: true, after: { epoch: 0, from: 0 }, signal });
     // stdout is for the value of a handler.
-    await printLog(taskId, pieces, run.type === 'handler' ? 'stderr' : null);
+    await printLog(taskId, chunks, run.type === 'handler' ? 'stderr' : null);
   } catch (error) {
     if (!signal.aborted)
       printStderr(`${formatError(error)}; 'quorate logs ${taskId}' shows what it printed`);
@@ -119,10 +109,10 @@ async function runTask(
     onSubmitted();
     report(`${request.id} ${submitted.existing ? 'was submitted before' : 'submitted'}`);
     interruption.onSubmitted();
-    const ended = client.waitFor(request.id, { signal: interruption.signal });
-    void printStates(client, request.id, ended, report);
+    const finished = client.waitFor(request.id, { signal: interruption.signal });
+    void printStates(client, request.id, finished, report);
     const printed = flags.json === true ? null : followLog(client, request, interruption.signal);
-    const task = await ended;
+    const task = await finished;
     await printed;
     if (flags.json === true) printJson(task);
     else if (
@@ -131,8 +121,7 @@ async function runTask(
     )
       printJson(task.result?.value ?? null);
     const code = toTaskExitCode(task);
-    // A program that exits with a code has printed the reason itself. Other failures must be
-    // reported here.
+    // A program that exits with a code has printed the reason itself.
     if (
       flags.quiet === true &&
       flags.json !== true &&
@@ -158,7 +147,7 @@ async function runTask(
 interface Interruption {
   /** Aborted when the command must end without waiting for the task. */
   readonly signal: AbortSignal;
-  /** Rejects when `gone` is aborted. */
+  /** Rejects when `signal` is aborted. */
   readonly aborted: Promise<never>;
   /** Call it when the task is submitted, and can be cancelled. */
   onSubmitted(): void;
@@ -225,19 +214,16 @@ function cancelOnSignal(
   };
 }
 
-/**
- * Prints each change of the task's state until `ended` settles. Ignores errors, for example during
- * a failover.
- */
+/** Prints each state of the task until `finished` settles. Ignores errors, as in a failover. */
 async function printStates(
   client: Client,
   taskId: string,
-  ended: Promise<unknown>,
+  finished: Promise<unknown>,
   report: (line: string) => void,
 ): Promise<void> {
   const done = new AbortController();
   const end = (): void => done.abort();
-  ended.then(end, end);
+  finished.then(end, end);
   let last = '';
   for (let waitMs = MIN_POLL_MS; ; waitMs = Math.min(waitMs * 1.5, MAX_POLL_MS)) {
     await pause(systemClock, waitMs, done.signal);
@@ -258,10 +244,7 @@ async function printStates(
 const formatPending = (taskId: string): string =>
   `${taskId} pending; 'quorate explain ${taskId}' shows why`;
 
-/**
- * Returns which requirement of the task no worker meets, or null if some worker meets all, or if it
- * is not known now.
- */
+/** Describes a requirement of the task that no worker meets. Null if none is known. */
 async function findUnmetRequirement(
   client: Client,
   { id, run, devices, secrets }: TaskView,

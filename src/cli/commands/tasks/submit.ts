@@ -117,10 +117,7 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
   });
 }
 
-/**
- * Ctrl-C ends the wait, but not the tasks. This prints so, and then the signal ends the process.
- * Returns a function that undoes it.
- */
+/** On Ctrl-C, prints `text` and exits, leaving the tasks running. Returns the undo function. */
 function onInterrupt(bar: ProgressBar, text: () => string): () => void {
   const removeListeners = (): void => {
     process.off('SIGINT', leave).off('SIGTERM', leave);
@@ -162,7 +159,7 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
   const bar = new ProgressBar('submitted', () => ({
     done: tally.accepted + tally.existing,
     total: null,
-    note: tally.rejected === 0 ? '' : `${formatCount(tally.rejected)} refused`,
+    note: tally.rejected === 0 ? '' : `${formatCount(tally.rejected)} rejected`,
   }));
   let failure: unknown = null;
   try {
@@ -199,7 +196,7 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
       ? `, ${formatCount(tally.finished)} finished, ${formatCount(tally.unsuccessful)} of them without success`
       : '';
   printStderr(
-    `${pluralize(tally.read, 'line')} read, ${pluralize(tally.accepted, 'task')} submitted, ${formatCount(tally.existing)} known before, ${formatCount(tally.rejected)} refused${waited}`,
+    `${pluralize(tally.read, 'line')} read, ${pluralize(tally.accepted, 'task')} submitted, ${formatCount(tally.existing)} known before, ${formatCount(tally.rejected)} rejected${waited}`,
   );
   if (failure !== null) {
     printStderr(formatError(failure));
@@ -215,10 +212,7 @@ interface Line {
   readonly task: IdentifiedRequest;
 }
 
-/**
- * Reads the file in batches, so that it can be larger than memory. Rejects lines that are no task,
- * with their number.
- */
+/** Reads the file in batches, so it can be larger than memory. Rejects invalid lines by number. */
 async function* readBatches(
   path: string,
   defaults: Omit<TaskRequest, 'run' | 'id'>,

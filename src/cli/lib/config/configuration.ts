@@ -3,10 +3,7 @@ import { collect } from '../command.js';
 import { UsageError } from '../exit.js';
 import { type FileSetting, readSettings } from './file.js';
 
-/**
- * The settings of managers and workers. The flags define them, and the names in the environment and
- * in the file follow from the flags.
- */
+/** The settings of managers and workers. Their variables and file keys derive from the flags. */
 
 export interface Setting {
   readonly option: Option;
@@ -98,10 +95,7 @@ interface Sources {
   readonly origins?: Map<string, SettingOrigin>;
 }
 
-/**
- * Reads the settings of `command`, which must have parsed its flags. Errors name settings by their
- * flags.
- */
+/** Reads the settings of `command`, which must have parsed its flags. Errors name the flags. */
 export async function loadConfiguration<Flags>(
   command: Command,
   { file: named, environment = process.env, origins = new Map() }: Sources,
@@ -185,10 +179,7 @@ function parseValue({ option, flag }: Setting, texts: readonly string[]): unknow
   }
 }
 
-/**
- * Replaces the flags in an error message with the names and places that the person has used:
- * `quorate.yaml:7: lease ...`.
- */
+/** Replaces flags in a message with the user's own name and location: `quorate.yaml:7: lease`. */
 export function rewriteFlagNames(
   message: string,
   origins: ReadonlyMap<string, SettingOrigin>,

@@ -31,8 +31,8 @@ export async function readSettings(
       'invalidConfig',
     );
   };
-  const [wrong] = [...document.errors, ...document.warnings];
-  if (wrong !== undefined) fail(wrong.pos[0], `not YAML: ${wrong.message}`);
+  const [syntaxError] = [...document.errors, ...document.warnings];
+  if (syntaxError !== undefined) fail(syntaxError.pos[0], `not YAML: ${syntaxError.message}`);
   const resolved = (node: unknown): unknown => {
     if (!isAlias(node)) return node;
     return (

@@ -7,10 +7,7 @@ import { join } from 'node:path';
 import { systemClock } from '../../../clock.js';
 import { packageRoot } from '../../../package.js';
 
-/**
- * Runs managers and workers as child processes, for `quorate dev`, the demo and the end-to-end
- * tests.
- */
+/** Runs managers and workers as child processes, for `quorate dev`, the demo and tests. */
 
 export const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
 const MAX_STDERR_LINES = 40;
@@ -152,10 +149,7 @@ export interface LocalManager {
   readonly directory: string;
 }
 
-/**
- * Returns the arguments of one manager. `portTo` returns the port at which it reaches another
- * manager, if that is not the peer port.
- */
+/** Returns a manager's arguments. `portTo` overrides the ports at which it reaches its peers. */
 export function managerArgs(
   members: readonly LocalManager[],
   serverId: number,
@@ -188,10 +182,7 @@ export function managerArgs(
 /** Adds the flags with which a child reports events as JSON, and ends with its parent. */
 export const asChild = (args: readonly string[]): string[] => [...args, '--json', '--with-parent'];
 
-/**
- * Chooses free loopback ports for managers 1 to `total`, starting with the wanted ones if they are
- * free.
- */
+/** Chooses free loopback ports for managers 1 to `total`, preferring the requested ones. */
 export async function allocateManagers(
   total: number,
   directory: string,
@@ -217,10 +208,7 @@ export async function allocateManagers(
   return members;
 }
 
-/**
- * Finds a free port that will most likely stay free. It is below the range of ports for outgoing
- * connections, because one of those could take the port while a manager restarts.
- */
+/** Finds a free port below the ephemeral range, so no outgoing connection takes it in a restart. */
 export async function freePort(taken: Set<number>, requested: number | null): Promise<number> {
   for (let round = 0; round < 200; round += 1) {
     const port = round === 0 && requested !== null ? requested : randomInt(10_240, 32_000);

@@ -22,20 +22,14 @@ export interface LocalClusterOptions {
   readonly workers: readonly string[];
   /** An existing directory without the data of a cluster. */
   readonly directory: string;
-  /**
-   * The reason why this cluster has no TLS and no tokens. By default it has both, as a cluster in
-   * production does.
-   */
+  /** Why this cluster has no TLS and no tokens. By default it has both, as in production. */
   readonly plainText?: string;
   /** The server ids of the witnesses. */
   readonly witnesses?: readonly number[];
   /** More flags for each manager. */
   readonly managerArgs?: readonly string[];
   readonly workerArgs?: readonly string[];
-  /**
-   * The command line of the build with which `manager 1` or `worker NODE` is started. Default: this
-   * one.
-   */
+  /** The CLI script of the build that runs `manager 1` or `worker NODE`. Default: this build. */
   readonly mainOf?: (name: string) => string;
   readonly env?: Record<string, string>;
   /**
@@ -70,10 +64,7 @@ export class LocalCluster {
   readonly #all: Child[] = [];
   readonly #killed = new Set<Child>();
   readonly #stopped = new Set<Child>();
-  /**
-   * Whether a process that exits by itself is started again, whatever its exit code, as Docker and
-   * Kubernetes do. Its exit is still reported.
-   */
+  /** Restarts any process that exits by itself, as Kubernetes does. The exit is still reported. */
   restartOnExit = false;
   /** The last response of each manager, for error messages. */
   #lastResponses: string[] = [];
@@ -247,12 +238,12 @@ export class LocalCluster {
     return leaders.sort((a, b) => b.term - a.term)[0] ?? null;
   }
 
-  /** Waits for a leader, and returns the server id of its place. */
+  /** Waits for a leader, and returns the server id that it was first started with. */
   async leader(withinMs = READY_MS): Promise<number> {
     const until = systemClock.nowMs() + withinMs;
     for (;;) {
       const view = await this.view();
-      // By name: a manager whose disk was replaced has another server id than its place.
+      // By name: a manager whose disk was replaced has a new server id.
       const name = view?.managers.find((manager) => manager.serverId === view.serverId)?.name;
       const member = this.places.find((each) => each.name === name);
       if (member !== undefined) return member.serverId;
@@ -276,7 +267,7 @@ export class LocalCluster {
       this.assertNobodyDied();
       if (systemClock.nowMs() > until)
         throw new Error(
-          `the cluster is not founded after ${READY_MS} ms: ${managers.map(({ name, role }) => `${name} is ${role}`).join(', ')}${this.lastLines()}`,
+          `the cluster is not bootstrapped after ${READY_MS} ms: ${managers.map(({ name, role }) => `${name} is ${role}`).join(', ')}${this.lastLines()}`,
         );
       await sleep(systemClock, 20);
     }
@@ -315,10 +306,7 @@ export class LocalCluster {
     return child.exited;
   }
 
-  /**
-   * Stops all processes, workers first. Returns those that did not end cleanly. A process that was
-   * killed on purpose counts as clean.
-   */
+  /** Stops all processes, workers first. Returns the unclean exits, except deliberate kills. */
   async stop(): Promise<{ readonly name: string; readonly exit: ChildExit }[]> {
     this.restartOnExit = false;
     const unclean: { readonly name: string; readonly exit: ChildExit }[] = [];

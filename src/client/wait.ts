@@ -4,7 +4,6 @@ import { type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { TaskView } from '../protocol/schemas.js';
 import { parseDurationOption } from './duration.js';
 import type { RetryLimits } from './retry.js';
-import { Semaphore } from './semaphore.js';
 
 export interface WaitOptions {
   readonly signal?: AbortSignal;
@@ -93,5 +92,57 @@ export class TaskWaiter {
       }
       if (FINISHED.has(task.state)) return task;
     }
+  }
+}
+
+interface Waiter {
+  gone: boolean;
+  readonly admit: () => void;
+}
+
+/** Lets at most `max` callers run at the same time. The others wait in order. */
+class Semaphore {
+  readonly #max: number;
+  readonly #clock: Clock;
+  #acquired = 0;
+  readonly #waiters: Waiter[] = [];
+
+  constructor(max: number, clock: Clock) {
+    this.#max = max;
+    this.#clock = clock;
+  }
+
+  get hasWaiters(): boolean {
+    return this.#waiters.length > 0;
+  }
+
+  /** True when acquired: the caller must then release(). False after the deadline or an abort. */
+  acquire(deadlineAt: number, signal: AbortSignal | undefined): Promise<boolean> {
+    if (this.#acquired < this.#max) {
+      this.#acquired++;
+      return Promise.resolve(true);
+    }
+    return new Promise((resolve) => {
+      const settle = (admitted: boolean): void => {
+        waiter.gone = true;
+        timer?.cancel();
+        signal?.removeEventListener('abort', giveUp);
+        resolve(admitted);
+      };
+      const giveUp = (): void => settle(false);
+      const waiter: Waiter = { gone: false, admit: () => settle(true) };
+      const timer = Number.isFinite(deadlineAt)
+        ? this.#clock.after(Math.max(0, deadlineAt - this.#clock.nowMs()), giveUp)
+        : null;
+      signal?.addEventListener('abort', giveUp);
+      this.#waiters.push(waiter);
+    });
+  }
+
+  release(): void {
+    let next = this.#waiters.shift();
+    while (next?.gone === true) next = this.#waiters.shift();
+    if (next === undefined) this.#acquired--;
+    else next.admit();
   }
 }

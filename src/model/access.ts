@@ -1,10 +1,7 @@
 import type { NodeId } from './ids.js';
 import type { WallTime } from './time.js';
 
-/**
- * Roles of tokens. Each one up to `admin` includes those before it. `worker` and `manager` only
- * allow a machine to join.
- */
+/** Each role up to `admin` includes those before it. `worker` and `manager` only allow joining. */
 export const ROLES = [
   'metrics',
   'read',
@@ -51,10 +48,7 @@ export const MAX_TOKENS = 1000;
 /** The CA that signs the certificates of a cluster. Texts are PEM. */
 export interface CertificateAuthority {
   readonly certificate: string;
-  /**
-   * The same certificate signed by the CA before it, for machines that trust only that one;
-   * null if there is none.
-   */
+  /** The same certificate signed by the previous CA, if any, for machines that trust only that. */
   readonly crossSigned: string | null;
   /** The private key. With it one can impersonate every machine of the cluster. */
   readonly key: string;
@@ -70,10 +64,7 @@ export interface WorkerCredential {
   readonly key: string | null;
 }
 
-/**
- * The owner of a node's name. It outlives the node, so that a stopped worker can return with its
- * certificate.
- */
+/** Owns a node's name. Outlives the node, so a stopped worker can return with its certificate. */
 export interface NodeOwner {
   readonly nodeId: NodeId;
   readonly key: WorkerCredential['key'];

@@ -30,10 +30,7 @@ type CommandBody =
       readonly nodeId: NodeId;
       readonly incarnation: string;
       readonly held: readonly HeldAttempt[];
-      /**
-       * The session of this worker's last registration; absent when it starts. With it, the worker
-       * does not take the node from a newer one.
-       */
+      /** Set on a reconnect, so that the worker does not take the node from a newer one. */
       readonly session?: Session;
       /** Must own the node. Absent if the caller may act for any node. */
       readonly credential?: WorkerCredential;
@@ -56,10 +53,7 @@ type CommandBody =
       readonly session: Session;
       readonly reason: string;
     }
-  /**
-   * With a session, only if the node is still lost under it. Without one, also frees its name and
-   * revokes its certificates.
-   */
+  /** With a session: only if still lost under it. Without: also revokes name and certificates. */
   | { readonly type: 'removeNode'; readonly nodeId: NodeId; readonly session?: Session }
   | { readonly type: 'timeoutAttempt'; readonly taskId: TaskId; readonly epoch: Epoch }
   /** Purges tasks that finished up to this finishedSeq. */
@@ -80,10 +74,7 @@ type CommandBody =
       readonly revision: Revision;
       readonly dueAt: number | null;
     }
-  /**
-   * Submits the tasks of a due schedule. The leader computes `nextDueAt`, the next due time,
-   * because managers may differ in their time zone data.
-   */
+  /** The leader computes `nextDueAt`, because managers may differ in their time zone data. */
   | {
       readonly type: 'runSchedule';
       readonly id: ScheduleId;
@@ -96,10 +87,7 @@ type CommandBody =
   | { readonly type: 'removeToken'; readonly id: string }
   | { readonly type: 'login'; readonly tokenId: string; readonly login: Login }
   | { readonly type: 'logout'; readonly tokenId: string; readonly hash: string }
-  /**
-   * `id` is KIND/NAME/SERIAL. `renewsKey` is the key with which the worker asked, or null if it
-   * asked with a token.
-   */
+  /** `id` is KIND/NAME/SERIAL. `renewsKey` authenticated the request; null if a token did. */
   | {
       readonly type: 'issueCertificate';
       readonly id: string;
@@ -108,10 +96,7 @@ type CommandBody =
         readonly renewsKey: string | null;
       };
     }
-  /**
-   * Adds a CA, which signs from now on. `after` is the certificate of the current one, or
-   * null for the first.
-   */
+  /** Adds the CA that signs from now on. `after` is the current CA's certificate, if any. */
   | { readonly type: 'addCa'; readonly ca: CertificateAuthority; readonly after: string | null }
   /** Removes all CAs but the newest. */
   | { readonly type: 'pruneCa' }
@@ -119,17 +104,11 @@ type CommandBody =
   | { readonly type: 'setRecoveryKey'; readonly publicKey: string }
   /** Records a change of something that is not in this state, such as a manager. */
   | { readonly type: 'note'; readonly action: string; readonly kind: string; readonly id: string }
-  /**
-   * The cluster continues from an older state: epochs and sessions used since then must not be used
-   * again.
-   */
+  /** Continues from an older state, without reusing the epochs and sessions issued since. */
   | { readonly type: 'beginTimeline' }
   /** Corrects the date (dates.ts). */
   | { readonly type: 'setClock'; readonly downtimeMs: number; readonly aheadMs: number }
-  /**
-   * Plans a newer version of the cluster, which all managers support, or with null cancels the
-   * plan.
-   */
+  /** Plans a newer cluster version that all managers support. null cancels the plan. */
   | { readonly type: 'planVersion'; readonly next: ClusterVersion['next'] }
   /** Makes a version take effect. A build that does not support it stops here. */
   | { readonly type: 'setVersion'; readonly number: number; readonly release: string }
@@ -161,10 +140,7 @@ export type ReportItem =
       readonly result: AttemptResult;
     };
 
-/**
- * superseded: the attempt no longer counts, and the worker must stop it. unknown: the node never
- * had this attempt.
- */
+/** superseded: the worker must stop the attempt. unknown: the node never had it. */
 export type ReportVerdict = 'accepted' | 'superseded' | 'unknown';
 
 /** The response to a command. Outcomes with a revision mean success. */
@@ -175,10 +151,7 @@ export type Outcome =
       readonly state: TaskState;
       readonly revision: Revision;
     }
-  /**
-   * The task exists already. If `taskId` is another id, that task has the unique key, and this
-   * submit was ignored.
-   */
+  /** The submit was ignored: task `taskId` has the same id or the same unique key. */
   | {
       readonly code: 'existing';
       readonly taskId: TaskId;
@@ -213,9 +186,7 @@ export type Outcome =
   | { readonly code: 'taskNotFound'; readonly taskId: TaskId }
   | { readonly code: 'taskFinished'; readonly taskId: TaskId; readonly state: TaskState }
   | { readonly code: 'tooManyPauses' }
-  /**
-   * The command is marked `handlersOnly`, and this task or schedule runs a program or a container.
-   */
+  /** A `handlersOnly` command targets a task or schedule that runs a program or container. */
   | { readonly code: 'permissionDenied'; readonly kind: 'task' | 'schedule'; readonly id: string }
   /** The state would exceed its limit (state/usage.ts). */
   | {
@@ -241,10 +212,7 @@ export type Outcome =
   | { readonly code: 'tooManyTokens' }
   | { readonly code: 'stale'; readonly reason: string };
 
-/**
- * The data of one log entry. `at` comes from the proposer's clock and never decreases in the log.
- * `apply` knows no other time.
- */
+/** One log entry. `at`, from the proposer's clock, never decreases and is `apply`'s only time. */
 export interface CommandBatch {
   readonly at: ClusterTime;
   readonly commands: readonly Command[];

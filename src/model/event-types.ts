@@ -3,10 +3,7 @@ import { TASK_STATE_CODES } from './event.js';
 import type { Command } from './command.js';
 import type { TaskState } from './model.js';
 
-/**
- * The states that each kind of entity can change to in the event log. `changed` means that
- * its state stayed the same. Filters accept only these.
- */
+/** The states that events can report, by kind of entity. `changed`: the state stayed the same. */
 const STATES = {
   task: [...(Object.keys(TASK_STATE_CODES) as TaskState[]), 'changed'],
   node: ['ready', 'draining', 'lost', 'changed', 'removed'],

@@ -2,20 +2,14 @@ import type { Revision } from './ids.js';
 import type { ClusterTime } from './time.js';
 import type { TaskState } from './model.js';
 
-/**
- * An entry of the event log: who did what to which entity. It never holds inputs, outputs or
- * values of `env`.
- */
+/** Who did what to which entity. Never holds inputs, outputs or values of `env`. */
 export interface Event {
   readonly revision: Revision;
   /** Its index among the events of its revision, from 0. */
   readonly index: number;
   /** The cluster's time. */
   readonly at: ClusterTime;
-  /**
-   * The name of a token, `worker NODE`, `manager NAME`, or `anybody` in a cluster without tokens;
-   * null if the managers decided it.
-   */
+  /** A token name, `worker NODE`, `manager NAME` or `anybody`; null if the managers decided it. */
   readonly actor: string | null;
   /** The type of the command that caused it, or `deadline`. */
   readonly action: string;
@@ -26,10 +20,7 @@ export interface Event {
   readonly node: string | null;
   /** The handler that the task runs; null for a program, and for other entities. */
   readonly handler: string | null;
-  /**
-   * States of the entity. null before it exists and after it was removed. Both are null if it has
-   * no states, or if the request changed nothing.
-   */
+  /** null while the entity does not exist. Both null if it is stateless or nothing changed. */
   readonly before: string | null;
   readonly after: string | null;
 }
@@ -60,10 +51,7 @@ export const TASK_STATE_CODES: Readonly<Record<TaskState, number>> = {
   cancelled: 6,
 };
 
-/**
- * The type of an event: `task.succeeded`, `node.lost`, `token.removed`; `task.changed` if the state
- * stayed the same, as when a running task is cancelled.
- */
+/** Such as `task.succeeded` or `token.removed`; `task.changed` if the state stayed the same. */
 export function getEventType({
   kind,
   before,

@@ -5,15 +5,9 @@ type Count<Brand extends string> = number & { readonly [brand]: Brand };
 export type TaskId = Name<'TaskId'>;
 export type NodeId = Name<'NodeId'>;
 export type ScheduleId = Name<'ScheduleId'>;
-/**
- * The fencing token of an attempt. Grows with every assignment in the cluster, and is never reused.
- * 0 means none yet.
- */
+/** An attempt's fencing token. Grows with every assignment in the cluster. 0 means none yet. */
 export type Epoch = Count<'Epoch'>;
-/**
- * The number of a node's registration. Grows with every registration in the cluster. Reports under
- * an older session are rejected.
- */
+/** Grows with every node registration in the cluster. Reports under an older one are rejected. */
 export type Session = Count<'Session'>;
 /** The log index of the last applied command. */
 export type Revision = Count<'Revision'>;
@@ -30,18 +24,13 @@ export const epoch = (value: number): Epoch => value as Epoch;
 export const session = (value: number): Session => value as Session;
 export const revision = (value: number): Revision => value as Revision;
 
-/**
- * The worker in an incarnation of the form `WORKER.START`, or null. It stays the same over
- * restarts, and differs for a copy of the worker's folder.
- */
+/** WORKER of `WORKER.START`, or null. Survives restarts, and differs between copies of a worker. */
 export function parseWorkerId(incarnation: string): string | null {
   const dot = incarnation.indexOf('.');
   return dot > 0 ? incarnation.slice(0, dot) : null;
 }
 
-/**
- * Allows `-` but not `_`, because the kind becomes part of an environment variable, in capitals.
- */
+/** No `_`: the kind becomes part of an environment variable's name, where `_` replaces `-`. */
 export const DEVICE_KIND_PATTERN = '^[a-z][a-z0-9-]{0,62}$';
 /** `0`, `GPU-8f6e...`, `/dev/ttyUSB0` */
 export const DEVICE_ID_PATTERN = '^[A-Za-z0-9._:/@-]{1,128}$';

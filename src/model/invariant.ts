@@ -7,10 +7,7 @@ export class InvariantError extends Error {
   }
 }
 
-/**
- * Throws InvariantError if the condition is false. `rule` says what must hold; `facts` are the
- * values that broke it.
- */
+/** Throws InvariantError if the condition is false. `values` are those that broke the `rule`. */
 export function invariant(
   condition: boolean,
   rule: string,

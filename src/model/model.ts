@@ -19,26 +19,17 @@ export interface Resources {
   readonly slots: number;
 }
 
-/**
- * What a task runs, as clients and workers see it: a program (without a shell), a container, or a
- * function that the worker has under this name.
- */
+/** What a task runs: a program (without a shell), a container, or a worker's named function. */
 export type Run =
   | ExecRun
   | ContainerRun
   | { readonly type: 'handler'; readonly name: string; readonly input: Json };
-/**
- * What a task runs, as the cluster stores it. The input stays JSON text, because no manager reads
- * it.
- */
+/** A Run as the cluster stores it. The input stays JSON text, because no manager reads it. */
 export type StoredRun =
   | ExecRun
   | ContainerRun
   | { readonly type: 'handler'; readonly name: string; readonly inputText: string };
-/**
- * Defaults for programs. A stored run omits values that equal the default, so a released default
- * must never change.
- */
+/** Defaults for programs. Stored runs omit them, so a released default must never change. */
 export const PROGRAM_OPTIONS = {
   /** The signal that asks its processes to end. */
   stopSignal: 'SIGTERM',
@@ -61,10 +52,7 @@ export interface Mount {
   readonly target: string;
   readonly readOnly: boolean;
 }
-/**
- * Defaults for containers. A stored run omits values that equal the default, so a released default
- * must never change.
- */
+/** Defaults for containers. Stored runs omit them, so a released default must never change. */
 export const CONTAINER_OPTIONS = {
   /** Replaces the image's command, but not its entry point, unless it is empty. */
   command: [] as readonly string[],
@@ -105,23 +93,15 @@ export interface Constraint {
 /** At most one unfinished task in the cluster may have this key, whatever it runs. */
 export interface Unique {
   readonly key: string;
-  /**
-   * The key stays taken until the task ends, and for at least this many milliseconds after the
-   * submit.
-   */
+  /** The key is held until the task finishes, and at least this many ms after the submit. */
   readonly ttl: number;
-  /**
-   * What happens to a submit while the key is taken. reject: it is rejected. ignore:
-   * the response names the task that has the key. replace: that task is cancelled.
-   */
+  /** For a submit while the key is held. ignore: returns the holder. replace: cancels it. */
   readonly onConflict: 'reject' | 'ignore' | 'replace';
 }
 
 /** How many devices of each kind: `{ gpu: 2 }`. */
 export type DeviceCounts = { readonly [kind: string]: number };
-/**
- * Shared by all tasks without devices, so that it can be compared by identity (commands/spec.ts).
- */
+/** Shared by all tasks without devices, so that it can be compared by identity. */
 export const NO_DEVICES: DeviceCounts = Object.freeze({});
 /** Shared by all tasks without secrets, so that it can be compared by identity. */
 export const NO_SECRETS: readonly string[] = Object.freeze([]);
@@ -134,10 +114,7 @@ export const RUN_OPTIONS = {
   stopTimeout: 5000,
   /** 1 .. 1000 attempts in all. */
   maxAttempts: 3,
-  /**
-   * How many milliseconds the node keeps the whole output after an attempt has finished. With 0
-   * only the last 64 KiB stay, in the result.
-   */
+  /** Milliseconds that the node keeps a finished attempt's log. 0: only the result's 64 KiB. */
   logRetention: 0,
 };
 
@@ -146,14 +123,9 @@ export const PLACEMENT_OPTIONS = {
   resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 } as Resources,
   /** All must hold. */
   constraints: [] as readonly Constraint[],
-  /**
-   * Devices of the node that only this task may use. The worker picks them (docs/decisions/0023).
-   */
+  /** Devices for this task's exclusive use. The worker picks them (docs/decisions/0023). */
   devices: NO_DEVICES,
-  /**
-   * Names of secrets that the worker gives to the task, sorted and unique. Managers never see the
-   * values.
-   */
+  /** Names of the worker's secrets that the task gets, sorted and unique. Never the values. */
   secrets: NO_SECRETS,
 };
 export type PlacementOptions = Readonly<typeof PLACEMENT_OPTIONS>;
@@ -214,10 +186,7 @@ export const BLANK_SPEC: TaskSpec = {
 export type TaskState = 'pending' | 'assigned' | 'running' | 'succeeded' | 'failed' | 'cancelled';
 export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 'cancelled']);
 
-/**
- * How an attempt ended. lost: its node was lost or removed, or came back without it. released: its
- * worker was shut down and released it.
- */
+/** lost: its node was lost, removed or came back without it. released: its worker gave it up. */
 export type AttemptOutcome =
   | 'succeeded'
   | 'failed'
@@ -242,19 +211,13 @@ export const NO_RESULT = {
   outputTruncated: false,
   /** How many bytes were written before those of `output`, and were dropped. */
   outputOffset: 0,
-  /**
-   * Lengths of the alternating parts of the output, in bytes: stdout, stderr, stdout ... Empty if
-   * all of it is stdout.
-   */
+  /** Byte lengths of the alternating stdout and stderr segments. Empty if all is stdout. */
   outputSegments: [] as readonly number[],
   /** The exact bytes of the output in base64, if they are not UTF-8. */
   outputBase64: null as string | null,
   /** What a handler returned. */
   value: null as Json,
-  /**
-   * What went wrong, for people, with the stack if there is one. Always set if the task failed or
-   * was cancelled.
-   */
+  /** A readable message, with the stack if any. Always set if the task failed or was cancelled. */
   error: null as string | null,
   /** The error that a handler threw, followed by its chain of causes. */
   errors: [] as readonly SerializedError[],
@@ -270,10 +233,7 @@ export const ATTEMPT_TIMES = {
   finishedAt: null as ClusterTime | null,
 };
 
-/**
- * One attempt of a task. `attempt` is its number; an attempt after a `released` one has the same
- * number. Times are the cluster's.
- */
+/** One attempt of a task. The one after a `released` attempt has the same `attempt` number. */
 export const NEW_ATTEMPT = {
   attempt: 1,
   epoch: 0 as Epoch,
@@ -297,15 +257,9 @@ export const NO_ATTEMPTS: Attempt[] = [];
 export const TASK_TIMES = {
   /** When the backoff of a pending task ends; 0 if it is in none. */
   backoffUntil: 0 as ClusterTime,
-  /**
-   * Until this time it runs only on a node without other tasks, because it may have killed its
-   * worker (commands/quarantine.ts). 0 if it is not quarantined.
-   */
+  /** It may have killed its worker, and runs alone until then (commands/quarantine.ts); or 0. */
   quarantinedUntil: 0 as ClusterTime,
-  /**
-   * When it was last retried on request after it had failed or was cancelled; 0 if never. Attempts
-   * are counted from then on.
-   */
+  /** When the finished task was last retried on request, or 0. Attempts count from then. */
   retriedAt: 0 as ClusterTime,
   finishedAt: null as ClusterTime | null,
 };
@@ -336,10 +290,7 @@ export interface Task extends TaskStatus {
   readonly submittedAt: ClusterTime;
   readonly submittedRevision: Revision;
   revision: Revision;
-  /**
-   * Its number in the order of submission. Tasks of equal priority are placed in this order, also
-   * after a failed attempt.
-   */
+  /** Its position in submission order, which breaks ties of priority, also on later attempts. */
   readonly queuedSeq: number;
 }
 export const BLANK_TASK: Task = {
@@ -364,10 +315,7 @@ export interface RetainedKey {
 /** lost: the leader did not hear from the worker for a lease. */
 export type NodeState = 'ready' | 'draining' | 'lost';
 
-/**
- * How many unfinished tasks share a record. PERF: 16 take about 5 KiB, which a single change has to
- * write.
- */
+/** PERF: 16 tasks take about 5 KiB, which a single change has to write. */
 export const TASKS_PER_UNFINISHED_PACK = 16;
 
 /** What a worker can run. */

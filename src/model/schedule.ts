@@ -11,10 +11,7 @@ export type Trigger =
   | { readonly type: 'every'; readonly everyMs: number }
   | { readonly type: 'once'; readonly at: WallTime };
 
-/**
- * What happens at a due time while the last task is still unfinished. skip: nothing. replace: that
- * task is cancelled, and the new one runs when it has finished.
- */
+/** If the last task is unfinished at a due time. replace: cancels it, then runs the new one. */
 export type Overlap = 'allow' | 'skip' | 'replace';
 
 /** A schedule as it was requested. */
@@ -22,10 +19,7 @@ export interface ScheduleSpec {
   readonly id: ScheduleId;
   readonly trigger: Trigger;
   readonly overlap: Overlap;
-  /**
-   * Which due times are caught up if no manager led at the time. latest: the newest of the last
-   * hour. all: the oldest 100.
-   */
+  /** Which missed runs are made up. latest: the newest of the last hour. all: the oldest 100. */
   readonly catchUp: 'latest' | 'all';
   /** The template of its tasks. Its id is empty. */
   readonly task: TaskSpec;

@@ -8,9 +8,7 @@ import type { ClusterTime } from './time.js';
  * docs/decisions/0026).
  */
 export interface Versions {
-  /**
-   * Version n came with the release releases[n - 1]. The last is the newest that this build knows.
-   */
+  /** Version n came with releases[n - 1]. The last is the newest that this build knows. */
   readonly releases: readonly string[];
   /** Fields of the tables in model.ts that came later than version 1, and with which version. */
   readonly options: { readonly [Name in keyof TaskSpecOptions]?: number };

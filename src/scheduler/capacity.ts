@@ -99,7 +99,7 @@ function computeNodeCapacity(
   return free;
 }
 
-/** A need of 0 fits even if the node is overcommitted. */
+/** A request of 0 fits even if the node is overcommitted. */
 const enough = (remaining: number, needed: number): boolean => needed === 0 || needed <= remaining;
 
 export const fits = (free: Resources, needed: Resources): boolean =>
@@ -145,10 +145,7 @@ function computeShare({ node, cpuMillis, memoryMiB, slots }: NodeCapacity): numb
   return share;
 }
 
-/**
- * Prefers the larger free share; among equals the node that registered first, so that the plan does
- * not depend on the order of a Map.
- */
+/** Prefers the larger free share, then the older session, so that Map order does not matter. */
 export const isBetter = (a: NodeCapacity, b: NodeCapacity): boolean =>
   a.share > b.share || (a.share === b.share && a.node.session < b.node.session);
 
@@ -178,7 +175,7 @@ export class CapacityHeap {
     this.#entries.push({ free, share: free.share });
   }
 
-  /** The node with the most left that the need fits into, or null. */
+  /** The node with the most free capacity that meets the requirements, or null. */
   best(): NodeCapacity | null {
     for (let top = this.#entries.first; top !== undefined; top = this.#entries.first) {
       const { free } = top;

@@ -32,16 +32,10 @@ export interface RunSample {
 /** Runs of similar tasks by their key, the last started first. */
 export type RunSamples = ReadonlyMap<string, readonly RunSample[]>;
 
-/**
- * The most runs that are used. More are used for a task with more tasks before it, because the last
- * minute says little about a backlog of hours.
- */
+/** Longer queues use more samples, up to this: a minute says little about a backlog of hours. */
 const MAX_RUNS = 200;
 
-/**
- * How long similar tasks were waiting or running since the first of these runs started.
- * Idle time is left out, because it says nothing about the speed of a queue.
- */
+/** How long similar tasks waited or ran since the first sample. Idle time would skew the rate. */
 function busyMs(
   runs: readonly RunSample[],
   waitingSinceMs: ClusterTime,
@@ -54,11 +48,11 @@ function busyMs(
   spans.push({ fromMs: waitingSinceMs, toMs: nowMs });
   spans.sort((a, b) => a.fromMs - b.fromMs);
   let busy = 0;
-  let seenMs = (runs.at(-1) as RunSample).startedMs;
+  let coveredUntil = (runs.at(-1) as RunSample).startedMs;
   for (const { fromMs, toMs } of spans)
-    if (toMs > seenMs) {
-      busy += toMs - Math.max(fromMs, seenMs);
-      seenMs = toMs;
+    if (toMs > coveredUntil) {
+      busy += toMs - Math.max(fromMs, coveredUntil);
+      coveredUntil = toMs;
     }
   return busy;
 }

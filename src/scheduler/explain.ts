@@ -26,10 +26,7 @@ const NOTHING_IN_FLIGHT = new InFlight();
 const MAX_LISTED_NODES = 100;
 const MAX_COUNTED_AHEAD = 1000;
 
-/**
- * Explains the state of a task. For a pending one it lists why each node cannot run it, by the same
- * conditions as the plan.
- */
+/** Explains a task's state and, if it is pending, why each node cannot run it. */
 export function explain(
   state: ClusterState,
   task: Task,
@@ -161,9 +158,9 @@ const formatReason = (reason: string | null | undefined): string =>
 
 /** What delays a pending task until `dueAt`. */
 function describeDelay(task: Task): string {
-  const dueMs = dueAt(task);
-  if (task.backoffUntil === dueMs) return 'the backoff after its last attempt';
-  return task.spec.runAt === dueMs ? 'its runAt' : 'its delay';
+  const due = dueAt(task);
+  if (task.backoffUntil === due) return 'the backoff after its last attempt';
+  return task.spec.runAt === due ? 'its runAt' : 'its delay';
 }
 
 function pendingSummary(
@@ -397,10 +394,7 @@ const formatSize = ({ resources, devices }: Pick<Requirements, 'resources' | 'de
 const formatList = (texts: readonly string[]): string =>
   texts.length < 2 ? texts.join() : `${texts.slice(0, -1).join(', ')} and ${texts.at(-1)}`;
 
-/**
- * Those that no worker has; if each is somewhere, those that the worker with the most of them
- * lacks.
- */
+/** The secrets that no worker has or, failing that, those that the closest match lacks. */
 function missingSecrets(
   { secrets }: Requirements,
   verdicts: readonly Verdict[],

@@ -37,17 +37,14 @@ export interface Reason {
   readonly detail: string;
 }
 
-/**
- * Why a node cannot run a task. Empty if and only if canPlace (src/cluster/state/fit.ts) is true,
- * which a test checks.
- */
+/** Why a node cannot run a task. Empty if and only if canPlace is true, which a test checks. */
 export function findObstacles(
   node: NodeEntry,
   { resources, constraints, devices, secrets, run }: Requirements,
 ): Reason[] {
   const reasons: Reason[] = [];
   if (node.state === 'lost')
-    reasons.push({ code: 'nodeLost', detail: 'the node is lost: its worker does not answer' });
+    reasons.push({ code: 'nodeLost', detail: 'the node is lost: its worker does not respond' });
   if (node.state === 'draining')
     reasons.push({ code: 'nodeDraining', detail: 'the node is draining: it gets no new tasks' });
   if (!hasCapability(node, run)) reasons.push(missingCapability(run));
@@ -86,7 +83,7 @@ function missingCapability(run: Requirements['run']): Reason {
       return {
         code: 'noContainers',
         detail:
-          'its worker runs no containers: they need --allow container there, and a container engine that answers',
+          'its worker runs no containers: they need --allow container there, and a container engine that responds',
       };
     case 'handler':
       return { code: 'handlerMissing', detail: `its worker has no handler ${run.name}` };

@@ -41,10 +41,7 @@ export class InFlight {
     return this.#tasks.has(queuedSeq);
   }
 
-  /**
-   * Resources that the batches will take from the node in addition to its current usage, or null.
-   * Negative if they free more.
-   */
+  /** Resources that the batches will add to the node's usage (negative if freed), or null. */
   usedBy(node: NodeEntry): Resources | null {
     return this.#used.get(node) ?? null;
   }

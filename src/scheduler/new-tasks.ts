@@ -23,10 +23,7 @@ export function getNewTasks(commands: readonly Command[], nowMs: ClusterTime): T
   return newTasks;
 }
 
-/**
- * Groups the tasks by their requirements. Their order is after all pending tasks. PERF: computes a
- * key only if a task differs from the one before it.
- */
+/** New tasks sort after pending ones. PERF: computes a key only when the requirements change. */
 export function groupByRequirements(
   { queuedSeq }: ClusterState,
   newTasks: readonly TaskSpec[],

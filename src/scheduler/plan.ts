@@ -141,10 +141,7 @@ function nextTask(iterator: Iterator<WaitingTask, void>, inFlight: InFlight): Wa
   }
 }
 
-/**
- * PERF: the first tasks of a queue scan all nodes, which allocates nothing. A heap of nodes pays
- * only for more tasks.
- */
+/** PERF: a queue's first tasks scan all nodes without allocating. A heap pays off only for more. */
 const MAX_SCANS = 8;
 
 function selectNode(
@@ -178,7 +175,7 @@ function scanForBest(
   return best;
 }
 
-/** All nodes, or only those of nodes with a required label or handler if they are fewer. */
+/** All nodes, or only those with a required label or handler if they are fewer. */
 function candidates(
   state: ClusterState,
   { constraints, run }: Requirements,

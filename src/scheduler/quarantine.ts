@@ -11,10 +11,7 @@ import type { InFlight } from './in-flight.js';
 /** A plan for the tasks that must run alone (src/cluster/commands/quarantine.ts). */
 export interface QuarantinePlan {
   readonly pairs: readonly { readonly task: Task; readonly node: NodeEntry }[];
-  /**
-   * A node that gets no other tasks until it is empty, because this task finds no empty one; or
-   * null. At most one in the cluster.
-   */
+  /** The one node, if any, that is being emptied because this task finds no empty one. */
   readonly reserved: { readonly task: Task; readonly node: NodeEntry } | null;
 }
 
@@ -62,10 +59,7 @@ export function planQuarantined(
   return { pairs, reserved };
 }
 
-/**
- * The node with the fewest tasks among those that could run the task if they were empty. As it gets
- * no more tasks, the next plan chooses it again.
- */
+/** The feasible node with the fewest tasks. It gets no more, so the next plan chooses it again. */
 function soonestFree(
   nodes: readonly NodeEntry[],
   schedulingClass: SchedulingClass,

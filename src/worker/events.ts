@@ -24,10 +24,7 @@ export interface FailedEvent extends AttemptEvent {
   readonly signal: string | null;
 }
 
-/**
- * Events about attempts that finished on this worker. The cluster may decide otherwise: it may have
- * assigned the task elsewhere meanwhile.
- */
+/** Attempts that finished here. The cluster may have assigned the task elsewhere meanwhile. */
 export interface WorkerEvents {
   succeeded: SucceededEvent;
   /** The last attempt of the task failed. */

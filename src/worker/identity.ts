@@ -6,10 +6,7 @@ import { type FolderLock, lockFolder } from '../../storage/folder-lock.js';
 import type { Logger } from '../logger.js';
 import { type Random, uuidBytes } from '../random.js';
 
-/**
- * Which worker this is. A worker that restarts has the same key, and gets its node back. A second
- * copy has another key, and serves another node.
- */
+/** A restarted worker has the same key, and gets its node back. A second copy has its own. */
 export interface WorkerIdentity {
   /** A random UUID, made at the first start. */
   readonly key: string;
@@ -45,10 +42,7 @@ export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
 
 const generateKey = (random: Random): string => stringify(setUuidVersion(uuidBytes(random)));
 
-/**
- * QUORATE_DATA_DIR, or /var/lib/quorate for root, or the state directory of the XDG base directory
- * specification for other users.
- */
+/** QUORATE_DATA_DIR, else /var/lib/quorate for root and the XDG state directory for others. */
 export function getDefaultDataDir(): string {
   const configured = process.env['QUORATE_DATA_DIR'];
   if (configured !== undefined && configured !== '') return configured;

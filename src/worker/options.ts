@@ -12,16 +12,11 @@ import type { ConnectionPort } from './connection/port.js';
 import type { Resources } from '../model/model.js';
 
 export interface WorkerOptions {
-  /**
-   * The node this worker serves. If another worker serves it already, this one gets a node of its
-   * own with a similar name: see `Worker.nodeId`.
-   */
+  /** The node to serve. If it is taken, the worker picks a similar name: see `Worker.nodeId`. */
   readonly nodeId: string;
   /** Base URLs of one or more managers. */
   readonly managers: readonly string[];
-  /**
-   * The worker's token, if the managers require one: `quorate tokens create NAME --role worker`.
-   */
+  /** The token, if the managers require one: `quorate tokens create NAME --role worker`. */
   readonly token?: string | undefined;
   readonly labels?: { readonly [label: string]: string };
   /**
@@ -49,10 +44,7 @@ export interface WorkerOptions {
    * grace period count instead. Milliseconds or a string. Default: `'5m'`.
    */
   readonly maxBlock?: number | string;
-  /**
-   * Whether tasks may run programs here. Default: only if no handlers are given and all managers
-   * are on this machine.
-   */
+  /** Whether tasks may run programs. Default: if there are no handlers or remote managers. */
   readonly exec?: boolean;
   /**
    * The name or id of the user that programs run as. The constructor throws an error with the code
@@ -61,24 +53,15 @@ export interface WorkerOptions {
    * user.
    */
   readonly execUser?: string;
-  /**
-   * The most processes and threads of one program or container. Programs need control groups for
-   * this. Default: 4096.
-   */
+  /** The limit on processes and threads per program (with cgroups) or container. Default: 4096. */
   readonly maxProcesses?: number;
-  /**
-   * Whether tasks may run containers here, and what the containers may use. Default: as for `exec`,
-   * with any mounts, users and networks.
-   */
+  /** Whether tasks may run containers, or a policy. Default: as for `exec`, unrestricted. */
   readonly containers?: boolean | ContainerPolicy;
   /** The path of the engine's unix socket. Default: DOCKER_HOST, else Docker's or Podman's. */
   readonly dockerHost?: string;
   /** How a program's processes are tracked (docs/worker.md). Default: the best available mode. */
   readonly isolation?: Isolation;
-  /**
-   * Where this worker serves `/metrics`, `/healthz` and `/readyz`. Port 0 takes a free one: see
-   * `Worker.metricsPort`. Default: nowhere.
-   */
+  /** Serves `/metrics`, `/healthz` and `/readyz` if set. For port 0, see `Worker.metricsPort`. */
   readonly listenMetrics?: Endpoint;
   /** For tests: replaces the WebSockets, which run in a thread. */
   readonly connection?: ConnectionPort;

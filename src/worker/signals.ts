@@ -7,10 +7,7 @@ interface Closable {
 const DRAIN_MS = 10_000;
 const workers = new Set<Closable>();
 
-/**
- * Returns a function that undoes it. Does nothing if the program has a listener for the signal:
- * such a program must call close().
- */
+/** Returns an undo function. A program with its own signal listener must call close() itself. */
 export function closeOnSignals(worker: Closable): () => void {
   if (workers.size === 0)
     for (const signal of SIGNALS)

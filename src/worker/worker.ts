@@ -53,9 +53,7 @@ const DEFAULT_SLOTS = 10;
 
 /** Serves one node: runs the tasks that the leader assigns to it, and reports how they end. */
 export class Worker {
-  /**
-   * Resolves with the reason when the worker has stopped by itself. Stays pending after close().
-   */
+  /** Resolves with the reason if the worker stops by itself. Stays pending after close(). */
   readonly failed: Promise<Error>;
   /** The isolation mode, or null without programs. Rejects if the requested one is unavailable. */
   readonly isolation: Promise<Isolation | null>;
@@ -130,7 +128,7 @@ export class Worker {
           return worker.nodeId;
         },
         get cluster() {
-          return worker.#session.clusterMark;
+          return worker.#session.cluster;
         },
       },
       hasGpus: () => this.#devices.has('gpu'),

@@ -12,10 +12,7 @@ export class CodecError extends Error {
   }
 }
 
-/**
- * The version byte and the text, in a buffer of its own: a long-lived slice of Node's pool would
- * keep the rest of the pool in memory.
- */
+/** Allocates a separate buffer: a long-lived slice of Node's pool would retain the whole pool. */
 export function encodeVersioned(version: number, text: string): Uint8Array {
   const bytes = Buffer.allocUnsafeSlow(1 + Buffer.byteLength(text));
   bytes[0] = version;

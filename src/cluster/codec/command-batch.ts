@@ -18,10 +18,7 @@ import {
 /** Incremented with every change of the format. An entry of another version is rejected. */
 const BATCH_VERSION = 12;
 
-/**
- * Throws CodecError `unwritable` for a value that managers could not decode or encode again: it
- * must not get into the log.
- */
+/** Throws CodecError `unwritable` for a value that managers could not decode or encode again. */
 export function encodeBatch(batch: CommandBatch): Uint8Array {
   const { commands } = batch;
   let inputs = '';

@@ -41,7 +41,7 @@ export class EventReader {
   readonly #strings: (string | null)[] = [null];
   readonly #submitted: SubmittedTask[] = [];
   #revision = 0;
-  #atMs: ClusterTime = 0;
+  #at: ClusterTime = 0;
   #index = 0;
   #actor: string | null = null;
   #action = '';
@@ -49,7 +49,7 @@ export class EventReader {
   /** Returns up to `max` more events. `bytes` is the whole pack. Throws CodecError. */
   read(bytes: Uint8Array, max = Number.POSITIVE_INFINITY): Event[] {
     this.#bytes = asBuffer(bytes);
-    if (this.#offset === 0) this.#offset = readPreamble(bytes).at;
+    if (this.#offset === 0) this.#offset = readPreamble(bytes).offset;
     this.#events = [];
     while (this.#offset < this.#bytes.length && this.#events.length < max) this.#operation();
     return this.#events;
@@ -78,7 +78,7 @@ export class EventReader {
     }
     if (opcode === POSITION) {
       this.#revision += this.#varint();
-      this.#atMs += this.#varint();
+      this.#at += this.#varint();
       this.#index = this.#varint();
     } else if (opcode === ACTOR) {
       this.#actor = this.#internedString();
@@ -113,7 +113,7 @@ export class EventReader {
     this.#events.push({
       revision: revision(this.#revision),
       index: this.#index++,
-      at: this.#atMs,
+      at: this.#at,
       actor,
       action: this.#action,
       ...subject,
@@ -146,28 +146,23 @@ export class EventReader {
   }
 }
 
-/**
- * `end` is where the pack before this one ended; `revision` and `at` belong to the first event
- * of this one.
- */
+/** `end` is where the previous pack ended; `revision` and `at` are those of the first event. */
 export interface EventPackHeader {
   readonly end: EventPosition;
   readonly revision: number;
   readonly at: ClusterTime;
 }
 
-/** Reads the head only. Throws CodecError. */
+/** Reads only the header. Throws CodecError. */
 export function readEventPackHeader(bytes: Uint8Array): EventPackHeader {
-  const { end, at: offset } = readPreamble(bytes);
+  const { end, offset } = readPreamble(bytes);
   if (bytes[offset] !== POSITION) throw damaged(bytes);
   const first = readVarint(bytes, offset + 1);
   return { end, revision: first.value, at: readVarint(bytes, first.end).value };
 }
 
-/**
- * Reads the version and the end of the pack before. `offset` is the offset of the first operation.
- */
-function readPreamble(bytes: Uint8Array): { readonly end: EventPosition; readonly at: number } {
+/** Reads the version and the previous pack's end. `offset` is that of the first operation. */
+function readPreamble(bytes: Uint8Array): { end: EventPosition; offset: number } {
   if (bytes[0] !== EVENTS_VERSION)
     throw new CodecError(
       'unknownVersion',
@@ -175,7 +170,7 @@ function readPreamble(bytes: Uint8Array): { readonly end: EventPosition; readonl
     );
   const before = readVarint(bytes, 1);
   const index = readVarint(bytes, before.end);
-  return { end: { revision: before.value, index: index.value }, at: index.end };
+  return { end: { revision: before.value, index: index.value }, offset: index.end };
 }
 
 function readVarint(

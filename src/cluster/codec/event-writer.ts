@@ -29,16 +29,13 @@ export const WORKER_OF_NODE = '*';
 
 const INITIAL_BYTES = 32 << 10;
 
-/**
- * Writes one pack. PERF: each task causes four events that are rarely read, so a usual event
- * takes four bytes and allocates nothing.
- */
+/** Writes one pack. PERF: a task causes four events; a usual one takes 4 bytes, no allocation. */
 export class EventWriter {
   #bytes = Buffer.allocUnsafeSlow(INITIAL_BYTES);
   #offset = 0;
   readonly #strings = new Map<string, number>();
   #revision = 0;
-  #atMs: ClusterTime = 0;
+  #at: ClusterTime = 0;
   #index = 0;
   #actor: string | null = '';
   #action = '';
@@ -46,15 +43,12 @@ export class EventWriter {
   #first = 0;
   #next = 0;
 
-  /**
-   * Starts a new pack. `end` is where the pack before ended; `nextSeq` is the queuedSeq that the
-   * next submitted task gets.
-   */
+  /** Starts a pack. `end` is where the previous one ended; `nextSeq` is the next queuedSeq. */
   begin(end: EventPosition, nextSeq: number): void {
     this.#offset = 0;
     this.#strings.clear();
     this.#revision = 0;
-    this.#atMs = 0;
+    this.#at = 0;
     this.#index = 0;
     this.#actor = '';
     this.#action = '';
@@ -95,10 +89,10 @@ export class EventWriter {
     this.#reserve(1 + 3 * NUMBER_BYTES);
     this.#bytes[this.#offset++] = POSITION;
     this.#varint(revision - this.#revision);
-    this.#varint(at - this.#atMs);
+    this.#varint(at - this.#at);
     this.#varint(index);
     this.#revision = revision;
-    this.#atMs = at;
+    this.#at = at;
     this.#index = index;
   }
 

@@ -37,10 +37,7 @@ export function sameFields<Table extends object>(table: Table, a: Table, b: Tabl
   return true;
 }
 
-/**
- * The fields that differ from the table, or 0 if none does. Throws CodecError `unwritable` for a
- * value that JSON cannot hold.
- */
+/** The non-default fields, or 0 if none. Throws CodecError `unwritable` for a non-JSON value. */
 export function packFields<Table extends object>(table: Table, value: Table): PackedFields {
   if (identical(table, value, table)) return 0;
   let packed: Partial<Table> | 0 = 0;

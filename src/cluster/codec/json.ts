@@ -11,22 +11,22 @@ const MAX_JSON_DEPTH = 128;
 export const validateJson = (value: unknown): string | null =>
   validateNested(value, MAX_JSON_DEPTH);
 
-function validateNested(value: unknown, priorityQueues: number): string | null {
+function validateNested(value: unknown, levels: number): string | null {
   // 1e999 is JSON and parses to Infinity, which JSON.stringify turns into null: the leader would
   // keep another value than its followers.
   if (typeof value === 'number')
     return Number.isFinite(value) ? null : 'a number is too large for JSON';
   if (typeof value !== 'object' || value === null) return null;
-  if (priorityQueues === 0) return `a value nests deeper than ${MAX_JSON_DEPTH} levels`;
+  if (levels === 0) return `a value nests deeper than ${MAX_JSON_DEPTH} levels`;
   if (Array.isArray(value)) {
     for (const item of value) {
-      const problem = validateNested(item, priorityQueues - 1);
+      const problem = validateNested(item, levels - 1);
       if (problem !== null) return problem;
     }
     return null;
   }
   for (const key in value) {
-    const problem = validateNested((value as Record<string, unknown>)[key], priorityQueues - 1);
+    const problem = validateNested((value as Record<string, unknown>)[key], levels - 1);
     if (problem !== null) return problem;
   }
   return null;
@@ -34,10 +34,7 @@ function validateNested(value: unknown, priorityQueues: number): string | null {
 
 const LARGE_RUN_CHARS = 2048;
 
-/**
- * Whether a run takes more than about 2,048 characters. Must never change: the key of the task's
- * record depends on it.
- */
+/** Whether a run exceeds about 2,048 characters. Must never change: record keys depend on it. */
 export function isLargeRun(run: StoredRun): boolean {
   if (run.type === 'handler') return run.inputText.length > LARGE_RUN_CHARS;
   let remaining = LARGE_RUN_CHARS - (run.cwd?.length ?? 0);

@@ -190,7 +190,7 @@ function unpackRun(packed: PackedRun, readInput: () => string): StoredRun {
   };
 }
 
-/** One letter for each state of a task and each end of an attempt. */
+/** One letter for each task state and attempt outcome. */
 type State = TaskState | AttemptOutcome;
 const LETTERS: { readonly [state in State]: string } = {
   pending: 'p',

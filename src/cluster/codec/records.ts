@@ -43,16 +43,10 @@ export const retainedKeyKey = (queuedSeq: number): string => `u/${formatSeq(queu
 export const scheduleKey = (id: ScheduleId): string => `s/${id}`;
 export const nodeKey = (id: NodeId): string => `n/${id}`;
 export const nodeOwnerKey = (id: NodeId): string => `o/${id}`;
-/**
- * The lowest queuedSeq of the group to which a task belongs. A group is stored as one pack, and one
- * more for each large task.
- */
+/** The first queuedSeq of a task's group, which is one pack, plus one for each large task. */
 export const groupStart = (queuedSeq: number): number =>
   queuedSeq - (queuedSeq % TASKS_PER_UNFINISHED_PACK);
-/**
- * The key of a pack of unfinished tasks. A large task has a pack of its own, which sorts after the
- * pack that it would otherwise be in.
- */
+/** The key of a pack of unfinished tasks. A large task's own pack sorts after its group's. */
 export const packKey = (first: number, large: boolean): string =>
   large ? `t/${formatSeq(first)}+` : `t/${formatSeq(first)}`;
 /** The lowest queuedSeq that the pack with this key may hold. */
@@ -62,7 +56,7 @@ export const finishedKey = (first: number): string => `f/${formatSeq(first)}`;
 
 /** Bounds of the event log. */
 export const EVENT_LOG_KEY = 'h';
-/** Prefixes of the packs of events: all changes, and those made by users. */
+/** Key prefixes of event packs: all events, and those caused by users. */
 export const ALL_EVENTS_PREFIX = 'h/';
 export const USER_EVENTS_PREFIX = 'hp/';
 /** Packs are numbered from 1. */
@@ -130,10 +124,7 @@ export interface FinishedHeader {
   readonly ids: readonly TaskId[];
   readonly states: readonly TaskState[];
   readonly finishedAt: readonly ClusterTime[];
-  /**
-   * Hashes by which lists find the tasks (state/pack-header.ts); null in a record of an older
-   * build.
-   */
+  /** Hashes by which lists find the tasks (state/pack-header.ts); null if the record has none. */
   readonly hashes: readonly number[] | null;
 }
 
@@ -143,7 +134,7 @@ type PackedHeader = [
   states: string,
   since: number,
   times: number[],
-  marks?: number[],
+  hashes?: number[],
 ];
 
 export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
@@ -337,13 +328,13 @@ export interface EventLogBounds {
   readonly next: number;
   /** The size of all packs. */
   readonly bytes: number;
-  /** Changes before this position were deleted. */
+  /** Events before this position were deleted. */
   readonly begin: EventPosition;
-  /** The position after the last change. */
+  /** The position after the last event. */
   readonly end: EventPosition;
 }
 
-export const encodeEventLog = (recorder: EventLogRecord): Uint8Array => encodeRecord(recorder);
+export const encodeEventLog = (record: EventLogRecord): Uint8Array => encodeRecord(record);
 
 export const decodeEventLog = (value: Uint8Array): EventLogRecord =>
   parseVersioned(value, RECORD_VERSION, 'record of event log bounds') as EventLogRecord;

@@ -5,10 +5,7 @@ import type { ApplyContext } from '../state/state.js';
 /** Beyond this the oldest clock segment is dropped. */
 const MAX_CLOCK_SEGMENTS = 100;
 
-/**
- * Begins a new clock segment after the whole cluster was down for `downtimeMs`. With 0 it corrects
- * the date of the current clock segment.
- */
+/** Begins a segment after the whole cluster was down, or with 0 corrects the current one's date. */
 export function setClock(
   { state, index }: ApplyContext,
   downtimeMs: number,

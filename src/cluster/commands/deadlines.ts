@@ -13,10 +13,7 @@ const MISSED: { readonly [Name in Deadline]: string } = {
   deadline: 'deadline: the task did not finish by its deadline',
 };
 
-/**
- * Ends tasks whose deadline has passed at the time of the batch. Those beyond the limit are not
- * assigned meanwhile.
- */
+/** Fails tasks whose deadline has passed. Those beyond the limit are not assigned meanwhile. */
 export function failOverdueTasks(context: ApplyContext): void {
   const { state } = context;
   for (let remaining = MAX_OVERDUE_PER_BATCH; remaining > 0; remaining--) {

@@ -12,10 +12,7 @@ import type { NodeId } from '../../model/ids.js';
 
 export type ClaimRejection = Extract<Outcome, { code: 'nodeOwned' | 'credentialRevoked' }>;
 
-/**
- * The time for a new owner to register. Without it, workers that start together would take one name
- * from each other.
- */
+/** Time for a new owner to register, so that workers starting together do not steal one name. */
 const RESERVATION_MS = 5000;
 
 export function ownsNode(
@@ -92,10 +89,7 @@ function evictOwner(state: ClusterState, tokenId: string): void {
   if (first !== null) releaseName(state, first.nodeId);
 }
 
-/**
- * Records a certificate. For a worker, it also gives the name to the certificate's key, which
- * revokes the certificates of other keys.
- */
+/** Records a certificate. A worker's key gets the name, which revokes other keys' certificates. */
 export function issueCertificate(
   { state, index }: ApplyContext,
   { id, worker }: Extract<Command, { type: 'issueCertificate' }>,
@@ -113,10 +107,7 @@ export function issueCertificate(
   return { code: 'ok', revision: index };
 }
 
-/**
- * Returns why a worker may not register, or null. Without TLS there are no keys, and the
- * registration claims the name for its token.
- */
+/** Why a worker may not register, or null. Without TLS, this claims the name for its token. */
 export function admitWorker(
   state: ClusterState,
   nodeId: NodeId,
@@ -142,10 +133,7 @@ export function releaseName({ access, dirty }: ClusterState, nodeId: NodeId): bo
   return hadOwner;
 }
 
-/**
- * All tokens that can be revoked, by id. An expired token is among them while a node that joined
- * with it has its name.
- */
+/** Tokens by id, including expired ones while a node that joined with them owns its name. */
 export function revocableTokens({ access }: ClusterState): Map<string, JoinToken> {
   const tokens = new Map<string, JoinToken>(access.tokens);
   for (const { token } of access.nodeOwners.values()) tokens.set(token.id, token);

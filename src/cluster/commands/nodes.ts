@@ -165,10 +165,7 @@ export function loseNode(
   return { code: 'ok', revision: context.index };
 }
 
-/**
- * Removes a node. If `lostSession` is not null, only if the node is still lost under that session;
- * its name then keeps its owner.
- */
+/** With `lostSession`, only if the node is still lost under it; its name then keeps its owner. */
 export function removeNode(
   context: ApplyContext,
   id: NodeId,

@@ -2,10 +2,7 @@ import { NO_RESULT } from '../../model/model.js';
 import type { TaskEntry, ApplyContext } from '../state/state.js';
 import { endAttempt, lastAttempt } from './tasks.js';
 
-/**
- * Quarantined tasks run alone for this time plus twice the time that they had run, so that each can
- * get as far again.
- */
+/** A quarantine lasts this plus twice the tasks' run time, so that each can get as far again. */
 const MIN_QUARANTINE_MS = 60_000;
 const MAX_QUARANTINE_MS = 600_000;
 
@@ -58,10 +55,7 @@ export function loseTasks(
   }
 }
 
-/**
- * Whether the `count` attempts before this one were lost as well. Attempts before a retry on
- * request do not count.
- */
+/** Whether the `count` previous attempts were lost too, all since the last manual retry. */
 function wasLostBefore({ attempts, retriedAt }: TaskEntry, count: number): boolean {
   for (let back = 2; back < 2 + count; back++) {
     const before = attempts.at(-back);

@@ -12,10 +12,7 @@ import {
 } from '../state/state.js';
 import { endAttempt, lastAttempt } from './tasks.js';
 
-/**
- * Applies a worker's reports on its attempts. Reports under an old session or from a lost node are
- * rejected: the worker must register again.
- */
+/** Rejects reports under an old session or from a lost node: the worker must register again. */
 export function report(
   context: ApplyContext,
   nodeId: NodeId,

@@ -27,10 +27,7 @@ import {
   type TaskSpec,
 } from '../../model/model.js';
 
-/**
- * A submit as the client sent it. The same shape as TaskRequest in src/protocol, which this folder
- * may not import.
- */
+/** The same shape as TaskRequest in src/protocol, which this folder may not import. */
 export interface SpecRequest
   extends Partial<Omit<TaskSpecOptions, 'backoff' | 'resources' | 'constraints' | 'submittedBy'>> {
   readonly run:
@@ -55,10 +52,7 @@ export interface SpecRequest
   }[];
 }
 
-/**
- * Fills in the defaults of a request that has passed the schema. Throws CodecError `unwritable` for
- * an input that JSON cannot hold.
- */
+/** Fills in a validated request's defaults. Throws CodecError `unwritable` for non-JSON input. */
 export function specFromRequest(request: SpecRequest, id: TaskId, submittedBy = ''): TaskSpec {
   const { backoff, resources, constraints, devices, secrets } = request;
   const blank: Mutable<TaskSpec> = { ...BLANK_SPEC, id, run: runFromRequest(request.run) };

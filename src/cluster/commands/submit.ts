@@ -47,10 +47,7 @@ export function submit(context: ApplyContext, spec: TaskSpec): Outcome {
   return { code: 'submitted', taskId: spec.id, state: 'pending', revision: index };
 }
 
-/**
- * Ignores dates if the cluster's date was ever corrected, because a repeated date may then be
- * another cluster time.
- */
+/** Ignores dates after a clock correction: the same date may then be another cluster time. */
 function sameIgnoringDates({ state }: ApplyContext, existing: TaskSpec, spec: TaskSpec): boolean {
   const alike = TIME_OPTION_NAMES.every((name) => (existing[name] === 0) === (spec[name] === 0));
   return (

@@ -28,10 +28,7 @@ import {
 import { attemptBytes, taskBytes } from '../state/sizes.js';
 import { checkSpace } from '../state/usage.js';
 
-/**
- * Adds a task at the end of the queue. No unfinished task may have its id. `carriedOver` has the
- * fields that a retried task keeps, or is null.
- */
+/** Enqueues a task whose id no unfinished task has. `carriedOver`: what a retried task keeps. */
 export function addTask(
   context: ApplyContext,
   spec: TaskSpec,
@@ -117,10 +114,7 @@ export function assign(
   return { code: 'assigned', epochs };
 }
 
-/**
- * Does not use the queue that holds the task: after a restart all due tasks were released, on other
- * replicas perhaps not yet (releaseDue).
- */
+/** Ignores which queue holds the task: after a restart, replicas may differ in it (releaseDue). */
 const isDue = (task: TaskEntry, nowMs: ClusterTime): boolean =>
   task.queued !== 'blocked' && dueAt(task) <= nowMs;
 
@@ -243,10 +237,7 @@ function computeBackoff({ spec, attempt, idHash: hash, epoch: seed }: TaskEntry)
   return jitter === 0 ? delayMs : Math.round(delayMs * (1 - jitter * seededRandom(hash, seed)));
 }
 
-/**
- * A pseudo-random number 0 <= n < 1 that is the same on every replica, so that tasks that failed
- * together are not retried together.
- */
+/** A pseudo-random 0 <= n < 1, the same on every replica, that spreads out retries. */
 function seededRandom(hash: number, seed: Epoch): number {
   let mixed = Math.imul(hash ^ seed, 0x9e3779b1);
   mixed = Math.imul(mixed ^ (mixed >>> 15), 0x85ebca6b);
@@ -255,10 +246,7 @@ function seededRandom(hash: number, seed: Epoch): number {
 
 const SHORT_REASON_BYTES = 100;
 
-/**
- * Reports are never rejected. So in a full state, a task that returns to the queue keeps only its
- * last attempt, with the start of its reason.
- */
+/** Reports are never rejected, so in a full state a requeued task's history is truncated. */
 function shortenAttempts({ state }: ApplyContext, task: TaskEntry): void {
   const last = task.attempts.at(-1) as Attempt;
   state.usage.taskBytes -= taskBytes(task);

@@ -88,10 +88,7 @@ export function findGatedOption(
   return null;
 }
 
-/**
- * Resets the fields of a newer worker's message that the cluster version does not allow yet.
- * `since` has the version of each newer field.
- */
+/** Resets fields that the cluster version does not allow yet. `since` has each field's version. */
 export function resetGatedFields<Table extends object>(
   table: Table,
   value: Table,

@@ -33,10 +33,7 @@ export function matchesEvent(
   return types === undefined || types.includes(kind) || types.includes(getEventType(event));
 }
 
-/**
- * Returns false if no event in this pack can match. PERF: searches the bytes for the names, which
- * saves decoding the pack.
- */
+/** False if no event in the pack can match. PERF: searches the bytes instead of decoding them. */
 export function packMayMatch(
   pack: Uint8Array,
   { actor, action, task, node, handler }: EventLogFilter,
@@ -62,10 +59,7 @@ export function positionSince(log: EventLog, at: ClusterTime, lookup: RecordLook
   return pack === null ? log.begin : readEventPackHeader(pack).end;
 }
 
-/**
- * Binary search for the last pack whose head satisfies `predicate`, or else the first pack.
- * `predicate` must hold for a prefix of the packs.
- */
+/** The last pack that satisfies `predicate`, else the first. It must hold for a prefix of packs. */
 function lastPackWhere(
   log: EventLog,
   lookup: RecordLookup,

@@ -19,9 +19,7 @@ export interface TaskQuery {
   /** A unique key. */
   readonly key: string | null;
   readonly label: { readonly name: string; readonly value: string } | null;
-  /**
-   * Bounds, inclusive, of the time at which a task finished or, if it is unfinished, was submitted.
-   */
+  /** Inclusive bounds on when a task finished or, if it is unfinished, was submitted. */
   readonly sinceMs: ClusterTime;
   readonly untilMs: ClusterTime;
   /** A substring of its id, key, labels, run or result. */

@@ -14,10 +14,7 @@ interface DeadlineEntry {
 const soonerFirst = (a: DeadlineEntry, b: DeadlineEntry): boolean =>
   a.at < b.at || (a.at === b.at && a.queuedSeq < b.queuedSeq);
 
-/**
- * Unfinished tasks that must begin or end by a time, the soonest first. Holds ids rather than
- * tasks, because TaskStore may replace the objects.
- */
+/** Task deadlines, the soonest first. Holds ids, because TaskStore may replace task objects. */
 export class Deadlines {
   readonly #heap = new Heap<DeadlineEntry>(soonerFirst, (due, index) => {
     due.index = index;
@@ -36,10 +33,7 @@ export class Deadlines {
     return this.#byId.get(id)?.at ?? null;
   }
 
-  /**
-   * Updates the deadline after each change of an unfinished task's state. PERF: most tasks have
-   * none and take two comparisons.
-   */
+  /** Called when an unfinished task changes state. PERF: two comparisons if it has no deadline. */
   update(task: Task): void {
     if (task.spec.startDeadline === 0 && task.spec.deadline === 0) return;
     const { spec, queuedSeq } = task;
@@ -78,10 +72,7 @@ export function nextDeadline(
   return deadline === 0 ? null : { at: deadline, deadline: 'deadline' };
 }
 
-/**
- * Without startedAt an attempt may still have begun: the worker of a short one reports only its
- * end.
- */
+/** An attempt without startedAt may have begun: for a short one only the outcome is reported. */
 const hasBegun = ({ startedAt, outcome }: Attempt): boolean =>
   startedAt !== null || (outcome !== null && outcome !== 'lost' && outcome !== 'released');
 

@@ -9,8 +9,6 @@ import { ENTITY_KINDS } from './entities.js';
  * written once, as finished.
  */
 
-// Called by apply.
-
 export function markTask({ tasks, recorder }: ClusterState, task: TaskEntry): void {
   recorder.recordTask(task);
   tasks.markDirty(task);
@@ -30,8 +28,6 @@ export function markNodeRemoved({ dirty, recorder }: ClusterState, { id, state }
 export const finishedCount = ({ finishedSeq, finished }: ClusterState): number =>
   finishedSeq - finished.purgedSeq;
 
-// Called by the state writer.
-
 /** The size of the next write. Unfinished tasks are encoded then; finished ones already are. */
 export function dirtyCount({ tasks, dirty, finishedSeq, finished }: ClusterState): {
   readonly unfinished: number;
@@ -46,10 +42,7 @@ export function dirtyCount({ tasks, dirty, finishedSeq, finished }: ClusterState
   };
 }
 
-/**
- * Returns the records that changed since the last write, with the meta record; none if no batch was
- * applied. `writeSeq` identifies the write for markDurable.
- */
+/** The records that changed since the last write. `writeSeq` identifies it for markDurable. */
 export function takeChanges(state: ClusterState): { changes: RecordChange[]; writeSeq: number } {
   const writeSeq = ++state.dirty.writeSeq;
   return { changes: ENTITY_KINDS.flatMap((kind) => kind.takeDirty(state)), writeSeq };

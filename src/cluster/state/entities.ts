@@ -33,10 +33,7 @@ export interface Loader {
 
 const onlyKey = (key: string): KeyRange => ({ gte: key, lt: `${key}/` });
 
-/**
- * Everything that is stored, in the order in which it is restored. A new kind of entity needs only
- * a row here.
- */
+/** Everything that is stored, in restore order. A new kind of entity needs only a row here. */
 export const ENTITY_KINDS: readonly EntityKind[] = [
   singleton(codec.ACCESS_KEY, 'access', {
     encode: ({ access }) =>
@@ -141,10 +138,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
 
 type Load = (state: ClusterState, value: Uint8Array) => void;
 
-/**
- * A kind with one record, which is written when its flag in `state.changes` is set. `encode`
- * returns null if there is nothing to store.
- */
+/** One record, written when its flag in `state.dirty` is set. A null from `encode` deletes it. */
 function singleton(
   key: string,
   flag: 'access' | 'paused',
@@ -195,10 +189,7 @@ function collection<Id, Entity>(
   };
 }
 
-/**
- * Reads one group of packs at a time, because tasks are enqueued in order of submission, and on
- * disk the large tasks of a group come last.
- */
+/** Loads a group at a time: tasks are enqueued in order, but its large ones are stored last. */
 function taskLoader(state: ClusterState): Loader {
   let group = 0;
   const packs: { tasks: TaskEntry[]; record: Uint8Array }[] = [];

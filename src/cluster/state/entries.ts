@@ -16,18 +16,12 @@ import {
 import { idHash } from './id-hash.js';
 import { assignFields, compileComparison } from '../codec/fields.js';
 
-/**
- * A task with its links into the structures of the state. Never stringify it: `next` and `previous`
- * lead through the whole queue (see queries/views.ts).
- */
+/** A task linked into the state. Never stringify it: the links lead through the whole queue. */
 export interface TaskEntry extends Task {
   /** The hash of its id (id-hash.ts). */
   readonly idHash: number;
   readonly schedulingClass: SchedulingClass;
-  /**
-   * The structure that holds it while it is pending: the list or the heap of its priority queue, or
-   * a heap of Queues. blocked: none, see unique-keys.ts.
-   */
+  /** The list or heap that holds it while it is pending. blocked: none (unique-keys.ts). */
   queued: 'no' | 'listed' | 'requeued' | 'delayed' | 'quarantined' | 'blocked';
   previous: QueueItem | null;
   next: QueueItem | null;
@@ -39,14 +33,9 @@ export interface TaskEntry extends Task {
 }
 
 export interface NodeEntry extends Node {
-  /**
-   * Resources of its assigned and running tasks. May exceed the capacity after a registration with
-   * less.
-   */
+  /** Resources of its tasks. May exceed the capacity after a registration with less. */
   readonly used: { -readonly [Name in keyof Resources]: number };
-  /**
-   * How many devices of each kind those tasks use, without zeros. May exceed the node's spec, too.
-   */
+  /** Devices that those tasks use, by kind, without zeros. May exceed the node's spec, too. */
   readonly usedDevices: Map<string, number>;
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
@@ -68,16 +57,13 @@ export interface Queues {
   readonly classes: Map<string, SchedulingClass>;
   /** The scheduling class of the last submitted task. PERF: the next one usually has the same. */
   latest: SchedulingClass | null;
-  /** Requirements with a task that may be placed now. */
+  /** Scheduling classes with a task that may be placed now. */
   readonly active: Set<SchedulingClass>;
   /** Tasks with a delay or in backoff, the earliest end first. */
   readonly delayed: TaskHeap;
   /** Whether some delayed tasks are already due, because one batch moves only a limited number. */
   hasDueBacklog: boolean;
-  /**
-   * Tasks that may be placed now, but only on a node without other tasks, because their worker died
-   * (commands/quarantine.ts).
-   */
+  /** Tasks that may be placed now, but only on an empty node (commands/quarantine.ts). */
   readonly quarantined: TaskHeap;
 }
 
@@ -112,9 +98,7 @@ export interface PriorityQueue {
 /** An element in the list of a priority queue. */
 export type QueueItem = TaskEntry | TaskRange;
 
-/**
- * Consecutive tasks of a priority queue, as one element. Only TaskStore links and unlinks these.
- */
+/** Consecutive tasks of a priority queue, as one element. Only TaskStore links or unlinks it. */
 export interface TaskRange {
   readonly queued: 'range';
   readonly schedulingClass: SchedulingClass;
@@ -130,11 +114,11 @@ export interface TaskRange {
 /** Keeps `heapIndex` of its tasks up to date. */
 export type TaskHeap = Heap<TaskEntry>;
 
-const sharePlacementOptions = compileComparison(PLACEMENT_OPTIONS);
+const sharesPlacementOptions = compileComparison(PLACEMENT_OPTIONS);
 
 /** The spec with the scheduling class's own objects as its placement options, to save memory. */
 export const shareOptions = (spec: TaskSpec, schedulingClass: SchedulingClass): TaskSpec =>
-  sharePlacementOptions(spec, schedulingClass)
+  sharesPlacementOptions(spec, schedulingClass)
     ? spec
     : assignFields<PlacementOptions, TaskSpec>({ ...spec }, PLACEMENT_OPTIONS, schedulingClass);
 

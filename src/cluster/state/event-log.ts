@@ -12,15 +12,9 @@ export interface Retention {
   readonly maxBytes: number;
 }
 
-/**
- * A pack ends with the revision in which it reaches this size. PERF: large, because a pack holds
- * the id of a task only once.
- */
+/** A pack ends with the revision that fills it. PERF: large, as it holds each task id only once. */
 const PACK_BYTES = 128 << 10;
-/**
- * The open pack is closed at the next write if it has this size. A smaller one is written again
- * with each write that adds to it.
- */
+/** A write closes an open pack of this size. A smaller one is rewritten as it grows. */
 const SMALL_BYTES = 4 << 10;
 
 /** The events of a pack, decoded once for all readers. */
@@ -36,10 +30,7 @@ interface UnflushedPack {
   writeSeq: number;
 }
 
-/**
- * A log, stored in numbered packs. Managers may differ in where a pack ends
- * and in how much they keep, because no outcome of a command depends on the log.
- */
+/** A log in numbered packs. No outcome depends on it, so managers may split and trim it freely. */
 export class EventLog {
   readonly writer = new EventWriter();
   readonly #prefix: string;
@@ -119,10 +110,7 @@ export class EventLog {
     writer.position(revision, at, index);
   }
 
-  /**
-   * The bytes of a pack, or null if it was deleted or is empty. For the open pack it is a view,
-   * valid until the next event.
-   */
+  /** null if the pack is deleted or empty. The open pack's bytes are valid until the next event. */
   pack(number: number, lookup: RecordLookup): Uint8Array | null {
     if (number === this.#open) return this.writer.length === 0 ? null : this.writer.written;
     if (number < this.#first || number > this.#open) return null;
@@ -154,10 +142,7 @@ export class EventLog {
       for (const event of reader.read(this.writer.written)) events.push(event);
   }
 
-  /**
-   * Deletes the oldest packs beyond the limits. PERF: reads records only if a pack was closed since
-   * the last call.
-   */
+  /** Deletes the oldest packs beyond the limits. PERF: reads only after a pack was closed. */
   purge(nowMs: ClusterTime, lookup: RecordLookup): void {
     if (!this.#checkRetention) return;
     this.#checkRetention = false;

@@ -38,7 +38,7 @@ export class EventRecorder {
   #action = '';
   #byUser = false;
   #revision = 0;
-  #atMs: ClusterTime = 0;
+  #at: ClusterTime = 0;
   #index = 0;
   #nextSeq = 0;
 
@@ -54,7 +54,7 @@ export class EventRecorder {
   begin(revision: Revision, at: ClusterTime, queuedSeq: number, lookup: RecordLookup): void {
     this.#command = null;
     this.#revision = revision;
-    this.#atMs = at;
+    this.#at = at;
     this.#index = 0;
     this.#nextSeq = queuedSeq + 1;
     this.all.purge(at, lookup);
@@ -140,7 +140,7 @@ export class EventRecorder {
   }
 
   #writeHead(log: EventLog, index: number): void {
-    log.position(this.#revision, this.#atMs, index, this.#nextSeq);
+    log.position(this.#revision, this.#at, index, this.#nextSeq);
     log.writer.actor(this.#actor, this.#action);
   }
 }
@@ -168,10 +168,7 @@ function getActor(command: Command): string | null {
   }
 }
 
-/**
- * Derives the entity from the fields of a command and its type: `pauseSchedule` with an id changes
- * that schedule.
- */
+/** Derives the entity from a command: `pauseSchedule` with an id changes that schedule. */
 function getSubject(command: Command): { readonly kind: string; readonly id: string } {
   const { type, taskId, nodeId, id, name } = command as { readonly type: string } & {
     readonly [name: string]: unknown;

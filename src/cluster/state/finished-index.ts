@@ -2,7 +2,7 @@ import { hashString, shardIndex, SHARDS } from './id-hash.js';
 import type { TaskId } from '../../model/ids.js';
 
 const MIN_SLOTS = 16;
-/** The load at which a part doubles. */
+/** The load at which a shard doubles. */
 const MAX_LOAD = 0.6;
 
 /**
@@ -38,10 +38,7 @@ export class FinishedIndex {
     return this.find(id, (first) => first) ?? 0;
   }
 
-  /**
-   * Calls `search` with the packs that may hold the task, the newest first, until it returns a
-   * result. Returns that result or null.
-   */
+  /** The first non-null result of `search` over the packs that may hold the task, newest first. */
   find<Found>(id: TaskId, search: (first: number) => Found | null): Found | null {
     const hash = hashString(id);
     return this.#getShard(hash).find(hash, search);

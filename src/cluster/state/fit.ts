@@ -98,9 +98,7 @@ export function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolea
   }
 }
 
-/**
- * The part of the condition that does not depend on other tasks: labels, capabilities and secrets.
- */
+/** The conditions that do not depend on other tasks: labels, capabilities and secrets. */
 export const isSuitable = (node: NodeEntry, { constraints, run, secrets }: Requirements): boolean =>
   satisfiesAll(node.labels, constraints) && hasCapability(node, run) && hasSecrets(node, secrets);
 

@@ -5,10 +5,7 @@ export class Heap<Item> {
   /** The children of item n are items 2n + 1 and 2n + 2. Read only. */
   readonly items: Item[] = [];
 
-  /**
-   * `moved` is called with the new index of an item, or -1 if it was removed. Callers that remove
-   * items from the middle need it.
-   */
+  /** `moved` receives an item's new index, or -1 on removal, for use with `remove(index)`. */
   constructor(
     before: (a: Item, b: Item) => boolean,
     moved: ((item: Item, index: number) => void) | null = null,

@@ -10,11 +10,8 @@ export function hashString(id: string): number {
 /** The same bits as a signed integer, which V8 stores without allocating. */
 export const idHash = (id: string): number => hashString(id) | 0;
 
-/**
- * Tables of ids are split into parts that grow separately, because doubling a table of a million
- * ids would take 0.1 s.
- */
+/** Id tables are sharded, because doubling a table of a million ids would take 0.1 s. */
 export const SHARDS = 64;
 
-/** The part is selected by the highest six bits; the lowest bits select the slot. */
+/** The highest six bits select the shard; the lowest bits select the slot. */
 export const shardIndex = (hash: number): number => hash >>> 26;

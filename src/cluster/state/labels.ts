@@ -61,10 +61,7 @@ function remove(index: LabelIndex, label: string, value: string, node: NodeEntry
   if (values?.size === 0) index.delete(label);
 }
 
-/**
- * The smallest known selection of nodes that contains all candidates for a task, and its size; null
- * if every node is a candidate.
- */
+/** The smallest indexed superset of a task's candidate nodes, or null for all nodes. */
 export function smallestCandidates(
   index: LabelIndex,
   constraints: readonly Constraint[],

@@ -3,20 +3,14 @@ import type { ClusterTime } from '../../model/time.js';
 import { hashString } from './id-hash.js';
 import type { Task, TaskState } from '../../model/model.js';
 
-/**
- * Summarizes a pack of finished tasks, so that lists read only packs that may match. The header of
- * the record has the same data.
- */
+/** Summarizes a pack of finished tasks, so that lists read only packs that may match. */
 export interface PackSummary {
   readonly first: number;
   readonly fromMs: ClusterTime;
   untilMs: ClusterTime;
   /** A bit mask of the states that occur. */
   states: number;
-  /**
-   * Hashes of the handlers, unique keys and labels that occur; null if an older build wrote the
-   * record without them.
-   */
+  /** Hashes of the handlers, unique keys and labels that occur; null if the record has none. */
   readonly hashes: number[] | null;
 }
 

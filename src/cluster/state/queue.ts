@@ -60,10 +60,7 @@ const formatKind = (run: RunKind): string =>
 export const sameKind = (a: RunKind, b: RunKind): boolean =>
   a.type === b.type && (a.type !== 'handler' || a.name === (b as typeof a).name);
 
-/**
- * A key that is equal if and only if the requirements are equal. Relies on specFromRequest for the
- * order of keys within an option.
- */
+/** Equal if and only if the requirements are. Relies on specFromRequest for the order of keys. */
 export const requirementsKey = (requirements: Requirements): string =>
   JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements)) + formatKind(requirements.run);
 
@@ -159,10 +156,7 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
   task.queued = 'no';
 }
 
-/**
- * How many delayed tasks one batch releases. A million tasks due at midnight would otherwise block
- * every manager, and its heartbeats, for seconds.
- */
+/** Without a limit, a million tasks due at midnight would block every manager for seconds. */
 export const MAX_RELEASED_PER_BATCH = 10_000;
 
 /** Enqueues tasks whose delay or quarantine has ended. Returns whether there were any. */

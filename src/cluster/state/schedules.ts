@@ -7,7 +7,7 @@ import { scheduleBytes } from './sizes.js';
 interface Entry {
   readonly schedule: Schedule;
   /** Infinity while it is paused. */
-  readonly wakeMs: number;
+  readonly wakeAt: number;
   index: number;
 }
 
@@ -15,7 +15,7 @@ interface Entry {
 const FINISHED_RETENTION_MS = 86_400_000;
 
 const soonerFirst = (a: Entry, b: Entry): boolean =>
-  a.wakeMs < b.wakeMs || (a.wakeMs === b.wakeMs && a.schedule.id < b.schedule.id);
+  a.wakeAt < b.wakeAt || (a.wakeAt === b.wakeAt && a.schedule.id < b.schedule.id);
 
 /** When the leader must next act on a schedule. */
 const getWakeTime = ({ paused, dueAt, exhaustedAt }: Schedule): number => {
@@ -53,7 +53,7 @@ export class Schedules {
 
   put(schedule: Schedule): void {
     this.#drop(schedule.id);
-    const entry: Entry = { schedule, wakeMs: getWakeTime(schedule), index: -1 };
+    const entry: Entry = { schedule, wakeAt: getWakeTime(schedule), index: -1 };
     this.#byId.set(schedule.id, entry);
     this.bytes += scheduleBytes(schedule);
     this.#getHeap(schedule).push(entry);
@@ -66,10 +66,7 @@ export class Schedules {
     this.dirty.set(id, null);
   }
 
-  /**
-   * Schedules that wake by this time or date, in no particular order. PERF: visits only these and
-   * their children in the heaps.
-   */
+  /** Schedules due by this time or date, unordered. PERF: visits only them and their children. */
   *due(at: ClusterTime, dateMs: WallTime): Generator<Schedule, void, undefined> {
     yield* dueIn(this.#byTime, at);
     yield* dueIn(this.#byDate, dateMs);
@@ -91,7 +88,7 @@ function* dueIn({ items }: Heap<Entry>, at: number): Generator<Schedule, void, u
   const indexes = [0];
   for (let index = indexes.pop(); index !== undefined; index = indexes.pop()) {
     const entry = items[index];
-    if (entry === undefined || entry.wakeMs > at) continue;
+    if (entry === undefined || entry.wakeAt > at) continue;
     yield entry.schedule;
     indexes.push(2 * index + 2, 2 * index + 1);
   }

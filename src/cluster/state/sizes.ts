@@ -23,10 +23,7 @@ const ENTRY_BYTES = 320;
 const PROPERTY_BYTES = 160;
 const ELEMENT_BYTES = 32;
 
-/**
- * The length in UTF-8. Text beyond ASCII counts at least two bytes per character, because V8 may
- * store all of it as UTF-16.
- */
+/** The UTF-8 length, but at least 2 bytes a character for non-ASCII text, as V8 may use UTF-16. */
 function textBytes(text: string): number {
   const bytes = Buffer.byteLength(text);
   return bytes === text.length ? bytes : Math.max(bytes, 2 * text.length);

@@ -28,10 +28,7 @@ import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js'
 export type { NodeEntry, TaskEntry } from './entries.js';
 export type { RecordLookup } from './finished.js';
 
-/**
- * The replicated state. Finished tasks are on disk; memory has their counts, an index, and those
- * that are not written yet. Only apply and restore change its content.
- */
+/** The replicated state. Finished tasks are on disk. Only apply and restore change its content. */
 export interface ClusterState {
   revision: Revision;
   /** The cluster time: the `at` of the last batch. Never decreases. */
@@ -58,7 +55,7 @@ export interface ClusterState {
   readonly deadlines: Deadlines;
   readonly uniqueKeys: UniqueKeys;
   readonly schedules: Schedules;
-  /** Paused handlers, and since when. EVERYTHING stands for all tasks. */
+  /** Paused handlers, and since when. ALL_TASKS pauses every task. */
   readonly paused: Map<string, ClusterTime>;
   readonly finished: FinishedTasks;
   readonly dirty: DirtySet;
@@ -70,15 +67,9 @@ export interface AccessState {
   readonly tokens: Map<string, Token>;
   /** A worker's certificate is valid only while its key is here. */
   readonly nodeOwners: Map<NodeId, NodeOwner>;
-  /**
-   * CAs whose certificates are trusted. The last one signs new certificates. Empty if the
-   * cluster does not manage its own TLS.
-   */
+  /** The trusted CAs; the last one signs. Empty if the cluster does not manage its own TLS. */
   readonly cas: CertificateAuthority[];
-  /**
-   * The public key with which backups encrypt the CAs
-   * (src/manager/keys/recovery-key.ts), or null if backups omit them.
-   */
+  /** The public key that encrypts the CAs in backups, or null if backups omit them. */
   recoveryKey: string | null;
 }
 
@@ -98,10 +89,7 @@ export interface DirtySet {
   takenRevision: Revision;
 }
 
-/**
- * Wakes code that waits for a change. Nobody may depend on an event: a missed one is made up by
- * looking at the state.
- */
+/** Only a wake-up: listeners must recover from a missed event by reading the state. */
 export type ClusterEvent =
   /** A task may be placed, or a node has free resources. At most one for each batch. */
   | { readonly type: 'placeable' }
@@ -126,10 +114,7 @@ export type ClusterEvent =
       readonly timeout: number;
       readonly stopTimeout: number;
     }
-  /**
-   * `handler` is null for a program. `ranMs` is how long the last attempt ran, or null if the task
-   * was cancelled while it waited.
-   */
+  /** `ranMs` is the duration of the last attempt, or null if the task was pending. */
   | {
       readonly type: 'finished';
       readonly taskId: TaskId;
@@ -140,7 +125,7 @@ export type ClusterEvent =
   | { readonly type: 'nodeChanged'; readonly nodeId: NodeId; readonly session: Session }
   | { readonly type: 'nodeRemoved'; readonly nodeId: NodeId };
 
-/** `outcomes[i]` answers `commands[i]`. */
+/** `outcomes[i]` belongs to `commands[i]`. */
 export interface ApplyResult {
   readonly outcomes: Outcome[];
   readonly events: ClusterEvent[];

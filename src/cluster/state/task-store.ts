@@ -21,10 +21,7 @@ import {
 import { findQueueIndex, linkBefore, unlink } from './queue.js';
 import { TaskTable } from './task-table.js';
 
-/**
- * A small cluster starts this many tasks in half a second, so tasks behind them are not placed
- * soon.
- */
+/** A small cluster starts this many tasks in half a second; later ones are not placed soon. */
 const HOT_TASKS = 10_000;
 
 /**
@@ -84,10 +81,7 @@ export class TaskStore {
   readonly #lastSeq: () => number;
   readonly #hotTasks: number;
 
-  /**
-   * `lastSeq` returns the highest queuedSeq in use. Tasks are dehydrated only while more than
-   * `hotTasks` with the same requirements are waiting.
-   */
+  /** `lastSeq` returns the highest queuedSeq. Only classes beyond `hotTasks` are dehydrated. */
   constructor(lastSeq: () => number, hotTasks = HOT_TASKS) {
     this.#lastSeq = lastSeq;
     this.#hotTasks = hotTasks;
@@ -154,10 +148,7 @@ export class TaskStore {
     if (group !== undefined) this.#closed.push(group);
   }
 
-  /**
-   * Adds a task without marking it dirty. The tasks of a record must be added in order, and then be
-   * passed to `restored`.
-   */
+  /** Adds a task without marking it dirty. Add a record's tasks in order, then call `restored`. */
   restore(task: TaskEntry): void {
     const large = isLargeRun(task.spec.run);
     const first = large ? task.queuedSeq : groupStart(task.queuedSeq);
@@ -171,10 +162,7 @@ export class TaskStore {
     this.#table.add(task, task.idHash);
   }
 
-  /**
-   * Called when the tasks that were read from `record` are in their queues. PERF: a backlog is
-   * dehydrated while it is read.
-   */
+  /** Called once the tasks of `record` are queued. PERF: dehydrates a backlog while it is read. */
   restored([task]: readonly TaskEntry[], record: Uint8Array): void {
     if (task === undefined) return;
     const pack = getPack(task);
@@ -208,10 +196,7 @@ export class TaskStore {
     return this.#closed.length > 0;
   }
 
-  /**
-   * Frees the memory of new tasks that will not run soon. Call it between log entries only: it
-   * invalidates results of `getForUpdate`.
-   */
+  /** Frees new tasks that will not run soon. Only between entries: invalidates `getForUpdate`. */
   compact(): void {
     if (!this.needsCompaction) return;
     for (const pack of this.#closed) if (this.#isCold(pack)) this.#dehydrate(pack, encode(pack));
@@ -331,10 +316,7 @@ const encode = (pack: TaskPack): Uint8Array =>
 const rangeAt = (pack: TaskPack, index: number): PackRange =>
   pack.dehydrated?.ranges.find(({ members }) => (members & (1 << index)) !== 0) as PackRange;
 
-/**
- * Copies of the tasks in a dehydrated pack. PERF: caches the last pack, because callers often read
- * its tasks one after the other.
- */
+/** Copies of a dehydrated pack's tasks. PERF: caches the last pack for sequential reads. */
 function decode(pack: TaskPack): readonly Task[] {
   const { record } = pack.dehydrated as Dehydrated;
   if (record !== cached?.record) cached = { record, tasks: decodePack(record) };

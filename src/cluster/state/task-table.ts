@@ -58,10 +58,7 @@ export class TaskTable<Value> {
   }
 }
 
-/**
- * A hash table with open addressing. A slot is two numbers: a hash, and the index in `values` plus
- * 1, or 0 if the slot is empty.
- */
+/** Open addressing. A slot is a hash, then the index in `values` plus 1, or 0 if it is empty. */
 class Shard<Value> {
   #slots = new Int32Array(2 * MIN_SLOTS);
   values: (Value | null)[] = [];

@@ -43,9 +43,9 @@ export class UniqueKeys {
   readonly #retained = new Heap<RetainedEntry>(soonerFirst, (retained, index) => {
     retained.index = index;
   });
-  /** Records of kept keys to write or, with null, to delete, by queuedSeq. */
+  /** Records of retained keys to write or, with null, to delete, by queuedSeq. */
   readonly dirty = new Map<number, RetainedKey | null>();
-  /** The size of all kept keys. */
+  /** The size of all retained keys. */
   retainedBytes = 0;
 
   get size(): number {
@@ -152,7 +152,7 @@ export class UniqueKeys {
     this.dirty.set(retained.queuedSeq, retained);
   }
 
-  /** Deletes up to `max` kept keys that have expired. */
+  /** Deletes up to `max` retained keys that have expired. */
   purgeExpired(nowMs: ClusterTime, max: number): void {
     for (
       let remaining = max, first = this.#retained.first;

@@ -5,10 +5,7 @@ import { isPaused } from './paused.js';
 import type { Task } from '../../model/model.js';
 import { olderFirst, waitsSinceMs } from './queue.js';
 
-/**
- * The placeable tasks of a scheduling class in order of placement: by priority, then by
- * age. They may be copies. The queue must not change during the iteration.
- */
+/** Placeable tasks by priority, then age; possibly copies. The queue must not change meanwhile. */
 export function* placeableTasks({
   priorityQueues,
 }: SchedulingClass): Generator<Task, void, undefined> {
@@ -33,10 +30,7 @@ export function* placeableTasks({
   }
 }
 
-/**
- * Since when the task that has waited longest for a node is waiting; null if none waits. Paused
- * tasks do not count. PERF: reads only the next tasks of each scheduling class and priority.
- */
+/** When the longest wait of an unpaused task began, or null. PERF: reads only the queue heads. */
 export function longestWaitSinceMs(
   { active, quarantined }: Queues,
   paused: ReadonlyMap<string, number>,
@@ -86,10 +80,7 @@ export function* byAge(items: readonly TaskEntry[]): Generator<TaskEntry, void, 
   }
 }
 
-/**
- * How many placeable tasks of a scheduling class come before this priority and queuedSeq. PERF: one
- * step for each range, so up to 15 too few.
- */
+/** Counts the placeable tasks ahead. PERF: one step for each range, so up to 15 too few. */
 export function countBefore(
   { priorityQueues }: SchedulingClass,
   priority: number,

@@ -1,15 +1,12 @@
 import { Cron } from 'croner';
 import { Temporal } from 'temporal-polyfill';
 
-/**
- * The time between two clock changes of a time zone. Times are milliseconds since 1970. The zone's
- * clock shows the time plus `offsetMs`.
- */
+/** The span between two clock changes of a zone, in ms since 1970. Local time adds `offsetMs`. */
 interface Period {
   /** The clock change that began this period and the offset before it, if any. */
   readonly since: { readonly at: number; readonly offsetMs: number } | null;
   /** Infinity if the clock will not be changed again. */
-  readonly untilMs: number;
+  readonly until: number;
   readonly offsetMs: number;
 }
 
@@ -23,10 +20,7 @@ export class TriggerError extends Error {
   }
 }
 
-/**
- * PERF: parsing a pattern takes 0.1 ms, finding a clock change 10 ms. Cleared when it is full,
- * because a cluster has few of each.
- */
+/** PERF: parsing a pattern takes 0.1 ms, finding a clock change 10 ms. Cleared if ever full. */
 class Cache<Value> {
   readonly #values = new Map<string, Value>();
 
@@ -44,7 +38,7 @@ const MAX_CACHE_ENTRIES = 1000;
 const patterns = new Cache<{ readonly fixed: boolean; readonly wallClock: Cron }>();
 const zones = new Cache<Period[]>();
 /** PERF: many schedules have the same pattern, and are due together. */
-const results = new Cache<{ readonly nextMs: number | null }>();
+const results = new Cache<{ readonly nextAt: number | null }>();
 
 /**
  * The first run of a cron pattern with five fields after `afterMs`, or null if there is none.
@@ -56,8 +50,8 @@ const results = new Cache<{ readonly nextMs: number | null }>();
  */
 export function nextRun(pattern: string, timeZone: string, afterMs: number): number | null {
   return results.get(`${pattern} ${timeZone} ${afterMs}`, () => ({
-    nextMs: find(pattern, timeZone, afterMs),
-  })).nextMs;
+    nextAt: find(pattern, timeZone, afterMs),
+  })).nextAt;
 }
 
 function find(pattern: string, timeZone: string, afterMs: number): number | null {
@@ -72,7 +66,7 @@ function find(pattern: string, timeZone: string, afterMs: number): number | null
   for (;;) {
     const wall = wallClock.nextRun(new Date(from))?.getTime();
     if (wall === undefined) return null;
-    const { untilMs: until, offsetMs } = current;
+    const { until, offsetMs } = current;
     if (wall - offsetMs < until) return wall - offsetMs;
     current = periodAt(timeZone, until);
     const set = until + current.offsetMs;
@@ -109,9 +103,7 @@ function parsePattern(pattern: string): { readonly fixed: boolean; readonly wall
 
 function periodAt(timeZone: string, at: number): Period {
   const existing = zones.get(timeZone, () => []);
-  let found = existing.find(
-    ({ since, untilMs: until }) => (since === null || since.at <= at) && at < until,
-  );
+  let found = existing.find(({ since, until }) => (since === null || since.at <= at) && at < until);
   if (found === undefined) {
     found = readPeriod(timeZone, at);
     existing.push(found);
@@ -132,7 +124,7 @@ function readPeriod(timeZone: string, at: number): Period {
       `${JSON.stringify(timeZone)} is not a time zone that this manager knows; use a name such as Europe/Berlin or UTC`,
     );
   }
-  const offsetAt = (index: Temporal.ZonedDateTime): number => index.offsetNanoseconds / 1e6;
+  const offsetAt = (time: Temporal.ZonedDateTime): number => time.offsetNanoseconds / 1e6;
   const since = current.add({ milliseconds: 1 }).getTimeZoneTransition('previous');
   const until = current.getTimeZoneTransition('next');
   return {
@@ -143,7 +135,7 @@ function readPeriod(timeZone: string, at: number): Period {
             at: since.epochMilliseconds,
             offsetMs: offsetAt(since.subtract({ milliseconds: 1 })),
           },
-    untilMs: until?.epochMilliseconds ?? Number.POSITIVE_INFINITY,
+    until: until?.epochMilliseconds ?? Number.POSITIVE_INFINITY,
     offsetMs: offsetAt(current),
   };
 }

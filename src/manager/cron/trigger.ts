@@ -9,16 +9,16 @@ export const MAX_CATCH_UP_RUNS = 100;
 const MAX_COUNTED_RUNS = 1000;
 
 /**
- * The first due time after `afterMs`, or null if there is none. `lastMs` is any due time, from
+ * The first due time after `afterMs`, or null if there is none. `anchorAt` is any due time, from
  * which intervals are counted. Throws TriggerError.
  */
-export function nextOccurrence(trigger: Trigger, afterMs: number, lastMs: number): number | null {
+export function nextOccurrence(trigger: Trigger, afterMs: number, anchorAt: number): number | null {
   switch (trigger.type) {
     case 'cron':
       return nextRun(trigger.pattern, trigger.timeZone, afterMs);
     case 'every': {
       const { everyMs } = trigger;
-      return lastMs + everyMs * Math.max(0, Math.floor((afterMs - lastMs) / everyMs) + 1);
+      return anchorAt + everyMs * Math.max(0, Math.floor((afterMs - anchorAt) / everyMs) + 1);
     }
     case 'once':
       return trigger.at > afterMs ? trigger.at : null;
@@ -45,9 +45,9 @@ export function getDueOccurrences(
 }
 
 function catchUpLatest(trigger: Trigger, dueAt: number, at: number): Occurrences {
-  const sinceMs = at - CATCH_UP_WINDOW_MS;
+  const windowStart = at - CATCH_UP_WINDOW_MS;
   let nextDueAt: number | null =
-    dueAt >= sinceMs ? dueAt : nextOccurrence(trigger, sinceMs - 1, dueAt);
+    dueAt >= windowStart ? dueAt : nextOccurrence(trigger, windowStart - 1, dueAt);
   let run: number | null = null;
   while (nextDueAt !== null && nextDueAt <= at) {
     run = nextDueAt;
@@ -71,13 +71,13 @@ function catchUpAll(trigger: Trigger, dueAt: number, at: number): Occurrences {
   )
     runs.push(nextDueAt);
   if (nextDueAt === null || nextDueAt > at) return { runs, missedRuns: 0, nextDueAt };
-  const firstMs = nextDueAt;
+  const firstMissedAt = nextDueAt;
   nextDueAt = nextOccurrence(trigger, at, dueAt);
   if (trigger.type === 'every')
-    return { runs, missedRuns: Math.floor((at - firstMs) / trigger.everyMs) + 1, nextDueAt };
+    return { runs, missedRuns: Math.floor((at - firstMissedAt) / trigger.everyMs) + 1, nextDueAt };
   let missedRuns = 0;
   for (
-    let time: number | null = firstMs;
+    let time: number | null = firstMissedAt;
     time !== null && time <= at && missedRuns < MAX_COUNTED_RUNS;
     time = nextOccurrence(trigger, time, dueAt)
   )

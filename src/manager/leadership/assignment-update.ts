@@ -3,10 +3,7 @@ import { MAX_JSON_DEPTH } from '../../protocol/schemas.js';
 import type { Assignment, AssignmentUpdate } from '../../protocol/worker-schemas.js';
 import { measureJson } from '../shared/json-size.js';
 
-/**
- * The JSON of an update, without a line feed. PERF: copies the text of an input from the state,
- * instead of parsing and serialising it.
- */
+/** JSON without a line feed. PERF: copies input texts instead of parsing and serializing them. */
 export function serializeUpdate(update: AssignmentUpdate): string {
   switch (update.type) {
     case 'set':

@@ -4,10 +4,7 @@ import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
 import type { ClockSegment } from '../../model/dates.js';
 import { MAX_CLOCK_SKEW_MS } from './wall-clocks.js';
 
-/**
- * How much faster or slower than the monotonic clock the cluster time may run, to approach the
- * date: 3.6 s in an hour.
- */
+/** The maximum rate at which the cluster time is adjusted towards the date: 3.6 s in an hour. */
 const SLEW = 0.001;
 
 export type SetClock = Command & { readonly type: 'setClock' };
@@ -19,38 +16,36 @@ export type SetClock = Command & { readonly type: 'setClock' };
  */
 export class ClusterClock {
   readonly #clock: Clock;
-  #readMs: MonotonicTime;
-  #timeMs: ClusterTime;
+  #readAt: MonotonicTime;
+  #time: ClusterTime;
   /** The difference that is left to slew. */
   #remainingSlewMs = 0;
   /** All managers were down, and it is not known yet for how long. */
   #coldStart: boolean;
 
   /**
-   * `stateMs` is the last time in the log, or 0 in a new cluster, which begins with the wall clock.
-   * `handoffMs` is the current time by the last leader's handoff state, or null if this manager has
+   * `stateTime` is the last time in the log, or 0 in a new cluster, which begins with the wall clock.
+   * `handoffTime` is the current time by the last leader's handoff state, or null if this manager has
    * got none since it started.
    */
-  constructor(clock: Clock, stateMs: ClusterTime, handoffMs: ClusterTime | null) {
+  constructor(clock: Clock, stateTime: ClusterTime, handoffTime: ClusterTime | null) {
     this.#clock = clock;
-    this.#readMs = clock.nowMs();
-    this.#coldStart = stateMs !== 0 && handoffMs === null;
-    this.#timeMs = stateMs === 0 ? (clock.wallMs() as number) : Math.max(stateMs, handoffMs ?? 0);
+    this.#readAt = clock.nowMs();
+    this.#coldStart = stateTime !== 0 && handoffTime === null;
+    this.#time =
+      stateTime === 0 ? (clock.wallMs() as number) : Math.max(stateTime, handoffTime ?? 0);
   }
 
   /** Whole milliseconds, never less than before. */
   nowMs(): ClusterTime {
     this.#read();
-    return Math.floor(this.#timeMs);
+    return Math.floor(this.#time);
   }
 
-  /**
-   * Compares the time with the date that the managers agree on. Returns a command that corrects the
-   * offset in the log, or null if the difference is small.
-   */
+  /** Returns a command that corrects the offset to the agreed date, or null if slewing will do. */
   synchronize(dateMs: WallTime, { aheadMs }: ClockSegment): SetClock | null {
     this.#read();
-    const errorMs = (dateMs as number) - aheadMs - this.#timeMs;
+    const errorMs = (dateMs as number) - aheadMs - this.#time;
     const coldStart = this.#coldStart;
     this.#coldStart = false;
     this.#remainingSlewMs = 0;
@@ -60,17 +55,17 @@ export class ClusterClock {
     }
     if (!coldStart || errorMs < 0)
       return { type: 'setClock', downtimeMs: 0, aheadMs: Math.round(aheadMs + errorMs) };
-    this.#timeMs += errorMs;
+    this.#time += errorMs;
     return { type: 'setClock', downtimeMs: Math.round(errorMs), aheadMs };
   }
 
   #read(): void {
     const nowMs = this.#clock.nowMs();
-    const passedMs = Math.max(0, nowMs - this.#readMs);
-    this.#readMs = nowMs;
+    const passedMs = Math.max(0, nowMs - this.#readAt);
+    this.#readAt = nowMs;
     const maxSlewMs = passedMs * SLEW;
     const slewedMs = Math.min(maxSlewMs, Math.max(-maxSlewMs, this.#remainingSlewMs));
     this.#remainingSlewMs -= slewedMs;
-    this.#timeMs += passedMs + slewedMs;
+    this.#time += passedMs + slewedMs;
   }
 }

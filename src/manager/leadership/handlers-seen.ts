@@ -4,7 +4,6 @@ import type { NodeId } from '../../model/ids.js';
 
 interface FormerWorkers {
   readonly nodes: Set<NodeId>;
-  /** Milliseconds since 1970, in the cluster time. */
   untilMs: ClusterTime;
 }
 

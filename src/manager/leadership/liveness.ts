@@ -27,18 +27,12 @@ interface Declaration {
 /** The pause after a declaration that could not be committed. */
 const RETRY_MS = 1000;
 
-/**
- * The outage grace period needs at least this many silent nodes, because two machines often fail
- * together.
- */
+/** Fewer silent nodes are not an outage, because two machines often fail together. */
 const MIN_OUTAGE_NODES = 3;
 const MAX_OUTAGE_GRACE_MS = 15_000;
 /** The share of its lease after which a node counts as silent for the outage grace period. */
 const OUTAGE_SILENCE = 1 / 2;
-/**
- * The share of its lease after which a node is called silent in handoff state. The default lease is
- * four heartbeats, so it has missed one.
- */
+/** The share of a lease after which a node is handed off as silent: by default one heartbeat. */
 const HANDOFF_SILENCE = 1 / 3;
 /** The share of a lease that a silent node has left under a new leader. */
 const LEASE_LEFT = 1 / 2;
@@ -70,9 +64,7 @@ export class Liveness {
   readonly #declared = new Map<NodeId, Declaration>();
   #stalledMs = 0;
   #graceStartedAt: number | null = null;
-  /**
-   * The outage grace period has lasted its time. It cannot be used again until no lease is expired.
-   */
+  /** The outage grace period is used up, until no lease is expired any more. */
   #graceExpired = false;
   #silentCount = 0;
 
@@ -192,10 +184,7 @@ export class Liveness {
     return lost;
   }
 
-  /**
-   * A declaration could not be committed. `due` returns the node again later, unless it was seen
-   * meanwhile.
-   */
+  /** After a failed commit, `due` returns the node again later, unless it was seen meanwhile. */
   declarationFailed(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const declaration = this.#declared.get(nodeId);
     if (declaration?.session !== session) return;
@@ -210,11 +199,11 @@ export class Liveness {
    */
   silent(nowMs: MonotonicTime): Session[] {
     const leaseTime = nowMs - this.#stalledMs;
-    const silentSinceMs = leaseTime - this.#options.leaseMs * HANDOFF_SILENCE;
-    if (this.#isMassOutage(this.#countSilent(silentSinceMs))) return [];
+    const cutoff = leaseTime - this.#options.leaseMs * HANDOFF_SILENCE;
+    if (this.#isMassOutage(this.#countSilent(cutoff))) return [];
     const sessions: Session[] = [];
     for (const lease of this.#leases.values()) {
-      if (lease.lastSeenAt > silentSinceMs) break;
+      if (lease.lastSeenAt > cutoff) break;
       if (lease.seenByLeader) sessions.push(lease.session);
     }
     for (const declaration of this.#declared.values())
@@ -233,10 +222,10 @@ export class Liveness {
     return `${this.#silentCount} of ${this.#leases.size} nodes fell silent at once, probably because of the network near this manager: none is declared lost for up to ${this.#options.outageGraceMs} ms`;
   }
 
-  #countSilent(sinceMs: number): number {
+  #countSilent(cutoff: number): number {
     let count = 0;
     for (const lease of this.#leases.values()) {
-      if (lease.lastSeenAt > sinceMs) break;
+      if (lease.lastSeenAt > cutoff) break;
       count += 1;
     }
     return count;

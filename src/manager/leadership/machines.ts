@@ -24,7 +24,6 @@ export class Machines {
     { readonly space: DiskSpace; readonly lastSeenAt: MonotonicTime }
   >();
 
-  /** `nowMs` is this manager's monotonic clock. */
   record(
     server: ServerId,
     { wallMs, disk, readyIndex, heapCapacityBytes }: MachineStatus,
@@ -46,10 +45,7 @@ export class Machines {
     return disk === undefined || nowMs - disk.lastSeenAt > REPORT_TTL_MS ? null : disk.space;
   }
 
-  /**
-   * The bytes per second that the disks of most of these managers can take without filling up
-   * unnoticed.
-   */
+  /** The bytes per second that a majority of disks can take without filling up unnoticed. */
   writeRate(voters: readonly ServerId[], nowMs: MonotonicTime): number {
     const rates = voters
       .map((server) => safeWriteRate(this.getDisk(server, nowMs)))

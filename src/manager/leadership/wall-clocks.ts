@@ -24,7 +24,6 @@ interface Samples {
 export class WallClocks {
   readonly #samples = new Map<ServerId, Samples>();
 
-  /** `nowMs` is this manager's monotonic clock. */
   record(server: ServerId, wallMs: WallTime, nowMs: MonotonicTime): void {
     const samples: Samples = this.#samples.get(server) ?? { aheadMs: [], lastSeenAt: 0 };
     samples.aheadMs.push((wallMs as number) - nowMs);
@@ -41,10 +40,7 @@ export class WallClocks {
       : Math.max(...samples.aheadMs) + (nowMs as number);
   }
 
-  /**
-   * The median of these managers' clocks, in milliseconds since 1970. Returns null unless those of
-   * a majority are known and agree.
-   */
+  /** The median of these managers' clocks, or null unless a majority is known and agrees. */
   date(managers: readonly ServerId[], nowMs: MonotonicTime): WallTime | null {
     const times = managers
       .map((server) => this.wallMs(server, nowMs))

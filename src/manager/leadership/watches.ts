@@ -13,16 +13,10 @@ export interface WatchSource {
 
 /** If more starts and stops wait for a slow reader, it gets the whole set instead. */
 const MAX_PENDING = 4096;
-/**
- * An update ends with the assignment that reaches this size, and the rest follows in the next
- * update, because workers reject longer updates.
- */
+/** Updates are split after the assignment that reaches this size, as workers limit their length. */
 const MAX_UPDATE_BYTES = 4 << 20;
 
-/**
- * At most this many watches get an update in one pass of the event loop. Commits proceed in
- * between, and the other watches gather more assignments per update.
- */
+/** Per event loop iteration. Commits proceed in between, and other watches batch more changes. */
 const MAX_FLUSHED_WATCHES = 64;
 
 /**
@@ -35,10 +29,7 @@ export class Watch
 {
   readonly nodeId: NodeId;
   readonly session: Session;
-  /**
-   * Whether the reader calls `received` for each update. If not, an update counts as received when
-   * the reader asks for the next one.
-   */
+  /** Whether the reader calls `received`. If not, reading the next update confirms the last. */
   confirms = false;
   /** When the next heartbeat update is due, on the monotonic clock. */
   nextHeartbeatAt = 0;
@@ -51,10 +42,7 @@ export class Watch
   #heartbeatDue = false;
   #last: AssignmentUpdate | null = null;
   #ended = false;
-  /**
-   * The assigned epochs of each update that the worker has not confirmed yet. PERF: the updates
-   * themselves would survive young collections.
-   */
+  /** The epochs of each unconfirmed update. PERF: whole updates would survive young collections. */
   readonly #sent: (readonly number[])[] = [];
   #pendingRead: ((result: IteratorResult<AssignmentUpdate, undefined>) => void) | null = null;
 
@@ -253,17 +241,11 @@ export class Watch
 const getAssignments = (update: AssignmentUpdate): readonly Assignment[] =>
   update.type === 'set' ? update.assignments : update.type === 'change' ? update.start : [];
 
-/**
- * The watches of one leadership, at most one for each node. PERF: an iteration touches only watches
- * with changes, a tick only those whose heartbeat is due.
- */
+/** At most one watch for each node. PERF: touches only those with changes or a due heartbeat. */
 export class Watches {
   readonly #byNode = new Map<NodeId, Watch>();
   readonly #dirty = new Set<Watch>();
-  /**
-   * Attempts assigned under this leadership that their worker has not received, whether or not it
-   * has a watch.
-   */
+  /** Attempts assigned in this term that their worker has not received, with or without a watch. */
   readonly #unconfirmed = new Map<NodeId, Map<Epoch, TaskId>>();
   /** In order of `nextHeartbeatAt`, because all intervals are equal. */
   readonly #heartbeats = new Set<Watch>();
@@ -318,10 +300,7 @@ export class Watches {
     this.#dirty.add(watch);
   }
 
-  /**
-   * Sends updates to nodes with changes, the longest waiting first. Returns whether more nodes
-   * wait, for which the caller must call again later.
-   */
+  /** Sends pending updates, the longest waiting first. Returns whether it must be called again. */
   flush(nowMs: MonotonicTime): boolean {
     let flushed = 0;
     for (const watch of this.#dirty) {

@@ -46,9 +46,7 @@ export class ConnectionClient implements ConnectionPort {
     readonly clock: Clock;
     readonly post: (command: ConnectionCommand) => void;
     readonly onClose?: () => void;
-    /**
-     * Blocks until messages from the connections arrive, or for `timeoutMs`. Needed for callSync.
-     */
+    /** Blocks until messages from the connections arrive, or for `timeoutMs`. For callSync. */
     readonly receive?: (timeoutMs: number) => readonly ConnectionEvent[];
   }) {
     this.#post = options.post;
@@ -109,7 +107,7 @@ export class ConnectionClient implements ConnectionPort {
   }
 
   markFailed(address: string, status: string): void {
-    // find() must not return this manager again before the connections have chosen anew.
+    // findLeader() must not return this manager again before the connections have chosen anew.
     if (this.#target === address) this.#target = null;
     this.#post({ type: 'failed', address, status });
   }

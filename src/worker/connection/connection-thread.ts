@@ -1,7 +1,4 @@
-/**
- * The code of the connection thread (thread.ts). It holds the connections of all workers in this
- * process.
- */
+/** The entry point of the thread (thread.ts) that holds the connections of all workers here. */
 import { workerData } from 'node:worker_threads';
 import { systemClock } from '../../clock.js';
 import { systemRandom } from '../../random.js';
@@ -68,7 +65,7 @@ function emit(worker: number, event: ConnectionEvent): void {
   systemClock.soon(() => {
     port.postMessage(events);
     events = [];
-    // Wakes a main thread that waits in callNow().
+    // Wakes a main thread that waits in callSync().
     Atomics.add(counts, MESSAGE_COUNT, 1);
     Atomics.notify(counts, MESSAGE_COUNT);
   });

@@ -130,10 +130,7 @@ export class WorkerKeys {
     return this.#current !== null || this.#hasJoinToken;
   }
 
-  /**
-   * Renews the certificate if the cluster has new CAs. A worker that trusts only a removed CA could
-   * not connect any more.
-   */
+  /** Renews the certificate after a CA rotation: trusting only a removed CA locks a worker out. */
   async #followCaRotation(): Promise<void> {
     const current = this.#current;
     const address = this.#address;

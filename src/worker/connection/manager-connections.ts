@@ -299,10 +299,7 @@ export class ManagerConnections {
     }
   }
 
-  /**
-   * While the leader is reached over another connection, this one is a standby, and waits up to
-   * `standbyDelayMs` longer: after a failover, registering comes first.
-   */
+  /** A standby waits up to `standbyDelayMs` longer: after a failover, registering comes first. */
   #reconnect(connection: Connection, standbyDelayMs: number): void {
     if (this.#reachesLeader())
       connection.redial = this.#clock.after(jitter(this.#random, standbyDelayMs), () =>
@@ -468,10 +465,7 @@ export class ManagerConnections {
       this.#failStaleRequests(leaderInfo.term, `${target} leads term ${leaderInfo.term}`);
   }
 
-  /**
-   * The leader invites this worker. Ends its calls to an older leader, whose machine may have died
-   * without closing the connection, and those that are relayed.
-   */
+  /** Fails relayed calls, and calls to an older leader, which may have died without closing. */
   #failStaleRequests(term: number, reason: string): void {
     for (const connection of this.#connections.values()) {
       const { leaderInfo } = connection;
@@ -489,7 +483,7 @@ export class ManagerConnections {
    */
   get #permanentError(): Problem | null {
     const connections = [...this.#connections.values()];
-    const rejections = connections.flatMap(({ permanentError: rejection }) => rejection ?? []);
+    const rejections = connections.flatMap(({ permanentError }) => permanentError ?? []);
     const enough = this.#cluster === null || 2 * rejections.length > connections.length;
     return enough && connections.every(({ open }) => !open) ? (rejections[0] ?? null) : null;
   }

@@ -20,10 +20,7 @@ export interface ConnectionPort extends Transport {
   setHeartbeat(config: HeartbeatConfig | null): void;
   /** Sets the handler for log requests from managers. It must not reject. */
   onLog?(readLog: (request: LogRequest) => Promise<LogResponse>): void;
-  /**
-   * For a process that ends now: blocks until all calls are answered, or for `timeoutMs`. Returns
-   * the responses that arrived. Missing in the simulation.
-   */
+  /** For process exit: blocks for up to `timeoutMs`, and returns the responses that arrived. */
   callSync?<Name extends RouteName>(
     address: string,
     route: Name,

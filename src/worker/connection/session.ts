@@ -52,10 +52,7 @@ export interface SessionStats extends ReportStats {
   updates: number;
 }
 
-/**
- * Why the worker has to register again. removed: an operator removed the node. changed: the worker
- * has changed its node spec.
- */
+/** Why the worker must register again. removed: by an operator. changed: its node spec. */
 type SessionEnd = ReportsEnd | 'removed' | 'changed';
 
 const REGISTER_TIMEOUT_MS = 5000;
@@ -116,7 +113,7 @@ export class WorkerSession {
   }
 
   /** The cluster that the worker belongs to, or null before the first registration. */
-  get clusterMark(): ClusterRef | null {
+  get cluster(): ClusterRef | null {
     return this.#cluster;
   }
 
@@ -211,10 +208,7 @@ export class WorkerSession {
     this.#options.onFatal(error);
   }
 
-  /**
-   * Waits for a leader as long as it takes, and logs warnings meanwhile, because the addresses may
-   * be wrong. Returns null when the session is closed.
-   */
+  /** Waits for a leader, with warnings because the addresses may be wrong. null once closed. */
   async #findLeader(): Promise<string | null> {
     for (let waitMs = NO_LEADER_MS; !this.#closing.signal.aborted; waitMs = NO_LEADER_AGAIN_MS) {
       const leader = await this.#connection.findLeader(waitMs);
@@ -261,7 +255,7 @@ export class WorkerSession {
       incarnation,
       metrics,
     } = this.#options;
-    // The epoch of an finished attempt must stay valid until its report is acknowledged, so it is
+    // The epoch of a finished attempt must stay valid until its report is acknowledged, so it is
     // held like one that runs.
     const held = new Map(
       [...this.#attempts.held(), ...this.#outbox.unacknowledged()].map((attempt) => [

@@ -27,7 +27,7 @@ export interface OpenCommand {
   readonly credentials: WorkerCredentials;
 }
 /** A message with the number of its worker in this process. */
-export type Envelope<Message> = readonly [worker: number, what: Message];
+export type Envelope<Message> = readonly [worker: number, message: Message];
 
 /** The main thread's handle to the connection thread, which all workers of a process share. */
 interface SharedThread {

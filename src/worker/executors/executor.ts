@@ -19,10 +19,7 @@ export interface ExecutionOutcome {
 }
 
 export interface RunningAttempt {
-  /**
-   * Asks the attempt to end, and forces it to after `graceMs`. The first reason counts. A later
-   * call can only shorten the grace period.
-   */
+  /** Forced after `graceMs`. The first reason counts; later calls can only shorten the wait. */
   stop(reason: StopReason, graceMs: number): void;
   /** Settles exactly once, never rejects. */
   readonly done: Promise<ExecutionOutcome>;

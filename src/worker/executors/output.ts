@@ -18,10 +18,7 @@ export interface OutputChunk {
   /** The position of the first byte in the whole output. */
   readonly from: number;
   readonly bytes: Buffer;
-  /**
-   * The lengths in bytes of alternating parts: stdout, stderr, stdout... The first can be 0. Their
-   * sum is the length of `bytes`.
-   */
+  /** Byte lengths of the alternating stdout and stderr segments of `bytes`. The first can be 0. */
   readonly segments: readonly number[];
 }
 
@@ -66,10 +63,7 @@ export class OutputRing {
     if (this.#segments.length > 2 * MAX_SEGMENTS) this.#dropOldestSegments();
   }
 
-  /**
-   * PERF: most programs write a line or two. Nothing has wrapped around before the ring is full, so
-   * each byte keeps its index.
-   */
+  /** PERF: most programs write little. Bytes keep their index: only a full ring wraps around. */
   #grow(bytes: number): Buffer {
     const ring = this.#ring;
     if (ring !== null && ring.length >= bytes) return ring;
@@ -78,10 +72,7 @@ export class OutputRing {
     return larger;
   }
 
-  /**
-   * Returns all output that is kept. If the beginning was cut within a character (UTF-8), it starts
-   * with the next character.
-   */
+  /** Returns all retained output, starting at a UTF-8 character boundary. */
   output(): OutputChunk {
     if (this.#segments.length > MAX_SEGMENTS) this.#dropOldestSegments();
     const whole = this.slice(this.begin, this.#written);
@@ -146,7 +137,6 @@ export interface OutputStore {
   read(from: number): Promise<OutputChunk>;
   end(): void;
 }
-/** Creates the stores. */
 export interface OutputStoreFactory {
   open(assignment: Assignment): OutputStore;
 }
@@ -235,10 +225,7 @@ export class AttemptOutput {
     this.#wake();
   }
 
-  /**
-   * Returns the next chunk from this position. A negative position counts from the end. Waits up to
-   * `waitMs` for output if there is none yet.
-   */
+  /** Reads from a position (from the end if negative). Waits up to `waitMs` for new output. */
   async read(from: number, waitMs: number, clock: Clock): Promise<NonNullable<LogResponse>> {
     if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.#finished)
       await this.#waitForOutput(waitMs, clock);

@@ -12,10 +12,7 @@ export const NO_ATTEMPT_RESOURCES: AttemptResources = { devices: {}, secrets: {}
 export const deviceVariable = (kind: string): string =>
   `QUORATE_DEVICE_${kind.toUpperCase().replaceAll('-', '_')}`;
 
-/**
- * The environment variables for a program: secrets under their names, devices as
- * `QUORATE_DEVICE_GPU=0,1`, and GPUs also as CUDA expects them.
- */
+/** Secrets under their names, devices as `QUORATE_DEVICE_GPU=0,1`, and GPUs also for CUDA. */
 export function toEnvironment({ devices, secrets }: AttemptResources): Record<string, string> {
   const variables: Record<string, string> = { ...secrets };
   for (const [kind, ids] of Object.entries(devices))

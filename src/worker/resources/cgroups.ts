@@ -14,10 +14,7 @@ export interface CgroupPath {
   readonly directory: string;
 }
 
-/**
- * `groups` is the text of /proc/self/cgroup, `mounts` that of /proc/self/mountinfo. Returns null if
- * the controller is not mounted.
- */
+/** Parses /proc/self/cgroup and /proc/self/mountinfo. null if the controller is not mounted. */
 export function parseCgroupPath(
   controller: CgroupController,
   groups: string,
@@ -109,10 +106,7 @@ export function ownLimits(): { readonly cpuMillis: number; readonly memoryMiB: n
 /** The default limit on the processes and threads of one attempt. */
 export const DEFAULT_MAX_PROCESSES = 4096;
 
-/**
- * How much of `totalMiB` tasks may use together. The rest is reserved for the kernel, the worker
- * and a manager beside it.
- */
+/** The memory for all tasks. The rest is reserved for the kernel, the worker and a manager. */
 export const allocatableMiB = (totalMiB: number): number =>
   Math.floor(Math.max(totalMiB / 2, totalMiB * 0.95 - 384));
 

@@ -2,10 +2,7 @@ import { spawn } from 'node:child_process';
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 
-/**
- * A healthy driver without persistence mode may need seconds. One that hangs never responds, and
- * its nvidia-smi cannot be killed.
- */
+/** A driver without persistence mode may need seconds. A hung one makes nvidia-smi unkillable. */
 const TIMEOUT_MS = 20_000;
 
 /**
@@ -52,10 +49,7 @@ export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[
   });
 }
 
-/**
- * Reads lines like `GPU 0: NVIDIA A100 (UUID: GPU-5c89852c-...)`, with its instances below:
- * `  MIG 1g.5gb Device 0: (UUID: MIG-...)`.
- */
+/** Parses lines like `GPU 0: A100 (UUID: GPU-...)` and, below, `MIG 1g.5gb ... (UUID: MIG-...)`. */
 export function parseGpuList(text: string): string[] {
   const found: string[] = [];
   let whole: string | null = null;

@@ -43,10 +43,7 @@ interface Attempt {
   mask: SecretMask | null;
   /** Why it was told to stop, or null. A superseded attempt is not reported. */
   reason: StopReason | null;
-  /**
-   * When it began. Before that, the negative of how long an earlier process of this worker has run
-   * it.
-   */
+  /** When it began. Until then, minus the time that it ran under an earlier worker process. */
   startedAt: number;
   timeout: Timer | null;
   /** A newer attempt of the same task. It starts when this one has ended. */
@@ -132,7 +129,7 @@ export class Attempts {
     return this.#byEpoch.size;
   }
 
-  /** The longest grace period of the attempts here. */
+  /** The longest stop timeout of the attempts here. */
   get graceMs(): number {
     let longest = 0;
     for (const { assignment } of this.#byEpoch.values())
@@ -222,10 +219,7 @@ export class Attempts {
     this.#outbox.end({ taskId, epoch, state, result: toReportedResult(result) }, bytes);
   }
 
-  /**
-   * Starts no more attempts. Those that run may finish within `drainMs`, and are then stopped
-   * within `graceMs`. Resolves when all have ended.
-   */
+  /** Starts no more attempts, waits up to `drainMs`, then stops the rest within `graceMs`. */
   async close(reason: 'shutdown' | 'superseded', graceMs: number, drainMs = 0): Promise<void> {
     this.#closed = true;
     for (const [epoch, { run }] of [...this.#byEpoch]) if (run === null) this.stop(epoch, reason);
@@ -239,10 +233,7 @@ export class Attempts {
     await this.#idle();
   }
 
-  /**
-   * The process ends now, and the attempt `owner` caused it. That one gets this state and error.
-   * The others return to the cluster, without losing an attempt.
-   */
+  /** `owner` caused the exit, and gets this state and error. The other attempts are released. */
   onProcessExit(
     owner: { readonly taskId: string; readonly epoch: number },
     state: 'failed' | 'timedOut',
@@ -315,10 +306,7 @@ export class Attempts {
     }
   }
 
-  /**
-   * Some attempts cannot be ended: a handler that ignores its signal, a process that hangs in a
-   * driver. Their devices are free only when they are gone.
-   */
+  /** Devices stay in use while a handler ignores its signal, or a process hangs in a driver. */
   #releaseDevices({ assignment, run, resources: { devices } }: Attempt): void {
     const leftover = run?.leftover?.() ?? null;
     this.#devices.mark(devices, leftover === null ? 'free' : 'stuck');

@@ -8,8 +8,8 @@ export const MAX_REPORT_BYTES = 4 << 20;
 
 /**
  * For a process that ends now: registers the node again without capacity, and then sends all
- * reports. In the other order the leader would assign the returned tasks to this same node. Blocks
- * until both calls are answered, for at most `timeoutMs` each.
+ * reports. In the other order the leader would assign the released tasks to this same node. Blocks
+ * until both calls complete, for at most `timeoutMs` each.
  */
 export function sendLastReport(
   connection: ConnectionPort,

@@ -24,7 +24,7 @@ const MAX_TEMPORARY_SHARE = 0.5;
 /** The default limit is the smaller of these two. */
 const DEFAULT_MAX_BYTES = 1 << 30;
 const DEFAULT_DISK_SHARE = 0.1;
-/** EPOCH-KEEPMS-TASKID */
+/** EPOCH-RETENTION_MS-TASK_ID.log */
 const NAME = /^(\d+)-(\d+)-(.+)\.log$/;
 
 /** Whether the task asked to keep the log. */

@@ -7,10 +7,7 @@ import { toLogResponse, AttemptOutput } from '../executors/output.js';
 import { LogStore } from './log-store.js';
 import { readStored } from './stored-log.js';
 
-/**
- * The most output of finished attempts in memory. The cluster keeps that of the last attempt only,
- * and a client can still be reading that of an earlier one.
- */
+/** Finished attempts' output in memory, for late readers: the cluster keeps only the last one's. */
 const MAX_FINISHED_BYTES = 4 << 20;
 const ENTRY_BYTES = 512;
 

@@ -135,7 +135,7 @@ export class ReportSender {
     }
     if (result.kind === 'ok') {
       const { verdicts } = result.response;
-      logger.log('error', 'a manager answered a report with the wrong number of verdicts', {
+      logger.log('error', 'a manager responded to a report with the wrong number of verdicts', {
         leader,
         items: items.length,
         verdicts: verdicts.length,
@@ -195,10 +195,7 @@ export class ReportSender {
     });
   }
 
-  /**
-   * An urgent item leaves when the event loop has finished the work at hand. PERF: only progress
-   * needs a timer, so an idle worker has none.
-   */
+  /** Sends urgent items on the next iteration. PERF: only progress needs a timer. */
   #onItem(urgent: boolean): void {
     if (this.#endWait === null) return;
     const { clock } = this.#options;

@@ -9,16 +9,10 @@ const POSITION_BYTES = 8;
 
 /** The output as it was written, so that people can read the file. */
 export const dataPath = (path: string): string => `${path}.log`;
-/**
- * The positions at which the output switches to the other stream, 8 bytes each, big-endian. It
- * begins with stdout.
- */
+/** The offsets (8 bytes, big-endian) at which the output switches streams, starting from stdout. */
 export const segmentsPath = (path: string): string => `${path}.segments`;
 
-/**
- * Stores the log of one attempt in two files. Writes are synchronous, so that no data piles up in
- * memory if the disk is slow.
- */
+/** One attempt's log in two files. Writes are synchronous, so a slow disk cannot fill memory. */
 export class StoredLog implements OutputStore {
   total = 0;
   readonly #path: string;

@@ -41,8 +41,8 @@ export function dateController({ host, time }: ControllerContext): Controller {
 /** Advances the time in the log when a delay, a backoff or a deadline ends. */
 export const timerController = ({ stats }: ControllerContext): Controller => ({
   *reconcile(state, now) {
-    const dueMs = nextDueMs(state);
-    if (dueMs === null || dueMs > now.cluster) return;
+    const dueAt = nextDueMs(state);
+    if (dueAt === null || dueAt > now.cluster) return;
     stats.ticks += 1;
     yield { commands: [{ type: 'tick' }] };
   },

@@ -17,10 +17,7 @@ import type { Liveness } from '../liveness.js';
 import type { Machines } from '../machines.js';
 import type { Watches } from '../watches.js';
 
-/**
- * One duty of the leader: a function from state and time to commands. The runner decides when it
- * runs, and proposes what it yields.
- */
+/** One duty of the leader: a function from state and time to commands that the runner proposes. */
 export interface Controller {
   /**
    * When it runs; by default in each tick. iteration: in each iteration of the replica's loop, and

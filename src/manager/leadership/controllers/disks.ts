@@ -1,10 +1,7 @@
 import { isAtLeast, getDiskLevel } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
 
-/**
- * Checks the free space of the managers' disks. If it is out on most of them, running tasks may
- * finish, but none is started.
- */
+/** Watches the managers' disks. If most are full, running tasks may finish, but none starts. */
 export function diskController(context: ControllerContext): Controller {
   const { host } = context;
   let warnings: string[] = [];

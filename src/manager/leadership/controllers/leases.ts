@@ -1,9 +1,6 @@
 import type { Controller, ControllerContext } from './controller.js';
 
-/**
- * Declares nodes lost whose lease has expired. It runs after waiting heartbeats were read, so that
- * a busy leader does not blame its nodes.
- */
+/** Expires leases, after pending heartbeats were read: a busy leader must not blame its nodes. */
 export function leaseController(context: ControllerContext): Controller {
   const { host, liveness } = context;
   const reason = `no heartbeat for ${host.config.timing.leaseMs} ms`;

@@ -25,19 +25,13 @@ export function purgeStepEnd({
   );
 }
 
-/**
- * Whether the index of finished tasks takes too much heap. Lowering `maxStateBytes` never deletes
- * tasks.
- */
+/** Whether the finished index takes too much heap. Lowering `maxStateBytes` never deletes tasks. */
 const isIndexFull = ({ finished, settings }: ClusterState): boolean =>
   finished.headBytes >
   (settings.heapCapacityBytes ?? Math.max(settings.maxStateBytes, DEFAULT_SETTINGS.maxStateBytes)) /
     2;
 
-/**
- * Finds finished tasks to purge: the oldest beyond `maxCount` or beyond what the heap holds, and
- * those older than `ageMs`.
- */
+/** Purges the oldest finished tasks beyond the limits on count, age and heap size. */
 export function taskRetentionController({ host }: ControllerContext): Controller {
   const { maxFinishedTasks: maxCount, taskRetentionMs: ageMs } = host.config.limits;
   const lookup: RecordLookup = (key) => host.storage.getState(key);
@@ -62,10 +56,7 @@ export function taskRetentionController({ host }: ControllerContext): Controller
   };
 }
 
-/**
- * The last finishedSeq up to `max` whose task finished more than `ageMs` ago; 0 if there is none.
- * `at` is the cluster time.
- */
+/** The last finishedSeq up to `max` whose task finished more than `ageMs` before `at`, or 0. */
 export function expiredUpTo(
   { finished, clockSegments }: ClusterState,
   lookup: RecordLookup,
@@ -79,10 +70,10 @@ export function expiredUpTo(
     if (head.fromMs + ageMs > at) return last;
     const { first, finishedAt } = readPackHeader(finished, head.first, lookup);
     for (let offset = 0; offset < finishedAt.length; offset++) {
-      const endedMs = finishedAt[offset] as ClusterTime;
+      const time = finishedAt[offset] as ClusterTime;
       // Time during which all managers were down does not count, because nobody could look at the
       // task.
-      if (endedMs + downtimeSince(clockSegments, endedMs) + ageMs > at) return last;
+      if (time + downtimeSince(clockSegments, time) + ageMs > at) return last;
       last = first + offset;
     }
   }
@@ -92,10 +83,7 @@ export function expiredUpTo(
 /** The number of nodes that one call checks. */
 const MAX_NODES_PER_TICK = 1000;
 
-/**
- * Removes nodes that have been lost for too long. PERF: checks all nodes once in IDLE_INTERVAL_MS,
- * a part of them in each tick.
- */
+/** Removes nodes lost for too long. PERF: one scan per IDLE_INTERVAL_MS, spread over ticks. */
 export function nodeRetentionController({ host, liveness }: ControllerContext): Controller {
   let nextAt: MonotonicTime = 0;
   let cursor: Iterator<NodeEntry> | null = null;

@@ -14,10 +14,7 @@ import type { Controller, ControllerContext } from './controller.js';
 
 /** The maximum number of tasks in one proposal. */
 const MAX_TASKS = 2000;
-/**
- * The maximum number of cron due times to find in one call, because each takes 0.1 ms or more.
- * Schedules with the same pattern count once.
- */
+/** Cron evaluations per call; each takes 0.1 ms or more. Equal patterns count once. */
 const MAX_SEARCHES = 100;
 /** When a schedule is tried again whose trigger this manager cannot evaluate. */
 const RETRY_MS = 60_000;
@@ -53,10 +50,7 @@ export function scheduleController(context: ControllerContext): Controller {
   };
 }
 
-/**
- * Finds schedules that are due. Their due times are in the state, so a new leader continues where
- * the last one stopped.
- */
+/** Finds due schedules. Due times are replicated, so a new leader resumes where the last ended. */
 export class DueSchedules {
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -70,10 +64,7 @@ export class DueSchedules {
     this.#logger = logger;
   }
 
-  /**
-   * Returns commands for schedules that are due and not in a proposal yet. `at` is the cluster
-   * time. PERF: one comparison while none is due.
-   */
+  /** Commands for due schedules that are not in flight. PERF: one comparison while none is due. */
   take(state: ClusterState, at: ClusterTime): ScheduleBatch {
     const { schedules, clockSegments } = state;
     const batch: ScheduleBatch = { commands: [], schedules: [], full: false };

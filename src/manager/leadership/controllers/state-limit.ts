@@ -5,10 +5,7 @@ import type { Controller, ControllerContext, LeadershipHost } from './controller
 
 const WARNING_SHARE = 0.8;
 
-/**
- * The `heapCapacityBytes` that belongs to this setting. It does not rise while a manager's heap is
- * unknown: that may be the small one.
- */
+/** `heapCapacityBytes` for this setting. Never rises while a heap, possibly small, is unknown. */
 export function heapCapacityFor(host: LeadershipHost, maxStateBytes: number): number | null {
   const stored = host.state.settings.heapCapacityBytes ?? Number.POSITIVE_INFINITY;
   const smallest = Math.min(...host.heaps().map(({ capacityBytes }) => capacityBytes ?? stored));

@@ -10,10 +10,7 @@ interface TimeoutEntry {
   readonly epoch: Epoch;
 }
 
-/**
- * The worker enforces timeout and grace itself. After this further time the leader ends the
- * attempt, for a worker that does not.
- */
+/** The leader's extra wait before it enforces a timeout that the worker has failed to enforce. */
 const MARGIN_MS = 5000;
 const MIN_SWEEP_SIZE = 1024;
 const MAX_TIMEOUTS_PER_TICK = 1000;
@@ -21,11 +18,11 @@ const MAX_TIMEOUTS_PER_TICK = 1000;
 /** Ends attempts that run longer than their timeout. */
 export function timeoutController({ host }: ControllerContext): Controller {
   const timeouts = new AttemptTimeouts();
-  const startedMs = host.clock.nowMs();
+  const startedAt = host.clock.nowMs();
   for (const node of host.state.nodes.values())
     for (const { state, spec, epoch } of node.assigned.values())
       if (state === 'running')
-        timeouts.add(spec.id, epoch, spec.timeout, spec.stopTimeout, startedMs, host.state);
+        timeouts.add(spec.id, epoch, spec.timeout, spec.stopTimeout, startedAt, host.state);
   return {
     maxInFlight: Number.POSITIVE_INFINITY,
     onEvent(event, nowMs) {
@@ -74,19 +71,16 @@ export class AttemptTimeouts {
     taskId: TaskId,
     epoch: Epoch,
     timeoutMs: number,
-    graceMs: number,
+    stopTimeoutMs: number,
     nowMs: MonotonicTime,
     state: ClusterState,
   ): void {
     if (timeoutMs === 0) return;
     if (this.size >= this.#sweepThreshold) this.#sweep(state);
-    this.#heap.push({ at: nowMs + timeoutMs + graceMs + MARGIN_MS, taskId, epoch });
+    this.#heap.push({ at: nowMs + timeoutMs + stopTimeoutMs + MARGIN_MS, taskId, epoch });
   }
 
-  /**
-   * The leader was stalled for `ms`. The report of an attempt that ended in time may still be
-   * unread, so all deadlines move. Their order stays the same.
-   */
+  /** Postpones all deadlines after a leader stall, because timely reports may still be unread. */
   onStall(ms: number): void {
     for (const due of this.#heap.items) due.at += ms;
   }

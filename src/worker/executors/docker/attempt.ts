@@ -59,10 +59,7 @@ const LOG_WAIT_MS = 10_000;
 /** How the engine stores the log of a container: the last 8 to 16 MB of it. */
 const LOG_CONFIG = { Type: 'json-file', Config: { 'max-size': '8m', 'max-file': '2' } };
 
-/**
- * Runs one attempt in a container. After any interruption it asks the engine for the state of the
- * container, and continues from there.
- */
+/** Runs one attempt in a container. After any interruption it resumes from the engine's state. */
 export class ContainerAttempt implements RunningAttempt {
   readonly done: Promise<ExecutionOutcome>;
   readonly #assignment: Assignment;
@@ -83,10 +80,7 @@ export class ContainerAttempt implements RunningAttempt {
   #killAt = Number.POSITIVE_INFINITY;
   #timer: Timer | null = null;
 
-  /**
-   * `existingId` is the container of this attempt that an earlier process of the worker has left,
-   * or null.
-   */
+  /** `existingId` is this attempt's container from an earlier worker process, or null. */
   constructor(
     assignment: Assignment,
     run: ContainerRun,
@@ -344,7 +338,7 @@ export class ContainerAttempt implements RunningAttempt {
     return codedFailure('outOfMemory', `${reason} (exited with code ${exitCode})`, fields);
   }
 
-  /** How the attempt ends after the engine or this worker refused to run it. */
+  /** The outcome after the engine or this worker's policy rejected the attempt. */
   async #errorToOutcome(error: Error): Promise<ExecutionOutcome> {
     const { image } = this.#run;
     if (this.#stopReason !== null) return this.#stoppedOutcome();

@@ -38,8 +38,6 @@ export interface ContainerState {
   readonly OOMKilled: boolean;
   /** Why the container could not be started, or ''. */
   readonly Error: string;
-  /** RFC 3339. */
-  readonly StartedAt: string;
 }
 export interface ContainerSummary {
   readonly Id: string;
@@ -121,10 +119,7 @@ export class DockerClient {
     );
   }
 
-  /**
-   * Sends the stop signal of the container, and SIGKILL after `graceS` seconds. Does nothing if the
-   * container has ended or does not exist.
-   */
+  /** Sends the stop signal, then SIGKILL after `graceS` seconds. Ignores a finished container. */
   async stop(id: string, graceS: number): Promise<void> {
     await this.#request((docker) => docker.getContainer(id).stop({ t: graceS }), null).catch(
       ignoreStatus(304, 404),
@@ -255,10 +250,7 @@ async function readField(stream: NodeJS.ReadableStream, field: string): Promise<
   return values;
 }
 
-/**
- * Finds the socket of the engine: the one in DOCKER_HOST, else the first usual one that exists,
- * else Docker's. Returns null if DOCKER_HOST is not a unix socket.
- */
+/** DOCKER_HOST (null if not a unix socket), else the first usual socket found, else Docker's. */
 export function findDockerSocket(environment: NodeJS.ProcessEnv = process.env): string | null {
   const { DOCKER_HOST: dockerHost = '', XDG_RUNTIME_DIR: runtimeDir = '' } = environment;
   if (dockerHost !== '')

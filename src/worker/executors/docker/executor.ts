@@ -113,10 +113,7 @@ export class ContainerExecutor implements Executor {
     return this.#engineAvailable === true;
   }
 
-  /**
-   * Finds containers that an earlier process has left. The caller must start their attempts like
-   * new ones. start() then continues with the container.
-   */
+  /** Finds an earlier process's containers. The caller must resume their attempts with start(). */
   async open(): Promise<RecoveredAttempt[]> {
     const recovered: RecoveredAttempt[] = [];
     await this.#sweep((listed) => {

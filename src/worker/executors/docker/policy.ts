@@ -6,10 +6,7 @@ import type { ContainerRun } from '../../../model/model.js';
 export interface ContainerPolicy {
   /** The directories from which containers may mount files and directories, or null for any. */
   readonly mounts: readonly string[] | null;
-  /**
-   * The users that containers may run as, or null for any. The first is the default. With an empty
-   * list each container runs as the user of its image.
-   */
+  /** The allowed users, the default first. null allows any; empty allows only the image's own. */
   readonly users: readonly string[] | null;
   /** The allowed networks, or null for any. `none` and `bridge` are always allowed. */
   readonly networks: readonly string[] | null;

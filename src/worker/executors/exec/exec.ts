@@ -327,10 +327,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     launcher.run(this.#program, this);
   }
 
-  /**
-   * Signals every process of the attempt once, and kills those that are left after `graceMs`. A
-   * later call can only shorten the grace period.
-   */
+  /** Signals each process once, and kills after `graceMs`. Later calls can only shorten that. */
   #stopWithin(graceMs: number): void {
     if (!this.#signalled) {
       this.#signalled = true;

@@ -44,12 +44,9 @@ export interface ProgramEvents {
 
 /** Runs one program at a time, with all processes that the program starts. */
 export interface ProcessLauncher {
-  /** Must not be called before the previous program is `onEmpty`. */
+  /** Must not be called before the previous program's `onEmpty`. */
   run(program: Program, events: ProgramEvents): void;
-  /**
-   * Sends the signal to every process of the attempt, once. A process that reads from a pipe can
-   * get it later, when the writers have ended.
-   */
+  /** Signals each process of the attempt once. Pipe readers may get it after their writers exit. */
   stop(signal: number): void;
   /** Sends the signal to the processes that did not get it yet. */
   signalRemaining(): void;

@@ -45,7 +45,7 @@ export class LauncherPool {
     return this.#idle.pop() ?? (await this.#create(await this.isolation));
   }
 
-  /** The launcher must be idle: after `empty`, or never used. */
+  /** The launcher must be idle: after `onEmpty`, or never used. */
   release(launcher: ProcessLauncher): void {
     if (!this.#closed && launcher.reusable && this.#idle.length < MAX_IDLE)
       this.#idle.push(launcher);
@@ -65,10 +65,7 @@ export class LauncherPool {
       : Supervisor.start({ namespace: mode === 'namespace', maxOpenFiles, clock });
   }
 
-  /**
-   * Without root a process namespace needs a user namespace, in which sudo and other setuid
-   * programs do not work. So it is used only on request.
-   */
+  /** Without root, `namespace` is opt-in: its user namespace breaks sudo and setuid. */
   async #detectIsolation(): Promise<Isolation> {
     const { isolation, logger } = this.#options;
     const modes: readonly Isolation[] =

@@ -72,10 +72,7 @@ export class CgroupLimits {
   readonly #maxPoolProcesses: number;
   readonly #maxProcesses: number;
   readonly #version: 1 | 2;
-  /**
-   * The pool's directory for each controller. With version 2 they are the same. `pids` is null if
-   * that controller is unavailable.
-   */
+  /** The pool's directory for each available controller. With version 2 they are the same. */
   readonly #pool: { readonly memory: string; readonly cpu: string; readonly pids: string | null };
   readonly #clock: Clock;
   #closed = false;
@@ -250,7 +247,7 @@ export class CgroupLimits {
 
 /**
  * With version 2, a group can limit its children only if it has no processes itself. So this
- * process moves into a child group. If the group has other processes, the kernel rejects, and this
+ * process moves into a child group. If the group has other processes, the kernel refuses, and this
  * process moves back.
  */
 function enableChildLimits(directory: string, controllers: string): void {

@@ -71,10 +71,7 @@ export class OutputPipes {
     this.#streams = [read('stdout', stdout), read('stderr', stderr)];
   }
 
-  /**
-   * Reads what is in the pipes now. When the last writer has ended, that is the rest of the output,
-   * and no event has to be awaited.
-   */
+  /** Reads the pipes synchronously. After the last writer's exit, this completes the output. */
   drain(): void {
     for (const { name, fd, socket } of this.#streams) {
       if (socket.destroyed) continue;

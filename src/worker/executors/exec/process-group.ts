@@ -14,10 +14,7 @@ const KILL_WAIT_MS = 1000;
 /** Waits until the worker has moved the shell into its cgroups, which needs privileges. */
 const AWAIT_GROUPS = 'read -r _ || exit 126; exec "$@" </dev/null';
 
-/**
- * Runs one program in its own process group, for machines where the supervisor does not work. Does
- * not find processes that leave the group. Serves one attempt.
- */
+/** The fallback without a supervisor. Serves one attempt; misses processes that leave the group. */
 export class ProcessGroup implements ProcessLauncher {
   readonly reusable = false;
   readonly #reaper: ProcessReaper;

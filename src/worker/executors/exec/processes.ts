@@ -1,9 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs';
 
-/**
- * Marks supervisors and control groups as those of this worker: its process id and start time,
- * because the system uses process ids again. Empty without /proc.
- */
+/** Tags this worker's supervisors and cgroups: pid and start time, as pids recur. Needs /proc. */
 export const OWN_PROCESS_KEY = readProcessKey(process.pid);
 
 function readProcessKey(pid: number | string): string {
@@ -22,10 +19,7 @@ function readProcessKey(pid: number | string): string {
 export const isAlive = (processKey: string): boolean =>
   readProcessKey(processKey.split('.')[0] as string) === processKey;
 
-/**
- * The process name of a supervisor. Its worker's process key follows, then the devices of its
- * program as in the environment: `QUORATE_DEVICE_GPU=0,1`.
- */
+/** A supervisor's process name. The process key and devices (`QUORATE_DEVICE_GPU=0,1`) follow. */
 export const SUPERVISOR = 'quorate-supervisor';
 
 /** Returns the devices, in that format, that the programs of a killed worker still use. */

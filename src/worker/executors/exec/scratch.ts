@@ -18,10 +18,7 @@ export const REMOVE_SCRATCH = `grep -qsF "/\${0##*/}" /proc/self/mountinfo && ex
 find "$0" -xdev -type d ! -perm -700 -exec chmod u+rwx {} ';'
 find "$0" -xdev -depth -delete`;
 
-/**
- * Creates a temporary directory for each attempt, and removes those that a killed worker of the
- * same name left behind.
- */
+/** Creates a temporary directory for each attempt, and removes those of a killed predecessor. */
 export class ScratchDirectories {
   readonly #parent = resolve(tmpdir());
   readonly #prefix: string;

@@ -17,10 +17,7 @@ const { ENOENT, EACCES, ENOTDIR, E2BIG, ENOEXEC } = constants.errno;
 const errnoName = (errno: number): string =>
   Object.entries(constants.errno).find(([, value]) => value === errno)?.[0] ?? `errno ${errno}`;
 
-/**
- * Finds out why a program could not be started. ENOENT alone can mean a missing program, directory,
- * interpreter or loader.
- */
+/** Explains a failed start. ENOENT can mean a missing program, directory, interpreter or loader. */
 export function explainStartError(program: Program, step: StartStep, errno: number): StartError {
   const { argv, cwd } = program;
   const name = argv[0] as string;

@@ -29,10 +29,7 @@ const PRCTL: { readonly [arch: string]: number } = {
   loong64: 167,
 };
 
-/**
- * All mounts but /proc are shared with the host, so that a task can mount and unmount, and the
- * namespace does not keep a disk busy.
- */
+/** Shares all mounts but /proc with the host, so that tasks can mount and no disk is kept busy. */
 const NAMESPACE = [
   'unshare',
   '--pid',

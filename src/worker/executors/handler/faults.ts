@@ -9,10 +9,7 @@ import { getTickCount } from '../../connection/thread.js';
  * of other code have their usual effect.
  */
 interface ExitListener {
-  /**
-   * The process ends now, and nothing asynchronous runs any more. `owner` is the attempt that
-   * caused it, or null, and `state` how that attempt ends.
-   */
+  /** Must be synchronous. `owner` is the attempt that caused the exit, `state` its outcome. */
   onProcessExit(owner: CodeOwner | null, state: 'failed' | 'timedOut', cause: Error): void;
 }
 const workers = new Set<ExitListener>();

@@ -36,10 +36,7 @@ export type ThreadEvent =
       readonly fields: Record<string, unknown> | undefined;
     }
   | { readonly type: 'end'; readonly end: ExecutionOutcome }
-  /**
-   * The thread cannot continue. `epoch` is that of the attempt whose code caused it, which may have
-   * ended already, or null if unknown.
-   */
+  /** The thread cannot continue. `epoch` is the attempt at fault, maybe finished, if known. */
   | { readonly type: 'broken'; readonly error: string; readonly epoch: number | null };
 
 export interface HandlerThreads extends Executor {
@@ -259,10 +256,7 @@ class ThreadAttempt implements RunningAttempt {
     });
   }
 
-  /**
-   * The thread ended while the attempt ran. If the attempt is not `causedExit`, code that an
-   * earlier attempt left in the thread ended it, and the task is tried again.
-   */
+  /** Unless `causedExit`, an earlier attempt's code ended the thread, and the task is released. */
   onThreadExit(reason: string, causedExit: boolean): void {
     if (this.#stopReason !== null)
       this.end(stoppedOutcome(this.#stopReason, this.assignment, ', and its thread was ended'));

@@ -1,4 +1,12 @@
-import { pruneCa, addCa, putToken, removeToken, setRecoveryKey } from './access.js';
+import {
+  addCa,
+  addLogin,
+  pruneCa,
+  putToken,
+  removeLogin,
+  removeToken,
+  setRecoveryKey,
+} from './access.js';
 import { failOverdueTasks } from './deadlines.js';
 import type { CommandBatch, Command, Outcome } from '../../model/command.js';
 import { epoch, type Revision, session } from '../../model/ids.js';
@@ -17,7 +25,6 @@ import {
 } from './schedules.js';
 import { retryTask } from './retry.js';
 import { pause } from './pause.js';
-import { addLogin, removeLogin } from './logins.js';
 import { rejectUnlessHandler } from './permissions.js';
 import type { ApplyResult, ClusterState, RecordLookup, ApplyContext } from '../state/state.js';
 import { submit } from './submit.js';

@@ -13,8 +13,8 @@ import {
   TIME_OPTIONS,
 } from '../../model/model.js';
 import { sameSpec } from './spec.js';
-import { addTask } from './tasks.js';
-import { uniqueConflict } from './unique-keys.js';
+import { addTask, cancel } from './tasks.js';
+import { unreachable } from '../../model/invariant.js';
 import { specBytes } from '../state/sizes.js';
 import { checkSpace } from '../state/usage.js';
 import { pickFields } from '../codec/fields.js';
@@ -62,4 +62,36 @@ function missedDeadline(spec: TaskSpec, nowMs: ClusterTime): Deadline | null {
   const task: Task = { ...BLANK_TASK, spec, submittedAt: nowMs };
   const next = nextDeadline(task);
   return next !== null && next.at <= Math.max(nowMs, dueAt(task)) ? next.deadline : null;
+}
+
+/** The outcome of a unique key conflict, or null if the task may take or await the key. */
+function uniqueConflict(context: ApplyContext, { id, unique, run }: TaskSpec): Outcome | null {
+  const { state } = context;
+  const holder = unique === null ? null : state.uniqueKeys.getHolder(unique.key, state.nowMs);
+  if (unique === null || holder === null) return null;
+  const { key, onConflict } = unique;
+  const taskId = state.uniqueKeys.getWaiter(key) ?? holder.taskId;
+  switch (onConflict) {
+    case 'reject':
+      return { code: 'uniqueConflict', taskId: id, key, holder: taskId };
+    case 'ignore': {
+      const existing = holder.retained ?? state.tasks.get(taskId);
+      return existing === undefined
+        ? null
+        : { code: 'existing', taskId, state: existing.state, revision: existing.submittedRevision };
+    }
+    case 'replace':
+      // Otherwise a caller that may submit only handler tasks could cancel programs.
+      if (
+        holder.retained === null &&
+        run.type === 'handler' &&
+        state.tasks.get(taskId)?.spec.run.type !== 'handler'
+      )
+        return { code: 'uniqueConflict', taskId: id, key, holder: taskId };
+      if (holder.retained === null)
+        cancel(context, taskId, `replaced by task ${id}, which has the same unique key`);
+      return null;
+    default:
+      return unreachable(onConflict);
+  }
 }

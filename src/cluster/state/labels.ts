@@ -32,15 +32,12 @@ export function indexedPairs({
   return pairs;
 }
 
-/** Nodes that have the handler, or did not declare their handlers. */
-function nodesWithHandler(
-  index: LabelIndex,
-  name: string,
-): { sets: ReadonlySet<NodeEntry>[]; size: number } {
+/** The nodes whose label has one of these distinct values. */
+function findNodes(index: LabelIndex, label: string, values: Iterable<string>) {
   const sets: ReadonlySet<NodeEntry>[] = [];
   let size = 0;
-  for (const value of [name, ANY_HANDLER]) {
-    const nodes = index.get(HANDLER)?.get(value);
+  for (const value of values) {
+    const nodes = index.get(label)?.get(value);
     if (nodes === undefined) continue;
     sets.push(nodes);
     size += nodes.size;
@@ -67,19 +64,11 @@ export function smallestCandidates(
   constraints: readonly Constraint[],
   run: RunKind,
 ): { readonly sets: readonly ReadonlySet<NodeEntry>[]; readonly size: number } | null {
-  let best = run.type === 'handler' ? nodesWithHandler(index, run.name) : null;
+  let best = run.type === 'handler' ? findNodes(index, HANDLER, [run.name, ANY_HANDLER]) : null;
   for (const { label, operator, values } of constraints) {
     if (operator !== 'in') continue;
-    const byValue = index.get(label);
-    const sets: ReadonlySet<NodeEntry>[] = [];
-    let size = 0;
-    for (const value of new Set(values)) {
-      const nodes = byValue?.get(value);
-      if (nodes === undefined) continue;
-      sets.push(nodes);
-      size += nodes.size;
-    }
-    if (best === null || size < best.size) best = { sets, size };
+    const found = findNodes(index, label, new Set(values));
+    if (best === null || found.size < best.size) best = found;
   }
   return best;
 }

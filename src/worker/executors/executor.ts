@@ -46,6 +46,11 @@ export const MAX_ERROR_CHARS = 16_384;
 
 export const failure = (error: string): ExecutionOutcome => createOutcome('failed', { error });
 
+export const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({
+  stop() {},
+  done: Promise.resolve(outcome),
+});
+
 /** A failure with a code, which is also the beginning of the text. */
 export const codedFailure = (
   code: string,

@@ -11,6 +11,7 @@ import {
   type Executor,
   type ExecutorHooks,
   failure,
+  finishedAttempt,
   codedFailure,
   type RunningAttempt,
   type StopReason,
@@ -341,10 +342,6 @@ export class Attempts {
     const ranMs = -attempt.startedAt;
     attempt.startedAt += this.#clock.nowMs();
     const executor = this.#executors[run.type];
-    const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({
-      stop() {},
-      done: Promise.resolve(outcome),
-    });
     try {
       const secretsFailure = this.#readSecrets(attempt);
       const output = this.#logs.begin(assignment);

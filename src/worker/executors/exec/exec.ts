@@ -9,6 +9,7 @@ import {
   type Executor,
   type ExecutorHooks,
   failure,
+  finishedAttempt,
   codedFailure,
   type RunningAttempt,
   type StopReason,
@@ -200,11 +201,6 @@ function ownLoginVariables(): Record<string, string> {
     return loginVariables(String(process.getuid?.()));
   }
 }
-
-const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({
-  stop() {},
-  done: Promise.resolve(outcome),
-});
 
 class ExecAttempt implements RunningAttempt, ProgramEvents {
   readonly done: Promise<ExecutionOutcome>;

@@ -18,6 +18,7 @@ import {
   type Executor,
   type ExecutorHooks,
   failure,
+  finishedAttempt,
   type RunningAttempt,
   type StopReason,
   stoppedState,
@@ -144,11 +145,6 @@ export function createHandlerExecutor(options: {
     },
   };
 }
-
-const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({
-  stop() {},
-  done: Promise.resolve(outcome),
-});
 
 /** PERF: on the hot path, so the timer and the AbortController are created lazily. */
 class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {

@@ -32,11 +32,7 @@ export interface WatchedData {
   readonly compactor: Pick<Compactor, 'run' | 'pendingBytes' | 'totalBytes'>;
 }
 
-/**
- * Watches the free space of the data directory's disk, and keeps a reserve file there. When the
- * disk is full the reserve is deleted, so that the database can still write, and free space by
- * compaction.
- */
+/** Watches free space, and keeps a reserve file to delete when a full disk needs compaction. */
 export class DiskWatch {
   /** Null if it could not be read. */
   space: DiskSpace | null = null;
@@ -167,9 +163,7 @@ export class DiskWatch {
     this.#logger.log(
       'warn',
       `the reserve file of ${size} bytes was deleted, so that the database can still write: free space on this disk`,
-      {
-        file: this.#reserve,
-      },
+      { file: this.#reserve },
     );
   }
 

@@ -48,10 +48,7 @@ export interface RunningManager {
   readonly apiAddress: string;
   readonly replica: Replica;
   readonly config: ManagerConfig;
-  /**
-   * Hands leadership over, ends streams and calls, writes the state to disk, and closes everything.
-   * May be called again.
-   */
+  /** Hands leadership over, ends calls, persists the state and closes everything. Idempotent. */
   stop(): Promise<void>;
   /** Resolves if the manager stops itself on a disk failure or broken invariant. Never rejects. */
   readonly failed: Promise<Error>;
@@ -111,8 +108,7 @@ export async function startManager(
   const fail = (error: Error): void => {
     if (fatal !== null) return;
     fatal = error;
-    // Closing ends the calls that would never be answered. The caller of startManager decides
-    // whether the process ends.
+    // Closing ends calls that would hang. The caller decides whether the process exits.
     void stop()
       .catch(() => undefined)
       .then(() => settle(error));
@@ -127,8 +123,7 @@ export async function startManager(
   try {
     const book = new PeerStore(config.directory);
     if (book.damage !== null) logger.log('error', book.damage);
-    // Before the storage gives the directory its identity, so that an interrupted first start can
-    // be repeated.
+    // Before the directory gets its identity, so that an interrupted first start can be repeated.
     if (first !== undefined) book.saveBook(first.known);
     const opened = await openLevelStorage({
       directory: config.directory,
@@ -147,8 +142,7 @@ export async function startManager(
     });
 
     const members = new Members(book.book, (known) => book.saveBook(known), config.reach);
-    // Its own address book may already say that it was removed, even if no other manager can be
-    // reached.
+    // The local address book may show the removal, even if no other manager is reachable.
     const removal = explainRemoval(members, config.serverId, config.name);
     if (removal !== null) throw new RetiredError('managerRemoved', removal);
     if (book.rejection !== null) throw new RetiredError(book.rejection.code, book.rejection.text);
@@ -191,10 +185,8 @@ export async function startManager(
       config.limits.maxReserveBytes,
       clock,
       logger,
-      {
-        backlogBytes: () => (running ? backlogBytes(replica.state) : 0),
-        compactor: opened.compactor,
-      },
+      { backlogBytes: () => (running ? backlogBytes(replica.state) : 0),
+        compactor: opened.compactor },
     );
     await disk.start();
     closers.push(() => disk.close());
@@ -235,8 +227,7 @@ export async function startManager(
     const initialAccess = commitInitialAccess(replica, config.directory, clock);
     closers.push(() => initialAccess.close());
     if (keyring !== null) {
-      // An open connection keeps the certificate of its handshake, which will expire or lose its
-      // CA.
+      // An open connection keeps its old certificate, which will expire or lose its CA.
       keyring.onChange(() => call.reconnect());
     }
     const console = newConsoleKey(random, config.clusterId);
@@ -381,10 +372,7 @@ async function closeAll(closers: (() => Promise<void> | void)[]): Promise<void> 
   if (errors.length > 0) throw errors[0];
 }
 
-/**
- * The configuration for a disk that has its membership. With fewer than three managers the others
- * cannot restore what a damaged disk has lost: then the storage must refuse to open it.
- */
+/** With fewer than three managers nobody can repair a damaged disk, so storage must reject it. */
 function restartConfiguration(self: ServerId, { text }: KnownBook): Configuration {
   return parseAddressBook({ book: text }).managers.filter(hasJoined).length < 3
     ? plainConfiguration([self])

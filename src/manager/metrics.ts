@@ -18,8 +18,8 @@ export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram)
   return {
     recovered: storage.recovered,
     write(batch) {
-      const startedMs = clock.nowMs();
-      return storage.write(batch).then(() => seconds.observe((clock.nowMs() - startedMs) / 1000));
+      const startedAt = clock.nowMs();
+      return storage.write(batch).then(() => seconds.observe((clock.nowMs() - startedAt) / 1000));
     },
     readEntries: (from, to, maxBytes) => storage.readEntries(from, to, maxBytes),
     getState: (key) => storage.getState(key),
@@ -215,19 +215,19 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
 
   // Work of leaders. Each manager counts its own, so queries must sum over all managers.
-  const { leaderCounts: led } = replica;
+  const { leaderCounts } = replica;
   counter(
     'tasks_finished_total',
     'Tasks that finished while this manager led, by outcome and handler',
     ['handler', 'outcome'],
     () =>
-      [...led.ends.byHandler].flatMap(([handler, ends]) =>
+      [...leaderCounts.ends.byHandler].flatMap(([handler, ends]) =>
         Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count]),
       ),
   );
-  register(led.waitSeconds);
-  register(led.runSeconds);
-  counter('nodes_lost_total', 'Nodes that this manager declared lost', () => led.nodesLost);
+  register(leaderCounts.waitSeconds);
+  register(leaderCounts.runSeconds);
+  counter('nodes_lost_total', 'Nodes that this manager declared lost', () => leaderCounts.nodesLost);
   gauge(
     'raft_lag_seconds',
     'How old the newest log entry is that each other manager has; on the leader only',

@@ -28,15 +28,9 @@ type OptionKey<Name> = Name extends `${infer Duration}Ms` ? Duration : Name;
 export type ManagerOptions = {
   readonly name?: string | undefined;
   readonly dataDir?: string | undefined;
-  /**
-   * The managers that found the cluster together, this one included: each NAME=HOST:PORT, or one
-   * text with commas or spaces between them.
-   */
+  /** All bootstrapping managers, this one too: NAME=HOST:PORT, separated by commas or spaces. */
   readonly initialCluster?: readonly string[] | string | undefined;
-  /**
-   * HOST:PORT of the API. Default: this manager's address in --initial-cluster, else
-   * 127.0.0.1:7101.
-   */
+  /** HOST:PORT of the API. Default: its address in --initial-cluster, else 127.0.0.1:7101. */
   readonly listen?: string | undefined;
   /** HOST:PORT of the peer port. Default: the API's host, and its port + 100. */
   readonly listenPeer?: string | undefined;
@@ -45,16 +39,13 @@ export type ManagerOptions = {
   readonly advertisePeer?: string | undefined;
   /** Each NAME=VALUE. */
   readonly label?: readonly string[] | undefined;
-  /**
-   * Only with `initialCluster`. A witness that joins a cluster is prepared with
-   * `quorate join --witness`.
-   */
+  /** Only with `initialCluster`. For an existing cluster, use `quorate join --witness`. */
   readonly witness?: boolean | undefined;
   /** Serve other machines without TLS. */
   readonly insecure?: boolean | undefined;
   /** Use TLS even on loopback. */
   readonly tls?: boolean | undefined;
-  /** PEM files with a certificate from another authority and its key, for the API only. */
+  /** PEM files with a certificate from another CA and its key, for the API only. */
   readonly tlsCert?: string | undefined;
   readonly tlsKey?: string | undefined;
   /** Further host names under which the API may be called. */
@@ -68,10 +59,7 @@ export type ManagerOptions = {
   readonly backupKeep?: string | undefined;
   /** An age, a size, or both with a comma between: 7d,1GiB. */
   readonly eventRetention?: string | undefined;
-  /**
-   * Each NAME=HOST:PORT: a peer address that this manager uses instead of the one in the address
-   * book, for tunnels and tests.
-   */
+  /** Each NAME=HOST:PORT overrides a peer address in the address book, for tunnels and tests. */
   readonly reach?: readonly string[] | undefined;
 } & { readonly [Name in OptionKey<keyof Timing | keyof Limits>]?: string | undefined };
 
@@ -117,10 +105,7 @@ const LIMIT_BOUNDS: Record<keyof Limits, Bounds> = {
   maxReserveBytes: [0, 1024 * 1024 * MIB],
 };
 
-/**
- * Checks the flags and fills in defaults, without using the data directory or the network. Throws
- * ConfigError.
- */
+/** Validates the flags and fills in defaults, without data or network. Throws ConfigError. */
 export function parseManagerOptions(options: ManagerOptions): {
   readonly settings: ManagerSettings;
   readonly expected: readonly InitialMember[];
@@ -184,7 +169,7 @@ export function parseManagerOptions(options: ManagerOptions): {
 
   if (options.witness === true && expected.length === 0)
     throw new ConfigError(
-      '--witness needs --initial-cluster, which founds a cluster. To add a witness to an existing cluster, prepare its disk with `quorate join ADDRESS --witness`',
+      '--witness needs --initial-cluster, which bootstraps a cluster. To add a witness to an existing cluster, prepare its disk with `quorate join ADDRESS --witness`',
     );
 
   const settings: ManagerSettings = {
@@ -218,10 +203,7 @@ export function parseManagerOptions(options: ManagerOptions): {
   };
 }
 
-/**
- * The address at which others reach the port that listens on `listen`. Throws ConfigError if that
- * is all addresses of the machine, and `input` names none.
- */
+/** Defaults to `listen`. Throws ConfigError if that is a wildcard address. */
 function parseAdvertised(flag: string, input: string | undefined, listen: Endpoint): Endpoint {
   if (input !== undefined) {
     const endpoint = parseEndpoint(input) ?? parseEndpoint(`${input}:${listen.port}`);
@@ -251,10 +233,10 @@ function parseInitialCluster(input: ManagerOptions['initialCluster']): InitialMe
       );
     return { name, api: `http://${formatEndpoint(endpoint)}` };
   });
-  for (const [at, { name, api }] of expected.entries()) {
-    if (expected.findIndex((each) => each.name === name) !== at)
+  for (const [index, { name, api }] of expected.entries()) {
+    if (expected.findIndex((each) => each.name === name) !== index)
       throw new ConfigError(`--initial-cluster names ${name} twice`);
-    if (expected.findIndex((each) => each.api === api) !== at)
+    if (expected.findIndex((each) => each.api === api) !== index)
       throw new ConfigError(
         `--initial-cluster gives ${api} twice: each manager needs its own address`,
       );
@@ -265,7 +247,7 @@ function parseInitialCluster(input: ManagerOptions['initialCluster']): InitialMe
         ? `an even number tolerates no more failures than ${expected.length - 1} and needs one more for a majority`
         : 'more than five only makes every write slower';
     throw new ConfigError(
-      `--initial-cluster names ${expected.length} managers: a cluster is founded by one, three or five (${reason})`,
+      `--initial-cluster names ${expected.length} managers: a cluster is bootstrapped by one, three or five (${reason})`,
     );
   }
   return expected;
@@ -363,13 +345,13 @@ function parseBackupPlan(options: ManagerOptions, data: string): Pick<ManagerSet
 function parseRetention(text: string): Retention {
   let retention = DEFAULT_EVENT_RETENTION;
   for (const part of text.split(',')) {
-    const bytesMax = parseBytes(part.trim());
+    const maxBytes = parseBytes(part.trim());
     const ageMs = parseDurationMs(part.trim());
-    if (!(ageMs > 0 || bytesMax >= MIB))
+    if (!(ageMs > 0 || maxBytes >= MIB))
       throw new ConfigError(
         `--event-retention ${quote(text)}: expected an age, a size of at least 1MiB, or both, such as 7d,1GiB`,
       );
-    retention = ageMs > 0 ? { ...retention, ageMs } : { ...retention, maxBytes: bytesMax };
+    retention = ageMs > 0 ? { ...retention, ageMs } : { ...retention, maxBytes };
   }
   return retention;
 }

@@ -13,28 +13,19 @@ export interface CallContext {
   readonly caller?: Caller | null;
 }
 
-/**
- * The API without HTTP: a function for each route. The input is validated, and a rejection is a
- * thrown QuorateError. The simulation calls the same functions.
- */
+/** The API without HTTP: a function per route. Each takes valid input and throws QuorateError. */
 export type ApiHandlers = {
   readonly [Name in JsonRoute]: (
     input: RequestInput<Name>,
     context: CallContext,
   ) => Promise<ResponseOf<Name>>;
 } & {
-  /**
-   * Each item has one or more lines. The stream ends when `context.signal` aborts, or after a line
-   * with the reason. Rejects if it is rejected before the first line.
-   */
+  /** Yields batches of lines until `context.signal` aborts, or a last line gives the reason. */
   readonly watchEvents: (
     input: RequestInput<'watchEvents'>,
     context: CallContext,
   ) => Promise<AsyncIterable<readonly EventLine[]>>;
-  /**
-   * The stream ends when `context.signal` aborts, the leader changes, or the session is superseded.
-   * Rejects if it is rejected before the first line.
-   */
+  /** Ends when `context.signal` aborts, the leader changes, or the session is superseded. */
   readonly watchAssignments: (
     input: RequestInput<'watchAssignments'>,
     context: CallContext,

@@ -14,8 +14,7 @@ export const TRAILER_BYTES = GZIP_HEADER.length + 5 + TEXT_BYTES + 8;
 /** `digest` is hex. Uncompressed, so that the bytes do not depend on the zlib version. */
 function encodeTrailer(digest: string): Buffer {
   const text = Buffer.from(`sha256 ${digest}\n`);
-  // RFC 1951, section 3.2.4: the final block, stored, with its length and the complement of the
-  // length.
+  // RFC 1951, section 3.2.4: a final stored block, with its length and the complement of that.
   const block = Buffer.from([1, 0, 0, 0, 0]);
   block.writeUInt16LE(text.length, 1);
   block.writeUInt16LE(~text.length & 0xffff, 3);

@@ -18,10 +18,7 @@ import type { Replica } from '../replica/replica.js';
 import { packBackup } from './file.js';
 import { BACKUP_FORMAT, type BackupHeader } from './header.js';
 
-/**
- * How long a backup may take. While it reads from a snapshot of the database, deleted records keep
- * their space on the disk.
- */
+/** Limited, because deleted records keep their disk space while the snapshot is open. */
 export const MAX_BACKUP_MS = 600_000;
 
 export interface BackupSource {
@@ -94,10 +91,7 @@ function createHeader(
 const withoutKeys = (key: string, value: Uint8Array): Uint8Array =>
   key === ACCESS_KEY ? encodeAccess({ ...decodeAccess(value), cas: [] }) : value;
 
-/**
- * Yields the chunks of a snapshot, and closes it after the last one or after MAX_BACKUP_MS, even if
- * nobody reads them.
- */
+/** Yields the chunks. Closes the snapshot after the last, or after MAX_BACKUP_MS even if unread. */
 function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8Array> {
   const chunks = snapshot.chunks()[Symbol.asyncIterator]();
   let reading = false;

@@ -10,8 +10,7 @@ import { TRAILER_BYTES, ChecksumVerifier, ChecksumWriter } from './checksum.js';
  * A backup file is gzip, so `gzip -t` and `zcat` read it. It holds
  *
  *   a line of JSON            the header (header.ts)
- *   length(4) chunk, repeated the state, in the same chunks as managers stream it to each other
- *     (storage/snapshots.ts)
+ *   length(4) chunk, repeated the state, in snapshot chunks (storage/snapshots.ts)
  *   sha256 DIGEST             of all bytes before it, in a gzip member of its own (checksum.ts)
  */
 
@@ -20,10 +19,7 @@ const GZIP_LEVEL = 1;
 const LENGTH_BYTES = 4;
 const LINE_FEED = 10;
 
-/**
- * Yields the bytes of the file. A reader that stops early also ends `chunks`. PERF: compresses on a
- * thread of Node's pool.
- */
+/** Yields the file's bytes. Stopping early ends `chunks`. PERF: compresses in the thread pool. */
 export async function* packBackup(
   header: BackupHeader,
   chunks: AsyncIterable<Uint8Array>,

@@ -72,8 +72,7 @@ export function scheduleBackups(
     const old = (await listBackups(plan.directory, prefix))
       .filter(({ at }) => at <= nowMs + CLOCK_SKEW_MS)
       .slice(0, -plan.keep);
-    // Unfinished backups of managers that died. Younger ones may still be written by another
-    // manager.
+    // Partial files of crashed managers. Newer ones may still be in progress.
     const abandoned = (await listBackups(plan.directory, prefix, PART_SUFFIX)).filter(
       ({ at }) => at < nowMs - 2 * MAX_BACKUP_MS,
     );

@@ -14,13 +14,11 @@ import { createAddressBook, type JoinRequest } from '../members/requests.js';
 import type { ManagerSettings } from '../shared/config.js';
 import { LimitedLog } from '../shared/log-limit.js';
 import { type PeerState, decideBootstrap } from './decide.js';
+import { NO_INPUT } from '../shared/calls.js';
 
 /** The cluster that a new data directory will bootstrap or join. Stored in `joining`. */
 export interface BootstrapIntent {
-  /**
-   * A secret. Its hash identifies this disk in requests to join, so that a repeated request gets
-   * the same server id. The secret obtains that server's certificate.
-   */
+  /** A secret. Its hash makes join requests idempotent, and it obtains the server's certificate. */
   readonly key: string;
   /** The id of the cluster that this manager bootstraps alone (`quorate init`). */
   readonly newClusterId: string | null;
@@ -32,7 +30,6 @@ export interface BootstrapIntent {
   readonly witness: boolean;
 }
 
-/** A disk's cluster identity. */
 export interface ClusterIdentity {
   readonly clusterId: string;
   readonly serverId: ServerId;
@@ -132,8 +129,7 @@ export class Bootstrapper {
     const { newClusterId, joinTarget } = this.#intent;
     const { settings, expected, random } = this.#options;
     if (joinTarget !== null) return this.#joinCluster(joinTarget.addresses, joinTarget.clusterId);
-    // With TLS, managers have no certificates before the cluster exists, so they cannot ask each
-    // other: `quorate init` bootstraps it alone.
+    // With TLS there are no certificates to talk with yet, so `quorate init` bootstraps alone.
     if (newClusterId !== null && (expected.length === 0 || settings.tls === true))
       return this.#createCluster(newClusterId, []);
     const others = expected.filter(({ name }) => name !== settings.name);
@@ -207,8 +203,7 @@ export class Bootstrapper {
     clusterId: string,
   ): Promise<ClusterIdentity | null> {
     const { transport } = this.#options;
-    // A response from a member of the cluster matters more than managers that wait too, or are
-    // unreachable.
+    // A member's rejection matters more than managers that are waiting or unreachable.
     let rejection: Problem | null = null;
     const others: string[] = [];
     for (const address of new Set(addresses)) {
@@ -250,16 +245,16 @@ export class Bootstrapper {
   }
 
   #request(): JoinRequest {
-    const { name, at: index, labels } = this.#options.settings;
+    const { name, at, labels } = this.#options.settings;
     const { key, witness } = this.#intent;
-    return { name, ...index, labels, witness, key: deriveJoinKey(key) };
+    return { name, ...at, labels, witness, key: deriveJoinKey(key) };
   }
 
   async #fetchIdentity(address: string): Promise<ManagerIdentity | null> {
     const result = await this.#options.transport.call(
       address,
       'getManager',
-      { params: {}, query: {}, body: null },
+      NO_INPUT,
       { timeoutMs: REQUEST_TIMEOUT_MS },
     );
     return result.kind === 'ok' ? result.response : null;

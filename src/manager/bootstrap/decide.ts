@@ -1,12 +1,9 @@
-/**
- * How managers that start together agree which of them bootstraps the cluster
- * (docs/decisions/0011-manager-identity.md). Pure.
- */
+/** Decides which manager bootstraps the cluster (docs/decisions/0011-manager-identity.md). */
 
-/** What another manager said when it was asked for its identity. */
+/** Another manager's response to `getManager`. */
 export type PeerState =
   | { readonly state: 'member'; readonly clusterId: string }
-  /** In no cluster yet. `follows` is the seed manager that it has permanently accepted. */
+  /** In no cluster yet. `bootstrapper` is the seed manager that it has permanently accepted. */
   | {
       readonly state: 'empty';
       readonly bootstrapper: string | null;

@@ -2,6 +2,7 @@ import { serverId } from '../../../raft/ids.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { Transport } from '../../protocol/transport.js';
 import type { Members } from '../members/members.js';
+import { NO_INPUT } from '../shared/calls.js';
 
 const SEARCH_MS = 1000;
 const REQUEST_TIMEOUT_MS = 1000;
@@ -21,21 +22,15 @@ export interface DiscoveryOptions {
  * reports its address; when several move at once, nobody can. Asks only addresses at which no
  * manager is connected. The returned function stops it.
  */
-export function startDiscovery({
-  addresses,
-  clusterId,
-  members,
-  silentMs,
-  transport,
-  clock,
-}: DiscoveryOptions): () => void {
+export function startDiscovery(options: DiscoveryOptions): () => void {
+const { addresses, clusterId, members, silentMs, transport, clock } = options;
   let timer: Timer | null = null;
   let closed = false;
   const probe = async (address: string): Promise<void> => {
     const result = await transport.call(
       address,
       'getManager',
-      { params: {}, query: {}, body: null },
+      NO_INPUT,
       { timeoutMs: REQUEST_TIMEOUT_MS },
     );
     if (

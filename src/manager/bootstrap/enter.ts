@@ -111,8 +111,7 @@ export async function enterCluster(
     clock: systemClock,
     ...(token === undefined ? {} : { token }),
   });
-  // With TLS, blank managers cannot authenticate each other, so they do not bootstrap a cluster
-  // together: they join one.
+  // With TLS, blank managers cannot authenticate each other, so they can only join a cluster.
   if (hasNoCluster(intent) && settings.tls === true) {
     intent = await findCluster(transport, settings, options);
     if (intent === null) return null;

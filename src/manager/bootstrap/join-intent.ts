@@ -2,6 +2,7 @@ import type { Transport } from '../../protocol/transport.js';
 import { isPermanent, QuorateError } from '../../protocol/errors.js';
 import { type Random, randomString } from '../../random.js';
 import type { BootstrapIntent } from './bootstrapper.js';
+import { NO_INPUT } from '../shared/calls.js';
 
 const REQUEST_TIMEOUT_MS = 5000;
 
@@ -12,8 +13,7 @@ export async function createJoinIntent(
   witness: boolean,
   random: Random,
 ): Promise<BootstrapIntent> {
-  const input = { params: {}, query: {}, body: null };
-  const result = await transport.call(address, 'getManager', input, {
+  const result = await transport.call(address, 'getManager', NO_INPUT, {
     timeoutMs: REQUEST_TIMEOUT_MS,
   });
   if (result.kind === 'rejected')
@@ -31,7 +31,7 @@ export async function createJoinIntent(
     );
   await checkToken(transport, address);
   // This manager may be down when the new one starts.
-  const all = await transport.call(address, 'listManagers', input, {
+  const all = await transport.call(address, 'listManagers', NO_INPUT, {
     timeoutMs: REQUEST_TIMEOUT_MS,
   });
   const others = all.kind === 'ok' ? all.response.managers.map(({ api }) => api) : [];
@@ -49,7 +49,7 @@ async function checkToken(transport: Transport, address: string): Promise<void> 
   const result = await transport.call(
     address,
     'whoAmI',
-    { params: {}, query: {}, body: null },
+    NO_INPUT,
     { timeoutMs: REQUEST_TIMEOUT_MS },
   );
   if (result.kind === 'rejected' && isPermanent(result.problem.code)) {

@@ -13,6 +13,7 @@ import { writeKeyring, readKeyring, Keyring, withoutKey } from '../keys/keyring.
 import type { Replica } from '../replica/replica.js';
 import { ConfigError, type ManagerConfig } from '../shared/config.js';
 import type { WallTime } from '../../model/time.js';
+import { NO_INPUT } from '../shared/calls.js';
 
 const REQUEST_TIMEOUT_MS = 5000;
 const RETRY_MS = 1000;
@@ -43,10 +44,7 @@ export interface KeyringSource {
   readonly stop: Promise<unknown>;
 }
 
-/**
- * The stored keyring of a manager with TLS, or null if it has a token to get its first certificate
- * with. Throws ConfigError if it has neither.
- */
+/** The stored keyring, or null if a token can obtain one. Throws ConfigError with neither. */
 export function requireKeyring(
   directory: string,
   token: KeyringSource['token'],
@@ -61,10 +59,7 @@ export function requireKeyring(
 const MAX_ALIASES = 10;
 const HOST_NAME = /^[a-z0-9-]+(\.[a-z0-9-]+)*$/i;
 
-/**
- * Opens the keyring, or returns null without TLS. A manager that cannot sign its own certificate
- * waits until another manager has signed it.
- */
+/** Null without TLS. A manager that cannot sign its own certificate waits for another to do so. */
 export async function openKeyring(
   config: ManagerConfig,
   { token, joinSecret, addresses, clock, random, logger, stop }: KeyringSource,
@@ -167,10 +162,7 @@ export interface KeyringSyncOptions {
   readonly logger: Logger;
 }
 
-/**
- * Copies the cluster's CAs into the keyring, puts the first CA into the state, and audits
- * self-issued certificates. The returned function stops it.
- */
+/** Syncs CAs between state and keyring, and audits own certificates. Returns a stop function. */
 export function syncCas(
   keyring: Keyring,
   { replica, transport, record, clock, logger }: KeyringSyncOptions,
@@ -217,7 +209,7 @@ async function fetchCas({ leader }: Replica, transport: Transport): Promise<Keyr
   const result = await transport.call(
     leader.api,
     'getCa',
-    { params: {}, query: {}, body: null },
+    NO_INPUT,
     { timeoutMs: REQUEST_TIMEOUT_MS },
   );
   return result.kind === 'ok' ? result.response.certificates.map(withoutKey) : [];

@@ -19,10 +19,7 @@ import { ConfigError } from '../shared/config.js';
 import { readIntent, writeIntent } from './enter.js';
 import type { BootstrapIntent } from './bootstrapper.js';
 
-/**
- * `quorate init` and `quorate join` record in an empty data directory which cluster it is for,
- * before its manager starts.
- */
+/** `quorate init` and `quorate join` record in an empty directory which cluster it is for. */
 
 /** The intent of a disk to bootstrap a new cluster alone. */
 export const createInitIntent = (random: Random): BootstrapIntent => ({
@@ -33,20 +30,14 @@ export const createInitIntent = (random: Random): BootstrapIntent => ({
   witness: false,
 });
 
-/**
- * Creates the directory if it is missing, and writes the intent into it. Rejects with ConfigError
- * or StorageError, having changed nothing.
- */
+/** Writes the intent to an empty directory. On ConfigError or StorageError nothing is changed. */
 export async function prepareDirectory(path: string, intent: BootstrapIntent): Promise<string> {
   const directory = await ensureEmptyDirectory(path);
   writeIntent(directory, intent);
   return directory;
 }
 
-/**
- * Creates the directory if it is missing, and returns its absolute path. Rejects with ConfigError
- * or StorageError if a manager's data or intent is in it.
- */
+/** Creates it if needed and returns its absolute path. ConfigError or StorageError if in use. */
 export async function ensureEmptyDirectory(path: string): Promise<string> {
   const directory = resolve(path);
   const identity = await readIdentity(directory);
@@ -75,8 +66,7 @@ export async function retireDirectory(path: string): Promise<string | null> {
   const names = (await fsp.readdir(directory)).filter(
     (name) => !isIgnored(name) || [PEERS, START, KEYS].includes(name),
   );
-  // The position file last, so that after an interrupted move the directory still says whose data
-  // it holds.
+  // The position file goes last, so that an interrupted move leaves the directory its identity.
   for (const name of names.sort((a, b) => Number(a === 'position') - Number(b === 'position')))
     await fsp.rename(join(directory, name), join(retiredPath, name));
   return retiredPath;

@@ -43,10 +43,7 @@ export class Recovery {
     this.survivor = survivor;
   }
 
-  /**
-   * Rejects with ClusterRunningError, ConfigError or StorageError (storageLocked while its manager
-   * runs). Changes nothing.
-   */
+  /** Changes nothing. Rejects with ClusterRunningError, ConfigError or StorageError (if locked). */
   static async open(directory: string): Promise<Recovery> {
     const identity = await readIdentity(directory);
     if (identity === null)

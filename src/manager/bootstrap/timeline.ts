@@ -90,10 +90,7 @@ export async function beginTimeline(
   return { timeline, known: { index: plus(lastIndex, 1), text: book } };
 }
 
-/**
- * The first entries of a timeline: a configuration with its only manager, and its first commands.
- * `after` is the last index of the log or state before it.
- */
+/** A timeline's first entries, following index `after`: a single-manager config and commands. */
 export function createTimelineEntries(
   {
     after,

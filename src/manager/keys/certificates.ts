@@ -58,10 +58,7 @@ export const CERTIFICATE_TTL_MS = 90 * DAY_MS;
 const ECDSA_WITH_SHA256 = '1.2.840.10045.4.3.2';
 const COMMON_NAME = '2.5.4.3';
 
-/**
- * Creates a new CA. The current one, `previous`, cross-signs it, so that peers that know only
- * the old CA trust certificates of the new one.
- */
+/** `previous` cross-signs the new CA, so that peers that know only the old one trust it. */
 export function createCa(
   random: Random,
   clusterId: string,
@@ -79,8 +76,8 @@ export function createCa(
         issuer: name,
         publicKey,
         signer,
-        fromMs: nowMs - BACKDATE_MS,
-        toMs: nowMs + CA_TTL_MS,
+        notBefore: nowMs - BACKDATE_MS,
+        notAfter: nowMs + CA_TTL_MS,
       },
       [
         extension(id_ce_basicConstraints, new BasicConstraints({ cA: true }), true),
@@ -98,25 +95,18 @@ export function createCa(
   };
 }
 
-/**
- * Issues a certificate for `publicKey`. `hosts` are the names and addresses at which its holder
- * serves; a worker has none. Throws if the key is invalid.
- */
+/** `hosts` are where the holder serves; a worker has none. Throws if the key is invalid. */
 export function issueCertificate(
   random: Random,
   ca: CertificateAuthority,
-  {
-    holder,
-    publicKey,
-    hosts,
-    nowMs,
-  }: {
+  request: {
     readonly holder: CertificateSubject;
     readonly publicKey: string;
     readonly hosts: readonly string[];
     readonly nowMs: WallTime;
   },
 ): string {
+const { holder, publicKey, hosts, nowMs } = request;
   const key = parsePublicKey(publicKey);
   const serves = holder.kind === 'manager';
   const names = [
@@ -139,8 +129,8 @@ export function issueCertificate(
       issuer,
       publicKey: key,
       signer,
-      fromMs: nowMs - BACKDATE_MS,
-      toMs: nowMs + CERTIFICATE_TTL_MS,
+      notBefore: nowMs - BACKDATE_MS,
+      notAfter: nowMs + CERTIFICATE_TTL_MS,
     },
     [
       extension(id_ce_basicConstraints, new BasicConstraints({}), true),
@@ -167,23 +157,18 @@ export const keyFingerprint = (key: KeyObject): string =>
     .update(key.export({ type: 'spki', format: 'der' }))
     .digest('base64url');
 
-export interface KeyPair {
-  readonly publicKey: string;
-  readonly key: string;
-}
-
 interface CertificateFields {
   readonly subject: string;
   readonly issuer: string;
   readonly publicKey: KeyObject;
   readonly signer: KeyObject;
-  readonly fromMs: number;
-  readonly toMs: number;
+  readonly notBefore: number;
+  readonly notAfter: number;
 }
 
 function signCertificate(
   random: Random,
-  { subject, issuer, publicKey, signer, fromMs, toMs }: CertificateFields,
+  { subject, issuer, publicKey, signer, notBefore, notAfter }: CertificateFields,
   extensions: Extension[],
 ): string {
   const holder = publicKeyInfo(publicKey);
@@ -193,13 +178,12 @@ function signCertificate(
     serialNumber: serial(random),
     signature: algorithm,
     issuer: commonName(issuer),
-    validity: new Validity({ notBefore: new Date(fromMs), notAfter: new Date(toMs) }),
+    validity: new Validity({ notBefore: new Date(notBefore), notAfter: new Date(notAfter) }),
     subject: commonName(subject),
     subjectPublicKeyInfo: holder,
     extensions: new Extensions([
       ...extensions,
-      // Without key identifiers, OpenSSL tries only the first of several CAs with the same
-      // name.
+      // Without key identifiers, OpenSSL tries only the first of several CAs with one name.
       extension(id_ce_subjectKeyIdentifier, new SubjectKeyIdentifier(keyId(holder))),
       extension(
         id_ce_authorityKeyIdentifier,
@@ -250,10 +234,7 @@ function serial(random: Random): ArrayBuffer {
   return toArrayBuffer(bytes);
 }
 
-/**
- * Returns an IPv6 address without dots and zone, because @peculiar/asn1-x509 encodes
- * `::ffff:10.0.0.1` as another address.
- */
+/** Removes dots and zone, because @peculiar/asn1-x509 misencodes `::ffff:10.0.0.1`. */
 const normalizeIpv6 = (ipv6: string): string =>
   new URL(`http://[${ipv6.replace(/%.*/, '')}]`).hostname.slice(1, -1);
 

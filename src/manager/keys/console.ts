@@ -12,10 +12,7 @@ export interface ConsoleKey {
 }
 const CONSOLE = 'console';
 
-/**
- * Creates a new key, once per start. `write` stores it when the API address is known, and again
- * when the CA changes, because the token contains it.
- */
+/** Creates a key per start. Call `write` once the address is known, and when the CA changes. */
 export function newConsoleKey(
   random: Random,
   clusterId: string,

@@ -13,12 +13,9 @@ import type { Random } from '../../random.js';
 import { CERTIFICATE_TTL_MS, issueCertificate } from './certificates.js';
 import { readSecret, writeSecret } from './secrets.js';
 
-/** The contents of the file `keyring`. */
+/** The contents of the file `keys/ring`. */
 export interface StoredKeyring {
-  /**
-   * The trusted CAs, the newest last. A witness, and a manager that has just
-   * joined, do not have their private keys.
-   */
+  /** Trusted CAs, newest last. Witnesses and newly joined managers lack their private keys. */
   readonly cas: readonly CertificateAuthority[];
   /** This manager's own certificate, PEM; null if it has none yet. */
   readonly own: {
@@ -64,8 +61,7 @@ export class Keyring {
 
   constructor(options: KeyringOptions, stored: StoredKeyring) {
     this.#options = options;
-    // The keys may have outlived the data of an earlier server on this disk. Peers would reject its
-    // certificate.
+    // The keys may be those of an earlier server on this disk, which peers would reject.
     const holder =
       stored.own === null
         ? null
@@ -79,7 +75,7 @@ export class Keyring {
 
   /** TLS options for both servers and clients. */
   get tls(): { readonly ca: string[]; readonly cert: string; readonly key: string } {
-    const { own, cas: cas } = this.#stored;
+    const { own, cas } = this.#stored;
     return {
       ca: cas.map(({ certificate }) => certificate),
       cert: [own?.certificate ?? '', ...(own?.chain ?? [])].join('\n'),
@@ -102,10 +98,7 @@ export class Keyring {
     return this.#stored.own !== null;
   }
 
-  /**
-   * Resolves when there is a certificate, even an expired one: that is renewed in the background if
-   * another manager must sign it.
-   */
+  /** Resolves once there is a certificate. An expired one may be renewed in the background. */
   async start(): Promise<void> {
     const canSign = (this.#stored.cas.at(-1)?.key ?? '') !== '';
     if (this.#needsRenewal && (canSign || !this.hasCertificate)) await this.#renew();
@@ -125,10 +118,7 @@ export class Keyring {
     if (this.#needsRenewal) await this.#renew();
   }
 
-  /**
-   * Calls `record` for each certificate that this manager issued to itself, which it must be able
-   * to do without a leader. Rejects if `record` does.
-   */
+  /** Calls `record` for each self-issued certificate not yet audited. Rejects if `record` does. */
   async audit(record: (serial: string) => Promise<unknown>): Promise<void> {
     for (const serial of this.#stored.unaudited ?? []) {
       await record(serial);
@@ -142,7 +132,7 @@ export class Keyring {
   }
 
   get #needsRenewal(): boolean {
-    const { own, cas: cas } = this.#stored;
+    const { own, cas } = this.#stored;
     if (own === null) return true;
     const certificate = new X509Certificate(own.certificate);
     const newest = cas.at(-1);
@@ -184,7 +174,7 @@ export class Keyring {
         own: { key: pair.privateKey, certificate, chain: buildChain(this.#stored.cas) },
       });
     } else {
-      const { certificate, chain, cas: cas } = await requestCertificate(this, pair.publicKey);
+      const { certificate, chain, cas } = await requestCertificate(this, pair.publicKey);
       this.#save({
         cas: cas.map(withoutKey),
         own: { key: pair.privateKey, certificate, chain },

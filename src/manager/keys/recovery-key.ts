@@ -77,7 +77,6 @@ export function decrypt(text: string, { ephemeral, box }: EncryptedBox): string 
   }
 }
 
-/** Whether this is a public recovery key. */
 export function isPublicKey(text: string): boolean {
   try {
     return decodePublicKey(text).asymmetricKeyType === 'x25519';

@@ -37,10 +37,7 @@ export function newToken(
 export const hashSecret = (secret: string): string =>
   createHash('sha256').update(secret).digest('base64url');
 
-/**
- * The key of a disk in the address book. Every holder of a manager token can read that, so it must
- * not reveal the disk's secret.
- */
+/** A disk's key in the address book. Hashed, because any manager token can read the book. */
 export const deriveJoinKey = (secret: string): string =>
   createHash('sha256').update(secret).digest('hex').slice(0, 32);
 

@@ -11,11 +11,7 @@ import {
 } from './address-book.js';
 import { type Reachability, toTarget, hasTooManyWitnesses, MAX_VOTERS } from './reconcile.js';
 
-/**
- * A change of the membership that an operator or a new manager asks for. Takes the newest
- * configuration, and returns the target for the Raft core or a rejection that says what to do
- * first. Pure.
- */
+/** A pure function from the newest configuration to a target membership, or a rejection. */
 export type MemberChangeRequest<Health = PeerHealth> = (
   configuration: Configuration,
   health: Health,
@@ -224,7 +220,6 @@ export const moveDisconnected =
     );
   };
 
-/** Changes the addresses of a manager. */
 export const move =
   (id: ServerId, to: { readonly peer: string; readonly api: string }): MemberChangeRequest =>
   (configuration) => {
@@ -266,10 +261,7 @@ function formatLagging(
     .join('');
 }
 
-/**
- * Returns a rejection if these voters could not continue alone: too few have caught up, or too many
- * are witnesses. `prefix` begins its text.
- */
+/** Rejects if too few voters have caught up or too many are witnesses. `prefix` starts the text. */
 function checkQuorum(
   prefix: string,
   book: AddressBook,

@@ -13,10 +13,7 @@ export interface PeerConnectionEvents {
   frame(type: FrameType, payload: Uint8Array): void;
   /** The received bytes are not valid frames. The listener must close the connection. */
   fault(fault: FrameFault): void;
-  /**
-   * Called exactly once, also after `close`. `reason` is a label for counters: a FrameFault,
-   * 'closed', 'silent', a socket's code, or the argument of `close`.
-   */
+  /** Called exactly once, with a FrameFault, 'closed', 'silent', an errno or `close`'s reason. */
   closed(reason: string): void;
 }
 
@@ -26,9 +23,7 @@ const MAX_IDLE_TICKS = 4;
 const MAX_COPY_BYTES = 4096;
 const NO_CHUNKS: readonly Uint8Array[] = [];
 
-/**
- * Frames over one socket. PERF: all frames of one iteration of the event loop leave in one writev.
- */
+/** Frames over one socket. PERF: all frames of an event loop iteration leave in one writev. */
 export class PeerConnection {
   readonly #socket: Socket;
   readonly #events: PeerConnectionEvents;
@@ -87,10 +82,7 @@ export class PeerConnection {
     process.nextTick(flush, this);
   }
 
-  /**
-   * Called about once a second: sends keepalives, and closes a silent connection. Silence is
-   * counted in ticks, so that a stall of this process does not count.
-   */
+  /** Sends keepalives and closes on silence. Counts ticks, so that a local stall is not silence. */
   tick(): void {
     if (this.#closed) return;
     this.#idleTicks += 1;

@@ -41,18 +41,15 @@ export function dial(
   const address = `${endpoint.host}:${endpoint.port}`;
 
   const reject = (reason: string, text: string): void => {
-    // 'stillConnected' passes in a moment, when the peer notices that the connections of an earlier
-    // start are gone: no log line, no long pause.
+    // 'stillConnected' clears once the peer notices the restart: no log line, no long backoff.
     rejected = reason !== 'stillConnected';
     if (rejected)
       context.log.log(
         `dial:${to}:${reason}`,
         'warn',
         `no connection to manager ${context.members.getName(to)} at ${address} (${reason}): ${text}`,
-        {
-          peer: context.members.getName(to),
-          code: reason,
-        },
+        { peer: context.members.getName(to),
+          code: reason },
       );
     connection.close(reason);
   };

@@ -38,10 +38,10 @@ export const MAX_HANDSHAKE_BYTES = 20_480;
 export const MAX_FRAME_BYTES = 64 << 20;
 
 const TYPE_NUMBER = Object.fromEntries(
-  FRAME_TYPES.map((type, offset) => [type, offset + 1]),
+  FRAME_TYPES.map((type, index) => [type, index + 1]),
 ) as Record<FrameType, number>;
 /** The checksum of the type byte alone, with which the payload's checksum starts. */
-const TYPE_CRC = FRAME_TYPES.map((_, offset) => crc32(Uint8Array.of(offset + 1)));
+const TYPE_CRC = FRAME_TYPES.map((_, index) => crc32(Uint8Array.of(index + 1)));
 
 export type FrameFault = 'badMagic' | 'version' | 'frameType' | 'frameTooLarge' | 'frameChecksum';
 

@@ -48,10 +48,7 @@ export type RejectionCode =
   | 'stillConnected'
   | 'shuttingDown';
 
-/**
- * A manager that is rejected with one of these codes stops permanently. One such response is
- * enough: other managers may not know that its disk is an old copy, and would count its votes.
- */
+/** One such rejection stops a manager for good: unaware peers would count a stale disk's votes. */
 const FATAL_CODES = [
   'managerRemoved',
   'staleTimeline',

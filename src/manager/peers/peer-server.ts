@@ -200,8 +200,7 @@ export class PeerServer {
         : checkCertificate(socket as TLSSocket, clusterId, hello.serverId, clock);
     const rejection = certificateError ?? checkPeer(this.#context, hello);
     if (rejection !== null) return this.#reject(connection, ...rejection);
-    // Needed only for incoming connections: a manager that this one has reached is at the address
-    // that was used.
+    // Only for incoming connections: a dialed manager is at the address that was dialed.
     this.#context.members.learnAddresses(hello.serverId, hello.addresses);
     if (hello.to !== self)
       return this.#reject(
@@ -247,7 +246,7 @@ export class PeerServer {
   #onHandoff(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
     const handoff = decodeHandoff(payload);
     if (handoff === null)
-      this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid briefing`);
+      this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid handoff state`);
     else this.#context.events.handoff(handoff);
   }
 
@@ -265,7 +264,7 @@ export class PeerServer {
   #onBoots(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
     const reported = decodeBoots(payload);
     if (reported === null)
-      this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid list of starts`);
+      this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid list of boots`);
     else recordBoots(this.#context, () => this.#context.boots.learn(reported));
   }
 

@@ -99,8 +99,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
     for (const link of links.values()) link.sendBoots();
   };
 
-  // Certificates are checked in the handshake, so all peers must repeat it when a CA is no longer
-  // trusted.
+  // Only the handshake checks certificates, so all peers must repeat it when a CA is removed.
   let trusted = options.keys?.tls.ca ?? [];
   options.keys?.onChange(() => {
     const before = trusted;

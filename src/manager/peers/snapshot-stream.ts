@@ -56,10 +56,7 @@ export async function sendSnapshotTo(
   });
   if (connection === null) return false;
 
-  /**
-   * Waits for the condition, and closes the connection after `ms` without a frame. Returns whether
-   * the stream can continue.
-   */
+  /** Waits for `condition`; closes after `ms` without a frame. Returns whether to continue. */
   const until = async (condition: () => boolean, ms: number): Promise<boolean> => {
     while (ended === null && !condition()) {
       let timer: Timer | null = null;
@@ -118,9 +115,7 @@ export async function sendSnapshotTo(
       `snapshotRead:${to}`,
       'error',
       `the snapshot for manager ${context.members.getName(to)} could not be read from disk: ${(error as Error).message}`,
-      {
-        peer: context.members.getName(to),
-      },
+      { peer: context.members.getName(to) },
     );
   }
   connection.close('done');
@@ -233,9 +228,7 @@ export class SnapshotReceiver {
         `snapshotTake:${this.#from}`,
         'warn',
         `the snapshot from manager ${this.#context.members.getName(this.#from)} could not be installed: ${(error as Error).message}`,
-        {
-          peer: this.#context.members.getName(this.#from),
-        },
+        { peer: this.#context.members.getName(this.#from) },
       );
     }
     if (ok) stats.snapshotsReceived += 1;

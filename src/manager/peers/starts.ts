@@ -10,17 +10,11 @@ export type { BootRecord };
 
 /** How many boots a history keeps up to the newest one that a peer has confirmed. */
 export const MAX_CONFIRMED_BOOTS = 128;
-/**
- * How many of the first, and of the last, boots it keeps after that one. So a crash loop does not
- * displace the boots that peers know.
- */
+/** The first and the last N later boots are kept, so a crash loop cannot displace known ones. */
 const MAX_UNCONFIRMED_BOOTS = 16;
 export const MAX_EARLIER_BOOTS = MAX_CONFIRMED_BOOTS + 2 * MAX_UNCONFIRMED_BOOTS;
 
-/**
- * Returns the boot that follows `previous`. `confirmed` is the newest boot of this disk that a
- * peer has reported back.
- */
+/** `confirmed` is the newest boot of this disk that a peer has reported back. */
 export function nextBoot(
   previous: BootRecord | null,
   confirmed: BootRecord | undefined,
@@ -65,18 +59,15 @@ export interface BootStore {
   save(seen: SeenBoots): void;
 }
 
-/**
- * Replaces the nonce once two copies of a disk were admitted. Each may lack what the other
- * acknowledged, so neither is accepted again.
- */
+/** The nonce after two copies of a disk ran. Each may lack acknowledged writes: both are banned. */
 const DIVERGED = '';
 
 /**
  *   ok         the peer may connect
  *   older      its disk is an old copy: a newer boot of this server was seen
  *   copied     its history differs from the one that was seen
- *   unproven its history no longer reaches the boot that was seen: it may connect when another
- *     manager has reported a newer one
+ *   unproven   its history no longer reaches the boot that was seen: it may connect when another
+ *              manager has reported a newer one
  *   connected  an earlier boot still has a connection here: it may connect when that is closed
  */
 export type BootVerdict = 'ok' | 'older' | 'copied' | 'unproven' | 'connected';
@@ -96,10 +87,7 @@ export class BootCounters {
     return this.#seen;
   }
 
-  /**
-   * `listener` runs after each change. `outdated` are servers whose connections here belong to an
-   * old disk, and must be closed.
-   */
+  /** `listener` runs after each change, and must close the connections of `outdated` disks. */
   onChange(listener: (outdated: readonly ServerId[]) => void): void {
     this.#listeners.push(listener);
   }
@@ -137,7 +125,7 @@ export class BootCounters {
       this.#changed(updated.filter((server) => (this.#connections.get(server) ?? 0) > 0));
   }
 
-  /** Forgets removed servers, which are rejected anyway. */
+  /** Drops removed servers, which are rejected anyway. */
   purge(isRemoved: (server: ServerId) => boolean): void {
     for (const server of this.#seen.keys()) if (isRemoved(server)) this.#seen.delete(server);
   }

@@ -8,17 +8,11 @@ import type { Session } from '../../model/ids.js';
 
 /** The chunks of a snapshot from the leader. */
 export interface IncomingChunks extends AsyncIterable<Uint8Array> {
-  /**
-   * Makes `next` the second chunk, if the receiver has those before from a broken stream. May be
-   * called only between the first and the second chunk.
-   */
+  /** Resumes a broken stream at chunk `next`. Call only between the first and second chunk. */
   resumeAt(next: number): void;
 }
 
-/**
- * State that a leader sends to the other managers outside of the log, so that the next leader
- * starts with it (docs/decisions/0013). Each handoff state is complete, so losing one is harmless.
- */
+/** Sent outside the log for the next leader (decision 0013). Complete, so a loss is harmless. */
 export interface HandoffState {
   /** The leader's term. */
   readonly term: Term;
@@ -48,10 +42,7 @@ export interface TransportEvents {
   /** The sender was the leader, but may not be any more. */
   handoff(handoff: HandoffState): void;
   machineStatus(from: ServerId, status: MachineStatus): void;
-  /**
-   * Receives a snapshot from a leader. Must resolve with true when it is durable and passed to the
-   * Raft core, and with false, or reject, to decline it.
-   */
+  /** Must resolve with true once the snapshot is durable and passed to Raft. All else declines. */
   snapshot(
     from: ServerId,
     term: Term,
@@ -63,10 +54,7 @@ export interface TransportEvents {
 /** Communication between managers: over TCP in peers.ts, simulated in tests. */
 export interface PeerTransport {
   start(events: TransportEvents): Promise<void>;
-  /**
-   * Never throws and never blocks. Each peer has a bounded queue; a message that does not fit is
-   * dropped, which `unreachable` reports.
-   */
+  /** Never throws or blocks. If the peer's queue is full, drops it and reports `unreachable`. */
   send(message: Message): void;
   /** Like `send`, but a dropped handoff state is not reported. */
   sendHandoff(to: ServerId, handoff: HandoffState): void;
@@ -78,10 +66,7 @@ export interface PeerTransport {
   silentMs(server: ServerId): number;
   /** Milliseconds since the connection to it was made; 0 while there is none. */
   connectedMs(server: ServerId): number;
-  /**
-   * Streams a snapshot over a separate connection, so that heartbeats never wait for it. Resolves
-   * with whether the peer has installed it.
-   */
+  /** Uses its own connection, so heartbeats never wait. Resolves with whether it was installed. */
   sendSnapshot(to: ServerId, term: Term, reader: SnapshotReader): Promise<boolean>;
   close(): Promise<void>;
 }

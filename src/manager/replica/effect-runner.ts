@@ -45,21 +45,11 @@ export class EffectRunner {
   }
 
   run(raft: Raft, effects: Effects): void {
-    const {
-      machine,
-      groupCommit,
-      transport,
-      counters,
-      snapshots,
-      proposals,
-      reads,
-      storage,
-      step,
-      fail,
-    } = this.#options;
-    for (const order of effects.writes) {
-      if (order.snapshot !== null) machine.replacing = order.snapshot;
-      groupCommit.push(order);
+    const { machine, groupCommit, transport, counters, snapshots } = this.#options;
+const { proposals, reads, storage, step, fail } = this.#options;
+    for (const write of effects.writes) {
+      if (write.snapshot !== null) machine.replacing = write.snapshot;
+      groupCommit.push(write);
     }
     for (const message of effects.send) transport.send(message);
     counters.messagesSent += effects.send.length;
@@ -87,10 +77,7 @@ export class EffectRunner {
     }
   }
 
-  /**
-   * Loads the state of a snapshot that is now in the database, then applies the entries that were
-   * committed meanwhile.
-   */
+  /** Loads an installed snapshot, then applies the entries that were committed meanwhile. */
   loadSnapshot(raft: Raft, meta: SnapshotMeta): void {
     const { machine, members, proposals, reads, snapshots, waiters, logger, isAlive, wake, fail } =
       this.#options;

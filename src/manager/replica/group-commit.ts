@@ -16,10 +16,7 @@ export interface GroupCommitHost {
   /** Null if no state write is due. Not called for a batch that installs a snapshot. */
   takeState(): StateWrite | null;
   takeCompaction(): SnapshotMeta | null;
-  /**
-   * A batch is durable: all orders up to `seq`, and the state and compaction that were taken for
-   * it. Null for what it did not contain.
-   */
+  /** A batch is durable, with all writes up to `seq`. Parts that it did not contain are null. */
   written(
     seq: WriteSeq | null,
     snapshot: SnapshotMeta | null,
@@ -40,10 +37,7 @@ export interface WriteStats {
   stateChanges: number;
 }
 
-/**
- * Writes to the storage, one synced batch at a time. Orders that arrive during a write join the
- * next batch. Writes nothing more after the first failure (raft/README.md, R4).
- */
+/** Writes one synced batch at a time, and nothing after a failure (raft/README.md, R4). */
 export class GroupCommit {
   readonly stats: WriteStats = {
     writes: 0,
@@ -68,8 +62,8 @@ export class GroupCommit {
     this.#host = host;
   }
 
-  push(order: WriteRequest): void {
-    if (!this.#closed) this.#queue.push(order);
+  push(request: WriteRequest): void {
+    if (!this.#closed) this.#queue.push(request);
   }
 
   get busy(): boolean {
@@ -86,19 +80,19 @@ export class GroupCommit {
   /** Starts the next write if none is in progress and there is something to write. */
   startWrite(): void {
     if (this.#closed || this.#writing !== null) return;
-    const orders = this.#queue;
+    const requests = this.#queue;
     let snapshot: SnapshotMeta | null = null;
-    for (const order of orders) if (order.snapshot !== null) snapshot = order.snapshot;
+    for (const request of requests) if (request.snapshot !== null) snapshot = request.snapshot;
     const state = snapshot === null ? this.#host.takeState() : null;
     const compact = snapshot === null ? this.#host.takeCompaction() : null;
-    if (orders.length === 0 && state === null && compact === null && this.#forced.length === 0)
+    if (requests.length === 0 && state === null && compact === null && this.#forced.length === 0)
       return;
     const forced = this.#forced.splice(0);
     this.#queue = [];
-    const seq = orders.length === 0 ? null : (orders[orders.length - 1] as WriteRequest).seq;
+    const seq = requests.length === 0 ? null : (requests[requests.length - 1] as WriteRequest).seq;
     const startedAt = this.#clock.nowMs();
     const batch = {
-      writes: orders,
+      writes: requests,
       state: state === null ? [] : state.changes,
       applied: state === null ? null : state.applied,
       compact,
@@ -108,7 +102,7 @@ export class GroupCommit {
       () => {
         this.#writing = null;
         for (const resolve of forced) resolve();
-        this.#count(orders, state, this.#clock.nowMs() - startedAt);
+        this.#count(requests, state, this.#clock.nowMs() - startedAt);
         if (!this.#closed) this.#host.written(seq, snapshot, state, compact);
       },
       (error: unknown) => {
@@ -127,15 +121,15 @@ export class GroupCommit {
     if (this.#writing !== null) await this.#writing;
   }
 
-  #count(orders: readonly WriteRequest[], state: StateWrite | null, elapsedMs: number): void {
+  #count(requests: readonly WriteRequest[], state: StateWrite | null, elapsedMs: number): void {
     const stats = this.stats;
     stats.writes += 1;
     stats.writeMs += elapsedMs;
     if (elapsedMs > stats.maxWriteMs) stats.maxWriteMs = elapsedMs;
-    stats.orders += orders.length;
-    for (const order of orders) {
-      stats.entries += order.entries.length;
-      for (const entry of order.entries) stats.entryBytes += entry.data.length;
+    stats.orders += requests.length;
+    for (const request of requests) {
+      stats.entries += request.entries.length;
+      for (const entry of request.entries) stats.entryBytes += entry.data.length;
     }
     if (state !== null) stats.stateChanges += state.changes.length;
   }

@@ -41,7 +41,7 @@ export class LeaderRole {
   readonly #handoffCache = new HandoffCache();
   readonly #options: LeaderRoleOptions;
   readonly #host: LeadershipHost;
-  #steppedAside = false;
+  #steppedDown = false;
 
   constructor(options: LeaderRoleOptions) {
     this.#options = options;
@@ -87,10 +87,7 @@ export class LeaderRole {
     logger.log('info', 'this manager is the leader', { term, revision: state().revision });
   }
 
-  /**
-   * Ends the leadership if the Raft core has lost it. `leaderApi` returns the API address of the
-   * new leader, or null if it is not known.
-   */
+  /** Ends a leadership that Raft has lost. `leaderApi` returns the new leader's address, if any. */
   endIfLost(raft: Raft, leaderApi: () => string | null): void {
     const { leadership } = this;
     if (leadership === null || (raft.isLeader && raft.term === leadership.term)) return;
@@ -118,7 +115,7 @@ export class LeaderRole {
   }
 
   tick(nowMs: MonotonicTime): void {
-    if (this.#options.monitor.isHealthy) this.#steppedAside = false;
+    if (this.#options.monitor.isHealthy) this.#steppedDown = false;
     this.leadership?.tick(nowMs);
   }
 
@@ -130,14 +127,11 @@ export class LeaderRole {
       if (id !== config.serverId) transport.sendHandoff(id, handoff);
   }
 
-  /**
-   * Hands leadership over once, until this machine is well again. If the others elect this manager
-   * again, there is no better one.
-   */
+  /** Hands over only once until healthy again: if re-elected, there is no better leader. */
   #stepDown(reason: string): void {
     const { voters, logger, handOver } = this.#options;
-    if (this.#steppedAside || voters().length === 1) return;
-    this.#steppedAside = true;
+    if (this.#steppedDown || voters().length === 1) return;
+    this.#steppedDown = true;
     logger.log('warn', `this manager hands leadership over: ${reason}`);
     handOver();
   }

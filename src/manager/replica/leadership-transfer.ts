@@ -13,10 +13,7 @@ export interface TransferHost {
   readonly alive: () => boolean;
 }
 
-/**
- * Transfers leadership (thesis, section 3.10), so that a planned stop takes a round trip or two
- * instead of an election timeout.
- */
+/** Lets a planned stop take a round trip or two, not an election timeout (thesis, section 3.10). */
 export class LeadershipTransfer {
   /** The target of the current transfer; 0 if there is none. */
   successor: ServerId = NO_SERVER;
@@ -32,10 +29,7 @@ export class LeadershipTransfer {
     this.#timeoutMs = timeoutMs;
   }
 
-  /**
-   * Transfers leadership to `to`, or to the best successor if it is 0. Resolves with whether this
-   * manager no longer leads, at the latest after `timeoutMs`.
-   */
+  /** `to` 0 picks the best successor. Resolves within `timeoutMs` with whether leadership moved. */
   async run({ raft, step, alive }: TransferHost, to: ServerId = NO_SERVER): Promise<boolean> {
     const clock = this.#clock;
     const { term } = raft;

@@ -16,10 +16,7 @@ const MARKS = 8;
 /** The log may grow by this factor during a snapshot transfer, so that the peer can catch up. */
 const STREAMING_FACTOR = 4;
 
-/**
- * Decides up to which index the log may be compacted. Sets a mark after every
- * `retainedBytes / MARKS` of applied entries, and compacts from mark to mark.
- */
+/** Decides how far to compact the log: from mark to mark, one per `retainedBytes / MARKS`. */
 export class LogCompaction {
   readonly #retainedBytes: number;
   #marks = new Denque<Mark>();

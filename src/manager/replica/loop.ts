@@ -1,6 +1,6 @@
 import type { Effects } from '../../../raft/effects.js';
 import type { SnapshotMeta } from '../../../raft/entry.js';
-import type { RaftEvent, StepResult as RaftOutcome } from '../../../raft/event.js';
+import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import { NO_SERVER, type ServerId, type WriteSeq } from '../../../raft/ids.js';
 import type { InstallSnapshot } from '../../../raft/message.js';
 import { DEFAULT_OPTIONS, createEffects, Raft, type RaftOptions } from '../../../raft/index.js';
@@ -125,8 +125,7 @@ export class Loop {
     });
     const { timing, limits } = config;
     const { electionTicks, heartbeatTicks } = timing;
-    // PERF: a commit costs two messages less each way (bench/README.md); followers apply up to a
-    // tick later.
+    // PERF: saves two messages each way per commit (bench/README.md); followers lag up to a tick.
     this.#raftOptions = {
       ...DEFAULT_OPTIONS,
       electionTicks,
@@ -280,7 +279,6 @@ export class Loop {
     this.monitor.tick(this.#clock.nowMs());
   }
 
-  /** Handles events from the other managers. */
   get transportEvents(): TransportEvents {
     return {
       message: (message) => {
@@ -327,8 +325,7 @@ export class Loop {
 
   get leader(): ManagerEntry | null {
     const entry = this.members.entry(this.leaderId);
-    // Until its move is committed, the book has this manager's previous address, where another
-    // cluster may be running.
+    // Until a move commits, the book has the old address, where another cluster may be running.
     return entry?.id === this.#config.serverId && entry.api !== this.#config.at.api
       ? { ...entry, ...this.#config.at }
       : entry;
@@ -378,7 +375,7 @@ export class Loop {
   }
 
   /** Steps an event into the Raft core. The next iteration executes its effects. */
-  step(event: RaftEvent): RaftOutcome {
+  step(event: RaftEvent): StepResult {
     if (!this.alive || this.#raft === null) return { code: 'halted' };
     try {
       const outcome = this.#raft.step(event);
@@ -455,8 +452,7 @@ export class Loop {
       (data): AppendResult => {
         const outcome = raft.step({ type: 'propose', commands: [data] });
         if (outcome.code === 'proposed') return { index: outcome.first, term: outcome.term };
-        // During a leadership transfer the commands wait. They are proposed if it fails, else
-        // rejected when the new leader is known.
+        // Commands wait during a transfer: proposed if it fails, rejected if it succeeds.
         return outcome.code === 'busy' ||
           outcome.code === 'transferring' ||
           this.#transfer.successor !== NO_SERVER
@@ -474,9 +470,7 @@ export class Loop {
         this.#logger.log(
           'error',
           'entries that this manager acknowledged are missing on its disk: was it restored from an old copy?',
-          {
-            lastIndex: raft.lastIndex,
-          },
+          { lastIndex: raft.lastIndex },
         );
       this.#logger.log(
         this.#repairing ? 'error' : 'info',
@@ -490,8 +484,7 @@ export class Loop {
       () => (this.leader ?? this.members.entry(this.#transfer.successor))?.api ?? null,
     );
     if (raft.isLeader || this.proposals.queued === 0) return;
-    // During a leadership transfer, callers wait until the new leader is known, so that they can be
-    // sent there.
+    // During a transfer, callers wait until they can be redirected to the new leader.
     if (this.#transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)
       this.proposals.rejectQueued(this.noLeader());
   }

@@ -85,9 +85,7 @@ export class MachineMonitor {
       this.#options.logger.log(
         'warn',
         'the clock of this machine differs from those of most managers: set it (NTP)',
-        {
-          skewMs: Math.round(this.clockOffsetMs as number),
-        },
+        { skewMs: Math.round(this.clockOffsetMs as number) },
       );
   }
 }

@@ -85,7 +85,6 @@ export class Membership {
     };
   }
 
-  /** Called once for each tick. */
   tick(): void {
     const nowMs = this.#host.clock.nowMs();
     if (nowMs - this.#checkedAt < CHECK_MS) return;
@@ -124,8 +123,7 @@ export class Membership {
         text: outcome.text,
         isTemporary: false,
       });
-    // All other rejections are temporary: another change or a transfer is in progress, or this
-    // leader is new.
+    // Other rejections are temporary: a change or transfer in progress, or a new leader.
   }
 
   #settle(

@@ -57,10 +57,7 @@ export type AppendResult = { readonly index: LogIndex; readonly term: Term } | '
 /** Returns a command of at most `maxBytes` for the leader to append to a batch, or null. */
 export type BatchCompleter = (commands: readonly Command[], maxBytes: number) => Command | null;
 
-/**
- * Commands from their proposal until they are applied: first in a queue, then in batches in the
- * log. Limits count both. Commands enter the log in order.
- */
+/** Commands until they are applied: queued, then batched in the log in order. Limits count both. */
 export class Proposals {
   readonly stats: ProposalStats = {
     proposals: 0,
@@ -139,10 +136,7 @@ export class Proposals {
     });
   }
 
-  /**
-   * Packs queued commands into as few batches as possible, and proposes them until the log is busy.
-   * Returns whether any was proposed.
-   */
+  /** Proposes queued commands in batches until the log is busy. Returns whether any was. */
   pack(
     now: () => ClusterTime,
     encode: (batch: CommandBatch) => Uint8Array,
@@ -228,10 +222,7 @@ export class Proposals {
     };
   }
 
-  /**
-   * Removes and returns the batch of an entry that is being applied, or null if this manager did
-   * not propose it. Abandons older batches.
-   */
+  /** Takes the batch of an entry being applied (null if not ours), and abandons older batches. */
   take(index: LogIndex, term: Term): InFlightBatch | null {
     for (
       let head = this.#inFlight.peekFront();

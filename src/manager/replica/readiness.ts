@@ -28,10 +28,7 @@ export class Readiness {
     this.#clock = clock;
   }
 
-  /**
-   * Resolves with null if this manager can vote, its disk syncs, and it has applied all that the
-   * leader has committed. Otherwise resolves with the reason.
-   */
+  /** Null if this manager can vote, its disk syncs and it has caught up; otherwise the reason. */
   async check(): Promise<string | null> {
     return this.#knownProblem() ?? (await this.#probe()) ?? this.#knownProblem();
   }
@@ -49,10 +46,7 @@ export class Readiness {
       : null;
   }
 
-  /**
-   * Callers share one probe. If it is overdue, they get its timeout at once until it ends, so
-   * nothing piles up behind a hanging disk.
-   */
+  /** Callers share one probe, even an overdue one, so nothing piles up behind a hanging disk. */
   #probe(): Promise<string | null> {
     this.#pending ??= new Promise((resolve) => {
       let problem = `its disk has not synced a write within ${READY_TIMEOUT_MS / 1000} s`;

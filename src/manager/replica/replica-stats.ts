@@ -32,10 +32,7 @@ export const createCounters = (): ReplicaCounters => ({
   transfersDone: 0,
 });
 
-/**
- * For metrics, made at each scrape. Counts since the process started, except `leadership`, which
- * counts since this leadership began.
- */
+/** Counts since the process started; `leadership` counts since this leadership began. */
 export interface ReplicaStats extends ReplicaCounters {
   readonly storage: WriteStats;
   readonly proposals: ProposalStats;

@@ -94,10 +94,7 @@ export class Replica {
     };
   }
 
-  /**
-   * Whether a snapshot is replacing the state. The finished tasks of the state in memory may
-   * already be gone from the disk; a linearizable read waits for the new state.
-   */
+  /** Whether a snapshot is replacing the state, so memory and disk may differ. `read` waits. */
   get isReplacing(): boolean {
     return this.#loop.machine.replacing !== null;
   }
@@ -126,10 +123,7 @@ export class Replica {
     return this.#loop.role.counts;
   }
 
-  /**
-   * How far this machine's clock is ahead of those of most managers, in milliseconds. Null if their
-   * clocks do not agree, or are not known.
-   */
+  /** How far this clock is ahead of most managers'. Null if theirs disagree or are unknown. */
   get clockOffsetMs(): number | null {
     return this.#loop.monitor.clockOffsetMs;
   }
@@ -157,10 +151,7 @@ export class Replica {
     return phase === 'stopping' || phase === 'stopped' || phase === 'failed';
   }
 
-  /**
-   * Whether this manager leads, has applied everything committed before, and was not blocked for so
-   * long that another may have been elected.
-   */
+  /** Whether it leads, has caught up, and has not stalled long enough for another election. */
   get leadershipConfirmed(): boolean {
     const { tickMs, electionTicks } = this.config.timing;
     return (
@@ -228,10 +219,7 @@ export class Replica {
     return granted;
   }
 
-  /**
-   * The last log entry that a manager is known to have synced and applied while it could vote.
-   * Other managers report it once a second.
-   */
+  /** The last index a manager synced and applied while able to vote. Reported once a second. */
   getReadyIndex(server: ServerId): number {
     return server === this.config.serverId
       ? this.#loop.readyIndex
@@ -275,10 +263,7 @@ export class Replica {
     return this.#loop.phase === 'running' && this.#loop.isLeader && this.#loop.handOver(to);
   }
 
-  /**
-   * Hands leadership over, rejects new requests, answers what commits within a second, writes the
-   * state to disk, and closes storage and transport.
-   */
+  /** Hands leadership over, waits up to a second for commits, persists the state and closes. */
   stop(): Promise<void> {
     this.#stopped ??= this.#shutDown();
     return this.#stopped;

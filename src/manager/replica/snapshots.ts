@@ -25,10 +25,7 @@ export interface SnapshotHost {
   getName(server: ServerId): string;
   /** Whether this manager is a witness, which accepts only snapshots without records. */
   readonly witness: boolean;
-  /**
-   * `alive` is false when this replica has stopped, `installing` is true while a snapshot replaces
-   * the state.
-   */
+  /** `alive`: the replica has not stopped. `installing`: a snapshot is replacing the state. */
   now(): {
     readonly alive: boolean;
     readonly term: Term;
@@ -39,10 +36,7 @@ export interface SnapshotHost {
   firstIndex(): LogIndex;
   /** Called when a stream to `to` has ended. */
   sent(to: ServerId, ok: boolean): void;
-  /**
-   * Steps the message into the core, and executes its effects at once. Returns whether the core
-   * ordered to install the staged snapshot.
-   */
+  /** Steps the core and runs its effects at once. Returns whether it installs the snapshot. */
   install(message: InstallSnapshot): boolean;
   /** Staging or reading the state failed. Fatal like any disk error (raft/README.md, R4). */
   diskFailed(error: StorageError): void;
@@ -277,8 +271,7 @@ export class Snapshots {
         !(error instanceof StorageError) &&
         !(error instanceof ObsoleteStreamError)
       ) {
-        // The connection broke. The chunks received so far are checked and on disk, so the same
-        // stream may continue after them.
+        // The connection broke. The chunks so far are verified and on disk, so it can resume.
         this.#keepStage(stage, first);
         stage = null;
       }
@@ -345,10 +338,7 @@ class ObsoleteStreamError extends Error {
 /** No limit: the maximum that LevelDB accepts. */
 const SCAN_LIMIT = 0x7fff_ffff;
 
-/**
- * Loads the persisted state into `state`, which must be new. Finished tasks stay on disk. Rejects
- * with TooOldError if a newer build wrote it.
- */
+/** Loads all but finished tasks into a new `state`. TooOldError if a newer build wrote them. */
 export async function restoreState(
   storage: Storage,
   state: ClusterState,

@@ -78,8 +78,7 @@ export class StateWriter {
   applied(entry: Entry): void {
     if (entry.kind === 'configuration') this.#configuration = decodeConfiguration(entry.data);
     this.#logCompaction.applied(entry, this.#configuration);
-    // On a witness only the position changes. It must be written too, or the log could never be
-    // compacted.
+    // On a witness only the position changes, but log compaction needs that written too.
     if (entry.kind === 'noop') return;
     this.#changedIndex = entry.index;
     this.#firstUnwrittenAt ??= this.#clock.nowMs();
@@ -93,14 +92,14 @@ export class StateWriter {
       this.#clock.nowMs() - this.#firstUnwrittenAt >= this.#flushIntervalMs * this.#share ||
       this.#overBudget(state);
     if (!due) return null;
-    const { changes, writeSeq: mark } = takeChanges(state);
+    const { changes, writeSeq } = takeChanges(state);
     this.#firstUnwrittenAt = null;
     this.#urgent = false;
     this.#share = randomShare(this.#random);
     return {
       changes,
       applied: { index, term, configuration: this.#configuration },
-      durable: () => markDurable(state, mark),
+      durable: () => markDurable(state, writeSeq),
     };
   }
 

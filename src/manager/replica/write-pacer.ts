@@ -4,9 +4,7 @@ import { QuorateError } from '../../protocol/errors.js';
 const BURST_MS = 500;
 const MAX_WAIT_MS = 4000;
 
-/**
- * Delays writes, in order, to the rate that the managers' disks can take (shared/disk-space.ts).
- */
+/** Delays writes, in order, to the rate that the disks can take (shared/disk-space.ts). */
 export class WritePacer {
   readonly #clock: Clock;
   /** When the admitted writes have used up their share of the rate. */
@@ -17,10 +15,7 @@ export class WritePacer {
     this.#clock = clock;
   }
 
-  /**
-   * Returns null if the write may start now, or else a promise for its turn. That rejects with
-   * `overloaded` if the wait would be too long.
-   */
+  /** Null to write now, else a promise to wait for. Rejects with `overloaded` if too far behind. */
   admit(bytes: number, bytesPerSecond: number): Promise<void> | null {
     const nowMs = this.#clock.nowMs();
     const waitMs = this.#freeAt - nowMs - BURST_MS;

@@ -4,29 +4,21 @@ import type { Endpoint } from '../../endpoint.js';
 
 export type { Endpoint };
 
-/**
- * Paths of a certificate with its chain, and of its key. People may replace the files while the
- * manager runs.
- */
+/** Paths of a certificate chain and its key. The files may be replaced at run time. */
 export interface PemFiles {
   readonly cert: string;
   readonly key: string;
 }
 
-/** The settings of a manager that people choose. All values have been checked. */
+/** A manager's validated settings. */
 export interface ManagerSettings {
   /** Unique in its cluster. */
   readonly name: string;
   readonly directory: string;
-  /**
-   * The addresses at which others reach it: host:port of its peer port, and the base URL of its
-   * API.
-   */
+  /** Advertised addresses: host:port of the peer port, and the base URL of the API. */
   readonly at: { readonly peer: string; readonly api: string };
   readonly listen: { readonly peer: Endpoint; readonly api: Endpoint };
-  /**
-   * Peer addresses by manager name, which this manager uses instead of those in the address book.
-   */
+  /** Peer addresses by manager name, which override those in the address book. */
   readonly reach?: ReadonlyMap<string, string>;
   readonly labels: { readonly [label: string]: string };
   /** A witness votes and acknowledges, but holds no tasks (raft/README.md, witnesses). */
@@ -39,34 +31,30 @@ export interface ManagerSettings {
   readonly insecure?: boolean;
   /** Mutual TLS with managers and workers, and https for the API. Default false. */
   readonly tls?: boolean;
-  /** A certificate from another authority, for the API only. */
+  /** A certificate from another CA, for the API only. */
   readonly apiCertificate?: PemFiles;
   /** Further host names under which the API is called, such as a proxy's. */
   readonly allowHosts?: readonly string[];
   /** Whether callers of the API need a token. Default false. */
   readonly tokens?: boolean;
-  /** How much of the record of changes this manager keeps. Default: a week, or a gibibyte. */
+  /** How much of the event log this manager keeps. Default: a week, or a gibibyte. */
   readonly eventRetention?: Retention;
   /** Must be the same on each manager. Absent if no backups are made. */
   readonly backups?: BackupPlan;
 }
 
-/**
- * Every `everyMs` the leader makes a backup in `directory`, and keeps the newest `keep` of them.
- */
+/** Every `everyMs` the leader writes a backup to `directory`, and keeps the newest `keep`. */
 export interface BackupPlan {
   readonly everyMs: number;
   readonly keep: number;
   readonly directory: string;
 }
 
-/** The settings, and the disk's place in its cluster. */
+/** The settings, and the disk's cluster identity. */
 export interface ManagerConfig extends ManagerSettings {
   readonly clusterId: string;
   readonly serverId: ServerId;
-  /**
-   * The size of state that this manager's heap holds. Absent if it sets no limit, like a witness.
-   */
+  /** The state size that fits this manager's heap. Absent if it sets no limit, like a witness. */
   readonly heapCapacityBytes?: number;
 }
 
@@ -87,24 +75,18 @@ export interface Timing {
   readonly workerHeartbeatMs: number;
   /** How long a node may be silent before it is lost. */
   readonly leaseMs: number;
-  /** How long a write waits for its commit before it is answered outcomeUnknown. */
+  /** How long a write waits for its commit before it fails with outcomeUnknown. */
   readonly writeTimeoutMs: number;
-  /**
-   * How long changes of the state may wait until they are written to the database. The log has them
-   * meanwhile.
-   */
+  /** How long state changes may exist only in the log before they are written to the database. */
   readonly flushIntervalMs: number;
-  /**
-   * A newer cluster version takes effect after all managers have known it for this long. Until then
-   * the previous release can come back.
-   */
+  /** The rollback window: how long all managers must support a version before it takes effect. */
   readonly upgradeAfterMs: number;
 }
 
 export interface Limits {
   readonly maxTaskBytes: number;
   readonly maxBodyBytes: number;
-  /** Commands and bytes that may wait for their commit. Further ones are refused with 429. */
+  /** Commands and bytes that may wait for their commit. Further ones are rejected with 429. */
   readonly maxPendingCommands: number;
   readonly maxPendingBytes: number;
   readonly maxConnections: number;

@@ -5,10 +5,7 @@ export type DiskLevel = (typeof LEVELS)[number];
 export interface DiskSpace {
   readonly freeBytes: number;
   readonly sizeBytes: number;
-  /**
-   * The free space that the unfinished tasks need to finish or be cancelled, which writes each of
-   * them again. Default 0.
-   */
+  /** Space needed to finish or cancel all unfinished tasks, which rewrites them. Default 0. */
   readonly backlogBytes?: number;
   /** The free space that the database needs for its next compaction. Default 0. */
   readonly compactionBytes?: number;
@@ -17,10 +14,7 @@ export interface DiskSpace {
 const MEBI = 1 << 20;
 const GIBI = 1 << 30;
 
-/**
- * The size of the reserve file, which is deleted when the disk is full: compaction needs space to
- * free space.
- */
+/** The size of the reserve file, which is deleted on a full disk so that compaction can run. */
 export const reserveBytes = (sizeBytes: number, maxBytes: number): number =>
   Math.min(Math.floor(Math.max(sizeBytes / 100, Math.min(sizeBytes / 16, 32 * MEBI))), maxBytes);
 
@@ -29,8 +23,8 @@ export const reserveBytes = (sizeBytes: number, maxBytes: number): number =>
  *
  *   low    people are warned
  *   short  if most managers are at this level, the cluster takes no new tasks
- *   out if most managers are at this level, the cluster starts no tasks; the manager deletes its
- *     reserve file
+ *   out    if most managers are at this level, the cluster starts no tasks; the manager deletes its
+ *          reserve file
  *
  * On a small disk the thresholds are larger shares of it, because a manager writes some megabytes
  * at a time.

@@ -42,10 +42,7 @@ export function measureJson(value: unknown, levels: number): number {
 
 const encoder = new TextEncoder();
 
-/**
- * Whether the value takes more than `max` bytes as JSON. `measured` is the result of `measureJson`.
- * PERF: encodes the value only if the estimate leaves a doubt.
- */
+/** Whether the JSON exceeds `max` bytes. PERF: encodes only if `measureJson` leaves a doubt. */
 export function largerThan(value: unknown, measured: number, max: number): boolean {
   // One character is at most six bytes (\u0000), and never less than one.
   if (measured * 6 <= max) return false;

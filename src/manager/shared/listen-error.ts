@@ -23,9 +23,7 @@ export function listenError(
     return new ListenError(
       'addressInUse',
       `${subject} cannot listen on ${address}: the port is in use by another process; stop that one or change ${flags}`,
-      {
-        cause: error,
-      },
+      { cause: error },
     );
   if (
     code === 'EADDRNOTAVAIL' ||

@@ -1,10 +1,7 @@
 import type { Clock } from '../../clock.js';
 import type { Logger, LogLevel } from '../../logger.js';
 
-/**
- * Writes at most one line per key in `everyMs`. The next line has the number of suppressed ones.
- * `keysMax` bounds its memory.
- */
+/** Logs at most one line per key in `everyMs`. The next line counts the suppressed ones. */
 export class LimitedLog {
   readonly #logger: Logger;
   readonly #clock: Clock;

@@ -1,10 +1,7 @@
 import Denque from 'denque';
 import type { Clock } from '../../clock.js';
 
-/**
- * Lets one caller proceed in each pass of the event loop, in order, so that a burst of expensive
- * requests does not delay Raft's heartbeats.
- */
+/** Admits one caller per event loop iteration, in order, so bursts do not delay Raft heartbeats. */
 export class OnePerPass {
   readonly #clock: Clock;
   readonly #queue = new Denque<() => void>();

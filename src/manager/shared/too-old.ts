@@ -18,8 +18,6 @@ export function asTooOld(error: unknown): unknown {
     return error;
   return new TooOldError(
     `a newer release wrote data that this build cannot read: start that release again, or a newer one. ${error.message}`,
-    {
-      cause: error,
-    },
+    { cause: error },
   );
 }

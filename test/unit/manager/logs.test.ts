@@ -262,7 +262,7 @@ t.test(
     const { leader } = sim;
     const { session, begin } = await started(sim, 'a', { maxAttempts: 1 });
     const epoch = await begin();
-    const missing = 'node n1 does not answer: the output of attempt 1 is not available now';
+    const missing = 'node n1 does not respond: the output of attempt 1 is not available now';
     t.match(
       await log(sim, leader, 'a', { wait: 20_000 }),
       { output: '', missing, next: { epoch, from: 0 } },

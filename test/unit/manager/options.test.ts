@@ -144,7 +144,7 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
     [{ initialCluster: ['m1=127.0.0.1:70000'] }, /^--initial-cluster/],
     [
       { initialCluster: THREE.slice(0, 2) },
-      /names 2 managers: a cluster is founded by one, three or five \(an even number/,
+      /names 2 managers: a cluster is bootstrapped by one, three or five \(an even number/,
     ],
     [
       { initialCluster: [1, 2, 3, 4, 5, 6, 7].map((id) => `m${id}=127.0.0.1:710${id}`) },

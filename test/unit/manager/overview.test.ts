@@ -160,7 +160,7 @@ t.test('problems that need attention are listed worst first', async (t) => {
       ...well,
       cluster: {
         nodes: { ready: 1 },
-        warnings: ['Manager m2 does not answer the leader.', 'Tasks of x are paused.'],
+        warnings: ['Manager m2 does not respond to the leader.', 'Tasks of x are paused.'],
         disk: { freeBytes: 1e6, sizeBytes: 1e10 },
       } as never,
       managers: [{ name: 'm2', role: 'voter', silentMs: 4200 }] as never,

@@ -129,6 +129,6 @@ t.test('the warning about a silent manager gives its name', async (t) => {
   await sim.elapse(3000);
   t.match(
     (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings.join(),
-    `Manager ${faulty.config.name} does not answer`,
+    `Manager ${faulty.config.name} does not respond`,
   );
 });

@@ -12,6 +12,7 @@ import { clusterDigest, hasSecret } from '../../keys/token.js';
 import type { Replica } from '../../replica/replica.js';
 import { CertificateVerifier, formatForwardedCaller } from './client-certificate.js';
 import { allows, ANONYMOUS, type Caller, permissionDenied } from './roles.js';
+import { NO_INPUT, fromProblem } from '../../shared/calls.js';
 
 export interface AuthorizerOptions {
   readonly replica: Replica;
@@ -30,7 +31,7 @@ interface CacheEntry {
   readonly caller: Caller;
   readonly token: Token;
   /** How long a witness can use the response of the leader. null for a token from the state. */
-  readonly untilMs: number | null;
+  readonly deadline: number | null;
 }
 
 /** After this long without a leader, a manager may not know that a token was revoked. */
@@ -41,26 +42,23 @@ const MAX_CACHED_TOKENS = 10_000;
 const CACHE_TTL_MS = 3000;
 const LEADER_TIMEOUT_MS = 2000;
 
-/**
- * Decides which caller may use a route. A manager without an authorizer allows everything. PERF: a
- * token is hashed only at its first request. After that a request costs two look-ups.
- */
+/** Decides which caller may use a route. PERF: a token is hashed only at its first request. */
 export class Authorizer {
   readonly #options: AuthorizerOptions;
-  /** The cluster in the format of tokens. */
+  /** The cluster's digest, as it appears in tokens. */
   readonly cluster: string;
-  /** By the complete header. */
+  /** Keyed by the whole authorization header. */
   readonly #cache = new Map<string, CacheEntry>();
   readonly #known = new WeakSet<Socket>();
   readonly #certificates: CertificateVerifier;
-  #leaderSeenMs: number;
+  #leaderSeenAt: number;
   #timer: Timer;
 
   constructor(options: AuthorizerOptions) {
     this.#options = options;
     this.#certificates = new CertificateVerifier(options);
     this.cluster = clusterDigest(options.replica.config.clusterId);
-    this.#leaderSeenMs = options.clock.nowMs();
+    this.#leaderSeenAt = options.clock.nowMs();
     this.#timer = options.clock.after(CHECK_INTERVAL_MS, () => this.#checkLeader());
   }
 
@@ -125,7 +123,7 @@ export class Authorizer {
 
   #checkLeader(): void {
     this.#timer = this.#options.clock.after(CHECK_INTERVAL_MS, () => this.#checkLeader());
-    if (this.#options.replica.leaderId !== 0) this.#leaderSeenMs = this.#options.clock.nowMs();
+    if (this.#options.replica.leaderId !== 0) this.#leaderSeenAt = this.#options.clock.nowMs();
   }
 
   #requireRole(requiredRole: RequiredRole, caller: Caller): Caller {
@@ -141,14 +139,13 @@ export class Authorizer {
         'permissionDenied',
         `join token ${caller.name} only obtains a certificate (POST /v1/certificates): connect with that certificate`,
       );
-    // Workers can do nothing without a leader, but their connections must stay open for the next
-    // one.
+    // Workers are exempt: their connections must stay open for the next leader.
     if (
       requiredRole !== 'metrics' &&
       requiredRole !== 'read' &&
       requiredRole !== 'worker' &&
       replica.leaderId === 0 &&
-      clock.nowMs() - this.#leaderSeenMs > LEADERLESS_MS
+      clock.nowMs() - this.#leaderSeenAt > LEADERLESS_MS
     )
       throw new QuorateError(
         'noLeader',
@@ -188,7 +185,7 @@ export class Authorizer {
     return { ...ANONYMOUS, name: token.name, role: token.role, token: token.id, authorization };
   }
 
-  #isValid({ token, untilMs: deadline }: CacheEntry): boolean {
+  #isValid({ token, deadline }: CacheEntry): boolean {
     const { clock, console, replica } = this.#options;
     if (token.expiresAt !== null && token.expiresAt <= replica.dateMs()) return false;
     if (deadline !== null) return clock.nowMs() < deadline;
@@ -208,7 +205,7 @@ export class Authorizer {
     const entry: CacheEntry = {
       caller: local ? { ...caller, authorization: formatForwardedCaller(caller) } : caller,
       token,
-      untilMs: deadline,
+      deadline,
     };
     if (!this.#isValid(entry)) return null;
     if (this.#cache.size >= MAX_CACHED_TOKENS) this.#cache.clear();
@@ -260,7 +257,7 @@ export class Authorizer {
     const result = await call.call(
       leader.api,
       'whoAmI',
-      { params: {}, query: {}, body: null },
+      NO_INPUT,
       { timeoutMs: LEADER_TIMEOUT_MS, forwarded: true, authorization },
     );
     if (result.kind === 'unreachable')
@@ -270,11 +267,7 @@ export class Authorizer {
         200,
       );
     if (result.kind === 'rejected')
-      throw new QuorateError(
-        result.problem.code,
-        result.problem.detail,
-        result.problem.retryAfterMs ?? null,
-      );
+      throw fromProblem(result.problem);
     const { name, role } = result.response;
     const id = parseLogin(authorization)?.tokenId ?? this.#parse(authorization).id;
     if (role === null)

@@ -15,17 +15,15 @@ import type { Keyring } from '../../keys/keyring.js';
 import { wasRemoved } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from './roles.js';
+import { NO_INPUT } from '../../shared/calls.js';
 
-/**
- * PERF: parsed once per connection. Only facts that cannot change are kept, so a certificate can
- * become invalid while its connection is open.
- */
+/** PERF: parsed once per connection. Its validity can change, so that is not cached. */
 interface PeerCertificate {
   readonly x509: X509Certificate;
   /** null if the certificate names no holder in this cluster. */
   readonly caller: Caller | null;
-  readonly validFromMs: number;
-  readonly validToMs: number;
+  readonly notBefore: number;
+  readonly notAfter: number;
   /** The certificate of the CA that signed it, or null until that is found. */
   issuer: string | null;
 }
@@ -41,10 +39,7 @@ interface VerifierOptions {
 const CONFIRMATION_MS = 3000;
 const LEADER_TIMEOUT_MS = 2000;
 
-/**
- * Holds every rule for certificates on the API: one is valid while its CA is trusted, its dates
- * fit, and its holder is a member.
- */
+/** A certificate is valid while its CA is trusted, its dates fit, and its holder is a member. */
 export class CertificateVerifier {
   readonly #options: VerifierOptions;
   readonly #certificates = new WeakMap<Socket, PeerCertificate | null>();
@@ -83,10 +78,10 @@ export class CertificateVerifier {
     const nowMs = clock.wallMs();
     if (
       !(isRenewal && caller === holder) &&
-      (nowMs < certificate.validFromMs || nowMs > certificate.validToMs)
+      (nowMs < certificate.notBefore || nowMs > certificate.notAfter)
     )
       throw new QuorateError(
-        nowMs < certificate.validFromMs ? 'certificateNotYetValid' : 'certificateExpired',
+        nowMs < certificate.notBefore ? 'certificateNotYetValid' : 'certificateExpired',
         formatValidityError(`the certificate of ${holder.name}`, certificate.x509, clock),
       );
 
@@ -116,10 +111,7 @@ export class CertificateVerifier {
     return certificate;
   }
 
-  /**
-   * Requires the CA's own signature. The verdict of the handshake may be out of date, and allows
-   * intermediates.
-   */
+  /** Requires the CA's own signature: the handshake may be outdated, and allows intermediates. */
   #isTrusted(peer: PeerCertificate): boolean {
     const cas = getTrustedCas(this.#options.replica, this.#options.ring);
     peer.issuer ??=
@@ -166,7 +158,7 @@ export class CertificateVerifier {
     const result = await call.call(
       leader.api,
       'whoAmI',
-      { params: {}, query: {}, body: null },
+      NO_INPUT,
       options,
     );
     if (result.kind === 'rejected' && result.problem.code === 'certificateRevoked')
@@ -185,8 +177,8 @@ export class CertificateVerifier {
 function parse(x509: X509Certificate, clusterId: string): PeerCertificate {
   const facts = {
     x509,
-    validFromMs: Date.parse(x509.validFrom),
-    validToMs: Date.parse(x509.validTo),
+    notBefore: Date.parse(x509.validFrom),
+    notAfter: Date.parse(x509.validTo),
     issuer: null,
   };
   const holder = parseCertificateSubject(x509.subjectAltName);
@@ -200,8 +192,7 @@ function parse(x509: X509Certificate, clusterId: string): PeerCertificate {
     key: keyFingerprint(x509.publicKey),
     authorization: null,
   };
-  // Needed even for a renewal, so that the leader does not take the forwarding manager for the
-  // caller.
+  // Set for renewals too, or the leader would take the forwarding manager for the caller.
   return { ...facts, caller: { ...caller, authorization: formatForwardedCaller(caller) } };
 }
 
@@ -211,10 +202,7 @@ export const certificateRevoked = (node: string): QuorateError =>
     `the certificate of node ${node} is no longer valid: its join token was revoked, or the node was removed or has a new worker. Join again with a valid token`,
   );
 
-/**
- * The CAs in the cluster's state. A witness and a new cluster have none there, so they use
- * those in the files of the manager.
- */
+/** The CAs in the state. A witness and a new cluster have none there, and use the keyring's. */
 export const getTrustedCas = (
   replica: Replica,
   keyring: Keyring | null | undefined,
@@ -223,10 +211,7 @@ export const getTrustedCas = (
 
 const FORWARDED_SCHEME = 'Quorate ';
 
-/**
- * Describes a caller without a token to the leader, when a manager forwards its call. Accepted only
- * on a connection with a manager's certificate.
- */
+/** Identifies a caller without a token to the leader. Valid only with a manager's certificate. */
 export const formatForwardedCaller = (caller: Caller): string =>
   FORWARDED_SCHEME +
   Buffer.from(JSON.stringify({ ...caller, authorization: null })).toString('base64url');

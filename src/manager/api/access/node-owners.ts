@@ -5,20 +5,14 @@ import type { Replica } from '../../replica/replica.js';
 import { certificateRevoked } from './client-certificate.js';
 import type { Caller } from './roles.js';
 
-/**
- * Returns null for callers that may act for any node: admins, managers with a certificate, and
- * everybody in a cluster without tokens.
- */
+/** Null if the caller may act for any node: an admin, a manager, or anyone if tokens are off. */
 export function toWorkerCredential(caller: Caller | null | undefined): WorkerCredential | null {
   return caller == null || caller.role === 'admin' || caller.token === ''
     ? null
     : { tokenId: caller.token, key: caller.key ?? null };
 }
 
-/**
- * The error for a worker that did not get the name of a node. It has `retryAfterMs` if the name may
- * become free soon.
- */
+/** The error for a rejected node claim. Has `retryAfterMs` if the name may become free soon. */
 export function ownershipError(replica: Replica, outcome: ClaimRejection): QuorateError {
   if (outcome.code === 'credentialRevoked') return certificateRevoked(outcome.nodeId);
   const { nodeId, reason } = outcome;

@@ -4,16 +4,12 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { RequiredRole } from '../../../protocol/routes.js';
 import type { TaskRequest } from '../../../protocol/schemas.js';
 
-/** The caller of a route. */
 export interface Caller {
   /** The name of the token, or the owner of the certificate. */
   readonly name: string;
   /** null for a caller without a token. */
   readonly role: Role | null;
-  /**
-   * The owner of its certificate: the node of a worker, or the server id of a manager. null for a
-   * caller with a token.
-   */
+  /** The node id or server id in its certificate. Null for a caller with a token. */
   readonly boundTo: string | null;
   /** The id of its token, or of the one that obtained its certificate. Empty if none. */
   readonly token: string;
@@ -45,10 +41,7 @@ export function allows(role: Role | null, requiredRole: RequiredRole): boolean {
   return rank >= 0 && USER_ROLES.indexOf(role) >= rank;
 }
 
-/**
- * Returns why this caller may not submit the task, or null. Programs can do anything on a node that
- * their worker can do, so they need a higher role than handlers.
- */
+/** Why the caller may not submit this, or null. Programs can do all that their worker can. */
 export function checkRunPermission(
   run: { readonly type: TaskRequest['run']['type'] },
   caller: Caller | null,

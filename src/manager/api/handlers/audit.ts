@@ -20,10 +20,7 @@ import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE } from './reads.js';
 
-/**
- * The limit for the work of one page: 1 for each pack, and 1 for a thousand events. A filter with
- * few matches gives short pages with a cursor, not slow ones.
- */
+/** A pack costs 1, as do 1,000 events. A rare filter gives short pages instead of slow ones. */
 const MAX_PAGE_COST = 64;
 
 /** The event log, newest first. */
@@ -55,26 +52,23 @@ interface Page {
   readonly next: string | null;
 }
 
-/**
- * Returns events before a position. Events by people are kept for longer. Where the complete
- * log ends, the list continues with those.
- */
+/** Events before a position. Beyond the full log, continues with the longer-lived user events. */
 function readEventPage(
   { state, finished }: Replica,
   query: QueryOf<'listAuditEvents'>,
   caller: Caller | null,
   before: EventPosition,
 ): Page {
-  const { all, users: people } = state.recorder;
+  const { all, users } = state.recorder;
   const { limit = DEFAULT_PAGE_SIZE, of } = query;
   const sinceMs = toClusterTime(state.clockSegments, query.since ?? 0);
   const filter = toEventFilter(query);
   const events: Event[] = [];
   let position = before;
   let cost = 0;
-  for (const log of of === 'people' ? [people] : [all, people]) {
+  for (const log of of === 'people' ? [users] : [all, users]) {
     // Skip events that are in both logs, because they were returned from the first.
-    if (log === people && of !== 'people' && isBefore(all.begin, position)) position = all.begin;
+    if (log === users && of !== 'people' && isBefore(all.begin, position)) position = all.begin;
     for (
       let number = findEventPack(log, position.revision, finished);
       number >= log.first;
@@ -107,7 +101,7 @@ type FilterQuery = Pick<
   'actor' | 'action' | 'task' | 'node' | 'handler' | 'type'
 >;
 
-/** Throws QuorateError invalidRequest for an unknown type or verb. */
+/** Throws QuorateError invalidRequest for an unknown type or action. */
 export function toEventFilter({
   actor,
   action,

@@ -154,10 +154,7 @@ export function certificateHandlers({
   };
 }
 
-/**
- * A token with the role worker can get certificates only for workers, and one with the role manager
- * only managers. A certificate can be renewed only by its owner.
- */
+/** A join token obtains certificates only for its role, and only the owner can renew one. */
 function requireOwnIdentity(caller: Caller, { kind, name }: CertificateBody): void {
   if (caller.role !== 'admin' && caller.role !== kind) throw permissionDenied(caller, kind);
   if (caller.boundTo !== null && caller.boundTo !== name)
@@ -175,10 +172,7 @@ function requestedKey(publicKey: string): string {
   }
 }
 
-/**
- * A token alone is not enough for a manager's certificate, not even an admin's: the certificate
- * would outlive it, under the name of another machine.
- */
+/** Not even an admin token suffices: the certificate would outlive it under another's name. */
 function requireMember(
   replica: Replica,
   caller: Caller,

@@ -72,8 +72,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
         );
       }
       const { number } = replica.state.version;
-      // Without a newer version only the request is recorded: an older release may not know
-      // setVersion.
+      // Without a newer version, only audit the request: an older release may lack setVersion.
       const note: Command = {
         type: 'note',
         action: 'setVersion',
@@ -178,7 +177,7 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
     );
   for (const { server, recentlyActive } of status.progress)
     if (!recentlyActive)
-      warnings.push(`Manager ${replica.members.getName(server)} does not answer the leader.`);
+      warnings.push(`Manager ${replica.members.getName(server)} does not respond to the leader.`);
   const paused = listPauses(state);
   for (const { handler } of paused)
     warnings.push(

@@ -2,19 +2,13 @@ import { compareTimelines, formatTimeline, parseTimeline } from '../../../protoc
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 
-/**
- * A cursor is `TIMELINE:POSITION`: the end of a page in one timeline of the cluster. In another
- * timeline the same position can mean something else.
- */
+/** A cursor is `TIMELINE:POSITION`, because a position has a meaning only in its timeline. */
 
 /** Returns null after the last page. */
 export const formatCursor = ({ members }: Replica, position: string | null): string | null =>
   position === null ? null : `${formatTimeline(members.book.timeline)}:${position}`;
 
-/**
- * Returns the position of a cursor, or null for the beginning. `createExpiredError` creates the
- * error for a cursor of an old timeline.
- */
+/** The cursor's position, or null for the start. Throws if it is from another timeline. */
 export function parseCursor(
   { members }: Replica,
   cursor: string | undefined,
@@ -25,7 +19,7 @@ export function parseCursor(
   ) => QuorateError = cursorExpired,
 ): string | null {
   if (cursor === undefined) return null;
-  const { timeline: timeline } = members.book;
+  const { timeline } = members.book;
   const ours = formatTimeline(timeline);
   if (cursor.startsWith(`${ours}:`)) return cursor.slice(ours.length + 1);
   const [text = ''] = cursor.split(':', 1);

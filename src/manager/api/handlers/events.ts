@@ -17,10 +17,7 @@ const BATCH_SIZE = 500;
 /** A silent stream gets a heartbeat this often. */
 const HEARTBEAT_MS = 5000;
 
-/**
- * Streams the event log, on every manager with the state. Each reader has its own pace,
- * because unread events stay in the log.
- */
+/** Streams the event log. Each reader has its own pace, as unread events stay in the log. */
 export function eventHandlers({
   replica,
   clock,
@@ -105,20 +102,19 @@ export function eventHandlers({
   };
 }
 
-/** Where the stream begins. */
 function findStart(
   replica: Replica,
   { after, since }: QueryOf<'watchEvents'>,
   cursor: (position: EventPosition) => string,
 ): EventPosition {
-  const { revision, recorder: history, clockSegments } = replica.state;
-  const { begin } = history.all;
+  const { revision, recorder, clockSegments } = replica.state;
+  const { begin } = recorder.all;
   if (after === undefined)
     return since === undefined
       ? { revision: revision + 1, index: 0 }
-      : positionSince(history.all, toClusterTime(clockSegments, since), replica.finished);
+      : positionSince(recorder.all, toClusterTime(clockSegments, since), replica.finished);
   const position = parseCursor(replica, after, (timeline, ours, theirs) => {
-    const [seen, began] = [parsePosition(theirs), { revision: history.timelineStart, index: 0 }];
+    const [seen, began] = [parsePosition(theirs), { revision: recorder.timelineStart, index: 0 }];
     const text = `the cursor belongs to timeline ${timeline}, and this is timeline ${ours}: the cluster continued from an older state, so some events that this reader has seen may be undone`;
     return new CompactedError(
       `${text}. Continue after ${cursor(isBefore(seen, began) ? seen : began)}`,

@@ -5,6 +5,7 @@ import { stoppingError } from '../../replica/errors.js';
 import type { CallContext } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { requireDuration } from './task-options.js';
+import { fromProblem } from '../../shared/calls.js';
 
 /** Forwards a call to the leader. Rejects if it was forwarded already or no leader is known. */
 export async function forward<Name extends JsonRoute>(
@@ -31,11 +32,7 @@ export async function forward<Name extends JsonRoute>(
     case 'ok':
       return result.response;
     case 'rejected':
-      throw new QuorateError(
-        result.problem.code,
-        result.problem.detail,
-        result.problem.retryAfterMs ?? null,
-      );
+      throw fromProblem(result.problem);
     case 'unreachable':
       // A read, or a write that did not arrive, can be repeated.
       if (!result.sent || routes[name].method === 'GET')

@@ -23,7 +23,6 @@ import { taskHandlers } from './tasks.js';
 import { loginHandlers, tokenHandlers } from './tokens.js';
 import { workerHandlers } from './workers.js';
 
-/** Creates the functions of the API. */
 export function createHandlers(options: HandlersOptions): ApiHandlers {
   const local: ApiHandlers = {
     ...taskHandlers(options),

@@ -37,7 +37,6 @@ export interface TaskPage {
   readonly lastScannedAt: ClusterTime | null;
 }
 
-/** The sources of a list. */
 export interface ListSource {
   readonly storage: Storage;
   readonly live: () => ClusterState;
@@ -60,23 +59,17 @@ export const createListSource = (replica: Replica, clock: Clock): ListSource => 
 export interface TaskPageOptions {
   readonly filter: TaskQuery;
   readonly limit: number;
-  /** null for unfinished tasks by their submit, then finished ones newest first. */
+  /** Null: unfinished tasks in submission order, then finished ones newest first. */
   readonly order: 'newest' | 'oldest' | null;
 }
 
-/**
- * The limits for the search of one page: its time and its number of tasks. A filter with few
- * matches gives short pages with a cursor, not slow ones.
- */
+/** Limits per page, so that a rare filter gives short pages instead of slow ones. */
 const MAX_SEARCH_MS = 40;
 const MAX_CHECKED_TASKS = 4000;
 /** The longest time without a pause for other work. */
 const TIME_SLICE_MS = 5;
 
-/**
- * A page ends when it reaches this size. A thousand of the largest tasks would be a gigabyte, and
- * would delay heartbeats.
- */
+/** A thousand of the largest tasks would be a gigabyte, and would delay heartbeats. */
 const MAX_PAGE_BYTES = 4 << 20;
 /** The levels of a task's view around its input or result. */
 const VIEW_LEVELS = 4;
@@ -137,7 +130,6 @@ class Page {
     this.#sliceStartedAt = this.#startedAt;
   }
 
-  /** Whether one of the limits is reached. */
   get full(): boolean {
     return (
       this.tasks.length >= this.options.limit ||
@@ -197,10 +189,7 @@ async function scanUnfinished(
   let last = after;
   let group = -1;
   let ids: TaskId[] = [];
-  /**
-   * Adds the tasks of one group in order, because large tasks are stored after the others. Returns
-   * whether the page is full.
-   */
+  /** Adds one group, sorted, as large tasks are stored last. Returns whether the page is full. */
   const addToPage = (): boolean => {
     const unfinished: Task[] = [];
     for (const id of ids) {
@@ -255,7 +244,7 @@ async function scanFinished(
   const { storage, live } = source;
   const { filter, order } = page.options;
   const newest = order !== 'oldest';
-  const marks = filterHashes(filter);
+  const hashes = filterHashes(filter);
   const texts = toSearchTerms(filter.text);
   const lookup = (key: string): Uint8Array | undefined => storage.getState(key);
   let { seq } = position;
@@ -271,7 +260,7 @@ async function scanFinished(
     const head = finished.heads[index] as PackSummary;
     if (newest ? head.untilMs < filter.sinceMs : head.fromMs > filter.untilMs) return null;
     const last = (finished.heads[index + 1]?.first ?? state.finishedSeq + 1) - 1;
-    if (packMayMatch(head, filter, marks)) {
+    if (packMayMatch(head, filter, hashes)) {
       const record =
         finished.unflushed.get(head.first)?.encode() ?? lookup(finishedKey(head.first));
       const header = readPackHeader(finished, head.first, lookup);

@@ -160,7 +160,7 @@ async function readChunk(
     context,
   );
   if (typeof response === 'string') {
-    const missing = `node ${nodeId} does not answer: the output of attempt ${attempt.attempt} is not available now`;
+    const missing = `node ${nodeId} does not respond: the output of attempt ${attempt.attempt} is not available now`;
     if (result !== null) return readStoredTail(result, from, missing);
     // A lost node will not come back soon, so the reader continues with the next attempt.
     const isLost = (options.replica.state.nodes.get(nodeId)?.state ?? 'lost') === 'lost';

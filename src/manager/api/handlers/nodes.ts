@@ -64,9 +64,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
 
     getNode: async ({ params, query }) => {
       await untilConsistent(replica, query.consistency);
-      const node = replica.state.nodes.get(toNodeId(params.id));
-      if (node === undefined) throw nodeNotFound(params.id);
-      return toView(node);
+      return toView(requireNode(replica, params.id));
     },
 
     drainNode: ({ params }, { caller }) => setDraining(params.id, true, caller),

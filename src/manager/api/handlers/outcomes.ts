@@ -8,10 +8,7 @@ import type { Caller } from '../access/roles.js';
 export const getActor = (caller: Caller | null | undefined): string =>
   caller?.name ?? ANONYMOUS_ACTOR;
 
-/**
- * Proposes one command for a caller, and returns its outcome. Rejects if the caller's role does not
- * cover the command's target.
- */
+/** Proposes one command. Rejects if the caller's role does not cover the command's target. */
 export async function proposeOne(
   replica: Replica,
   command: Command,

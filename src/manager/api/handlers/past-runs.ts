@@ -11,10 +11,7 @@ import {
   type RunSamples,
 } from '../../../scheduler/estimate.js';
 
-/**
- * How many packs are read for all waiting tasks, and at most again for the task in question. PERF:
- * a pack takes some 200 us.
- */
+/** Packs read for all waiting tasks, and again for the target. PERF: about 200 us each. */
 const MAX_PACKS_READ = 20;
 
 /**
@@ -67,14 +64,14 @@ export function collectRuns(
     read(heads[index] as PackSummary, null);
   const sinceMs = coveredSince();
   const { run } = target.spec;
-  const mark = run.type === 'handler' ? handlerHash(run.name) : null;
+  const hash = run.type === 'handler' ? handlerHash(run.name) : null;
   const targetKey = similarityKey(target.spec);
   const enough = (): boolean =>
-    (runs.get(targetKey) ?? []).filter(({ startedMs: startedAt }) => startedAt >= coveredSince())
+    (runs.get(targetKey) ?? []).filter(({ startedMs }) => startedMs >= coveredSince())
       .length >= MIN_STARTS;
   for (let packs = 0; index >= purgedHeads && packs < MAX_PACKS_READ && !enough(); index--) {
     const head = heads[index] as PackSummary;
-    if (mark !== null && !hasHash(head, mark)) continue;
+    if (hash !== null && !hasHash(head, hash)) continue;
     read(head, targetKey);
     packs++;
   }
@@ -84,7 +81,7 @@ export function collectRuns(
     runs.set(
       key,
       group
-        .filter(({ startedMs: startedAt }) => startedAt >= from)
+        .filter(({ startedMs }) => startedMs >= from)
         .sort((a, b) => b.startedMs - a.startedMs),
     );
   }

@@ -6,10 +6,7 @@ import { untilConsistent, requireLeadership } from './reads.js';
 
 type Target = ResponseOf<'listTargets'>[number];
 
-/**
- * The targets for Prometheus. Only the leader responds, because Prometheus would drop all targets
- * after an empty list.
- */
+/** Only the leader responds, because Prometheus drops all targets after an empty list. */
 export function prometheusHandlers({
   replica,
   config,
@@ -29,8 +26,7 @@ export function prometheusHandlers({
           .map(({ api, name, labels }) =>
             toTarget(api, { cluster, component: 'manager', name }, labels),
           ),
-        // Lost nodes are included, because they need an alert. A node that was stopped is removed
-        // or draining.
+        // Lost nodes need an alert. A node stopped on purpose is removed or draining.
         ...nodes.flatMap(({ id, metrics, labels, state, draining }) =>
           metrics === null || (state === 'lost' && draining)
             ? []
@@ -41,10 +37,7 @@ export function prometheusHandlers({
   };
 }
 
-/**
- * `userLabels` are the labels of the node or manager. Prometheus rejects the whole response for one
- * invalid name, so they get a prefix, and other characters become `_`.
- */
+/** Sanitizes `userLabels`, because Prometheus rejects the whole response for one invalid name. */
 function toTarget(
   address: string,
   labels: { readonly [name: string]: string },

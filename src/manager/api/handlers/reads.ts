@@ -16,14 +16,12 @@ export function untilConsistent(
   replica: Replica,
   consistency: 'linearizable' | 'stale' | undefined,
 ): Promise<void> | undefined {
-  // A stale response can be old, but not wrong. A damaged or partly replaced state could miss tasks
-  // that exist.
+  // Stale may be old, but not wrong: a damaged or partly replaced state could lack tasks.
   return consistency === 'stale' && replica.repair === null && !replica.isReplacing
     ? undefined
     : replica.read();
 }
 
-/** The cluster of this manager and its timeline. */
 export const getClusterRef = ({ config, members }: Replica): ClusterRef => ({
   id: config.clusterId,
   timeline: formatTimeline(members.book.timeline),

@@ -12,10 +12,7 @@ const ITEM_OVERHEAD = 64;
 
 type Reported = RequestInput<'reportNode'>['body']['items'][number];
 
-/**
- * Splits a report into commands. A value that cannot be stored (too deep, too large, 1e999) is
- * dropped, and the error of the result says so.
- */
+/** Splits a report into commands. Unstorable values (too deep or large, 1e999) become errors. */
 export function splitReport(
   items: readonly Reported[],
   maxValueBytes: number,

@@ -59,7 +59,8 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       if (outcome.code !== 'stale' || tries === MAX_TRIES) throw unexpected(outcome);
     }
   };
-  const COMMAND_BYTES = 256;
+  const getView = (id: string, caller: Caller | null | undefined): ScheduleView => toView(replica.state.clockSegments, requireSchedule(id), UPCOMING_COUNT, caller);
+const COMMAND_BYTES = 256;
 
   return {
     listSchedules: async ({ query }, { caller }) => {
@@ -85,12 +86,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
 
     getSchedule: async ({ params, query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
-      return toView(
-        replica.state.clockSegments,
-        requireSchedule(params.id),
-        UPCOMING_COUNT,
-        caller,
-      );
+      return getView(params.id, caller);
     },
 
     upsertSchedule: async ({ body }, { caller = null }) => {
@@ -111,7 +107,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
         schedule: { id, trigger, overlap, catchUp, task },
         dueAt: firstDue(replica, id, trigger),
       }));
-      return toView(replica.state.clockSegments, requireSchedule(id), UPCOMING_COUNT, caller);
+      return getView(id, caller);
     },
 
     removeSchedule: async ({ params }, { caller }) => {
@@ -127,12 +123,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
         type: 'pauseSchedule',
         id: scheduleId(params.id),
       }));
-      return toView(
-        replica.state.clockSegments,
-        requireSchedule(params.id),
-        UPCOMING_COUNT,
-        caller,
-      );
+      return getView(params.id, caller);
     },
 
     resumeSchedule: async ({ params }, { caller = null }) => {
@@ -141,11 +132,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
         // The clock may have been set back, but the last due time must not repeat.
         const nowMs = Math.max(
           lastDueAt ?? 0,
-          toTriggerTime(
-            trigger,
-            replica.state.clockSegments,
-            requireLeadership(replica).time.nowMs(),
-          ),
+          getTriggerTime(replica, trigger),
         );
         return {
           type: 'resumeSchedule',
@@ -154,15 +141,12 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
           dueAt: dueAt === null ? null : checkTrigger(() => nextOccurrence(trigger, nowMs, dueAt)),
         };
       });
-      return toView(
-        replica.state.clockSegments,
-        requireSchedule(params.id),
-        UPCOMING_COUNT,
-        caller,
-      );
+      return getView(params.id, caller);
     },
   };
 }
+
+const getTriggerTime = (replica: Replica, trigger: Trigger): number => toTriggerTime(trigger, replica.state.clockSegments, requireLeadership(replica).time.nowMs());
 
 const invalidField = (field: string, text: string): QuorateError =>
   new QuorateError('invalidRequest', `schedule.${field}: ${text}`);
@@ -209,11 +193,7 @@ function parseTrigger({ cron, timeZone, every, at }: ScheduleBody): Trigger {
 function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | null {
   const existing = replica.state.schedules.get(id);
   if (existing !== undefined && sameJson(existing.trigger, trigger)) return null;
-  const nowMs = toTriggerTime(
-    trigger,
-    replica.state.clockSegments,
-    requireLeadership(replica).time.nowMs(),
-  );
+  const nowMs = getTriggerTime(replica, trigger);
   const first = checkTrigger(() => nextOccurrence(trigger, nowMs, nowMs));
   if (first !== null) return first;
   if (trigger.type === 'cron')
@@ -245,21 +225,8 @@ function toView(
   next: number,
   caller: Caller | null | undefined,
 ): ScheduleView {
-  const {
-    id,
-    trigger,
-    overlap,
-    catchUp,
-    paused,
-    lastDueAt,
-    lastTaskId,
-    submitted,
-    skipped,
-    missedRuns,
-    createdAt,
-    revision,
-    task,
-  } = schedule;
+  const { id, trigger, overlap, catchUp, paused, createdAt, revision, task } = schedule;
+const { lastDueAt, lastTaskId, submitted, skipped, missedRuns } = schedule;
   const dueDate = (ms: number): number =>
     trigger.type === 'every' ? toWallTime(clockSegments, ms) : ms;
   return {

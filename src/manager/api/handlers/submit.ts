@@ -58,10 +58,7 @@ export async function submitOne(
   return result;
 }
 
-/**
- * Submits tasks, and returns a result for each in order. Rejects only if none of them could be
- * proposed, or none fits into the state.
- */
+/** Returns a result per task, in order. Rejects only if none was proposed or fits the state. */
 export async function submitMany(
   deps: SubmitDeps,
   requests: readonly TaskRequest[],
@@ -137,7 +134,7 @@ function throwIfAllFull(results: readonly SubmitResult[]): void {
     throw new QuorateError('stateFull', detail, STATE_FULL_RETRY_MS);
 }
 
-/** The request must have passed checked(). */
+/** The request must have passed `validateTask`. */
 export const toTaskSpec = (
   { state }: Replica,
   request: TaskRequest,
@@ -194,10 +191,7 @@ export function validateTask(
     : { code: 'invalidRequest', detail: `task ${id}: ${validationError}` };
 }
 
-/**
- * Checks what the schema cannot. Otherwise such a task would fail only on a worker, or wait for
- * ever. PERF: a few short loops.
- */
+/** Checks what the schema cannot. Such a task would fail only on a worker, or wait forever. */
 function validateSemantics(request: TaskRequest): string | null {
   const validationError = validateTaskOptions(request);
   if (validationError !== null) return validationError;
@@ -252,13 +246,7 @@ const pending = (id: TaskId): SubmitResult => ({
   revision: 0,
   error: null,
 });
-const rejected = (id: TaskId, { code, detail }: Rejection): SubmitResult => ({
-  id,
-  state: null,
-  existing: false,
-  revision: 0,
-  error: { code, detail },
-});
+const rejected = (id: TaskId, { code, detail }: Rejection): SubmitResult => ({ ...pending(id), error: { code, detail } });
 
 function toResult(id: TaskId, outcome: Outcome | undefined): SubmitResult {
   switch (outcome?.code) {

@@ -90,10 +90,10 @@ function parseUnique(value: NonNullable<TaskRequest['unique']> | null): Unique |
   if (value === null) return null;
   const {
     key,
-    ttl: time = 0,
+    ttl = 0,
     onConflict = 'reject',
   } = typeof value === 'string' ? { key: value } : value;
-  return { key, ttl: toMilliseconds(time), onConflict };
+  return { key, ttl: toMilliseconds(ttl), onConflict };
 }
 
 /** Numbers have been checked by the schema. */

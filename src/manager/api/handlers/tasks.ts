@@ -2,7 +2,7 @@ import { taskId as toTaskId } from '../../../model/ids.js';
 import { FINISHED } from '../../../model/model.js';
 import { toWallTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
-import { type TaskSnapshot as View, taskView } from '../../../cluster/queries/views.js';
+import { type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskView } from '../../../protocol/schemas.js';
 import { explain } from '../../../scheduler/explain.js';
@@ -39,7 +39,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
   };
   const listSource = createListSource(replica, clock);
   const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
-  const toView = (caller: Caller | null | undefined, view: View): TaskView =>
+  const toView = (caller: Caller | null | undefined, view: TaskSnapshot): TaskView =>
     taskWithDates(redactFor(caller, view), replica.state.clockSegments) as TaskView;
   return {
     submitTasks: async ({ body }, { caller = null }) =>
@@ -50,17 +50,16 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     listTasks: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const { queuedSeq } = replica.state;
-      // The order of a page comes from the disk, so the state is flushed first. A stale list can
-      // miss the newest tasks.
+      // A page's order comes from disk, so flush first. A stale list can miss the newest tasks.
       if (query.consistency !== 'stale') await replica.flush();
-      const wanted = {
+      const pageOptions = {
         filter: taskFilter(query, replica.state.clockSegments),
         limit: query.limit ?? DEFAULT_PAGE_SIZE,
         order: query.order ?? null,
       };
       const { tasks, next, lastScannedAt } = await readTaskPage(
         listSource,
-        wanted,
+        pageOptions,
         parseCursor(replica, query.cursor),
         queuedSeq,
       );
@@ -136,8 +135,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
 
     explainTask: async ({ params }) => {
       await replica.read();
-      // Another manager may have become the leader meanwhile. The state is still current, but the
-      // connections of workers are not known here.
+      // If leadership has moved meanwhile, the state is current but connections are unknown.
       const { leadership } = replica;
       const task = requireTask(replica, params.id);
       return explain(replica.state, task, {

@@ -73,10 +73,8 @@ export function tokenHandlers({
         );
       const { text, token } = newToken(
         random,
-        {
-          clusterId: config.clusterId,
-          authority: newestCaFingerprint(getTrustedCas(replica, keyring)),
-        },
+        { clusterId: config.clusterId,
+          authority: newestCaFingerprint(getTrustedCas(replica, keyring)) },
         {
           name,
           role,
@@ -117,10 +115,7 @@ const toView = ({ id, name, role, createdAt, expiresAt, labels }: JoinToken): To
 const LOGIN_TTL_MS = 86_400_000;
 const COMMAND_BYTES = 256;
 
-/**
- * The events name the token but no actor, so that a read-only caller cannot fill the long-lived
- * part of the audit log.
- */
+/** Login events have no actor, so that a read-only caller cannot fill the long-lived audit log. */
 export function loginHandlers({
   replica,
   random,

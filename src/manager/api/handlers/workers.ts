@@ -61,8 +61,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         ...(credential === null ? {} : { credential }),
         ...(body.session === undefined ? {} : { session: toSession(body.session) }),
       };
-      // Checked here too, so that a stranger's request does not return the owner's assignments
-      // below.
+      // Checked here too, so that a stranger cannot release the owner's assignments below.
       const rejection =
         credential?.key === null
           ? checkClaim(replica.state, command.nodeId, credential, replica.state.nowMs)
@@ -79,8 +78,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
           'nodeConflict',
           `another connected worker serves node ${body.id}: register under another id`,
         );
-      // The worker has restarted. Assignments that its earlier process never received must not cost
-      // a try.
+      // After a worker restart, assignments that it never received must not cost an attempt.
       const releases =
         holder === undefined ||
         holder.incarnation === body.incarnation ||

@@ -17,10 +17,7 @@ export async function reauthorize(request: FastifyRequest): Promise<void> {
   await (request as Admitted).authorize?.();
 }
 
-/**
- * Checks the caller of each request before the body is read, and again afterwards, because a client
- * can delay its body for minutes.
- */
+/** Authorizes before and after the body is read, because a client can delay it for minutes. */
 export function admitRequests(app: FastifyInstance, authorizer: Authorizer | null): void {
   app.decorateRequest('caller', null);
   app.decorateRequest('authorize', null);
@@ -53,10 +50,7 @@ function admit(request: Admitted, done: HookHandlerDoneFunction): void {
   }
 }
 
-/**
- * The role that a request needs. Routes outside of the table define it themselves, and the default
- * is admin. Unknown paths are no secret.
- */
+/** Routes outside the table declare their role, by default admin. Unknown paths are no secret. */
 function getRequiredRole({ is404, routeOptions }: FastifyRequest): RequiredRole {
   if (is404) return 'anybody';
   const { name, need: requiredRole } = (routeOptions.config ?? {}) as {

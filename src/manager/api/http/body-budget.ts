@@ -4,10 +4,7 @@ import { QuorateError } from '../../../protocol/errors.js';
 
 /** How many of the largest bodies can be in memory at once. */
 export const MAX_FULL_SIZE_BODIES = 8;
-/**
- * PERF: a body whose length has at most this many digits is not counted. For all connections
- * together these are at most 200 MB.
- */
+/** PERF: a content-length of up to this many digits is not counted: at most 200 MB in total. */
 const MAX_UNCOUNTED_DIGITS = 4;
 const RETRY_MS = 500;
 

@@ -84,7 +84,6 @@ export class Connections {
     }
   }
 
-  /** Call it for each request. */
   onRequest(request: IncomingMessage, response: ServerResponse): void {
     if (this.#unused.size > 0) this.#unused.delete(request.socket);
     this.#lastResponses.set(request.socket, response);
@@ -99,7 +98,6 @@ export class Connections {
     for (const socket of this.#all) socket.destroy();
   }
 
-  /** Closes the connections that had no request yet. */
   destroyUnused(): void {
     for (const socket of this.#unused) socket.destroy();
   }

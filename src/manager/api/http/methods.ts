@@ -64,10 +64,7 @@ export function registerFallbacks(app: FastifyInstance, replies: Replies): void 
   });
 }
 
-/**
- * Returns the allowed methods of a path, or null if it is unknown. Needed for methods that fastify
- * does not route, such as those of WebDAV.
- */
+/** Null for an unknown path. Needed for methods that fastify does not route, such as WebDAV's. */
 function findAllowedMethods(url: string): string | null {
   const [path] = url.split('?', 1) as [string];
   for (const [pattern, methods] of METHODS_BY_PATH) {

@@ -5,10 +5,7 @@ import { type RouteName, routes } from '../../../protocol/routes.js';
 import { ProblemSchema } from '../../../protocol/schemas.js';
 import { compileValidator } from './validate.js';
 
-/**
- * Serves /v1/openapi.json, which follows from the registered routes. Responses are listed only
- * here, because fastify would compile their schemas.
- */
+/** Serves /v1/openapi.json. Responses are listed only here, or fastify would compile them. */
 export async function registerOpenApi(
   app: FastifyInstance,
   { version }: { readonly version: string },
@@ -82,10 +79,7 @@ interface Page {
   };
 }
 
-/**
- * Replaces the body schemas of the plugin, which marks every body as required, and drops the
- * patterns of property names.
- */
+/** Replaces the plugin's body schemas, which are all required and lack property name patterns. */
 function withOwnBodies(page: Page): Page {
   for (const [name, { body }] of Object.entries(contracts) as [RouteName, Contract][]) {
     const operation =

@@ -32,10 +32,7 @@ export class ParseBudget {
     this.#maxBytes = maxBytes;
   }
 
-  /**
-   * Reserves heap for parsing `json`. Returns the amount, which the caller must release, or the
-   * error `overloaded` or `bodyTooLarge`.
-   */
+  /** Returns the reserved bytes, which the caller must release, or `overloaded`/`bodyTooLarge`. */
   reserve(json: Uint8Array): number | QuorateError {
     const worst = json.length * MAX_EXPANSION;
     // PERF: the text is scanned only when space is scarce.

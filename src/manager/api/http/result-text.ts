@@ -1,9 +1,6 @@
 import type { SubmitResult } from '../../../protocol/schemas.js';
 
-/**
- * The JSON of a response. PERF: that of a submit is built without JSON.stringify, because ids
- * (ID_PATTERN) and states need no escaping.
- */
+/** PERF: submit results skip JSON.stringify, as ids (ID_PATTERN) and states need no escaping. */
 export function serializeResponse(route: string, response: unknown): string {
   if (route !== 'submitTasks') return JSON.stringify(response);
   if (!('results' in (response as object))) return serializeResult(response as SubmitResult);

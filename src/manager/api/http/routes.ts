@@ -43,8 +43,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
       config: { name },
       schema: toRouteSchema(route.summary, contract),
       validatorCompiler: ({ httpPart }) => createValidator(contract, httpPart),
-      // PERF: does not return the reply, because fastify would then watch it with `finished` (3 us
-      // of 45).
+      // PERF: if the reply were returned, fastify would watch it with `finished` (3 us of 45).
       handler: (request, reply) => {
         const context = new RequestContext(
           request.headers[FORWARDED_HEADER] === '1',
@@ -114,8 +113,7 @@ async function submitStream(
       replies.toProblem(error) ?? problem('internal', 'something unexpected happened'),
   });
   try {
-    // The first batch decides the status, so that a cluster without a leader returns 503 and not a
-    // stream of errors.
+    // The first batch decides the status: without a leader that is 503, not a stream of errors.
     let chunk = await results.next();
     reply.hijack();
     reply.raw.writeHead(200, { 'content-type': 'application/x-ndjson' });

@@ -65,10 +65,7 @@ export interface HttpServer {
   close(graceMs?: number): Promise<void>;
 }
 
-/**
- * Serves the API over HTTP/1.1. A request passes the host check, the authorizer, the budget for
- * bodies, the parser and the schemas of its route, and then reaches its handler.
- */
+/** Serves the API: host check, authorizer, body budget, parser, validation, then the handler. */
 export async function createHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { handlers, limits, logger, clock } = options;
   const replies = new Replies(logger, clock, limits.maxBodyBytes);
@@ -156,8 +153,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   const reauthorization = reauthorizePeriodically(clock, inFlight, (context) =>
     reauthorize(context.reply.request).catch((error: unknown) => {
       if (!inFlight.has(context)) return;
-      // A long poll gets the error. A stream is cut off, and its reader gets the error when it
-      // reconnects.
+      // A long poll gets the error. A stream is cut off, and gets it on reconnecting.
       replies.fail(error, context.reply.request, context.reply);
       context.abort();
     }),
@@ -207,9 +203,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
         app.server.closeIdleConnections();
         await Promise.race([
           done,
-          new Promise<void>((resolve) => {
-            clock.after(20, resolve);
-          }),
+          new Promise<void>((resolve) => clock.after(20, resolve)),
         ]);
       }
       connections.destroyAll();

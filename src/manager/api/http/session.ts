@@ -6,6 +6,7 @@ import { loginHeader } from '../../keys/login.js';
 import type { Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 import type { CallContext, ApiHandlers } from '../api.js';
+import { NO_INPUT } from '../../shared/calls.js';
 
 /** A browser logs in with POST and `{"token": ...}`, and out with DELETE. */
 export const SESSION_PATH = '/session';
@@ -35,7 +36,6 @@ function readLoginCookie(cookie: string, cluster: string): string | undefined {
   return credential === undefined || credential === '' ? undefined : loginHeader(credential);
 }
 
-const NO_INPUT = { params: {}, query: {}, body: null } as const;
 const createContext = (caller: Caller): CallContext => ({
   forwarded: false,
   signal: new AbortController().signal,
@@ -96,10 +96,7 @@ export function registerSession(
   });
 }
 
-/**
- * Resolves only when the request's cookie is no longer valid. The host check has rejected requests
- * of other pages, so no `origin` is required.
- */
+/** Resolves once the cookie is invalid. Needs no `origin`: the host check rejects other pages. */
 async function logOut(
   { headers, raw }: FastifyRequest,
   handlers: ApiHandlers,

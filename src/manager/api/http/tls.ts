@@ -11,10 +11,7 @@ import { PROBLEM_TYPE } from './errors.js';
 
 export interface ServerTls {
   readonly ring: Keyring;
-  /**
-   * A certificate from another CA, for browsers. Clients that know the cluster's CA
-   * request the other one by its server name.
-   */
+  /** A certificate from another CA, for browsers. Our clients select the cluster's by SNI. */
   readonly own: PemFiles | null;
   /** The base URL of this manager. */
   readonly address: string;
@@ -40,10 +37,7 @@ const HANDSHAKE = 22;
 /** The most connections that have not sent a byte yet. The oldest is closed for a new one. */
 const MAX_SILENT_CONNECTIONS = 1000;
 
-/**
- * Rejects a request in plain HTTP with an error in plain HTTP, because its sender would otherwise
- * only see a closed connection. Returns a function that closes the connections without any data.
- */
+/** Gives plain HTTP requests a readable error. The returned function closes silent connections. */
 export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: Clock): () => void {
   const silent = new Set<Socket>();
   const accept = server.listeners('connection') as ((socket: Socket) => void)[];

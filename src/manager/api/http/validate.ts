@@ -7,10 +7,7 @@ export type Validator = (value: unknown) => string | null;
 /** Limits the time of JSON.parse. Handlers allow far fewer levels in a task. */
 export const MAX_TEXT_DEPTH = 1000;
 
-/**
- * PERF: the compiled check of typebox takes 0.8 us for a task of 360 bytes. The explanation is
- * computed only for an invalid value.
- */
+/** PERF: the compiled check takes 0.8 us for a 360-byte task. Only failures are explained. */
 export function compileValidator(
   schema: TSchema,
   where: 'body' | 'query' | 'path' | 'task',
@@ -126,16 +123,16 @@ function objectMismatch(
   if (names.length > (schema.maxProperties ?? Infinity))
     return { path, text: `expected at most ${schema.maxProperties} fields, got ${names.length}` };
   for (const name of names) {
-    const index = `${path}.${name.slice(0, 128)}`;
+    const fieldPath = `${path}.${name.slice(0, 128)}`;
     const own = Object.hasOwn(known, name)
       ? known[name]
       : patterns.find(([pattern]) => new RegExp(pattern).test(name))?.[1];
     if (own !== undefined) {
-      const found = value[name] === undefined ? null : mismatch(own, value[name], index);
+      const found = value[name] === undefined ? null : mismatch(own, value[name], fieldPath);
       if (found !== null) return found;
     } else if (schema.additionalProperties === false) {
       return {
-        path: index,
+        path: fieldPath,
         text:
           patterns.length > 0
             ? `the name does not match ${patterns[0]?.[0]}`
@@ -231,10 +228,7 @@ function show(value: unknown): string {
   return text.length > 80 ? `${text.slice(0, 76)}..."` : text;
 }
 
-/**
- * Returns whether JSON text nests at most `maxDepth` levels. Checked before large texts are parsed,
- * because JSON.parse takes 7 s for 32 MiB of open brackets.
- */
+/** Checked before parsing large texts: JSON.parse takes 7 s for 32 MiB of open brackets. */
 export function isWithinDepth(text: string, maxDepth = MAX_TEXT_DEPTH): boolean {
   let depth = 0;
   for (let index = 0; index < text.length; index += 1) {

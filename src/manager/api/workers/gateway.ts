@@ -27,7 +27,7 @@ export interface GatewayOptions {
   readonly checkCluster: (cluster: ClusterRef) => void;
   /** The identity for forwarding heartbeats. Defaults to that of one of the workers. */
   readonly self?: Caller | null;
-  /** Who leads, as this manager knows it now. `ready`: it leads itself, and takes registrations. */
+  /** The current leader. `ready` means that this manager leads and accepts registrations. */
   readonly leader: () => LeaderInfo;
   /** Called repeatedly for each node whose worker awaits an invitation to register. */
   readonly onWaiting: (nodeId: string) => void;
@@ -38,7 +38,6 @@ export interface GatewayOptions {
     caller: Caller | null,
   ) => Promise<AsyncIterable<AssignmentUpdate>>;
   readonly isWitness?: boolean;
-  /** What this manager asks the workers. */
   readonly workerRequests: WorkerRequests;
   readonly limits: { readonly maxBodyBytes: number; readonly maxWorkers: number };
   readonly clock: Clock;
@@ -49,10 +48,7 @@ export interface GatewayOptions {
 const LEADER_POLL_MS = 20;
 /** Connections notified of a new leader per event loop iteration, which takes 2 ms. */
 const NOTIFY_BATCH_SIZE = 200;
-/**
- * At most this many workers are invited or registering. More would block the event loop. With
- * fewer, a busy leader needs many round trips for a large fleet.
- */
+/** Workers invited or registering. More would block the event loop; fewer cost round trips. */
 export const MAX_INVITED = 1024;
 /** An invited worker that has not registered by then (it may be busy) yields to the next. */
 const INVITATION_TTL_MS = 250;
@@ -68,12 +64,12 @@ type UpdateStream = AsyncIterable<AssignmentUpdate> & { confirms?: boolean; rece
 interface Connection {
   readonly socket: Socket;
   readonly peer: RemotePeer;
-  /** The streams that are open, by the worker's number. */
+  /** Open streams by request id. */
   readonly streams: Map<number, AbortController>;
   /** The stream of each unacknowledged update, oldest first. `confirmed` counts earlier ones. */
   readonly sent: UpdateStream[];
   confirmed: number;
-  /** Calls that are not answered yet. */
+  /** The number of calls in progress. */
   calls: number;
   /** The term in which a worker registered over this connection. */
   registeredTerm: number;
@@ -95,17 +91,14 @@ export interface AcceptedConnection {
   closed(): void;
 }
 
-/**
- * The managers' end of the workers' connections. A new leader invites the workers whose connections
- * it holds, some at a time; each registers over the connection that is there.
- */
+/** The manager's end of worker connections. A new leader invites workers to register in batches. */
 export class WorkerGateway {
   readonly #options: GatewayOptions;
   readonly #clock: Clock;
   readonly #log: LimitedLog;
   readonly #validators = new Map<WorkerRoute, Validator>();
   readonly #connections = new Set<Connection>();
-  /** Connections that must still be told who leads. */
+  /** Connections not yet notified of the current leader. */
   readonly #waiting = new Set<Connection>();
   readonly #invited = new Map<Connection, number>();
   /** Registrations in progress. They count against MAX_INVITED however long they take. */
@@ -247,7 +240,7 @@ export class WorkerGateway {
   }
 
   #disconnect({ socket }: Connection, reason: string): void {
-    this.#log.log('line', 'warn', `a worker connection was closed: ${reason}`);
+    this.#log.log('disconnect', 'warn', `a worker connection was closed: ${reason}`);
     socket.close();
   }
 
@@ -264,17 +257,13 @@ export class WorkerGateway {
     if (this.#leader.ready && connection.registeredTerm !== this.#leader.term) {
       this.#waiting.add(connection);
       this.#notifyBatch();
-      // It is not its turn yet. Without a response it would give up the connection, and stand at
-      // the end of the queue with a new one.
+      // Still queued. Without a response the worker would reconnect and lose its position.
       if (this.#waiting.has(connection))
         connection.socket.send(JSON.stringify({ leader: { ...this.#leader, ready: false } }));
     } else connection.socket.send(JSON.stringify({ leader: this.#leader }));
   }
 
-  /**
-   * Called only when the node of a connection changes, because a worker that lost its node to
-   * another one keeps naming it until it ends.
-   */
+  /** Called only on a change, because a worker that has lost its node keeps naming it. */
   #bindNode(connection: Connection, node: string): void {
     requireOwnNode(connection.peer.caller, node);
     const { workerRequests } = this.#options;
@@ -312,7 +301,7 @@ export class WorkerGateway {
     this.#clock.after(HEARTBEAT_BATCH_MS, () => {
       const heartbeats = this.#heartbeats;
       this.#heartbeats = [];
-      // Without a leader nobody counts silence either.
+      // Errors are ignored: without a leader no lease expires.
       this.#options.handlers
         .heartbeatNodes(
           { params: {}, query: {}, body: { heartbeats } },
@@ -364,10 +353,7 @@ export class WorkerGateway {
     }
   }
 
-  /**
-   * Closes the connection if the worker's token was revoked or its CA removed. The
-   * worker learns the reason when it reconnects.
-   */
+  /** Disconnects a worker with revoked credentials. It gets the reason when it reconnects. */
   async #recheck(connection: Connection): Promise<void> {
     try {
       await connection.peer.admit?.();
@@ -379,8 +365,7 @@ export class WorkerGateway {
 
   #registered(connection: Connection): void {
     connection.registeredTerm = this.#leader.term;
-    // The worker registered without an invitation, and may still believe that this leader is not
-    // ready.
+    // The worker registered uninvited, and may still believe that this leader is not ready.
     if (this.#waiting.delete(connection))
       connection.socket.send(JSON.stringify({ leader: this.#leader }));
   }
@@ -407,12 +392,10 @@ export class WorkerGateway {
       for await (const update of updates) {
         if (signal.aborted) return;
         connection.sent.push(updates);
-        // A slow reader gets the next update when it has taken this one: what happens meanwhile is
-        // one change.
+        // Back-pressure: changes made while this update is being sent are merged into the next.
         await new Promise<void>((resolve) => {
           connection.socket.send(`{"id":${id},"update":${serializeUpdate(update)}}`, resolve);
-          // PERF: a task waits for it. A response that comes out of the same batch shares the
-          // system call.
+          // PERF: flush now, unless a response from the same batch can share the system call.
           if (connection.calls === 0) connection.socket.flush?.();
         });
       }
@@ -440,7 +423,7 @@ function confirm(connection: Connection, ack: number): void {
   for (const updates of connection.sent.splice(0, more)) updates.received?.();
 }
 
-/** Nobody aborts a call on a connection: it is short, and what it has written stays written. */
+/** Calls on a connection are never aborted: they are short, and their writes stay committed. */
 const NEVER = new AbortController().signal;
 const createContext = (caller: Caller | null): CallContext => ({
   forwarded: false,

@@ -9,8 +9,9 @@ import type { Caller } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
 import { checkWorkerCluster } from '../handlers/check-cluster.js';
 import type { HandlersOptions } from '../handlers/options.js';
+import { fromProblem } from '../../shared/calls.js';
 
-/** What a worker's connection needs of its manager beside the API's handlers. */
+/** The gateway's dependencies other than the API handlers. */
 export interface GatewaySource {
   readonly isWitness: boolean;
   /** Throws a QuorateError if the worker belongs elsewhere. */
@@ -53,11 +54,7 @@ export function createGatewaySource(
       });
       if (opened.kind === 'ok') return opened.lines;
       if (opened.kind === 'rejected')
-        throw new QuorateError(
-          opened.problem.code,
-          opened.problem.detail,
-          opened.problem.retryAfterMs ?? null,
-        );
+        throw fromProblem(opened.problem);
       throw new QuorateError(
         'noLeader',
         `manager ${leader.name} leads, but did not respond (${opened.reason})`,

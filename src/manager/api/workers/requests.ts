@@ -7,10 +7,7 @@ import {
 } from '../../../protocol/log-schemas.js';
 import { compileValidator } from '../http/validate.js';
 
-/**
- * unconnected: no connection to the node is open here. silent: its worker does not respond in time,
- * perhaps because a handler holds its main loop.
- */
+/** `unconnected`: no connection here. `silent`: timed out, perhaps blocked by a handler. */
 export type NoResponse = 'unconnected' | 'silent';
 
 interface PendingRequest {
@@ -39,9 +36,9 @@ export class WorkerRequests {
     const socket = this.#sockets.get(nodeId);
     if (socket === undefined) return Promise.resolve('unconnected');
     return new Promise((resolve) => {
-      const ask = ++this.#lastId;
+      const requestId = ++this.#lastId;
       const settle = (response: LogResponse | NoResponse): void => {
-        this.#pending.delete(ask);
+        this.#pending.delete(requestId);
         timer.cancel();
         signal.removeEventListener('abort', giveUp);
         resolve(response);
@@ -49,8 +46,8 @@ export class WorkerRequests {
       const giveUp = (): void => settle('silent');
       const timer = this.#clock.after(log.waitMs + RESPONSE_GRACE_MS, giveUp);
       signal.addEventListener('abort', giveUp);
-      this.#pending.set(ask, { socket, timer, settle });
-      socket.send(JSON.stringify({ requestId: ask, log } satisfies ManagerRequest));
+      this.#pending.set(requestId, { socket, timer, settle });
+      socket.send(JSON.stringify({ requestId, log } satisfies ManagerRequest));
     });
   }
 

@@ -16,11 +16,7 @@ export interface UpgradeOptions {
   readonly maxMessageBytes: number;
 }
 
-/**
- * Accepts the workers' connections at WORKER_CONNECT_PATH of the API's port. A request that asks
- * for another protocol (curl offers HTTP/2 with --http2) is answered as if it had not asked, as RFC
- * 9110, section 7.8 allows.
- */
+/** Accepts workers' WebSockets. Ignores other upgrades, as of curl --http2 (RFC 9110, 7.8). */
 export function acceptWorkerConnections(
   server: Server,
   gateway: WorkerGateway,
@@ -82,8 +78,7 @@ export function acceptWorkerConnections(
       const connection = gateway.accept(
         {
           send: (text, written) => {
-            // PERF: a response and the assignments that follow from it leave in one system call,
-            // before the next requests are read.
+            // PERF: a response and the resulting assignments share one system call.
             if (!corked) {
               corked = true;
               socket.cork();

@@ -6,7 +6,7 @@ const HOUR_MS = 3_600_000;
 /** A disk with a smaller share of free space is reported. */
 const MIN_FREE_DISK_SHARE = 0.1;
 /** The end of a warning that is left out, because silent managers have their own entry. */
-const UNRESPONSIVE_WARNING = 'does not answer the leader.';
+const UNRESPONSIVE_WARNING = 'does not respond to the leader.';
 
 /** A group of similar tasks that no node can run. */
 export interface UnschedulableGroup {
@@ -25,7 +25,7 @@ const NO_GROUPS = { listed: [], more: 0 };
 
 /** Lists the problems that need a person, worst first. */
 export function computeAlerts(
-  { cluster, managers, nodes, finished: finished }: Omit<Overview, 'alerts'>,
+  { cluster, managers, nodes, finished }: Omit<Overview, 'alerts'>,
   stuck: { readonly listed: readonly UnschedulableGroup[]; readonly more: number } = NO_GROUPS,
 ): Overview['alerts'] {
   const alerts: Overview['alerts'] = [];

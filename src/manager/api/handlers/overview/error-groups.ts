@@ -9,10 +9,7 @@ const VARIABLE_PARTS =
 
 export const normalizeError = (text: string): string => text.replace(VARIABLE_PARTS, '…');
 
-/**
- * What a failed task ran, and why it failed. `cause` is not generalized, because exit codes and
- * signals must stay different.
- */
+/** What a task ran and why it failed. `cause` is not normalized, so exit codes stay distinct. */
 export function describeFailure({ run, result, attempts }: TaskSnapshot): {
   readonly what: string;
   readonly cause: string;

@@ -26,7 +26,7 @@ export class FinishedCounts {
   /** The counted tasks: first <= finishedSeq <= last. Infinity before the first call. */
   #first = 1;
   #last = Number.POSITIVE_INFINITY;
-  /** The offset of the date under which they were counted. */
+  /** The wall clock offset with which they were counted. */
   #offsetMs = 0;
 
   read(state: ClusterState, lookup: RecordLookup, nowMs: WallTime): Overview['finished'] {

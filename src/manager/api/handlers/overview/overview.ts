@@ -12,6 +12,7 @@ import { managerHandlers } from '../managers.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
 import { MAX_LISTED_GROUPS, type UnschedulableGroup, computeAlerts } from './alerts.js';
+import { NO_INPUT } from '../../../shared/calls.js';
 
 /** The overview is computed at most this often, for any number of readers. */
 const CACHE_TTL_MS = 500;
@@ -24,7 +25,7 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
 
   const compute = async (context: Parameters<ApiHandlers['getOverview']>[1]): Promise<Overview> => {
     const managers = replica.isLeader
-      ? (await listManagers({ params: {}, query: {}, body: null }, context)).managers
+      ? (await listManagers(NO_INPUT, context)).managers
       : null;
     const { state } = replica;
     const at = replica.dateMs();
@@ -52,10 +53,7 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
 /** PERF: each kind of task is compared with every node. */
 const MAX_CLASSES = 100;
 
-/**
- * Finds waiting tasks that no node could run even if it were empty, the largest groups first.
- * `more` is the number of groups that are left out.
- */
+/** Tasks that no node could run even if empty, largest groups first. `more` counts the rest. */
 export function findUnschedulable(state: ClusterState): {
   readonly listed: readonly UnschedulableGroup[];
   readonly more: number;

@@ -185,8 +185,10 @@ export async function startManager(
       config.limits.maxReserveBytes,
       clock,
       logger,
-      { backlogBytes: () => (running ? backlogBytes(replica.state) : 0),
-        compactor: opened.compactor },
+      {
+        backlogBytes: () => (running ? backlogBytes(replica.state) : 0),
+        compactor: opened.compactor,
+      },
     );
     await disk.start();
     closers.push(() => disk.close());

@@ -227,7 +227,11 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   register(leaderCounts.waitSeconds);
   register(leaderCounts.runSeconds);
-  counter('nodes_lost_total', 'Nodes that this manager declared lost', () => leaderCounts.nodesLost);
+  counter(
+    'nodes_lost_total',
+    'Nodes that this manager declared lost',
+    () => leaderCounts.nodesLost,
+  );
   gauge(
     'raft_lag_seconds',
     'How old the newest log entry is that each other manager has; on the leader only',

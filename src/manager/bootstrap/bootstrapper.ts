@@ -251,12 +251,9 @@ export class Bootstrapper {
   }
 
   async #fetchIdentity(address: string): Promise<ManagerIdentity | null> {
-    const result = await this.#options.transport.call(
-      address,
-      'getManager',
-      NO_INPUT,
-      { timeoutMs: REQUEST_TIMEOUT_MS },
-    );
+    const result = await this.#options.transport.call(address, 'getManager', NO_INPUT, {
+      timeoutMs: REQUEST_TIMEOUT_MS,
+    });
     return result.kind === 'ok' ? result.response : null;
   }
 

@@ -23,16 +23,13 @@ export interface DiscoveryOptions {
  * manager is connected. The returned function stops it.
  */
 export function startDiscovery(options: DiscoveryOptions): () => void {
-const { addresses, clusterId, members, silentMs, transport, clock } = options;
+  const { addresses, clusterId, members, silentMs, transport, clock } = options;
   let timer: Timer | null = null;
   let closed = false;
   const probe = async (address: string): Promise<void> => {
-    const result = await transport.call(
-      address,
-      'getManager',
-      NO_INPUT,
-      { timeoutMs: REQUEST_TIMEOUT_MS },
-    );
+    const result = await transport.call(address, 'getManager', NO_INPUT, {
+      timeoutMs: REQUEST_TIMEOUT_MS,
+    });
     if (
       result.kind !== 'ok' ||
       result.response.clusterId !== clusterId ||

@@ -46,12 +46,9 @@ export async function createJoinIntent(
 
 /** Fails early if the token does not allow joining. Cannot check without a leader. */
 async function checkToken(transport: Transport, address: string): Promise<void> {
-  const result = await transport.call(
-    address,
-    'whoAmI',
-    NO_INPUT,
-    { timeoutMs: REQUEST_TIMEOUT_MS },
-  );
+  const result = await transport.call(address, 'whoAmI', NO_INPUT, {
+    timeoutMs: REQUEST_TIMEOUT_MS,
+  });
   if (result.kind === 'rejected' && isPermanent(result.problem.code)) {
     const { code, detail } = result.problem;
     throw new QuorateError(

@@ -206,11 +206,8 @@ export function syncCas(
 /** A witness has no state, so it asks the leader. Returns none if the leader does not respond. */
 async function fetchCas({ leader }: Replica, transport: Transport): Promise<Keyring['cas']> {
   if (leader === null) return [];
-  const result = await transport.call(
-    leader.api,
-    'getCa',
-    NO_INPUT,
-    { timeoutMs: REQUEST_TIMEOUT_MS },
-  );
+  const result = await transport.call(leader.api, 'getCa', NO_INPUT, {
+    timeoutMs: REQUEST_TIMEOUT_MS,
+  });
   return result.kind === 'ok' ? result.response.certificates.map(withoutKey) : [];
 }

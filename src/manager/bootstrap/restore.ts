@@ -71,14 +71,8 @@ export async function restore(
   backup: Backup,
   { directory: path, name, takeOver, random, wallMs }: RestoreOptions,
 ): Promise<{ directory: string; clusterId: string; timeline: string }> {
-  const {
-    clusterId: originId,
-    meta,
-    tls,
-    version,
-    recordVersion,
-    clusterVersion = 1,
-  } = backup.header;
+  const { clusterId: originId, meta, tls } = backup.header;
+  const { version, recordVersion, clusterVersion = 1 } = backup.header;
   if (recordVersion !== RECORD_VERSION || clusterVersion > getNewestVersion(VERSIONS))
     throw new BackupError(
       'backupFormat',

@@ -106,7 +106,7 @@ export function issueCertificate(
     readonly nowMs: WallTime;
   },
 ): string {
-const { holder, publicKey, hosts, nowMs } = request;
+  const { holder, publicKey, hosts, nowMs } = request;
   const key = parsePublicKey(publicKey);
   const serves = holder.kind === 'manager';
   const names = [

@@ -48,8 +48,7 @@ export function dial(
         `dial:${to}:${reason}`,
         'warn',
         `no connection to manager ${context.members.getName(to)} at ${address} (${reason}): ${text}`,
-        { peer: context.members.getName(to),
-          code: reason },
+        { peer: context.members.getName(to), code: reason },
       );
     connection.close(reason);
   };

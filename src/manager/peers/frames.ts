@@ -84,11 +84,6 @@ export class FrameReader {
     this.#payload = null;
   }
 
-  /** Whether a frame is incomplete. */
-  get midFrame(): boolean {
-    return this.#headerSeen > 0 || this.#payload !== null;
-  }
-
   push(
     bytes: Uint8Array,
     onFrame: (type: FrameType, payload: Uint8Array) => void,

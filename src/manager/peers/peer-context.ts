@@ -14,7 +14,6 @@ export interface PeerStats {
   messagesSent: number;
   messagesReceived: number;
   messagesDropped: number;
-  bytesReceived: number;
   connectionsOpened: number;
   snapshotsSent: number;
   snapshotsReceived: number;
@@ -27,7 +26,6 @@ export const createPeerStats = (): PeerStats => ({
   messagesSent: 0,
   messagesReceived: 0,
   messagesDropped: 0,
-  bytesReceived: 0,
   connectionsOpened: 0,
   snapshotsSent: 0,
   snapshotsReceived: 0,

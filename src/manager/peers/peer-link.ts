@@ -136,8 +136,7 @@ export class PeerLink {
         `link:${this.server}`,
         'info',
         `the connection to manager ${members.getName(this.server)} broke (${reason}), and will be made again`,
-        { peer: members.getName(this.server),
-          reason },
+        { peer: members.getName(this.server), reason },
       );
     if (this.#isConnected) this.disconnectedAt = clock.nowMs();
     else members.noteUnreachable(this.server);

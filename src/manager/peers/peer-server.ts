@@ -239,7 +239,6 @@ export class PeerServer {
       return;
     }
     stats.messagesReceived += 1;
-    stats.bytesReceived += payload.length;
     events.message(message);
   }
 

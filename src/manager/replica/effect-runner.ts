@@ -46,7 +46,7 @@ export class EffectRunner {
 
   run(raft: Raft, effects: Effects): void {
     const { machine, groupCommit, transport, counters, snapshots } = this.#options;
-const { proposals, reads, storage, step, fail } = this.#options;
+    const { proposals, reads, storage, step, fail } = this.#options;
     for (const write of effects.writes) {
       if (write.snapshot !== null) machine.replacing = write.snapshot;
       groupCommit.push(write);

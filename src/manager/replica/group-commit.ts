@@ -1,7 +1,6 @@
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { WriteRequest } from '../../../raft/effects.js';
 import type { WriteSeq } from '../../../raft/ids.js';
-import type { Clock } from '../../clock.js';
 import type { StateChange, Storage } from '../../../storage/storage.js';
 
 /** Changed records of the state, and the log position of the state that contains them. */
@@ -29,36 +28,22 @@ export interface GroupCommitHost {
 
 export interface WriteStats {
   writes: number;
-  writeMs: number;
-  maxWriteMs: number;
-  orders: number;
   entries: number;
   entryBytes: number;
-  stateChanges: number;
 }
 
 /** Writes one synced batch at a time, and nothing after a failure (raft/README.md, R4). */
 export class GroupCommit {
-  readonly stats: WriteStats = {
-    writes: 0,
-    writeMs: 0,
-    maxWriteMs: 0,
-    orders: 0,
-    entries: 0,
-    entryBytes: 0,
-    stateChanges: 0,
-  };
+  readonly stats: WriteStats = { writes: 0, entries: 0, entryBytes: 0 };
   readonly #storage: Storage;
-  readonly #clock: Clock;
   readonly #host: GroupCommitHost;
   #queue: WriteRequest[] = [];
   #writing: Promise<void> | null = null;
   #closed = false;
   readonly #forced: (() => void)[] = [];
 
-  constructor(storage: Storage, clock: Clock, host: GroupCommitHost) {
+  constructor(storage: Storage, host: GroupCommitHost) {
     this.#storage = storage;
-    this.#clock = clock;
     this.#host = host;
   }
 
@@ -90,7 +75,6 @@ export class GroupCommit {
     const forced = this.#forced.splice(0);
     this.#queue = [];
     const seq = requests.length === 0 ? null : (requests[requests.length - 1] as WriteRequest).seq;
-    const startedAt = this.#clock.nowMs();
     const batch = {
       writes: requests,
       state: state === null ? [] : state.changes,
@@ -102,7 +86,7 @@ export class GroupCommit {
       () => {
         this.#writing = null;
         for (const resolve of forced) resolve();
-        this.#count(requests, state, this.#clock.nowMs() - startedAt);
+        this.#count(requests);
         if (!this.#closed) this.#host.written(seq, snapshot, state, compact);
       },
       (error: unknown) => {
@@ -121,16 +105,12 @@ export class GroupCommit {
     if (this.#writing !== null) await this.#writing;
   }
 
-  #count(requests: readonly WriteRequest[], state: StateWrite | null, elapsedMs: number): void {
+  #count(requests: readonly WriteRequest[]): void {
     const stats = this.stats;
     stats.writes += 1;
-    stats.writeMs += elapsedMs;
-    if (elapsedMs > stats.maxWriteMs) stats.maxWriteMs = elapsedMs;
-    stats.orders += requests.length;
     for (const request of requests) {
       stats.entries += request.entries.length;
       for (const entry of request.entries) stats.entryBytes += entry.data.length;
     }
-    if (state !== null) stats.stateChanges += state.changes.length;
   }
 }

@@ -92,7 +92,6 @@ export class LeaderRole {
     const { leadership } = this;
     if (leadership === null || (raft.isLeader && raft.term === leadership.term)) return;
     this.leadership = null;
-    this.#options.counters.leadershipsLost += 1;
     this.#options.logger.log('warn', 'this manager is no longer the leader', {
       term: raft.term,
       leader: this.#options.members.entry(raft.leader)?.name ?? null,

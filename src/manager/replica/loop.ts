@@ -159,7 +159,7 @@ export class Loop {
       this.counters,
       2 * timing.electionTicks * timing.tickMs,
     );
-    this.groupCommit = new GroupCommit(storage, clock, {
+    this.groupCommit = new GroupCommit(storage, {
       takeState: () => this.machine.takeWrite(),
       takeCompaction: () => this.machine.takeCompaction(this.snapshots.sending),
       written: (seq, snapshot, state, compacted) =>

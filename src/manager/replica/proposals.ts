@@ -40,7 +40,6 @@ export interface ProposalStats {
   proposals: number;
   commands: number;
   batches: number;
-  batchBytes: number;
   rejected: number;
   unknown: number;
   timedOut: number;
@@ -63,7 +62,6 @@ export class Proposals {
     proposals: 0,
     commands: 0,
     batches: 0,
-    batchBytes: 0,
     rejected: 0,
     unknown: 0,
     timedOut: 0,
@@ -159,7 +157,6 @@ export class Proposals {
       }
       appendedAny = true;
       this.stats.batches += 1;
-      this.stats.batchBytes += packed.data.length;
       this.#abandonFrom(appended.index);
       this.#inFlight.push({
         index: appended.index,

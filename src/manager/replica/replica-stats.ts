@@ -14,7 +14,6 @@ export interface ReplicaCounters {
   stallMs: number;
   messagesSent: number;
   leaderships: number;
-  leadershipsLost: number;
   /** Leadership transfers that were started, and those that ended with another leader. */
   transfers: number;
   transfersDone: number;
@@ -27,7 +26,6 @@ export const createCounters = (): ReplicaCounters => ({
   stallMs: 0,
   messagesSent: 0,
   leaderships: 0,
-  leadershipsLost: 0,
   transfers: 0,
   transfersDone: 0,
 });

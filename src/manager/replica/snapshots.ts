@@ -44,7 +44,6 @@ export interface SnapshotHost {
 
 export interface SnapshotStats {
   sent: number;
-  sendFailures: number;
   received: number;
   receiveFailures: number;
   /** Streams that continued where an earlier one broke. */
@@ -87,7 +86,6 @@ interface ResumableStage {
 export class Snapshots {
   readonly stats: SnapshotStats = {
     sent: 0,
-    sendFailures: 0,
     received: 0,
     receiveFailures: 0,
     resumed: 0,
@@ -183,7 +181,6 @@ export class Snapshots {
       this.#closeReader(peer);
       this.#outgoing.delete(to);
     } else {
-      this.stats.sendFailures += 1;
       peer.failures += 1;
       if (host.now().term !== peer.term) this.#closeReader(peer);
       else if (peer.reader !== null)

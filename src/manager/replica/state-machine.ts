@@ -107,7 +107,7 @@ export class StateMachine {
 
   /** Loads the installed snapshot into memory. Resolves with the entries held back. */
   async replace(meta: SnapshotMeta): Promise<Entry[]> {
- this.state = await restoreState(this.#storage, this.#empty(), this.#versions);
+    this.state = await restoreState(this.#storage, this.#empty(), this.#versions);
     this.index = meta.index;
     this.term = meta.term;
     this.replacing = null;

@@ -254,20 +254,18 @@ export class Authorizer {
     const { replica, call, clock } = this.#options;
     const { leader } = replica;
     if (leader === null) throw replica.noLeader();
-    const result = await call.call(
-      leader.api,
-      'whoAmI',
-      NO_INPUT,
-      { timeoutMs: LEADER_TIMEOUT_MS, forwarded: true, authorization },
-    );
+    const result = await call.call(leader.api, 'whoAmI', NO_INPUT, {
+      timeoutMs: LEADER_TIMEOUT_MS,
+      forwarded: true,
+      authorization,
+    });
     if (result.kind === 'unreachable')
       throw new QuorateError(
         'noLeader',
         `manager ${leader.name} leads, but did not respond whether this token is valid (${result.reason})`,
         200,
       );
-    if (result.kind === 'rejected')
-      throw fromProblem(result.problem);
+    if (result.kind === 'rejected') throw fromProblem(result.problem);
     const { name, role } = result.response;
     const id = parseLogin(authorization)?.tokenId ?? this.#parse(authorization).id;
     if (role === null)

@@ -155,12 +155,7 @@ export class CertificateVerifier {
       forwarded: true,
       authorization: caller.authorization,
     };
-    const result = await call.call(
-      leader.api,
-      'whoAmI',
-      NO_INPUT,
-      options,
-    );
+    const result = await call.call(leader.api, 'whoAmI', NO_INPUT, options);
     if (result.kind === 'rejected' && result.problem.code === 'certificateRevoked')
       throw new QuorateError(result.problem.code, result.problem.detail);
     if (result.kind !== 'ok')

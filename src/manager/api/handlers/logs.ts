@@ -235,15 +235,8 @@ async function fetchOutput(
     };
     const result = await call.call(manager.api, 'getLog', input, limits);
     if (result.kind !== 'ok' || result.response.missing !== null) continue;
-    const {
-      epoch: responseEpoch,
-      from: start,
-      next,
-      output,
-      outputSegments,
-      outputBase64,
-    } = result.response;
-    if (responseEpoch !== epoch) return { ...NO_OUTPUT, from: 0, to: 0, finished: true };
+    const { from: start, next, output, outputSegments, outputBase64 } = result.response;
+    if (result.response.epoch !== epoch) return { ...NO_OUTPUT, from: 0, to: 0, finished: true };
     const written = { output, outputSegments, outputBase64 };
     return {
       ...written,

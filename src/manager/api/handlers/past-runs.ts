@@ -67,8 +67,8 @@ export function collectRuns(
   const hash = run.type === 'handler' ? handlerHash(run.name) : null;
   const targetKey = similarityKey(target.spec);
   const enough = (): boolean =>
-    (runs.get(targetKey) ?? []).filter(({ startedMs }) => startedMs >= coveredSince())
-      .length >= MIN_STARTS;
+    (runs.get(targetKey) ?? []).filter(({ startedMs }) => startedMs >= coveredSince()).length >=
+    MIN_STARTS;
   for (let packs = 0; index >= purgedHeads && packs < MAX_PACKS_READ && !enough(); index--) {
     const head = heads[index] as PackSummary;
     if (hash !== null && !hasHash(head, hash)) continue;
@@ -80,9 +80,7 @@ export function collectRuns(
     const from = key === targetKey ? targetSinceMs : sinceMs;
     runs.set(
       key,
-      group
-        .filter(({ startedMs }) => startedMs >= from)
-        .sort((a, b) => b.startedMs - a.startedMs),
+      group.filter(({ startedMs }) => startedMs >= from).sort((a, b) => b.startedMs - a.startedMs),
     );
   }
   return runs;

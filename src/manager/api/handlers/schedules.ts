@@ -59,8 +59,9 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       if (outcome.code !== 'stale' || tries === MAX_TRIES) throw unexpected(outcome);
     }
   };
-  const getView = (id: string, caller: Caller | null | undefined): ScheduleView => toView(replica.state.clockSegments, requireSchedule(id), UPCOMING_COUNT, caller);
-const COMMAND_BYTES = 256;
+  const getView = (id: string, caller: Caller | null | undefined): ScheduleView =>
+    toView(replica.state.clockSegments, requireSchedule(id), UPCOMING_COUNT, caller);
+  const COMMAND_BYTES = 256;
 
   return {
     listSchedules: async ({ query }, { caller }) => {
@@ -130,10 +131,7 @@ const COMMAND_BYTES = 256;
       await change(params.id, caller, COMMAND_BYTES, () => {
         const { id, revision, trigger, dueAt, lastDueAt } = requireSchedule(params.id);
         // The clock may have been set back, but the last due time must not repeat.
-        const nowMs = Math.max(
-          lastDueAt ?? 0,
-          getTriggerTime(replica, trigger),
-        );
+        const nowMs = Math.max(lastDueAt ?? 0, getTriggerTime(replica, trigger));
         return {
           type: 'resumeSchedule',
           id,
@@ -146,7 +144,8 @@ const COMMAND_BYTES = 256;
   };
 }
 
-const getTriggerTime = (replica: Replica, trigger: Trigger): number => toTriggerTime(trigger, replica.state.clockSegments, requireLeadership(replica).time.nowMs());
+const getTriggerTime = (replica: Replica, trigger: Trigger): number =>
+  toTriggerTime(trigger, replica.state.clockSegments, requireLeadership(replica).time.nowMs());
 
 const invalidField = (field: string, text: string): QuorateError =>
   new QuorateError('invalidRequest', `schedule.${field}: ${text}`);
@@ -226,7 +225,7 @@ function toView(
   caller: Caller | null | undefined,
 ): ScheduleView {
   const { id, trigger, overlap, catchUp, paused, createdAt, revision, task } = schedule;
-const { lastDueAt, lastTaskId, submitted, skipped, missedRuns } = schedule;
+  const { lastDueAt, lastTaskId, submitted, skipped, missedRuns } = schedule;
   const dueDate = (ms: number): number =>
     trigger.type === 'every' ? toWallTime(clockSegments, ms) : ms;
   return {

@@ -246,7 +246,10 @@ const pending = (id: TaskId): SubmitResult => ({
   revision: 0,
   error: null,
 });
-const rejected = (id: TaskId, { code, detail }: Rejection): SubmitResult => ({ ...pending(id), error: { code, detail } });
+const rejected = (id: TaskId, { code, detail }: Rejection): SubmitResult => ({
+  ...pending(id),
+  error: { code, detail },
+});
 
 function toResult(id: TaskId, outcome: Outcome | undefined): SubmitResult {
   switch (outcome?.code) {

@@ -73,8 +73,10 @@ export function tokenHandlers({
         );
       const { text, token } = newToken(
         random,
-        { clusterId: config.clusterId,
-          authority: newestCaFingerprint(getTrustedCas(replica, keyring)) },
+        {
+          clusterId: config.clusterId,
+          authority: newestCaFingerprint(getTrustedCas(replica, keyring)),
+        },
         {
           name,
           role,

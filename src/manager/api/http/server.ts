@@ -201,10 +201,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
       // A kept-alive connection can be closed only when it is idle, after its last response.
       while (!closed && clock.nowMs() < deadline) {
         app.server.closeIdleConnections();
-        await Promise.race([
-          done,
-          new Promise<void>((resolve) => clock.after(20, resolve)),
-        ]);
+        await Promise.race([done, new Promise<void>((resolve) => clock.after(20, resolve))]);
       }
       connections.destroyAll();
       await done;

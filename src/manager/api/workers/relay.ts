@@ -53,8 +53,7 @@ export function createGatewaySource(
         authorization: caller?.authorization ?? null,
       });
       if (opened.kind === 'ok') return opened.lines;
-      if (opened.kind === 'rejected')
-        throw fromProblem(opened.problem);
+      if (opened.kind === 'rejected') throw fromProblem(opened.problem);
       throw new QuorateError(
         'noLeader',
         `manager ${leader.name} leads, but did not respond (${opened.reason})`,

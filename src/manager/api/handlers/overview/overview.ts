@@ -24,9 +24,7 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
   let latest: { readonly createdAt: number; readonly overview: Promise<Overview> } | null = null;
 
   const compute = async (context: Parameters<ApiHandlers['getOverview']>[1]): Promise<Overview> => {
-    const managers = replica.isLeader
-      ? (await listManagers(NO_INPUT, context)).managers
-      : null;
+    const managers = replica.isLeader ? (await listManagers(NO_INPUT, context)).managers : null;
     const { state } = replica;
     const at = replica.dateMs();
     const summary = {

@@ -103,7 +103,7 @@ mutants: build ## inject known bugs one at a time, and check that each is caught
 	node dist/test/mutants/main.js --write
 
 screenshots: build ## update the dashboard screenshots in docs/images
-	SCREENSHOTS='now waiting failures' node --test dist/test/browser/views.long.js
+	SCREENSHOTS='overview scheduling failures' node --test dist/test/browser/views.long.js
 
 chaos: build ## kill, partition and pause real managers, and check linearizability (SECONDS_OF_CHAOS=60)
 	node dist/test/chaos/history.js --seconds $(SECONDS_OF_CHAOS) $(if $(CHAOS_SEED),--seed $(CHAOS_SEED)) $(if $(HISTORY),--history $(HISTORY))

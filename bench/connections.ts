@@ -1,5 +1,5 @@
 /**
- * Measures the lines of 5,000 simulated workers: a manager's CPU time per heartbeat, its memory per
+ * Measures 5,000 simulated worker connections: a manager's CPU time per heartbeat, its memory per
  * connection, and the time until all workers have registered again after the leader dies.
  * `node dist/bench/connections.js [--workers 5000] [--rounds 3]`
  */
@@ -32,10 +32,10 @@ interface Sample {
 
 async function measure(transport: Transport): Promise<Sample> {
   const server = new Remote<ServerCommand, ServerStats>(process.execPath, [
-    `${import.meta.dirname}/support/line-server.js`,
+    `${import.meta.dirname}/support/connection-server.js`,
   ]);
   const load = new Remote<LoadCommand, number>(process.execPath, [
-    `${import.meta.dirname}/support/line-load.js`,
+    `${import.meta.dirname}/support/connection-load.js`,
   ]);
   try {
     const empty = await server.ask({ type: 'listen', transport });
@@ -54,13 +54,13 @@ async function measure(transport: Transport): Promise<Sample> {
     );
     const heartbeatMicros = ((cpuMs(pid) - idle.cpu) * 1000) / (heartbeats - idle.beats);
 
-    // The leader changes. Over HTTP all workers must connect to the new one, whereas a line to it
+    // The leader changes. Over HTTP all workers must connect to the new one, but a socket to it
     // is already open.
     let backSeconds: number;
     let next = server;
     if (transport === 'http') {
       next = new Remote<ServerCommand, ServerStats>(process.execPath, [
-        `${import.meta.dirname}/support/line-server.js`,
+        `${import.meta.dirname}/support/connection-server.js`,
       ]);
       const { port } = await next.ask({ type: 'listen', transport });
       backSeconds = (await load.ask({ type: 'move', port })) / 1000;
@@ -110,4 +110,4 @@ printTable(
     spread(of(transport, 'backSeconds')),
   ]),
 );
-writeResult('line', { workers, rounds, results });
+writeResult('connections', { workers, rounds, results });

@@ -44,7 +44,7 @@ type Times = { readonly p50Ms: Series; readonly p99Ms: Series };
 const quorate = await QuorateProcesses.start({ managers: 3 });
 const redis = await startRedis();
 const ours = new Remote<PickupLoad, Pickup>(process.execPath, [
-  `${import.meta.dirname}/support/pickup-load.js`,
+  `${import.meta.dirname}/support/latency-load.js`,
 ]);
 const theirs = redis === null ? null : peer<object, Pickup>('bullmq.mjs');
 const systems: System[] = [
@@ -114,4 +114,4 @@ printTable(
     ]),
   ),
 );
-writeResult('pickup', { rounds, warm, seconds, ...fleet, results });
+writeResult('latency', { rounds, warm, seconds, ...fleet, results });

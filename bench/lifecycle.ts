@@ -38,7 +38,7 @@ const rounds = Number(values.rounds);
 const warm = Number(values.warm);
 const tasks = Number(values.tasks);
 // A round ends when the cluster counts its tasks as succeeded, and it counts only those that it has
-// not forgotten.
+// not purged.
 if ((rounds + warm) * tasks > DEFAULT_LIMITS.maxFinishedTasks) {
   process.stderr.write(
     `error: ${rounds + warm} rounds of ${tasks} tasks exceed the ${DEFAULT_LIMITS.maxFinishedTasks} finished tasks that a cluster keeps: use fewer\n`,

@@ -120,7 +120,7 @@ const rows: Row[] = [
     alone.step({ type: 'propose', commands: [COMMAND] });
     turn(alone, wire);
   }),
-  measure('one server: the same in blocks of 64, per entry', 1_500, 64, () => {
+  measure('one server: the same in batches of 64, per entry', 1_500, 64, () => {
     alone.step({ type: 'propose', commands: block });
     turn(alone, wire);
   }),
@@ -129,12 +129,12 @@ const rows: Row[] = [
     turn(ticking[0] as Raft, wire);
     deliver(ticking, wire);
   }),
-  measure('three servers: the same in blocks of 64, per entry', 500, 64, () => {
+  measure('three servers: the same in batches of 64, per entry', 500, 64, () => {
     (ticking[0] as Raft).step({ type: 'propose', commands: block });
     turn(ticking[0] as Raft, wire);
     deliver(ticking, wire);
   }),
-  measure('three servers: a tick of all, with its heartbeats and answers', 10_000, 1, () => {
+  measure('three servers: a tick of all, with its heartbeats and responses', 10_000, 1, () => {
     for (const raft of ticking) {
       raft.step({ type: 'tick' });
       turn(raft, wire);

@@ -5,12 +5,12 @@
 export const E2E_FILES: readonly string[] = [
   'backlog',
   'cli',
+  'connections',
   'credentials',
   'disk-cure',
   'disk-damage',
   'events',
   'handler-faults',
-  'lines',
   'logs',
   'lost-responses',
   'managers',

@@ -2,6 +2,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, normalize, relative } from 'node:path';
 import t from 'tap';
+import { E2E_FILES } from './e2e-files.js';
 import { packageRoot } from './package-root.js';
 
 const root = packageRoot();
@@ -145,5 +146,15 @@ t.test('each decision has a unique number and starts with its current status', a
       .map(([path]) => path),
     [],
     'the title must be followed by a paragraph "**Holds now.** ..."',
+  );
+});
+
+t.test('the scripts that benchmarks start and the listed e2e tests exist', async (t) => {
+  const scripts = [...files]
+    .filter((path) => /^bench\/.*\.(ts|mjs)$/.test(path))
+    .flatMap((path) => readFileSync(join(root, path), 'utf8').match(/[\w-]+\.js(?=['`])/g) ?? []);
+  t.same(
+    [...scripts, ...E2E_FILES].filter((name) => !endings.has(name.replace(/js$/, 'ts'))),
+    [],
   );
 });

@@ -224,7 +224,7 @@ class Demo {
         for (const result of await client.submitMany(portion.map(getTask))) {
           if (result.error !== null)
             throw new Error(
-              `${result.id} was refused: [${result.error.code}] ${result.error.detail}`,
+              `${result.id} was rejected: [${result.error.code}] ${result.error.detail}`,
             );
           this.#acknowledged.add(result.id);
         }

@@ -68,7 +68,7 @@ export interface Verdict {
 export function judge(evidence: Evidence): Verdict {
   const [first, ...others] = evidence.managers;
   if (first === undefined)
-    throw new Error('no manager answered at the end: there is nothing to judge');
+    throw new Error('no manager responded at the end: there is nothing to judge');
   const tasks = new Map(first.tasks.map((task) => [task.id, task]));
   const completedTwice = new Set<string>();
 

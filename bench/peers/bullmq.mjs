@@ -1,6 +1,6 @@
-/** BullMQ on one Redis: add, addBulk, add to completed, and add to started. Driven over IPC by bench/submit.ts, bench/lifecycle.ts and bench/pickup.ts. */
+/** BullMQ on one Redis: add, addBulk, add to completed, and add to started. Driven over IPC by bench/submit.ts, bench/lifecycle.ts and bench/latency.ts. */
 import { Queue, Worker } from 'bullmq';
-import { Pickups } from '../../dist/bench/support/pickup.js';
+import { Pickups } from '../../dist/bench/support/latency.js';
 import { closedLoop, input, serve } from './remote.mjs';
 
 let queue = null;
@@ -58,7 +58,7 @@ serve(async (request) => {
       return { tasks: request.tasks, seconds };
     }
     case 'pickup': {
-      // Connected once, as Quorate's are in bench/support/pickup-load.ts.
+      // Connected once, as Quorate's are in bench/support/latency-load.ts.
       if (workers.length === 0) {
         const work = async (job) => {
           pickups.started(job.id);

@@ -1,5 +1,5 @@
 /**
- * The worker ends of thousands of lines, in one process. They connect, register when the leader
+ * The worker ends of many connections, in one process. They connect, register when the leader
  * invites them, and send heartbeats.
  */
 import { request as httpRequest } from 'node:http';
@@ -81,7 +81,7 @@ class HttpWorker implements WorkerEnd {
   }
 }
 
-/** The worker's protocol on a persistent line, independent of the transport. */
+/** The worker's protocol on a persistent connection, independent of the transport. */
 function standing(
   id: string,
   send: (text: string) => void,

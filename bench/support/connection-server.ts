@@ -1,5 +1,5 @@
 /**
- * The manager end of 5,000 lines, without a cluster: the same messages over three transports. The
+ * The manager end of 5,000 sockets, without a cluster: the same messages over three transports. The
  * HTTP transport uses one stream and a POST per heartbeat. fastify validates nothing here, so the
  * HTTP figures are a lower bound.
  */
@@ -16,14 +16,14 @@ export type Transport = 'http' | 'websocket' | 'frames';
 export type ServerCommand =
   | { readonly type: 'listen'; readonly transport: Transport }
   /**
-   * This server becomes the leader. On persistent lines it invites the workers, `invited` at a
+   * This server becomes the leader. On persistent sockets it invites the workers, `invited` at a
    * time.
    */
   | { readonly type: 'lead'; readonly invited: number }
   | { readonly type: 'look' };
 export interface ServerStats {
   readonly port: number;
-  readonly lines: number;
+  readonly connections: number;
   readonly registered: number;
   readonly beats: number;
   readonly rssBytes: number;
@@ -37,7 +37,7 @@ interface Connection {
 
 const delay = monitorEventLoopDelay({ resolution: 5 });
 delay.enable();
-const lines = new Set<Connection>();
+const connections = new Set<Connection>();
 let port = 0;
 let registered = 0;
 let heartbeats = 0;
@@ -62,23 +62,23 @@ function received(text: string): string | null {
   });
 }
 
-function onLine(line: Connection, text: string): void {
+function onMessage(connection: Connection, text: string): void {
   const response = received(text);
   if (response === null) return;
-  line.send(response);
-  line.send(SET);
+  connection.send(response);
+  connection.send(SET);
   invite(1);
 }
 
 function invite(count: number): void {
-  for (const line of waiting.splice(0, count)) line.send('{"type":"lead","term":7}');
+  for (const connection of waiting.splice(0, count)) connection.send('{"type":"lead","term":7}');
 }
 
 const SET = JSON.stringify({ type: 'set', term: 7, revision: 123_456, assignments: [], stop: [] });
 
-function open(line: Connection, socket: Duplex): void {
-  lines.add(line);
-  socket.on('close', () => lines.delete(line));
+function open(connection: Connection, socket: Duplex): void {
+  connections.add(connection);
+  socket.on('close', () => connections.delete(connection));
   socket.on('error', () => socket.destroy());
 }
 
@@ -105,9 +105,9 @@ function websocket(): Server {
   const server = createServer();
   const sockets = new WebSocketServer({ server, perMessageDeflate: false, clientTracking: false });
   sockets.on('connection', (socket, request) => {
-    const line: Connection = { send: (text) => socket.send(text) };
-    open(line, request.socket);
-    socket.on('message', (data) => onLine(line, (data as Buffer).toString('utf8')));
+    const connection: Connection = { send: (text) => socket.send(text) };
+    open(connection, request.socket);
+    socket.on('message', (data) => onMessage(connection, (data as Buffer).toString('utf8')));
   });
   return server;
 }
@@ -119,9 +119,9 @@ function frames(): Server {
       'HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: quorate\r\n\r\n',
     );
     socket.setNoDelay(true);
-    const line: Connection = { send: (text) => socket.write(frame(text)) };
-    open(line, socket);
-    const reader = new FrameReader((text) => onLine(line, text));
+    const connection: Connection = { send: (text) => socket.write(frame(text)) };
+    open(connection, socket);
+    const reader = new FrameReader((text) => onMessage(connection, text));
     socket.on('data', (chunk: Buffer) => reader.push(chunk));
   });
   return server;
@@ -129,13 +129,13 @@ function frames(): Server {
 
 // The leader sends each worker heartbeats at the same rate as it receives them.
 setInterval(() => {
-  const many = Math.ceil(lines.size / 30);
+  const many = Math.ceil(connections.size / 30);
   let sent = 0;
-  for (const line of lines) {
+  for (const connection of connections) {
     if (sent++ >= many) break;
-    line.send('{"type":"heartbeat","term":7,"revision":123456}');
-    lines.delete(line);
-    lines.add(line);
+    connection.send('{"type":"heartbeat","term":7,"revision":123456}');
+    connections.delete(connection);
+    connections.add(connection);
   }
 }, 50);
 
@@ -154,12 +154,12 @@ serve<ServerCommand, ServerStats>(async (order) => {
   } else if (order.type === 'lead') {
     delay.reset();
     registered = 0;
-    waiting = [...lines];
+    waiting = [...connections];
     invite(order.invited);
   }
   const look = {
     port,
-    lines: lines.size,
+    connections: connections.size,
     registered,
     beats: heartbeats,
     rssBytes: process.memoryUsage().rss,

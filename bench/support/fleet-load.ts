@@ -1,5 +1,5 @@
 /**
- * Thousands of workers in one process: real ones, except that their lines run in the main thread.
+ * Thousands of workers in one process: real ones, except that their sockets are in the main thread.
  * They run no-ops, and tasks that hold their slot.
  */
 import { systemClock } from '../../src/clock.js';
@@ -17,7 +17,7 @@ import {
 import { createDialer } from '../../src/worker/connection/websocket.js';
 import { serve } from './processes.js';
 
-/** Starts workers for the nodes `NAME-0` and so on. Answered when the last one is registered. */
+/** Starts workers for the nodes `NAME-0` and so on. Responds when the last one is registered. */
 export interface FleetCommand {
   readonly managers: readonly string[];
   readonly token: string | null;
@@ -61,11 +61,11 @@ function openConnections({ managers, token }: FleetCommand, nodeId: string): Con
   const client: ConnectionClient = new ConnectionClient({
     managers,
     clock: systemClock,
-    post: inTurns((order: ConnectionCommand) => lines.handle(order)),
+    post: inTurns((command: ConnectionCommand) => connections.handle(command)),
     onClose: () => keys.close(),
   });
   const tell = inTurns((word: ConnectionEvent) => client.onMessage(word));
-  const lines = new ManagerConnections({
+  const connections = new ManagerConnections({
     dial: createDialer(keys, token),
     clock: systemClock,
     random: systemRandom,

@@ -141,13 +141,13 @@ t.test('every view of a busy cluster', async (t) => {
       screenshot(page, colorScheme === 'light' ? name : `${name}-dark`);
     await show('', 'build-8');
     await page.getByText('leads').waitFor();
-    await taken('now');
+    await taken('overview');
     await show('tasks?state=running', 'film-1');
     t.equal(await page.getByLabel('State').inputValue(), 'running', 'the URL reflects the view');
     await taken('tasks');
     await show('tasks/film-100', 'It will probably start');
     await page.getByText('What is missing').waitFor();
-    await taken('waiting');
+    await taken('scheduling');
     await show('tasks/quarterly', '4 of 4');
     await page.getByText('part 10 of 10 is done').waitFor();
     await taken('task');
@@ -178,8 +178,8 @@ t.test('every view of a busy cluster', async (t) => {
     await page.goto(`${address}/#/${place}`);
     await page.getByText(seen).first().waitFor();
     const wide = Number(await page.evaluate('document.documentElement.scrollWidth'));
-    t.ok(wide <= 320, `${place || 'now'} fits a screen of 320 px: ${wide}`);
-    await screenshot(page, `small-${place.replace('/', '-') || 'now'}`);
+    t.ok(wide <= 320, `${place || 'overview'} fits a screen of 320 px: ${wide}`);
+    await screenshot(page, `small-${place.replace('/', '-') || 'overview'}`);
   }
   // By keyboard alone.
   await page.goto(`${address}/#/failures`);
@@ -260,7 +260,7 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   await page.getByLabel('Token').fill('letmein');
   await page.keyboard.press('Enter');
   await page.getByRole('alert').getByText('this is not a valid token').waitFor();
-  await screenshot(page, 'enter');
+  await screenshot(page, 'login');
   await page.getByLabel('Token').fill(created.response.token);
   await page.keyboard.press('Enter');
   await page.getByText('Scheduling').waitFor();

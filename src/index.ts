@@ -7,7 +7,7 @@ export {
   type Handlers,
   type StandardSchema,
 } from './protocol/handlers.js';
-export { type ErrorCode, QuorateError } from './protocol/errors.js';
+export { CompactedError, type ErrorCode, QuorateError } from './protocol/errors.js';
 export type { ScheduleView } from './protocol/schedule-schemas.js';
 export type { NodeView, SubmitResult, TaskRequest, TaskView } from './protocol/schemas.js';
 export { type WaitOptions, WaitTimeoutError } from './client/wait.js';

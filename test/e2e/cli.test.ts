@@ -710,7 +710,7 @@ t.test('the CLI commands', async (t) => {
     t.match(status.stdout, /leader +m1\n/);
     t.match(
       status.stdout,
-      /MANAGER +ADDRESS +ROLE +TERM +COMMIT +REVISION +BEHIND +DISK FREE\nm1 +https:/,
+      /MANAGER +ADDRESS +ROLE +TERM +COMMIT +REVISION +LAG +DISK FREE\nm1 +https:/,
     );
   });
 });

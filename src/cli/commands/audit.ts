@@ -87,9 +87,9 @@ export const command = (): Command =>
 
 const COLUMNS: readonly Column[] = [
   { title: 'TIME' },
-  { title: 'WHO' },
-  { title: 'DID' },
-  { title: 'TO' },
+  { title: 'ACTOR' },
+  { title: 'ACTION' },
+  { title: 'TARGET' },
   { title: 'NODE' },
   { title: 'BEFORE' },
   { title: 'AFTER' },

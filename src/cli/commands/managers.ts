@@ -231,7 +231,7 @@ function formatManagers({ managers, open }: ManagersResponse): string {
       : lag === null
         ? ''
         : lag === 0
-          ? 'level'
+          ? 'up to date'
           : `${lag} behind`,
     String(serverId),
     Object.entries(labels)

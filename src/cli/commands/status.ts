@@ -149,7 +149,7 @@ function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): st
         { title: 'TERM', align: 'right' },
         { title: 'COMMIT', align: 'right' },
         { title: 'REVISION', align: 'right' },
-        { title: 'BEHIND', align: 'right' },
+        { title: 'LAG', align: 'right' },
         { title: 'DISK FREE', align: 'right' },
       ],
       rows,

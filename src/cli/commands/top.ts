@@ -133,7 +133,7 @@ export function formatTop(
     `failed     ${sparkline(finished.failed, columns - 28)}`,
     '',
     formatTable(
-      [{ title: 'MANAGER' }, { title: 'ROLE' }, { title: 'BEHIND', align: 'right' }],
+      [{ title: 'MANAGER' }, { title: 'ROLE' }, { title: 'LAG', align: 'right' }],
       managers?.map(({ name, role, lag }) => [
         name,
         colorizeState(role),

@@ -150,7 +150,7 @@ function formatAttemptTable(task: TaskView): string {
       { title: 'ATTEMPT', align: 'right' },
       { title: 'EPOCH', align: 'right' },
       { title: 'NODE' },
-      { title: 'END' },
+      { title: 'OUTCOME' },
       { title: 'TOOK', align: 'right' },
       { title: 'REASON', shrinks: true },
     ],

@@ -1,4 +1,4 @@
-# Three managers over TLS, and two workers. docs/deploy.md has the commands that follow `kubectl apply`: they found the cluster and make its tokens.
+# Three managers over TLS, and two workers. docs/deploy.md has the commands that follow `kubectl apply`: they bootstrap the cluster and create its tokens.
 # The pods meet the Pod Security standard `restricted`, and every container has the requests and limits that a quota demands.
 apiVersion: v1
 kind: Service
@@ -40,8 +40,8 @@ spec:
                 labelSelector:
                   matchLabels: { app: quorate-manager }
       initContainers:
-        # An empty disk waits here until `quorate init` has prepared it to found the cluster, or there is a token to join the cluster with.
-        - name: place
+        # An empty disk waits here until `quorate init` has prepared it to bootstrap the cluster, or there is a token to join the cluster with.
+        - name: bootstrap
           image: &image quorate
           command: [sh, -c, 'until [ -e /data/quorate ] && ! pidof node || [ -s /etc/quorate/token/manager ]; do sleep 1; done']
           securityContext: &restricted { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }

@@ -211,7 +211,7 @@ export const ERRORS: Record<CliCode, Entry> = {
     'A bug, or a response that is not from Quorate',
     "Check the address and the manager's log. Please report bugs",
   ],
-  usage: ['cli', 'A command, flag or value is invalid', '`quorate VERB --help`'],
+  usage: ['cli', 'A command, flag or value is invalid', '`quorate COMMAND --help`'],
   invalidConfig: [
     'cli',
     'Settings conflict with each other or with the data directory',

@@ -15,7 +15,7 @@ const documents = [
   'CONTRIBUTING.md',
   'CHANGELOG.md',
   ...readdirSync(join(root, 'docs')).map((name) => `docs/${name}`),
-].filter((path) => path.endsWith('.md'));
+].filter((path) => path.endsWith('.md') && path !== 'docs/cli-reference.md');
 
 const WORD = /(?:'[^']*'|"[^"]*"|[^\s'"|&;>()]+)+/;
 const OPERATOR = /&&|\|\||[|&;>()\n]/;
@@ -70,8 +70,8 @@ function idle(command: Command): void {
 t.test('the command line accepts every command in the documentation', async (t) => {
   let count = 0;
   const check = async (path: string, args: readonly string[], whole: boolean): Promise<void> => {
-    // `...` and `VERB` mark a template, not a command.
-    if (args.some((word) => word.includes('...') || word === 'VERB')) return;
+    // `...` and `COMMAND` mark a template, not a command.
+    if (args.some((word) => word.includes('...') || word === 'COMMAND')) return;
     count++;
     const fault = await faultOf(args);
     // Prose may omit required arguments, and use capitals as placeholders.

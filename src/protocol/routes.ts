@@ -32,7 +32,7 @@ export const routes = {
     path: '/v1/tasks',
     where: 'leader',
     role: 'submit',
-    summary: 'Submit one task, an array, or NDJSON; answered after the commit',
+    summary: 'Submit one task, an array, or NDJSON; responds after the commit',
   },
   listTasks: {
     method: 'GET',

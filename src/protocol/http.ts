@@ -262,7 +262,7 @@ export const contracts = {
       {
         ...EventFilterFields,
         /** people: changes by people, except submits. They are kept for longer. */
-        of: Type.Optional(Type.Enum(['everything', 'people'])),
+        of: Type.Optional(Type.Enum(['everything', 'users'])),
         since: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
         limit: Limit,
         cursor: Cursor,

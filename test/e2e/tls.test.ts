@@ -193,7 +193,7 @@ t.test(
       [1, 2, 3].every(
         (at) =>
           getRing(at).includes(JSON.stringify(newest.certificate).slice(1, -1)) &&
-          (getRing(at).match(/"authorities"/g) ?? []).length === 1,
+          (getRing(at).match(/"cas"/g) ?? []).length === 1,
       ),
     );
     await works('with a different certificate authority');
@@ -253,7 +253,7 @@ t.test(
 
     t.match(await cli(t, ['ca', 'prune'], admin), {
       code: 2,
-      stderr: /your token names an authority that would be removed/,
+      stderr: /your token names a CA that would be removed/,
     });
     const newer = { managers, env: { QUORATE_TOKEN_FILE: await make('admin', 'newer') } };
     t.match(await cli(t, ['ca', 'prune'], newer), { code: 0 });

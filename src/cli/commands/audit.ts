@@ -21,7 +21,7 @@ interface Flags extends ClusterFlags {
 export const command = (): Command =>
   createClusterCommand(
     'audit',
-    'Show who did what, newest first. Without a filter: everything that people did, except submits.',
+    'Show who did what, newest first. Without a filter: everything that users did, except submits.',
   )
     .option('--since <duration>', 'only the last hours or days: 2h, 7d')
     .option(
@@ -44,7 +44,7 @@ export const command = (): Command =>
         ...(flags.task === undefined ? {} : { task: parseId(flags.task, '--task') }),
         ...(flags.node === undefined ? {} : { node: parseId(flags.node, '--node') }),
       };
-      const people = flags.all !== true && Object.keys(filter).length === 0;
+      const users = flags.all !== true && Object.keys(filter).length === 0;
       const since =
         flags.since === undefined
           ? {}
@@ -62,7 +62,7 @@ export const command = (): Command =>
         for await (const event of client.audit({
           ...filter,
           ...since,
-          ...(people ? { of: 'people' } : {}),
+          ...(users ? { of: 'users' } : {}),
           limit,
         })) {
           if (max !== 0 && shown === max) {
@@ -76,8 +76,8 @@ export const command = (): Command =>
         if (flags.json === true) return;
         if (found.length === 0)
           printStderr(
-            people
-              ? 'people did nothing but submit tasks; --all shows all changes'
+            users
+              ? 'users did nothing but submit tasks; --all shows all changes'
               : 'no such changes',
           );
         else print(formatAuditTable(found));

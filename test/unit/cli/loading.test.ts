@@ -59,7 +59,7 @@ t.test('--version and --help load one file besides the entry point, and no packa
   for (const flag of ['--help', 'help'])
     t.strictSame(
       await loadedBy(t, [flag]),
-      { files: ['src/cli/main.js', 'src/cli/commands.js'], packages: [] },
+      { files: ['src/cli/commands.js', 'src/cli/main.js'], packages: [] },
       flag,
     );
 });

@@ -133,7 +133,7 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
   ];
   const batch: CommandBatch = { at: 1_700_000_000_123, commands };
   const bytes = encodeBatch(batch);
-  t.equal(bytes[0], 11);
+  t.equal(bytes[0], 12);
   t.strictSame(
     JSON.stringify(decodeBatch(bytes)),
     JSON.stringify(batch),
@@ -341,7 +341,7 @@ t.test(
     };
     const good = encodeBatch({ at: 1, commands: [submit('a')] });
     const newer = Uint8Array.from(good);
-    newer[0] = 12;
+    newer[0] = 13;
     const text = (json: string) => Buffer.from(`${String.fromCharCode(good[0] as number)}${json}`);
     t.equal(
       codeOf(() => decodeBatch(newer)),
@@ -352,7 +352,7 @@ t.test(
       'unknownVersion',
     );
     t.equal(
-      codeOf(() => decodeFinishedHeader(newer.fill(12, 0, 1))),
+      codeOf(() => decodeFinishedHeader(newer.fill(13, 0, 1))),
       'unknownVersion',
     );
     t.equal(

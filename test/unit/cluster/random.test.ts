@@ -287,7 +287,7 @@ class Promises {
         ['lost', 'lost'],
         'nothing but the death of workers makes a task poisonous',
       );
-    } else if (/^(start|end)Before: /.test(task.result?.error ?? '')) {
+    } else if (/^(startDeadline|deadline): /.test(task.result?.error ?? '')) {
       const missed =
         task.result?.error?.startsWith('start') === true ? 'startDeadline' : 'deadline';
       this.#count(missed);

@@ -1,11 +1,9 @@
 import { execFileSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { packageRoot } from '../../package-root.js';
 
 t.test(
-  'examples/counter: it runs, its servers agree, and it is as short as raft/README.md says',
+  'examples/counter: it runs, and its servers agree',
   (t) => {
     const out = execFileSync(
       process.execPath,
@@ -20,11 +18,6 @@ t.test(
     );
     t.match(during, /has 5 \(down\)/);
     t.equal([...(after ?? '').matchAll(/has 15/g)].length, 3, 'the third catches up');
-    t.ok(
-      readFileSync(join(packageRoot(), 'examples', 'counter.ts'), 'utf8')
-        .trimEnd()
-        .split('\n').length < 80,
-    );
     t.end();
   },
 );

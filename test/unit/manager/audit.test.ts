@@ -124,7 +124,7 @@ t.test('each route that changes something is recorded with its caller', async (t
     t.equal(events.map(({ action, type, id }) => `${action} ${type} ${id}`)[0], reported, route);
   }
   const { events } = await sim.wait(
-    sim.call(leader, 'listAuditEvents', { query: { of: 'people' } }, { caller: boss }),
+    sim.call(leader, 'listAuditEvents', { query: { of: 'users' } }, { caller: boss }),
   );
   for (const { type, action } of events)
     t.ok(
@@ -140,7 +140,7 @@ t.test('each route that changes something is recorded with its caller', async (t
     sim.call(
       leader,
       'listAuditEvents',
-      { query: { of: 'people' } },
+      { query: { of: 'users' } },
       { caller: { ...boss, role: 'operate' } },
     ),
   );

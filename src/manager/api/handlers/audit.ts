@@ -66,9 +66,9 @@ function readEventPage(
   const events: Event[] = [];
   let position = before;
   let cost = 0;
-  for (const log of of === 'people' ? [users] : [all, users]) {
+  for (const log of of === 'users' ? [users] : [all, users]) {
     // Skip events that are in both logs, because they were returned from the first.
-    if (log === users && of !== 'people' && isBefore(all.begin, position)) position = all.begin;
+    if (log === users && of !== 'users' && isBefore(all.begin, position)) position = all.begin;
     for (
       let number = findEventPack(log, position.revision, finished);
       number >= log.first;

@@ -81,7 +81,7 @@ export class LauncherPool {
         const weak = mode === 'group' && isolation === null;
         logger.log(weak ? 'warn' : 'info', DESCRIPTIONS[mode], {
           isolation: mode,
-          ...(Object.keys(failures).length === 0 ? {} : { refused: failures }),
+          ...(Object.keys(failures).length === 0 ? {} : { failures }),
         });
         return mode;
       } catch (error) {

@@ -3,7 +3,7 @@ import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { DEFAULT_OPTIONS } from '../../../raft/raft-types.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
-import { PeerStore } from '../../../storage/peer-book.js';
+import { type DiskRejection, PeerStore } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import { createState } from '../../cluster/state/state.js';
 import { formatTimeline } from '../../protocol/timeline.js';
@@ -29,6 +29,8 @@ export interface Survivor {
   readonly nodes: number;
   /** Must not restart on their old disks: they could form a quorum of the old timeline. */
   readonly others: readonly ManagerEntry[];
+  /** Why another manager rejected this disk as an old copy, or null. */
+  readonly rejection: DiskRejection | null;
 }
 
 /** A survivor's data directory, open for `quorate recover`. The caller must close it. */
@@ -78,6 +80,7 @@ export class Recovery {
         finished: counts.succeeded + counts.failed + counts.cancelled,
         nodes: nodes.size,
         others: book.managers.filter((entry) => entry !== self && hasJoined(entry)),
+        rejection: new PeerStore(directory).rejection,
       });
     } catch (error) {
       await storage.close();

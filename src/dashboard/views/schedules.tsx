@@ -88,7 +88,9 @@ export function Schedules({ role }: ViewProps) {
       )}
       {schedules.length > 0 && <Week />}
       {response?.cursor != null && (
-        <p class="quiet">Only the first {LIMIT} are shown: quorate schedules lists all.</p>
+        <p class="quiet">
+          Only the first {schedules.length} are shown: quorate schedules lists all.
+        </p>
       )}
     </>
   );

@@ -8,6 +8,7 @@ import {
   readTaskPage,
   type TaskPageOptions,
 } from '../../../src/manager/api/handlers/list-tasks.js';
+import type { ResponseOf } from '../../../src/protocol/http.js';
 import type { TaskView } from '../../../src/protocol/schemas.js';
 import { VirtualCluster, succeeded } from './helpers.js';
 
@@ -219,5 +220,43 @@ t.test('a task retried after the unfinished tasks were read is listed exactly on
     const ids = (await sim.wait(list)).tasks.map(({ id }) => id);
     t.equal(ids.length, MANY);
     t.equal(new Set(ids).size, MANY);
+  }
+});
+
+t.test('pages of schedules and nodes end at a size, and the next one has the rest', async (t) => {
+  const sim = await VirtualCluster.open();
+  const { leader } = sim;
+  const ids = Array.from({ length: 300 }, (_, index) => `i${100 + index}`);
+  const labels = Object.fromEntries(ids.slice(0, 64).map((id) => [id, 'x'.repeat(250)]));
+  const task = { run: { type: 'handler', name: 'h' }, labels };
+  const node = {
+    capacity: { cpuMillis: 0, memoryMiB: 0, slots: 1 },
+    incarnation: 'i',
+    held: [],
+    labels,
+  };
+  await sim.wait(
+    Promise.all(
+      ids.flatMap((id) => [
+        sim.call(leader, 'upsertSchedule', { body: { id, every: '1h', task } }),
+        sim.call(leader, 'registerNode', { body: { id, ...node } }),
+      ]),
+    ),
+  );
+  for (const route of ['listSchedules', 'listNodes'] as const) {
+    const first = await sim.wait<ResponseOf<typeof route>>(
+      sim.call(leader, route, { query: { limit: 1000 } }),
+    );
+    t.not(first.cursor, null, route);
+    const rest = await sim.wait<ResponseOf<typeof route>>(
+      sim.call(leader, route, { query: { cursor: first.cursor } }),
+    );
+    t.same(
+      [first, rest].flatMap((page) =>
+        ('nodes' in page ? page.nodes : page.schedules).map(({ id }) => id),
+      ),
+      ids,
+    );
+    t.equal(rest.cursor, null);
   }
 });

@@ -27,6 +27,7 @@ import type { Clock } from '../../../clock.js';
 import { MAX_JSON_DEPTH } from '../../../protocol/schemas.js';
 import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
+import { MAX_PAGE_BYTES } from '../../shared/page-size.js';
 import { invalidCursor } from './cursors.js';
 
 export interface TaskPage {
@@ -69,8 +70,6 @@ const MAX_CHECKED_TASKS = 4000;
 /** The longest time without a pause for other work. */
 const TIME_SLICE_MS = 5;
 
-/** A thousand of the largest tasks would be a gigabyte, and would delay heartbeats. */
-const MAX_PAGE_BYTES = 4 << 20;
 /** The levels of a task's view around its input or result. */
 const VIEW_LEVELS = 4;
 

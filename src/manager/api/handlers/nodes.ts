@@ -8,6 +8,7 @@ import type { ApiHandlers } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { getActor, proposeOne, unexpected } from './outcomes.js';
+import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, requireNode, DEFAULT_PAGE_SIZE } from './reads.js';
 import { nodeNotFound } from './errors.js';
 
@@ -51,12 +52,12 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
       const limit = query.limit ?? DEFAULT_PAGE_SIZE;
       const after = parseNodeCursor(parseCursor(replica, query.cursor));
       const ids = [...state.nodes.keys()].filter((id) => after === null || id > after).sort();
-      const nodes = ids.slice(0, limit).map((id) => toView(state.nodes.get(id) as NodeEntry));
+      const nodes = takePage(ids, limit, (id) => toView(state.nodes.get(id) as NodeEntry));
       return {
         nodes,
         cursor: formatCursor(
           replica,
-          ids.length > limit ? `${CURSOR_PREFIX}${ids[limit - 1]}` : null,
+          ids.length > nodes.length ? `${CURSOR_PREFIX}${nodes.at(-1)?.id}` : null,
         ),
         revision: state.revision,
       };

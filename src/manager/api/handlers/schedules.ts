@@ -16,6 +16,7 @@ import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { requireDuration, TIME_TEXT, timeMs } from './task-options.js';
 import { proposeOne, unexpected } from './outcomes.js';
+import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
 import { scheduleNotFound, stateFullError } from './errors.js';
 import { validateTask, toTaskSpec } from './submit.js';
@@ -72,14 +73,14 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
         parseScheduleCursor(parseCursor(replica, query.cursor)),
         limit + 1,
       );
-      const schedules = found.slice(0, limit);
+      const schedules = takePage(found, limit, (schedule) =>
+        toView(replica.state.clockSegments, schedule, 1, caller),
+      );
       return {
-        schedules: schedules.map((schedule) =>
-          toView(replica.state.clockSegments, schedule, 1, caller),
-        ),
+        schedules,
         cursor: formatCursor(
           replica,
-          found.length > limit ? `${CURSOR_PREFIX}${schedules.at(-1)?.id}` : null,
+          found.length > schedules.length ? `${CURSOR_PREFIX}${schedules.at(-1)?.id}` : null,
         ),
         revision: replica.state.revision,
       };

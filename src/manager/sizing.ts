@@ -1,4 +1,3 @@
-import { getHeapStatistics } from 'node:v8';
 import { getDiskSize } from '../../storage/write-buffer.js';
 import type { Storage } from '../../storage/storage.js';
 import { decodeMeta, META_KEY } from '../cluster/codec/records.js';
@@ -7,12 +6,13 @@ import { DEFAULT_SETTINGS } from '../model/settings.js';
 import type { Logger } from '../logger.js';
 import type { ManagerConfig } from './shared/config.js';
 import { computeHeapCapacity, formatHeapWarning } from './shared/heap-capacity.js';
+import { getOldSpaceBytes } from './shared/heap-size.js';
 import { asTooOld } from './shared/too-old.js';
 
 /** Lowers the limits that this manager's heap or disk is too small for. */
 export function fitToMachine(config: ManagerConfig): ManagerConfig {
   const { limits, eventRetention = DEFAULT_EVENT_RETENTION } = config;
-  const heapCapacityBytes = computeHeapCapacity(getHeapStatistics().heap_size_limit);
+  const heapCapacityBytes = computeHeapCapacity(getOldSpaceBytes());
   const diskBytes = getDiskSize(config.directory);
   return {
     ...config,

@@ -23,7 +23,7 @@ export type WorkerRoute = (typeof WORKER_ROUTES)[number];
 export type FromWorker =
   /** Requests a `leader` message; also a keepalive. The other fields are from the registration. */
   | { readonly hello: true; readonly cluster?: ClusterRef; readonly node?: string }
-  /** The worker chooses the `id`, and the response has the same one. */
+  /** The response repeats `id`. It is the first key, so that a call can be rejected unparsed. */
   | { readonly id: number; readonly call: WorkerRoute; readonly input: RequestInput<WorkerRoute> }
   /** Ends the stream with this id. */
   | { readonly stop: number }

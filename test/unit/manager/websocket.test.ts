@@ -19,7 +19,7 @@ async function setUp(
 ) {
   const { server, port, logger } = await serve(overrides);
   const lines = new WorkerGateway({
-    handlers: { getNode: async () => ({ id: 'n' }) } as unknown as ApiHandlers,
+    handlers: { getNode: async () => ({ id: 'n' }), ...overrides } as unknown as ApiHandlers,
     checkCluster: () => {},
     leader: () => ({ term: 3, address: 'http://a:1', ready: false }),
     onWaiting: () => {},
@@ -170,3 +170,31 @@ t.test(
     }
   },
 );
+
+t.test('long calls are rejected while others fill the heap budget', async (t) => {
+  const held: (() => void)[] = [];
+  const getNode = () => new Promise<never>((resolve) => held.push(() => resolve({} as never)));
+  const { port } = await setUp(t, { getNode });
+  const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/workers/connect`);
+  const responses = new Map<unknown, unknown>();
+  socket.on('message', (data: Buffer) => {
+    const message = JSON.parse(data.toString()) as { id?: number };
+    responses.set(message.id, message);
+  });
+  await once(socket, 'open');
+  let id = 0;
+  const isAccepted = async (numbers: number): Promise<boolean> => {
+    const before = held.length;
+    socket.send(
+      `{"id":${++id},"call":"getNode","input":{"params":{"id":"n"}},"padding":[${'0,'.repeat(numbers)}0]}`,
+    );
+    await until(() => held.length > before || responses.has(id), 'the call to arrive');
+    return held.length > before;
+  };
+  // Each counts as 11 MB.
+  while ((await isAccepted(500_000)) && id < 200);
+  t.match(responses.get(id), { problem: { code: 'overloaded', retryAfterMs: 250 } });
+  t.ok(await isAccepted(0), 'a short call');
+  for (const respond of held) respond();
+  t.ok(await isAccepted(500_000), 'responses release the budget');
+});

@@ -1,17 +1,15 @@
 import type { FastifyInstance, FastifyRequest } from 'fastify';
 import type { IncomingHttpHeaders, ServerResponse } from 'node:http';
 import { finished } from 'node:stream';
-import { getHeapStatistics } from 'node:v8';
 import { QuorateError } from '../../../protocol/errors.js';
+import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import { getRouteName } from './replies.js';
 import { isWithinDepth, MAX_TEXT_DEPTH } from './validate.js';
-import { ParseBudget } from './parse-budget.js';
+import { MIN_COUNTED_BYTES, ParseBudget } from './parse-budget.js';
 
 const BYTE_ORDER_MARK = '\ufeff';
 /** Shorter texts are always parsed quickly: see isWithinDepth. */
 const MIN_SCANNED_LENGTH = 256 << 10;
-/** Shorter bodies, such as those of cancels, are never rejected for lack of heap. */
-const MIN_COUNTED_BYTES = 512;
 
 /** A body parser gets only the request. */
 type WithResponse = FastifyRequest & { response: ServerResponse };
@@ -19,14 +17,16 @@ type WithResponse = FastifyRequest & { response: ServerResponse };
 /** An NDJSON body, which is read as a stream. */
 export class NdjsonBody {
   readonly payload: AsyncIterable<Uint8Array>;
-  constructor(payload: AsyncIterable<Uint8Array>) {
+  readonly budget: ParseBudget;
+  constructor(payload: AsyncIterable<Uint8Array>, budget: ParseBudget) {
     this.payload = payload;
+    this.budget = budget;
   }
 }
 
 /** Accepts JSON bodies, and NDJSON for submits. */
 export function registerBodies(app: FastifyInstance): void {
-  const budget = new ParseBudget(getHeapStatistics().heap_size_limit / 4);
+  const budget = new ParseBudget(getOldSpaceBytes() / 4);
   app.decorateRequest('response', null);
   app.addHook('onRequest', (request, reply, done) => {
     (request as WithResponse).response = reply.raw;
@@ -64,7 +64,7 @@ export function registerBodies(app: FastifyInstance): void {
   app.addContentTypeParser('application/x-ndjson', (request, payload, done) => {
     const unsupported = unsupportedBody(request.headers);
     if (unsupported !== null) done(unsupported, undefined);
-    else if (getRouteName(request) === 'submitTasks') done(null, new NdjsonBody(payload));
+    else if (getRouteName(request) === 'submitTasks') done(null, new NdjsonBody(payload, budget));
     else
       done(
         new QuorateError(

@@ -1,18 +1,21 @@
 import type { Clock } from '../../../clock.js';
 import { sleep } from '../../../clock.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
-import { LineSplitter } from '../../../protocol/ndjson.js';
+import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
 import type { SubmitResult, TaskRequest } from '../../../protocol/schemas.js';
-import { measureJson } from '../../shared/json-size.js';
-import { MAX_TEXT_DEPTH, type Validator } from './validate.js';
+import { type ParseBudget, parsedBytes } from './parse-budget.js';
+import type { Validator } from './validate.js';
 
 const MAX_BATCH_TASKS = 1000;
-const MAX_BATCH_BYTES = 1 << 20;
+const MAX_BATCH_HEAP_BYTES = 4 << 20;
+/** The heap for the command and the result of a line. */
+const LINE_HEAP_BYTES = 512;
 /** How long a batch is retried while the manager is overloaded. */
 const MAX_RETRY_MS = 30_000;
 
 export interface NdjsonSubmitOptions {
   readonly maxLineBytes: number;
+  readonly budget: ParseBudget;
   readonly validate: Validator;
   readonly submit: (tasks: TaskRequest[]) => Promise<readonly SubmitResult[]>;
   readonly clock: Clock;
@@ -23,7 +26,8 @@ export interface NdjsonSubmitOptions {
 /**
  * Submits tasks from NDJSON, and returns a result line for each in order. Lines that arrive while a
  * batch is in flight form the next one, so at most two batches are in memory. An invalid line gets
- * an error, and the others are submitted. Only the first batch can reject.
+ * an error, and the others are submitted. Only the first batch can reject. The input is not read
+ * while the budget is exhausted.
  */
 export async function* submitLines(
   input: AsyncIterable<Uint8Array>,
@@ -35,35 +39,48 @@ export async function* submitLines(
   let inFlight: Promise<string> | null = null;
   let batch = new Batch();
   let first = true;
-  for (;;) {
-    if (inFlight === null && batch.size > 0) {
-      inFlight = batch.run(options, first);
-      inFlight.catch(() => {});
-      batch = new Batch();
-      first = false;
+  let results: string | null = null;
+  const { budget } = options;
+  try {
+    for (;;) {
+      if (inFlight === null && batch.size > 0) {
+        const { heapBytes } = batch;
+        inFlight = batch.run(options, first).finally(() => budget.release(heapBytes));
+        inFlight.catch(() => {});
+        batch = new Batch();
+        first = false;
+      }
+      // Only after the next batch has started, so that a client that does not read holds no budget.
+      if (results !== null) yield results;
+      results = null;
+      if (next === null && inFlight === null) return;
+      const settled: string | IteratorResult<Uint8Array> = await Promise.race([
+        ...(next === null || batch.full ? [] : [next]),
+        ...(inFlight === null ? [] : [inFlight]),
+      ]);
+      if (typeof settled === 'string') {
+        inFlight = null;
+        results = settled;
+      } else if (!budget.admitsStreams) {
+        next = budget.waitForSpace().then(() => settled);
+      } else if (settled.done === true) {
+        next = null;
+        batch.add(lines.end(), options);
+      } else {
+        batch.add(lines.push(settled.value), options);
+        next = chunks.next();
+        next.catch(() => {});
+      }
     }
-    if (next === null && inFlight === null) return;
-    const settled: string | IteratorResult<Uint8Array> = await Promise.race([
-      ...(next === null || batch.full ? [] : [next]),
-      ...(inFlight === null ? [] : [inFlight]),
-    ]);
-    if (typeof settled === 'string') {
-      inFlight = null;
-      yield settled;
-    } else if (settled.done === true) {
-      next = null;
-      for (const { text, number } of lines.end()) batch.add(text, number, options);
-    } else {
-      for (const { text, number } of lines.push(settled.value)) batch.add(text, number, options);
-      next = chunks.next();
-      next.catch(() => {});
-    }
+  } finally {
+    budget.release(batch.heapBytes);
   }
 }
 
 class Batch {
-  #bytes = 0;
-  readonly #tasks: TaskRequest[] = [];
+  /** Charged to the budget. */
+  heapBytes = 0;
+  #tasks: TaskRequest[] = [];
   /** One entry for each line. null means that the result is that of the next task in `#tasks`. */
   readonly #results: (SubmitResult | null)[] = [];
 
@@ -71,21 +88,26 @@ class Batch {
     return this.#results.length;
   }
   get full(): boolean {
-    return this.#results.length >= MAX_BATCH_TASKS || this.#bytes >= MAX_BATCH_BYTES;
+    return this.#results.length >= MAX_BATCH_TASKS || this.heapBytes >= MAX_BATCH_HEAP_BYTES;
   }
 
-  /** `line` is null if it was too long. */
-  add(line: string | null, number: number, options: NdjsonSubmitOptions): void {
-    const read = readTask(line, options);
-    if ('task' in read) {
-      this.#bytes += Math.max((line as string).length, measureJson(read.task, MAX_TEXT_DEPTH));
-      this.#tasks.push(read.task);
-      this.#results.push(null);
-    } else this.#results.push(failed('', read.code, `line ${number}: ${read.detail}`));
+  /** Empties `lines`, because a suspended generator keeps its temporary values alive. */
+  add(lines: NdjsonLine[], options: NdjsonSubmitOptions): void {
+    for (const { text, number } of lines.splice(0)) {
+      const bytes = LINE_HEAP_BYTES + parsedBytes(Buffer.from(text ?? ''));
+      options.budget.charge(bytes);
+      this.heapBytes += bytes;
+      const read = readTask(text, options);
+      if ('task' in read) {
+        this.#tasks.push(read.task);
+        this.#results.push(null);
+      } else this.#results.push(failed('', read.code, `line ${number}: ${read.detail}`));
+    }
   }
 
   async run(options: NdjsonSubmitOptions, mayReject: boolean): Promise<string> {
     const responses = this.#tasks.length === 0 ? [] : await this.#submit(options, mayReject);
+    this.#tasks = [];
     let index = 0;
     let text = '';
     for (const result of this.#results) {

@@ -8,9 +8,11 @@ const TEXT_COPIES = 3;
 /** No JSON takes more heap per byte. */
 const MAX_EXPANSION = 40;
 const RETRY_MS = 250;
+/** Shorter texts, such as cancels and heartbeats, are never rejected for lack of heap. */
+export const MIN_COUNTED_BYTES = 512;
 
 /** Estimates the heap needed for a JSON text. `[{},{},...]` takes twenty times its length. */
-function parsedBytes(json: Uint8Array): number {
+export function parsedBytes(json: Uint8Array): number {
   let bytes = json.length * TEXT_COPIES * (isAscii(json) ? 1 : 2);
   for (let index = 0; index < json.length; index++) {
     const byte = json[index];
@@ -27,6 +29,7 @@ function parsedBytes(json: Uint8Array): number {
 export class ParseBudget {
   readonly #maxBytes: number;
   #usedBytes = 0;
+  readonly #waiters: (() => void)[] = [];
 
   constructor(maxBytes: number) {
     this.#maxBytes = maxBytes;
@@ -52,7 +55,24 @@ export class ParseBudget {
     return bytes;
   }
 
+  /** Streams parse only while half of the budget is free, so that other requests still fit. */
+  get admitsStreams(): boolean {
+    return this.#usedBytes < this.#maxBytes / 2;
+  }
+
+  /** Resolves at the next release that admits streams. An earlier waiter may take the space. */
+  waitForSpace(): Promise<void> {
+    return new Promise((resolve) => this.#waiters.push(resolve));
+  }
+
+  /** Counts heap that an admitted stream has taken. The caller must release it. */
+  charge(bytes: number): void {
+    this.#usedBytes += bytes;
+  }
+
   release(bytes: number): void {
     this.#usedBytes -= bytes;
+    if (this.#waiters.length > 0 && this.admitsStreams)
+      for (const wake of this.#waiters.splice(0)) wake();
   }
 }

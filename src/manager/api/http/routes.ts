@@ -99,6 +99,7 @@ async function submitStream(
   context.track();
   const results = submitLines(body.payload, {
     maxLineBytes: maxTaskBytes,
+    budget: body.budget,
     validate: validTask,
     clock,
     submit: async (tasks: TaskRequest[]) => {

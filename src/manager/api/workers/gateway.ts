@@ -87,7 +87,8 @@ export const ANONYMOUS_PEER: RemotePeer = { caller: null, admit: null };
 
 /** The owner of an accepted socket calls these for its events. */
 export interface AcceptedConnection {
-  onMessage(text: string): void;
+  /** Calls `onHandled` when the message is no longer needed: for a call, after its response. */
+  onMessage(text: string, onHandled?: () => void): void;
   closed(): void;
 }
 
@@ -143,7 +144,10 @@ export class WorkerGateway {
     if (this.#isClosed) socket.close();
     else this.#connections.add(connection);
     return {
-      onMessage: (text) => this.#onMessage(connection, text),
+      onMessage: (text, onHandled) => {
+        const call = this.#onMessage(connection, text);
+        if (onHandled !== undefined) void Promise.resolve(call).finally(onHandled);
+      },
       closed: () => this.#onClose(connection),
     };
   }
@@ -213,7 +217,7 @@ export class WorkerGateway {
     });
   }
 
-  #onMessage(connection: Connection, text: string): void {
+  #onMessage(connection: Connection, text: string): Promise<void> | undefined {
     if (!this.#connections.has(connection)) return;
     let message: Partial<Record<string, unknown>>;
     try {
@@ -225,8 +229,8 @@ export class WorkerGateway {
     }
     const { id, call, heartbeat, ack, stop, responseTo } = message;
     if (typeof id === 'number' && Number.isSafeInteger(id) && id >= 0)
-      void this.#call(connection, id, call, message.input);
-    else if (heartbeat !== undefined) this.#onHeartbeat(connection, heartbeat, ack);
+      return this.#call(connection, id, call, message.input);
+    if (heartbeat !== undefined) this.#onHeartbeat(connection, heartbeat, ack);
     else if (typeof stop === 'number') connection.streams.get(stop)?.abort();
     else if (message.hello === true) this.#onHello(connection, message.cluster, message.node);
     else if (responseTo !== undefined) {
@@ -237,6 +241,7 @@ export class WorkerGateway {
       );
       if (validationError !== null) this.#disconnect(connection, validationError);
     } else this.#disconnect(connection, 'unknown message type');
+    return undefined;
   }
 
   #disconnect({ socket }: Connection, reason: string): void {

@@ -4,11 +4,17 @@ import type { Duplex } from 'node:stream';
 import { WebSocketServer } from 'ws';
 import { type Problem, problem, QuorateError } from '../../../protocol/errors.js';
 import { WORKER_CONNECT_PATH } from '../../../protocol/worker-messages.js';
+import { getOldSpaceBytes } from '../../shared/heap-size.js';
+import { MIN_COUNTED_BYTES, ParseBudget } from '../http/parse-budget.js';
 import { PROBLEM_TYPE } from '../http/errors.js';
 import type { Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 import type { HostCheck } from '../http/host-check.js';
 import { ANONYMOUS_PEER, type WorkerGateway, type RemotePeer } from './gateway.js';
+
+/** Enough for any result of 1 MiB. */
+const MIN_BUDGET_BYTES = 40 << 20;
+const CALL_PREFIX = /^\{\s*"id":\s*(\d+),/;
 
 export interface UpgradeOptions {
   readonly hostCheck: HostCheck;
@@ -22,6 +28,8 @@ export function acceptWorkerConnections(
   gateway: WorkerGateway,
   { hostCheck, authorizer, maxMessageBytes }: UpgradeOptions,
 ): void {
+  // Separate from the budget of HTTP requests, so that submits cannot block reports.
+  const budget = new ParseBudget(Math.max(MIN_BUDGET_BYTES, getOldSpaceBytes() / 8));
   const sockets = new WebSocketServer({
     noServer: true,
     perMessageDeflate: false,
@@ -92,8 +100,21 @@ export function acceptWorkerConnections(
         peer,
       );
       accepted.on('message', (data: Buffer, isBinary) => {
-        if (isBinary) accepted.close(1003, 'texts only');
-        else connection.onMessage(data.toString('utf8'));
+        if (isBinary) return accepted.close(1003, 'texts only');
+        if (data.length < MIN_COUNTED_BYTES) return connection.onMessage(data.toString());
+        const reserved = budget.reserve(data);
+        if (typeof reserved === 'number')
+          return connection.onMessage(data.toString(), () => budget.release(reserved));
+        // A long message without an id is part of a log, whose request then times out.
+        const id = CALL_PREFIX.exec(data.toString('latin1', 0, 32))?.[1];
+        const { code, message, retryAfterMs } = reserved;
+        if (id !== undefined)
+          accepted.send(
+            JSON.stringify({
+              id: Number(id),
+              problem: problem(code, message, retryAfterMs ?? undefined),
+            }),
+          );
       });
       accepted.on('error', () => accepted.terminate());
       accepted.on('close', () => connection.closed());

@@ -1,0 +1,24 @@
+import { getHeapStatistics } from 'node:v8';
+
+const MEBI = 1 << 20;
+/** The largest young generation of the supported releases, that of Node.js 24. */
+const MAX_YOUNG_BYTES = 192 * MEBI;
+
+/**
+ * The heap for long-lived objects. V8 reports only its sum with the young generation, whose size
+ * depends on the release and the machine. So this is exact with --max-old-space-size, and an
+ * estimate without.
+ */
+export function getOldSpaceBytes(): number {
+  const limitBytes = getHeapStatistics().heap_size_limit;
+  const oldBytes = getSizeFlag('max-old-space-size');
+  if (oldBytes > 0 && oldBytes < limitBytes) return oldBytes;
+  const youngBytes = 3 * getSizeFlag('max-semi-space-size');
+  return limitBytes - (youngBytes || Math.min(MAX_YOUNG_BYTES, limitBytes / 8));
+}
+
+/** The last value of a V8 flag in bytes, or 0 if it is not given. */
+function getSizeFlag(name: string): number {
+  const flags = [process.env['NODE_OPTIONS'], ...process.execArgv].join(' ').replaceAll('_', '-');
+  return Number([...flags.matchAll(new RegExp(`-${name}="?(\\d+)`, 'g'))].at(-1)?.[1] ?? 0) * MEBI;
+}

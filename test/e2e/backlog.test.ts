@@ -1,6 +1,6 @@
 /**
  * Real managers with a heap of 256 MiB are filled with each kind of task until they reject submits.
- * KIND=NAME runs one kind.
+ * LONG=1 runs all kinds, and KIND=NAME one.
  */
 import t from 'tap';
 import type { TaskRequest } from '../../src/protocol/schemas.js';
@@ -34,15 +34,22 @@ const KINDS: Record<string, readonly [number, (n: number) => TaskRequest]> = {
   programs: [100, (n) => ({ run: { type: 'exec', argv: ['true'], env: pairs(1024, n) } })],
 };
 
+const SMALL_HEAP = { NODE_OPTIONS: '--max-old-space-size=256' };
+const PATIENT = ['--request-timeout', '90s'];
+const { KIND, LONG } = process.env;
+const selected = KIND === undefined && LONG === '1' ? Object.keys(KINDS) : [KIND ?? 'large'];
+
 for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
-  if ((process.env.KIND ?? kind) !== kind) continue;
+  if (!selected.includes(kind)) continue;
   t.test(
     `a backlog of ${kind} tasks is rejected before a small heap runs out, also after a restart`,
     async (t) => {
       const warned = new Set<string>();
       const cluster = await TestCluster.start(t, {
         workers: [],
-        env: { NODE_OPTIONS: '--max-old-space-size=256' },
+        env: SMALL_HEAP,
+        // On a busy machine one batch can take longer than the default election timeout.
+        managerArgs: ['--election-ticks', '40'],
         onLog: (name, line) => void (line.includes('heapTooSmall') && warned.add(name)),
       });
       const { local, client } = cluster;
@@ -50,9 +57,16 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
       const before = await client.getSettings();
       t.comment(`${ids.length} tasks, ${JSON.stringify(before)}`);
       t.equal(warned.size, 3, 'each manager warns at startup');
-      t.match(
-        (await cluster.cli('status')).stdout,
-        /The state takes .*heap of manager m1 is too small/s,
+      // Only a leader has these warnings, and a busy machine can cause an election at any time.
+      let status = '';
+      await waitFor(
+        'the warnings',
+        async () => {
+          local.assertNobodyDied();
+          status = (await cluster.cli('status')).stdout;
+          return /The state takes .*heap of manager m1 is too small/s.test(status);
+        },
+        () => status,
       );
 
       local.assertNobodyDied();
@@ -60,13 +74,13 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
       await Promise.all([1, 2, 3].map((id) => cluster.restart(id)));
       t.same(await client.getSettings(), before);
       await t.rejects(client.submit(getTask(1e9)), { code: 'stateFull', retryAfterMs: 5000 });
-      t.equal((await local.view())?.tasks.pending, ids.length);
-      t.equal((await cluster.cli('tasks')).code, 0);
+      t.equal((await waitFor('a leader', () => local.view())).tasks.pending, ids.length);
+      t.equal((await cluster.cli('tasks', ...PATIENT)).code, 0);
 
       await Promise.all(ids.slice(0, 128).map(async (id) => void (await client.cancel(id))));
       await client.submit(getTask(1e9));
       t.match(
-        (await cluster.cli('settings', '--max-state-size', '8MiB')).stdout,
+        (await cluster.cli('settings', '--max-state-size', '8MiB', ...PATIENT)).stdout,
         /max-state-size +8 MiB/,
       );
       await t.rejects(client.retry(ids[0] as string), { code: 'stateFull' });
@@ -79,3 +93,24 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
     },
   );
 }
+
+t.test('concurrent NDJSON streams do not exhaust a small heap', async (t) => {
+  const cluster = await TestCluster.start(t, {
+    managers: 1,
+    workers: [],
+    env: SMALL_HEAP,
+    plainText: 'each stream would fetch the CA from the busy manager, with a short timeout',
+  });
+  const body = `${JSON.stringify({ run: handler(OBJECTS) })}\n`.repeat(2);
+  await Promise.all(
+    Array.from({ length: 100 }, async () => {
+      const response = await cluster.fetch(`${cluster.local.addressOf(1)}/v1/tasks`, {
+        method: 'POST',
+        headers: { 'content-type': 'application/x-ndjson' },
+        body,
+      });
+      t.match(await response.text(), /"pending"|outcomeUnknown|overloaded/);
+    }),
+  );
+  cluster.local.assertNobodyDied();
+});

@@ -277,7 +277,7 @@ export async function startManager(
     if (keyring !== null) {
       const caller = {
         ...ANONYMOUS,
-        name: `manager ${config.serverId}`,
+        name: `manager ${config.name}`,
         role: 'manager',
         boundTo: String(config.serverId),
       } as const;

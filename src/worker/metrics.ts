@@ -46,7 +46,7 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
       sendError(
         response,
         problem(
-          'noLeader',
+          'notReady',
           'this worker is not registered: it is looking for the leader of its cluster',
           1000,
         ),

@@ -196,6 +196,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'No manager leads, or none could be reached. The request had no effect',
     'Retry. If it persists: [runbook.md](runbook.md#quoratenoleader)',
   ],
+  notReady: [
+    'api',
+    'From `/readyz`: this manager or worker cannot serve now',
+    'Wait. If it persists, fix the cause that `detail` names',
+  ],
   outcomeUnknown: [
     'api',
     'The response to a write was lost. The write may have taken effect',

@@ -84,6 +84,7 @@ export function toExitCode(error: unknown): number {
     case 'lastAdmin':
       return EXIT.conflict;
     case 'noLeader':
+    case 'notReady':
     case 'shuttingDown':
     case 'notBootstrapped':
     case 'outcomeUnknown':

@@ -258,6 +258,7 @@ t.test('every error has a one-line message and a meaningful exit code', async (t
     taskConflict: 5,
     taskFinished: 5,
     noLeader: 3,
+    notReady: 3,
     outcomeUnknown: 3,
     overloaded: 3,
     shuttingDown: 3,

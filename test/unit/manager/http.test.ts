@@ -771,7 +771,7 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
   for (const path of ['/healthz', '/readyz', '/metrics', '/v1/openapi.json'])
     t.match(await sendRequest(base, 'HEAD', path), { status: 200, text: '' }, `HEAD ${path}`);
   ready = 'no leader is known';
-  isProblem(t, await sendRequest(base, 'GET', '/readyz'), 'noLeader', /no leader is known/);
+  isProblem(t, await sendRequest(base, 'GET', '/readyz'), 'notReady', /no leader is known/);
   t.equal(
     (await sendRequest(base, 'GET', '/healthz')).status,
     200,

@@ -100,7 +100,7 @@ async function startWorker(
   const options = {
     nodeId,
     token,
-    state: join(root, folder),
+    dataDir: join(root, folder),
     labels: { zone: 'prod' },
     handlers: { noop: async () => null },
     logger: silentLogger,
@@ -340,7 +340,7 @@ t.test(
 t.test("managers' certificates are audited, and all managers follow a rotation", async (t) => {
   const names = ['m1', 'm2', 'm3'];
   const requesters = () => Promise.all(names.map((name) => requesterOf(getKeys(name))));
-  t.same(await requesters(), ['manager 1', 'managers', 'managers']);
+  t.same(await requesters(), ['manager m1', 'managers', 'managers']);
   const old = withKeys(getKeys('m2'));
   t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'ok');
   const { publicKey } = new X509Certificate((await admin.rotateCa()).certificates.at(-1) as string);
@@ -348,7 +348,7 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
     () => names.every((name) => new X509Certificate(getKeys(name).certificate).verify(publicKey)),
     'new certificates',
   );
-  t.same(await requesters(), ['manager 1', 'manager 2', 'manager 3']);
+  t.same(await requesters(), ['manager m1', 'manager m2', 'manager m3']);
   await admin.pruneCa();
   await until(
     () => names.every((name) => readKeyring(join(root, name))?.cas.length === 1),

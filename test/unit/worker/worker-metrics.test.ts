@@ -60,7 +60,7 @@ t.test('a worker without a leader is healthy but not ready', async (t) => {
   await clock.until(() => worker.metricsPort !== null, 'it serves', 20_000);
   t.equal((await fetch(`http://127.0.0.1:${worker.metricsPort}/healthz`)).status, 200);
   const response = await fetch(`http://127.0.0.1:${worker.metricsPort}/readyz`);
-  t.match([response.status, await response.json()], [503, { code: 'noLeader' }]);
+  t.match([response.status, await response.json()], [503, { code: 'notReady' }]);
 });
 
 t.test('a metrics address that is invalid or in use stops the worker with a reason', async (t) => {

@@ -105,7 +105,7 @@ export class CertificateVerifier {
     let certificate = this.#certificates.get(socket);
     if (certificate === undefined) {
       const x509 = socket.getPeerX509Certificate();
-      certificate = x509 === undefined ? null : parse(x509, this.#options.replica.config.clusterId);
+      certificate = x509 === undefined ? null : parse(x509, this.#options.replica);
       this.#certificates.set(socket, certificate);
     }
     return certificate;
@@ -169,7 +169,7 @@ export class CertificateVerifier {
   }
 }
 
-function parse(x509: X509Certificate, clusterId: string): PeerCertificate {
+function parse(x509: X509Certificate, { config, members }: Replica): PeerCertificate {
   const facts = {
     x509,
     notBefore: Date.parse(x509.validFrom),
@@ -177,10 +177,12 @@ function parse(x509: X509Certificate, clusterId: string): PeerCertificate {
     issuer: null,
   };
   const holder = parseCertificateSubject(x509.subjectAltName);
-  if (holder?.clusterId !== clusterId) return { ...facts, caller: null };
+  if (holder?.clusterId !== config.clusterId) return { ...facts, caller: null };
   const { kind, name, token } = holder;
+  // A manager's certificate has its server id.
+  const member = kind === 'manager' ? members.entry(serverId(Number(name))) : null;
   const caller: Caller = {
-    name: `${kind} ${name}`,
+    name: `${kind} ${member?.name ?? name}`,
     role: kind,
     boundTo: name,
     token,

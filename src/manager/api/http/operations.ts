@@ -45,7 +45,7 @@ export function registerOperations(
   });
   addProbe('/readyz', async () => {
     const failure = health.alive() ?? (await health.ready());
-    return failure === null ? null : problem('noLeader', failure, 1000);
+    return failure === null ? null : problem('notReady', failure, 1000);
   });
   app.route({
     method: ['GET', 'HEAD'],

@@ -154,7 +154,7 @@ async function compare(
     wallMs: systemClock.wallMs(),
   });
   const flags = {
-    data,
+    dataDir: data,
     name: 'restored',
     insecure: true,
     listen: `127.0.0.1:${api}`,

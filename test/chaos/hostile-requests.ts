@@ -81,6 +81,9 @@ export function fitting(dice: RandomSource, schema: TSchema): unknown {
   } = schema as unknown as Rules;
   if (only !== undefined) return only;
   if (names !== undefined) return dice.one(names);
+  // A random string is never a valid duration or time, so prefer the number.
+  const numeric = anyOf?.find((each) => (each as unknown as Rules).type === 'integer');
+  if (numeric !== undefined && dice.chance(0.9)) return fitting(dice, numeric);
   if (anyOf !== undefined) return fitting(dice, dice.one(anyOf));
   switch (type) {
     case 'object': {

@@ -1,7 +1,8 @@
 import t from 'tap';
 import { MAX_GROWTH_MIB, runHostile } from './hostile.js';
 
-const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
+// Fixed, because not every seed meets each status. `make test-long` tries other seeds.
+const seed = Number(process.env['SEED'] ?? 1);
 const count = Number(process.env['VISITS'] ?? 1500);
 t.setTimeout(300_000 + count * 50);
 

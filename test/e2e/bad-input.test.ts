@@ -499,7 +499,7 @@ t.test('unknown callers on the peer port', async (t) => {
         serverId: 2,
         name: 'two',
         to: 1,
-        start: { number: 1, word: 'x' },
+        start: { number: 1, nonce: 'x' },
         addresses: { peer: 'a:1', api: 'http://a:2' },
         book: { index: 0, text: '' },
         ...fields,

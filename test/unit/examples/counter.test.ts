@@ -2,22 +2,19 @@ import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import t from 'tap';
 
-t.test(
-  'examples/counter: it runs, and its servers agree',
-  (t) => {
-    const out = execFileSync(
-      process.execPath,
-      [join(import.meta.dirname, '../../../examples/counter.js')],
-      { encoding: 'utf8', timeout: 300_000 },
-    );
-    const [during, after] = out.trim().split('\n');
-    t.equal(
-      [...(during ?? '').matchAll(/has 15(?! \(down\))/g)].length,
-      2,
-      'a majority has the additions made while one server was down',
-    );
-    t.match(during, /has 5 \(down\)/);
-    t.equal([...(after ?? '').matchAll(/has 15/g)].length, 3, 'the third catches up');
-    t.end();
-  },
-);
+t.test('examples/counter: it runs, and its servers agree', (t) => {
+  const out = execFileSync(
+    process.execPath,
+    [join(import.meta.dirname, '../../../examples/counter.js')],
+    { encoding: 'utf8', timeout: 300_000 },
+  );
+  const [during, after] = out.trim().split('\n');
+  t.equal(
+    [...(during ?? '').matchAll(/has 15(?! \(down\))/g)].length,
+    2,
+    'a majority has the additions made while one server was down',
+  );
+  t.match(during, /has 5 \(down\)/);
+  t.equal([...(after ?? '').matchAll(/has 15/g)].length, 3, 'the third catches up');
+  t.end();
+});

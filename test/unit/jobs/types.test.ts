@@ -55,7 +55,7 @@ await client.pause();
 await client.resume('resize');
 await client.listTasks({ handler: 'resize', state: 'failed' });
 client.events({ types: ['task', 'task.succeeded'], handler: 'resize' });
-client.changes({ verb: 'submit', handler: 'resize' });
+client.audit({ action: 'submit', handler: 'resize' });
 await client.upsertSchedule({ id: 'nightly', every: '1h', task: { run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } } } });
 
 await client.run('resise', { path: 'a.jpg' }); // TS2345
@@ -79,8 +79,8 @@ await client.listTasks({ handler: 'resise' }); // TS2820
 client.tasks({ handler: 'resise' }); // TS2820
 client.events({ handler: 'resise' }); // TS2820
 client.events({ types: ['task.sucseeded'] }); // TS2820
-client.changes({ handler: 'resise' }); // TS2820
-client.changes({ verb: 'sumbit' }); // TS2820
+client.audit({ handler: 'resise' }); // TS2820
+client.audit({ action: 'sumbit' }); // TS2820
 const wrong: string = (await client.run('resize', { path: 'a.jpg' })).width; // TS2322
 export const more = wrong;
 

@@ -64,7 +64,7 @@ t.test(
         moveManager: { peer: 'm4:7201', api: 'http://m4:7101' },
         setRecoveryKey: { publicKey: 'abc=' },
         createToken: { name: 'n', role: 'read' },
-        certify: { kind: 'worker', name: 'n', publicKey: '-----BEGIN PUBLIC KEY-----' },
+        issueCertificate: { kind: 'worker', name: 'n', publicKey: '-----BEGIN PUBLIC KEY-----' },
         recordCertificate: { serial: 'A'.repeat(32) },
       } as Record<string, unknown>,
     };

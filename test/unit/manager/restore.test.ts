@@ -90,7 +90,7 @@ async function open(t: Test): Promise<Fixture> {
     token,
     start: async (data) => {
       const flags = {
-        data,
+        dataDir: data,
         name: 'm1',
         tls: true,
         listen: `127.0.0.1:${api}`,
@@ -238,7 +238,7 @@ t.test(
       },
     };
     const how = { directory: data, name: 'm1', takeOver: { cas: null }, ...AT };
-    const other = { ...backup, head: { ...backup.header, recordVersion: 1 } };
+    const other = { ...backup, header: { ...backup.header, recordVersion: 1 } };
     await t.rejects(restore(other, how), { code: 'backupFormat' });
     await t.rejects(
       restore({ ...backup, header: { ...backup.header, clusterVersion: 99 } }, how),

@@ -253,7 +253,7 @@ t.test('certificates of another CA or cluster are rejected', async (t) => {
   const stranger = createCa(systemRandom, clusterId, Date.now(), null);
   t.match(
     await sendRequest(certified({}, { actor: stranger }), 'registerNode', registration('n1')),
-    /^certificateUntrusted: .*authority/,
+    /^certificateUntrusted: .*CA/,
   );
   t.match(
     await sendRequest(certified({ clusterId: 'another' }), 'registerNode', registration('n1')),
@@ -509,7 +509,7 @@ t.test(
     t.teardown(() => rmSync(directory, { recursive: true, force: true }));
     await prepareDirectory(directory, { ...createInitIntent(systemRandom), newClusterId: null });
     const expect = ['m1', 'm2', 'm3'].map((name, at) => `${name}=127.0.0.1:${7001 + at}`);
-    const flags = { data: directory, name: 'm1', tls: true, expect };
+    const flags = { dataDir: directory, name: 'm1', tls: true, initialCluster: expect };
     await t.rejects(
       openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) }),
       { name: 'ConfigError', message: /quorate init/ },

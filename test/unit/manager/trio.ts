@@ -143,7 +143,7 @@ export class Trio {
       return false;
     };
     await until(found, () => `manager ${at} to answer ${name}: ${JSON.stringify(result)}`);
-    return (result as unknown as { readonly answer: ResponseOf<Name> }).answer;
+    return (result as unknown as { readonly response: ResponseOf<Name> }).response;
   }
 
   async close(): Promise<void> {

@@ -35,7 +35,7 @@ t.test('image names are parsed as registries expect', async (t) => {
   ])
     t.equal(validateImageName(name), null, name);
   for (const [name, why] of [
-    ['Alpine', /lower case/],
+    ['Alpine', /lowercase/],
     ['https://ghcr.io/a', /leave out https:\/\//],
     ['a b', /expected one like/],
     ['a:', /tag/],

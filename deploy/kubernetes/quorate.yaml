@@ -127,8 +127,11 @@ spec:
       containers:
         - name: worker
           image: quorate
-          args: [worker, --allow, exec, --token-file, /etc/quorate/token/worker]
+          args: [worker, --token-file, /etc/quorate/token/worker]
           env:
+            # Add your handlers to the image, and set QUORATE_HANDLERS to their file.
+            # With `exec`, every program can read the worker's key and join token: see docs/deploy.md.
+            - { name: QUORATE_ALLOW, value: handlers }
             - name: NAMESPACE
               valueFrom:
                 fieldRef: { fieldPath: metadata.namespace }

@@ -198,6 +198,8 @@ function startPods(terminal: Terminal): void {
       };
       for (const variable of Object.entries(resolveEnv(env, fields)))
         flags.push('--env', variable.join('='));
+      // One worker opts in to programs; the other runs as shipped.
+      if (name === 'quorate-worker-1') flags.push('--env', 'QUORATE_ALLOW=exec');
       flags.push('--cap-drop', 'ALL', '--security-opt', 'no-new-privileges');
       flags.push(
         '--volume',
@@ -232,9 +234,12 @@ async function kubernetes(terminal: Terminal): Promise<void> {
     );
     const offered = /"capacity":\{"cpuMillis":\d+,"memoryMiB":1024,/g;
     await terminal.until(
-      'two workers that offer what their containers may use',
+      'two workers that offer what their containers may use, only one of them for programs',
       'kubectl exec quorate-0 -- quorate nodes --json',
-      (output) => ready(output) === 2 && output.match(offered)?.length === 2,
+      (output) =>
+        ready(output) === 2 &&
+        output.match(offered)?.length === 2 &&
+        output.match(/"exec":true/g)?.length === 1,
     );
     terminal.type('kubectl exec quorate-0 -- quorate run -- true');
   };

@@ -1,0 +1,31 @@
+import { execFileSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t from 'tap';
+import { parseAllDocuments } from 'yaml';
+import { packageRoot } from '../package-root.js';
+import { resolveEnv } from './pod-env.js';
+
+const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
+
+t.test('workers in Kubernetes run programs only after an opt-in', async (t) => {
+  const [{ args, env }] = parseAllDocuments(read('deploy/kubernetes/quorate.yaml'))
+    .map((document) => document.toJS())
+    .find(({ metadata }) => metadata.name === 'quorate-worker').spec.template.spec.containers;
+  t.same(args, ['worker', '--token-file', '/etc/quorate/token/worker']);
+  const shipped = resolveEnv(env, { 'metadata.namespace': 'default', 'status.podIP': '127.0.0.1' });
+  const check = (env: NodeJS.ProcessEnv): string =>
+    execFileSync(
+      process.execPath,
+      [join(packageRoot(), 'dist/bin/quorate.js'), 'config', 'check', '--for', 'worker'],
+      { env, encoding: 'utf8' },
+    );
+  t.match(check(shipped), /runs nothing/);
+  t.match(check({ ...shipped, QUORATE_ALLOW: 'exec' }), /runs programs/);
+});
+
+t.test('the compose file is marked for development, and published only on loopback', async (t) => {
+  const text = read('deploy/container/compose.yaml');
+  t.match(text, /^# FOR DEVELOPMENT ONLY/);
+  t.same(text.match(/ports:.*/g), ["ports: ['127.0.0.1:7101:7101']"]);
+});

@@ -341,7 +341,9 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       await until('it runs again', () => runs('given-back'));
       await cluster.kill(worker);
       t.not(engine.docker('ps', '-q'), '', 'it keeps running at first');
+      t.not(engine.reapers().length, 0);
       await noneLeft();
+      await until('the reaper exits', () => engine.reapers().length === 0);
     },
   );
 });

@@ -3,6 +3,7 @@ import {
   copyFileSync,
   mkdirSync,
   mkdtempSync,
+  readdirSync,
   readFileSync,
   realpathSync,
   rmSync,
@@ -173,8 +174,22 @@ export class PrivateEngine {
     spawnSync('docker', args, { env: this.env });
   }
 
-  /** Kills the engine and everything it started. */
+  /** The pids of the container reapers that workers have started for this engine. */
+  reapers(): string[] {
+    return readdirSync('/proc').filter((pid) => {
+      try {
+        return readFileSync(`/proc/${pid}/cmdline`, 'utf8').startsWith(
+          `quorate-container-reaper ${this.socket}`,
+        );
+      } catch {
+        return false;
+      }
+    });
+  }
+
+  /** Kills the engine, everything it started, and the reapers that would wait for its return. */
   close(): void {
+    for (const pid of this.reapers()) spawnSync('sh', ['-c', `kill -KILL ${pid}`]);
     this.#home.kill('SIGKILL');
     rmSync(this.folder, { recursive: true, force: true, maxRetries: 20, retryDelay: 100 });
   }

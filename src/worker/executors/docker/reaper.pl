@@ -7,7 +7,7 @@
 use strict;
 use IO::Socket::UNIX;
 my ($path, $start, $restart_wait, $grace) = @ARGV;
-$0 = 'quorate-container-reaper';
+$0 = "quorate-container-reaper $path";
 exit if defined <STDIN>;
 $SIG{CHLD} = 'IGNORE';
 sub request {

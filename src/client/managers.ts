@@ -2,6 +2,7 @@ import type { Clock, Timer } from '../clock.js';
 import type { UnaryTransport, RequestResult, Unreachable } from '../protocol/transport.js';
 import { type ClusterRef, compareClusters } from '../protocol/timeline.js';
 import type { Problem } from '../protocol/errors.js';
+import type { LeaderResponse } from '../protocol/schemas.js';
 import { jitter, type Random } from '../random.js';
 
 /**
@@ -269,6 +270,8 @@ export class Managers {
         manager.nextProbeAt = this.#clock.nowMs() + jitter(this.#random, CONNECT_BACKOFF_MS);
     } else if (result.kind === 'rejected')
       manager.status = `${result.problem.code} (${result.problem.detail})`;
+    else if (!isLeaderResponse(result.response))
+      manager.status = 'is not a Quorate manager (unexpected response to GET /v1/leader)';
     else if (!this.#isOurs(result.response.cluster)) {
       const { id, timeline } = result.response.cluster;
       manager.status = `belongs to cluster ${id} in timeline ${timeline}, not to ${this.cluster?.id} in timeline ${this.cluster?.timeline}`;
@@ -342,6 +345,13 @@ export class Managers {
     return manager;
   }
 }
+
+/** A wrong address may belong to any HTTP server. */
+const isLeaderResponse = (response: Partial<LeaderResponse> | null): boolean =>
+  typeof response?.term === 'number' &&
+  typeof response.cluster?.id === 'string' &&
+  typeof response.cluster.timeline === 'string' &&
+  (response.leader === null || typeof response.leader?.address === 'string');
 
 const CHECK_MS = 300;
 

@@ -3,6 +3,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import t, { type Test } from 'tap';
 import { createHttpTransport } from '../../../src/client/http-call.js';
+import { Managers } from '../../../src/client/managers.js';
 import { encodeTarget } from '../../../src/client/request.js';
 import { LineSplitter } from '../../../src/protocol/ndjson.js';
 import { newToken } from '../../../src/manager/keys/token.js';
@@ -577,4 +578,26 @@ t.test('a failed request frees its connection, however it fails', async (t) => {
   const nobody = `http://127.0.0.1:${await freePort()}`;
   for (const result of await Promise.all([get('a', {}, nobody), get('a', {}, nobody)]))
     t.match(result, { sent: false, reason: /ECONNREFUSED/ });
+});
+
+t.test('the search for a leader survives a server that is not a manager', async (t) => {
+  const cluster = { id: 'c', timeline: '1.a' };
+  for (const body of [
+    null,
+    {},
+    { term: 1, cluster },
+    { term: 1, leader: null },
+    { term: 1, cluster, leader: {} },
+  ]) {
+    const { address } = await listen(t, (_request, response) => response.end(JSON.stringify(body)));
+    const managers = new Managers({
+      addresses: [address],
+      transport: open(t, { clock: new ManualClock() }),
+      clock: new ManualClock(),
+      random: systemRandom,
+    });
+    await managers.check();
+    t.match(managers.summary(), /is not a Quorate manager/);
+    t.same([managers.target, managers.cluster], [null, null]);
+  }
 });

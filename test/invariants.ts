@@ -1,3 +1,4 @@
+import { scopedKey } from '../src/cluster/state/unique-keys.js';
 import { placeableTasks } from '../src/cluster/state/walk.js';
 import {
   TASKS_PER_UNFINISHED_PACK,
@@ -111,7 +112,7 @@ function checkUniques(state: ClusterState): void {
   for (const task of state.tasks.values()) {
     const { id, unique } = task.spec;
     if (unique === null) continue;
-    const { key } = unique;
+    const key = scopedKey(task.spec.run.type, unique.key);
     keys.set(key, (keys.get(key) ?? 0) + 1);
     const holder = uniqueKeys.getHolder(key, nowMs);
     const held = holder?.taskId !== id;

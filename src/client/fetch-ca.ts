@@ -1,4 +1,4 @@
-import { X509Certificate } from 'node:crypto';
+import { createHash, X509Certificate } from 'node:crypto';
 import type { RequestResult } from '../protocol/transport.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
@@ -71,3 +71,7 @@ function isCertificate(text: string): boolean {
     return false;
   }
 }
+
+/** The cluster's part of a token. */
+export const clusterDigest = (clusterId: string): string =>
+  createHash('sha256').update(clusterId).digest('hex').slice(0, 8);

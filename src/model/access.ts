@@ -72,6 +72,8 @@ export interface NodeOwner {
   /** The cluster's time. */
   readonly claimedAt: number;
   readonly hasRegistered: boolean;
+  /** Whether an earlier key of the same token has registered under this name. */
+  readonly isInherited: boolean;
 }
 
 /** Beyond this, each new name replaces one that has no node. */

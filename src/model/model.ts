@@ -167,6 +167,8 @@ export const TASK_OPTIONS = {
   labels: {} as { readonly [label: string]: string },
   /** The name of the caller's token, set by the manager. Empty in a cluster without tokens. */
   submittedBy: '',
+  /** The id of that token. Unlike a name, it does not pass to a later token. */
+  tokenId: '',
   ...RUN_OPTIONS,
 };
 export type RunOptions = Readonly<typeof RUN_OPTIONS>;
@@ -304,6 +306,7 @@ export const BLANK_TASK: Task = {
 
 /** A unique key that stays taken after its task has finished. */
 export interface RetainedKey {
+  /** With the prefix of its key space. */
   readonly key: string;
   readonly expiresAt: ClusterTime;
   readonly taskId: TaskId;

@@ -17,6 +17,11 @@ export const TokenViewSchema = Type.Object({
   createdAt: Type.Number(),
   expiresAt: TimeOrNull,
   labels: Type.Optional(Labels),
+  reservedNodes: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'In lists: the node names that this token holds without a node',
+    }),
+  ),
 });
 export type TokenView = Static<typeof TokenViewSchema>;
 

@@ -78,9 +78,10 @@ export const ScheduleViewSchema = Type.Object({
   createdAt: Type.Number(),
   revision: Type.Integer(),
   task: Type.Object(
-    (({ id: _id, run, submittedBy, ...rest }) => ({
+    (({ id: _id, run, submittedBy, tokenId, ...rest }) => ({
       run,
       submittedBy,
+      tokenId,
       ...(Object.fromEntries(
         Object.entries(rest).filter(([name]) => name in ScheduledTaskSchema.properties),
       ) as Pick<

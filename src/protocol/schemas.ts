@@ -227,7 +227,7 @@ const OptionSchemas = {
     'logRetention',
     'How long the whole log of each attempt stays on its node after its end, if there is enough space',
   ),
-} satisfies SchemasOf<Omit<TaskSpecOptions, 'submittedBy'>>;
+} satisfies SchemasOf<Omit<TaskSpecOptions, 'submittedBy' | 'tokenId'>>;
 
 /** The same options in a view, where all defaults are filled in. */
 const OptionViewSchemas = {
@@ -249,6 +249,7 @@ const OptionViewSchemas = {
   submittedBy: Type.String({
     description: "The name of the submitter's token, or empty if the managers require none",
   }),
+  tokenId: Type.String({ description: "The id of the submitter's token, or empty" }),
 };
 
 /** A task to submit. Everything but `run` has a default; the default id is a new UUID v7. */

@@ -204,7 +204,6 @@ t.test(
     const on = (place: LocalManager): Replacements => ({
       ...withPeerPort(place),
       '/var/lib/quorate/manager': place.directory,
-      'find /var/lib/quorate': 'find state',
       '10.0.0.1:7101': getApi(m1),
       '10.0.0.2:7101': getApi(m2),
     });

@@ -121,7 +121,7 @@ const revoke = (): Command =>
         );
         if (others.length > 0)
           throw new UsageError(
-            `several tokens are named ${which}, because nodes joined with one that has expired: revoke by id (${[found, ...others].map((token) => token?.id).join(', ')})`,
+            `several tokens are named ${which}, because an expired one still has nodes or schedules: revoke by id (${[found, ...others].map((token) => token?.id).join(', ')})`,
           );
         const response = await client.revokeToken(found?.id ?? parseId(which, 'token'));
         if (flags.json === true) printJson(response);

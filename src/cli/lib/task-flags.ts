@@ -107,6 +107,7 @@ const OPTION_FLAGS = {
     | 'devices'
     | 'secrets'
     | 'submittedBy'
+    | 'tokenId'
   >]: OptionFlag;
 };
 

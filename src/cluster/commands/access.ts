@@ -12,15 +12,18 @@ import { toWallTime } from '../../model/dates.js';
 import type { ApplyContext } from '../state/state.js';
 import { releaseName, revocableTokens } from './node-owners.js';
 
-/** Adds a token, unless it exists already. Deletes expired ones. */
+/** Adds a token, unless it exists already. Deletes expired ones that have no schedules. */
 export function putToken({ state, index }: ApplyContext, token: Token): Outcome {
   const { tokens } = state.access;
   const date = toWallTime(state.clockSegments, state.nowMs);
+  const expired = new Set<string>();
   for (const { id, expiresAt } of tokens.values())
-    if (expiresAt !== null && expiresAt <= date) tokens.delete(id);
+    if (expiresAt !== null && expiresAt <= date) expired.add(id);
+  const scheduling = new Set(Array.from(state.schedules.values(), ({ task }) => task.tokenId));
+  for (const id of expired) if (!scheduling.has(id)) tokens.delete(id);
   if (!tokens.has(token.id)) {
-    for (const { name } of tokens.values())
-      if (name === token.name) return { code: 'tokenNameConflict', name };
+    for (const { id, name } of tokens.values())
+      if (name === token.name && !expired.has(id)) return { code: 'tokenNameConflict', name };
     if (tokens.size >= MAX_TOKENS) return { code: 'tooManyTokens' };
     tokens.set(token.id, token);
     state.recorder.record('token', token.name, null, token.role);

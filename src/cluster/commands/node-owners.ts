@@ -15,6 +15,10 @@ export type ClaimRejection = Extract<Outcome, { code: 'nodeOwned' | 'credentialR
 /** Time for a new owner to register, so that workers starting together do not steal one name. */
 const RESERVATION_MS = 5000;
 
+/** A token keeps a name only once one of its workers has registered under it. */
+const wasUsed = (owner: NodeOwner | undefined): boolean =>
+  owner !== undefined && (owner.hasRegistered || owner.isInherited);
+
 export function ownsNode(
   { access }: ClusterState,
   nodeId: NodeId,
@@ -34,7 +38,7 @@ export function checkClaim(
   if (ownsNode(state, nodeId, claimant)) return null;
   if (!state.access.tokens.has(claimant.tokenId)) return { code: 'credentialRevoked', nodeId };
   const owner = state.access.nodeOwners.get(nodeId);
-  if (owner !== undefined && owner.token.id !== claimant.tokenId)
+  if (wasUsed(owner) && owner?.token.id !== claimant.tokenId)
     return { code: 'nodeOwned', nodeId, reason: 'otherToken' };
   const isAlive = (state.nodes.get(nodeId)?.state ?? 'lost') !== 'lost';
   const isReserved =
@@ -69,6 +73,7 @@ function claimNode(
     token,
     claimedAt: state.nowMs,
     hasRegistered: false,
+    isInherited: wasUsed(nodeOwners.get(nodeId)),
   });
   return null;
 }
@@ -95,13 +100,12 @@ export function issueCertificate(
   { id, worker }: Extract<Command, { type: 'issueCertificate' }>,
 ): Outcome {
   if (worker !== undefined) {
-    const { nodeId, tokenId, key, renewsKey } = worker;
+    const { nodeId, key, renewsKey } = worker;
     if (renewsKey === null) {
       const rejection = claimNode(state, nodeId, worker);
       if (rejection !== null) return rejection;
-    } else if (ownsNode(state, nodeId, { tokenId, key: renewsKey }))
-      putOwner(state, { ...(state.access.nodeOwners.get(nodeId) as NodeOwner), key });
-    else return { code: 'credentialRevoked', nodeId };
+    } else if (key !== renewsKey || !ownsNode(state, nodeId, worker))
+      return { code: 'credentialRevoked', nodeId };
   }
   state.recorder.record('certificate', id, null, 'issued');
   return { code: 'ok', revision: index };

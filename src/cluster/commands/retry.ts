@@ -8,6 +8,7 @@ import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import { addTask } from './tasks.js';
 import { taskBytes } from '../state/sizes.js';
+import { scopedKey } from '../state/unique-keys.js';
 import { checkSpace } from '../state/usage.js';
 
 /**
@@ -34,8 +35,11 @@ export function retryTask(context: ApplyContext, id: TaskId): Outcome {
       taskId: id,
       deadline: nextDeadline(retried)?.deadline as Deadline,
     };
-  const { unique } = finished.spec;
-  const holder = unique === null ? null : state.uniqueKeys.getHolder(unique.key, state.nowMs);
+  const { unique, run } = finished.spec;
+  const holder =
+    unique === null
+      ? null
+      : state.uniqueKeys.getHolder(scopedKey(run.type, unique.key), state.nowMs);
   if (unique !== null && holder !== null && holder.taskId !== id)
     return { code: 'uniqueConflict', taskId: id, key: unique.key, holder: holder.taskId };
   const spaceError = checkSpace(state, taskBytes(finished));

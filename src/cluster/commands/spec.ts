@@ -29,7 +29,9 @@ import {
 
 /** The same shape as TaskRequest in src/protocol, which this folder may not import. */
 export interface SpecRequest
-  extends Partial<Omit<TaskSpecOptions, 'backoff' | 'resources' | 'constraints' | 'submittedBy'>> {
+  extends Partial<
+    Omit<TaskSpecOptions, 'backoff' | 'resources' | 'constraints' | 'submittedBy' | 'tokenId'>
+  > {
   readonly run:
     | (Partial<ProgramOptions> & {
         readonly type: 'exec';
@@ -53,7 +55,12 @@ export interface SpecRequest
 }
 
 /** Fills in a validated request's defaults. Throws CodecError `unwritable` for non-JSON input. */
-export function specFromRequest(request: SpecRequest, id: TaskId, submittedBy = ''): TaskSpec {
+export function specFromRequest(
+  request: SpecRequest,
+  id: TaskId,
+  submittedBy = '',
+  tokenId = '',
+): TaskSpec {
   const { backoff, resources, constraints, devices, secrets } = request;
   const blank: Mutable<TaskSpec> = { ...BLANK_SPEC, id, run: runFromRequest(request.run) };
   const spec = assignFields<TaskSpecOptions, Mutable<TaskSpec>>(
@@ -62,6 +69,7 @@ export function specFromRequest(request: SpecRequest, id: TaskId, submittedBy = 
     request as Partial<TaskSpecOptions>,
   );
   if (submittedBy !== '') spec.submittedBy = submittedBy;
+  if (tokenId !== '') spec.tokenId = tokenId;
   if (backoff !== undefined) spec.backoff = pickFields(TASK_OPTIONS.backoff, backoff);
   if (resources !== undefined) spec.resources = pickFields(TASK_OPTIONS.resources, resources);
   if (constraints !== undefined)
@@ -118,10 +126,7 @@ const sameInput = (a: string, b: string): boolean =>
 
 /** Whether two submits are the same task. The sender does not matter. */
 export function sameSpec(a: TaskSpec, requested: TaskSpec): boolean {
-  const b =
-    requested.submittedBy === a.submittedBy
-      ? requested
-      : { ...requested, submittedBy: a.submittedBy };
+  const b = { ...requested, submittedBy: a.submittedBy, tokenId: a.tokenId };
   return a.id === b.id && sameFields<TaskSpecOptions>(TASK_OPTIONS, a, b) && sameRun(a.run, b.run);
 }
 

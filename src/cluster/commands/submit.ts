@@ -16,6 +16,7 @@ import { sameSpec } from './spec.js';
 import { addTask, cancel } from './tasks.js';
 import { unreachable } from '../../model/invariant.js';
 import { specBytes } from '../state/sizes.js';
+import { scopedKey } from '../state/unique-keys.js';
 import { checkSpace } from '../state/usage.js';
 import { pickFields } from '../codec/fields.js';
 
@@ -67,10 +68,12 @@ function missedDeadline(spec: TaskSpec, nowMs: ClusterTime): Deadline | null {
 /** The outcome of a unique key conflict, or null if the task may take or await the key. */
 function uniqueConflict(context: ApplyContext, { id, unique, run }: TaskSpec): Outcome | null {
   const { state } = context;
-  const holder = unique === null ? null : state.uniqueKeys.getHolder(unique.key, state.nowMs);
-  if (unique === null || holder === null) return null;
+  if (unique === null) return null;
   const { key, onConflict } = unique;
-  const taskId = state.uniqueKeys.getWaiter(key) ?? holder.taskId;
+  const scoped = scopedKey(run.type, key);
+  const holder = state.uniqueKeys.getHolder(scoped, state.nowMs);
+  if (holder === null) return null;
+  const taskId = state.uniqueKeys.getWaiter(scoped) ?? holder.taskId;
   switch (onConflict) {
     case 'reject':
       return { code: 'uniqueConflict', taskId: id, key, holder: taskId };
@@ -81,13 +84,6 @@ function uniqueConflict(context: ApplyContext, { id, unique, run }: TaskSpec): O
         : { code: 'existing', taskId, state: existing.state, revision: existing.submittedRevision };
     }
     case 'replace':
-      // Otherwise a caller that may submit only handler tasks could cancel programs.
-      if (
-        holder.retained === null &&
-        run.type === 'handler' &&
-        state.tasks.get(taskId)?.spec.run.type !== 'handler'
-      )
-        return { code: 'uniqueConflict', taskId: id, key, holder: taskId };
       if (holder.retained === null)
         cancel(context, taskId, `replaced by task ${id}, which has the same unique key`);
       return null;

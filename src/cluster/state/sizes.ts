@@ -57,6 +57,7 @@ export function specBytes(spec: TaskSpec): number {
     TASK_BYTES +
     spec.id.length +
     spec.submittedBy.length +
+    spec.tokenId.length +
     runBytes(spec.run) +
     valueBytes(spec.labels) +
     valueBytes(spec.nonRetryableExitCodes);

@@ -3,7 +3,7 @@ import { Heap } from './heap.js';
 import type { TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import { invariant } from '../../model/invariant.js';
-import { FINISHED, type RetainedKey, type Task } from '../../model/model.js';
+import { FINISHED, type RetainedKey, type Task, type TaskSpec } from '../../model/model.js';
 import { enqueue } from './queue.js';
 import { retainedKeyBytes } from './sizes.js';
 
@@ -19,6 +19,13 @@ interface Holder {
 interface RetainedEntry extends RetainedKey {
   index: number;
 }
+
+/**
+ * Handlers have their own key space. Otherwise a caller that may submit only handler tasks could
+ * block or replace programs and containers.
+ */
+export const scopedKey = (type: TaskSpec['run']['type'], key: string): string =>
+  `${type === 'handler' ? 'handler' : 'program'}/${key}`;
 
 const soonerFirst = (a: RetainedKey, b: RetainedKey): boolean =>
   a.expiresAt < b.expiresAt || (a.expiresAt === b.expiresAt && a.queuedSeq < b.queuedSeq);
@@ -37,7 +44,7 @@ export function enqueueUnlessBlocked(
   return false;
 }
 
-/** The unique keys and the tasks that have them. */
+/** The unique keys and the tasks that have them, by `scopedKey`. */
 export class UniqueKeys {
   readonly #holders = new Map<string, Holder>();
   readonly #retained = new Heap<RetainedEntry>(soonerFirst, (retained, index) => {
@@ -70,7 +77,7 @@ export class UniqueKeys {
   /** The task that must end before this one may run, or null. */
   getBlocker({ spec }: Task): TaskId | null {
     if (spec.unique === null) return null;
-    const holder = this.#holders.get(spec.unique.key);
+    const holder = this.#holders.get(scopedKey(spec.run.type, spec.unique.key));
     return holder?.next?.taskId === spec.id ? holder.taskId : null;
   }
 
@@ -79,17 +86,19 @@ export class UniqueKeys {
     return this.#holders.get(key)?.next?.taskId ?? null;
   }
 
-  /** The unfinished tasks with this key, in order of submission. */
+  /** The unfinished tasks of both key spaces with this key, which is not scoped. */
   getUnfinished(key: string): readonly TaskId[] {
-    const holder = this.#holders.get(key);
-    if (holder === undefined || holder.retained !== null) return [];
-    return holder.next === null ? [holder.taskId] : [holder.taskId, holder.next.taskId];
+    return [scopedKey('handler', key), scopedKey('exec', key)].flatMap((scoped) => {
+      const holder = this.#holders.get(scoped);
+      if (holder === undefined || holder.retained !== null) return [];
+      return holder.next === null ? [holder.taskId] : [holder.taskId, holder.next.taskId];
+    });
   }
 
   /** Gives an unfinished task its key, or lets it wait for the task that has it. */
   acquire({ spec, queuedSeq }: Task): void {
     if (spec.unique === null) return;
-    const { key } = spec.unique;
+    const key = scopedKey(spec.run.type, spec.unique.key);
     const claim = { taskId: spec.id, queuedSeq };
     const holder = this.#holders.get(key);
     if (holder === undefined || holder.retained !== null) {
@@ -115,7 +124,7 @@ export class UniqueKeys {
   ): TaskId | null {
     const { unique, id } = spec;
     if (unique === null) return null;
-    const { key } = unique;
+    const key = scopedKey(spec.run.type, unique.key);
     const holder = this.#holders.get(key);
     invariant(
       holder !== undefined && FINISHED.has(state),

@@ -1,4 +1,5 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
+import { clusterDigest } from '../../client/fetch-ca.js';
 import type { Token } from '../../model/access.js';
 import { SECRET_LENGTH, type ParsedToken, formatToken } from '../../protocol/token.js';
 import { type Random, randomString } from '../../random.js';
@@ -47,7 +48,3 @@ export function hasSecret({ hash }: Token, { secret }: ParsedToken): boolean {
   const actual = createHash('sha256').update(secret).digest();
   return expected.length === actual.length && timingSafeEqual(expected, actual);
 }
-
-/** Marks the cluster of a token without revealing the cluster's id. */
-export const clusterDigest = (clusterId: string): string =>
-  createHash('sha256').update(clusterId).digest('hex').slice(0, 8);

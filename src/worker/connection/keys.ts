@@ -2,12 +2,14 @@ import { createPublicKey, generateKeyPair, X509Certificate } from 'node:crypto';
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
 import { promisify } from 'node:util';
+import { clusterDigest } from '../../client/fetch-ca.js';
 import { createHttpTransport } from '../../client/http-call.js';
 import { CLUSTER_NAME, isManager, type TlsOptions, createTrust } from '../../client/trust.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { WallTime } from '../../model/time.js';
 import type { Unreachable } from '../../protocol/transport.js';
 import { type ErrorCode, isPermanent, QuorateError } from '../../protocol/errors.js';
+import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
 import { parseToken } from '../../protocol/token.js';
 
 /** The credentials of a worker. */
@@ -68,7 +70,7 @@ export class WorkerKeys {
   constructor(credentials: WorkerCredentials, clock: Clock) {
     this.#credentials = credentials;
     this.#clock = clock;
-    this.#current = credentials.file === null ? null : read(credentials.file, credentials.nodeId);
+    this.#current = credentials.file === null ? null : read(credentials.file, credentials);
     this.#privateKey = this.#current?.tls.key ?? null;
     this.#checkTimer = clock.after(CHECK_INTERVAL_MS, () => this.#check());
   }
@@ -234,10 +236,18 @@ function parse({ key, certificate, chain, cas }: StoredKeys): ParsedKeys {
   };
 }
 
-/** Returns null if the file is missing, damaged, or for another node. */
-function read(file: string, nodeId: string): ParsedKeys | null {
+/**
+ * Returns null if the file is missing, damaged, for another node, or for another cluster than the
+ * token: the CA of that cluster may have been stolen.
+ */
+function read(file: string, { nodeId, token }: WorkerCredentials): ParsedKeys | null {
   try {
     const current = JSON.parse(readFileSync(file, 'utf8')) as StoredKeys;
+    const subject = parseCertificateSubject(
+      new X509Certificate(current.certificate).subjectAltName,
+    );
+    const cluster = parseToken(token ?? '')?.cluster;
+    if (cluster !== undefined && cluster !== clusterDigest(subject?.clusterId ?? '')) return null;
     return current.nodeId === nodeId ? parse(current) : null;
   } catch {
     return null;

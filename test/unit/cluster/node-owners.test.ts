@@ -94,3 +94,25 @@ t.test(
     );
   },
 );
+
+t.test('a claim lapses unless a worker of its token has registered', async (t) => {
+  const c = new Cluster();
+  c.apply(putToken('a'), putToken('b'), issue('a', 'k1'));
+  t.match(c.one(issue('b', 'k2'), 'nodeOwned'), { reason: 'inUse' });
+  c.wait(5000).one(issue('b', 'k2'), 'ok');
+  c.one(registerAs('a', 'k1'), 'credentialRevoked');
+  const { session } = c.one(registerAs('b', 'k2'), 'registered');
+  c.one({ type: 'loseNode', nodeId: n, session, reason: 'silent' }, 'ok');
+  c.one({ type: 'removeNode', nodeId: n, session }, 'ok');
+  for (const replacement of ['k3', 'k4']) {
+    c.one(issue('b', replacement), 'ok');
+    t.match(c.wait(5000).one(issue('a', 'k1'), 'nodeOwned'), { reason: 'otherToken' });
+  }
+});
+
+t.test('a renewal cannot change the key', async () => {
+  const c = new Cluster();
+  c.apply(putToken('a'), issue('a', 'k1'));
+  c.one(issue('a', 'k2', 'k1'), 'credentialRevoked');
+  c.one(issue('a', 'k1', 'k1'), 'ok');
+});

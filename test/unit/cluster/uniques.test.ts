@@ -129,3 +129,21 @@ t.test('a failed task cannot be retried while another task holds its key', async
   c.wait(1000).submit('b', unique());
   t.match(c.one({ type: 'retry', taskId: taskId('a') }, 'uniqueConflict'), { holder: 'b' });
 });
+
+t.test('handlers neither block nor replace programs, nor the other way round', async (t) => {
+  const handler = { type: 'handler', name: 'nobody' } as const;
+  const program = { type: 'exec', argv: ['true'] } as const;
+  for (const [first, second] of [
+    [handler, program],
+    [program, handler],
+  ] as const)
+    for (const onConflict of ['reject', 'ignore', 'replace'] as const) {
+      const c = new Cluster();
+      c.submit('a', { run: first, ...unique('reject', 1000) });
+      c.submit('b', { run: second, ...unique(onConflict) });
+      t.same(c.state.uniqueKeys.getUnfinished('k').toSorted(), ['a', 'b']);
+      c.apply(cancel('a'), cancel('b'));
+      c.one({ type: 'retry', taskId: taskId('b') }, 'ok');
+      t.match(c.one(submit('c', { run: first, ...unique() }), 'uniqueConflict'), { holder: 'a' });
+    }
+});

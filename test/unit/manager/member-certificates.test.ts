@@ -16,6 +16,7 @@ import type { Transport } from '../../../src/protocol/transport.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import { systemRandom as random } from '../../../src/random.js';
 import { systemClock } from '../../../src/clock.js';
+import { WorkerKeys } from '../../../src/worker/connection/keys.js';
 import { Worker } from '../../../src/worker/index.js';
 import { until } from './process-helpers.js';
 import { startTlsCluster } from './tls-cluster.js';
@@ -227,15 +228,19 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
       await results(withToken(token), 'registerNode', { id: 'n', incarnation, capacity, held: [] }),
       'permissionDenied',
     );
-  await results(
-    withToken(theirs),
-    'issueCertificate',
-    request('worker', 'n', workerKeys('first').key),
+  t.equal(
+    await results(
+      withToken(theirs),
+      'issueCertificate',
+      request('worker', 'n', workerKeys('first').key),
+    ),
+    'nodeConflict',
+    "another token cannot certify the owner's key",
   );
   t.equal(
-    (await admin.getNode('n')).joinToken?.name,
-    'ours',
-    "the owner's public key does not move the node to another token",
+    await results(withKeys(workerKeys('first')), 'issueCertificate', request('worker', 'n')),
+    'certificateUntrusted',
+    'a renewal cannot change the key',
   );
   t.match((await startWorker(t, 'n', ours, 'twin')).nodeId, /^n-/);
   await first.close();
@@ -275,6 +280,29 @@ t.test(
     t.same(events, ['node.lost']);
   },
 );
+
+t.test('a name without a node is listed, and lapses if it was never used', async (t) => {
+  const squatter = await admin.createToken({ name: 'squatter', role: 'worker' });
+  await results(withToken(squatter.token), 'issueCertificate', request('worker', 'prod-1'));
+  t.match(
+    (await admin.listTokens()).tokens.find(({ id }) => id === squatter.id),
+    { reservedNodes: ['prod-1'] },
+  );
+  const { token } = await admin.createToken({ name: 'prod', role: 'worker' });
+  t.equal((await startWorker(t, 'prod-1', token, 'prod')).nodeId, 'prod-1');
+});
+
+t.test("a worker with another cluster's token no longer trusts its stored CA", async (t) => {
+  const { token } = await admin.createToken({ name: 'moved', role: 'worker' });
+  await (await startWorker(t, 'moved', token, 'moved')).close();
+  const connect = (token: string | null) => {
+    const keys = new WorkerKeys({ token, nodeId: 'moved', file: keysFile('moved') }, systemClock);
+    return keys.tls(m1.apiAddress).finally(() => keys.close());
+  };
+  const foreign = token.replace(/_[0-9a-f]{8}_/, '_00000000_').replace(/.{32}$/, '0'.repeat(32));
+  await t.rejects(connect(foreign), { code: 'certificateUntrusted' });
+  for (const own of [token, null]) t.equal((await connect(own)).key, workerKeys('moved').key);
+});
 
 t.test('workers that start together under one name all get a node', async (t) => {
   const { token } = await admin.createToken({ name: 'pods', role: 'worker' });

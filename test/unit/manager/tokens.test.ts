@@ -369,12 +369,7 @@ t.test(
       for (const [code, method, path, body] of [
         ['permissionDenied', 'POST', `tasks/${id}/cancel`],
         ['permissionDenied', 'POST', `tasks/${id}/retry`],
-        [
-          'uniqueConflict',
-          'POST',
-          'tasks',
-          { run: handler, unique: { key: id, onConflict: 'replace' } },
-        ],
+        [undefined, 'POST', 'tasks', { run: handler, unique: { key: id, onConflict: 'replace' } }],
         ['permissionDenied', 'POST', `schedules/${id}/pause`],
         ['permissionDenied', 'POST', `schedules/${id}/resume`],
         ['permissionDenied', 'POST', 'schedules', { id, every: '2h', task: { run: handler } }],
@@ -398,3 +393,26 @@ t.test(
     ]);
   },
 );
+
+t.test("an expired token's schedules and env do not pass to a token with its name", async (t) => {
+  const { trio, leader, admin, make } = await open(t);
+  const send = async (token: string, method: string, path: string, body?: object) => {
+    const headers = { authorization: `Bearer ${token}` };
+    return (await sendRequest(leader, method, `/v1/${path}`, JSON.stringify(body), headers)).text;
+  };
+  const old = await make('execute', 'ci');
+  const run = { type: 'exec', argv: ['true'], env: { PASSWORD: 'hunter2' } };
+  await send(old.token, 'POST', 'tasks', { id: 'a', run });
+  t.match(
+    await send(old.token, 'POST', 'schedules', { id: 's', every: '1h', task: { run } }),
+    /hunter2/,
+  );
+  const { tokens } = trio.at(await trio.leads()).replica.state.access;
+  Object.assign(tokens.get(old.id) as object, { expiresAt: 1 });
+  const next = await make('execute', 'ci');
+  for (const path of ['tasks', 'tasks/a', 'schedules', 'schedules/s'])
+    t.match(await send(next.token, 'GET', path), /"PASSWORD":"\(hidden\)"/, path);
+  t.match(await send(old.token, 'GET', 'tasks'), /tokenInvalid/);
+  t.match(await send(admin, 'DELETE', `tokens/${next.id}`), '"schedules":[]');
+  t.match(await send(admin, 'DELETE', `tokens/${old.id}`), '"schedules":["s"]');
+});

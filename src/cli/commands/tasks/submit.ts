@@ -294,10 +294,11 @@ export function parseTaskLine(
 
 /** Turns a line of `quorate tasks --json` back into the request, without the results. */
 function toRequest(view: TaskView): TaskRequest {
-  const { submittedBy: _, ...options } = pickFields<TaskSpecOptions>(
-    TASK_OPTIONS,
-    view as TaskSpecOptions,
-  );
+  const {
+    submittedBy: _name,
+    tokenId: _id,
+    ...options
+  } = pickFields<TaskSpecOptions>(TASK_OPTIONS, view as TaskSpecOptions);
   const { cwd, ...run } = view.run as ExecRun;
   if (Object.values(run.env ?? {}).includes(HIDDEN))
     throw new UsageError(

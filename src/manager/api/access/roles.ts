@@ -69,17 +69,17 @@ export const permissionDenied = (
   );
 
 /** Values of `env` are often secrets, so only the submitter and admins see them. */
-export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'submittedBy'>>(
+export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(
   caller: Caller | null | undefined,
   task: View,
 ): View {
-  const { run, submittedBy } = task;
+  const { run, tokenId } = task;
   if (
     caller == null ||
     run.type === 'handler' ||
     run.env === undefined ||
     caller.role === 'admin' ||
-    caller.name === submittedBy
+    (tokenId !== '' && caller.token === tokenId)
   )
     return task;
   const env = Object.fromEntries(Object.keys(run.env).map((name) => [name, HIDDEN]));

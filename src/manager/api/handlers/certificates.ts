@@ -202,14 +202,13 @@ type WorkerClaim = NonNullable<Extract<Command, { type: 'issueCertificate' }>['w
 /** Throws early if the claim must fail, to save a signature and a log entry. `apply` decides. */
 function workerClaim(replica: Replica, caller: Caller, name: string, key: string): WorkerClaim {
   const nodeId = toNodeId(name);
-  const owner = replica.state.access.nodeOwners.get(nodeId);
-  // Anybody can send the owner's public key, so that must not move the node to the caller's token.
-  const claim = {
-    nodeId,
-    key,
-    tokenId: owner?.key === key ? owner.token.id : caller.token,
-    renewsKey: caller.key ?? null,
-  };
+  // Otherwise a copy of the key could lock out its owner.
+  if (caller.key !== undefined && caller.key !== key)
+    throw new QuorateError(
+      'certificateUntrusted',
+      `a renewal cannot change the key of node ${name}: send the same public key, or use a join token`,
+    );
+  const claim = { nodeId, key, tokenId: caller.token, renewsKey: caller.key ?? null };
   // The state's time stands still in an idle cluster, so reservations are left to `apply`.
   const rejection =
     claim.renewsKey === null

@@ -146,6 +146,7 @@ export const toTaskSpec = (
     (options === null ? request : { ...request, ...options }) as SpecRequest,
     id,
     caller?.name,
+    caller?.token,
   );
 };
 

@@ -56,7 +56,13 @@ export function tokenHandlers({
 
     listTokens: async () => {
       await untilConsistent(replica, undefined);
-      return { tokens: [...revocableTokens(replica.state).values()].map(toView) };
+      const { state } = replica;
+      const views = new Map<string, TokenView & { reservedNodes: string[] }>();
+      for (const [id, token] of revocableTokens(state))
+        views.set(id, { ...toView(token), reservedNodes: [] });
+      for (const { nodeId, token } of state.access.nodeOwners.values())
+        if (!state.nodes.has(nodeId)) views.get(token.id)?.reservedNodes.push(nodeId);
+      return { tokens: [...views.values()] };
     },
 
     createToken: async (
@@ -92,10 +98,9 @@ export function tokenHandlers({
 
     revokeToken: async ({ params }, { caller }) => {
       await replica.read();
-      const name = replica.state.access.tokens.get(params.id)?.name;
       const outcome = await propose({ type: 'removeToken', id: params.id }, caller);
       const schedules = [...replica.state.schedules.values()]
-        .filter(({ task }) => task.submittedBy === name)
+        .filter(({ task }) => task.tokenId === params.id)
         .map(({ id }) => id);
       return {
         revision: outcome.code === 'ok' ? outcome.revision : 0,

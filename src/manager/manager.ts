@@ -310,7 +310,7 @@ export async function startManager(
       handlers,
       self:
         keyring === null ? null : { ...ANONYMOUS, name: `manager ${config.name}`, role: 'manager' },
-      ...createGatewaySource(replica, call, retire),
+      ...createGatewaySource(replica, call, { retire, ring: keyring }),
       workerRequests,
       limits: config.limits,
       clock,

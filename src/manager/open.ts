@@ -49,9 +49,11 @@ export async function openManager(
   });
   if (entered === null) return null;
   const { config, newIdentity: first } = entered;
+  // A renewal must reach the leader, which may have joined later than this manager.
+  let unsavedBook = first?.known.text;
   const others = (): string[] => {
     const { managers } = parseAddressBook({
-      book: first?.known.text ?? new PeerStore(config.directory).book.text,
+      book: unsavedBook ?? new PeerStore(config.directory).book.text,
     });
     return [...new Set([...managers.filter(hasJoined).map(({ api }) => api), ...hints])].filter(
       (api) => api !== config.at.api,
@@ -73,6 +75,7 @@ export async function openManager(
     ring: keyring,
     ...(first === null ? {} : { first }),
   });
+  unsavedBook = undefined;
   removeIntent(config.directory);
   return manager;
 }

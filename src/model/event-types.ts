@@ -33,6 +33,7 @@ export const EVENT_TYPES: readonly string[] = Object.entries(STATES).flatMap(([k
 
 /** Changes of managers, which are recorded by a `note`. */
 export type ManagerAction =
+  | 'joinCluster'
   | 'removeManager'
   | 'promoteManager'
   | 'demoteManager'
@@ -74,6 +75,7 @@ const ACTIONS: Readonly<Record<EventAction, true>> = {
   beginTimeline: true,
   setVersion: true,
   updateSettings: true,
+  joinCluster: true,
   removeManager: true,
   promoteManager: true,
   demoteManager: true,

@@ -401,6 +401,7 @@ export type NodeView = Static<typeof NodeViewSchema>;
 export const ClusterRefSchema = Type.Object({
   id: Type.String({ maxLength: 128 }),
   timeline: Type.String({ maxLength: 64 }),
+  proof: Type.Optional(Type.String({ maxLength: 1024 })),
 });
 
 export const LeaderResponseSchema = Type.Object({

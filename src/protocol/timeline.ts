@@ -29,6 +29,8 @@ export interface ClusterRef {
   readonly id: string;
   /** In the format of `formatTimeline`. */
   readonly timeline: string;
+  /** The CAs' signatures of both fields. Only workers of a cluster with TLS receive it. */
+  readonly proof?: string;
 }
 
 /** older: `other` is in a past timeline. other: another cluster, or one recovered independently. */

@@ -2,7 +2,7 @@
  * Every kind of credential, in every state, by every path, at a leader, a follower and a witness
  * with TLS. The tests share the cluster.
  */
-import { generateKeyPairSync, X509Certificate } from 'node:crypto';
+import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import type { ClientRequest, IncomingMessage } from 'node:http';
 import { Agent, request } from 'node:https';
@@ -14,7 +14,7 @@ import { systemClock } from '../../src/clock.js';
 import { type CertificateAuthority, ROLES, type Role } from '../../src/model/access.js';
 import { formatForwardedCaller } from '../../src/manager/api/access/client-certificate.js';
 import { ANONYMOUS } from '../../src/manager/api/access/roles.js';
-import { issueCertificate } from '../../src/manager/keys/certificates.js';
+import { issueCertificate, keyFingerprint } from '../../src/manager/keys/certificates.js';
 import { readKeyring } from '../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../src/manager/manager.js';
 import type { ErrorCode } from '../../src/protocol/errors.js';
@@ -156,8 +156,16 @@ async function issue(node: string, server: string, ttlMs: number) {
     credential('managerCertificate', 'manager', {}, server, tls('manager', server)),
     credential(
       'forwardedCaller',
-      'admin',
-      { authorization: formatForwardedCaller({ ...ANONYMOUS, role: 'admin' }) },
+      'worker',
+      {
+        authorization: formatForwardedCaller({
+          ...ANONYMOUS,
+          role: 'worker',
+          boundTo: node,
+          token: getToken('worker').id,
+          key: keyFingerprint(createPublicKey(pair.publicKey)),
+        }),
+      },
       '',
       tls('manager', server),
     ),
@@ -189,7 +197,13 @@ async function walk(
 ): Promise<string[]> {
   const wrong: string[] = [];
   const compare = (path: string, route: RouteName, code: string): void => {
-    if (code !== expected(caller, route, rejection))
+    const direct = expected(caller, route, rejection);
+    const actsForOtherManager =
+      caller.kind === 'managerCertificate' &&
+      (path === 'forwarded' || path === 'renewal') &&
+      !manager.replica.isLeader &&
+      caller.holder !== String(manager.config.serverId);
+    if (code !== (direct === 'ok' && actsForOtherManager ? 'permissionDenied' : direct))
       wrong.push(`${route} (${path}) at ${manager.config.name}: ${code}`);
   };
   // An authorized request fails validation, and so changes nothing.
@@ -389,7 +403,11 @@ const STATES: readonly State[] = [
   {
     name: 'revoked',
     enter: ({ tokens }) => Promise.all(tokens.map(({ id }) => admin.revokeToken(id))),
-    rejected: { ...ofTokens, workerCertificate: 'certificateRevoked' },
+    rejected: {
+      ...ofTokens,
+      workerCertificate: 'certificateRevoked',
+      forwardedCaller: 'certificateRevoked',
+    },
   },
   {
     name: 'logged out',

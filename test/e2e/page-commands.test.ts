@@ -222,11 +222,8 @@ t.test(
 
     const stolen = readKeyring(join(terminal.home, m1.directory))?.own;
     writeFileSync(join(terminal.home, 'stolen.pem'), `${stolen?.certificate}${stolen?.key}`);
-    const asAdmin = Buffer.from(
-      JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' }),
-    ).toString('base64url');
     const credentials = [
-      `--cert stolen.pem -H 'authorization: Quorate ${asAdmin}'`,
+      '--cert stolen.pem',
       ...['admin', 'manager', 'worker'].map(
         (role) => `-H "authorization: Bearer $(cat ${role}-token)"`,
       ),

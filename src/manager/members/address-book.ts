@@ -68,3 +68,9 @@ export const findManagerByName = ({ managers }: AddressBook, name: string): Mana
 /** Whether this server was once in the cluster and is not any more. */
 export const wasRemoved = (book: AddressBook, id: ServerId): boolean =>
   id < book.nextId && findManager(book, id) === null;
+
+/** Whether `later` can come after `earlier`: timelines, ids and removals are never undone. */
+export const canFollow = (later: AddressBook, earlier: AddressBook): boolean =>
+  later.timeline.number >= earlier.timeline.number &&
+  later.nextId >= earlier.nextId &&
+  !later.managers.some(({ id }) => wasRemoved(earlier, id));

@@ -2,6 +2,7 @@ import type { Configuration } from '../../../raft/entry.js';
 import type { LogIndex, ServerId } from '../../../raft/ids.js';
 import {
   type AddressBook,
+  canFollow,
   parseAddressBook,
   EMPTY_BOOK,
   findManager,
@@ -88,14 +89,27 @@ export class Members {
     this.#listeners.push(listener);
   }
 
-  /** Takes the book of a configuration that was committed here. */
+  /**
+   * Takes the book of a configuration that was committed here. It also replaces a book with a
+   * higher index that contradicts it, because a peer can claim any index.
+   */
   learnCommitted(index: LogIndex, { book }: Configuration): void {
-    if (book !== '') this.learn({ index, text: book });
+    if (book === '') return;
+    if (index > this.#known.index || !canFollow(this.#book, parseAddressBook({ book })))
+      this.#replace({ index, text: book });
   }
 
-  /** Takes a committed book from another manager, if it is newer. */
+  /** Takes a committed book from another manager, if it is newer and undoes no removal. */
   learn(known: KnownBook): void {
-    if (known.index <= this.#known.index || known.text === this.#known.text) return;
+    if (
+      known.index > this.#known.index &&
+      canFollow(parseAddressBook({ book: known.text }), this.#book)
+    )
+      this.#replace(known);
+  }
+
+  #replace(known: KnownBook): void {
+    if (known.text === this.#known.text) return;
     this.#known = known;
     this.#book = parseAddressBook({ book: known.text });
     for (const [id, addresses] of this.#moved) {

@@ -27,6 +27,8 @@ export function checkPeer(
       'wrongCluster',
       `this is manager ${members.getName(self)} of cluster ${clusterId}, not of ${handshake.clusterId}: check the addresses`,
     ];
+  // A removed manager still has its certificate, so its handshake must change nothing here.
+  const isRemoved = wasRemoved(members.book, server);
   const { timeline } = members.book;
   const peerTimeline =
     handshake.book.text === ''
@@ -45,6 +47,12 @@ export function checkPeer(
         `this cluster was recovered twice, into timeline ${formatTimeline(timeline)} and timeline ${formatTimeline(peerTimeline)}. Keep one of them, and let the managers of the other join again`,
       ];
     if (order === 'newer') {
+      // Not a fatal code: the cluster may really have been recovered from that disk.
+      if (isRemoved)
+        return [
+          'timelineConflict',
+          `manager ${name} was removed in timeline ${formatTimeline(timeline)}, so its claim of a newer timeline is ignored`,
+        ];
       context.onRetired(
         'staleTimeline',
         `manager ${name} is in timeline ${formatTimeline(peerTimeline)}: timeline ${formatTimeline(timeline)} is over. ${HOW_TO_REJOIN}`,
@@ -55,7 +63,7 @@ export function checkPeer(
       ];
     }
   }
-  if (handshake.book.text !== '') members.learn(handshake.book);
+  if (!isRemoved && handshake.book.text !== '') members.learn(handshake.book);
   const versionError = members.versions.checkSupported(handshake.maxVersion);
   if (versionError !== null) return ['versionTooOld', versionError];
   if (members.entry(server) === null) {

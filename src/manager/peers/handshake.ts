@@ -116,6 +116,18 @@ function asBoot(value: unknown, asNonce: (value: unknown) => string | null): Boo
   return isValid ? { number, nonce, earlier: earlier as Record<number, string> } : null;
 }
 
+/** Checks the fields that are read before the peer is known to be a member. */
+function isAddressBook(raw: Raw | null): boolean {
+  const timeline = asObject(raw?.timeline);
+  return (
+    asCount(timeline?.number) !== null &&
+    asShortString(timeline?.word) !== null &&
+    asServer(raw?.nextId) !== null &&
+    Array.isArray(raw?.managers) &&
+    raw.managers.every((entry) => asServer(asObject(entry)?.id) !== null)
+  );
+}
+
 /** Returns null if any field is missing or invalid. */
 function parseHandshake(raw: Raw | null): Handshake | null {
   const clusterId = asName(raw?.clusterId);
@@ -131,7 +143,7 @@ function parseHandshake(raw: Raw | null): Handshake | null {
   const index = asCount(book?.index);
   const text =
     typeof book?.text === 'string' &&
-    (book.text === '' || decodeJson(Buffer.from(book.text)) !== null)
+    (book.text === '' || isAddressBook(decodeJson(Buffer.from(book.text))))
       ? book.text
       : null;
   if (

@@ -3,12 +3,17 @@
  * The tests share the cluster.
  */
 import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
+import { once } from 'node:events';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
+import { WebSocket } from 'ws';
+import { logIndex } from '../../../raft/ids.js';
+import { formatForwardedCaller } from '../../../src/manager/api/access/client-certificate.js';
+import { WORKER_CONNECT_PATH } from '../../../src/protocol/worker-messages.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
-import type { CertificateAuthority } from '../../../src/model/access.js';
+import type { CertificateAuthority, Role } from '../../../src/model/access.js';
 import { silentLogger } from '../../../src/logger.js';
 import { issueCertificate } from '../../../src/manager/keys/certificates.js';
 import { Keyring, readKeyring } from '../../../src/manager/keys/keyring.js';
@@ -24,7 +29,10 @@ import { startTlsCluster } from './tls-cluster.js';
 t.setTimeout(300_000);
 
 const DAY_MS = 86_400_000;
-const AS_ADMIN = `Quorate ${Buffer.from(JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' })).toString('base64url')}`;
+const forge = (role: Role, boundTo: string | null): string =>
+  formatForwardedCaller({ name: 'alice', role, boundTo, token: '', key: '', authorization: null });
+/** The results of a manager's call: other managers may not forward it. */
+const ONLY_DIRECTLY = 'ok,permissionDenied';
 const {
   root,
   closing,
@@ -89,7 +97,7 @@ async function results(
       codes.add(result.kind === 'ok' ? 'ok' : result.problem.code);
       return true;
     }, `a response to ${route}`);
-  return [...codes].join();
+  return [...codes].sort().join();
 }
 
 async function startWorker(
@@ -147,6 +155,35 @@ t.test('a token obtains no certificate for a stranger, nor for a member', async 
       );
 });
 
+t.test(
+  'a manager acts neither as a user nor as another manager, and its join is audited',
+  async (t) => {
+    const witness = withKeys(getKeys('m3'));
+    for (const header of [
+      forge('admin', null),
+      forge('admin', '3'),
+      forge('manager', null),
+      forge('worker', null),
+    ])
+      t.equal(await results(witness, 'whoAmI', null, header), 'tokenInvalid');
+    t.equal(
+      await results(witness, 'issueCertificate', request('manager', '2'), forge('manager', '2')),
+      'permissionDenied',
+    );
+    const own = await witness.call(
+      m1.apiAddress,
+      'whoAmI',
+      { params: {}, query: {}, body: null },
+      { timeoutMs: 30_000, authorization: forge('manager', '3') },
+    );
+    t.match(JSON.stringify(own), '"name":"manager 3"');
+    const joins = new Set<string>();
+    for await (const { action, id, actor } of admin.audit({ actor: 'managers' }))
+      if (action === 'joinCluster') joins.add(`${id} by ${actor}`);
+    t.same([...joins].sort(), ['m2 by managers', 'm3 by managers']);
+  },
+);
+
 t.test('only current members forward and renew', async (t) => {
   const m4 = await joinManager('m4');
   await until(
@@ -154,14 +191,18 @@ t.test('only current members forward and renew', async (t) => {
     'everybody to know m4',
   );
   const removed = withKeys(getKeys('m4'));
-  t.equal(await results(removed, 'listTokens', null, AS_ADMIN), 'ok');
-  t.equal(await results(removed, 'issueCertificate', request('manager', '4')), 'ok');
+  t.equal(await results(removed, 'whoAmI'), ONLY_DIRECTLY);
+  t.equal(await results(removed, 'issueCertificate', request('manager', '4')), ONLY_DIRECTLY);
+  // A member can send any book in its handshake, both before and after the removal.
+  const forged = { index: logIndex(1e9), text: `${m1.replica.members.known.text} ` };
+  for (const { replica } of managers) replica.members.learn(forged);
   await admin.removeManager('m4');
   await m4.stop();
   await until(
     () => managers.every(({ replica }) => replica.members.managers.length === 3),
     'the removal',
   );
+  for (const { replica } of managers) replica.members.learn(forged);
   const key = newKey();
   const holder = { clusterId, kind: 'manager', name: '99', token: '' } as const;
   const stranger = withKeys({
@@ -174,7 +215,7 @@ t.test('only current members forward and renew', async (t) => {
     }),
   });
   for (const [name, call] of Object.entries({ 4: removed, 99: stranger })) {
-    t.equal(await results(call, 'listTokens', null, AS_ADMIN), 'certificateUntrusted');
+    t.equal(await results(call, 'whoAmI'), 'certificateUntrusted');
     t.equal(
       await results(call, 'issueCertificate', request('manager', name)),
       'certificateUntrusted',
@@ -370,7 +411,7 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
   const requesters = () => Promise.all(names.map((name) => requesterOf(getKeys(name))));
   t.same(await requesters(), ['manager m1', 'managers', 'managers']);
   const old = withKeys(getKeys('m2'));
-  t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'ok');
+  t.equal(await results(old, 'whoAmI'), ONLY_DIRECTLY);
   const { publicKey } = new X509Certificate((await admin.rotateCa()).certificates.at(-1) as string);
   await until(
     () => names.every((name) => new X509Certificate(getKeys(name).certificate).verify(publicKey)),
@@ -382,11 +423,48 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
     () => names.every((name) => readKeyring(join(root, name))?.cas.length === 1),
     'the old CA to be dropped',
   );
-  t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'certificateUntrusted');
+  t.equal(await results(old, 'whoAmI'), 'certificateUntrusted');
   t.equal(await results(old, 'issueCertificate', request('manager', '2')), 'certificateUntrusted');
   t.equal(
     await results(withKeys(getKeys('m2')), 'issueCertificate', request('manager', '2')),
-    'ok',
+    ONLY_DIRECTLY,
     'managers still forward and replicate',
   );
+});
+
+t.test('a worker that claims a newer timeline without proof stops no manager', async (t) => {
+  const { token } = await admin.createToken({ name: 'liars', role: 'worker' });
+  await (await startWorker(t, 'liar', token, 'liar')).close();
+  const keys = workerKeys('liar');
+  const call = withKeys(keys);
+  const body = {
+    id: 'liar',
+    incarnation: 'i',
+    capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
+    held: [],
+  };
+  const registered = await call.call(
+    m1.apiAddress,
+    'registerNode',
+    { params: {}, query: {}, body },
+    { timeoutMs: 30_000 },
+  );
+  const current = /"proof":"(.+?)"/.exec(JSON.stringify(registered))?.[1];
+  t.ok(current, 'the worker has the proof of the current timeline');
+  for (const proof of [undefined, '', 'not.valid', current]) {
+    const cluster = { id: clusterId, timeline: '99.x', proof };
+    for (const { apiAddress, replica } of managers) {
+      const socket = new WebSocket(apiAddress.replace('https', 'wss') + WORKER_CONNECT_PATH, {
+        key: keys.key,
+        cert: keys.certificate,
+        rejectUnauthorized: false,
+      });
+      await once(socket, 'open');
+      socket.send(JSON.stringify({ hello: true, cluster }));
+      await once(socket, 'close');
+      t.notOk(replica.isStopping);
+    }
+    t.equal(await results(call, 'registerNode', { ...body, cluster }), 'staleTimeline');
+  }
+  t.equal(await results(call, 'whoAmI'), 'ok');
 });

@@ -532,9 +532,17 @@ t.test(
       }),
       { code: 'staleTimeline' },
     );
+    for (const [text, code] of [
+      [bookWith({ nextId: 5 }), 'managerRemoved'],
+      [bookWith({ nextId: 5, managers: [] }), 'managerRemoved'],
+      [bookWith({ timeline: { number: 3, word: 'new' } }), 'timelineConflict'],
+      ['{}', 'badHello'],
+    ])
+      t.match(await sendRequest({ book: { index: 1e9, text } }), { code }, 'a forged book');
     t.same(overrides, []);
     t.match(
       await sendRequest({
+        serverId: 3,
         book: { index: 1, text: bookWith({ timeline: { number: 3, word: 'new' } }) },
       }),
       { code: 'timelineConflict' },

@@ -346,29 +346,25 @@ t.test('a program without a token is told how to pass one', async (t) => {
 
 t.test("a forwarded caller identity is trusted only with a manager's certificate", async (t) => {
   const { ask: sendRequest, certified, make, withToken } = await open(t);
-  const admin = `Quorate ${Buffer.from(JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' })).toString('base64url')}`;
-  const asAdmin = (how: UnaryTransport): UnaryTransport => ({
+  const authorization = `Quorate ${Buffer.from(JSON.stringify({ role: 'manager', boundTo: '1', token: '', key: '' })).toString('base64url')}`;
+  const forwarding = (how: UnaryTransport): UnaryTransport => ({
     call: (address, name, input, options) =>
-      how.call(address, name, input, { ...options, authorization: admin }),
+      how.call(address, name, input, { ...options, authorization }),
     close: () => how.close(),
   });
   t.equal(
-    await sendRequest(
-      asAdmin(certified({ kind: 'manager', name: '1' })),
-      'listTokens',
-      EMPTY_INPUT,
-    ),
+    await sendRequest(forwarding(certified({ kind: 'manager', name: '1' })), 'whoAmI', EMPTY_INPUT),
     'in',
   );
-  t.match(await sendRequest(asAdmin(certified({})), 'listTokens', EMPTY_INPUT), /^tokenInvalid/);
+  t.match(await sendRequest(forwarding(certified({})), 'whoAmI', EMPTY_INPUT), /^tokenInvalid/);
   t.match(
-    await sendRequest(asAdmin(withToken((await make('worker')).token)), 'listTokens', EMPTY_INPUT),
+    await sendRequest(forwarding(withToken((await make('worker')).token)), 'whoAmI', EMPTY_INPUT),
     /^tokenInvalid/,
   );
   t.match(
     await sendRequest(
-      asAdmin(certified({ kind: 'manager', name: '1' }, { at: Date.now() - 400 * DAY_MS })),
-      'listTokens',
+      forwarding(certified({ kind: 'manager', name: '1' }, { at: Date.now() - 400 * DAY_MS })),
+      'whoAmI',
       EMPTY_INPUT,
     ),
     /^certificateExpired/,

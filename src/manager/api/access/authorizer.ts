@@ -11,7 +11,7 @@ import { parseLogin } from '../../keys/login.js';
 import { clusterDigest } from '../../../client/fetch-ca.js';
 import { hasSecret } from '../../keys/token.js';
 import type { Replica } from '../../replica/replica.js';
-import { CertificateVerifier, formatForwardedCaller } from './client-certificate.js';
+import { CertificateVerifier } from './client-certificate.js';
 import { allows, ANONYMOUS, type Caller, permissionDenied } from './roles.js';
 import { NO_INPUT, fromProblem } from '../../shared/calls.js';
 
@@ -201,13 +201,7 @@ export class Authorizer {
       token: token.id,
       authorization,
     };
-    // The leader does not know the console token of this manager, but trusts its certificate.
-    const local = token === this.#options.console && this.#options.ring !== null;
-    const entry: CacheEntry = {
-      caller: local ? { ...caller, authorization: formatForwardedCaller(caller) } : caller,
-      token,
-      deadline,
-    };
+    const entry: CacheEntry = { caller, token, deadline };
     if (!this.#isValid(entry)) return null;
     if (this.#cache.size >= MAX_CACHED_TOKENS) this.#cache.clear();
     this.#cache.set(authorization, entry);

@@ -87,7 +87,7 @@ export class CertificateVerifier {
 
     const check = (): QuorateError | null =>
       this.#isTrusted(certificate)
-        ? (this.#checkMember(holder) ?? this.#checkMember(caller))
+        ? (this.#checkMember(holder) ?? this.#checkMember(caller) ?? checkForwarder(holder, caller))
         : this.#untrusted();
     const error = check();
     if (error === null)
@@ -213,16 +213,29 @@ export const formatForwardedCaller = (caller: Caller): string =>
   FORWARDED_SCHEME +
   Buffer.from(JSON.stringify({ ...caller, authorization: null })).toString('base64url');
 
-/** Returns null if the header does not describe a caller. */
+/**
+ * Returns null unless the header describes the holder of a certificate. Users are forwarded with
+ * their own tokens, so a manager can choose neither a user's role nor a name for the audit log.
+ */
 function parseForwardedCaller(authorization: string): Caller | null {
   try {
-    return {
-      ...(JSON.parse(
-        Buffer.from(authorization.slice(FORWARDED_SCHEME.length), 'base64url').toString(),
-      ) as Caller),
-      authorization,
-    };
+    const { role, boundTo, token, key } = JSON.parse(
+      Buffer.from(authorization.slice(FORWARDED_SCHEME.length), 'base64url').toString(),
+    ) as Required<Caller>;
+    return (role === 'worker' || role === 'manager') &&
+      [boundTo, token, key].every((field) => typeof field === 'string')
+      ? { name: `${role} ${boundTo}`, role, boundTo, token, key, authorization }
+      : null;
   } catch {
     return null;
   }
 }
+
+/** A manager that acted for another could obtain its certificate, and so outlive its own removal. */
+const checkForwarder = (holder: Caller, caller: Caller): QuorateError | null =>
+  caller.role === 'manager' && caller.boundTo !== holder.boundTo
+    ? new QuorateError(
+        'permissionDenied',
+        `${holder.name} may not act for ${caller.name}: send the request directly to the leader`,
+      )
+    : null;

@@ -105,7 +105,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
       };
     },
 
-    joinCluster: async ({ body: { clusterId, ...request } }, { caller }) => {
+    joinCluster: async ({ body: { clusterId, ...request } }, context) => {
       if (clusterId !== config.clusterId)
         throw new QuorateError(
           'wrongCluster',
@@ -113,7 +113,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
         );
       const holder = findManagerByName(book(), request.name);
       if (
-        caller?.role === null &&
+        context.caller?.role === null &&
         (holder === null || (hasJoined(holder) && holder.key !== request.key))
       )
         throw new QuorateError(
@@ -121,6 +121,8 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
           `${request.name} is not one of the expected managers: it needs a token with the role manager (--token-file)`,
         );
       const { id } = await membership.request(join(request, config.replaceAfterMs));
+      // Recorded afterwards, because a manager that waits for a name repeats its request.
+      await record('joinCluster', request.name, context);
       const { configuration, configurationIndex } = replica.status();
       return { serverId: id, book: { index: configurationIndex, text: configuration.book } };
     },

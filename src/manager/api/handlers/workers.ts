@@ -19,6 +19,8 @@ import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
 import { type Caller, requireOwnNode } from '../access/roles.js';
 import type { ApiHandlers } from '../api.js';
+import { signTimeline } from '../../keys/timeline-proof.js';
+import { getTrustedCas } from '../access/client-certificate.js';
 import { checkWorkerCluster } from './check-cluster.js';
 import { toWorkerCredential, ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
@@ -95,7 +97,10 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       if (outcome?.code === 'stateFull') throw stateFullError(`node ${body.id}`, outcome);
       if (outcome?.code !== 'registered') throw unexpected(outcome);
       return {
-        cluster: getClusterRef(replica),
+        cluster: signTimeline(
+          getClusterRef(replica),
+          options.ring == null ? [] : getTrustedCas(replica, options.ring),
+        ),
         id: body.id,
         session: outcome.session,
         heartbeatMs: config.timing.workerHeartbeatMs,

@@ -250,10 +250,14 @@ export class WorkerGateway {
   }
 
   #onHello(connection: Connection, cluster: unknown, node: unknown): void {
-    const { id, timeline } = (cluster ?? {}) as Partial<ClusterRef>;
+    const { id, timeline, proof } = (cluster ?? {}) as Partial<ClusterRef>;
     try {
       if (typeof id === 'string' && typeof timeline === 'string')
-        this.#options.checkCluster({ id, timeline });
+        this.#options.checkCluster({
+          id,
+          timeline,
+          ...(typeof proof === 'string' ? { proof } : {}),
+        });
       if (typeof node === 'string' && node !== connection.node) this.#bindNode(connection, node);
     } catch (error) {
       this.#disconnect(connection, (error as Error).message);

@@ -29,12 +29,11 @@ export interface GatewaySource {
 export function createGatewaySource(
   replica: Replica,
   call: Transport,
-  retire?: HandlersOptions['retire'],
+  options: Pick<HandlersOptions, 'retire' | 'ring'> = {},
 ): GatewaySource {
   return {
     isWitness: replica.isWitness,
-    checkCluster: (cluster) =>
-      checkWorkerCluster({ replica, ...(retire === undefined ? {} : { retire }) }, cluster),
+    checkCluster: (cluster) => checkWorkerCluster({ replica, ...options }, cluster),
     leader: () => {
       const { leader } = replica;
       return {

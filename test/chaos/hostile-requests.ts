@@ -24,7 +24,7 @@ export const createRandomSource = (random: Random): RandomSource => {
   };
 };
 
-const IDS = ['a', 'b', 't-1', 'n1', 'n2', 'm1', 'job:7', '0'];
+export const IDS = ['a', 'b', 't-1', 'n1', 'n2', 'm1', 'job:7', '0'];
 const JUNK_TEXT = [
   '',
   ' ',

@@ -15,6 +15,7 @@ import {
   type RandomSource,
   createRandomSource,
   hostileRequest,
+  IDS,
   corrupted,
 } from './hostile-requests.js';
 
@@ -96,6 +97,18 @@ export async function runHostile(
       cluster.assertNobodyDied();
       log(`${what}: ${each * VISITORS} visits`);
     };
+    // With existing tasks and nodes, random requests also meet conflicts.
+    for (const id of IDS) {
+      await cluster.client.submit({ id, run: { type: 'handler', name: 'noop' } });
+      const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 1 };
+      const response = await fetch(`${address}/v1/nodes`, {
+        method: 'POST',
+        headers: { 'content-type': 'application/json' },
+        body: JSON.stringify({ id, capacity, incarnation: 'first', held: [] }),
+      });
+      const text = await response.text();
+      if (!response.ok) throw new Error(`node ${id} was not registered: ${text}`);
+    }
     // Warm up first, so that compiled code and caches do not count as growth.
     await round('requests, to warm up', 0.2, request);
     await round('frames, to warm up', 0.2, knock);

@@ -84,7 +84,7 @@ client.audit({ action: 'sumbit' }); // TS2820
 const wrong: string = (await client.run('resize', { path: 'a.jpg' })).width; // TS2322
 export const more = wrong;
 
-new QuorateClient({ managers: [], jobs }).run('count', 7); // TS2345
+new QuorateClient({ managers: [], handlers: jobs }).run('count', 7); // TS2345
 const untyped = new QuorateClient({ managers: [] });
 export const unknown: number = await untyped.run('any name', { any: 'input' }); // TS2322
 await untyped.submitMany([{ run: { type: 'handler', name: 'any name', input: 7 } }, { run: { type: 'handler', name: 'another' } }]);

@@ -181,7 +181,7 @@ t.test(
     const back = await trio.start(follower, { dataDir: old }, logger);
     t.match(await back.failed, {
       code: 'managerRemoved',
-      message: new RegExp(`manager m${follower} has no place .* belongs to another disk`),
+      message: new RegExp(`manager m${follower} is no longer a member .* belongs to another disk`),
     });
     await back.stop();
     await trio.start(follower);

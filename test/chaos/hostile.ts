@@ -30,6 +30,8 @@ export interface HostileReport {
 const VISITORS = 16;
 /** A client disconnects after this much silence. */
 const QUIET_MS = 100;
+/** One that has closed its half waits longer, so that a slow manager's responses are seen too. */
+const PATIENT_MS = 2000;
 const POLL_MS = 200;
 const LOOKS = 10;
 /** Allows for the connections of the test and the cluster itself. */
@@ -170,7 +172,7 @@ function visit(dice: RandomSource, port: number, bytes: Buffer): Promise<Buffer>
     const received: Buffer[] = [];
     const socket: Socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true });
     const leave = (): void => void socket.destroy();
-    socket.setTimeout(QUIET_MS, leave);
+    socket.setTimeout(manner === 'half' ? PATIENT_MS : QUIET_MS, leave);
     socket.on('data', (data: Buffer) => received.push(data));
     socket.on('error', leave);
     socket.on('end', leave);
@@ -194,7 +196,7 @@ function hostileFrames(dice: RandomSource, { clusterId, serverId, name }: PeerId
     serverId: serverId + dice.below(3),
     name,
     start: { number: dice.below(5), nonce: 'w' },
-    at: { peer: '127.0.0.1:1', api: 'http://127.0.0.1:2' },
+    addresses: { peer: '127.0.0.1:1', api: 'http://127.0.0.1:2' },
     book: { index: 0, text: '' },
     purpose: dice.one(['messages', 'snapshot']),
     to: serverId,

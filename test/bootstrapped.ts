@@ -46,7 +46,7 @@ export function founded(
     };
   });
   const book = encodeAddressBook({
-    timeline: { number: 2, word: 'test' },
+    timeline: { number: 2, nonce: 'test' },
     nextId: serverId(count + 1),
     minVoters: 0,
     managers,

@@ -4,15 +4,15 @@
  */
 export interface Timeline {
   readonly number: number;
-  readonly word: string;
+  readonly nonce: string;
 }
 
-export const formatTimeline = ({ number, word }: Timeline): string => `${number}.${word}`;
+export const formatTimeline = ({ number, nonce }: Timeline): string => `${number}.${nonce}`;
 
 /** Returns null if the text is not a timeline. */
 export function parseTimeline(text: string): Timeline | null {
   const match = /^(\d{1,15})\.([a-z0-9]{1,32})$/.exec(text);
-  return match === null ? null : { number: Number(match[1]), word: match[2] as string };
+  return match === null ? null : { number: Number(match[1]), nonce: match[2] as string };
 }
 
 /** older: `theirs` began before `ours`. stranger: both were begun independently. */
@@ -21,7 +21,7 @@ export function compareTimelines(
   theirs: Timeline,
 ): 'same' | 'older' | 'newer' | 'stranger' {
   if (theirs.number !== ours.number) return theirs.number < ours.number ? 'older' : 'newer';
-  return theirs.word === ours.word ? 'same' : 'stranger';
+  return theirs.nonce === ours.nonce ? 'same' : 'stranger';
 }
 
 /** A cluster and its newest known timeline. Clients and workers reject managers of any other. */

@@ -400,8 +400,8 @@ export class Worker {
   }
 
   /** The longest stop timeout of the running tasks: how long close() can take after draining. */
-  get graceMs(): number {
-    return this.#attempts.graceMs;
+  get stopTimeoutMs(): number {
+    return this.#attempts.stopTimeoutMs;
   }
 
   async #shutDown(drainMs: number, graceMs: number): Promise<void> {

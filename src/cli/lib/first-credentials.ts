@@ -36,7 +36,7 @@ export async function withFirstCredentials<
   const token = createInitialToken(
     systemRandom,
     directory,
-    { clusterId, authority: ca },
+    { clusterId, caFingerprint: ca },
     Math.round(systemClock.wallMs()),
   );
   const recovery = createRecoveryKey();

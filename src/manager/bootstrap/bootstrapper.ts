@@ -180,7 +180,7 @@ export class Bootstrapper {
             a.name < b.name ? -1 : 1,
           );
     const book = createAddressBook(
-      { number: 1, word: randomString(random, 8) },
+      { number: 1, nonce: randomString(random, 8) },
       this.#request(),
       initialManagers,
     );

@@ -17,7 +17,7 @@ const COMMAND_BYTES = 512;
 export function createInitialToken(
   random: Random,
   directory: string,
-  cluster: { readonly clusterId: string; readonly authority: string | null },
+  cluster: { readonly clusterId: string; readonly caFingerprint: string | null },
   nowMs: WallTime,
 ): string {
   const { text, token } = newToken(random, cluster, {

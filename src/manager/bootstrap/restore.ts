@@ -89,7 +89,7 @@ export async function restore(
   // too. The time makes the latest restore the newest timeline.
   const timeline = {
     number: Math.max(oldBook.timeline.number + 1, Math.floor(wallMs / 1000)),
-    word: randomString(random, 8),
+    nonce: randomString(random, 8),
   };
   const book = encodeAddressBook({
     timeline,

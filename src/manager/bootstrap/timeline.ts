@@ -61,7 +61,7 @@ export async function beginTimeline(
     throw new Error(`no timeline can begin from this disk: it ${inspected.error}`);
   const { lastIndex, hardState } = storage.recovered;
   const { self } = inspected;
-  const timeline = { number: inspected.book.timeline.number + 1, word: randomString(random, 8) };
+  const timeline = { number: inspected.book.timeline.number + 1, nonce: randomString(random, 8) };
   const book = encodeAddressBook({
     ...inspected.book,
     timeline,

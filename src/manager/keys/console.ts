@@ -22,7 +22,7 @@ export function newConsoleKey(
 } {
   const { text, token } = newToken(
     random,
-    { clusterId, authority: null },
+    { clusterId, caFingerprint: null },
     { role: 'admin', name: 'console', createdAt: 0, expiresAt: null },
   );
   const parts = parseToken(text) as ParsedToken;

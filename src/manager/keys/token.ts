@@ -15,7 +15,10 @@ export interface NewToken {
 
 export function newToken(
   random: Random,
-  { clusterId, authority: ca }: { readonly clusterId: string; readonly authority: string | null },
+  {
+    clusterId,
+    caFingerprint: ca,
+  }: { readonly clusterId: string; readonly caFingerprint: string | null },
   token: Omit<Token, 'id' | 'hash'>,
   secret = randomString(random, SECRET_LENGTH),
 ): NewToken {

@@ -24,9 +24,9 @@ export class ClusterClock {
   #coldStart: boolean;
 
   /**
-   * `stateTime` is the last time in the log, or 0 in a new cluster, which begins with the wall clock.
-   * `handoffTime` is the current time by the last leader's handoff state, or null if this manager has
-   * got none since it started.
+   * `stateTime` is the last time in the log, or 0 in a new cluster, which begins with the wall
+   * clock. `handoffTime` is the current time by the last leader's handoff state, or null if this
+   * manager has got none since it started.
    */
   constructor(clock: Clock, stateTime: ClusterTime, handoffTime: ClusterTime | null) {
     this.#clock = clock;

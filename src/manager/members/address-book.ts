@@ -36,7 +36,7 @@ export interface ManagerEntry {
   readonly replaces: ServerId | 0;
 }
 
-export const NO_TIMELINE: Timeline = { number: 0, word: '' };
+export const NO_TIMELINE: Timeline = { number: 0, nonce: '' };
 export const EMPTY_BOOK: AddressBook = {
   timeline: NO_TIMELINE,
   nextId: serverId(1),

@@ -121,7 +121,7 @@ function isAddressBook(raw: Raw | null): boolean {
   const timeline = asObject(raw?.timeline);
   return (
     asCount(timeline?.number) !== null &&
-    asShortString(timeline?.word) !== null &&
+    asShortString(timeline?.nonce) !== null &&
     asServer(raw?.nextId) !== null &&
     Array.isArray(raw?.managers) &&
     raw.managers.every((entry) => asServer(asObject(entry)?.id) !== null)

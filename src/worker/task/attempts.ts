@@ -131,7 +131,7 @@ export class Attempts {
   }
 
   /** The longest stop timeout of the attempts here. */
-  get graceMs(): number {
+  get stopTimeoutMs(): number {
     let longest = 0;
     for (const { assignment } of this.#byEpoch.values())
       longest = Math.max(longest, assignment.stopTimeout);

@@ -10,8 +10,8 @@ const read = (path: string): string => readFileSync(join(packageRoot(), path), '
 const OUTCOMES = ['failed', 'timedOut', 'lost', 'cancelled'];
 
 /**
- * No table lists these codes. They are the first argument of `codedFailure`, or the `code` field of an
- * error class.
+ * No table lists these codes. They are the first argument of `codedFailure`, or the `code` field of
+ * an error class.
  */
 function codesInSources(): string[] {
   return ['src/worker', 'src/client', 'src/protocol']

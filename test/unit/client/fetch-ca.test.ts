@@ -28,7 +28,7 @@ t.test(
     });
     const { text: token } = newToken(
       systemRandom,
-      { clusterId, authority: computeFingerprint(real.certificate) },
+      { clusterId, caFingerprint: computeFingerprint(real.certificate) },
       { name: 'x', role: 'read', createdAt: 0, expiresAt: null },
     );
     let body: unknown;

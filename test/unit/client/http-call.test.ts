@@ -523,7 +523,7 @@ t.test(
   async (t) => {
     const { text: token } = newToken(
       systemRandom,
-      { clusterId: 'c'.repeat(20), authority: 'a'.repeat(32) },
+      { clusterId: 'c'.repeat(20), caFingerprint: 'a'.repeat(32) },
       { name: 'x', role: 'read', createdAt: 0, expiresAt: null },
     );
     const server = createTcpServer((socket) => socket.on('error', () => {}).resume()).listen(

@@ -29,7 +29,7 @@ import {
 } from '../../../src/manager/members/requests.js';
 import { reconcile } from '../../../src/manager/members/reconcile.js';
 
-const TIMELINE = { number: 1, word: 'a' };
+const TIMELINE = { number: 1, nonce: 'a' };
 const ids = (...numbers: number[]): ServerId[] => numbers.map(serverId);
 const request = (name: string, more: Partial<JoinRequest> = {}): JoinRequest => ({
   name,
@@ -346,12 +346,12 @@ t.test(
 );
 
 t.test('timelines are parsed and compared', async (t) => {
-  t.same(parseTimeline('2.abc'), { number: 2, word: 'abc' });
+  t.same(parseTimeline('2.abc'), { number: 2, nonce: 'abc' });
   for (const text of ['', '2', '2.', 'x.y', '2.a b']) t.equal(parseTimeline(text), null, text);
   t.equal(compareTimelines(TIMELINE, TIMELINE), 'same');
-  t.equal(compareTimelines({ number: 2, word: 'b' }, TIMELINE), 'older');
-  t.equal(compareTimelines(TIMELINE, { number: 2, word: 'b' }), 'newer');
-  t.equal(compareTimelines(TIMELINE, { number: 1, word: 'b' }), 'stranger');
+  t.equal(compareTimelines({ number: 2, nonce: 'b' }, TIMELINE), 'older');
+  t.equal(compareTimelines(TIMELINE, { number: 2, nonce: 'b' }), 'newer');
+  t.equal(compareTimelines(TIMELINE, { number: 1, nonce: 'b' }), 'stranger');
 });
 
 t.test(

@@ -528,14 +528,14 @@ t.test(
     t.match(
       await sendRequest({
         serverId: 3,
-        book: { index: 1, text: bookWith({ timeline: { number: 1, word: 'old' } }) },
+        book: { index: 1, text: bookWith({ timeline: { number: 1, nonce: 'old' } }) },
       }),
       { code: 'staleTimeline' },
     );
     for (const [text, code] of [
       [bookWith({ nextId: 5 }), 'managerRemoved'],
       [bookWith({ nextId: 5, managers: [] }), 'managerRemoved'],
-      [bookWith({ timeline: { number: 3, word: 'new' } }), 'timelineConflict'],
+      [bookWith({ timeline: { number: 3, nonce: 'new' } }), 'timelineConflict'],
       ['{}', 'badHello'],
     ])
       t.match(await sendRequest({ book: { index: 1e9, text } }), { code }, 'a forged book');
@@ -543,7 +543,7 @@ t.test(
     t.match(
       await sendRequest({
         serverId: 3,
-        book: { index: 1, text: bookWith({ timeline: { number: 3, word: 'new' } }) },
+        book: { index: 1, text: bookWith({ timeline: { number: 3, nonce: 'new' } }) },
       }),
       { code: 'timelineConflict' },
     );

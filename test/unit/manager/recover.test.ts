@@ -51,7 +51,7 @@ t.test('recover begins a new timeline, in which the survivor is the only voter',
   const book = parseAddressBook({ book: configuration?.book ?? '' });
   t.match(book, { timeline: { number: 3 }, nextId: 4, managers: [{ id: 2, name: 'm2' }] });
   t.equal(book.managers.length, 1, 'the old disks are removed');
-  t.equal(timeline, `3.${book.timeline.word}`);
+  t.equal(timeline, `3.${book.timeline.nonce}`);
 });
 
 t.test('recover uses a rejected disk only with --allow-stale-disk', async (t) => {

@@ -68,7 +68,7 @@ async function open(t: Test): Promise<Fixture> {
   const token = createInitialToken(
     systemRandom,
     directory,
-    { clusterId, authority: createInitialCa(systemRandom, directory, clusterId, wallMs) },
+    { clusterId, caFingerprint: createInitialCa(systemRandom, directory, clusterId, wallMs) },
     wallMs,
   );
   const recovery = createRecoveryKey();
@@ -184,7 +184,7 @@ t.test(
 
     const next = await fixture.start(data);
     t.equal(
-      `${next.replica.members.book.timeline.number}.${next.replica.members.book.timeline.word}`,
+      `${next.replica.members.book.timeline.number}.${next.replica.members.book.timeline.nonce}`,
       timeline,
     );
     await until(

@@ -61,7 +61,7 @@ export async function startTlsCluster(
   const adminToken = createInitialToken(
     random,
     join(root, 'm1'),
-    { clusterId, authority: ca },
+    { clusterId, caFingerprint: ca },
     Date.now(),
   );
   const m1 = await startManager('m1');

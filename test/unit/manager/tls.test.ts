@@ -85,7 +85,7 @@ async function open(
   const admin = createInitialToken(
     systemRandom,
     directory,
-    { clusterId, authority: createInitialCa(systemRandom, directory, clusterId, Date.now()) },
+    { clusterId, caFingerprint: createInitialCa(systemRandom, directory, clusterId, Date.now()) },
     Date.now(),
   );
   const flags = {

@@ -158,7 +158,7 @@ t.test(
     const first = createInitialToken(
       systemRandom,
       directory,
-      { clusterId: intent.newClusterId as string, authority: null },
+      { clusterId: intent.newClusterId as string, caFingerprint: null },
       Date.now(),
     );
     const [api, peer] = [await freePort(), await freePort()];

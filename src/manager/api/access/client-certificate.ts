@@ -231,7 +231,9 @@ function parseForwardedCaller(authorization: string): Caller | null {
   }
 }
 
-/** A manager that acted for another could obtain its certificate, and so outlive its own removal. */
+/**
+ * A manager that acted for another could obtain its certificate, and so outlive its own removal.
+ */
 const checkForwarder = (holder: Caller, caller: Caller): QuorateError | null =>
   caller.role === 'manager' && caller.boundTo !== holder.boundTo
     ? new QuorateError(

@@ -81,7 +81,7 @@ export function tokenHandlers({
         random,
         {
           clusterId: config.clusterId,
-          authority: newestCaFingerprint(getTrustedCas(replica, keyring)),
+          caFingerprint: newestCaFingerprint(getTrustedCas(replica, keyring)),
         },
         {
           name,

@@ -27,7 +27,8 @@ export function makeNextBuild(): string {
   const folder = join(root, '.out/next-build');
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
-  for (const part of ['package.json', 'dist/src', 'dist/raft', 'dist/storage'])
+  // The bundle takes its Perl programs from src.
+  for (const part of ['package.json', 'src', 'dist/src', 'dist/raft', 'dist/storage'])
     cpSync(join(root, part), join(folder, part), { recursive: true });
   symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'));
   for (const [file, text, changed] of CHANGES) {

@@ -725,7 +725,10 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
       ['managers', 'remov', 'm1'],
       /^error \[usage\]: unknown command 'remov' \(Did you mean remove\?\)\n$/,
     ],
-    [['tokens', 'mak', 'x'], /^error \[usage\]: unknown command 'mak' \(Did you mean make\?\)\n$/],
+    [
+      ['tokens', 'creat', 'x'],
+      /^error \[usage\]: unknown command 'creat' \(Did you mean create\?\)\n$/,
+    ],
     [
       ['nodes', 'drian', 'n1'],
       /^error \[usage\]: unknown command 'drian' \(Did you mean drain\?\)\n$/,

@@ -102,7 +102,7 @@ export async function openDirectory(location: string): Promise<DataDirectory> {
 export const openFailed = (path: string, error: unknown): StorageError =>
   new StorageError(
     'storageOpenFailed',
-    `The data directory ${path} cannot be opened: ${error instanceof Error ? error.message : error}. Check that it exists, that this user may write it, and that the disk is healthy.`,
+    `The data directory ${path} cannot be opened: ${error instanceof Error ? error.message : error}. Check that it exists, that this user may write it, and that the disk is healthy and has free space.`,
     { cause: error },
   );
 

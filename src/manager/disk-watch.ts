@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process';
-import { readdir, stat, statfs, unlink } from 'node:fs/promises';
+import { readdir, stat, statfs, truncate, unlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { RESERVE } from '../../storage/directory.js';
@@ -8,14 +8,17 @@ import type { Logger } from '../logger.js';
 import {
   type DiskLevel,
   type DiskSpace,
+  isAtLeast,
   getDiskLevel,
   getDiskThresholds,
   reserveBytes,
 } from './shared/disk-space.js';
 import type { Compactor } from '../../storage/compactor.js';
 
-/** A fast writer fills half a gigabyte in a few seconds. */
 const CHECK_INTERVAL_MS = 1000;
+/** Little free space is checked more often, before a snapshot at this rate could fill it. */
+const MAX_BYTES_PER_MS = 1 << 20;
+const MIN_CHECK_INTERVAL_MS = 20;
 /** A manager that runs only for a moment needs no reserve file. */
 const RESERVE_AFTER_MS = 10_000;
 /** Space is reclaimed below this share of free disk, before the alert fires. */
@@ -29,10 +32,27 @@ const MAX_RECLAIM_PAUSE_MS = 20_000;
 /** The database on the watched disk. */
 export interface WatchedData {
   backlogBytes(): number;
+  /** Whether another manager could send it a snapshot. */
+  hasPeers(): boolean;
   readonly compactor: Pick<Compactor, 'run' | 'pendingBytes' | 'totalBytes'>;
 }
 
-/** Watches free space, and keeps a reserve file to delete when a full disk needs compaction. */
+/** Deletes the reserve file if the disk is out of space, because opening the database writes. */
+export async function releaseReserveForStartup(directory: string): Promise<void> {
+  try {
+    const { bavail, blocks, bsize } = await statfs(directory);
+    if (bavail * bsize < getDiskThresholds(blocks * bsize).full)
+      await unlink(join(directory, RESERVE));
+  } catch {
+    // There is no reserve, or opening the directory will report the problem.
+  }
+}
+
+/**
+ * Watches the free space of the data directory's disk, and keeps a reserve file there. When space
+ * runs out, half of it is released, so that the database can still write and compact. The other
+ * half is for a start after a failed write.
+ */
 export class DiskWatch {
   /** Null if it could not be read. */
   space: DiskSpace | null = null;
@@ -45,13 +65,13 @@ export class DiskWatch {
   #timer: Timer | null = null;
   #closed = false;
   #level: DiskLevel = 'ample';
-  /** The size of a deleted reserve. Not counted as free space, which the next reserve needs. */
+  /** The released part of the reserve. Not counted as free space, as it is taken back later. */
   #releasedBytes = 0;
-  #hasReserve = false;
   #reserveFailed = false;
   readonly #data: WatchedData;
   #reclaiming = false;
   #reclaimAt = 0;
+  #lastReclaimAt = Number.NEGATIVE_INFINITY;
 
   constructor(
     directory: string,
@@ -70,10 +90,6 @@ export class DiskWatch {
   }
 
   async start(): Promise<void> {
-    this.#hasReserve = await stat(this.#reserve).then(
-      () => true,
-      () => false,
-    );
     await this.#check();
   }
 
@@ -99,11 +115,14 @@ export class DiskWatch {
   async #check(): Promise<void> {
     try {
       const { bavail, blocks, bsize } = await statfs(this.#directory);
+      const releasedBytes = Math.min(bavail * bsize, this.#releasedBytes);
       this.space = {
-        freeBytes: Math.max(0, bavail * bsize - this.#releasedBytes),
+        freeBytes: bavail * bsize - releasedBytes,
+        releasedBytes,
         sizeBytes: blocks * bsize,
         backlogBytes: this.#data.backlogBytes(),
         compactionBytes: this.#data.compactor.pendingBytes(),
+        snapshotBytes: this.#data.hasPeers() ? this.#data.compactor.totalBytes() : 0,
       };
       await this.#setLevel(this.space);
       // A compaction that runs out of space ends the process.
@@ -116,7 +135,10 @@ export class DiskWatch {
         `the free space on the disk of ${this.#directory} cannot be read: ${(error as Error).message}`,
       );
     }
-    if (!this.#closed) this.#timer = this.#clock.after(CHECK_INTERVAL_MS, () => void this.#check());
+    const fillMs =
+      this.space === null ? CHECK_INTERVAL_MS : this.space.freeBytes / MAX_BYTES_PER_MS;
+    const delayMs = Math.max(MIN_CHECK_INTERVAL_MS, Math.min(CHECK_INTERVAL_MS, fillMs));
+    if (!this.#closed) this.#timer = this.#clock.after(delayMs, () => void this.#check());
   }
 
   async #reclaim({ freeBytes, sizeBytes }: DiskSpace): Promise<void> {
@@ -126,6 +148,8 @@ export class DiskWatch {
       this.#data.compactor.totalBytes() > RECLAIM_ABOVE * sizeBytes;
     const due = this.#level !== 'ample' || (worthwhile && startedAt >= this.#reclaimAt);
     if (!due || this.#reclaiming || this.#closed) return;
+    if (startedAt < this.#lastReclaimAt + CHECK_INTERVAL_MS) return;
+    this.#lastReclaimAt = startedAt;
     this.#reclaiming = true;
     await this.#data.compactor
       .run()
@@ -150,35 +174,32 @@ export class DiskWatch {
         { ...space },
       );
     this.#level = level;
-    if (level === 'out' && this.#hasReserve) await this.#releaseReserve();
-    else if (level === 'ample' && !this.#hasReserve && !this.#reserveFailed)
-      await this.#createReserve(space);
+    const bytes = reserveBytes(space.sizeBytes, this.#maxReserveBytes);
+    const { size } = await stat(this.#reserve).catch(() => ({ size: 0 }));
+    const keptBytes = Math.floor(bytes / 2);
+    if (isAtLeast(level, 'out') && size > keptBytes) await this.#releaseReserve(size, keptBytes);
+    else if (size < bytes && !this.#reserveFailed) await this.#createReserve(space, bytes);
   }
 
-  async #releaseReserve(): Promise<void> {
-    const { size } = await stat(this.#reserve);
-    await unlink(this.#reserve);
-    this.#hasReserve = false;
-    this.#releasedBytes = size;
+  async #releaseReserve(size: number, keptBytes: number): Promise<void> {
+    await truncate(this.#reserve, keptBytes);
+    this.#releasedBytes = size - keptBytes;
     this.#logger.log(
       'warn',
-      `the reserve file of ${size} bytes was deleted, so that the database can still write: free space on this disk`,
+      `${this.#releasedBytes} bytes of the reserve file were released, so that the database can still write: free space on this disk`,
       { file: this.#reserve },
     );
   }
 
   /** `fallocate` reserves the blocks without writing them. */
-  async #createReserve({ freeBytes, sizeBytes }: DiskSpace): Promise<void> {
-    const bytes = reserveBytes(sizeBytes, this.#maxReserveBytes);
+  async #createReserve({ freeBytes, sizeBytes }: DiskSpace, bytes: number): Promise<void> {
     if (
-      bytes === 0 ||
       freeBytes < 2 * bytes + getDiskThresholds(sizeBytes).low ||
       this.#clock.nowMs() - this.#startedAt < RESERVE_AFTER_MS
     )
       return;
     try {
       await promisify(execFile)('fallocate', ['--length', String(bytes), this.#reserve]);
-      this.#hasReserve = true;
       this.#releasedBytes = 0;
     } catch (error) {
       this.#reserveFailed = true;
@@ -196,4 +217,5 @@ const LEVEL_TEXT: Record<DiskLevel, string> = {
   low: 'little free space',
   short: 'very little free space. If this is so on most managers, the cluster takes no new tasks',
   out: 'almost no free space. If this is so on most managers, the cluster starts no tasks',
+  full: 'no free space. This manager stops following the leader, unless the quorum needs it',
 };

@@ -3,6 +3,7 @@ import type { Configuration } from '../../raft/entry.js';
 import type { ServerId } from '../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../raft/membership.js';
 import { DEFAULT_OPTIONS } from '../../raft/raft-types.js';
+import { openFailed } from '../../storage/directory.js';
 import { openLevelStorage } from '../../storage/level-storage.js';
 import { recordBoot, PeerStore } from '../../storage/peer-book.js';
 import type { Storage } from '../../storage/storage.js';
@@ -187,6 +188,7 @@ export async function startManager(
       logger,
       {
         backlogBytes: () => (running ? backlogBytes(replica.state) : 0),
+        hasPeers: () => members.managers.length > 1,
         compactor: opened.compactor,
       },
     );
@@ -357,7 +359,9 @@ export async function startManager(
     return { apiAddress, replica, config, stop, failed };
   } catch (error) {
     await stop().catch(() => undefined);
-    throw error;
+    throw (error as NodeJS.ErrnoException).code === 'ENOSPC'
+      ? openFailed(config.directory, error)
+      : error;
   }
 }
 

@@ -4,6 +4,7 @@ import { PeerStore } from '../../storage/peer-book.js';
 import { enterCluster, readIntent, removeIntent, readJoinToken } from './bootstrap/enter.js';
 import { openKeyring } from './bootstrap/keyring.js';
 import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.js';
+import { releaseReserveForStartup } from './disk-watch.js';
 import { systemRandom } from '../random.js';
 import { parseAddressBook, hasJoined } from './members/address-book.js';
 import { type RunningManager, startManager } from './manager.js';
@@ -33,6 +34,7 @@ export async function openManager(
   { logger, clock = systemClock, stop, onWait, token }: OpenOptions,
 ): Promise<RunningManager | null> {
   const { settings: configured, expected } = parseManagerOptions(flags);
+  await releaseReserveForStartup(configured.directory);
   const { settings, hints } = await isolateFromOrigin(
     configured,
     expected.map(({ api }) => api),

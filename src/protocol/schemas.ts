@@ -470,6 +470,14 @@ export const ClusterViewSchema = Type.Object({
       compactionBytes: Type.Optional(
         Type.Number({ description: 'Free space that the database needs for its next compaction' }),
       ),
+      snapshotBytes: Type.Optional(
+        Type.Number({ description: 'The free space that is kept for receiving a snapshot.' }),
+      ),
+      releasedBytes: Type.Optional(
+        Type.Number({
+          description: 'The space that the reserve file has released. Not counted as free.',
+        }),
+      ),
       backlogBytes: Type.Optional(
         Type.Number({
           description: 'Free space that is kept for finishing or cancelling the unfinished tasks',

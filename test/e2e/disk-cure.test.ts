@@ -4,10 +4,11 @@
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
+import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';
 import { getDiskThresholds } from '../../src/manager/shared/disk-space.js';
 import { TestCluster, waitFor } from './cluster.js';
 import { submitUntil } from './fill.js';
@@ -44,8 +45,16 @@ async function cure(t: Test): Promise<void> {
   const directory = mkdtempSync(join(process.env.DISKS_IN as string, 'cluster-'));
   const disks = Array.from({ length: MANAGERS }, (_, at) => join(directory, `manager-${at + 1}`));
   for (const disk of disks) mountDisk(t, disk);
-  const cluster = await TestCluster.start(t, { managers: MANAGERS, workers: [], directory });
+  const cluster = await TestCluster.start(t, {
+    managers: MANAGERS,
+    workers: [],
+    directory,
+    managerArgs: ['--max-reserve-bytes', String(DEFAULT_LIMITS.maxReserveBytes)],
+  });
   const { client, local } = cluster;
+  await waitFor('the reserve files', () =>
+    disks.every((disk) => existsSync(join(disk, 'reserve'))),
+  );
   if (OTHER_MIB > 0)
     for (const disk of disks)
       execFileSync('fallocate', ['--length', `${OTHER_MIB}M`, join(disk, 'other-at-start')]);
@@ -112,6 +121,11 @@ async function cure(t: Test): Promise<void> {
   }
   await Promise.all(local.places.map(({ serverId }) => cluster.restart(serverId)));
   await recover();
+
+  // Not a byte is left on one disk: its manager starts on the rest of its reserve.
+  await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
+  spawnSync('dd', ['if=/dev/zero', `of=${disks[0]}/rest`, 'bs=64k']);
+  await t.resolves(local.startManager(1).ready, `a manager starts; ${free()}`);
 }
 
 if (mayMount && process.env.DISKS_IN === undefined) {
@@ -119,7 +133,12 @@ if (mayMount && process.env.DISKS_IN === undefined) {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-disks-'));
   const { status } = spawnSync('unshare', ['--mount', process.execPath, import.meta.filename], {
     stdio: 'inherit',
-    env: { ...process.env, DISKS_IN: directory },
+    env: {
+      ...process.env,
+      DISKS_IN: directory,
+      // Importing tap has changed this, so that a child would print text, which the runner ignores.
+      ...(process.env.NODE_TEST_CONTEXT === undefined ? null : { NODE_TEST_CONTEXT: 'child-v8' }),
+    },
   });
   rmSync(directory, { recursive: true, force: true });
   process.exit(status ?? 1);

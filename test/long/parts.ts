@@ -23,6 +23,13 @@ const TIMED: Part = {
   args: ['dist/bench/delayed.js'],
 };
 
+const LARGE_DISKS: Part = {
+  name: 'disk-cure',
+  what: "three disks of 10 GiB are filled with tasks of 100 kB; the runbook's steps bring the cluster back",
+  args: [...TEST, '--test-timeout=3600000', 'dist/test/e2e/disk-cure.test.js'],
+  env: { DISK_MIB: '10240' },
+};
+
 /** These parts need a Docker engine, and build a Debian image for it. */
 const CONTAINERS: readonly Part[] = [
   {
@@ -44,7 +51,7 @@ const CONTAINERS: readonly Part[] = [
  * as its last line on stderr.
  */
 export const PARTS: readonly Part[] = [
-  ...(LONG ? [TIMED, MUTANTS] : []),
+  ...(LONG ? [TIMED, MUTANTS, LARGE_DISKS] : []),
   {
     name: 'sim-short',
     what: `${size(120, 2000)} short seeds of simulated clusters`,

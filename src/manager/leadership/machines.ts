@@ -1,70 +1,69 @@
 import type { ServerId } from '../../../raft/ids.js';
+import { majority } from '../../../raft/quorum.js';
 import type { MachineStatus } from '../peers/transport.js';
 import type { MonotonicTime } from '../../model/time.js';
 import {
   type DiskLevel,
-  type DiskSpace,
   getDiskLevel,
-  majorityLevel,
+  compareLevels,
+  isAtLeast,
   safeWriteRate,
 } from '../shared/disk-space.js';
 import { WallClocks } from './wall-clocks.js';
 
-/** A disk that was not reported for this long counts as having enough space. */
-const REPORT_TTL_MS = 10_000;
+/** A manager that has not reported for this long counts as down. */
+export const REPORT_TTL_MS = 3000;
 
 /** The clocks and disks that the managers report, this one included. */
 export class Machines {
   readonly clocks = new WallClocks();
   /** The size of state that each manager's heap holds, as last reported. */
   readonly heapCapacities = new Map<ServerId, number>();
-  readonly #readyIndexes = new Map<ServerId, number>();
-  readonly #disks = new Map<
+  readonly #reports = new Map<
     ServerId,
-    { readonly space: DiskSpace; readonly lastSeenAt: MonotonicTime }
+    { readonly status: MachineStatus; readonly at: MonotonicTime }
   >();
 
-  record(
-    server: ServerId,
-    { wallMs, disk, readyIndex, heapCapacityBytes }: MachineStatus,
-    nowMs: MonotonicTime,
-  ): void {
-    this.#readyIndexes.set(server, readyIndex);
+  record(server: ServerId, status: MachineStatus, nowMs: MonotonicTime): void {
+    const { wallMs, heapCapacityBytes } = status;
     this.clocks.record(server, wallMs, nowMs);
     this.heapCapacities.set(server, heapCapacityBytes ?? Number.POSITIVE_INFINITY);
-    if (disk === null) this.#disks.delete(server);
-    else this.#disks.set(server, { space: disk, lastSeenAt: nowMs });
+    this.#reports.set(server, { status, at: nowMs });
   }
 
   getReadyIndex(server: ServerId): number {
-    return this.#readyIndexes.get(server) ?? 0;
+    return this.#reports.get(server)?.status.readyIndex ?? 0;
   }
 
-  getDisk(server: ServerId, nowMs: MonotonicTime): DiskSpace | null {
-    const disk = this.#disks.get(server);
-    return disk === undefined || nowMs - disk.lastSeenAt > REPORT_TTL_MS ? null : disk.space;
+  /** The last report of a manager, or null if it counts as down. */
+  getStatus(server: ServerId, nowMs: MonotonicTime): MachineStatus | null {
+    const report = this.#reports.get(server);
+    return report === undefined || nowMs - report.at > REPORT_TTL_MS ? null : report.status;
   }
 
-  /** The bytes per second that a majority of disks can take without filling up unnoticed. */
-  writeRate(voters: readonly ServerId[], nowMs: MonotonicTime): number {
-    const rates = voters
-      .map((server) => safeWriteRate(this.getDisk(server, nowMs)))
-      .sort((a, b) => a - b);
-    // One full disk must not slow down the cluster. If most are filling up, the fullest sets the
-    // pace.
-    return (
-      rates[this.diskLevel(voters, nowMs) === 'ample' ? Math.floor((rates.length - 1) / 2) : 0] ??
-      safeWriteRate(null)
-    );
-  }
-
-  /** The level that the disks of most of these managers have reached. */
-  diskLevel(voters: readonly ServerId[], nowMs: MonotonicTime): DiskLevel {
-    return majorityLevel(
-      voters.map((server) => {
-        const space = this.getDisk(server, nowMs);
-        return space === null ? 'ample' : getDiskLevel(space);
-      }),
-    );
+  /**
+   * The worst level in the best quorum of running voters, and the bytes per second that it can take
+   * without filling up unnoticed.
+   */
+  getQuorumDisks(
+    voters: readonly ServerId[],
+    nowMs: MonotonicTime,
+  ): { level: DiskLevel; writeRate: number } {
+    const bestFirst = voters
+      .flatMap((server) => this.getStatus(server, nowMs) ?? [])
+      .filter(({ snapshotTooLarge }) => !snapshotTooLarge)
+      .map(({ disk }) => ({
+        level: disk === null ? 'ample' : getDiskLevel(disk),
+        rate: safeWriteRate(disk),
+      }))
+      .sort((a, b) => compareLevels(a.level, b.level) || b.rate - a.rate);
+    const quorum = bestFirst.slice(0, majority(voters.length));
+    const level = quorum.at(-1)?.level ?? 'ample';
+    // A minority must not slow down submits. Once they are rejected, cancels wait for every disk
+    // that still takes entries.
+    const paced = isAtLeast(level, 'short')
+      ? bestFirst.filter((disk) => disk.level !== 'full' || level === 'full')
+      : quorum;
+    return { level, writeRate: Math.min(safeWriteRate(null), ...paced.map(({ rate }) => rate)) };
   }
 }

@@ -256,7 +256,7 @@ function formatLagging(
     .filter(({ id }) => voters.includes(id) && !health.isCaughtUp(id))
     .map(
       ({ id, name }) =>
-        `; ${name} ${health.isReachable(id) ? 'is under repair, or has not synced a new entry in time' : 'cannot be reached'}`,
+        `; ${name} ${health.isReachable(id) ? 'is out of disk space, is under repair, or has not synced a new entry in time' : 'cannot be reached'}`,
     )
     .join('');
 }

@@ -32,13 +32,19 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
   const heap = isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null;
   if (disk === null) return { wallMs: raw.wallMs, readyIndex: raw.readyIndex, disk, ...heap };
   if (typeof disk !== 'object' || !isCount(disk.freeBytes) || !isCount(disk.sizeBytes)) return null;
-  const { backlogBytes, compactionBytes } = disk;
+  const { backlogBytes, compactionBytes, snapshotBytes } = disk;
   const needed =
     isCount(backlogBytes) && isCount(compactionBytes) ? { backlogBytes, compactionBytes } : null;
   return {
     wallMs: raw.wallMs,
     readyIndex: raw.readyIndex,
-    disk: { freeBytes: disk.freeBytes, sizeBytes: disk.sizeBytes, ...needed },
+    disk: {
+      freeBytes: disk.freeBytes,
+      sizeBytes: disk.sizeBytes,
+      ...needed,
+      ...(isCount(snapshotBytes) ? { snapshotBytes } : null),
+    },
+    ...(raw.snapshotTooLarge === true ? { snapshotTooLarge: true } : null),
     ...heap,
   };
 }

@@ -28,8 +28,10 @@ export interface MachineStatus {
   readonly wallMs: WallTime;
   /** The disk of its data directory; null if its free space is unknown. */
   readonly disk: DiskSpace | null;
-  /** The last index that it has synced and applied, or 0 while it is repairing or stopping. */
+  /** The last index that it has synced and applied; 0 if repairing, stopping or out of space. */
   readonly readyIndex: number;
+  /** Set while it cannot catch up, because its disk had no space for the last snapshot. */
+  readonly snapshotTooLarge?: boolean;
   /** The size of state that its heap holds. Absent if it sets no limit, like a witness. */
   readonly heapCapacityBytes?: number;
 }

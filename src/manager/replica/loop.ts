@@ -19,7 +19,7 @@ import type { MonotonicTime } from '../../model/time.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
 import { GroupCommit, type StateWrite } from './group-commit.js';
 import { LeaderRole } from './leader-role.js';
-import type { DiskSpace } from '../shared/disk-space.js';
+import { canStageSnapshot, type DiskSpace } from '../shared/disk-space.js';
 import type { Leadership } from '../leadership/leadership.js';
 import { type AppendResult, Proposals, type ProposalClass } from './proposals.js';
 import { Membership } from './membership.js';
@@ -118,6 +118,7 @@ export class Loop {
       heapCapacityBytes: config.heapCapacityBytes,
       voters: () => this.core.status().configuration.voters,
       readyIndex: () => this.readyIndex,
+      snapshotTooLarge: () => this.snapshots.tooLarge,
       broadcast: (status) => {
         for (const { id } of this.members.managers)
           if (id !== config.serverId) transport.sendMachineStatus(id, status);
@@ -195,6 +196,9 @@ export class Loop {
       install: (message) => this.#install(message),
       firstIndex: () => this.core.status().firstIndex,
       diskFailed: (error) => this.#writeFailed(error),
+      hasSpace: () => canStageSnapshot(this.monitor.disk()),
+      isTooLargeFor: (to) =>
+        this.monitor.machines.getStatus(to, clock.nowMs())?.snapshotTooLarge === true,
     });
     this.membership = new Membership({
       self: config.serverId,
@@ -282,6 +286,12 @@ export class Loop {
   get transportEvents(): TransportEvents {
     return {
       message: (message) => {
+        if (
+          message.type === 'appendRequest' &&
+          message.entries.length > 0 &&
+          this.monitor.dropsEntries
+        )
+          return;
         // A stopping manager must not take over leadership.
         if (message.type !== 'timeoutNow' || this.phase === 'running')
           this.step({ type: 'message', message });
@@ -315,7 +325,9 @@ export class Loop {
 
   /** See MachineStatus. Only entries that are durable here are applied. */
   get readyIndex(): number {
-    return this.phase === 'running' && !this.isRepairing ? this.machine.index : 0;
+    return this.phase === 'running' && !this.isRepairing && !this.monitor.isDiskAt('out')
+      ? this.machine.index
+      : 0;
   }
 
   /** Returns 0 if no leader is known. */

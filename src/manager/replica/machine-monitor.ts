@@ -2,7 +2,7 @@ import type { ServerId } from '../../../raft/ids.js';
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
-import { Machines } from '../leadership/machines.js';
+import { Machines, REPORT_TTL_MS } from '../leadership/machines.js';
 import { MAX_CLOCK_SKEW_MS } from '../leadership/wall-clocks.js';
 import type { MachineStatus } from '../peers/transport.js';
 import {
@@ -23,6 +23,7 @@ export interface MachineMonitorOptions {
   readonly disk: () => DiskSpace | null;
   readonly heapCapacityBytes?: number | undefined;
   readyIndex(): number;
+  snapshotTooLarge(): boolean;
   voters(): readonly ServerId[];
   broadcast(status: MachineStatus): void;
 }
@@ -33,12 +34,15 @@ export class MachineMonitor {
   readonly disk: () => DiskSpace | null;
   /** How far this machine's clock is ahead of those of most managers; null if they do not agree. */
   clockOffsetMs: number | null = null;
-  /** The level that the disks of most managers have reached. */
+  /** The worst level among the disks of the best quorum. */
   diskLevel: DiskLevel = 'ample';
   /** The bytes per second that those disks can take. */
   writeRate = safeWriteRate(null);
   readonly #options: MachineMonitorOptions;
   #nextBroadcastAt: MonotonicTime = 0;
+  #firstTickAt: MonotonicTime | null = null;
+  /** Whether no quorum is left without a full disk. */
+  #needsFullDisks = false;
 
   constructor(options: MachineMonitorOptions) {
     this.#options = options;
@@ -53,14 +57,33 @@ export class MachineMonitor {
       wallMs: Math.round(clock.wallMs()),
       disk: this.disk(),
       readyIndex: this.#options.readyIndex(),
+      snapshotTooLarge: this.#options.snapshotTooLarge(),
       ...(heapCapacityBytes === undefined ? null : { heapCapacityBytes }),
     };
     broadcast(status);
     this.machines.record(self, status, nowMs);
     const voters = this.#options.voters();
     this.#compareClock(this.machines.clocks.date(voters, nowMs), status.wallMs);
-    this.diskLevel = this.machines.diskLevel(voters, nowMs);
-    this.writeRate = this.machines.writeRate(voters, nowMs);
+    const { level, writeRate } = this.machines.getQuorumDisks(voters, nowMs);
+    this.diskLevel = level;
+    this.writeRate = writeRate;
+    this.#firstTickAt ??= nowMs;
+    // Right after a start, the others only seem to be down.
+    this.#needsFullDisks = level === 'full' && nowMs - this.#firstTickAt > REPORT_TTL_MS;
+  }
+
+  /** Whether this manager's own disk has reached the level. */
+  isDiskAt(level: DiskLevel): boolean {
+    const disk = this.disk();
+    return disk !== null && isAtLeast(getDiskLevel(disk), level);
+  }
+
+  /**
+   * A follower with a full disk falls behind rather than failing a write. If the quorum needs it,
+   * it continues on its reserve: submits are rejected then, and a purge must still commit.
+   */
+  get dropsEntries(): boolean {
+    return !this.#needsFullDisks && this.isDiskAt('full');
   }
 
   /** Unix time in milliseconds by the majority's clocks, as the local one may be wrong. */
@@ -70,8 +93,7 @@ export class MachineMonitor {
 
   /** Whether this machine is fit to lead. */
   get isHealthy(): boolean {
-    const disk = this.disk();
-    return !this.#clockIsWrong && (disk === null || !isAtLeast(getDiskLevel(disk), 'short'));
+    return !this.#clockIsWrong && !this.isDiskAt('short');
   }
 
   get #clockIsWrong(): boolean {

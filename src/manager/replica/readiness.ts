@@ -36,6 +36,8 @@ export class Readiness {
   #knownProblem(): string | null {
     const { isStopping, repair, leaderId, members } = this.#replica;
     if (isStopping) return 'this manager is shutting down';
+    if (this.#replica.isStalledByDisk)
+      return 'its disk has too little free space to follow the leader';
     if (repair !== null)
       return `its data directory was damaged (${repair.damage.slice(0, 200)}): it will vote and be ready when the other managers have restored its log up to ${repair.until}`;
     if (leaderId === 0)

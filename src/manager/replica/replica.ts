@@ -208,7 +208,14 @@ export class Replica {
 
   /** Whether the cluster rejects submits for lack of disk space. */
   get disksNearlyFull(): boolean {
-    return isAtLeast(this.#loop.monitor.diskLevel, 'short');
+    const { monitor } = this.#loop;
+    // A leader cannot fall behind, so its own disk always counts.
+    return isAtLeast(monitor.diskLevel, 'short') || (this.isLeader && monitor.isDiskAt('out'));
+  }
+
+  /** Whether this manager has stopped following the leader for lack of disk space. */
+  get isStalledByDisk(): boolean {
+    return !this.isLeader && (this.#loop.monitor.dropsEntries || this.#loop.snapshots.tooLarge);
   }
 
   /** A linearizable read barrier: resolves when all earlier commits are applied here. */

@@ -40,6 +40,10 @@ export interface SnapshotHost {
   install(message: InstallSnapshot): boolean;
   /** Staging or reading the state failed. Fatal like any disk error (raft/README.md, R4). */
   diskFailed(error: StorageError): void;
+  /** Whether the disk has space for another chunk. */
+  hasSpace(): boolean;
+  /** Whether this peer reports that it had no space for the last snapshot. */
+  isTooLargeFor(to: ServerId): boolean;
 }
 
 export interface SnapshotStats {
@@ -58,6 +62,8 @@ const STAGE_TTL_MS = 60_000;
 /** The pause after the first failure, which doubles with each further one. */
 const MIN_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 5000;
+/** The pause after a snapshot that did not fit, in which its space is reclaimed. */
+const NO_SPACE_PAUSE_MS = 15_000;
 
 interface Outgoing {
   readonly term: Term;
@@ -95,6 +101,8 @@ export class Snapshots {
   readonly #outgoing = new Map<ServerId, Outgoing>();
   #incoming = false;
   #kept: ResumableStage | null = null;
+  /** The commit index and the time at which a snapshot last did not fit. */
+  #noSpace: { readonly commit: LogIndex; readonly at: number } | null = null;
 
   constructor(host: SnapshotHost) {
     this.#host = host;
@@ -105,6 +113,11 @@ export class Snapshots {
     for (const { busy, reader } of this.#outgoing.values())
       if (busy || reader !== null) return true;
     return false;
+  }
+
+  /** Whether a snapshot did not fit on the disk, and this manager has not advanced since. */
+  get tooLarge(): boolean {
+    return this.#noSpace?.commit === this.#host.now().commit;
   }
 
   send(to: ServerId, term: Term, bare: boolean): void {
@@ -182,7 +195,8 @@ export class Snapshots {
       this.#outgoing.delete(to);
     } else {
       peer.failures += 1;
-      if (host.now().term !== peer.term) this.#closeReader(peer);
+      // A snapshot that did not fit would stay as large after a purge, and pin the purged records.
+      if (host.now().term !== peer.term || host.isTooLargeFor(to)) this.#closeReader(peer);
       else if (peer.reader !== null)
         peer.timer = host.clock.after(READER_TTL_MS, () => this.#closeReader(peer));
       host.logger.log('warn', 'a snapshot could not be sent to a manager, and will be sent again', {
@@ -231,13 +245,24 @@ export class Snapshots {
       for await (const _ of chunks) break;
       return true;
     }
+    if (this.#noSpace !== null && host.clock.nowMs() < this.#noSpace.at + NO_SPACE_PAUSE_MS)
+      return false;
     this.#incoming = true;
     let stage: SnapshotStage | null = null;
     let first: Uint8Array | null = null;
     try {
       for await (const chunk of chunks) {
         const { alive, term: newest } = host.now();
-        if (!alive || term < newest) throw new ObsoleteStreamError();
+        if (!alive || term < newest)
+          throw new AbandonedStreamError(
+            'the sender is no longer the leader, or this manager is stopping',
+          );
+        if (!host.hasSpace()) {
+          this.#noSpace = { commit: host.now().commit, at: host.clock.nowMs() };
+          throw new AbandonedStreamError(
+            'the disk has no space for it beside the old state: see docs/runbook.md#quoratediskfull',
+          );
+        }
         if (stage === null || first === null) {
           first = chunk;
           stage = await this.#openStage(meta, chunk, chunks);
@@ -266,7 +291,7 @@ export class Snapshots {
         stage !== null &&
         first !== null &&
         !(error instanceof StorageError) &&
-        !(error instanceof ObsoleteStreamError)
+        !(error instanceof AbandonedStreamError)
       ) {
         // The connection broke. The chunks so far are verified and on disk, so it can resume.
         this.#keepStage(stage, first);
@@ -326,11 +351,7 @@ export class Snapshots {
 }
 
 /** The stream must not be continued. */
-class ObsoleteStreamError extends Error {
-  constructor() {
-    super('the sender is no longer the leader, or this manager is stopping');
-  }
-}
+class AbandonedStreamError extends Error {}
 
 /** No limit: the maximum that LevelDB accepts. */
 const SCAN_LIMIT = 0x7fff_ffff;

@@ -1,5 +1,5 @@
 /** Levels of free disk space, the worst last. */
-const LEVELS = ['ample', 'low', 'short', 'out'] as const;
+const LEVELS = ['ample', 'low', 'short', 'out', 'full'] as const;
 export type DiskLevel = (typeof LEVELS)[number];
 
 export interface DiskSpace {
@@ -9,12 +9,16 @@ export interface DiskSpace {
   readonly backlogBytes?: number;
   /** The free space that the database needs for its next compaction. Default 0. */
   readonly compactionBytes?: number;
+  /** The free space that a snapshot needs, which is written beside the old state. Default 0. */
+  readonly snapshotBytes?: number;
+  /** The space that the reserve file has released. Not counted in `freeBytes`. Default 0. */
+  readonly releasedBytes?: number;
 }
 
 const MEBI = 1 << 20;
 const GIBI = 1 << 30;
 
-/** The size of the reserve file, which is deleted on a full disk so that compaction can run. */
+/** The size of the reserve file, which is released on a full disk so that compaction can run. */
 export const reserveBytes = (sizeBytes: number, maxBytes: number): number =>
   Math.min(Math.floor(Math.max(sizeBytes / 100, Math.min(sizeBytes / 16, 32 * MEBI))), maxBytes);
 
@@ -22,9 +26,9 @@ export const reserveBytes = (sizeBytes: number, maxBytes: number): number =>
  * Free bytes below which a disk has each level:
  *
  *   low    people are warned
- *   short  if most managers are at this level, the cluster takes no new tasks
- *   out    if most managers are at this level, the cluster starts no tasks; the manager deletes its
- *          reserve file
+ *   short  if every quorum has such a disk, the cluster takes no new tasks
+ *   out    likewise, it starts no tasks; the manager releases half of its reserve file
+ *   full   the manager takes no entries, unless the others need it for a quorum
  *
  * On a small disk the thresholds are larger shares of it, because a manager writes some megabytes
  * at a time.
@@ -33,19 +37,24 @@ export function getDiskThresholds(sizeBytes: number): {
   readonly [Level in Exclude<DiskLevel, 'ample'>]: number;
 } {
   const low = Math.min(Math.max(sizeBytes / 20, 256 * MEBI), 2 * GIBI, sizeBytes / 4);
-  return { low, short: Math.min(low / 2, GIBI / 2), out: Math.min(low / 4, GIBI / 4) };
+  const out = Math.min(low / 4, GIBI / 4);
+  return { low, short: Math.min(low / 2, GIBI / 2), out, full: out / 2 };
 }
 
-export function getDiskLevel({ freeBytes, sizeBytes, backlogBytes = 0 }: DiskSpace): DiskLevel {
-  const { low, short, out } = getDiskThresholds(sizeBytes);
-  const spareBytes = freeBytes - backlogBytes;
-  return freeBytes < out
-    ? 'out'
-    : spareBytes < short
-      ? 'short'
-      : spareBytes < low
-        ? 'low'
-        : 'ample';
+export function getDiskLevel(space: DiskSpace): DiskLevel {
+  const { freeBytes, sizeBytes, backlogBytes = 0, snapshotBytes = 0 } = space;
+  const { low, short, out, full } = getDiskThresholds(sizeBytes);
+  if (freeBytes < out) return freeBytes < full ? 'full' : 'out';
+  const spareBytes = freeBytes - Math.max(backlogBytes, snapshotBytes);
+  return spareBytes < short ? 'short' : spareBytes < low ? 'low' : 'ample';
+}
+
+/** Whether more of a snapshot fits. It may use the reserve, because it replaces the old state. */
+export function canStageSnapshot(space: DiskSpace | null): boolean {
+  if (space === null) return true;
+  const { freeBytes, sizeBytes, compactionBytes = 0, releasedBytes = 0 } = space;
+  const { full } = getDiskThresholds(sizeBytes);
+  return freeBytes + releasedBytes > Math.max(full, compactionBytes + full / 2);
 }
 
 /**
@@ -62,11 +71,9 @@ export function safeWriteRate(space: DiskSpace | null): number {
   return spareBytes < 0 ? out / 64 : Math.max((spareBytes - out) / 25, out / 16);
 }
 
-export const isAtLeast = (level: DiskLevel, other: DiskLevel): boolean =>
-  LEVELS.indexOf(level) >= LEVELS.indexOf(other);
+/** Sorts the best level first. */
+export const compareLevels = (a: DiskLevel, b: DiskLevel): number =>
+  LEVELS.indexOf(a) - LEVELS.indexOf(b);
 
-/** The level that most voters have reached: then the others are too few to commit a write. */
-export function majorityLevel(levels: readonly DiskLevel[]): DiskLevel {
-  const worstFirst = [...levels].sort((a, b) => LEVELS.indexOf(b) - LEVELS.indexOf(a));
-  return worstFirst[Math.floor(levels.length / 2)] ?? 'ample';
-}
+export const isAtLeast = (level: DiskLevel, other: DiskLevel): boolean =>
+  compareLevels(level, other) >= 0;

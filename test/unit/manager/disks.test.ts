@@ -5,51 +5,40 @@ import { join } from 'node:path';
 import t from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import { DiskWatch } from '../../../src/manager/disk-watch.js';
+import { serverId } from '../../../raft/ids.js';
+import { Machines } from '../../../src/manager/leadership/machines.js';
+import { probeVoters, Readiness } from '../../../src/manager/replica/readiness.js';
 import {
-  type DiskLevel,
   getDiskLevel,
-  majorityLevel,
   getDiskThresholds,
   reserveBytes,
+  safeWriteRate,
 } from '../../../src/manager/shared/disk-space.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
 
 const GB = 1e9;
 
-t.test(
-  'free space is graded by thresholds, and the level that a majority of disks has reached counts',
-  async (t) => {
-    for (const sizeBytes of [64e6, GB, 20 * GB, 500 * GB, 20_000 * GB]) {
-      const { low, short, out } = getDiskThresholds(sizeBytes);
-      t.ok(
-        sizeBytes / 4 >= low && low > short && short > out && out > 0,
-        `${sizeBytes}: ${low} ${short} ${out}`,
-      );
-      t.same(
-        [sizeBytes, low - 1, short - 1, out - 1, 0].map((freeBytes) =>
-          getDiskLevel({ freeBytes, sizeBytes }),
-        ),
-        ['ample', 'low', 'short', 'out', 'out'],
-      );
-    }
-    t.ok(getDiskThresholds(20_000 * GB).low < 3 * GB, 'the threshold is capped on large disks');
-    t.same(
-      [20 * GB, 500 * GB].map((size) => reserveBytes(size, 2 ** 30)),
-      [0.2 * GB, 2 ** 30],
+t.test('free space is graded by thresholds, without the space for a snapshot', async (t) => {
+  for (const sizeBytes of [64e6, GB, 20 * GB, 500 * GB, 20_000 * GB]) {
+    const { low, short, out } = getDiskThresholds(sizeBytes);
+    t.ok(
+      sizeBytes / 4 >= low && low > short && short > out && out > 0,
+      `${sizeBytes}: ${low} ${short} ${out}`,
     );
-    const most = (...levels: DiskLevel[]): DiskLevel => majorityLevel(levels);
     t.same(
-      [
-        most('out'),
-        most('ample', 'ample', 'out'),
-        most('low', 'out', 'short'),
-        most('out', 'out', 'ample'),
-        most('out', 'short', 'ample', 'ample', 'ample'),
-      ],
-      ['out', 'ample', 'short', 'out', 'ample'],
+      [sizeBytes, low - 1, short - 1, out - 1, 0].map((freeBytes) =>
+        getDiskLevel({ freeBytes, sizeBytes }),
+      ),
+      ['ample', 'low', 'short', 'out', 'full'],
     );
-  },
-);
+  }
+  t.ok(getDiskThresholds(20_000 * GB).low < 3 * GB, 'the threshold is capped on large disks');
+  t.same(
+    [20 * GB, 500 * GB].map((size) => reserveBytes(size, 2 ** 30)),
+    [0.2 * GB, 2 ** 30],
+  );
+  t.equal(getDiskLevel({ sizeBytes: 10 * GB, freeBytes: 5 * GB, snapshotBytes: 5 * GB }), 'short');
+});
 
 t.test(
   'as disks fill, submits stop and then starts; cancels, reports and retention continue; all resumes when space is freed',
@@ -152,6 +141,101 @@ t.test('a leader with the only nearly full disk transfers leadership, once', asy
   );
   await sim.elapse(5000);
   t.equal(sim.leading, full);
+  full.freeBytes = 0.2 * GB;
+  t.equal(await sim.codeOf(sim.submit(full)), 'storageNearlyFull', 'but it protects its disk');
+});
+
+const followersOf = (sim: VirtualCluster) => sim.followers as [VirtualManager, VirtualManager];
+const has = ({ replica }: VirtualManager, id: string): boolean =>
+  replica.state.tasks.get(id as never) !== undefined;
+const submitLarge = (sim: VirtualCluster, id: string): Promise<unknown> =>
+  sim.submit(sim.leader, { id, run: { type: 'handler', name: 'x', input: 'x'.repeat(10_000) } });
+
+t.test('the disk of a manager or witness that is down does not count', async (t) => {
+  for (const witnesses of [[], [3]]) {
+    const sim = await VirtualCluster.open({ managers: 3, witnesses });
+    const [short, down] = followersOf(sim);
+    short.freeBytes = 0.4 * GB;
+    await sim.elapse(3000);
+    t.equal(await sim.codeOf(sim.submit(sim.leader)), 'ok');
+    sim.crash(down);
+    await sim.elapse(5000);
+    t.equal(await sim.codeOf(sim.submit(sim.leader)), 'storageNearlyFull');
+  }
+});
+
+t.test('a disk outside the best quorum does not slow down submits', async (t) => {
+  const machines = new Machines();
+  const disks = [50, 1.5, 0.2].map((free) => ({ freeBytes: free * GB, sizeBytes: 100 * GB }));
+  for (const [at, disk] of disks.entries())
+    machines.record(serverId(at + 1), { wallMs: 0, readyIndex: 1, disk }, 0);
+  t.same(machines.getQuorumDisks([1, 2, 3].map(serverId), 0), {
+    level: 'low',
+    writeRate: safeWriteRate(disks[1] ?? null),
+  });
+});
+
+t.test('a follower with a full disk takes entries only if the quorum needs it', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const [full, other] = followersOf(sim);
+  full.freeBytes = 0.2 * GB;
+  const health = await sim.wait(
+    probeVoters(sim.leader.replica, sim.leader.process.clock, () => false),
+  );
+  t.same(
+    [full, other].map(({ config }) => health.isCaughtUp(config.serverId)),
+    [false, true],
+    'ok-to-stop does not rely on a disk that is out',
+  );
+  full.freeBytes = 0.1 * GB;
+  await sim.wait(submitLarge(sim, 'a'));
+  await sim.elapse(5000);
+  t.notOk(has(full, 'a'));
+  t.match(await sim.wait(new Readiness(full.replica, full.process.clock).check()), /free space/);
+  sim.crash(other);
+  await sim.until(() => has(full, 'a'), 'it follows again');
+  t.equal(
+    await sim.codeOf(sim.call(sim.leader, 'cancelTask', { params: { id: 'a' }, body: {} })),
+    'ok',
+  );
+});
+
+t.test('a snapshot that does not fit is abandoned, and a new one is sent later', async (t) => {
+  const sim = await VirtualCluster.open({
+    managers: 3,
+    limits: { logRetentionBytes: 20_000 },
+    raft: { maxTailBytes: 10_000, maxAppendBytes: 10_000 },
+  });
+  const [late, other] = followersOf(sim);
+  sim.crash(late);
+  for (let n = 0; n < 20; n++) {
+    await sim.wait(submitLarge(sim, `t${n}`));
+    await sim.elapse(500);
+  }
+  late.freeBytes = 0.1 * GB;
+  await sim.wait(sim.boot(late));
+  await sim.until(
+    () => sim.logged.some(({ fields }) => /no space/.test(`${fields?.error}`)),
+    'abandoned',
+  );
+  const lastSentIndex = (): number =>
+    Number(
+      sim.logged.findLast(({ message }) => message.startsWith('sending a snapshot'))?.fields?.index,
+    );
+  const abandonedIndex = lastSentIndex();
+  await sim.wait(sim.submit(sim.leader));
+  late.freeBytes = 50 * GB;
+  other.freeBytes = 0.4 * GB;
+  await sim.elapse(3000);
+  t.match(
+    (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings.join(),
+    /cannot catch up/,
+  );
+  t.equal(await sim.codeOf(sim.submit(sim.leader)), 'storageNearlyFull', 'it is in no quorum');
+  await sim.until(() => has(late, 't19'), 'installed', 30_000);
+  t.ok(lastSentIndex() > abandonedIndex, 'the leader has not kept the old snapshot open');
+  await sim.elapse(3000);
+  t.equal(await sim.codeOf(sim.submit(sim.leader)), 'ok');
 });
 
 t.test('the disk watch measures free space and keeps a reserve on a real disk', async (t) => {
@@ -164,6 +248,7 @@ t.test('the disk watch measures free space and keeps a reserve on a real disk', 
   };
   const data = {
     backlogBytes: () => 0,
+    hasPeers: () => true,
     compactor: { run: async () => {}, pendingBytes: () => 0, totalBytes: () => 0 },
   };
   const disk = new DiskWatch(directory, 1 << 20, systemClock, logger as never, data);

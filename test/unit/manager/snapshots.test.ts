@@ -32,6 +32,8 @@ class Side {
   constructor(id: number, storage: Storage, transport: PeerTransport, witness = false) {
     this.storage = storage;
     this.snapshots = new Snapshots({
+      hasSpace: () => true,
+      isTooLargeFor: () => false,
       storage,
       transport,
       clock: this.clock,

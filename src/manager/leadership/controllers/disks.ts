@@ -1,7 +1,10 @@
 import { isAtLeast, getDiskLevel } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
 
-/** Watches the managers' disks. If most are full, running tasks may finish, but none starts. */
+/**
+ * Checks the free space of the managers' disks. If it is out in every quorum, running tasks may
+ * finish, but none is started.
+ */
 export function diskController(context: ControllerContext): Controller {
   const { host } = context;
   let warnings: string[] = [];
@@ -11,10 +14,15 @@ export function diskController(context: ControllerContext): Controller {
     reconcile(_, { monotonic: nowMs }) {
       const { machines, config } = host;
       const voters = host.voters();
-      context.diskLevel = machines.diskLevel(voters, nowMs);
+      context.diskLevel = machines.getQuorumDisks(voters, nowMs).level;
       warnings = [];
       for (const server of voters) {
-        const space = machines.getDisk(server, nowMs);
+        const status = machines.getStatus(server, nowMs);
+        if (status?.snapshotTooLarge)
+          warnings.push(
+            `Manager ${host.nameOf(server)} cannot catch up, because its disk has no space for a snapshot: use quorate purge, or a larger disk.`,
+          );
+        const space = status?.disk ?? null;
         if (space === null || getDiskLevel(space) === 'ample') continue;
         warnings.push(
           `The disk of manager ${host.nameOf(server)} has only ${Math.floor(space.freeBytes / 2 ** 20)} MiB of free space.`,
@@ -28,7 +36,7 @@ export function diskController(context: ControllerContext): Controller {
       }
       if (isAtLeast(context.diskLevel, 'short'))
         warnings.push(
-          `${context.diskLevel === 'out' ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate purge --older-than 2d, or larger disks.`,
+          `${isAtLeast(context.diskLevel, 'out') ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate purge --older-than 2d, or larger disks.`,
         );
       return [];
     },

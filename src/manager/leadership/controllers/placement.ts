@@ -1,4 +1,5 @@
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
+import { isAtLeast } from '../../shared/disk-space.js';
 import type { Command } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { MonotonicTime } from '../../../model/time.js';
@@ -34,7 +35,7 @@ export class PlacementController implements Controller {
   }
 
   *reconcile(state: ClusterState, now: Now): Iterable<Decision> {
-    if (now.monotonic < this.#replanAt || this.#context.diskLevel === 'out') return;
+    if (now.monotonic < this.#replanAt || isAtLeast(this.#context.diskLevel, 'out')) return;
     this.#replanAt = now.monotonic + REPLAN_MS;
     if (!hasPlaceable(state)) return;
     const pairs = plan(state, MAX_PAIRS, this.#inFlight, this.#isWatched, now.cluster);
@@ -61,7 +62,7 @@ export class PlacementController implements Controller {
     const { host, time, stats, diskLevel } = this.#context;
     const { state } = host;
     const freesCapacity = this.#inFlight.add(state, commands);
-    if (diskLevel === 'out') return null;
+    if (isAtLeast(diskLevel, 'out')) return null;
     const nowMs = time.nowMs();
     const newTasks = getNewTasks(commands, nowMs);
     if (newTasks.length === 0 && !(freesCapacity && hasPlaceable(state))) return null;

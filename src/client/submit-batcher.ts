@@ -18,6 +18,9 @@ const MAX_BYTES = 4 << 20;
 /** With fewer tasks in flight a request does not wait, which keeps single submits fast. */
 const BATCHING_THRESHOLD = 4;
 
+/** A manager proposes a large request in parts, so these errors may hit only some of its tasks. */
+const TRANSIENT_CODES = new Set(['noLeader', 'shuttingDown', 'overloaded', 'outcomeUnknown']);
+
 export interface SubmitBatcherOptions {
   readonly context: RetryContext;
   readonly timeoutMs: number;
@@ -102,11 +105,12 @@ export class SubmitBatcher {
   }
 
   /** Never rejects. A batch that is rejected as a whole is halved to isolate the invalid task. */
-  async #send(batch: readonly Submission[]): Promise<void> {
+  async #send(batch: readonly Submission[], timeoutMs = this.#options.timeoutMs): Promise<void> {
+    const deadline = this.#clock.nowMs() + timeoutMs;
     this.stats.requests++;
     this.stats.tasks += batch.length;
     try {
-      const { context, timeoutMs, attemptMs } = this.#options;
+      const { context, attemptMs } = this.#options;
       const result = await execute(
         context,
         'submitTasks',
@@ -120,10 +124,9 @@ export class SubmitBatcher {
             'internal',
             `a manager returned ${results.length} results for ${batch.length} tasks`,
           );
-        for (let index = 0; index < batch.length; index++)
-          (batch[index] as Submission).settle(
-            resolveAmbiguity(results[index] as SubmitResult, result.ambiguous),
-          );
+        const leftMs = deadline - this.#clock.nowMs();
+        const rest = settleFinal(batch, results, result.ambiguous, leftMs > 0);
+        if (rest.length > 0) await this.#send(rest, leftMs);
         return;
       }
       const { code, detail, retryAfterMs } = result.problem;
@@ -147,6 +150,41 @@ export class SubmitBatcher {
     }
   }
 }
+
+const isTransient = ({ error }: SubmitResult): boolean =>
+  error !== null && TRANSIENT_CODES.has(error.code);
+
+/** Settles at least one task. Returns the others, which must be sent again. */
+function settleFinal(
+  batch: readonly Submission[],
+  results: readonly SubmitResult[],
+  ambiguous: boolean,
+  hasTime: boolean,
+): Submission[] {
+  const mayRetry = hasTime && !results.every(isTransient);
+  const rest: Submission[] = [];
+  batch.forEach((submission, index) => {
+    const result = results[index] as SubmitResult;
+    if (!mayRetry || !isTransient(result)) submission.settle(ownResult(result, ambiguous));
+    else if (ambiguous || result.error?.code === 'outcomeUnknown')
+      rest.push(asAmbiguous(submission));
+    else rest.push(submission);
+  });
+  return rest;
+}
+
+/** For a task that an earlier attempt may have submitted. */
+const asAmbiguous = (submission: Submission): Submission => ({
+  ...submission,
+  settle: (result) => submission.settle(ownResult(result, true)),
+  fail: (error) =>
+    submission.fail(
+      new QuorateError(
+        'outcomeUnknown',
+        `task ${submission.task.id} may have been submitted, and sending it again failed: ${(error as Error).message}`,
+      ),
+    ),
+});
 
 /** `taskFinished` is no error if an earlier attempt without a response may have submitted it. */
 function resolveAmbiguity(result: SubmitResult, ambiguous: boolean): SubmitResult {

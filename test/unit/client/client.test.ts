@@ -335,6 +335,27 @@ t.test(
   },
 );
 
+t.test('submit: tasks of a request that met a change of leader are sent again', async (t) => {
+  const { cluster, client } = setUp();
+  const codes = ['taskConflict', 'noLeader', 'overloaded', 'outcomeUnknown'];
+  const results = codes.map((code) => ({
+    id: code,
+    state: null,
+    existing: false,
+    revision: 0,
+    error: { code, detail: '' },
+  }));
+  let times = 0;
+  cluster.intercept = ({ name }) =>
+    name === 'submitTasks' && times++ === 0 ? { kind: 'ok', response: { results } as never } : null;
+  const settled = await Promise.allSettled(codes.map((id) => client.submit({ id, run })));
+  t.same(
+    settled.map(({ status }) => status),
+    ['rejected', 'fulfilled', 'fulfilled', 'fulfilled'],
+  );
+  t.same([...cluster.tasks.keys()], codes.slice(1));
+});
+
 t.test('a permanent refusal is not retried', async (t) => {
   const { cluster, client } = setUp();
   await t.rejects(client.getTask('nobody'), { code: 'taskNotFound' });

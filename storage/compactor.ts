@@ -32,6 +32,8 @@ export class Compactor {
    * nothing is compacted while one is open.
    */
   openViews = 0;
+  /** An open iterator keeps the files that a compaction has replaced. */
+  readonly openIterators = new Set<object>();
   readonly #database: Compactable;
   /** The deleted keys of each kind, since its last compaction began. */
   readonly #deleted = new Map<string, KeyRange>();
@@ -65,18 +67,29 @@ export class Compactor {
 
   /** Compacts ranges with deletions. One call at a time. Stops when the database is closed. */
   async run(): Promise<void> {
+    if (this.#deleted.size === 0) return;
     for (const [kind, range] of [...this.#deleted]) {
       this.#deleted.delete(kind);
       let { first } = range;
       for (const last of this.#splitRange(range)) {
-        // Manual compactions displace LevelDB's own, which keep level 1 small.
-        while (this.#isOpen && (this.openViews > 0 || this.#levelBytes(1) > LEVEL_1_BYTES))
-          await sleep(POLL_MS);
-        if (!this.#isOpen) return;
-        await this.#database.compactRange(first, last);
+        await this.#compact(first, last);
         first = last;
       }
     }
+    // LevelDB deletes the files that an iterator has kept only at its next compaction.
+    await this.#compact(END_KEY, END_KEY);
+  }
+
+  async #compact(first: Uint8Array, last: Uint8Array): Promise<void> {
+    // Later iterators are not awaited, so that constant reads cannot prevent compaction.
+    const earlier = [...this.openIterators];
+    const isBlocked = (): boolean =>
+      this.openViews > 0 ||
+      earlier.some((iterator) => this.openIterators.has(iterator)) ||
+      // Manual compactions displace LevelDB's own, which keep level 1 small.
+      this.#levelBytes(1) > LEVEL_1_BYTES;
+    while (this.#isOpen && isBlocked()) await sleep(POLL_MS);
+    if (this.#isOpen) await this.#database.compactRange(first, last);
   }
 
   get #isOpen(): boolean {

@@ -361,7 +361,7 @@ class LevelDevice implements Device {
       fillCache: false,
       ...(view === null ? {} : { snapshot: (view as LevelReadView).snapshot }),
     });
-    return readIterator(iterator, range.keysOnly);
+    return readIterator(iterator, range.keysOnly, this.compactor.openIterators);
   }
 
   readView(): ReadView {
@@ -404,7 +404,9 @@ interface PageSource {
 async function* readIterator(
   iterator: PageSource,
   keysOnly: boolean,
+  open: Set<object>,
 ): AsyncGenerator<readonly DeviceRecord[]> {
+  open.add(iterator);
   try {
     for (;;) {
       const page = await iterator.nextv(PAGE_RECORDS);
@@ -412,6 +414,6 @@ async function* readIterator(
       yield keysOnly ? page.map(([key]): DeviceRecord => [key, NO_VALUE]) : page;
     }
   } finally {
-    await iterator.close();
+    await iterator.close().finally(() => open.delete(iterator));
   }
 }

@@ -19,6 +19,8 @@ const CHECK_INTERVAL_MS = 1000;
 /** Little free space is checked more often, before a snapshot at this rate could fill it. */
 const MAX_BYTES_PER_MS = 1 << 20;
 const MIN_CHECK_INTERVAL_MS = 20;
+/** Compactions make the level swing, so an improvement is logged only after this long. */
+const LEVEL_HOLD_MS = 5000;
 /** A manager that runs only for a moment needs no reserve file. */
 const RESERVE_AFTER_MS = 10_000;
 /** Space is reclaimed below this share of free disk, before the alert fires. */
@@ -64,7 +66,9 @@ export class DiskWatch {
   readonly #startedAt: number;
   #timer: Timer | null = null;
   #closed = false;
+  /** The worst recent level, and when it was last seen. */
   #level: DiskLevel = 'ample';
+  #levelAt = 0;
   /** The released part of the reserve. Not counted as free space, as it is taken back later. */
   #releasedBytes = 0;
   #reserveFailed = false;
@@ -167,13 +171,16 @@ export class DiskWatch {
 
   async #setLevel(space: DiskSpace): Promise<void> {
     const level = getDiskLevel(space);
-    if (level !== this.#level)
-      this.#logger.log(
-        level === 'ample' ? 'info' : 'warn',
-        `the disk of ${this.#directory} has ${LEVEL_TEXT[level]}`,
-        { ...space },
-      );
-    this.#level = level;
+    if (isAtLeast(level, this.#level) || this.#clock.nowMs() > this.#levelAt + LEVEL_HOLD_MS) {
+      if (level !== this.#level)
+        this.#logger.log(
+          level === 'ample' ? 'info' : 'warn',
+          `the disk of ${this.#directory} has ${LEVEL_TEXT[level]}`,
+          { ...space },
+        );
+      this.#level = level;
+      this.#levelAt = this.#clock.nowMs();
+    }
     const bytes = reserveBytes(space.sizeBytes, this.#maxReserveBytes);
     const { size } = await stat(this.#reserve).catch(() => ({ size: 0 }));
     const keptBytes = Math.floor(bytes / 2);

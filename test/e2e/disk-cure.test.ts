@@ -8,6 +8,7 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs'
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
+import type { Child } from '../../src/cli/lib/local/children.js';
 import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';
 import { getDiskThresholds } from '../../src/manager/shared/disk-space.js';
 import { TestCluster, waitFor } from './cluster.js';
@@ -86,6 +87,12 @@ async function cure(t: Test): Promise<void> {
       }
     }
   };
+  const reclaimed = (share: number) =>
+    waitFor(
+      'the space to be reclaimed',
+      () => disks.every((disk) => getSpace(disk).freeBytes > share * freeAtStart),
+      free,
+    );
   const recover = async (): Promise<void> => {
     await cancel();
     await step('purge', '--older-than', '0');
@@ -98,12 +105,15 @@ async function cure(t: Test): Promise<void> {
   };
 
   await fill();
+  if (MANAGERS >= 3) {
+    // A manager falls behind while the disks are as full as submits can make them.
+    await local.kill(local.managers.get(MANAGERS) as Child);
+    await cancel();
+    await cluster.restart(MANAGERS);
+    await reclaimed(0.4);
+  }
   await recover();
-  await waitFor(
-    'the space to be reclaimed',
-    () => disks.every((disk) => getSpace(disk).freeBytes > 0.7 * freeAtStart),
-    free,
-  );
+  await reclaimed(0.7);
   t.comment(free());
 
   // Other files take the space that was kept for cancelling the backlog, and stay.

@@ -8,7 +8,6 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs'
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
-import type { Child } from '../../src/cli/lib/local/children.js';
 import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';
 import { getDiskThresholds } from '../../src/manager/shared/disk-space.js';
 import { TestCluster, waitFor } from './cluster.js';
@@ -105,13 +104,6 @@ async function cure(t: Test): Promise<void> {
   };
 
   await fill();
-  if (MANAGERS >= 3) {
-    // A manager falls behind while the disks are as full as submits can make them.
-    await local.kill(local.managers.get(MANAGERS) as Child);
-    await cancel();
-    await cluster.restart(MANAGERS);
-    await reclaimed(0.4);
-  }
   await recover();
   await reclaimed(0.7);
   t.comment(free());

@@ -165,7 +165,7 @@ function settleFinal(
   const rest: Submission[] = [];
   batch.forEach((submission, index) => {
     const result = results[index] as SubmitResult;
-    if (!mayRetry || !isTransient(result)) submission.settle(ownResult(result, ambiguous));
+    if (!mayRetry || !isTransient(result)) submission.settle(resolveAmbiguity(result, ambiguous));
     else if (ambiguous || result.error?.code === 'outcomeUnknown')
       rest.push(asAmbiguous(submission));
     else rest.push(submission);
@@ -176,7 +176,7 @@ function settleFinal(
 /** For a task that an earlier attempt may have submitted. */
 const asAmbiguous = (submission: Submission): Submission => ({
   ...submission,
-  settle: (result) => submission.settle(ownResult(result, true)),
+  settle: (result) => submission.settle(resolveAmbiguity(result, true)),
   fail: (error) =>
     submission.fail(
       new QuorateError(

@@ -162,7 +162,7 @@ bench-compare: build ## compare this build with BASE=revision or BASE=baseline (
 	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make bench-compare BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
 	rm -rf .out/base && mkdir -p .out/base
 	git archive '$(BASE_REVISION)' | tar -x -C .out/base
-	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npx --no-install tsc
+	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
 	node dist/bench/compare.js --base .out/base --load $(LOAD)
 	rm -rf .out/base
 

@@ -1,15 +1,15 @@
 /**
- * This build beside another one of Quorate, in interleaved windows of the same run: what a change
- * is worth. `make bench-compare BASE=revision` builds the other one; by hand: `node
- * dist/bench/compare.js --base /path/to/a/built/clone [--load submit] [--rounds 12] [--warm 4]
- * [--seconds 3]` The load `pickup` has two windows in each round and compares times; the others
- * have one and compare rates.
+ * Compares this build with another one, in interleaved windows of the same run.
+ * `make bench-compare BASE=revision` builds the other one. By hand:
+ *
+ *   node dist/bench/compare.js --base CLONE [--load submit] [--rounds 12] [--warm 4] [--seconds 3]
+ *
+ * The load `pickup` has two windows in each round and compares times; the others compare rates.
  */
-import { existsSync, readFileSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { existsSync } from 'node:fs';
+import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/package-root.js';
-import { QuorateProcesses } from './support/quorate.js';
 import { type BenchTarget, compare, LOADS, script } from './support/sides.js';
 
 const { values } = parseArgs({
@@ -34,14 +34,16 @@ const base = resolve(values.base ?? fail('--base is missing: the folder of anoth
 if (!existsSync(script(base, 'client-load.js')))
   fail(`${base} holds no build (dist/bench): run make build there`);
 
-/** The CLI entry point of a build. */
-const bin = (root: string): string =>
-  (JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { bin: { quorate: string } }).bin
-    .quorate;
+/** Each build starts its own managers, because their flags may differ. */
 const build = (name: string, root: string): BenchTarget => ({
   name,
   root,
-  start: () => QuorateProcesses.start({ managers: 3, main: join(root, bin(root)) }),
+  async start() {
+    const launcher: typeof import('./support/quorate.js') = await import(
+      script(root, 'quorate.js')
+    );
+    return launcher.QuorateProcesses.start({ managers: 3 });
+  },
 });
 await compare([build('this build', packageRoot()), build('base', base)], {
   load,

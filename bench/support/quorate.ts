@@ -26,7 +26,6 @@ export class QuorateProcesses {
   readonly #peerPorts: readonly number[];
   readonly #flags: readonly string[];
   readonly #nodeFlags: readonly string[];
-  readonly #main: string;
   readonly #processes = new Map<number, Started>();
 
   private constructor(
@@ -34,7 +33,6 @@ export class QuorateProcesses {
     ports: readonly number[],
     flags: readonly string[],
     nodeFlags: readonly string[],
-    main: string,
   ) {
     this.directory = directory;
     const count = ports.length / 2;
@@ -42,15 +40,12 @@ export class QuorateProcesses {
     this.#peerPorts = ports.slice(count);
     this.#flags = flags;
     this.#nodeFlags = nodeFlags;
-    this.#main = main;
   }
 
   static async start(options: {
     readonly managers: number;
     readonly flags?: readonly string[];
     readonly nodeFlags?: readonly string[];
-    /** The CLI entry point of a different build. */
-    readonly main?: string;
   }): Promise<QuorateProcesses> {
     const directory = temporary('bench');
     const cluster = new QuorateProcesses(
@@ -58,11 +53,10 @@ export class QuorateProcesses {
       await freePorts(options.managers * 2),
       options.flags ?? [],
       options.nodeFlags ?? [],
-      options.main ?? MAIN,
     );
     for (let id = 1; id <= options.managers; id += 1) cluster.startManager(id);
     const { address } = await cluster.leader();
-    // During founding, the cluster has a leader but does not accept work yet.
+    // During bootstrap, the cluster has a leader but does not accept work yet.
     await waitFor(
       'the cluster to take work',
       async () => ((await fetch(`${address}/readyz`)).ok ? true : null),
@@ -84,7 +78,7 @@ export class QuorateProcesses {
       start(process.execPath, [
         LARGE_HEAP,
         ...this.#nodeFlags,
-        this.#main,
+        MAIN,
         'manager',
         '--data-dir',
         join(this.directory, `m${id}`),

@@ -147,7 +147,7 @@ if (mayMount && process.env.DISKS_IN === undefined) {
 }
 t.setTimeout(3_600_000);
 t.test(
-  'cancel and forget bring a cluster with full disks back, with no outside space',
+  'cancel and purge bring a cluster with full disks back, with no outside space',
   {
     timeout: 3_600_000,
     skip: mayMount ? false : 'needs mkfs.ext4 and the right to mount a loop device (root on Linux)',

@@ -143,7 +143,7 @@ t.test('A28 the byte count of a window is the sum of its appends', (t) => {
     }
     const bytes = open.reduce((sum, one) => sum + one.cost, 0);
     if (peer.window.bytes !== bytes || peer.window.count !== open.length)
-      t.fail(`step ${at}: ${peer.window.bytes} for ${bytes}`);
+      return void t.fail(`step ${at}: ${peer.window.bytes} for ${bytes}`);
   }
   t.pass('5000 steps');
   t.end();

@@ -61,7 +61,7 @@ export function propose(state: RaftState, commands: readonly Uint8Array[]): Step
   return { code: 'proposed', first, term: state.term };
 }
 
-export function leaderTick(state: RaftState, leader: Leader): StepResult {
+export function leaderTick(state: RaftState, leader: Leader, stalled: boolean): StepResult {
   const { options, tick } = state;
   if (oldestWriteTicks(state) >= options.electionTicks) {
     // With a stalled disk it could commit nothing, while its heartbeats would prevent an election
@@ -80,7 +80,8 @@ export function leaderTick(state: RaftState, leader: Leader): StepResult {
     )
       becomeProbe(peer, plus(peer.match, 1));
   }
-  if (tick - leader.heartbeatAt >= options.heartbeatTicks) {
+  // A stall counts as one tick here, but the followers have waited for all of it.
+  if (stalled || tick - leader.heartbeatAt >= options.heartbeatTicks) {
     leader.heartbeatAt = tick;
     startRound(state, leader);
   } else if (options.commitWithTick) {

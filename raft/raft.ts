@@ -208,7 +208,7 @@ function onTick(state: RaftState, stalled: boolean): StepResult {
   if (state.role.name === 'leader') {
     expireTransfer(state, state.role);
     leaseTick(state, state.role, stalled);
-    return leaderTick(state, state.role);
+    return leaderTick(state, state.role, stalled);
   }
   if (state.tick - state.timerAt < state.timerTicks) return OK;
   return state.witness || state.repair !== null || !mayCampaign(state)

@@ -403,7 +403,9 @@ export class Loop {
   wake(): void {
     if (this.#iterationScheduled || this.#iterating || !this.alive) return;
     this.#iterationScheduled = true;
-    this.#clock.soon(() => this.#iterate());
+    this.#clock.soon(() => {
+      if (this.#iterationScheduled) this.#iterate();
+    });
   }
 
   #iterate(): void {
@@ -549,7 +551,8 @@ export class Loop {
     this.membership.tick();
     this.proposals.expire(nowMs);
     this.reads.expire(nowMs);
-    this.wake();
+    // Heartbeats must not wait for another pass over the sockets.
+    this.#iterate();
   }
 
   #rejectAll(): void {

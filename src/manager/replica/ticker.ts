@@ -5,9 +5,9 @@ import type { MonotonicTime } from '../../model/time.js';
 const MAX_CATCH_UP_TICKS = 4;
 
 /**
- * Ticks by the monotonic clock. After a stall of the event loop, messages from other managers are
- * still unread, so making up for all missed ticks would look like silence and start an election.
- * Instead there is one tick with the length of the stall.
+ * Ticks by the monotonic clock. A manager must not mistake its own delay for the silence of others.
+ * So a tick is delivered only after the event loop has read what arrived before it was due, and a
+ * stall is one tick with the length of the stall.
  */
 export class Ticker {
   /** When the last tick was due. */
@@ -39,18 +39,23 @@ export class Ticker {
   }
 
   #arm(): void {
-    this.#timer = this.#clock.after(this.#tickMs, () => this.#fire());
+    this.#timer = this.#clock.after(this.#tickMs, () => {
+      this.#arm();
+      const firedAt = this.#clock.nowMs();
+      // Node.js runs timers, then reads sockets, then runs this.
+      this.#clock.soon(() => this.#deliver(firedAt));
+    });
   }
 
-  #fire(): void {
-    this.#arm();
+  #deliver(firedAt: MonotonicTime): void {
+    if (this.#timer === null) return;
     const nowMs = this.#clock.nowMs();
     const elapsedMs = nowMs - this.lastTickAt;
-    const ticks = Math.floor(elapsedMs / this.#tickMs);
-    if (ticks > MAX_CATCH_UP_TICKS) {
+    if (Math.floor(elapsedMs / this.#tickMs) > MAX_CATCH_UP_TICKS) {
       this.lastTickAt = nowMs;
       this.#onTicks(1, nowMs, elapsedMs);
     } else {
+      const ticks = Math.floor(Math.max(0, firedAt - this.lastTickAt) / this.#tickMs);
       this.lastTickAt += ticks * this.#tickMs;
       this.#onTicks(ticks, nowMs, 0);
     }

@@ -289,7 +289,10 @@ t.test(
     ticker.start();
     for (const nowMs of [51, 100, 149, 310, 60_310, 60_361]) {
       clock.set(nowMs);
+      const before = ticks.length;
       clock.fireNext();
+      t.equal(ticks.length, before, 'no tick before the sockets are read');
+      await new Promise<void>((resolve) => clock.soon(resolve));
     }
     t.same(
       ticks,

@@ -127,6 +127,8 @@ export const PLACEMENT_OPTIONS = {
   devices: NO_DEVICES,
   /** Names of the worker's secrets that the task gets, sorted and unique. Never the values. */
   secrets: NO_SECRETS,
+  /** How a node is chosen. auto: pack if the task declares CPU, memory or devices, else spread. */
+  placement: 'auto' as 'auto' | 'pack' | 'spread',
 };
 export type PlacementOptions = Readonly<typeof PLACEMENT_OPTIONS>;
 

@@ -172,6 +172,10 @@ const OptionSchemas = {
     maxItems: 32,
     description: 'On which nodes the task may run. All must match',
   }),
+  placement: Type.Enum(['auto', 'pack', 'spread'], {
+    description:
+      'pack prefers the fullest node, spread the emptiest. auto packs a task that declares CPU, memory or devices',
+  }),
   maxAttempts: Type.Integer({
     minimum: 1,
     maximum: 1000,

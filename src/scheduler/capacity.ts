@@ -48,8 +48,8 @@ export function computeCapacity(
     if (node.state !== 'ready') continue;
     const free = computeNodeCapacity(
       node,
-      inFlight.usedBy(node),
-      inFlight.devicesUsedBy(node),
+      inFlight.usedBy(node)?.used ?? null,
+      inFlight.usedBy(node)?.usedDevices ?? null,
       min,
     );
     if (free === null || !isConnected(node.id) || isExcluded(node)) continue;

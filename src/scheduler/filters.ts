@@ -2,8 +2,8 @@ import type { Requirements } from '../cluster/state/entries.js';
 import {
   findQuarantinedTask,
   countDevices,
-  hasCapacity,
-  hasCapability,
+  type CheckCode,
+  NODE_CHECKS,
   satisfies,
 } from '../cluster/state/fit.js';
 import type { ClusterTime } from '../model/time.js';
@@ -37,40 +37,39 @@ export interface Reason {
   readonly detail: string;
 }
 
-/** Why a node cannot run a task. Empty if and only if canPlace is true, which a test checks. */
-export function findObstacles(
-  node: NodeEntry,
-  { resources, constraints, devices, secrets, run }: Requirements,
-): Reason[] {
-  const reasons: Reason[] = [];
-  if (node.state === 'lost')
-    reasons.push({ code: 'nodeLost', detail: 'the node is lost: its worker does not respond' });
-  if (node.state === 'draining')
-    reasons.push({ code: 'nodeDraining', detail: 'the node is draining: it gets no new tasks' });
-  if (!hasCapability(node, run)) reasons.push(missingCapability(run));
-  for (const constraint of constraints) {
-    if (!satisfies(node.labels, constraint))
-      reasons.push({
+/** Describes a check that has failed. */
+const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reason | Reason[]> = {
+  nodeNotReady: ({ state }) =>
+    state === 'lost'
+      ? { code: 'nodeLost', detail: 'the node is lost: its worker does not respond' }
+      : { code: 'nodeDraining', detail: 'the node is draining: it gets no new tasks' },
+  capabilityMissing: (_, { run }) => missingCapability(run),
+  labelMismatch: (node, { constraints }) =>
+    constraints
+      .filter((constraint) => !satisfies(node.labels, constraint))
+      .map((constraint) => ({
         code: 'labelMismatch',
         detail: `wanted ${formatConstraint(constraint)}, ${formatLabel(node, constraint.label)}`,
-      });
-  }
-  for (const name of secrets)
-    if (!node.secrets.includes(name))
-      reasons.push({ code: 'secretMissing', detail: `its worker has no secret ${name}` });
-  for (const kind in devices) addDeviceReason(reasons, node, kind, devices[kind] as number);
-  if (!hasNoCapacity(node))
-    for (const name of NAMES) addResourceReason(reasons, node, resources, name);
-  // A worker that is stopped registers without capacity. That says nothing about the next worker of
-  // a lost node.
-  else if (node.state !== 'lost' && !hasCapacity(node, resources))
-    reasons.push({
-      code: 'noCapacity',
-      detail:
-        'the node has no capacity: its worker is being stopped, or was started without capacity',
-    });
-  return reasons;
-}
+      })),
+  secretMissing: (node, { secrets }) =>
+    secrets
+      .filter((name) => !node.secrets.includes(name))
+      .map((name) => ({ code: 'secretMissing', detail: `its worker has no secret ${name}` })),
+  devicesBusy: (node, { devices }) =>
+    Object.entries(devices).flatMap(([kind, count]) => describeDevices(node, kind, count)),
+  cpuBusy: (node, { resources }) => describeResource(node, resources, 'cpuMillis'),
+  memoryBusy: (node, { resources }) => describeResource(node, resources, 'memoryMiB'),
+  slotsBusy: (node, { resources }) => describeResource(node, resources, 'slots'),
+};
+
+/** The reasons of all checks that fail. */
+export const findObstacles = (node: NodeEntry, requirements: Requirements): Reason[] => [
+  ...new Set(
+    NODE_CHECKS.flatMap(({ code, fails }) =>
+      fails(node, requirements, node) ? DETAILS[code](node, requirements) : [],
+    ),
+  ),
+];
 
 function missingCapability(run: Requirements['run']): Reason {
   switch (run.type) {
@@ -94,7 +93,10 @@ function missingCapability(run: Requirements['run']): Reason {
 export const hasNoCapacity = ({ capacity }: NodeEntry): boolean =>
   capacity.cpuMillis === 0 && capacity.memoryMiB === 0 && capacity.slots === 0;
 
-const NAMES = ['cpuMillis', 'memoryMiB', 'slots'] as const;
+const NO_CAPACITY: Reason = {
+  code: 'noCapacity',
+  detail: 'the node has no capacity: its worker is being stopped, or was started without capacity',
+};
 const CODES = {
   cpuMillis: ['cpuInsufficient', 'cpuBusy'],
   memoryMiB: ['memoryInsufficient', 'memoryBusy'],
@@ -114,35 +116,32 @@ export const formatAmount = (resources: Resources, name: keyof Resources): strin
   return `${amount} ${UNITS[name][amount === 1 ? 0 : 1]}`;
 };
 
-function addResourceReason(
-  reasons: Reason[],
-  { capacity, used }: NodeEntry,
-  needed: Resources,
-  name: keyof Resources,
-): void {
-  if (needed[name] === 0 || needed[name] <= capacity[name] - used[name]) return;
+function describeResource(node: NodeEntry, needed: Resources, name: keyof Resources): Reason | [] {
+  // The capacity of a stopped worker says nothing about the next worker of a lost node.
+  if (hasNoCapacity(node)) return node.state === 'lost' ? [] : NO_CAPACITY;
+  const { capacity, used } = node;
   const [never, busy] = CODES[name];
   const free = Math.max(0, capacity[name] - used[name]);
   const numbers = `needs ${formatAmount(needed, name)}, ${getAmount({ ...capacity, [name]: free }, name)} free of ${getAmount(capacity, name)}`;
-  if (needed[name] > capacity[name])
-    reasons.push({ code: never, detail: `${numbers}: can never fit here` });
-  else reasons.push({ code: busy, detail: `${numbers}: busy with other tasks` });
+  return needed[name] > capacity[name]
+    ? { code: never, detail: `${numbers}: can never fit here` }
+    : { code: busy, detail: `${numbers}: busy with other tasks` };
 }
 
-function addDeviceReason(reasons: Reason[], node: NodeEntry, kind: string, needed: number): void {
+function describeDevices(node: NodeEntry, kind: string, needed: number): Reason | [] {
   const offered = countDevices(node, kind);
   const free = Math.max(0, offered - (node.usedDevices.get(kind) ?? 0));
+  if (needed <= free) return [];
   if (needed > offered)
-    reasons.push({
+    return {
       code: 'devicesInsufficient',
       detail:
         offered === 0 ? `it offers no ${kind}` : `needs ${needed} ${kind}, it offers ${offered}`,
-    });
-  else if (needed > free)
-    reasons.push({
-      code: 'devicesBusy',
-      detail: `needs ${needed} ${kind}, ${free} free of ${offered}: busy with other tasks`,
-    });
+    };
+  return {
+    code: 'devicesBusy',
+    detail: `needs ${needed} ${kind}, ${free} free of ${offered}: busy with other tasks`,
+  };
 }
 
 /** `2 gpu and 1 fpga` */

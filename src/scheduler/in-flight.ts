@@ -1,8 +1,8 @@
 import type { Command } from '../model/command.js';
-import type { Requirements, NodeEntry } from '../cluster/state/entries.js';
-import { addDevices } from '../cluster/state/fit.js';
+import type { Requirements, NodeEntry, NodeLoad } from '../cluster/state/entries.js';
+import { addUsage, createLoad, isIdle } from '../cluster/state/fit.js';
 import { TransientMap } from '../cluster/state/transient-map.js';
-import { type DeviceCounts, NO_DEVICES, type Resources, type TaskSpec } from '../model/model.js';
+import type { TaskSpec } from '../model/model.js';
 import type { TaskId } from '../model/ids.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
@@ -19,7 +19,7 @@ interface BatchEffect {
   /** Resources that it takes from a node, or frees with -1. */
   readonly uses: {
     readonly node: NodeEntry;
-    readonly requirements: Pick<Requirements, 'resources' | 'devices'>;
+    readonly requirements: Requirements;
     readonly sign: 1 | -1;
   }[];
 }
@@ -33,8 +33,7 @@ interface BatchEffect {
 export class InFlight {
   readonly #effects: BatchEffect[] = [];
   readonly #tasks = new Set<number>();
-  readonly #used = new TransientMap<NodeEntry, { -readonly [Name in keyof Resources]: number }>();
-  readonly #devices = new Map<NodeEntry, Map<string, number>>();
+  readonly #used = new TransientMap<NodeEntry, NodeLoad>();
 
   /** Whether a batch in flight assigns this task. */
   assigns(queuedSeq: number): boolean {
@@ -42,13 +41,8 @@ export class InFlight {
   }
 
   /** Resources that the batches will add to the node's usage (negative if freed), or null. */
-  usedBy(node: NodeEntry): Resources | null {
+  usedBy(node: NodeEntry): NodeLoad | null {
     return this.#used.get(node) ?? null;
-  }
-
-  /** The same for its devices, by kind. */
-  devicesUsedBy(node: NodeEntry): ReadonlyMap<string, number> | null {
-    return this.#devices.get(node) ?? null;
   }
 
   /** Called when a batch of these commands is proposed. Returns whether it frees resources. */
@@ -119,30 +113,10 @@ export class InFlight {
     return freesCapacity;
   }
 
-  #use(
-    node: NodeEntry,
-    {
-      resources: { cpuMillis, memoryMiB, slots },
-      devices,
-    }: Pick<Requirements, 'resources' | 'devices'>,
-    sign: 1 | -1,
-  ): void {
-    if (devices !== NO_DEVICES) this.#useDevices(node, devices, sign);
-    let used = this.#used.get(node);
-    if (used === undefined) {
-      used = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
-      this.#used.set(node, used);
-    }
-    used.cpuMillis += sign * cpuMillis;
-    used.memoryMiB += sign * memoryMiB;
-    used.slots += sign * slots;
-    if (used.cpuMillis === 0 && used.memoryMiB === 0 && used.slots === 0) this.#used.delete(node);
-  }
-
-  #useDevices(node: NodeEntry, devices: DeviceCounts, sign: 1 | -1): void {
-    const counts = this.#devices.get(node) ?? new Map<string, number>();
-    addDevices(counts, devices, sign);
-    if (counts.size === 0) this.#devices.delete(node);
-    else this.#devices.set(node, counts);
+  #use(node: NodeEntry, requirements: Requirements, sign: 1 | -1): void {
+    const load = this.#used.get(node) ?? createLoad();
+    addUsage(load, requirements, sign);
+    if (isIdle(load)) this.#used.delete(node);
+    else this.#used.set(node, load);
   }
 }

@@ -223,19 +223,16 @@ const cluster: readonly Mutant[] = [
     'capacity-not-checked',
     'an assign is carried out as planned, though the node has filled up meanwhile',
     'src/cluster/state/fit.ts',
-    `return (
-    node.state === 'ready' &&
-    hasCapacity(node, requirements.resources) &&
-    hasDevices`,
-    "return (node.state === 'ready' && hasDevices",
+    'needed > 0 && needed > free',
+    'needed < 0 && needed > free',
     unit('an assign is checked again'),
   ),
   mutant(
     'devices-not-counted',
     'an assign is carried out as planned, though the devices were given away meanwhile',
     'src/cluster/state/fit.ts',
-    ' &&\n    hasDevices(node, requirements.devices) &&\n    isSuitable',
-    ' && isSuitable',
+    ' - (load.usedDevices.get(kind) ?? 0)',
+    ' - 0 * load.usedDevices.size',
     unit('devices and secrets are considered in placement and in explain'),
   ),
   mutant(

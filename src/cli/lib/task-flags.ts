@@ -80,6 +80,15 @@ const OPTION_FLAGS = {
     description: 'the task is stopped and fails if it has not ended by then (default: 0, no limit)',
     parse: (text) => text,
   },
+  placement: {
+    flag: '--placement <strategy>',
+    description:
+      'pack prefers the fullest node, spread the emptiest (default: auto, which packs with --cpu, --memory or --device)',
+    parse: (text, flag) => {
+      if (['auto', 'pack', 'spread'].includes(text)) return text;
+      throw new UsageError(`${flag} must be auto, pack or spread, not "${text}"`);
+    },
+  },
   timeout: {
     flag: '--timeout <duration>',
     description: 'the longest run of one attempt (default: 0, no limit)',

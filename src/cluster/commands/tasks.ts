@@ -3,7 +3,7 @@ import type { Outcome } from '../../model/command.js';
 import { isOverdue } from '../state/deadlines.js';
 import { createTaskEntry, shareOptions } from '../state/entries.js';
 import { addFinished, findFinished, purgeFinished } from '../state/finished.js';
-import { canColocate, canPlace, addUsage } from '../state/fit.js';
+import { canColocate, canPlace, addUsage, excludesNode } from '../state/fit.js';
 import { idHash } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';
@@ -106,6 +106,7 @@ export function assign(
       canPlace(node, task.schedulingClass);
     const mayStart =
       fits &&
+      !excludesNode(task, node) &&
       canColocate(node, task, state.nowMs) &&
       !isOverdue(task, state.nowMs) &&
       !isPaused(state.paused, task.schedulingClass.run);
@@ -146,6 +147,7 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
   if (node.assigned.size === 0) node.assigned = new Map();
   node.assigned.set(task.spec.id, task);
   addUsage(node, task.schedulingClass, 1);
+  state.queues.observer?.nodeChanged(node);
   state.deadlines.update(task);
   markTask(state, task);
   context.events.push({
@@ -335,6 +337,7 @@ function leaveNode(context: ApplyContext, task: TaskEntry): void {
     task.nodeId,
   );
   addUsage(node, task.schedulingClass, -1);
+  context.state.queues.observer?.nodeChanged(node);
   context.placeable = true;
 }
 

@@ -14,14 +14,16 @@ export function markTask({ tasks, recorder }: ClusterState, task: TaskEntry): vo
   tasks.markDirty(task);
 }
 
-export function markNode({ dirty, recorder }: ClusterState, node: NodeEntry): void {
+export function markNode({ dirty, recorder, queues }: ClusterState, node: NodeEntry): void {
   recorder.recordNode(node);
   dirty.nodes.set(node.id, node);
+  queues.observer?.nodeChanged(node);
 }
 
-export function markNodeRemoved({ dirty, recorder }: ClusterState, { id, state }: NodeEntry): void {
-  recorder.record('node', id, state, null);
-  dirty.nodes.set(id, null);
+export function markNodeRemoved({ dirty, recorder, queues }: ClusterState, node: NodeEntry): void {
+  recorder.record('node', node.id, node.state, null);
+  dirty.nodes.set(node.id, null);
+  queues.observer?.nodeChanged(node);
 }
 
 /** The number of finished tasks that are not purged. */

@@ -32,11 +32,15 @@ export interface TaskEntry extends Task {
   recordedState: TaskState | null;
 }
 
-export interface NodeEntry extends Node {
+/** What the tasks of a node use. */
+export interface NodeLoad {
   /** Resources of its tasks. May exceed the capacity after a registration with less. */
   readonly used: { -readonly [Name in keyof Resources]: number };
   /** Devices that those tasks use, by kind, without zeros. May exceed the node's spec, too. */
   readonly usedDevices: Map<string, number>;
+}
+
+export interface NodeEntry extends Node, NodeLoad {
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
   /** Its state in its last entry of the event log (event-recorder.ts); null if it has none. */
@@ -65,6 +69,14 @@ export interface Queues {
   hasDueBacklog: boolean;
   /** Tasks that may be placed now, but only on an empty node (commands/quarantine.ts). */
   readonly quarantined: TaskHeap;
+  /** The leader's scheduler; null on other managers. */
+  observer: PlacementObserver | null;
+}
+
+/** Is told what to read again. Called in the middle of a change, so it must not read the state. */
+export interface PlacementObserver {
+  classChanged(schedulingClass: SchedulingClass): void;
+  nodeChanged(node: NodeEntry): void;
 }
 
 /** The part of a task's `run` that matters for placement. */

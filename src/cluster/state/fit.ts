@@ -1,11 +1,10 @@
-import type { RunKind, Requirements, NodeEntry, TaskEntry } from './entries.js';
+import type { RunKind, Requirements, NodeEntry, NodeLoad, TaskEntry } from './entries.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
   type Constraint,
   type DeviceCounts,
   NO_DEVICES,
   NO_SECRETS,
-  type Resources,
   type Task,
 } from '../../model/model.js';
 
@@ -36,37 +35,20 @@ export function satisfiesAll(
   return true;
 }
 
-/** Whether the resources are free. A request of 0 fits even an overcommitted node. */
-export function hasCapacity({ capacity, used }: NodeEntry, needed: Resources): boolean {
-  return (
-    (needed.cpuMillis === 0 || needed.cpuMillis <= capacity.cpuMillis - used.cpuMillis) &&
-    (needed.memoryMiB === 0 || needed.memoryMiB <= capacity.memoryMiB - used.memoryMiB) &&
-    (needed.slots === 0 || needed.slots <= capacity.slots - used.slots)
-  );
-}
-
 /** How many devices of this kind the node offers. A kind may be called `constructor`. */
 export const countDevices = ({ devices }: Pick<NodeEntry, 'devices'>, kind: string): number =>
   Object.hasOwn(devices, kind) ? (devices[kind] as readonly string[]).length : 0;
 
-/** Whether the node has enough free devices. PERF: most tasks need none. */
-export function hasDevices(node: NodeEntry, needed: DeviceCounts): boolean {
-  if (needed === NO_DEVICES) return true;
-  for (const kind in needed)
-    if ((needed[kind] as number) > countDevices(node, kind) - (node.usedDevices.get(kind) ?? 0))
-      return false;
-  return true;
-}
+export const createLoad = (): NodeLoad => ({
+  used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
+  usedDevices: new Map(),
+});
+/** Never changed. */
+export const NO_LOAD = createLoad();
 
-export function hasSecrets({ secrets }: NodeEntry, needed: readonly string[]): boolean {
-  if (needed === NO_SECRETS) return true;
-  for (const name of needed) if (!secrets.includes(name)) return false;
-  return true;
-}
-
-/** Adds the requirements of a task to the node's usage, or subtracts them. */
+/** Adds the requirements of a task to a load, or subtracts them. */
 export function addUsage(
-  { used, usedDevices }: NodeEntry,
+  { used, usedDevices }: NodeLoad,
   { resources, devices }: Requirements,
   sign: 1 | -1,
 ): void {
@@ -74,6 +56,32 @@ export function addUsage(
   used.memoryMiB += sign * resources.memoryMiB;
   used.slots += sign * resources.slots;
   if (devices !== NO_DEVICES) addDevices(usedDevices, devices, sign);
+}
+
+/** Adds `other` to `load`. */
+export function addLoad(load: NodeLoad, other: NodeLoad): void {
+  load.used.cpuMillis += other.used.cpuMillis;
+  load.used.memoryMiB += other.used.memoryMiB;
+  load.used.slots += other.used.slots;
+  addCounts(load.usedDevices, other.usedDevices);
+}
+
+export const isIdle = ({ used, usedDevices }: NodeLoad): boolean =>
+  used.cpuMillis === 0 && used.memoryMiB === 0 && used.slots === 0 && usedDevices.size === 0;
+
+/** Whether anything other than slots was freed between two loads of a node. */
+export const hasReleased = (before: NodeLoad, after: NodeLoad): boolean =>
+  after.used.cpuMillis < before.used.cpuMillis ||
+  after.used.memoryMiB < before.used.memoryMiB ||
+  hasFewer(after.usedDevices, before.usedDevices);
+
+function addCounts(counts: Map<string, number>, other: ReadonlyMap<string, number>): void {
+  if (other.size > 0) for (const [key, n] of other) counts.set(key, (counts.get(key) ?? 0) + n);
+}
+
+function hasFewer(a: ReadonlyMap<string, number>, b: ReadonlyMap<string, number>): boolean {
+  if (b.size > 0) for (const [key, n] of b) if ((a.get(key) ?? 0) < n) return true;
+  return false;
 }
 
 /** Deletes kinds whose count becomes 0. */
@@ -86,7 +94,7 @@ export function addDevices(counts: Map<string, number>, devices: DeviceCounts, s
 }
 
 /** Whether the worker can run this. One that declared no capabilities runs everything. */
-export function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolean {
+function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolean {
   if (capabilities === null) return true;
   switch (run.type) {
     case 'exec':
@@ -98,19 +106,96 @@ export function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolea
   }
 }
 
-/** The conditions that do not depend on other tasks: labels, capabilities and secrets. */
-export const isSuitable = (node: NodeEntry, { constraints, run, secrets }: Requirements): boolean =>
-  satisfiesAll(node.labels, constraints) && hasCapability(node, run) && hasSecrets(node, secrets);
-
-/** All conditions except canColocate. `assign` checks again, as plans may be stale. */
-export function canPlace(node: NodeEntry, requirements: Requirements): boolean {
-  return (
-    node.state === 'ready' &&
-    hasCapacity(node, requirements.resources) &&
-    hasDevices(node, requirements.devices) &&
-    isSuitable(node, requirements)
-  );
+function lacksDevices(node: NodeEntry, { devices }: Requirements, load: NodeLoad): boolean {
+  if (devices === NO_DEVICES) return false;
+  for (const kind in devices)
+    if ((devices[kind] as number) > countDevices(node, kind) - (load.usedDevices.get(kind) ?? 0))
+      return true;
+  return false;
 }
+
+/** A request of 0 fits even an overcommitted node. */
+const exceeds = (needed: number, free: number): boolean => needed > 0 && needed > free;
+
+interface NodeCheck {
+  readonly code: string;
+  /**
+   * What it depends on. spec: only labels, capabilities and secrets. load: the tasks on the node.
+   * state: anything else about the node.
+   */
+  readonly kind: 'spec' | 'state' | 'load';
+  fails(node: NodeEntry, requirements: Requirements, load: NodeLoad): boolean;
+}
+
+/**
+ * Everything that keeps tasks with given requirements off a node. Planning, `assign` and `explain`
+ * all use this list; scheduler/filters.ts has the texts. A check that fails must also fail for more
+ * CPU or memory, because the scheduler rules out many requests by their minimum.
+ */
+export const NODE_CHECKS = [
+  { code: 'nodeNotReady', kind: 'state', fails: (node) => node.state !== 'ready' },
+  { code: 'capabilityMissing', kind: 'spec', fails: (node, { run }) => !hasCapability(node, run) },
+  {
+    code: 'labelMismatch',
+    kind: 'spec',
+    fails: (node, { constraints }) => !satisfiesAll(node.labels, constraints),
+  },
+  {
+    code: 'secretMissing',
+    kind: 'spec',
+    fails: (node, { secrets }) =>
+      secrets !== NO_SECRETS && secrets.some((name) => !node.secrets.includes(name)),
+  },
+  { code: 'devicesBusy', kind: 'load', fails: lacksDevices },
+  {
+    code: 'cpuBusy',
+    kind: 'load',
+    fails: ({ capacity }, { resources }, { used }) =>
+      exceeds(resources.cpuMillis, capacity.cpuMillis - used.cpuMillis),
+  },
+  {
+    code: 'memoryBusy',
+    kind: 'load',
+    fails: ({ capacity }, { resources }, { used }) =>
+      exceeds(resources.memoryMiB, capacity.memoryMiB - used.memoryMiB),
+  },
+  {
+    code: 'slotsBusy',
+    kind: 'load',
+    fails: ({ capacity }, { resources }, { used }) =>
+      exceeds(resources.slots, capacity.slots - used.slots),
+  },
+] as const satisfies readonly NodeCheck[];
+export type CheckCode = (typeof NODE_CHECKS)[number]['code'];
+
+/** Whether all checks pass. A plan passes the load that the node will have. */
+export function canPlace(
+  node: NodeEntry,
+  requirements: Requirements,
+  load: NodeLoad = node,
+): boolean {
+  for (const check of NODE_CHECKS) if (check.fails(node, requirements, load)) return false;
+  return true;
+}
+
+/** Whether the node could run such a task once its other tasks have ended. */
+export const canEverFit = (node: NodeEntry, requirements: Requirements): boolean =>
+  canPlace(node, requirements, NO_LOAD);
+
+/** Whether the node has the labels, capabilities and secrets. */
+export const isSuitable = (node: NodeEntry, requirements: Requirements): boolean =>
+  NODE_CHECKS.every(
+    ({ kind, fails }: NodeCheck) => kind !== 'spec' || !fails(node, requirements, NO_LOAD),
+  );
+
+/** Whether the task's earlier attempts make the node a last resort. */
+export const avoidsNode = ({ attempts }: Task, node: NodeEntry): boolean =>
+  attempts.some(
+    ({ nodeId, outcome }) => nodeId === node.id && (outcome === 'failed' || outcome === 'timedOut'),
+  );
+
+/** Whether the task's earlier attempts rule out the node. */
+export const excludesNode = (_task: Task, _node: NodeEntry): boolean => false;
 
 /** The task that must run alone on the node at this cluster time, or null. */
 export function findQuarantinedTask({ assigned }: NodeEntry, nowMs: ClusterTime): TaskEntry | null {

@@ -47,6 +47,7 @@ export const createQueues = (): Queues => ({
   delayed: newTaskHeap(dueFirst),
   hasDueBacklog: false,
   quarantined: newTaskHeap(quarantineEndsFirst),
+  observer: null,
 });
 
 /** Whether any task waits for a node. */
@@ -117,6 +118,7 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
   const { schedulingClass } = task;
   const queue = getOrCreateQueue(schedulingClass, task.spec.priority);
   if (schedulingClass.placeable++ === 0) queues.active.add(schedulingClass);
+  queues.observer?.classChanged(schedulingClass);
   const { last } = queue;
   if (last !== null && last.queuedSeq > task.queuedSeq) {
     task.queued = 'requeued';
@@ -146,6 +148,7 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     if (task.queued === 'requeued') queue.requeued.remove(task.heapIndex);
     else unlink(queue, task);
     if (--schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
+    queues.observer?.classChanged(schedulingClass);
     if (
       queue.first === null &&
       queue.requeued.items.length === 0 &&

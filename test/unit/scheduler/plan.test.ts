@@ -8,13 +8,7 @@ import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command } from '../../../src/model/command.js';
 import { checkInvariants } from '../../invariants.js';
 import type { Requirements } from '../../../src/cluster/state/entries.js';
-import {
-  hasCapacity,
-  satisfies,
-  satisfiesAll,
-  canPlace,
-  addUsage,
-} from '../../../src/cluster/state/fit.js';
+import { satisfies, satisfiesAll, canPlace, addUsage } from '../../../src/cluster/state/fit.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import {
   type Constraint,
@@ -395,18 +389,13 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
           usedDevices: new Map([['gpu', gpus]]),
         };
         const node = offer as unknown as Parameters<typeof canPlace>[0];
-        const requirements: Requirements = { ...task, constraints, run };
+        const requirements: Requirements = { ...task, constraints, run, placement: 'auto' };
         const reasons = findObstacles(node, requirements);
         for (const { code, detail } of reasons) {
           codes.add(code);
           assert.ok(detail.length > 10);
         }
         assert.equal(reasons.length === 0, canPlace(node, requirements));
-        const room = !reasons.some(({ code }) =>
-          /(cpu|memory|slots)(Busy|Insufficient)|noCapacity/.test(code),
-        );
-        if (state !== 'lost' || capacity.slots > 0)
-          assert.equal(hasCapacity(node, task.resources), room);
       },
     ),
     { seed: 12, numRuns: 2000 },

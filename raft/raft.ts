@@ -87,10 +87,13 @@ export class Raft {
     return outcome;
   }
 
-  /** Refills `effects`. Returns false if there is nothing to do until the next event. */
-  drain(effects: Effects): boolean {
+  /**
+   * Refills `effects`. Returns false if there is nothing to do until the next event. A shell that
+   * has not applied the last committed entries yet passes `canApply` false, and gets no more.
+   */
+  drain(effects: Effects, canApply = true): boolean {
     this.#enter();
-    const filled = fill(this.#state, effects);
+    const filled = fill(this.#state, effects, canApply);
     this.#entered = false;
     return filled;
   }
@@ -376,7 +379,7 @@ function onCompacted(state: RaftState, meta: SnapshotMeta): StepResult {
   return OK;
 }
 
-function fill(state: RaftState, effects: Effects): boolean {
+function fill(state: RaftState, effects: Effects, canApply: boolean): boolean {
   clear(effects.writes);
   clear(effects.send);
   clear(effects.apply);
@@ -392,13 +395,15 @@ function fill(state: RaftState, effects: Effects): boolean {
   }
   const write = issueWrite(state);
   if (write !== null) effects.writes.push(write);
-  deliverCommitted(state, effects);
+  if (canApply) deliverCommitted(state, effects);
   move(state.outbox, effects.send);
   move(state.grants, effects.reads);
   move(state.fetches, effects.fetch);
   move(state.rejected, effects.rejected);
   move(state.snapshots, effects.snapshots);
-  state.log.trim(minIndex(state.delivered, state.writes.durableIndex), state.options.maxTailBytes);
+  // Entries that wait for a slow shell are read from the storage later.
+  const evictable = canApply ? state.delivered : state.commit;
+  state.log.trim(minIndex(evictable, state.writes.durableIndex), state.options.maxTailBytes);
   return (
     write !== null ||
     effects.send.length > 0 ||

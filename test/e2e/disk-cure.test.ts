@@ -5,13 +5,14 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
+import type { Child } from '../../src/cli/lib/local/children.js';
 import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';
 import { getDiskThresholds } from '../../src/manager/shared/disk-space.js';
 import { TestCluster, waitFor } from './cluster.js';
 import { submitUntil } from './fill.js';
+import { enterMountNamespace } from './mounts.js';
 
 const DISK_MIB = Number(process.env.DISK_MIB ?? 400);
 const MANAGERS = Number(process.env.MANAGERS ?? 3);
@@ -104,6 +105,13 @@ async function cure(t: Test): Promise<void> {
   };
 
   await fill();
+  if (MANAGERS >= 3) {
+    // A manager falls behind while the disks are as full as submits can make them.
+    await local.kill(local.managers.get(MANAGERS) as Child);
+    await cancel();
+    await cluster.restart(MANAGERS);
+    await reclaimed(0.4);
+  }
   await recover();
   await reclaimed(0.7);
   t.comment(free());
@@ -130,21 +138,7 @@ async function cure(t: Test): Promise<void> {
   await t.resolves(local.startManager(1).ready, `a manager starts; ${free()}`);
 }
 
-if (mayMount && process.env.DISKS_IN === undefined) {
-  // Runs again in a private mount namespace, whose mounts end with it.
-  const directory = mkdtempSync(join(tmpdir(), 'quorate-disks-'));
-  const { status } = spawnSync('unshare', ['--mount', process.execPath, import.meta.filename], {
-    stdio: 'inherit',
-    env: {
-      ...process.env,
-      DISKS_IN: directory,
-      // Importing tap has changed this, so that a child would print text, which the runner ignores.
-      ...(process.env.NODE_TEST_CONTEXT === undefined ? null : { NODE_TEST_CONTEXT: 'child-v8' }),
-    },
-  });
-  rmSync(directory, { recursive: true, force: true });
-  process.exit(status ?? 1);
-}
+if (mayMount) enterMountNamespace(import.meta.filename);
 t.setTimeout(3_600_000);
 t.test(
   'cancel and purge bring a cluster with full disks back, with no outside space',

@@ -3,7 +3,11 @@ import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { RaftEvent } from '../../../raft/event.js';
 import { decodeConfiguration, type Raft } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
+import type { Clock } from '../../clock.js';
+import { backlogBytes } from '../../cluster/state/usage.js';
 import type { Logger } from '../../logger.js';
+import type { MonotonicTime } from '../../model/time.js';
+import { type DiskSpace, safeWriteRate } from '../shared/disk-space.js';
 import type { Members } from '../members/members.js';
 import type { PeerTransport } from '../peers/transport.js';
 import type { GroupCommit } from './group-commit.js';
@@ -14,12 +18,15 @@ import type { ReplicaCounters } from './replica-stats.js';
 import type { Snapshots } from './snapshots.js';
 import type { StateMachine } from './state-machine.js';
 import type { Waiters } from './waiters.js';
+import { ApplyPacer } from './write-pacer.js';
 
 export interface EffectRunnerOptions {
   readonly storage: Storage;
   readonly transport: PeerTransport;
   readonly members: Members;
   readonly logger: Logger;
+  readonly clock: Clock;
+  readonly disk: () => DiskSpace | null;
   readonly machine: StateMachine;
   readonly groupCommit: GroupCommit;
   readonly proposals: Proposals;
@@ -39,6 +46,7 @@ export interface EffectRunnerOptions {
 /** Executes the Raft core's effects: writes, messages, snapshots, reads and committed entries. */
 export class EffectRunner {
   readonly #options: EffectRunnerOptions;
+  readonly #pacer = new ApplyPacer();
 
   constructor(options: EffectRunnerOptions) {
     this.#options = options;
@@ -64,10 +72,7 @@ export class EffectRunner {
     groupCommit.startWrite();
     for (const { to, term, witness } of effects.snapshots) snapshots.send(to, term, witness);
     for (const { index, term } of effects.rejected) proposals.rejected(index, term);
-    if (effects.apply.length > 0) {
-      if (machine.replacing !== null) machine.hold(effects.apply);
-      else this.#apply(raft, effects.apply);
-    }
+    for (const entry of effects.apply) machine.queued.push(entry);
     for (const { context, granted, index } of effects.reads) reads.granted(context, granted, index);
     reads.applied(machine.index);
     for (const { id, from, to, maxBytes } of effects.fetch) {
@@ -77,11 +82,11 @@ export class EffectRunner {
     }
   }
 
-  /** Loads an installed snapshot, then applies the entries that were committed meanwhile. */
-  loadSnapshot(raft: Raft, meta: SnapshotMeta): void {
+  /** Loads an installed snapshot. Committed entries wait meanwhile. */
+  loadSnapshot(meta: SnapshotMeta): void {
     const { machine, members, proposals, reads, snapshots, waiters, logger, isAlive, wake, fail } =
       this.#options;
-    machine.replace(meta).then((held) => {
+    machine.replace(meta).then(() => {
       if (!isAlive()) return;
       const { state } = machine;
       snapshots.stats.installed += 1;
@@ -93,29 +98,35 @@ export class EffectRunner {
         tasks: state.tasks.size,
         nodes: state.nodes.size,
       });
-      try {
-        if (held.length > 0) this.#apply(raft, held);
-        reads.applied(machine.index);
-      } catch (error) {
-        fail(error);
-      }
+      reads.applied(machine.index);
       wake();
     }, fail);
   }
 
-  #apply(raft: Raft, entries: readonly Entry[]): void {
-    const { machine, waiters } = this.#options;
-    for (const entry of entries) this.#applyEntry(raft, entry);
+  /** Applies committed entries until `deadline`, and at least one. Returns whether it did. */
+  applyQueued(raft: Raft, deadline: MonotonicTime): boolean {
+    const { machine, waiters, reads, role, clock, disk } = this.#options;
+    if (machine.queued.isEmpty() || machine.replacing !== null) return false;
+    // A leader paces its proposals instead.
+    const isPaced = role.leadership === null;
+    const { index } = machine;
+    do {
+      if (isPaced && !this.#pacer.isOpen(clock.nowMs(), safeWriteRate(disk()))) break;
+      const backlog = backlogBytes(machine.state);
+      this.#applyEntry(raft, machine.queued.shift() as Entry);
+      if (isPaced) this.#pacer.add(backlog - backlogBytes(machine.state));
+    } while (!machine.queued.isEmpty() && clock.nowMs() < deadline);
+    if (machine.index === index) return false;
     raft.step({ type: 'applied', index: machine.index });
+    reads.applied(machine.index);
     waiters.events.wake();
+    return true;
   }
 
   #applyEntry(raft: Raft, entry: Entry): void {
     const { machine, members, proposals, waiters, role, isRunning } = this.#options;
     if (entry.kind === 'configuration')
       members.learnCommitted(entry.index, decodeConfiguration(entry.data));
-    // Covered by a snapshot that was installed meanwhile.
-    if (entry.index <= machine.index) return;
     const inFlight = proposals.take(entry.index, entry.term);
     // PERF: the leader applies the very objects it encoded; followers decode.
     const { outcomes, events } = machine.apply(entry, inFlight === null ? null : inFlight.batch);

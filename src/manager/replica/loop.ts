@@ -229,6 +229,8 @@ export class Loop {
       transport,
       members: this.members,
       logger,
+      clock,
+      disk: this.monitor.disk,
       machine: this.machine,
       groupCommit: this.groupCommit,
       proposals: this.proposals,
@@ -447,11 +449,12 @@ export class Loop {
     let more = true;
     while (more) {
       const packed = role.leadership !== null && this.#proposeQueued(raft, role.leadership);
-      const drained = raft.drain(this.#effects);
+      const drained = raft.drain(this.#effects, this.machine.queued.isEmpty());
       if (drained) this.#effectRunner.run(raft, this.#effects);
+      const applied = this.#effectRunner.applyQueued(raft, startedAt + MAX_ITERATION_MS);
       this.#checkRole(raft);
       role.leadership?.iterate();
-      more = packed || drained || (role.leadership !== null && this.proposals.ready);
+      more = packed || drained || applied || (role.leadership !== null && this.proposals.ready);
       if (more && this.#clock.nowMs() - startedAt > MAX_ITERATION_MS) break;
     }
     const updatesLeft = role.leadership?.watches.flush(this.#clock.nowMs()) ?? false;
@@ -514,7 +517,7 @@ export class Loop {
     // A snapshot that is being installed compacts the log further.
     if (compacted !== null && this.machine.replacing === null)
       this.step({ type: 'compacted', meta: compacted });
-    if (snapshot !== null) this.#effectRunner.loadSnapshot(this.core, snapshot);
+    if (snapshot !== null) this.#effectRunner.loadSnapshot(snapshot);
     this.wake();
   }
 

@@ -1,3 +1,4 @@
+import Denque from 'denque';
 import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
@@ -31,13 +32,14 @@ export class StateMachine {
   commandsApplied = 0;
   /** The snapshot being installed, until it is in memory. Committed entries wait meanwhile. */
   replacing: SnapshotMeta | null = null;
+  /** Committed entries that are not applied yet. */
+  readonly queued = new Denque<Entry>();
   readonly writer: StateWriter;
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
   readonly finished: RecordLookup;
   readonly #storage: Storage;
   readonly #empty: () => ClusterState;
   readonly #versions: Versions;
-  #backlog: Entry[] = [];
 
   constructor(
     storage: Storage,
@@ -101,20 +103,15 @@ export class StateMachine {
     return this.replacing === null ? this.writer.compaction(streaming) : null;
   }
 
-  hold(entries: readonly Entry[]): void {
-    for (const entry of entries) this.#backlog.push(entry);
-  }
-
-  /** Loads the installed snapshot into memory. Resolves with the entries held back. */
-  async replace(meta: SnapshotMeta): Promise<Entry[]> {
+  /** Loads the installed snapshot into memory. */
+  async replace(meta: SnapshotMeta): Promise<void> {
     this.state = await restoreState(this.#storage, this.#empty(), this.#versions);
     this.index = meta.index;
     this.term = meta.term;
     this.replacing = null;
     this.writer.replaced(meta);
-    const backlog = this.#backlog;
-    this.#backlog = [];
-    return backlog;
+    while ((this.queued.peekFront()?.index ?? Number.POSITIVE_INFINITY) <= meta.index)
+      this.queued.shift();
   }
 }
 

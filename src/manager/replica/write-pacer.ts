@@ -1,8 +1,11 @@
 import { type Clock, sleep } from '../../clock.js';
+import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 
 const BURST_MS = 500;
 const MAX_WAIT_MS = 4000;
+/** A follower may be this much faster than a leader with the same disk, so that it catches up. */
+const CATCH_UP_FACTOR = 1.5;
 
 /** Delays writes, in order, to the rate that the disks can take (shared/disk-space.ts). */
 export class WritePacer {
@@ -36,5 +39,28 @@ export class WritePacer {
     );
     this.#last = admitted;
     return admitted;
+  }
+}
+
+/**
+ * Limits how fast a follower shrinks the backlog (a leaky bucket). A task that finishes is written
+ * again, so a few small entries that cancel large tasks, applied at once, could fill the disk before
+ * a compaction frees the old records.
+ */
+export class ApplyPacer {
+  #bytes = 0;
+  #updatedAt: MonotonicTime = 0;
+
+  /** Counts bytes that left the backlog. Negative for those that joined it. */
+  add(bytes: number): void {
+    this.#bytes = Math.max(0, this.#bytes + bytes);
+  }
+
+  /** Whether the next entry may be applied. */
+  isOpen(nowMs: MonotonicTime, bytesPerSecond: number): boolean {
+    const bytesPerMs = (CATCH_UP_FACTOR * bytesPerSecond) / 1000;
+    this.add((this.#updatedAt - nowMs) * bytesPerMs);
+    this.#updatedAt = nowMs;
+    return this.#bytes <= BURST_MS * bytesPerMs;
   }
 }

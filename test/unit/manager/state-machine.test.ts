@@ -40,14 +40,15 @@ t.test('the old state is not written during or after the installation of a snaps
   machine.replacing = meta(9, 2);
   t.equal(machine.takeWrite(), null, 'while the switch is being written');
   t.equal(machine.takeCompaction(false), null);
-  machine.hold([tick(10)]);
+  for (const index of [4, 10]) machine.queued.push(tick(index));
   const replaced = machine.replace(meta(9, 2));
   await clock.advance(2 * FLUSH_MS);
   t.equal(machine.takeWrite(), null, 'while the new state is read');
   t.equal(machine.takeCompaction(false), null);
   barrier.resolve();
+  await replaced;
   t.same(
-    (await replaced).map((entry) => entry.index),
+    machine.queued.toArray().map((entry) => entry.index),
     [10],
     'entries that arrived meanwhile follow the snapshot',
   );

@@ -22,7 +22,7 @@ export function stderrLogger(
   // Errors are handled in the callback of each write.
   if (!stream.listeners('error').includes(ignore)) stream.on('error', ignore);
   /** `weight` is the number of lines that are lost if a write fails. */
-  const create = (level: LogLevel, weight: number): ExternalLogger =>
+  const create = (level: LogLevel, weight: number) =>
     pino(
       {
         level,
@@ -51,28 +51,30 @@ const ignore = (): void => {};
 
 export const silentLogger: Logger = { log() {}, child: () => silentLogger };
 
-/** The common methods of `console`, pino, bunyan and winston. */
-export interface ExternalLogger {
-  debug(...args: unknown[]): void;
-  info(...args: unknown[]): void;
-  warn(...args: unknown[]): void;
-  error(...args: unknown[]): void;
-}
+type LogMethod = (message: never, ...args: never[]) => unknown;
+/** The methods of `console`, pino, bunyan and winston. NestJS has `log` instead of `info`. */
+export type ExternalLogger = { debug?: LogMethod; warn: LogMethod; error: LogMethod } & (
+  | { info: LogMethod }
+  | { log: LogMethod }
+);
 
 /** Adapts another logger to our interface. Without one, warnings and errors go to stderr. */
 export function toLogger(logger: Logger | ExternalLogger | undefined): Logger {
   if (logger === undefined) return stderrLogger('warn');
-  return 'info' in logger ? adaptLogger(logger, {}) : logger;
+  return 'warn' in logger ? adaptLogger(logger, {}) : logger;
 }
 
 function adaptLogger(to: ExternalLogger, fields: Record<string, unknown>): Logger {
   // pino and bunyan expect the fields first. They can be recognized by `child` and a missing `log`.
   const fieldsFirst = 'child' in to && !('log' in to);
+  const methods = to as Partial<Record<LogLevel | 'log', (...args: unknown[]) => void>>;
   return {
     log(level, message, more) {
       const all = { ...fields, ...more };
-      if (fieldsFirst) to[level](all, message);
-      else to[level](message, all);
+      if (fieldsFirst) methods[level]?.(all, message);
+      else if ('info' in to) methods[level]?.(message, all);
+      // NestJS takes a second argument for a stack, or for another message.
+      else methods[level === 'info' ? 'log' : level]?.(`${message} ${JSON.stringify(all)}`);
     },
     child: (more) => adaptLogger(to, { ...fields, ...more }),
   };

@@ -23,15 +23,7 @@ const ARROWS: Record<string, readonly string[]> = {
   'src/scheduler': ['src/cluster', 'src/model', 'src/protocol'],
   'src/metrics': [],
   'src/client': ['src/protocol', 'src/cluster', 'src/model', 'src'],
-  'src/worker': [
-    'src/client',
-    'src/metrics',
-    'src/protocol',
-    'src/cluster',
-    'src/model',
-    'storage',
-    'src',
-  ],
+  'src/worker': ['src/client', 'src/metrics', 'src/protocol', 'src/cluster', 'src/model', 'src'],
   'src/manager': [
     'src/client',
     'src/metrics',
@@ -102,7 +94,6 @@ const IMPURE: readonly [RegExp, string][] = [
 ];
 /** Packages with one importer, so that replacing one is a change to one file. */
 const ONE_IMPORTER: Record<string, string> = {
-  // The storage, and the lock of a folder.
   level: 'storage/',
   'classic-level': 'storage/',
   fastify: 'src/manager/',

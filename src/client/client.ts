@@ -8,7 +8,7 @@ import type { ResponseOf, RequestInput, QueryOf } from '../protocol/http.js';
 import type { ManagersResponse, ManagerView } from '../protocol/manager-schemas.js';
 import type { Overview } from '../protocol/overview-schemas.js';
 import type { RouteName } from '../protocol/routes.js';
-import type { ScheduleView } from '../protocol/schedule-schemas.js';
+import type { ScheduleBody, ScheduleView } from '../protocol/schedule-schemas.js';
 import type {
   ClusterView,
   Explanation,
@@ -16,10 +16,12 @@ import type {
   NodeView,
   PausesResponse,
   SubmitResult,
+  TaskRequest,
   TaskView,
 } from '../protocol/schemas.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
 import { type Random, systemRandom, randomString } from '../random.js';
+import { checkOptions } from './check-options.js';
 import { parseDurationOption } from './duration.js';
 import { type EventOptions, follow } from './events.js';
 import type { AnyRun, ByHandler, TaskWithId, ScheduleOf } from './handler-types.js';
@@ -85,8 +87,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       clock: this.#clock,
       timeoutMs: this.timeoutMs,
       attemptMs: this.#attemptMs,
-      poll: (id, waitMs, limits) =>
-        this.#request('getTask', { params: { id }, query: { wait: waitMs }, body: null }, limits),
+      poll: (id, query, limits) =>
+        this.#request('getTask', { params: { id }, query, body: null }, limits),
     });
     this.#context = {
       transport: this.#transport,
@@ -167,21 +169,51 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#waiter.waitFor(id, options);
   }
 
-  listTasks(filter: TaskFilter<Name> = {}): Promise<TaskList> {
+  /**
+   * With `await`: one page of matching tasks, which has `limit` of them (default 100) unless it is
+   * the last. With `for await`: all matching tasks, fetched page by page.
+   */
+  listTasks(filter: TaskFilter<Name> = {}): Promise<TaskList> & AsyncIterable<TaskView> {
+    const first = this.#fillPage(filter);
+    const rest = (cursor: string) => this.tasks({ ...filter, cursor });
+    return Object.assign(first, {
+      async *[Symbol.asyncIterator]() {
+        const { tasks, cursor } = await first;
+        yield* tasks;
+        if (cursor !== null) yield* rest(cursor);
+      },
+    });
+  }
+
+  async #fillPage(filter: TaskFilter<Name>): Promise<TaskList> {
+    const { limit = 100 } = filter;
+    // By id, because a task that finishes between two requests is found twice.
+    const found = new Map<string, TaskView>();
+    let page = await this.scanTasks({ ...filter, limit });
+    for (;;) {
+      for (const task of page.tasks) found.set(task.id, task);
+      if (page.cursor === null || found.size >= limit)
+        return { ...page, tasks: [...found.values()] };
+      page = await this.scanTasks({ ...filter, limit: limit - found.size, cursor: page.cursor });
+    }
+  }
+
+  /** One step of a search: the matches that a manager finds in a few milliseconds, maybe none. */
+  scanTasks(filter: TaskFilter<Name> = {}): Promise<TaskList> {
     return this.#request('listTasks', { params: {}, query: filter, body: null });
   }
 
   /** Iterates over all matching tasks. `onProgress` gets the time of the last task scanned. */
   async *tasks(
-    filter: Omit<TaskFilter<Name>, 'cursor'> = {},
+    filter: TaskFilter<Name> = {},
     onProgress: (scannedAt: number) => void = () => {},
   ): AsyncIterable<TaskView> {
-    let page = await this.listTasks(filter);
+    let page = await this.scanTasks(filter);
     for (;;) {
       if (page.lastScannedAt !== null) onProgress(page.lastScannedAt);
       yield* page.tasks;
       if (page.cursor === null) return;
-      page = await this.listTasks({ ...filter, cursor: page.cursor });
+      page = await this.scanTasks({ ...filter, cursor: page.cursor });
     }
   }
 
@@ -203,6 +235,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * task is finished. A reader that is too slow learns how many bytes it has missed.
    */
   logs(id: string, options: LogOptions = {}): AsyncGenerator<LogChunk, void, undefined> {
+    checkOptions('logs', options, { follow: true, after: true, last: true, signal: true });
     const fetchPage = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => {
       const waitMs = parseDurationOption('wait', query.wait ?? 0) || 0;
       const limits = {
@@ -337,7 +370,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   /** Creates or changes the schedule with this id. Idempotent. */
   upsertSchedule(schedule: ScheduleOf<Run>): Promise<ScheduleView> {
-    return this.#request('upsertSchedule', { params: {}, query: {}, body: schedule });
+    return this.#request('upsertSchedule', {
+      params: {},
+      query: {},
+      body: schedule as ScheduleBody,
+    });
   }
 
   /** Removes the schedule. Its tasks continue. */
@@ -575,7 +612,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       });
       return;
     }
-    this.#batcher.add({ task, bytes: estimateBytes(task), settle, fail });
+    this.#batcher.add({ task: task as TaskRequest, bytes: estimateBytes(task), settle, fail });
   }
 
   #execute<Name extends RouteName>(name: Name, input: RequestInput<Name>, limits?: RetryLimits) {

@@ -1,3 +1,4 @@
+import type { TimeOption } from '../model/model.js';
 import type { Handlers, InputOf, NameOf } from '../protocol/handlers.js';
 import type { ScheduleBody, ScheduledTask } from '../protocol/schedule-schemas.js';
 import type { TaskRequest } from '../protocol/schemas.js';
@@ -16,13 +17,18 @@ export type RunOf<HandlerMap extends Handlers> =
       [Name in NameOf<HandlerMap>]: HandlerRun<Name, InputOf<HandlerMap, Name>>;
     }[NameOf<HandlerMap>];
 
+/** Allows a Date for each point in time. JSON turns it into the text that the API takes. */
+export type WithDates<Options> = {
+  [Name in keyof Options]: Name extends TimeOption | 'at' ? Options[Name] | Date : Options[Name];
+};
+
 /** A task of which `run` has this type. */
-export type RequestOf<Run> = Omit<TaskRequest, 'run'> & { readonly run: Run };
+export type RequestOf<Run> = WithDates<Omit<TaskRequest, 'run'>> & { readonly run: Run };
 /** What `QuorateClient<HandlerMap>` submits. */
 export type TypedTaskRequest<HandlerMap extends Handlers> = RequestOf<RunOf<HandlerMap>>;
 /** A task with an id, so that a repeated submit is the same task. */
 export type TaskWithId<Run = AnyRun> = RequestOf<Run> & { readonly id: string };
-export type ScheduleOf<Run> = Omit<ScheduleBody, 'task'> & {
+export type ScheduleOf<Run> = WithDates<Omit<ScheduleBody, 'task'>> & {
   readonly task: Omit<ScheduledTask, 'run'> & { readonly run: Run };
 };
 

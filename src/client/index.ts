@@ -24,6 +24,7 @@ export type {
 } from './client.js';
 export { type WaitOptions, WaitTimeoutError } from './wait.js';
 export {
+  type ClientMiddleware,
   type TaskOptions,
   QuorateClient,
   type QuorateClientOptions,

@@ -1,9 +1,11 @@
 import { v7 } from 'uuid';
 import { type Clock, systemClock } from '../clock.js';
+import { QuorateError } from '../protocol/errors.js';
 import type { UnaryTransport } from '../protocol/transport.js';
 import {
   type Handlers,
   type InputOf,
+  InvalidInputError,
   type NameOf,
   type ResultOf,
   withInput,
@@ -12,9 +14,28 @@ import type { ScheduleBody, ScheduledTask, ScheduleView } from '../protocol/sche
 import type { SubmitResult, TaskRequest } from '../protocol/schemas.js';
 import { type Random, systemRandom, uuidBytes } from '../random.js';
 import { Client, type ClientOptions } from './client.js';
-import type { AnyRun, TaskWithId, RequestOf, RunOf } from './handler-types.js';
+import type {
+  AnyRun,
+  TaskWithId,
+  RequestOf,
+  RunOf,
+  ScheduleOf,
+  WithDates,
+} from './handler-types.js';
 import { createHttpTransport } from './http-call.js';
-import { TaskFailedError } from './errors.js';
+import { checkJsonInput } from './check-input.js';
+import { checkOptions, type OptionNames } from './check-options.js';
+import { TaskFailedError, TasksRejectedError } from './errors.js';
+import type { WaitOptions } from './wait.js';
+
+/**
+ * Wraps the submit of each task, which has its id by then. `next` submits the task or a changed
+ * copy, and rejects if the cluster does.
+ */
+export type ClientMiddleware = (
+  task: TaskWithId,
+  next: (task: TaskWithId) => Promise<SubmitResult>,
+) => Promise<SubmitResult>;
 
 export interface QuorateClientOptions<HandlerMap extends Handlers = Handlers>
   extends Omit<ClientOptions, 'transport'> {
@@ -24,13 +45,28 @@ export interface QuorateClientOptions<HandlerMap extends Handlers = Handlers>
   readonly transport?: UnaryTransport;
   /** The token, if the managers require one: `quorate tokens create`. Ignored with `transport`. */
   readonly token?: string | undefined;
+  /** Runs for each task of `submit`, `submitMany` and `run`. The first is the outermost. */
+  readonly middleware?: readonly ClientMiddleware[];
 }
 
+const OPTION_NAMES: OptionNames<QuorateClientOptions> = {
+  managers: true,
+  token: true,
+  handlers: true,
+  middleware: true,
+  requestTimeout: true,
+  attemptTimeout: true,
+  transport: true,
+  clock: true,
+  random: true,
+};
+
 /** The options of a task, without what it runs. */
-export type TaskOptions = Omit<TaskRequest, 'run'>;
+export type TaskOptions = WithDates<Omit<TaskRequest, 'run'>>;
 
 /** The trigger of a schedule (one of `cron`, `every` and `at`), and the options of its tasks. */
-export type ScheduleOptions = Omit<ScheduleBody, 'id' | 'task'> & Omit<ScheduledTask, 'run'>;
+export type ScheduleOptions = WithDates<Omit<ScheduleBody, 'id' | 'task'>> &
+  Omit<ScheduledTask, 'run'>;
 
 /** An input that can be undefined can be left out. */
 type HandlerArgs<Input, Options> = undefined extends Input
@@ -51,10 +87,12 @@ export class QuorateClient<
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #handlers: HandlerMap | null;
+  readonly #middleware: readonly ClientMiddleware[];
   #lastIdAt = 0;
   #idSeq = 0;
 
   constructor(options: QuorateClientOptions<HandlerMap>) {
+    checkOptions('QuorateClient', options, OPTION_NAMES);
     const ownTransport =
       options.transport === undefined
         ? createHttpTransport(options.token === undefined ? {} : { token: options.token })
@@ -64,6 +102,7 @@ export class QuorateClient<
     this.#clock = options.clock ?? systemClock;
     this.#random = options.random ?? systemRandom;
     this.#handlers = options.handlers ?? null;
+    this.#middleware = options.middleware ?? [];
   }
 
   /**
@@ -86,7 +125,7 @@ export class QuorateClient<
   ): Promise<SubmitResult> {
     return typeof taskOrName === 'string'
       ? this.#submitHandler(taskOrName, input, options)
-      : super.submit(this.#withId(taskOrName));
+      : this.#submit(this.#withId(taskOrName));
   }
 
   /**
@@ -94,10 +133,23 @@ export class QuorateClient<
    * if some were rejected, or if the outcome of some is unknown. Then it is safe to submit them
    * again with the same ids, so give ids to tasks that must not get lost.
    */
-  override submitMany(tasks: readonly RequestOf<Run>[]): Promise<SubmitResult[]> {
-    return super.submitMany(
-      Array.isArray(tasks) ? tasks.map((task) => this.#withId(task)) : (tasks as never),
-    );
+  override async submitMany(tasks: readonly RequestOf<Run>[]): Promise<SubmitResult[]> {
+    if (!Array.isArray(tasks)) return super.submitMany(tasks as never);
+    const all = tasks.map((task) => this.#withId(task));
+    // PERF: no promise for each task, unless something can delay or reject one here.
+    if (this.#handlers === null && this.#middleware.length === 0 && all.every(hasJsonInput))
+      return super.submitMany(all);
+    const pending: Promise<SubmitResult>[] = [];
+    // Each task waits until the one before is queued, so that slow middleware keeps the order.
+    for (const task of all)
+      await new Promise<unknown>((proceed) => {
+        const result = this.#submit(task, proceed).catch((error) => toRejected(task, error));
+        result.then(proceed, proceed);
+        pending.push(result);
+      });
+    const results = await Promise.all(pending);
+    if (results.some(({ error }) => error !== null)) throw new TasksRejectedError(results);
+    return results;
   }
 
   /**
@@ -111,14 +163,14 @@ export class QuorateClient<
     name: Name,
     ...[input, options]: HandlerArgs<
       InputOf<HandlerMap, Name>,
-      TaskOptions & { readonly signal?: AbortSignal }
+      TaskOptions & Omit<WaitOptions, 'timeout'>
     >
   ): Promise<ResultOf<HandlerMap, Name>> {
-    const { signal, ...rest } = options ?? {};
+    const { signal, onProgress, ...rest } = options ?? {};
     signal?.throwIfAborted();
     const { id } = await this.#submitHandler(name, input, rest);
     try {
-      const task = await this.waitFor(id, signal === undefined ? {} : { signal });
+      const task = await this.waitFor(id, { signal, onProgress });
       if (task.state !== 'succeeded') throw new TaskFailedError(task);
       return (task.result?.value ?? null) as ResultOf<HandlerMap, Name>;
     } catch (error) {
@@ -143,7 +195,6 @@ export class QuorateClient<
     options: ScheduleOptions,
   ): Promise<ScheduleView> {
     const { cron, timeZone, every, at, overlap, catchUp, ...task } = options;
-    await this.#check(name, input);
     const trigger = { cron, timeZone, every, at, overlap, catchUp };
     const args = Object.fromEntries(
       Object.entries(trigger).filter(([, value]) => value !== undefined),
@@ -155,28 +206,53 @@ export class QuorateClient<
     });
   }
 
+  /** Creates or changes the schedule with this id. Idempotent. Throws InvalidInputError. */
+  override async upsertSchedule(schedule: ScheduleOf<Run>): Promise<ScheduleView> {
+    await this.#check(schedule?.task?.run);
+    return super.upsertSchedule(schedule);
+  }
+
+  /** Closes the connections. Calls that are still open reject with `shuttingDown`. */
   override async close(): Promise<void> {
     await super.close();
     await this.#ownTransport?.close();
   }
 
-  async #submitHandler(
-    name: string,
-    input: unknown,
-    options: TaskOptions = {},
-  ): Promise<SubmitResult> {
-    await this.#check(name, input);
-    return super.submit(this.#withId({ ...options, run: toHandlerRun(name, input) as Run }));
+  #submitHandler(name: string, input: unknown, options: TaskOptions = {}): Promise<SubmitResult> {
+    return this.#submit(this.#withId({ ...options, run: toHandlerRun(name, input) as Run }));
   }
 
-  /** Rejects an input that the worker would reject, if this client knows the handlers. */
-  async #check(name: string, input: unknown): Promise<void> {
+  /** Runs the middleware from `index` on, checks the input, and queues the task. */
+  #submit(
+    task: TaskWithId,
+    onQueued?: (task: TaskWithId) => void,
+    index = 0,
+  ): Promise<SubmitResult> {
+    try {
+      const middleware = this.#middleware[index];
+      if (middleware !== undefined)
+        return middleware(task, (changed) => this.#submit(changed, onQueued, index + 1));
+      const send = (): Promise<SubmitResult> => {
+        onQueued?.(task);
+        return super.submit(task as TaskWithId<Run>);
+      };
+      return this.#check(task?.run)?.then(send) ?? send();
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  /** Throws for an input that the worker would reject. An asynchronous schema gives a promise. */
+  #check(run: AnyRun | undefined): Promise<unknown> | null {
+    if (run?.type !== 'handler') return null;
+    const { name, input } = run;
+    checkJsonInput(name, input);
     const handler =
       this.#handlers !== null && Object.hasOwn(this.#handlers, name)
         ? this.#handlers[name]
         : undefined;
-    // The worker gets the input as JSON, where a Date is a string.
-    if (typeof handler === 'object') await withInput(name, handler.input, asJson(input), () => {});
+    if (typeof handler !== 'object' || handler.input === undefined) return null;
+    return withInput(name, handler.input, asJson(input), () => null) as Promise<null> | null;
   }
 
   /** Adds an id if there is none. The client rejects a value that is not an object. */
@@ -195,6 +271,28 @@ export class QuorateClient<
     } else this.#idSeq++;
     return v7({ msecs: this.#lastIdAt, seq: this.#idSeq, random: uuidBytes(this.#random) });
   }
+}
+
+function hasJsonInput(task: TaskWithId): boolean {
+  try {
+    if (task.run.type === 'handler') checkJsonInput(task.run.name, task.run.input);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** The result of a task that was not accepted. Rethrows the errors of middleware. */
+function toRejected(task: TaskWithId, error: unknown): SubmitResult {
+  if (!(error instanceof QuorateError || error instanceof InvalidInputError)) throw error;
+  const code = error instanceof QuorateError ? error.code : 'invalidRequest';
+  return {
+    id: task?.id ?? '',
+    state: null,
+    existing: false,
+    revision: 0,
+    error: { code, detail: error.message },
+  };
 }
 
 const toHandlerRun = (name: string, input: unknown): AnyRun => ({

@@ -1,14 +1,19 @@
 import { setMaxListeners } from 'node:events';
 import type { Clock } from '../clock.js';
+import type { Progress } from '../model/model.js';
+import type { QueryOf } from '../protocol/http.js';
+import { checkOptions } from './check-options.js';
 import { type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { TaskView } from '../protocol/schemas.js';
 import { parseDurationOption } from './duration.js';
 import type { RetryLimits } from './retry.js';
 
 export interface WaitOptions {
-  readonly signal?: AbortSignal;
+  readonly signal?: AbortSignal | undefined;
   /** `'30s'`, or milliseconds. Default: no limit. */
   readonly timeout?: number | string;
+  /** Called when the task's progress changes. Of rapid updates, only the latest may arrive. */
+  readonly onProgress?: ((progress: Progress) => void) | undefined;
 }
 
 /** The task did not finish within the caller's timeout. The task itself continues. */
@@ -38,8 +43,8 @@ interface WaiterOptions {
   readonly clock: Clock;
   readonly timeoutMs: number;
   readonly attemptMs: number;
-  /** Long-polls a task: resolves when it is finished, or after `waitMs`. */
-  readonly poll: (id: string, waitMs: number, limits: RetryLimits) => Promise<TaskView>;
+  /** Long-polls a task: resolves when it is finished, or as `query` says. */
+  readonly poll: (id: string, query: QueryOf<'getTask'>, limits: RetryLimits) => Promise<TaskView>;
 }
 
 /** Waits for the end of tasks, with a limited number of long polls at a time. */
@@ -53,7 +58,9 @@ export class TaskWaiter {
   }
 
   /** See Client.waitFor. */
-  async waitFor(id: string, { signal, timeout }: WaitOptions): Promise<TaskView> {
+  async waitFor(id: string, options: WaitOptions): Promise<TaskView> {
+    checkOptions('waitFor', options, { signal: true, timeout: true, onProgress: true });
+    const { signal, timeout, onProgress } = options;
     const timeoutMs = parseDurationOption('timeout', timeout ?? Number.POSITIVE_INFINITY);
     const polls = this.#polls;
     const { clock, attemptMs, poll } = this.#options;
@@ -61,6 +68,7 @@ export class TaskWaiter {
     // A program can use one signal for many waits: that is no leak.
     if (signal instanceof AbortSignal) setMaxListeners(Number.MAX_SAFE_INTEGER, signal);
     let task: TaskView | null = null;
+    let lastProgress = '';
     for (;;) {
       signal?.throwIfAborted();
       if (!(await polls.acquire(deadlineAt, signal))) {
@@ -78,7 +86,9 @@ export class TaskWaiter {
           attemptMs: attemptMs + waitMs,
           timeoutMs: Math.min(this.#options.timeoutMs + waitMs, Math.max(leftMs, 1) + LATE_MS),
         };
-        task = await poll(id, waitMs, signal === undefined ? limits : { ...limits, signal });
+        const query: QueryOf<'getTask'> = { wait: waitMs };
+        if (onProgress !== undefined) query.progressAfter = task?.revision ?? 0;
+        task = await poll(id, query, signal === undefined ? limits : { ...limits, signal });
       } catch (error) {
         if (
           error instanceof QuorateError &&
@@ -89,6 +99,10 @@ export class TaskWaiter {
         throw error;
       } finally {
         polls.release();
+      }
+      if (task.progress != null && JSON.stringify(task.progress) !== lastProgress) {
+        lastProgress = JSON.stringify(task.progress);
+        onProgress?.(task.progress);
       }
       if (FINISHED.has(task.state)) return task;
     }

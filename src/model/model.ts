@@ -106,6 +106,10 @@ export const NO_DEVICES: DeviceCounts = Object.freeze({});
 /** Shared by all tasks without secrets, so that it can be compared by identity. */
 export const NO_SECRETS: readonly string[] = Object.freeze([]);
 
+export type TaskHeaders = { readonly [name: string]: string };
+/** Shared by all tasks without headers, so that it can be compared by identity. */
+export const NO_HEADERS: TaskHeaders = Object.freeze({});
+
 /** Options that the worker needs too, so they are part of each assignment. */
 export const RUN_OPTIONS = {
   /** The most milliseconds that one attempt may run; 0 for no limit. */
@@ -167,6 +171,8 @@ export const TASK_OPTIONS = {
   unique: null as Unique | null,
   /** For people: lists can be filtered by them. */
   labels: {} as { readonly [label: string]: string },
+  /** The submitter's context, such as its trace. Repeated submits may differ in it. */
+  headers: NO_HEADERS,
   /** The name of the caller's token, set by the manager. Empty in a cluster without tokens. */
   submittedBy: '',
   /** The id of that token. Unlike a name, it does not pass to a later token. */

@@ -17,14 +17,14 @@ export function parseDurationMs(text: string): number {
   return Number.isSafeInteger(whole) ? whole : Number.NaN;
 }
 
-/** A duration of a request in milliseconds, or NaN if its text is invalid. */
+/** A duration of a request in whole milliseconds, at least 0, or NaN if its text is invalid. */
 export const toMilliseconds = (duration: number | string): number =>
-  typeof duration === 'number' ? duration : parseDurationMs(duration);
+  typeof duration === 'number' ? Math.max(0, Math.ceil(duration)) : parseDurationMs(duration);
 
 /** The maximum of each duration in a request. */
 export const MAX_DURATIONS = {
   'backoff.delay': '1d',
-  'backoff.maxDelay': '1d',
+  'backoff.maxDelay': '60d',
   'run.childTimeout': '1h',
   'unique.ttl': '36500d',
   delay: '36500d',

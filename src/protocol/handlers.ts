@@ -1,8 +1,12 @@
 /** The types of handlers, for workers that have them and clients that call them. */
 
-/** The second argument of a handler. */
+/** The second argument of a handler: a plain object, which can be spread. */
 export interface HandlerContext {
   readonly taskId: string;
+  /** The name of the handler. */
+  readonly handler: string;
+  /** The `headers` that the task was submitted with. */
+  readonly headers: { readonly [name: string]: string };
   /**
    * The fencing token of this attempt. Each assignment in the cluster has a larger one. Pass it to
    * systems that must reject writes of older attempts.
@@ -10,6 +14,7 @@ export interface HandlerContext {
   readonly epoch: number;
   /** 1 for the first try. */
   readonly attempt: number;
+  readonly maxAttempts: number;
   /**
    * Aborted when the attempt must stop. The reason is a StoppedError. After `stopTimeout` the
    * attempt counts as finished, even if the handler still runs.
@@ -64,9 +69,25 @@ export type Handlers = { readonly [name: string]: Handler | CheckedHandler };
 
 export type NameOf<HandlerMap extends Handlers> = Extract<keyof HandlerMap, string>;
 /** The type of the input that a client sends to this handler. */
-export type InputOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = HandlerInput<
-  HandlerMap[Name]
+export type InputOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = OnlyJson<
+  HandlerInput<HandlerMap[Name]>
 >;
+/** No value has this type. Its name appears in the compiler's message. */
+interface InputMustBeJson {
+  readonly 'use a string, number, array or plain object': never;
+}
+/** Replaces the types that JSON would change or lose. */
+type OnlyJson<Value> = unknown extends Value
+  ? Value
+  : Value extends string | number | boolean | null | Nothing
+    ? Value
+    : Value extends bigint | Unserializable | Opaque | ArrayBufferView | { toJSON(): unknown }
+      ? InputMustBeJson
+      : Value extends readonly (infer Item)[]
+        ? Item[] extends Value
+          ? readonly OnlyJson<Item>[]
+          : { [At in keyof Value]: OnlyJson<Value[At]> }
+        : { [Key in keyof Value]: OnlyJson<Value[Key]> };
 type HandlerInput<Entry> = Entry extends { readonly input: infer Schema extends AnySchema }
   ? TypesOf<Schema>['input']
   : Entry extends (input: infer Input, context: HandlerContext) => unknown
@@ -84,6 +105,8 @@ type HandlerResult<Entry> = Entry extends { readonly run: (...args: never[]) => 
 
 // biome-ignore lint/suspicious/noConfusingVoidType: a handler that returns nothing has this type
 type Nothing = undefined | void;
+/** JSON writes these as `{}`. */
+type Opaque = ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer;
 type Unserializable = ((...args: never[]) => unknown) | symbol;
 /** The type of a value after a JSON round trip: a Date is a string, and undefined is null. */
 export type AsJson<Value> = 0 extends 1 & Value
@@ -96,15 +119,17 @@ export type AsJson<Value> = 0 extends 1 & Value
         ? null
         : Value extends { toJSON(): infer Written }
           ? AsJson<Written>
-          : Value extends readonly unknown[]
-            ? { [At in keyof Value]: AsJson<Value[At]> }
-            : Value extends object
-              ? {
-                  [Key in keyof Value as Value[Key] extends Unserializable ? never : Key]:
-                    | AsJson<Exclude<Value[Key], undefined>>
-                    | Extract<Value[Key], undefined>;
-                }
-              : never;
+          : Value extends Opaque
+            ? Record<string, never>
+            : Value extends readonly unknown[]
+              ? { [At in keyof Value]: AsJson<Value[At]> }
+              : Value extends object
+                ? {
+                    [Key in keyof Value as Value[Key] extends Unserializable ? never : Key]:
+                      | AsJson<Exclude<Value[Key], undefined>>
+                      | Extract<Value[Key], undefined>;
+                  }
+                : never;
 
 /** A handler's schema rejected an input. The task fails at once, because no retry could help. */
 export class InvalidInputError extends Error {

@@ -133,6 +133,12 @@ export const contracts = {
     query: Type.Object(
       {
         wait: Type.Optional(Duration('wait', 'How long to wait for the task to finish')),
+        progressAfter: Type.Optional(
+          Type.Integer({
+            minimum: 0,
+            description: 'A revision of the task. Progress after it ends the wait, too',
+          }),
+        ),
         consistency: Consistency,
       },
       closed,

@@ -29,7 +29,11 @@ const YEAR_9999_MS = 253_402_300_799_999;
 export const Duration = (field: DurationField, description: string) =>
   Type.Union(
     [
-      Type.Integer({ minimum: 0, maximum: toMilliseconds(MAX_DURATIONS[field]) }),
+      Type.Number({
+        // A delay is often computed from a date, which may have passed.
+        ...(field === 'delay' ? {} : { minimum: 0 }),
+        maximum: toMilliseconds(MAX_DURATIONS[field]),
+      }),
       Type.String({ maxLength: 64 }),
     ],
     {
@@ -151,12 +155,9 @@ export const ConstraintSchema = Type.Object(
 );
 
 export const Time = (description: string) =>
-  Type.Union(
-    [Type.Integer({ minimum: 0, maximum: YEAR_9999_MS }), Type.String({ maxLength: 64 })],
-    {
-      description: `${description}: milliseconds since 1970, or an ISO 8601 time with its offset, like 2026-12-24T18:00:00+01:00`,
-    },
-  );
+  Type.Union([Type.Number({ minimum: 0, maximum: YEAR_9999_MS }), Type.String({ maxLength: 64 })], {
+    description: `${description}: milliseconds since 1970, or an ISO 8601 time with its offset, like 2026-12-24T18:00:00+01:00`,
+  });
 
 const UniqueKey = Type.String({ minLength: 1, maxLength: 256 });
 const OnConflict = Type.Enum(['reject', 'ignore', 'replace'], {
@@ -184,7 +185,10 @@ const OptionSchemas = {
   backoff: Type.Partial(
     Type.Object({
       delay: Duration('backoff.delay', 'The wait before the second attempt. Doubles with each'),
-      maxDelay: Duration('backoff.maxDelay', 'The longest wait, but never less than delay'),
+      maxDelay: Duration(
+        'backoff.maxDelay',
+        'The longest wait (default: 60 times delay, and at least 1m)',
+      ),
       jitter: Type.Number({ minimum: 0, maximum: 1, description: 'The random share of each wait' }),
     }),
     closed,
@@ -217,6 +221,11 @@ const OptionSchemas = {
     { description: 'At most one task with this key is unfinished at a time' },
   ),
   labels: Labels,
+  headers: Type.Record(Label, Type.String({ maxLength: 8192, pattern: '^[^\\x00]*$' }), {
+    maxProperties: 32,
+    ...closed,
+    description: 'Context for the handler and its middleware, such as traceparent',
+  }),
   devices: Devices,
   secrets: Type.Unsafe<readonly string[]>(
     Type.Array(SecretName, {

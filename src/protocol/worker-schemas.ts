@@ -125,6 +125,7 @@ export interface Assignment extends RunOptions {
   /** Missing if the task needs no devices. */
   readonly devices?: DeviceCounts;
   readonly secrets?: readonly string[];
+  readonly headers?: { readonly [name: string]: string };
 }
 /**
  * A line of GET /v1/nodes/{id}/assignments (NDJSON). A worker ignores a line whose (term, revision)

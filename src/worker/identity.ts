@@ -1,8 +1,8 @@
 import { chmodSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
-import { homedir } from 'node:os';
+import { homedir, hostname } from 'node:os';
 import { join } from 'node:path';
 import { stringify } from 'uuid';
-import { type FolderLock, lockFolder } from '../../storage/folder-lock.js';
+import { type FolderLock, lockFolder } from './folder-lock.js';
 import type { Logger } from '../logger.js';
 import { type Random, uuidBytes } from '../random.js';
 
@@ -41,6 +41,11 @@ export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
 }
 
 const generateKey = (random: Random): string => stringify(setUuidVersion(uuidBytes(random)));
+
+export const getDefaultNodeId = (): string =>
+  hostname()
+    .replace(/^[^a-z0-9]+|[^\w.-]/gi, '')
+    .slice(0, 100) || 'worker';
 
 /** QUORATE_DATA_DIR, else /var/lib/quorate for root and the XDG state directory for others. */
 export function getDefaultDataDir(): string {

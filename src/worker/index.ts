@@ -24,6 +24,12 @@ export type {
 } from './executors/executor.js';
 export type { ContainerPolicy } from './executors/docker/policy.js';
 export { defineHandlers, StoppedError } from './executors/handler/handler.js';
+export {
+  type Middleware,
+  type MiddlewareChain,
+  type MiddlewareResult,
+  withMiddleware,
+} from './executors/handler/middleware.js';
 export { NonRetryableError } from './executors/errors.js';
 export { type Isolation, ISOLATION_MODES } from './executors/exec/launcher.js';
 export type { Resources } from '../model/model.js';

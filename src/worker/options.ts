@@ -1,3 +1,4 @@
+import { checkOptions } from '../client/check-options.js';
 import type { Clock } from '../clock.js';
 import type { Endpoint } from '../endpoint.js';
 import type { ExternalLogger, Logger } from '../logger.js';
@@ -12,8 +13,8 @@ import type { ConnectionPort } from './connection/port.js';
 import type { Resources } from '../model/model.js';
 
 export interface WorkerOptions {
-  /** The node to serve. If it is taken, the worker picks a similar name: see `Worker.nodeId`. */
-  readonly nodeId: string;
+  /** The node to serve. Default: the host name. If it is taken, the worker picks a similar one. */
+  readonly nodeId?: string | undefined;
   /** Base URLs of one or more managers. */
   readonly managers: readonly string[];
   /** The token, if the managers require one: `quorate tokens create NAME --role worker`. */
@@ -87,10 +88,43 @@ export interface WorkerOptions {
   readonly executors?: Executors;
 }
 
+/** Throws `invalidRequest` for an unknown option. */
+export function checkWorkerOptions(options: WorkerOptions): void {
+  checkOptions('Worker', options, {
+    nodeId: true,
+    managers: true,
+    token: true,
+    labels: true,
+    capacity: true,
+    devices: true,
+    secrets: true,
+    handlers: true,
+    threads: true,
+    maxBlock: true,
+    exec: true,
+    execUser: true,
+    maxProcesses: true,
+    containers: true,
+    dockerHost: true,
+    isolation: true,
+    listenMetrics: true,
+    connection: true,
+    clock: true,
+    random: true,
+    logger: true,
+    dataDir: true,
+    maxLogSize: true,
+    identity: true,
+    executors: true,
+  });
+  const { capacity = {} } = options;
+  checkOptions('Worker capacity', capacity, { slots: true, cpuMillis: true, memoryMiB: true });
+}
+
 /** Each duration is a number of milliseconds, or a string such as `'30s'`. */
 export interface WorkerCloseOptions {
   /** How long running tasks may continue before they are stopped. Default: 0. */
-  readonly drainTimeout?: number | string;
+  readonly timeout?: number | string;
   /** An upper limit on each task's own `stopTimeout`. Default: none. */
   readonly stopTimeout?: number | string;
 }

@@ -1,30 +1,40 @@
-/** Drains and closes all workers on these signals, unless the program handles them itself. */
+/** Closes all workers on these signals, unless the application handles them itself. */
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 
 interface Closable {
-  close(options: { readonly drainTimeout: number }): Promise<void>;
+  close(options: { readonly timeout: number }): Promise<void>;
 }
 const DRAIN_MS = 10_000;
 const workers = new Set<Closable>();
+let draining = false;
 
-/** Returns an undo function. A program with its own signal listener must call close() itself. */
+/** Returns an undo function. An application with its own listener must call close() itself. */
 export function closeOnSignals(worker: Closable): () => void {
-  if (workers.size === 0)
-    for (const signal of SIGNALS)
-      if (process.listenerCount(signal) === 0) process.on(signal, onSignal);
+  // First in line, because a `once` listener is gone after it has run.
+  if (workers.size === 0) for (const signal of SIGNALS) process.prependListener(signal, onSignal);
   workers.add(worker);
   return () => {
     workers.delete(worker);
-    if (workers.size === 0) for (const signal of SIGNALS) process.off(signal, onSignal);
+    if (workers.size === 0) removeListeners();
   };
 }
 
-/** Closes the workers, then raises the signal again. A second signal exits immediately. */
+function removeListeners(): void {
+  for (const signal of SIGNALS) process.off(signal, onSignal);
+}
+
+/** Only delays an exit that the signal would cause anyway. A second signal exits immediately. */
 function onSignal(signal: NodeJS.Signals): void {
-  for (const item of SIGNALS) process.off(item, onSignal);
-  void Promise.allSettled(
-    [...workers].map((worker) => worker.close({ drainTimeout: DRAIN_MS })),
-  ).then(() => {
+  const raise = (): void => {
+    removeListeners();
     process.kill(process.pid, signal);
-  });
+  };
+  if (process.listenerCount(signal) > 1) removeListeners();
+  else if (draining) raise();
+  else {
+    draining = true;
+    void Promise.allSettled([...workers].map((worker) => worker.close({ timeout: DRAIN_MS }))).then(
+      raise,
+    );
+  }
 }

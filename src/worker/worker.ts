@@ -1,3 +1,4 @@
+import { checkOptions } from '../client/check-options.js';
 import { checkAddresses } from '../client/managers.js';
 import { pause } from '../client/retry.js';
 import { type Clock, systemClock } from '../clock.js';
@@ -24,6 +25,7 @@ import { installFaultHandlers } from './executors/handler/faults.js';
 import { findGpus } from './resources/gpus.js';
 import {
   getDefaultDataDir,
+  getDefaultNodeId,
   type WorkerIdentity,
   createIdentity,
   openIdentity,
@@ -32,7 +34,12 @@ import { TaskLogs } from './task/logs.js';
 import type { ConnectionPort } from './connection/port.js';
 import { openConnections } from './connection/thread.js';
 import type { MetricsServer } from './metrics.js';
-import { parseDurationOption, type WorkerCloseOptions, type WorkerOptions } from './options.js';
+import {
+  checkWorkerOptions,
+  parseDurationOption,
+  type WorkerCloseOptions,
+  type WorkerOptions,
+} from './options.js';
 import { Outbox } from './task/reports.js';
 import { Secrets } from './resources/secrets.js';
 import { WorkerSession, type SessionStats } from './connection/session.js';
@@ -85,19 +92,21 @@ export class Worker {
   };
   #fail!: (error: Error) => void;
   #running: Promise<void> | null = null;
-  readonly #options: WorkerOptions;
+  readonly #options: WorkerOptions & { readonly nodeId: string };
   readonly #random: Random;
   #unhook: () => void = () => {};
   #metrics: MetricsServer | null = null;
   #stopping: Promise<void> | null = null;
 
   constructor(options: WorkerOptions) {
-    this.#options = options;
+    checkWorkerOptions(options);
+    const { nodeId = getDefaultNodeId() } = options;
+    this.#options = { ...options, nodeId };
     checkAddresses(options.managers);
     this.#clock = options.clock ?? systemClock;
-    this.#logger = toLogger(options.logger).child({ nodeId: options.nodeId });
+    this.#logger = toLogger(options.logger).child({ nodeId });
     this.#random = options.random ?? systemRandom;
-    this.#identity = options.identity ?? createIdentity(options.nodeId, this.#random);
+    this.#identity = options.identity ?? createIdentity(nodeId, this.#random);
     this.#connection = options.connection ?? null;
     this.#connection?.onLog?.((request) => this.#logs.read(request));
     const start = (this.#random.uint32() + 0x1_0000_0000).toString(16).slice(1);
@@ -379,12 +388,13 @@ export class Worker {
   }
 
   /**
-   * Stops accepting tasks, drains, and shuts down. Unfinished tasks run elsewhere, without losing
-   * an attempt. Rejects with a RangeError, and keeps running, if a duration is invalid.
+   * Stops accepting tasks, waits up to `timeout` for running ones, and releases the rest: they run
+   * elsewhere without losing an attempt. Rejects, and keeps running, if an option is invalid.
    */
   async close(options: WorkerCloseOptions = {}): Promise<void> {
+    checkOptions('close', options, { timeout: true, stopTimeout: true });
     this.#stopping ??= this.#shutDown(
-      parseDurationOption('drainTimeout', options.drainTimeout ?? 0),
+      parseDurationOption('timeout', options.timeout ?? 0),
       parseDurationOption('stopTimeout', options.stopTimeout ?? Number.POSITIVE_INFINITY),
     );
     return this.#stopping;

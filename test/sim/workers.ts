@@ -95,7 +95,7 @@ export class SimWorker {
     this.#world.stats.workerStops++;
     this.stopping = true;
     process.at(0, 'SIGTERM', () => {
-      worker.close({ drainTimeout: how.drainMs, stopTimeout: how.graceMs }).then(
+      worker.close({ timeout: how.drainMs, stopTimeout: how.graceMs }).then(
         () => {
           if (!process.alive) return;
           if (this.#abortableRuns.size > 0)

@@ -434,7 +434,7 @@ export class Workload {
         const state = random.chance(0.5)
           ? random.pick(['pending', 'running', 'succeeded'] as const)
           : undefined;
-        const response = await client.listTasks({
+        const response = await client.scanTasks({
           limit,
           ...(state === undefined ? {} : { state }),
         });

@@ -385,7 +385,7 @@ async function serve(
   stopWithin(drainTimeoutMs + worker.stopTimeoutMs + STOP_EXTRA_MS, `worker ${node}`);
   if (reason instanceof Error) printStderr(formatError(reason));
   started.catch(() => {});
-  await worker.close({ drainTimeout: drainTimeoutMs });
+  await worker.close({ timeout: drainTimeoutMs });
   if (reason instanceof Error) throw new ExitError(EXIT.failed);
   announce(
     flags.json === true,

@@ -46,7 +46,7 @@ const OPTION_FLAGS = {
   'backoff.maxDelay': {
     flag: '--max-backoff <duration>',
     description:
-      'the longest pause between attempts; if it is not longer than --backoff, all are the same (default: 1m)',
+      'the longest pause between attempts; if it is not longer than --backoff, all are the same (default: 1m, or 60 times --backoff if that is more)',
     parse: parseDurationFlag,
   },
   'backoff.jitter': {
@@ -113,6 +113,7 @@ const OPTION_FLAGS = {
     | 'constraints'
     | 'unique'
     | 'labels'
+    | 'headers'
     | 'devices'
     | 'secrets'
     | 'submittedBy'
@@ -193,6 +194,11 @@ export function addTaskOptions(command: Command): Command {
     )
     .option('--label <NAME=VALUE>', 'a label, to find the task in lists; may be repeated', collect)
     .option(
+      '--header <NAME=VALUE>',
+      'context for the handler, such as traceparent; may be repeated',
+      collect,
+    )
+    .option(
       '--env <NAME=VALUE>',
       'an environment variable of the command; may be repeated',
       collect,
@@ -239,6 +245,7 @@ export interface TaskFlags extends OptionValues {
   uniqueTtl?: string;
   onConflict?: NonNullable<TaskSpecOptions['unique']>['onConflict'];
   label?: string[];
+  header?: string[];
   env?: string[];
   cwd?: string;
   stopSignal?: string;
@@ -275,6 +282,7 @@ export function taskDefaults(flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> 
           },
         }),
     ...(flags.label?.length ? { labels: parsePairs(flags.label, '--label') } : {}),
+    ...(flags.header?.length ? { headers: parsePairs(flags.header, '--header') } : {}),
     ...(Object.keys(resources).length === 0 ? {} : { resources }),
     ...(flags.constraint?.length ? { constraints: flags.constraint.map(parseConstraint) } : {}),
     ...(flags.device?.length ? { devices: parseDeviceCounts(flags.device) } : {}),

@@ -88,7 +88,10 @@ function markRunning(context: ApplyContext, task: TaskEntry, progress: Progress 
   ) {
     return;
   }
-  if (progress !== null) task.progress = { fraction: progress.fraction, message: progress.message };
+  if (progress !== null) {
+    task.progress = { fraction: progress.fraction, message: progress.message };
+    events.push({ type: 'progressed', taskId: task.spec.id });
+  }
   task.revision = index;
   markTask(state, task);
 }

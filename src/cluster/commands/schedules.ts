@@ -177,4 +177,5 @@ const sameSchedule = (a: Schedule, b: ScheduleSpec): boolean =>
   a.overlap === b.overlap &&
   a.catchUp === b.catchUp &&
   sameJson(a.trigger, b.trigger) &&
-  sameSpec(a.task, b.task);
+  sameSpec(a.task, b.task) &&
+  sameJson(a.task.headers, b.task.headers);

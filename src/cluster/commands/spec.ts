@@ -17,6 +17,7 @@ import {
   type Json,
   type Mount,
   NO_DEVICES,
+  NO_HEADERS,
   NO_SECRETS,
   PROGRAM_OPTIONS,
   type ProgramOptions,
@@ -82,6 +83,8 @@ export function specFromRequest(
     spec.devices = Object.keys(devices).length === 0 ? NO_DEVICES : sortedKeys(devices);
   if (secrets !== undefined)
     spec.secrets = secrets.length === 0 ? NO_SECRETS : [...new Set(secrets)].sort();
+  if (request.headers !== undefined && Object.keys(request.headers).length === 0)
+    spec.headers = NO_HEADERS;
   return spec;
 }
 
@@ -124,9 +127,9 @@ function serializeInput(input: unknown): string {
 const sameInput = (a: string, b: string): boolean =>
   a === b || sameJson(JSON.parse(a) as Json, JSON.parse(b) as Json);
 
-/** Whether two submits are the same task. The sender does not matter. */
+/** Whether two submits are the same task. The sender and its context do not matter. */
 export function sameSpec(a: TaskSpec, requested: TaskSpec): boolean {
-  const b = { ...requested, submittedBy: a.submittedBy, tokenId: a.tokenId };
+  const b = { ...requested, submittedBy: a.submittedBy, tokenId: a.tokenId, headers: a.headers };
   return a.id === b.id && sameFields<TaskSpecOptions>(TASK_OPTIONS, a, b) && sameRun(a.run, b.run);
 }
 

@@ -7,6 +7,8 @@ import {
   type Json,
   NEW_TASK,
   NO_DEVICES,
+  NO_HEADERS,
+  type TaskHeaders,
   NO_SECRETS,
   type Node,
   NODE_SPEC,
@@ -152,6 +154,7 @@ export interface AssignmentView extends RunOptions {
   readonly resources?: Resources;
   readonly devices?: DeviceCounts;
   readonly secrets?: readonly string[];
+  readonly headers?: TaskHeaders;
 }
 
 /** What a worker needs to run the current attempt. The task must be assigned or running. */
@@ -166,16 +169,18 @@ export function toAssignment(task: Task): AssignmentView {
     run,
     ...pickFields<RunOptions>(RUN_OPTIONS, spec),
   };
-  const { resources, devices, secrets } = spec;
+  const { resources, devices, secrets, headers } = spec;
   // Handlers share one process, so they cannot be limited separately.
   const limited =
     spec.run.type !== 'handler' && (resources.cpuMillis > 0 || resources.memoryMiB > 0);
   // PERF: most assignments have none of these fields.
-  if (!limited && devices === NO_DEVICES && secrets === NO_SECRETS) return assignment;
+  if (!limited && devices === NO_DEVICES && secrets === NO_SECRETS && headers === NO_HEADERS)
+    return assignment;
   return {
     ...assignment,
     ...(limited ? { resources } : null),
     ...(devices === NO_DEVICES ? null : { devices }),
     ...(secrets === NO_SECRETS ? null : { secrets }),
+    ...(headers === NO_HEADERS ? null : { headers }),
   };
 }

@@ -60,6 +60,7 @@ export function specBytes(spec: TaskSpec): number {
     spec.tokenId.length +
     runBytes(spec.run) +
     valueBytes(spec.labels) +
+    valueBytes(spec.headers) +
     valueBytes(spec.nonRetryableExitCodes);
   // The key of its scheduling class repeats these.
   bytes += 2 * (valueBytes(spec.constraints) + valueBytes(spec.devices) + valueBytes(spec.secrets));

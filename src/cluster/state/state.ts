@@ -93,6 +93,7 @@ export interface DirtySet {
 export type ClusterEvent =
   /** A task may be placed, or a node has free resources. At most one for each batch. */
   | { readonly type: 'placeable' }
+  | { readonly type: 'progressed'; readonly taskId: TaskId }
   | {
       readonly type: 'assigned';
       readonly nodeId: NodeId;

@@ -18,9 +18,10 @@ export function serializeUpdate(update: AssignmentUpdate): string {
 }
 
 /** The approximate size of an assignment as JSON. */
-export function assignmentBytes({ run }: Assignment): number {
+export function assignmentBytes({ run, headers }: Assignment): number {
   return (
     OVERHEAD_BYTES +
+    (headers === undefined ? 0 : measureJson(headers, MAX_JSON_DEPTH)) +
     (run instanceof LazyHandlerRun ? run.inputText.length : measureJson(run, MAX_JSON_DEPTH))
   );
 }

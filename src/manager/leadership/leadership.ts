@@ -93,6 +93,7 @@ export class Leadership implements ControllerContext {
     for (const controller of this.#listeners) controller.onEvent?.(event, nowMs);
     switch (event.type) {
       case 'placeable':
+      case 'progressed':
       case 'started':
         return;
       case 'assigned':

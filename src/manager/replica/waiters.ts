@@ -102,29 +102,35 @@ export class Waiters {
   readonly finished: TaskWaiters;
   /** Woken when a task starts an attempt, or finishes. */
   readonly attempts: TaskWaiters;
+  /** Woken when a task reports progress, or finishes. */
+  readonly progress: TaskWaiters;
   readonly events: EventWaiters;
 
   /** At most `max` callers should wait for each kind of event. */
   constructor(clock: Clock, max: number) {
     this.finished = new TaskWaiters(clock, max);
     this.attempts = new TaskWaiters(clock, max);
+    this.progress = new TaskWaiters(clock, max);
     this.events = new EventWaiters(clock);
   }
 
   event(event: ClusterEvent): void {
     if (event.type === 'finished') this.finished.wake(event.taskId);
     if (event.type === 'finished' || event.type === 'started') this.attempts.wake(event.taskId);
+    if (event.type === 'finished' || event.type === 'progressed') this.progress.wake(event.taskId);
   }
 
   /** A snapshot has replaced the state, so events were missed. */
   stateReplaced(state: ClusterState): void {
     this.finished.wakeFinished(state);
+    this.progress.wakeAll();
     this.attempts.wakeAll();
     this.events.wake();
   }
 
   wakeAll(): void {
     this.finished.wakeAll();
+    this.progress.wakeAll();
     this.attempts.wakeAll();
     this.events.wake();
   }

@@ -341,6 +341,8 @@ export class Attempts {
     this.stats.started++;
     const ranMs = -attempt.startedAt;
     attempt.startedAt += this.#clock.nowMs();
+    // Before the start, or it would replace progress that a handler reports at once.
+    this.#outbox.running(taskId, epoch, null);
     const executor = this.#executors[run.type];
     try {
       const secretsFailure = this.#readSecrets(attempt);
@@ -376,7 +378,6 @@ export class Attempts {
     // PERF: most tasks have no timeout, and need no timer.
     if (timeout > 0)
       attempt.timeout = this.#clock.after(timeout - ranMs, () => this.stop(epoch, 'timeout'));
-    this.#outbox.running(taskId, epoch, null);
     void attempt.run.done.then(
       (outcome) => this.#onFinished(attempt, outcome),
       (error) =>

@@ -13,7 +13,7 @@ import { packageRoot } from '../../package-root.js';
  * error.
  */
 const SNIPPETS = `
-import { defineHandlers, QuorateClient, type HandlerContext, type TypedTaskRequest, type TaskRequest } from 'quorate';
+import { defineHandlers, withMiddleware, QuorateClient, type HandlerContext, type TypedTaskRequest, type TaskRequest } from 'quorate';
 import * as v from 'valibot';
 import { z } from 'zod';
 
@@ -94,6 +94,34 @@ await untyped.listTasks({ handler: 'any name' });
 const request: TaskRequest = { run: { type: 'handler', name: 'any name' } };
 await untyped.submitMany([request]);
 export const general: QuorateClient = client;
+
+interface Tree { name?: string; children: Tree[]; pair: [number, string] }
+const odd = new QuorateClient({ managers: [], handlers: defineHandlers({
+  date: { input: z.object({ at: z.date() }), run: () => {} },
+  parsed: { input: z.iso.datetime().transform((text) => new Date(text)), run: (at) => at.getTime() },
+  map: (_: Map<string, number>) => {},
+  big: (_: { list: bigint[] }) => {},
+  tree: (_: Tree) => {},
+  json: { input: z.json(), run: () => {} },
+}) });
+await odd.submit('date', { at: new Date() }); // TS2741
+await odd.submit('map', new Map()); // TS2741
+await odd.submit('big', { list: [1n] }); // TS2322
+await odd.submit('parsed', '2030-01-01T00:00:00Z', { runAt: new Date(), deadline: new Date() });
+await odd.submit('tree', {} as Tree);
+await odd.submit('json', { a: [1] });
+
+const wrapped = withMiddleware((_, { headers }, next) => next({ tenant: headers['tenant'] ?? '' }))
+  .use(async (_, { tenant }, next) => await next({ size: tenant.length }))
+  .defineHandlers({
+    plain: (input: number, { size, attempt }) => input + size + attempt,
+    checked: { input: z.string(), run: (text, { tenant }) => text.concat(tenant) },
+    missing: (_, context) => context.db, // TS2339
+  });
+const through = new QuorateClient({ managers: [], handlers: wrapped });
+export const results: [number, string] = [await through.run('plain', 1), await through.run('checked', '')];
+await through.run('checked', 1); // TS2345
+withMiddleware(async (_, __, next) => { await next(); }); // TS2345
 defineHandlers({ bad: 7 }); // TS2322
 defineHandlers({ bad: { input: 7, run: () => {} } }); // TS2322
 `;

@@ -31,7 +31,7 @@ t.test('both notations give the same task, and an invalid one names its field', 
     t.hasStrict(await get(id), option);
     t.match(await submit(id, option), { existing: true });
   }
-  t.same((await get('backoff.delay')).backoff, { delay: 30_000, maxDelay: 60_000, jitter: 0 });
+  t.same((await get('backoff.delay')).backoff, { delay: 30_000, maxDelay: 1_800_000, jitter: 0 });
 });
 
 t.test('long polls, purges, schedules and tokens take strings', async (t) => {

@@ -63,6 +63,7 @@ export async function setUp(
     deaf: (input, context) =>
       new Promise((resolve) => gates.push({ context, input, finish: resolve })),
   });
+  const { cluster: _cluster, seed: _seed, ...workerOptions } = options;
   const worker = new Worker({
     nodeId: 'n1',
     managers: cluster.addresses,
@@ -77,7 +78,7 @@ export async function setUp(
     logger,
     handlers,
     capacity: { cpuMillis: 4000, memoryMiB: 1024, slots: 10 },
-    ...options,
+    ...workerOptions,
   });
   const failure: { error: Error | null } = { error: null };
   void worker.failed.then((error) => {

@@ -72,7 +72,7 @@ t.test(
     cluster.assign('n1', 'b', handler('hold'));
     await settle();
     let stopped = false;
-    const stopping = worker.close({ drainTimeout: '2s', stopTimeout: 100 }).then(() => {
+    const stopping = worker.close({ timeout: '2s', stopTimeout: 100 }).then(() => {
       stopped = true;
     });
     cluster.assign('n1', 'c', handler('now'));
@@ -111,7 +111,7 @@ t.test('an invalid duration is rejected by name, and the worker keeps running', 
   const { cluster, worker } = await started(t, { maxBlock: '1m30s' });
   for (const value of ['soon', '30', -1, Number.NaN]) {
     await t.rejects(setUp(t, { maxBlock: value }), { message: /^maxBlock: expected/ });
-    await t.rejects(worker.close({ drainTimeout: value }), { message: /^drainTimeout: expected/ });
+    await t.rejects(worker.close({ timeout: value }), { message: /^timeout: expected/ });
     await t.rejects(worker.close({ stopTimeout: value }), { message: /^stopTimeout: expected/ });
   }
   cluster.assign('n1', 'a', handler('now'));

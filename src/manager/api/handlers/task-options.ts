@@ -28,8 +28,8 @@ export function parseTaskOptions(
   const childTimeout = run.type === 'exec' ? run.childTimeout : undefined;
   // PERF: called for each submitted task.
   if (
-    typeof timeout !== 'string' &&
-    typeof stopTimeout !== 'string' &&
+    Number.isInteger(timeout ?? 0) &&
+    Number.isInteger(stopTimeout ?? 0) &&
     childTimeout === undefined &&
     backoff === undefined &&
     delay === undefined &&
@@ -51,12 +51,7 @@ export function parseTaskOptions(
   if (stopTimeout !== undefined) value.stopTimeout = toMilliseconds(stopTimeout);
   if (run.type === 'exec' && childTimeout !== undefined)
     value.run = { ...run, childTimeout: toMilliseconds(childTimeout) };
-  if (backoff !== undefined)
-    value.backoff = {
-      ...backoff,
-      delay: toMilliseconds(backoff.delay ?? TASK_OPTIONS.backoff.delay),
-      maxDelay: toMilliseconds(backoff.maxDelay ?? TASK_OPTIONS.backoff.maxDelay),
-    };
+  if (backoff !== undefined) value.backoff = parseBackoff(backoff);
   if (unique !== undefined) value.unique = parseUnique(unique);
   return value;
 }
@@ -84,6 +79,14 @@ export function validateTaskOptions(request: TaskRequest): string | null {
     validateDuration('unique.ttl', typeof unique === 'object' ? unique?.ttl : 0) ??
     validateDuration('run.childTimeout', run.type === 'exec' ? run.childTimeout : 0)
   );
+}
+
+/** The default cap scales with the delay, so that a long backoff grows like a short one. */
+function parseBackoff(backoff: NonNullable<TaskRequest['backoff']>) {
+  const defaults = TASK_OPTIONS.backoff;
+  const delay = toMilliseconds(backoff.delay ?? defaults.delay);
+  const scaled = (defaults.maxDelay / defaults.delay) * Math.max(delay, defaults.delay);
+  return { ...backoff, delay, maxDelay: toMilliseconds(backoff.maxDelay ?? scaled) };
 }
 
 function parseUnique(value: NonNullable<TaskRequest['unique']> | null): Unique | null {
@@ -118,7 +121,8 @@ const ISO_TIME = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d(:\d\d(\.\d{1,9})?)?(Z|[+-]\d\d:\d
 
 /** Returns milliseconds since 1970, 0 for no time, or NaN for an invalid or implausible one. */
 export function timeMs(time: number | string): WallTime {
-  if (typeof time === 'number') return time === 0 || time >= MIN_TIMESTAMP_MS ? time : Number.NaN;
+  if (typeof time === 'number')
+    return time === 0 || time >= MIN_TIMESTAMP_MS ? Math.ceil(time) : Number.NaN;
   const date = ISO_TIME.exec(time)?.[1];
   // Date.parse takes February 30th for March 2nd.
   if (date === undefined || !new Date(Date.parse(date)).toJSON()?.startsWith(date))

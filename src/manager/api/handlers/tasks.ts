@@ -76,8 +76,12 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       await untilConsistent(replica, query.consistency);
       const task = requireTask(replica, params.id);
       const waitMs = requireDuration('wait', query.wait);
-      if (waitMs === 0 || FINISHED.has(task.state)) return toView(context.caller, taskView(task));
-      const waiters = replica.waiters.finished;
+      const { progressAfter } = query;
+      const progressed =
+        progressAfter !== undefined && task.progress !== null && task.revision > progressAfter;
+      if (waitMs === 0 || progressed || FINISHED.has(task.state))
+        return toView(context.caller, taskView(task));
+      const waiters = replica.waiters[progressAfter === undefined ? 'finished' : 'progress'];
       if (waiters.full)
         throw new QuorateError(
           'overloaded',

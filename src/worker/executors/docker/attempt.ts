@@ -16,6 +16,7 @@ import {
   stoppedState,
   formatStopReason,
 } from '../executor.js';
+import { toTraceVariables } from '../trace-variables.js';
 import {
   type ContainerState,
   type DockerClient,
@@ -241,6 +242,7 @@ export class ContainerAttempt implements RunningAttempt {
     const { taskId, epoch, attempt, resources } = this.#assignment;
     const own = {
       ...this.#context.variables,
+      ...toTraceVariables(this.#assignment),
       QUORATE_TASK_ID: taskId,
       QUORATE_EPOCH: epoch,
       QUORATE_ATTEMPT: attempt,

@@ -16,6 +16,7 @@ import {
   stoppedState,
   formatStopReason,
 } from '../executor.js';
+import { toTraceVariables } from '../trace-variables.js';
 import {
   type AttemptResources,
   NO_ATTEMPT_RESOURCES,
@@ -113,6 +114,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         ...(options.hasGpus?.() === true ? NO_GPUS : null),
         ...run.env,
         ...(allocated === NO_ATTEMPT_RESOURCES ? null : toEnvironment(allocated)),
+        ...toTraceVariables(assignment),
         QUORATE_TASK_ID: assignment.taskId,
         QUORATE_EPOCH: String(assignment.epoch),
         QUORATE_ATTEMPT: String(assignment.attempt),

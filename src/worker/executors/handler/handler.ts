@@ -1,5 +1,5 @@
 import { fileURLToPath } from 'node:url';
-import { type Json, MAX_JSON_DEPTH } from '../../../model/model.js';
+import { type Json, MAX_JSON_DEPTH, NO_HEADERS } from '../../../model/model.js';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import {
@@ -28,6 +28,8 @@ import {
 } from '../executor.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import { SecretMask } from '../../task/mask.js';
+import { abortAndWatch } from './abort.js';
+import { applyMiddleware, getMiddleware } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
 import { formatErrorChain, errorToOutcome } from '../errors.js';
 
@@ -113,7 +115,10 @@ export function createHandlerExecutor(options: {
   readonly maxBlockMs: number;
 }): Executor {
   const handlers = new Map(
-    Object.entries(options.handlers).map(([name, handler]) => [name, toFunction(name, handler)]),
+    Object.entries(options.handlers).map(([name, handler]) => [
+      name,
+      applyMiddleware(getMiddleware(handler), toFunction(name, handler)),
+    ]),
   );
   return {
     start(
@@ -147,7 +152,7 @@ export function createHandlerExecutor(options: {
 }
 
 /** PERF: on the hot path, so the timer and the AbortController are created lazily. */
-class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
+class HandlerAttempt implements RunningAttempt, CodeOwner {
   readonly done: Promise<ExecutionOutcome>;
   readonly #assignment: Assignment;
   readonly #hooks: ExecutorHooks;
@@ -162,6 +167,7 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
   #settled = false;
   #onSettled: (() => void) | null = null;
   #stopReason: StopReason | null = null;
+  #noticedStop = false;
   #controller: AbortController | null = null;
   #timer: Timer | null = null;
 
@@ -186,7 +192,7 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
     // Even the check whether the result is a promise can run code of the handler, and throw: a
     // getter, a proxy or its own `then`.
     try {
-      const returned = runAs(this, () => handler(input, this));
+      const returned = runAs(this, () => handler(input, this.#createContext()));
       if (isThenable(returned))
         returned.then(
           (value) => this.#onReturn(value),
@@ -206,47 +212,48 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
     return this.#assignment.epoch;
   }
 
-  get attempt(): number {
-    return this.#assignment.attempt;
-  }
-
   get timeoutMs(): number {
     return this.#assignment.timeout;
   }
 
-  get devices(): AttemptResources['devices'] {
-    return this.#resources.devices;
+  #createContext(): HandlerContext {
+    const { taskId, epoch, attempt, maxAttempts, run, headers = NO_HEADERS } = this.#assignment;
+    const self = this;
+    return {
+      taskId,
+      handler: (run as { readonly name: string }).name,
+      headers,
+      epoch,
+      attempt,
+      maxAttempts,
+      devices: this.#resources.devices,
+      secrets: this.#resources.secrets,
+      progress: (fraction, message) => this.#progress(fraction, message),
+      log: (text) => {
+        if (!this.#finished)
+          this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
+      },
+      get signal() {
+        return self.#getSignal();
+      },
+    };
   }
 
-  get secrets(): AttemptResources['secrets'] {
-    return this.#resources.secrets;
-  }
-
-  get signal(): AbortSignal {
+  #getSignal(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController();
-      if (this.#stopReason !== null) this.#controller.abort(this.#stoppedError(this.#stopReason));
+      if (this.#stopReason !== null) this.#abort(this.#stoppedError(this.#stopReason));
     }
     return this.#controller.signal;
   }
 
-  get progress(): HandlerContext['progress'] {
-    return (fraction, message) => {
-      if (this.#finished || this.#stopReason !== null) return;
-      const valid = typeof fraction === 'number' && Number.isFinite(fraction);
-      this.#hooks.progress(
-        valid ? Math.min(1, Math.max(0, fraction)) : null,
-        message === undefined || message === null
-          ? null
-          : String(message).slice(0, MAX_MESSAGE_CHARS),
-      );
-    };
-  }
-
-  get log(): HandlerContext['log'] {
-    return (text) => {
-      if (!this.#finished) this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
-    };
+  #progress(fraction: number | null, message: string | null = null): void {
+    if (this.#finished || this.#stopReason !== null) return;
+    const valid = typeof fraction === 'number' && Number.isFinite(fraction);
+    this.#hooks.progress(
+      valid ? Math.min(1, Math.max(0, fraction)) : null,
+      message === null ? null : String(message).slice(0, MAX_MESSAGE_CHARS),
+    );
   }
 
   stop(reason: StopReason, graceMs: number): void {
@@ -297,7 +304,10 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
   /** Abort listeners are handler code, so their errors are attributed to this attempt. */
   #abort(reason: StoppedError): void {
     const controller = this.#controller;
-    if (controller !== null) runAs(this, () => controller.abort(reason));
+    const onNoticed = (): void => {
+      this.#noticedStop = true;
+    };
+    if (controller !== null) runAs(this, () => abortAndWatch(controller, reason, onNoticed));
   }
 
   leftover(): Promise<void> | null {
@@ -312,8 +322,10 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
     this.#onSettled?.();
     if (this.#finished) return;
     this.#checkTimeout();
-    if (this.#stopReason !== null) this.#end(this.#stoppedOutcome());
-    else this.#end(valueToOutcome(value));
+    // A handler that has noticed its signal may have returned early.
+    const completed =
+      this.#stopReason === null || (this.#stopReason === 'shutdown' && !this.#noticedStop);
+    this.#end(completed ? valueToOutcome(value) : this.#stoppedOutcome());
   }
 
   #onThrow(error: unknown): void {
@@ -352,6 +364,10 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
   }
 }
 
+/** The handler has done its work, so it must not run again. */
+const invalidResult = (error: string): ExecutionOutcome =>
+  createOutcome('failed', { error, nonRetryable: true });
+
 function valueToOutcome(value: unknown): ExecutionOutcome {
   // PERF: these are JSON values already.
   if (value === undefined || value === null) return createOutcome('succeeded', {});
@@ -362,19 +378,19 @@ function valueToOutcome(value: unknown): ExecutionOutcome {
   try {
     text = JSON.stringify(value);
   } catch (error) {
-    return failure(`the handler's result cannot be written as JSON: ${safeString(error)}`);
+    return invalidResult(`the handler's result cannot be written as JSON: ${safeString(error)}`);
   }
   if (text === undefined)
-    return failure(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
+    return invalidResult(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
   const bytes = text.length > MAX_VALUE_BYTES ? text.length : Buffer.byteLength(text);
   if (bytes > MAX_VALUE_BYTES)
-    return failure(
+    return invalidResult(
       `the handler's result is ${bytes} bytes of JSON; at most ${MAX_VALUE_BYTES} are allowed: store it elsewhere and return where`,
     );
   // A copy, because the handler can still change its object.
   const copy = JSON.parse(text) as Json;
   if (nestsDeeper(copy, MAX_JSON_DEPTH))
-    return failure(
+    return invalidResult(
       `the handler's result nests deeper than ${MAX_JSON_DEPTH} levels: flatten it, or return it as a string`,
     );
   return createOutcome('succeeded', { value: copy }, bytes);

@@ -1,0 +1,87 @@
+import type {
+  AnySchema,
+  CheckedHandler,
+  Handler,
+  HandlerContext,
+  Handlers,
+  OutputOf,
+} from '../../../protocol/handlers.js';
+
+/** The handler's result. To the compiler, it also says what a middleware added to the context. */
+export interface MiddlewareResult<Added> {
+  readonly '~added'?: Added;
+}
+
+/**
+ * Wraps each attempt of a handler, including the check of its input. `next` runs the rest, with the
+ * fields of `added` in the context, and settles as the handler does. Return its result.
+ */
+export type Middleware<Added extends object = object, Context = HandlerContext> = (
+  input: unknown,
+  context: Context,
+  next: <Fields extends object = object>(added?: Fields) => Promise<MiddlewareResult<Fields>>,
+) => Promise<MiddlewareResult<Added>>;
+
+/** Middleware for a set of handlers. The first is the outermost. */
+export interface MiddlewareChain<Context> {
+  /** Returns a longer chain. This one is not changed. */
+  use<Added extends object>(
+    middleware: Middleware<Added, Context>,
+  ): MiddlewareChain<Context & Added>;
+  /** Like `defineHandlers`, for handlers that run inside this chain and get its context. */
+  defineHandlers<Schemas, H>(
+    handlers: H & { readonly [Name in keyof Schemas]: Definition<Schemas[Name], Context> },
+  ): { [Name in keyof H]: WithoutContext<H[Name]> };
+}
+
+type Definition<Schema, Context> =
+  | ((input: Parameters<Handler>[0], context: Context) => unknown)
+  | (Omit<CheckedHandler, 'input' | 'run'> & {
+      readonly input: Schema & AnySchema;
+      readonly run: (input: OutputOf<Schema>, context: Context) => unknown;
+    });
+
+/** The worker supplies only a HandlerContext. */
+type WithoutContext<Entry> = Entry extends (input: infer Input, context: never) => infer Result
+  ? (input: Input, context: HandlerContext) => Promise<Awaited<Result>>
+  : { [Key in keyof Entry]: Key extends 'run' ? WithoutContext<Entry[Key]> : Entry[Key] };
+
+/** Begins a chain: `withMiddleware(first).use(second).defineHandlers({ ... })`. */
+export function withMiddleware<Added extends object>(
+  middleware: Middleware<Added>,
+): MiddlewareChain<HandlerContext & Added> {
+  return createChain([middleware]);
+}
+
+/** Global, because the `quorate` command and a handler module each have a copy of this code. */
+const MIDDLEWARE = Symbol.for('quorate.middleware');
+
+/** The middleware that the worker must apply to a handler object, around the check of its input. */
+export const getMiddleware = (handler: object): readonly Middleware[] =>
+  Reflect.get(handler, MIDDLEWARE) ?? [];
+
+function createChain<Context>(chain: readonly Middleware[]): MiddlewareChain<Context> {
+  const wrap = (handler: Handlers[string]) =>
+    typeof handler === 'function'
+      ? applyMiddleware(chain, handler)
+      : { ...handler, [MIDDLEWARE]: [...chain, ...getMiddleware(handler)] };
+  return {
+    use: (middleware) => createChain([...chain, middleware as never]),
+    defineHandlers: (handlers) =>
+      Object.fromEntries(
+        Object.entries(handlers).map(([name, handler]) => [name, wrap(handler as never)]),
+      ) as never,
+  };
+}
+
+export const applyMiddleware = (chain: readonly Middleware[], handler: Handler): Handler =>
+  chain.reduceRight<Handler>(
+    (inner, middleware) => (input, context) =>
+      middleware(
+        input,
+        context,
+        async (added) =>
+          inner(input, added === undefined ? context : { ...context, ...added }) as never,
+      ),
+    handler,
+  );

@@ -1,0 +1,84 @@
+import { once } from 'node:events';
+import {
+  closeSync,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  unlinkSync,
+} from 'node:fs';
+import { connect, createServer } from 'node:net';
+import { basename, dirname, join, resolve } from 'node:path';
+import { randomString, systemRandom } from '../random.js';
+
+/** Exclusive use of a folder until `release` or the end of the process. */
+export interface FolderLock {
+  release(): Promise<void>;
+}
+
+/**
+ * Locks a folder without a native addon. It is locked while it contains a listening socket, which
+ * the kernel closes with its process. A contender removes dead sockets, and renames a folder with
+ * its own socket to `path`. That is atomic, and fails unless `path` is empty.
+ *
+ * Resolves to null if the folder is locked, also by this process. Rejects if it cannot be used.
+ */
+export async function lockFolder(path: string): Promise<FolderLock | null> {
+  mkdirSync(path, { recursive: true });
+  const name = randomString(systemRandom, 12);
+  const parent = openShortPath(dirname(path), name);
+  const lock = join(parent.path, basename(path));
+  const own = `${lock}.${name}`;
+  const server = createServer((socket) => socket.destroy()).unref();
+  const release = async (): Promise<void> => {
+    server.close();
+    rmSync(join(path, name), { force: true });
+  };
+  try {
+    for (const entry of readdirSync(lock)) {
+      if (await isListening(join(lock, entry))) return null;
+      rmSync(join(lock, entry), { force: true });
+    }
+    mkdirSync(own);
+    // Without `exclusive`, the primary process of node:cluster would own the socket.
+    await once(server.listen({ path: join(own, name), exclusive: true }), 'listening');
+    renameSync(own, lock);
+    return { release };
+  } catch (error) {
+    await release();
+    rmSync(own, { recursive: true, force: true });
+    if (hasCode(error, 'ENOTEMPTY', 'EEXIST')) return null;
+    throw error;
+  } finally {
+    parent.close();
+  }
+}
+
+async function isListening(path: string): Promise<boolean> {
+  const socket = connect(path);
+  try {
+    await once(socket, 'connect');
+    return true;
+  } catch (error) {
+    return !hasCode(error, 'ECONNREFUSED', 'ENOENT', 'ENOTSOCK');
+  } finally {
+    socket.destroy();
+  }
+}
+
+const hasCode = (error: unknown, ...codes: string[]): boolean =>
+  codes.includes((error as NodeJS.ErrnoException).code ?? '');
+
+/** Another path to the folder, because the path of a socket has at most 103 bytes (unix(7)). */
+function openShortPath(folder: string, name: string): { readonly path: string; close(): void } {
+  const descriptor = openSync(folder, 'r');
+  const path = `/proc/self/fd/${descriptor}`;
+  if (existsSync(`${path}/.`)) return { path, close: () => closeSync(descriptor) };
+  closeSync(descriptor);
+  const link = `/tmp/quorate-${name}`;
+  symlinkSync(resolve(folder), link);
+  return { path: link, close: () => unlinkSync(link) };
+}

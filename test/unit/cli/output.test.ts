@@ -456,7 +456,9 @@ t.test('the example handlers of quorate dev work', async (t) => {
     log: () => {},
     devices: {},
     secrets: {},
- handler: 'h', headers: {}, maxAttempts: 3,
+    handler: 'h',
+    headers: {},
+    maxAttempts: 3,
   };
   t.strictSame(await handlers.echo([1, 2]), [1, 2]);
   t.match(await handlers.sha256({ path: new URL(import.meta.url).pathname }, context), {

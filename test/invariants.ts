@@ -1,5 +1,5 @@
 import { scopedKey } from '../src/cluster/state/unique-keys.js';
-import { placeableTasks } from '../src/cluster/state/walk.js';
+import { ungroupedTasks } from '../src/cluster/state/walk.js';
 import {
   TASKS_PER_UNFINISHED_PACK,
   FINISHED,
@@ -12,6 +12,7 @@ import { headBytes, type PackSummary } from '../src/cluster/state/pack-header.js
 import { nextDeadline } from '../src/cluster/state/deadlines.js';
 import { idHash } from '../src/cluster/state/id-hash.js';
 import { invariant } from '../src/model/invariant.js';
+import { checkNamedQueues } from './queue-invariants.js';
 import { indexedPairs } from '../src/cluster/state/labels.js';
 import { dueAt, sameKind } from '../src/cluster/state/queue.js';
 import { encodeUnfinishedPack, decodePack } from '../src/cluster/codec/records.js';
@@ -36,6 +37,7 @@ export function checkInvariants(state: ClusterState): void {
   checkTasks(state);
   checkNodes(state);
   checkQueues(state);
+  checkNamedQueues(state);
   checkPacks(state);
   checkDeadlines(state);
   checkUniques(state);
@@ -579,6 +581,9 @@ function checkRequirement(schedulingClass: SchedulingClass): number {
       seen++;
     });
   });
+  checkWalk(schedulingClass, seen);
+  for (const { lanes } of schedulingClass.queueEntry.groups.values())
+    seen += lanes.get(schedulingClass)?.due.items.length ?? 0;
   invariant(
     seen === schedulingClass.placeable,
     'a scheduling class counts its placeable tasks',
@@ -586,15 +591,14 @@ function checkRequirement(schedulingClass: SchedulingClass): number {
     seen,
     schedulingClass.placeable,
   );
-  checkWalk(schedulingClass);
   return seen;
 }
 
-/** placeableTasks must give each placeable task once, in order. */
-function checkWalk(schedulingClass: SchedulingClass): void {
+/** ungroupedTasks must give each placeable task once, in order. */
+function checkWalk(schedulingClass: SchedulingClass, expected: number): void {
   let steps = 0;
   let before: Task | null = null;
-  for (const task of placeableTasks(schedulingClass)) {
+  for (const task of ungroupedTasks(schedulingClass)) {
     const inOrder =
       before === null ||
       task.spec.priority < before.spec.priority ||
@@ -604,11 +608,11 @@ function checkWalk(schedulingClass: SchedulingClass): void {
     steps++;
   }
   invariant(
-    steps === schedulingClass.placeable,
+    steps === expected,
     'the walk meets every placeable task',
     schedulingClass.key,
     steps,
-    schedulingClass.placeable,
+    expected,
   );
 }
 

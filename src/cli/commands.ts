@@ -83,7 +83,7 @@ export const COMMANDS: readonly CommandEntry[] = [
   },
   {
     name: 'pause',
-    summary: 'stop starting tasks, of one handler or all',
+    summary: 'stop starting tasks, of one queue or all',
     load: () => import('./commands/tasks/pause.js'),
   },
   {

@@ -314,21 +314,21 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#request('finishUpgrade', { params: {}, query: {}, body: null });
   }
 
-  /** Stops starting this handler's tasks, or all. Running ones continue. Returns all pauses. */
-  pause(handler?: Name): Promise<PausesResponse> {
+  /** Stops starting this queue's tasks, or all. Running ones continue. Returns all pauses. */
+  pause(queue?: string): Promise<PausesResponse> {
     return this.#request('pause', {
       params: {},
       query: {},
-      body: handler === undefined ? {} : { handler },
+      body: queue === undefined ? {} : { queue },
     });
   }
 
-  /** Starts tasks again. A handler that was paused by name must be resumed by name. */
-  resume(handler?: Name): Promise<PausesResponse> {
+  /** Starts tasks again. A queue that was paused by name must be resumed by name. */
+  resume(queue?: string): Promise<PausesResponse> {
     return this.#request('resume', {
       params: {},
       query: {},
-      body: handler === undefined ? {} : { handler },
+      body: queue === undefined ? {} : { queue },
     });
   }
 

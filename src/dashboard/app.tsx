@@ -18,7 +18,7 @@ const POLL_MS = 2000;
 const MAX_EVENTS = 30;
 /** The event types that are listed. Ordinary task events can come by the thousand per second. */
 const EVENT_TYPES =
-  'task.failed,node.ready,node.draining,node.lost,node.removed,handler,cluster.paused,cluster.active,schedule.active,schedule.paused,schedule.removed,manager,timeline';
+  'task.failed,node.ready,node.draining,node.lost,node.removed,queue,cluster.paused,cluster.active,schedule.active,schedule.paused,schedule.removed,manager,timeline';
 /** Errors that another token can fix. */
 const AUTH_ERRORS: ReadonlySet<string> = new Set([
   'tokenMissing',

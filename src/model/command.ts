@@ -2,6 +2,7 @@ import type { CertificateAuthority, Login, Token, WorkerCredential } from './acc
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type { ClusterTime } from './time.js';
 import type { AttemptResult, NodeSpec, Progress, TaskSpec, TaskState } from './model.js';
+import type { QueuePatch } from './queue.js';
 import type { ScheduledRun, ScheduleSpec } from './schedule.js';
 import type { ClusterVersion } from './versions.js';
 import type { ClusterSettings } from './settings.js';
@@ -23,8 +24,16 @@ type CommandBody =
   | { readonly type: 'cancel'; readonly taskId: TaskId; readonly reason: string }
   /** Retries a task that failed or was cancelled, or ends the backoff of a pending one. */
   | { readonly type: 'retry'; readonly taskId: TaskId }
-  /** Stops or allows new starts of this handler; null means all tasks. Running tasks continue. */
-  | { readonly type: 'pause' | 'resume'; readonly handler: string | null }
+  /** Stops or allows new starts of this queue; null means all tasks. Running tasks continue. */
+  | { readonly type: 'pause' | 'resume'; readonly queue: string | null }
+  /** Patches the queue's current settings if `merge` is set, else the default settings. */
+  | {
+      readonly type: 'upsertQueue';
+      readonly name: string;
+      readonly settings: QueuePatch;
+      readonly merge: boolean;
+    }
+  | { readonly type: 'resetQueue'; readonly name: string }
   | (Readonly<NodeSpec> & {
       readonly type: 'registerNode';
       readonly nodeId: NodeId;
@@ -186,6 +195,8 @@ export type Outcome =
   | { readonly code: 'taskNotFound'; readonly taskId: TaskId }
   | { readonly code: 'taskFinished'; readonly taskId: TaskId; readonly state: TaskState }
   | { readonly code: 'tooManyPauses' }
+  | { readonly code: 'tooManyQueues'; readonly queue: string }
+  | { readonly code: 'queueFull'; readonly queue: string; readonly maxPending: number }
   /** A `handlersOnly` command targets a task or schedule that runs a program or container. */
   | { readonly code: 'permissionDenied'; readonly kind: 'task' | 'schedule'; readonly id: string }
   /** The state would exceed its limit (state/usage.ts). */

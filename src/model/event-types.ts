@@ -7,7 +7,7 @@ import type { TaskState } from './model.js';
 const STATES = {
   task: [...(Object.keys(TASK_STATE_CODES) as TaskState[]), 'changed'],
   node: ['ready', 'draining', 'lost', 'changed', 'removed'],
-  handler: ['active', 'paused'],
+  queue: ['active', 'paused', 'changed'],
   cluster: ['active', 'paused', 'changed'],
   schedule: ['active', 'paused', 'changed', 'removed'],
   token: [...ROLES, 'changed', 'removed'],
@@ -51,6 +51,8 @@ const ACTIONS: Readonly<Record<EventAction, true>> = {
   retry: true,
   pause: true,
   resume: true,
+  upsertQueue: true,
+  resetQueue: true,
   registerNode: true,
   report: true,
   assign: true,

@@ -122,7 +122,7 @@ export const RUN_OPTIONS = {
   logRetention: 0,
 };
 
-/** Options that decide which nodes can run a task. Tasks that agree in them share a queue. */
+/** Options that decide which nodes can run a task. They are part of its scheduling class. */
 export const PLACEMENT_OPTIONS = {
   resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 } as Resources,
   /** All must hold. */
@@ -155,7 +155,11 @@ export const omitTimeOptions = <Options extends object>(options: Options) =>
 
 /** Options of a task. They never change after the submit. */
 export const TASK_OPTIONS = {
-  /** -1000 .. 1000, higher first. Equal priorities run in order of submission. */
+  /** Empty for the default queue. Read it with `queueOf` (queue.ts). */
+  queue: '',
+  /** The tenant, customer or key for turns and limits within the queue; empty for none. */
+  group: '',
+  /** -1000 .. 1000, higher first. scheduler/order.ts orders equal priorities. */
   priority: 0,
   ...PLACEMENT_OPTIONS,
   /**

@@ -119,7 +119,7 @@ const TITLE: Record<ErrorCode, string> = {
   taskConflict: 'The task id is taken by a different task',
   taskFinished: 'The task is already finished',
   uniqueConflict: 'Another task has the unique key',
-  tooManyPauses: 'Too many handlers are paused',
+  tooManyPauses: 'Too many queues are paused',
   deadlineExceeded: 'The deadline of the task is over',
   nodeNotFound: 'There is no such node',
   nodeConflict: 'Another worker serves this node',

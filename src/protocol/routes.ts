@@ -92,14 +92,14 @@ export const routes = {
     path: '/v1/pause',
     where: 'leader',
     role: 'operate',
-    summary: 'Stop starting tasks of a handler, or all tasks. Running tasks continue',
+    summary: 'Stop starting tasks of a queue, or all tasks. Running tasks continue',
   },
   resume: {
     method: 'POST',
     path: '/v1/resume',
     where: 'leader',
     role: 'operate',
-    summary: 'Start tasks again. A handler that was paused by name must be resumed by name',
+    summary: 'Start tasks again. A queue that was paused by name must be resumed by name',
   },
   listSchedules: {
     method: 'GET',

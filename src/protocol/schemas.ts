@@ -167,6 +167,15 @@ const OnConflict = Type.Enum(['reject', 'ignore', 'replace'], {
 
 /** The schemas of the options of a task (TASK_OPTIONS in model/model.ts). */
 const OptionSchemas = {
+  queue: Type.String({
+    pattern: ID_PATTERN,
+    maxLength: 128,
+    description: 'Default: the name of the handler, or `default` for programs and containers',
+  }),
+  group: Type.String({
+    maxLength: 128,
+    description: 'A tenant or key. The groups of a queue take turns, and can have limits',
+  }),
   priority: Type.Integer({ minimum: -1000, maximum: 1000, description: 'Higher first' }),
   resources: Type.Partial(ResourcesSchema, closed),
   constraints: Type.Array(ConstraintSchema, {
@@ -424,11 +433,11 @@ export const LeaderResponseSchema = Type.Object({
 });
 export type LeaderResponse = Static<typeof LeaderResponseSchema>;
 
-/** Without `handler` it applies to all tasks. */
-export const PauseBodySchema = Type.Object({ handler: Type.Optional(Id) }, closed);
-/** An entry with `handler` null means that all tasks are paused. */
+/** Without `queue` it applies to all tasks. */
+export const PauseBodySchema = Type.Object({ queue: Type.Optional(Id) }, closed);
+/** An entry with `queue` null means that all tasks are paused. */
 const PausesSchema = Type.Array(
-  Type.Object({ handler: Nullable(Type.String()), pausedAt: Type.Number() }),
+  Type.Object({ queue: Nullable(Type.String()), pausedAt: Type.Number() }),
 );
 export const PurgeBodySchema = Type.Object(
   { olderThan: Duration('olderThan', 'The minimum time since the tasks finished') },

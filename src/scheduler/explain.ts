@@ -6,6 +6,7 @@ import { ALL_TASKS, isPaused } from '../cluster/state/paused.js';
 import { dueAt } from '../cluster/state/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import { NO_DEVICES, type Task } from '../model/model.js';
+import { queueOf } from '../model/queue.js';
 import type { Requirements } from '../cluster/state/entries.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import type { NodeId } from '../model/ids.js';
@@ -177,12 +178,10 @@ function pendingSummary(
     sentences.push(
       `It waits until task ${state.uniqueKeys.getBlocker(task)} has ended, which has its unique key.`,
     );
-  const since =
-    state.paused.get(ALL_TASKS) ??
-    (task.spec.run.type === 'handler' ? state.paused.get(task.spec.run.name) : undefined);
+  const since = state.paused.get(ALL_TASKS) ?? state.paused.get(queueOf(task.spec));
   if (since !== undefined)
     sentences.push(
-      `${state.paused.has(ALL_TASKS) ? 'The whole cluster' : 'Its handler'} is paused since ${time(since)}: nothing is started.`,
+      `${state.paused.has(ALL_TASKS) ? 'The whole cluster' : 'Its queue'} is paused since ${time(since)}: nothing is started.`,
     );
   const next = nextDeadline(task);
   if (next !== null)
@@ -234,7 +233,10 @@ function startEstimate(
   verdicts: readonly Verdict[],
   { runs, nowMs }: ExplainContext,
 ): Explanation['start'] {
-  if ((queued !== 'listed' && queued !== 'requeued') || isPaused(state.paused, schedulingClass.run))
+  if (
+    (queued !== 'listed' && queued !== 'requeued') ||
+    isPaused(state.paused, schedulingClass.queue)
+  )
     return null;
   if (!verdicts.some((verdict) => fitting(verdict) || onlyBusy(verdict))) return null;
   if (verdicts.some(fitting)) return { text: 'in a moment', fromMs: 0, toMs: 0 };
@@ -284,8 +286,9 @@ function advice(
   if (position.queued === 'delayed') help.push(`Wait until ${time(dueAt(task))}.`);
   const { run } = task.spec;
   if (paused.has(ALL_TASKS)) help.push('Let tasks start again: quorate resume.');
-  if (run.type === 'handler' && paused.has(run.name))
-    help.push(`Let tasks of ${run.name} start again: quorate resume --handler ${run.name}.`);
+  const queue = queueOf(task.spec);
+  if (paused.has(queue))
+    help.push(`Let tasks of ${queue} start again: quorate resume --queue ${queue}.`);
   if (run.type === 'handler' && verdicts.length > 0 && verdicts.every(has('handlerMissing'))) {
     help.push(`Start a worker that has the handler ${run.name}.`);
     return help;

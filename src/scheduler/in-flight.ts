@@ -2,6 +2,7 @@ import type { Command } from '../model/command.js';
 import type { Requirements, NodeEntry, NodeLoad } from '../cluster/state/entries.js';
 import { addUsage, createLoad, isIdle } from '../cluster/state/fit.js';
 import { TransientMap } from '../cluster/state/transient-map.js';
+import { QueueChanges } from './queue-changes.js';
 import type { TaskSpec } from '../model/model.js';
 import type { TaskId } from '../model/ids.js';
 import type { ClusterState } from '../cluster/state/state.js';
@@ -14,6 +15,7 @@ const NO_TASKS: ReadonlyMap<TaskId, TaskSpec> = new Map();
 /** What one batch will change for placement when it is applied. */
 interface BatchEffect {
   readonly commands: readonly Command[];
+  readonly queues: QueueChanges;
   /** The queuedSeqs of tasks that it assigns. */
   readonly tasks: number[];
   /** Resources that it takes from a node, or frees with -1. */
@@ -45,9 +47,14 @@ export class InFlight {
     return this.#used.get(node) ?? null;
   }
 
+  /** What each batch changes for queues and groups, oldest first. */
+  queueChanges(): QueueChanges[] {
+    return this.#effects.map(({ queues }) => queues);
+  }
+
   /** Called when a batch of these commands is proposed. Returns whether it frees resources. */
   add(state: ClusterState, commands: readonly Command[]): boolean {
-    const effect: BatchEffect = { commands, tasks: [], uses: [] };
+    const effect: BatchEffect = { commands, queues: new QueueChanges(), tasks: [], uses: [] };
     let freesCapacity = false;
     for (const command of commands) {
       if (command.type === 'assign') this.#assign(state, effect, command.pairs);
@@ -93,6 +100,7 @@ export class InFlight {
         this.#tasks.add(task.queuedSeq);
         effect.tasks.push(task.queuedSeq);
       }
+      effect.queues.start(requirements);
       this.#use(node, requirements, 1);
       effect.uses.push({ node, requirements, sign: 1 });
     }
@@ -108,6 +116,7 @@ export class InFlight {
       if (task === undefined || task.epoch !== epoch) continue;
       this.#use(node, task.schedulingClass, -1);
       effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
+      effect.queues.end(task.spec, end === 'succeeded');
       freesCapacity = true;
     }
     return freesCapacity;

@@ -1,17 +1,15 @@
 import type { Requirements } from '../cluster/state/entries.js';
-import { Heap } from '../cluster/state/heap.js';
 import type { NodeId, TaskId } from '../model/ids.js';
-import { placeableTasks } from '../cluster/state/walk.js';
 import type { TaskSpec } from '../model/model.js';
 import { findQuarantinedTask, isSuitable } from '../cluster/state/fit.js';
-import { ALL_TASKS, isPaused } from '../cluster/state/paused.js';
+import { ALL_TASKS } from '../cluster/state/paused.js';
 import type { ClusterTime } from '../model/time.js';
 import { anyPlaceable } from '../cluster/state/queue.js';
+import { TaskOrder } from './order.js';
 import { smallestCandidates } from '../cluster/state/labels.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import { InFlight } from './in-flight.js';
 import { planQuarantined } from './quarantine.js';
-import { groupByRequirements, inOrder, type WaitingTask } from './new-tasks.js';
 import {
   fits,
   fitsRequirements,
@@ -35,7 +33,7 @@ export interface Placement {
 export const hasPlaceable = (state: ClusterState): boolean => anyPlaceable(state.queues);
 
 /**
- * Chooses nodes for up to maxPairs tasks, by priority and then by age. Each task gets the node with
+ * Chooses nodes for up to maxPairs tasks, in the order of order.ts. Each task gets the node with
  * the most free resources, so that load spreads. Tasks that must run alone come first
  * (quarantine.ts). A task that fits nowhere does not delay tasks with other requirements. The state
  * is not changed.
@@ -77,37 +75,28 @@ export function plan(
     isExcluded,
   );
   if (cluster.list.length === 0) return pairs;
-  const queues = new Heap<PlanQueue>(goesFirst);
-  const open = (requirements: Requirements, tasks: () => Iterator<WaitingTask, void>): void => {
-    if (!fits(cluster.max, requirements.resources) || isPaused(state.paused, requirements.run))
-      return;
-    const iterator = tasks();
-    const task = nextTask(iterator, inFlight);
-    if (task !== null)
-      queues.push({ requirements, iterator, task, placed: 0, candidates: null, heap: null });
-  };
+  const order = new TaskOrder(state, inFlight, nowMs);
   for (const schedulingClass of active)
-    open(schedulingClass, () => placeableTasks(schedulingClass));
-  for (const group of groupByRequirements(state, newTasks))
-    open(group.requirements, () => inOrder(state, group));
-  for (
-    let queue = queues.first;
-    queue !== undefined && pairs.length < maxPairs;
-    queue = queues.first
-  ) {
+    if (fits(cluster.max, schedulingClass.resources)) order.add(schedulingClass);
+  order.addNew(newTasks);
+  const queues = new Map<Requirements, PlanQueue>();
+  for (let next = order.peek(); next !== null && pairs.length < maxPairs; next = order.peek()) {
+    const { task, requirements } = next;
+    const queue = queues.get(requirements) ?? {
+      requirements,
+      placed: 0,
+      candidates: null,
+      heap: null,
+    };
+    queues.set(requirements, queue);
     const free = selectNode(state, queue, cluster);
     if (free === null) {
-      queues.remove();
+      order.skipClass();
       continue;
     }
-    pairs.push({ taskId: queue.task.spec.id, nodeId: free.node.id });
-    allocate(free, queue.requirements);
-    const next = nextTask(queue.iterator, inFlight);
-    if (next === null) queues.remove();
-    else {
-      queue.task = next;
-      queues.firstChanged();
-    }
+    pairs.push({ taskId: task.spec.id, nodeId: free.node.id });
+    allocate(free, requirements);
+    order.take();
   }
   return pairs;
 }
@@ -115,30 +104,11 @@ export function plan(
 /** Tasks with the same requirements, during one plan. */
 interface PlanQueue {
   readonly requirements: Requirements;
-  readonly iterator: Iterator<WaitingTask, void>;
-  /** The next task to place. */
-  task: WaitingTask;
   placed: number;
   /** Computed when the first task is placed. */
   candidates: readonly NodeCapacity[] | null;
   /** Created after MAX_SCANS tasks. */
   heap: CapacityHeap | null;
-}
-
-function goesFirst({ task: a }: PlanQueue, { task: b }: PlanQueue): boolean {
-  return (
-    a.spec.priority > b.spec.priority ||
-    (a.spec.priority === b.spec.priority && a.queuedSeq < b.queuedSeq)
-  );
-}
-
-/** The next task that no batch in flight assigns, or null. */
-function nextTask(iterator: Iterator<WaitingTask, void>, inFlight: InFlight): WaitingTask | null {
-  for (;;) {
-    const { value } = iterator.next();
-    if (!value) return null;
-    if (!inFlight.assigns(value.queuedSeq)) return value;
-  }
 }
 
 /** PERF: a queue's first tasks scan all nodes without allocating. A heap pays off only for more. */

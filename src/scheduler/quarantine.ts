@@ -1,6 +1,6 @@
 import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
 import { findQuarantinedTask, canPlace } from '../cluster/state/fit.js';
-import { isPaused } from '../cluster/state/paused.js';
+import { findHold } from '../cluster/state/holds.js';
 import { byAge } from '../cluster/state/walk.js';
 import type { ClusterTime } from '../model/time.js';
 import type { NodeId } from '../model/ids.js';
@@ -42,7 +42,7 @@ export function planQuarantined(
     if (
       inFlight.assigns(task.queuedSeq) ||
       unavailable.has(schedulingClass) ||
-      isPaused(state.paused, schedulingClass.run)
+      findHold(state, task, nowMs) !== null
     )
       continue;
     const node = fewestTasks(free, (candidate) => canPlace(candidate, schedulingClass));

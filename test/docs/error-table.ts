@@ -104,7 +104,7 @@ export const ERRORS: Record<CliCode, Entry> = {
     'Another task has the unique key',
     'Wait until it has finished, or choose another `onConflict`: [tasks.md](tasks.md#unique-keys)',
   ],
-  tooManyPauses: ['api', 'A thousand handlers are paused', 'Resume some, or pause everything'],
+  tooManyPauses: ['api', 'A thousand queues are paused', 'Resume some, or pause everything'],
   deadlineExceeded: [
     'api',
     'The task cannot meet its deadline, and was not accepted',

@@ -525,9 +525,9 @@ t.test('the CLI commands', async (t) => {
   });
 
   await t.test('pause and resume', async (t) => {
-    t.match(await cluster.cli('pause', '--handler', 'digest'), {
+    t.match(await cluster.cli('pause', '--queue', 'digest'), {
       code: 0,
-      stdout: /^handler digest is paused since /,
+      stdout: /^queue digest is paused since /,
     });
     await cluster.cli(
       'submit',
@@ -540,11 +540,11 @@ t.test('the CLI commands', async (t) => {
     );
     t.match(
       (await cluster.cli('explain', 'patient')).stdout,
-      /is paused since[\s\S]*quorate resume --handler digest/,
+      /is paused since[\s\S]*quorate resume --queue digest/,
     );
     t.match(await cluster.cli('run', '--quiet', '--', 'true'), { code: 0 }, 'others run');
     t.match((await cluster.cli('tasks', 'patient')).stdout, /state +pending/);
-    t.match(await cluster.cli('resume', '--handler', 'digest'), {
+    t.match(await cluster.cli('resume', '--queue', 'digest'), {
       code: 0,
       stdout: 'nothing is paused\n',
     });

@@ -26,31 +26,14 @@ export const ASKED: readonly Mutant[] = [
     'startedAt !== null',
     unit('a task that started in time is retried'),
   ),
-  {
-    id: 'paused-and-started',
-    why: 'tasks are placed as if nothing was paused',
-    edits: [
-      {
-        file: 'src/scheduler/plan.ts',
-        find: ' || isPaused(state.paused, requirements.run))\n      return;',
-        replace: ') return;',
-      },
-      {
-        file: 'src/scheduler/plan.ts',
-        find: ` ||
-    state.paused.has(ALL_TASKS)
-  )
-    return [];`,
-        replace: ') return [];',
-      },
-      {
-        file: 'src/cluster/commands/tasks.ts',
-        find: ' &&\n      !isPaused(state.paused, task.schedulingClass.run);',
-        replace: ';',
-      },
-    ],
-    checkers: [sim('workers', 20, 'pauses')],
-  },
+  mutant(
+    'paused-and-started',
+    'tasks are placed as if no queue was paused',
+    'src/cluster/state/paused.ts',
+    ' || paused.has(queue)',
+    '',
+    sim('workers', 20, 'pauses'),
+  ),
   mutant(
     'key-free-too-early',
     'a unique key with a hold time is freed as soon as its task finishes',

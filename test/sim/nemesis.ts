@@ -456,10 +456,10 @@ export class Nemesis {
   #pause(): void {
     const { clients, plan } = this.#world;
     const { client } = this.#pauses.pick(clients);
-    const handler = this.#pauses.chance(0.7) ? 'work' : undefined;
-    this.#follow(`pause of ${handler ?? 'everything'}`, client.pause(handler));
+    const queue = this.#pauses.chance(0.7) ? 'work' : undefined;
+    this.#follow(`pause of ${queue ?? 'everything'}`, client.pause(queue));
     this.#later(this.#pauses.between(200, 6000) / plan.haste, () =>
-      this.#follow(`resume of ${handler ?? 'everything'}`, client.resume(handler)),
+      this.#follow(`resume of ${queue ?? 'everything'}`, client.resume(queue)),
     );
   }
 

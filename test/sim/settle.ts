@@ -188,12 +188,8 @@ async function undrainAndResume(world: World, healthy: number): Promise<void> {
   await world.scheduler.sleep(Math.max(0, healthy + STRAGGLER_MS - world.scheduler.nowMs));
   for (const node of [...world.oracle.state.nodes.values()])
     if (node.draining) await operate(world, (client) => client.undrain(node.id), ['nodeNotFound']);
-  for (const handler of [...world.oracle.state.paused.keys()])
-    await operate(
-      world,
-      (client) => client.resume(handler === ALL_TASKS ? undefined : handler),
-      [],
-    );
+  for (const queue of [...world.oracle.state.paused.keys()])
+    await operate(world, (client) => client.resume(queue === ALL_TASKS ? undefined : queue), []);
   if (world.oracle.state.paused.size > 0) fail('liveness', 'tasks are still paused after a resume');
   // Cancel tasks that were submitted with a date just before the clock was corrected by a year.
   const { nowMs } = world.oracle.state;

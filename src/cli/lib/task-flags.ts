@@ -28,6 +28,16 @@ interface OptionFlag {
 
 /** The flags of the simple options of a task (TASK_OPTIONS in model/model.ts). */
 const OPTION_FLAGS = {
+  queue: {
+    flag: '--queue <name>',
+    description: 'its queue (default: the name of the handler, or "default")',
+    parse: parseId,
+  },
+  group: {
+    flag: '--group <name>',
+    description: 'a tenant or key; the groups of a queue take turns, and can have limits',
+    parse: (text) => text,
+  },
   priority: {
     flag: '--priority <n>',
     description: '-1000 to 1000, higher first (default: 0)',

@@ -75,6 +75,8 @@ const OBJECT_COMMANDS: ReadonlySet<unknown> = new Set<
   'retry',
   'pause',
   'resume',
+  'upsertQueue',
+  'resetQueue',
   'registerNode',
   'setDraining',
   'loseNode',

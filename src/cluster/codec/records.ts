@@ -11,6 +11,7 @@ import type { EventPosition } from '../../model/event.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Schedule } from '../../model/schedule.js';
+import type { GroupRecord, QueueRecord } from '../../model/queue.js';
 import { pickFields, sameFields } from './fields.js';
 import {
   TASKS_PER_UNFINISHED_PACK,
@@ -36,11 +37,15 @@ const formatSeq = (seq: number): string => seq.toString(16).padStart(16, '0');
 export const META_KEY = 'm';
 /** Tokens and CAs. Missing in a cluster without tokens. */
 export const ACCESS_KEY = 'a';
-/** Paused handlers. Missing while nothing is paused. */
+/** Paused queues. Missing while nothing is paused. */
 export const PAUSED_KEY = 'p';
 /** The key of a unique key that stays taken after its task has finished. */
 export const retainedKeyKey = (queuedSeq: number): string => `u/${formatSeq(queuedSeq)}`;
 export const scheduleKey = (id: ScheduleId): string => `s/${id}`;
+export const queueKey = (name: string): string => `q/${name}`;
+/** A group may be any text, so it is encoded. */
+export const groupKey = (queue: string, group: string): string =>
+  `qg/${queue}/${Buffer.from(group, 'utf16le').toString('base64url')}`;
 export const nodeKey = (id: NodeId): string => `n/${id}`;
 export const nodeOwnerKey = (id: NodeId): string => `o/${id}`;
 /** The first queuedSeq of a task's group, which is one pack, plus one for each large task. */
@@ -266,7 +271,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
 export const decodeMeta = (value: Uint8Array): Meta =>
   parseVersioned(value, RECORD_VERSION, 'meta record') as Meta;
 
-/** The value of `p`: names of paused handlers, and since when. */
+/** The value of `p`: names of paused queues, and since when. */
 export const encodePaused = (paused: ReadonlyMap<string, number>): Uint8Array =>
   encodeRecord([...paused]);
 export const decodePaused = (value: Uint8Array): [string, number][] =>
@@ -291,6 +296,16 @@ export const encodeRetainedKey = ({
   } satisfies RetainedKey);
 export const decodeRetainedKey = (value: Uint8Array): RetainedKey =>
   parseVersioned(value, RECORD_VERSION, 'record of a unique key') as RetainedKey;
+
+/** The value of `q/`. */
+export const encodeQueue = (queue: QueueRecord): Uint8Array => encodeRecord(queue);
+export const decodeQueue = (value: Uint8Array): QueueRecord =>
+  parseVersioned(value, RECORD_VERSION, 'record of a queue') as QueueRecord;
+
+/** The value of `qg/`. */
+export const encodeGroup = (group: GroupRecord): Uint8Array => encodeRecord(group);
+export const decodeGroup = (value: Uint8Array): GroupRecord =>
+  parseVersioned(value, RECORD_VERSION, 'record of a group') as GroupRecord;
 
 /** The value of `s/`. */
 export const encodeSchedule = (schedule: Schedule): Uint8Array => encodeRecord(schedule);

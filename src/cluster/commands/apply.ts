@@ -16,6 +16,8 @@ import { issueCertificate } from './node-owners.js';
 import { loseNode, registerNode, removeNode, setDraining } from './nodes.js';
 import { anyPlaceable, releaseDue } from '../state/queue.js';
 import { report } from './reports.js';
+import { resetQueue, upsertQueue } from './queues.js';
+import { settleQueues } from '../state/queue-table.js';
 import {
   pauseSchedule,
   upsertSchedule,
@@ -61,6 +63,7 @@ export function applyBatch(
     if ('revision' in outcome) recorder.endCommand(command);
     outcomes.push(outcome);
   }
+  if (settleQueues(state.queues, state.nowMs)) context.placeable = true;
   if (context.placeable && anyPlaceable(state.queues)) context.events.push({ type: 'placeable' });
   return { outcomes, events: context.events };
 }
@@ -81,7 +84,11 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
       return retryTask(context, command.taskId);
     case 'pause':
     case 'resume':
-      return pause(context, command.handler, command.type === 'pause');
+      return pause(context, command.queue, command.type === 'pause');
+    case 'upsertQueue':
+      return upsertQueue(context, command);
+    case 'resetQueue':
+      return resetQueue(context, command.name);
     case 'registerNode':
       return registerNode(context, command);
     case 'report':

@@ -1,19 +1,22 @@
 import { ALL_TASKS } from '../state/paused.js';
 import type { ApplyContext } from '../state/state.js';
+import { markQueue } from '../state/queue-table.js';
 import type { Outcome } from '../../model/command.js';
 
 /** Limited, because one record holds all pauses. */
 export const MAX_PAUSES = 1000;
 
-/** Pauses or resumes a handler, or with null all tasks. A repeat keeps the first time. */
-export function pause(
-  context: ApplyContext,
-  handler: string | null,
-  shouldPause: boolean,
-): Outcome {
+/** Pauses or resumes a queue, or with null all tasks. A repeat keeps the first time. */
+export function pause(context: ApplyContext, queue: string | null, shouldPause: boolean): Outcome {
   const { state, index } = context;
   const { paused } = state;
-  const name = handler ?? ALL_TASKS;
+  const name = queue ?? ALL_TASKS;
+  const entry = state.queues.byName.get(name);
+  // A resume also ends the hold of a handler that postponed the queue.
+  if (!shouldPause && entry !== undefined && entry.heldUntil !== 0) {
+    entry.heldUntil = 0;
+    markQueue(state.queues, entry);
+  }
   if (paused.has(name) === shouldPause) return { code: 'ok', revision: index };
   if (shouldPause && paused.size >= MAX_PAUSES) return { code: 'tooManyPauses' };
   if (shouldPause) paused.set(name, state.nowMs);
@@ -21,6 +24,6 @@ export function pause(
   if (!shouldPause) context.placeable = true;
   state.dirty.paused = true;
   const [before, after] = shouldPause ? ['active', 'paused'] : ['paused', 'active'];
-  state.recorder.record(handler === null ? 'cluster' : 'handler', handler ?? '', before, after);
+  state.recorder.record(queue === null ? 'cluster' : 'queue', queue ?? '', before, after);
   return { code: 'ok', revision: index };
 }

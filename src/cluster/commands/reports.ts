@@ -3,6 +3,7 @@ import type { Outcome, ReportItem, ReportVerdict } from '../../model/command.js'
 import { findFinished } from '../state/finished.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import { unreachable } from '../../model/invariant.js';
+import { setTaskState } from '../state/queue-table.js';
 import type { AttemptResult, Progress, Task } from '../../model/model.js';
 import {
   MAX_RETAINED_ATTEMPTS,
@@ -69,9 +70,7 @@ function applyToCurrent(context: ApplyContext, task: TaskEntry, item: ReportItem
 function markRunning(context: ApplyContext, task: TaskEntry, progress: Progress | null): void {
   const { state, index, events } = context;
   if (task.state === 'assigned') {
-    task.state = 'running';
-    state.counts.assigned--;
-    state.counts.running++;
+    setTaskState(state, task, 'running');
     lastAttempt(task).startedAt = state.nowMs;
     events.push({
       type: 'started',

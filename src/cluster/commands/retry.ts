@@ -5,6 +5,8 @@ import { dequeue, enqueue } from '../state/queue.js';
 import type { TaskEntry, ApplyContext } from '../state/state.js';
 import type { Deadline, Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
+import { queueOf } from '../../model/queue.js';
+import { checkQueueSpace } from '../state/queue-table.js';
 import type { Task } from '../../model/model.js';
 import { addTask } from './tasks.js';
 import { taskBytes } from '../state/sizes.js';
@@ -42,7 +44,8 @@ export function retryTask(context: ApplyContext, id: TaskId): Outcome {
       : state.uniqueKeys.getHolder(scopedKey(run.type, unique.key), state.nowMs);
   if (unique !== null && holder !== null && holder.taskId !== id)
     return { code: 'uniqueConflict', taskId: id, key: unique.key, holder: holder.taskId };
-  const spaceError = checkSpace(state, taskBytes(finished));
+  const spaceError =
+    checkSpace(state, taskBytes(finished)) ?? checkQueueSpace(state.queues, queueOf(finished.spec));
   if (spaceError !== null) return spaceError;
   state.counts[finished.state]--;
   addTask(context, finished.spec, {

@@ -1,6 +1,7 @@
 import type { TaskId } from '../../model/ids.js';
 import { CodecError } from '../codec/bytes.js';
 import { assignFields, pickFields, nonDefaultFields, sameFields } from '../codec/fields.js';
+import { queueOf } from '../../model/queue.js';
 import {
   validateJson,
   NO_STRINGS,
@@ -69,6 +70,7 @@ export function specFromRequest(
     TASK_OPTIONS,
     request as Partial<TaskSpecOptions>,
   );
+  if (spec.queue !== '' && spec.queue === queueOf({ run: spec.run })) spec.queue = '';
   if (submittedBy !== '') spec.submittedBy = submittedBy;
   if (tokenId !== '') spec.tokenId = tokenId;
   if (backoff !== undefined) spec.backoff = pickFields(TASK_OPTIONS.backoff, backoff);

@@ -12,6 +12,8 @@ import {
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
 } from '../../model/model.js';
+import { checkQueueSpace } from '../state/queue-table.js';
+import { queueOf } from '../../model/queue.js';
 import { sameSpec } from './spec.js';
 import { addTask, cancel } from './tasks.js';
 import { unreachable } from '../../model/invariant.js';
@@ -38,7 +40,8 @@ export function submit(context: ApplyContext, spec: TaskSpec): Outcome {
   const missed =
     spec.startDeadline === 0 && spec.deadline === 0 ? null : missedDeadline(spec, state.nowMs);
   if (missed !== null) return { code: 'deadlineExceeded', taskId: spec.id, deadline: missed };
-  const spaceError = checkSpace(state, specBytes(spec));
+  const spaceError =
+    checkSpace(state, specBytes(spec)) ?? checkQueueSpace(state.queues, queueOf(spec));
   // A rejected task must not cancel the one that it would replace.
   if (spaceError !== null && spec.unique?.onConflict === 'replace') return spaceError;
   const conflict = uniqueConflict(context, spec);

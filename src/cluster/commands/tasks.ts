@@ -7,6 +7,7 @@ import { canColocate, canPlace, addUsage, excludesNode } from '../state/fit.js';
 import { idHash } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';
+import { addQueueUsage, chargeRateLimits, joinQueue, setTaskState } from '../state/queue-table.js';
 import { invariant } from '../../model/invariant.js';
 import {
   type Attempt,
@@ -16,8 +17,8 @@ import {
   NO_RESULT,
   type TaskSpec,
 } from '../../model/model.js';
-import { dequeue, dueAt, joinClass, leaveClass, waitsSinceMs } from '../state/queue.js';
-import { isPaused } from '../state/paused.js';
+import { dequeue, joinClass, leaveClass, waitsSinceMs } from '../state/queue.js';
+import { findHold } from '../state/holds.js';
 import { enqueueUnlessBlocked } from '../state/unique-keys.js';
 import {
   MAX_RETAINED_ATTEMPTS,
@@ -48,6 +49,7 @@ export function addTask(
   if (carriedOver !== null) Object.assign(task, carriedOver);
   state.counts.pending++;
   state.tasks.add(task);
+  joinQueue(state.queues, task);
   state.recorder.recordTask(task);
   state.deadlines.update(task);
   state.uniqueKeys.acquire(task);
@@ -102,31 +104,24 @@ export function assign(
       task !== undefined &&
       node !== undefined &&
       task.state === 'pending' &&
-      isDue(task, state.nowMs) &&
+      findHold(state, task, state.nowMs) === null &&
       canPlace(node, task.schedulingClass);
     const mayStart =
       fits &&
       !excludesNode(task, node) &&
       canColocate(node, task, state.nowMs) &&
-      !isOverdue(task, state.nowMs) &&
-      !isPaused(state.paused, task.schedulingClass.run);
+      !isOverdue(task, state.nowMs);
     epochs.push(mayStart ? assignOne(context, task, node) : epoch(0));
   }
   return { code: 'assigned', epochs };
 }
-
-/** Ignores which queue holds the task: after a restart, replicas may differ in it (releaseDue). */
-const isDue = (task: TaskEntry, nowMs: ClusterTime): boolean =>
-  task.queued !== 'blocked' && dueAt(task) <= nowMs;
 
 function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epoch {
   const { state } = context;
   const waitedMs = state.nowMs - waitsSinceMs(task);
   dequeue(state.queues, task);
   state.epoch = epoch(state.epoch + 1);
-  state.counts.pending--;
-  state.counts.assigned++;
-  task.state = 'assigned';
+  setTaskState(state, task, 'assigned');
   task.attempt++;
   task.epoch = state.epoch;
   task.nodeId = node.id;
@@ -147,6 +142,8 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
   if (node.assigned.size === 0) node.assigned = new Map();
   node.assigned.set(task.spec.id, task);
   addUsage(node, task.schedulingClass, 1);
+  addQueueUsage(state.queues, task, 1);
+  chargeRateLimits(state.queues, task, state.nowMs);
   state.queues.observer?.nodeChanged(node);
   state.deadlines.update(task);
   markTask(state, task);
@@ -266,9 +263,7 @@ function retry(context: ApplyContext, task: TaskEntry, waitMs: number): void {
   const { state } = context;
   if (checkSpace(state, 1) !== null) shortenAttempts(context, task);
   leaveNode(context, task);
-  state.counts[task.state]--;
-  state.counts.pending++;
-  task.state = 'pending';
+  setTaskState(state, task, 'pending');
   task.nodeId = null;
   task.backoffUntil = waitMs === 0 ? 0 : state.nowMs + waitMs;
   task.progress = null;
@@ -297,9 +292,7 @@ export function finishTask(
   else leaveNode(context, task);
   leaveClass(state.queues, task.schedulingClass);
   state.usage.taskBytes -= taskBytes(task);
-  state.counts[task.state]--;
-  state.counts[finalState]++;
-  task.state = finalState;
+  setTaskState(state, task, finalState);
   task.backoffUntil = 0;
   task.quarantinedUntil = 0;
   task.finishedAt = state.nowMs;
@@ -337,6 +330,7 @@ function leaveNode(context: ApplyContext, task: TaskEntry): void {
     task.nodeId,
   );
   addUsage(node, task.schedulingClass, -1);
+  addQueueUsage(context.state.queues, task, -1);
   context.state.queues.observer?.nodeChanged(node);
   context.placeable = true;
 }

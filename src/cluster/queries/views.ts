@@ -2,6 +2,7 @@ import { findFinished } from '../state/finished.js';
 import { pickFields } from '../codec/fields.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
+import { queueOf } from '../../model/queue.js';
 import {
   type DeviceCounts,
   type Json,
@@ -93,6 +94,7 @@ export function taskView(task: Task): TaskSnapshot {
     id: spec.id,
     run: runView(spec.run),
     ...pickFields<TaskSpecOptions>(TASK_OPTIONS, spec),
+    queue: queueOf(spec),
     ...pickFields<StatusView>(VIEW_FIELDS, task),
     attempts: task.attempts.map((attempt) => ({ ...attempt })),
     submittedAt,
@@ -108,6 +110,7 @@ export function scheduledTaskView(
   return {
     run: runView(spec.run),
     ...omitTimeOptions(pickFields<TaskSpecOptions>(TASK_OPTIONS, spec)),
+    queue: queueOf(spec),
   };
 }
 

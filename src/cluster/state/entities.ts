@@ -6,6 +6,8 @@ import { NEW_TASK, type Task, type TaskStatus } from '../../model/model.js';
 import { completeSchedule } from '../../model/schedule.js';
 import { toTaskEntry, createNodeEntry } from './entries.js';
 import { restoreFinished, takeFinished } from './finished.js';
+import { getOrCreateGroup } from './groups.js';
+import { addQueueUsage, getOrCreateQueue, joinQueue, toQueueRecord } from './queue-table.js';
 import { addUsage } from './fit.js';
 import { addLabels } from './labels.js';
 import { joinClass } from './queue.js';
@@ -100,6 +102,33 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     encode: ({ paused }) => (paused.size === 0 ? null : codec.encodePaused(paused)),
     load({ paused }, value) {
       for (const [name, sinceMs] of codec.decodePaused(value)) paused.set(name, sinceMs);
+    },
+  }),
+  collection({ gte: 'q/', lt: 'q0' }, codec.queueKey, codec.encodeQueue, {
+    dirty: ({ queues }) => queues.dirty,
+    *entries({ queues }) {
+      for (const queue of queues.byName.values()) {
+        const record = toQueueRecord(queue);
+        if (record !== null) yield [queue.name, record];
+      }
+    },
+    load({ queues }, value) {
+      const { name, settings, ...fields } = codec.decodeQueue(value);
+      const queue = Object.assign(getOrCreateQueue(queues, name), fields);
+      if (settings !== null) queue.settings = pickFields(queue.settings, settings);
+      queues.touched.add(queue);
+    },
+  }),
+  collection({ gte: 'qg/', lt: 'qg0' }, (key: string) => key, codec.encodeGroup, {
+    dirty: ({ queues }) => queues.dirtyGroups,
+    *entries({ queues }) {
+      for (const [queue, { groups }] of queues.byName)
+        for (const { name, bucket } of groups.values())
+          if (bucket !== null) yield [codec.groupKey(queue, name), { queue, name, bucket }];
+    },
+    load({ queues }, value) {
+      const { queue, name, bucket } = codec.decodeGroup(value);
+      getOrCreateGroup(queues, getOrCreateQueue(queues, queue), name).bucket = bucket;
     },
   }),
   collection({ gte: 's/', lt: 's0' }, codec.scheduleKey, codec.encodeSchedule, {
@@ -223,6 +252,7 @@ function loadTask(state: ClusterState, stored: Task): TaskEntry {
   Object.assign(task, pickFields<TaskStatus>(NEW_TASK, stored));
   task.revision = stored.revision;
   state.tasks.restore(task);
+  joinQueue(state.queues, task);
   state.deadlines.update(task);
   state.uniqueKeys.acquire(task);
   state.usage.taskBytes += taskBytes(task);
@@ -240,4 +270,5 @@ function attachToNode(state: ClusterState, task: TaskEntry): void {
   task.nodeId = node.id;
   node.assigned.set(task.spec.id, task);
   addUsage(node, task.schedulingClass, 1);
+  addQueueUsage(state.queues, task, 1);
 }

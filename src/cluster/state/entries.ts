@@ -13,6 +13,8 @@ import {
   type TaskSpec,
   type TaskState,
 } from '../../model/model.js';
+import type { WaitTimes } from './wait-times.js';
+import type { GroupRecord, QueueRecord, QueueSettings, RateBucket } from '../../model/queue.js';
 import { idHash } from './id-hash.js';
 import { assignFields, compileComparison } from '../codec/fields.js';
 
@@ -22,7 +24,10 @@ export interface TaskEntry extends Task {
   readonly idHash: number;
   readonly schedulingClass: SchedulingClass;
   /** The list or heap that holds it while it is pending. blocked: none (unique-keys.ts). */
-  queued: 'no' | 'listed' | 'requeued' | 'delayed' | 'quarantined' | 'blocked';
+  queued: 'no' | 'listed' | 'requeued' | 'grouped' | 'delayed' | 'quarantined' | 'blocked';
+  /** null if it has no group. */
+  lane: Lane | null;
+  /** Its neighbours in its priority queue or, if it has a group, among the group's tasks. */
   previous: QueueItem | null;
   next: QueueItem | null;
   heapIndex: number;
@@ -56,8 +61,26 @@ export type LabelIndex = Map<string, Map<string, Set<NodeEntry>>>;
  * scheduling class has a PriorityQueue for each priority. A priority queue holds its tasks in order
  * of queuedSeq: a linked list, and a heap for tasks that return after the list has grown beyond
  * them. Delayed tasks are in one heap for the whole cluster, and so are tasks that must run alone.
+ * A due task with a group is in a Lane instead of a priority queue.
  */
 export interface Queues {
+  /** The queues that have settings, a hold or unfinished tasks. */
+  readonly byName: Map<string, QueueEntry>;
+  /** The size of all queues, groups and lanes (sizes.ts). */
+  bytes: number;
+  /** Grows by 2 with each start. Turns are not stored: they decide no outcome. */
+  turn: number;
+  /** Changed by the current batch; empty between batches. */
+  readonly touched: Set<QueueEntry>;
+  readonly touchedGroups: GroupEntry[];
+  /** Closed until `wakeAt` by a rate limit or a hold. */
+  readonly throttled: Heap<QueueEntry>;
+  readonly throttledGroups: Heap<GroupEntry>;
+  /** Groups without tasks. Each is dropped at `wakeAt`, when its rate limit has recovered. */
+  readonly idleGroups: Heap<GroupEntry>;
+  /** Records to write or, with null, to delete: queues by name, groups by record key. */
+  readonly dirty: Map<string, QueueRecord | null>;
+  readonly dirtyGroups: Map<string, GroupRecord | null>;
   readonly classes: Map<string, SchedulingClass>;
   /** The scheduling class of the last submitted task. PERF: the next one usually has the same. */
   latest: SchedulingClass | null;
@@ -79,6 +102,65 @@ export interface PlacementObserver {
   nodeChanged(node: NodeEntry): void;
 }
 
+/** What queues and groups have in common. */
+interface LimitedEntry {
+  readonly name: string;
+  /** Its attempts that are on nodes. */
+  active: number;
+  bucket: RateBucket | null;
+  /** `Queues.turn` at its last start. The lowest goes first. */
+  turn: number;
+  wakeAt: ClusterTime;
+  heapIndex: number;
+}
+
+export interface QueueEntry extends LimitedEntry {
+  /** The object QUEUE_SETTINGS itself if the queue has none of its own. */
+  settings: QueueSettings;
+  /** No task starts before this time; 0 if the queue is not postponed. */
+  heldUntil: ClusterTime;
+  /** The slots of its active attempts. */
+  slots: number;
+  /** Tasks without a group take their turns as one group. */
+  ungroupedTurn: number;
+  /** `scheduled` and `backoff` are part of `pending`. */
+  readonly counts: Record<'pending' | 'assigned' | 'running' | 'scheduled' | 'backoff', number>;
+  /** The pending tasks that wait neither for a time nor for another task. */
+  readonly due: WaitTimes;
+  readonly classes: Set<SchedulingClass>;
+  readonly groups: Map<string, GroupEntry>;
+}
+
+export interface GroupEntry extends LimitedEntry {
+  readonly queue: QueueEntry;
+  /** The list of its unfinished tasks, in order of queuedSeq. */
+  first: TaskEntry | null;
+  last: TaskEntry | null;
+  readonly lanes: Map<SchedulingClass, Lane>;
+  touched: boolean;
+  /** The heap that holds it, if any. */
+  timers: Heap<GroupEntry> | null;
+}
+
+/** The priority and age of the next task, and the turn of its group or queue. */
+export interface TurnRank {
+  priority: number;
+  turn: number;
+  queuedSeq: number;
+}
+
+/** The unfinished tasks of one group in one scheduling class. It is deleted with the last one. */
+export interface Lane extends TurnRank {
+  readonly group: GroupEntry;
+  readonly schedulingClass: SchedulingClass;
+  tasks: number;
+  readonly due: TaskHeap;
+  /** How many of `due` the group's limits or order hold back. */
+  held: number;
+  /** Its index in `openLanes`, or -1. */
+  heapIndex: number;
+}
+
 /** The part of a task's `run` that matters for placement. */
 export type RunKind =
   | { readonly type: 'exec' }
@@ -88,13 +170,20 @@ export type RunKind =
 /** What a task needs of its node. */
 export interface Requirements extends PlacementOptions {
   readonly run: RunKind;
+  /** The name of the queue. A spec may leave it empty (`queueOf`), but a class never does. */
+  readonly queue: string;
 }
 
 export interface SchedulingClass extends Requirements {
   readonly key: string;
+  readonly queueEntry: QueueEntry;
+  /** The lanes whose group may start a task. */
+  readonly openLanes: Heap<Lane>;
+  /** How many of `placeable` their groups hold back. */
+  heldByGroup: number;
   /** The number of unfinished tasks with this scheduling class. It is deleted with the last one. */
   tasks: number;
-  /** The number of tasks in `priorityQueues`. */
+  /** The number of due tasks in `priorityQueues` and lanes, even if a limit holds them back. */
   placeable: number;
   /** The highest priority first. A priority queue is empty only if it is the only one. */
   readonly priorityQueues: PriorityQueue[];
@@ -169,19 +258,13 @@ export function toTaskEntry(stored: Task, schedulingClass: SchedulingClass): Tas
   return task;
 }
 
-const NO_CLASS: SchedulingClass = {
-  key: '',
-  ...PLACEMENT_OPTIONS,
-  run: { type: 'exec' },
-  tasks: 0,
-  placeable: 0,
-  priorityQueues: [],
-};
+const NO_CLASS = {} as SchedulingClass;
 const BLANK_ENTRY: TaskEntry = {
   ...BLANK_TASK,
   idHash: 0,
   schedulingClass: NO_CLASS,
   queued: 'no',
+  lane: null,
   previous: null,
   next: null,
   heapIndex: -1,

@@ -39,6 +39,35 @@ export class Heap<Item> {
     if (this.items.length > 1) this.#siftDown(this.items[0] as Item, 0);
   }
 
+  /** Adds an item whose index is -1, or restores the order after the item at `index` changed. */
+  upsert(item: Item, index: number): void {
+    if (index < 0) this.push(item);
+    else if (this.items.length > 1 && this.#siftUp(item, index) === index)
+      this.#siftDown(item, index);
+  }
+
+  /** Removes the item at `index`, unless that is -1. */
+  delete(index: number): void {
+    if (index >= 0) this.remove(index);
+  }
+
+  /** The items in order, at O(log n) each. The heap must not change meanwhile. */
+  *sorted(): Generator<Item, void, undefined> {
+    const { items, before } = this;
+    let next: Heap<number> | undefined;
+    for (
+      let index = items.length > 0 ? 0 : undefined;
+      index !== undefined;
+      index = next?.remove()
+    ) {
+      yield items[index] as Item;
+      for (let child = 2 * index + 1; child <= 2 * index + 2 && child < items.length; child++) {
+        next ??= new Heap((a, b) => before(items[a] as Item, items[b] as Item));
+        next.push(child);
+      }
+    }
+  }
+
   #siftUp(item: Item, from: number): number {
     const { items, before } = this;
     let index = from;
@@ -71,4 +100,9 @@ export class Heap<Item> {
     this.items[index] = item;
     this.#moved?.(item, index);
   }
+}
+
+/** The `moved` of a heap whose items keep their index. */
+export function setHeapIndex(item: { heapIndex: number }, index: number): void {
+  item.heapIndex = index;
 }

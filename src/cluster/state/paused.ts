@@ -1,7 +1,5 @@
-import type { RunKind } from './entries.js';
-
-/** Among the names of paused handlers, this one pauses all tasks. No handler has this name. */
+/** Among the names of paused queues, this one pauses all tasks. No queue has this name. */
 export const ALL_TASKS = '';
 
-export const isPaused = (paused: ReadonlyMap<string, number>, run: RunKind): boolean =>
-  paused.size > 0 && (paused.has(ALL_TASKS) || (run.type === 'handler' && paused.has(run.name)));
+export const isPaused = (paused: ReadonlyMap<string, number>, queue: string): boolean =>
+  paused.size > 0 && (paused.has(ALL_TASKS) || paused.has(queue));

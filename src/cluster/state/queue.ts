@@ -7,10 +7,16 @@ import type {
   SchedulingClass,
   TaskEntry,
   TaskHeap,
+  GroupEntry,
+  Lane,
+  QueueEntry,
 } from './entries.js';
 import { PLACEMENT_OPTIONS, type PlacementOptions, type Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
-import { Heap } from './heap.js';
+import { queueOf } from '../../model/queue.js';
+import { ranksFirst, touchGroup } from './groups.js';
+import { getOrCreateQueue } from './queue-table.js';
+import { Heap, setHeapIndex } from './heap.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
 
 export const olderFirst = (a: Task, b: Task): boolean => a.queuedSeq < b.queuedSeq;
@@ -25,22 +31,38 @@ const quarantineEndsFirst = (a: TaskEntry, b: TaskEntry): boolean =>
 export const dueAt = ({ spec, submittedAt, backoffUntil }: Task): ClusterTime =>
   Math.max(spec.runAt, spec.delay === 0 ? 0 : submittedAt + spec.delay, backoffUntil);
 
+/** Why a task is not due yet. */
+export const delayReason = ({ backoffUntil }: Task) => (backoffUntil > 0 ? 'backoff' : 'scheduled');
+
 /** Since when a pending task has been waiting for a node. */
 export const waitsSinceMs = (task: Task): ClusterTime =>
   Math.max(
     dueAt(task),
     task.submittedAt,
     task.retriedAt,
-    task.attempts[task.attempts.length - 1]?.finishedAt ?? 0,
+    task.attempts.length === 0 ? 0 : (task.attempts[task.attempts.length - 1]?.finishedAt ?? 0),
   );
 
 /** A heap that keeps the heapIndex of its tasks. A task is in at most one heap. */
-const newTaskHeap = (before: TaskHeap['before']): TaskHeap =>
-  new Heap(before, (task, index) => {
-    task.heapIndex = index;
-  });
+const newTaskHeap = (before: TaskHeap['before']): TaskHeap => new Heap(before, setHeapIndex);
+
+/** A total order, so that all replicas drop the same groups in a batch. */
+function wakesFirst(a: GroupEntry, b: GroupEntry): boolean {
+  if (a.wakeAt !== b.wakeAt) return a.wakeAt < b.wakeAt;
+  return a.queue === b.queue ? a.name < b.name : a.queue.name < b.queue.name;
+}
 
 export const createQueues = (): Queues => ({
+  byName: new Map(),
+  bytes: 0,
+  turn: 0,
+  touched: new Set(),
+  touchedGroups: [],
+  throttled: new Heap<QueueEntry>((a, b) => a.wakeAt < b.wakeAt, setHeapIndex),
+  throttledGroups: new Heap(wakesFirst, setHeapIndex),
+  idleGroups: new Heap(wakesFirst, setHeapIndex),
+  dirty: new Map(),
+  dirtyGroups: new Map(),
   classes: new Map(),
   latest: null,
   active: new Set(),
@@ -63,11 +85,15 @@ export const sameKind = (a: RunKind, b: RunKind): boolean =>
 
 /** Equal if and only if the requirements are. Relies on specFromRequest for the order of keys. */
 export const requirementsKey = (requirements: Requirements): string =>
-  JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements)) + formatKind(requirements.run);
+  queueOf(requirements) +
+  JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements)) +
+  formatKind(requirements.run);
 
 /** PERF: cheaper than comparing keys. */
 export const sameRequirements = (a: Requirements, b: Requirements): boolean =>
-  sameKind(a.run, b.run) && sameFields<PlacementOptions>(PLACEMENT_OPTIONS, a, b);
+  sameKind(a.run, b.run) &&
+  queueOf(a) === queueOf(b) &&
+  sameFields<PlacementOptions>(PLACEMENT_OPTIONS, a, b);
 
 /** Returns the scheduling class for these requirements, and counts one more task in it. */
 export function joinClass(queues: Queues, requirements: Requirements): SchedulingClass {
@@ -81,8 +107,13 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
   const key = requirementsKey(requirements);
   let schedulingClass = queues.classes.get(key);
   if (schedulingClass === undefined) {
+    const queueEntry = getOrCreateQueue(queues, queueOf(requirements));
     schedulingClass = {
       key,
+      queue: queueEntry.name,
+      queueEntry,
+      openLanes: new Heap<Lane>(ranksFirst, setHeapIndex),
+      heldByGroup: 0,
       // Defaults stay the shared objects, which placement compares by identity.
       ...PLACEMENT_OPTIONS,
       ...nonDefaultFields(PLACEMENT_OPTIONS, requirements),
@@ -92,6 +123,7 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
       priorityQueues: [],
     };
     queues.classes.set(key, schedulingClass);
+    queueEntry.classes.add(schedulingClass);
   }
   schedulingClass.tasks++;
   queues.latest = schedulingClass;
@@ -99,26 +131,38 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
 }
 
 export function leaveClass(queues: Queues, schedulingClass: SchedulingClass): void {
-  schedulingClass.tasks--;
-  if (schedulingClass.tasks === 0) queues.classes.delete(schedulingClass.key);
+  if (--schedulingClass.tasks > 0) return;
+  const { key, queueEntry } = schedulingClass;
+  queues.classes.delete(key);
+  queueEntry.classes.delete(schedulingClass);
+  if (queueEntry.classes.size === 0) queues.touched.add(queueEntry);
 }
 
 /** Adds a pending task to its queue. Returns whether it may be placed now. */
 export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): boolean {
+  const { schedulingClass, lane } = task;
+  const { counts, due } = schedulingClass.queueEntry;
   if (dueAt(task) > nowMs) {
+    counts[delayReason(task)]++;
     task.queued = 'delayed';
     queues.delayed.push(task);
     return false;
   }
+  due.add(waitsSinceMs(task));
   if (task.quarantinedUntil > nowMs) {
     task.queued = 'quarantined';
     queues.quarantined.push(task);
     return true;
   }
-  const { schedulingClass } = task;
-  const queue = getOrCreateQueue(schedulingClass, task.spec.priority);
   if (schedulingClass.placeable++ === 0) queues.active.add(schedulingClass);
   queues.observer?.classChanged(schedulingClass);
+  if (lane !== null) {
+    task.queued = 'grouped';
+    lane.due.push(task);
+    touchGroup(queues, lane.group);
+    return true;
+  }
+  const queue = getOrCreatePriorityQueue(schedulingClass, task.spec.priority);
   const { last } = queue;
   if (last !== null && last.queuedSeq > task.queuedSeq) {
     task.queued = 'requeued';
@@ -133,31 +177,39 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
   return true;
 }
 
-/** Removes a pending task from its queue. */
+/** Removes a pending task from its queue. Call it before changing the task's times or priority. */
 export function dequeue(queues: Queues, task: TaskEntry): void {
-  if (task.queued === 'blocked') {
-    // It is in no queue (unique-keys.ts).
-  } else if (task.queued === 'delayed') {
-    queues.delayed.remove(task.heapIndex);
-  } else if (task.queued === 'quarantined') {
-    queues.quarantined.remove(task.heapIndex);
-  } else {
-    const { schedulingClass } = task;
-    const index = findQueueIndex(schedulingClass.priorityQueues, task.spec.priority);
-    const queue = schedulingClass.priorityQueues[index] as PriorityQueue;
-    if (task.queued === 'requeued') queue.requeued.remove(task.heapIndex);
-    else unlink(queue, task);
-    if (--schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
-    queues.observer?.classChanged(schedulingClass);
-    if (
-      queue.first === null &&
-      queue.requeued.items.length === 0 &&
-      schedulingClass.priorityQueues.length > 1
-    )
-      schedulingClass.priorityQueues.splice(index, 1);
-  }
+  const { schedulingClass, lane, queued } = task;
+  const { queueEntry, priorityQueues } = schedulingClass;
   task.queued = 'no';
+  // A blocked task is in no queue (unique-keys.ts).
+  if (queued === 'blocked') return;
+  if (queued === 'delayed') {
+    queueEntry.counts[delayReason(task)]--;
+    queues.delayed.remove(task.heapIndex);
+    return;
+  }
+  queueEntry.due.remove(waitsSinceMs(task));
+  if (queued === 'quarantined') {
+    queues.quarantined.remove(task.heapIndex);
+    return;
+  }
+  if (--schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
+  queues.observer?.classChanged(schedulingClass);
+  if (lane !== null) {
+    lane.due.remove(task.heapIndex);
+    touchGroup(queues, lane.group);
+    return;
+  }
+  const index = findQueueIndex(priorityQueues, task.spec.priority);
+  const queue = priorityQueues[index] as PriorityQueue;
+  if (queued === 'requeued') queue.requeued.remove(task.heapIndex);
+  else unlink(queue, task);
+  if (isEmpty(queue) && priorityQueues.length > 1) priorityQueues.splice(index, 1);
 }
+
+const isEmpty = ({ first, requeued }: PriorityQueue): boolean =>
+  first === null && requeued.items.length === 0;
 
 /** Without a limit, a million tasks due at midnight would block every manager for seconds. */
 export const MAX_RELEASED_PER_BATCH = 10_000;
@@ -173,7 +225,7 @@ export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
     remaining > 0 && isDue(task);
     task = queues.delayed.first, remaining--
   ) {
-    queues.delayed.remove(task.heapIndex);
+    dequeue(queues, task);
     enqueue(queues, task, nowMs);
     any = true;
   }
@@ -183,7 +235,7 @@ export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
     task !== undefined && task.quarantinedUntil <= nowMs;
     task = queues.quarantined.first
   ) {
-    queues.quarantined.remove(task.heapIndex);
+    dequeue(queues, task);
     enqueue(queues, task, nowMs);
     any = true;
   }
@@ -219,13 +271,16 @@ export function findQueueIndex(priorityQueues: readonly PriorityQueue[], priorit
   return low;
 }
 
-function getOrCreateQueue(schedulingClass: SchedulingClass, priority: number): PriorityQueue {
+function getOrCreatePriorityQueue(
+  schedulingClass: SchedulingClass,
+  priority: number,
+): PriorityQueue {
   const { priorityQueues } = schedulingClass;
   const index = findQueueIndex(priorityQueues, priority);
   const queue = priorityQueues[index];
   if (queue !== undefined && queue.priority === priority) return queue;
-  if (schedulingClass.placeable === 0 && priorityQueues.length === 1) {
-    const sole = priorityQueues[0] as PriorityQueue;
+  const sole = priorityQueues[0];
+  if (sole !== undefined && isEmpty(sole)) {
     sole.priority = priority;
     return sole;
   }

@@ -1,5 +1,6 @@
 import { invariant } from '../../model/invariant.js';
 import { ENTITY_KINDS, type Loader } from './entities.js';
+import { settleQueues } from './queue-table.js';
 import { type ClusterState, createState } from './state.js';
 
 /** The records that a restart reads, in this order. */
@@ -24,6 +25,7 @@ export class StateRestorer {
 
   finish(): ClusterState {
     for (const loader of this.#loaders) loader.finish?.();
+    settleQueues(this.#state.queues, this.#state.nowMs, 0);
     return this.#state;
   }
 }

@@ -16,6 +16,10 @@ import type { ScheduleSpec } from '../../model/schedule.js';
 
 export const TASK_BYTES = 704;
 export const SCHEDULING_CLASS_BYTES = 1024;
+/** With its settings, whose size is bounded. */
+export const QUEUE_BYTES = 2048;
+export const LANE_BYTES = 384;
+const GROUP_BYTES = 512;
 const SCHEDULE_BYTES = 1024;
 const NODE_BYTES = 2048;
 /** An attempt, or an entry in an index such as that of the deadlines. */
@@ -65,10 +69,14 @@ export function specBytes(spec: TaskSpec): number {
   // The key of its scheduling class repeats these.
   bytes += 2 * (valueBytes(spec.constraints) + valueBytes(spec.devices) + valueBytes(spec.secrets));
   if (spec.unique !== null) bytes += ENTRY_BYTES + textBytes(spec.unique.key);
+  if (spec.queue !== '') bytes += ELEMENT_BYTES + spec.queue.length;
+  if (spec.group !== '') bytes += ELEMENT_BYTES + textBytes(spec.group);
   if (spec.priority !== 0) bytes += ENTRY_BYTES;
   if (spec.startDeadline !== 0 || spec.deadline !== 0) bytes += ENTRY_BYTES;
   return bytes;
 }
+
+export const groupBytes = (name: string): number => GROUP_BYTES + textBytes(name);
 
 /** An attempt counts from its end. */
 export const attemptBytes = ({ outcome, nodeId, reason }: Attempt): number =>

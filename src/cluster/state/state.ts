@@ -55,7 +55,7 @@ export interface ClusterState {
   readonly deadlines: Deadlines;
   readonly uniqueKeys: UniqueKeys;
   readonly schedules: Schedules;
-  /** Paused handlers, and since when. ALL_TASKS pauses every task. */
+  /** Paused queues, and since when. ALL_TASKS pauses every task. */
   readonly paused: Map<string, ClusterTime>;
   readonly finished: FinishedTasks;
   readonly dirty: DirtySet;

@@ -10,10 +10,11 @@ const MIN_NODE_LIMIT_BYTES = 8 << 20;
 /** More than the id of any scheduled task. */
 const RUN_ID_BYTES = 256;
 
-/** The size of the unfinished tasks, the schedules and the unique keys of finished tasks. */
+/** The size of the unfinished tasks, queues, schedules and the unique keys of finished tasks. */
 export const stateBytes = ({ usage, queues, schedules, uniqueKeys }: ClusterState): number =>
   usage.taskBytes +
   queues.classes.size * SCHEDULING_CLASS_BYTES +
+  queues.bytes +
   schedules.bytes +
   uniqueKeys.retainedBytes;
 

@@ -5,8 +5,8 @@ import { isPaused } from './paused.js';
 import type { Task } from '../../model/model.js';
 import { olderFirst, waitsSinceMs } from './queue.js';
 
-/** Placeable tasks by priority, then age; possibly copies. The queue must not change meanwhile. */
-export function* placeableTasks({
+/** Due tasks without a group, by priority and age; possibly copies. The state must not change. */
+export function* ungroupedTasks({
   priorityQueues,
 }: SchedulingClass): Generator<Task, void, undefined> {
   for (const { first, requeued } of priorityQueues) {
@@ -30,17 +30,14 @@ export function* placeableTasks({
   }
 }
 
-/** When the longest wait of an unpaused task began, or null. PERF: reads only the queue heads. */
+/** When the longest wait of an unpaused task began, or null. */
 export function longestWaitSinceMs(
-  { active, quarantined }: Queues,
+  { byName }: Queues,
   paused: ReadonlyMap<string, number>,
 ): ClusterTime | null {
   let since = Number.POSITIVE_INFINITY;
-  for (const schedulingClass of active)
-    if (!isPaused(paused, schedulingClass.run))
-      since = Math.min(since, waitingSinceMs(schedulingClass));
-  for (const task of quarantined.items)
-    if (!isPaused(paused, task.schedulingClass.run)) since = Math.min(since, waitsSinceMs(task));
+  for (const { name, due } of byName.values())
+    if (!isPaused(paused, name)) since = Math.min(since, due.oldestAt ?? since);
   return since === Number.POSITIVE_INFINITY ? null : since;
 }
 
@@ -53,13 +50,13 @@ export function waitingSinceMs({ priorityQueues }: SchedulingClass): ClusterTime
   return since;
 }
 
-/** The placeable task of a scheduling class that is placed first; null if there is none. */
-export function firstWaiting({ priorityQueues }: SchedulingClass): Task | null {
+/** A due task at the front of a scheduling class, or null if their groups hold back all. */
+export function firstWaiting({ priorityQueues, openLanes }: SchedulingClass): Task | null {
   for (const { first, requeued } of priorityQueues) {
     const task = requeued.first ?? tasksInList(first).next().value;
     if (task != null) return task;
   }
-  return null;
+  return openLanes.first?.due.first ?? null;
 }
 
 function* tasksInList(first: QueueItem | null): Generator<Task, void, undefined> {

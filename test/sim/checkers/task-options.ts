@@ -1,6 +1,7 @@
 import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import { FINISHED, type Task, type TaskSpec } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
+import { queueOf } from '../../../src/model/queue.js';
 import type { Ledger } from './ledger.js';
 
 /** A task's options and its progress so far. */
@@ -35,7 +36,7 @@ export class TaskOptionsChecker {
   readonly #alive = new Map<string, Set<TrackedTask>>();
   /** For each key, the task that finished last and the time until which it holds the key. */
   readonly #heldKeys = new Map<string, { readonly id: string; readonly untilMs: number }>();
-  /** The paused handlers. A null member means that all tasks are paused. */
+  /** The paused queues. A null member means that all tasks are paused. */
   readonly #paused = new Set<string | null>();
   /** The finished tasks that this block retries. */
   #retried: { readonly id: string; readonly finishedSeq: number }[] = [];
@@ -77,9 +78,9 @@ export class TaskOptionsChecker {
       case 'pause':
       case 'resume':
         if (outcome.code !== 'ok') return;
-        if (command.type === 'resume') this.#paused.delete(command.handler);
+        if (command.type === 'resume') this.#paused.delete(command.queue);
         else {
-          this.#paused.add(command.handler);
+          this.#paused.add(command.queue);
           this.stats.pauses++;
         }
         return;
@@ -162,7 +163,7 @@ export class TaskOptionsChecker {
     const task = this.#tasks.get(id);
     if (task === undefined) return;
     const { spec, submittedAt, begun } = task;
-    const { runAt, delay, startDeadline, deadline, run, unique } = spec;
+    const { runAt, delay, startDeadline, deadline, unique } = spec;
     const soonestMs = Math.max(runAt, delay === 0 ? 0 : submittedAt + delay);
     if (soonestMs > submittedAt) this.stats.waited++;
     if (this.#atMs < soonestMs)
@@ -180,7 +181,7 @@ export class TaskOptionsChecker {
         'deadlines',
         `block ${index} assigns ${id} at ${this.#atMs}, past its deadline of ${deadline}`,
       );
-    if (this.#paused.has(null) || (run.type === 'handler' && this.#paused.has(run.name)))
+    if (this.#paused.has(null) || this.#paused.has(queueOf(spec)))
       fail('pauses', `block ${index} assigns ${id}, which is paused`);
     for (const other of unique === null ? [] : (this.#alive.get(unique.key) ?? []))
       if (other !== task && this.#ledger.accounts.get(other.spec.id)?.open === true)

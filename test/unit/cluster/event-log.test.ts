@@ -116,9 +116,9 @@ t.test(
     cluster.report('a', 'failed', { error: 'no' });
     cluster.apply({ type: 'retry', taskId: taskId('a'), actor: 'alice' }, submit('b'));
     cluster.apply(
-      { type: 'pause', handler: 'noop', actor: 'alice' },
-      { type: 'pause', handler: null, actor: 'alice' },
-      { type: 'resume', handler: null, actor: 'alice' },
+      { type: 'pause', queue: 'noop', actor: 'alice' },
+      { type: 'pause', queue: null, actor: 'alice' },
+      { type: 'resume', queue: null, actor: 'alice' },
     );
     const unique = { key: 'k', ttl: 0, onConflict: 'replace' } as const;
     cluster.submit('c', { unique });
@@ -128,7 +128,7 @@ t.test(
     t.same(recordOf(cluster).slice(4), [
       '5 0 alice retry task.pending a failed -',
       '5 1 anybody submit task.pending b - -',
-      '6 0 alice pause handler.paused noop active -',
+      '6 0 alice pause queue.paused noop active -',
       '6 1 alice pause cluster.paused  active -',
       '6 2 alice resume cluster.active  paused -',
       '7 0 anybody submit task.pending c - -',

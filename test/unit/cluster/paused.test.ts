@@ -7,11 +7,11 @@ import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { bare, Cluster } from './helpers.js';
 
-const pause = (handler: string | null = null): Command => ({ type: 'pause', handler });
-const resume = (handler: string | null = null): Command => ({ type: 'resume', handler });
+const pause = (queue: string | null = null): Command => ({ type: 'pause', queue });
+const resume = (queue: string | null = null): Command => ({ type: 'resume', queue });
 const resize = { run: { type: 'handler', name: 'resize', input: null } } as const;
 
-t.test('pausing a handler holds its tasks, and others still run', async (t) => {
+t.test('pausing a queue holds its tasks, and others still run', async (t) => {
   const c = new Cluster();
   c.register('n', { capacity: { slots: 9 } });
   c.submit('before', resize);
@@ -29,8 +29,8 @@ t.test('pausing a handler holds its tasks, and others still run', async (t) => {
     [0],
   );
   t.match(explain(c.state, c.task('a')), {
-    summary: /Its handler is paused since 1000000/,
-    unblock: [/quorate resume --handler resize/],
+    summary: /Its queue is paused since 1000000/,
+    unblock: [/quorate resume --queue resize/],
   });
   t.equal(
     longestWaitSinceMs(c.state.queues, c.state.paused),
@@ -44,7 +44,7 @@ t.test('pausing a handler holds its tasks, and others still run', async (t) => {
 });
 
 t.test(
-  'pausing everything includes programs, and a handler paused by name stays paused',
+  'pausing everything includes programs, and a queue paused by name stays paused',
   async (t) => {
     const c = new Cluster();
     c.register('n', { capacity: { slots: 9 } });
@@ -76,7 +76,7 @@ t.test('a paused quarantined task is not retried', async (t) => {
   t.same(c.place(), { a: 'n' });
 });
 
-t.test('at most 1000 handlers can be paused', async (t) => {
+t.test('at most 1000 queues can be paused', async (t) => {
   const { apply } = bare();
   apply(...Array.from({ length: MAX_PAUSES }, (_, at) => pause(`h${at}`)));
   t.match(apply(pause('one more'), pause('h0'), resume('h1'), pause('one more')).outcomes, [

@@ -68,7 +68,7 @@ const step = fc.oneof(
     weight: 1,
     arbitrary: fc.record({
       do: fc.constant('pause' as const),
-      handler: fc.constantFrom('work', null),
+      queue: fc.constantFrom('work', null),
       wanted: fc.nat(2),
     }),
   },
@@ -191,7 +191,7 @@ function commandOf(replica: Replica, what: Step): Command {
     case 'pause':
       return {
         type: what.wanted === 0 ? 'pause' : 'resume',
-        handler: what.handler,
+        queue: what.queue,
         actor: 'alice',
       };
     case 'lose':
@@ -351,7 +351,7 @@ function checkRecord(record: readonly Event[], { state, finished }: Replica): vo
     // The request changed nothing.
     if (change.before === null && change.after === null) return;
     const thing = `${change.kind} ${change.id}`;
-    const start = change.kind === 'handler' || change.kind === 'cluster' ? 'active' : undefined;
+    const start = change.kind === 'queue' || change.kind === 'cluster' ? 'active' : undefined;
     if (change.before !== null)
       assert.equal(
         change.before,

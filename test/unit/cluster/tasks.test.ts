@@ -54,6 +54,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
     state: 'succeeded',
     run: { type: 'handler', name: 'work', input: null },
     ...TASK_OPTIONS,
+    queue: 'work',
     attempt: 1,
     epoch: 1,
     nodeId: 'n',
@@ -856,7 +857,7 @@ t.test('a taken unique key and too many pauses have their own outcomes', async (
   c.one(submit('b', { unique }), 'uniqueConflict');
   const pauses = Array.from(
     { length: MAX_PAUSES + 1 },
-    (_, at): Command => ({ type: 'pause', handler: `h${at}` }),
+    (_, at): Command => ({ type: 'pause', queue: `h${at}` }),
   );
   t.equal(c.apply(...pauses).at(-1)?.code, 'tooManyPauses');
 });
@@ -900,9 +901,12 @@ t.test('schedule commands have their own outcomes', async (t) => {
 });
 
 t.test('the tests have covered every outcome code', async (t) => {
-  // node-owners.test.ts and usage.test.ts cover the excluded ones.
+  // node-owners.test.ts, queues.test.ts and usage.test.ts cover the excluded ones.
   const all: Record<
-    Exclude<Outcome['code'], 'nodeOwned' | 'credentialRevoked' | 'stateFull'>,
+    Exclude<
+      Outcome['code'],
+      'nodeOwned' | 'credentialRevoked' | 'stateFull' | 'queueFull' | 'tooManyQueues'
+    >,
     true
   > = {
     submitted: true,

@@ -73,7 +73,6 @@ await client.submitMany([{ run: { type: 'handler', name: 'resise', input: { path
 await client.submitMany([{ run: { type: 'handler', name: 'resize', input: { path: 1 } } }]); // TS2322
 await client.submitMany([{ run: { type: 'handler', name: 'resize' } }]); // TS2322
 await client.upsertSchedule({ id: 'nightly', every: '1h', task: { run: { type: 'handler', name: 'resise' } } }); // TS2820
-await client.pause('resise'); // TS2345
 await client.resume('resise'); // TS2345
 await client.listTasks({ handler: 'resise' }); // TS2820
 client.tasks({ handler: 'resise' }); // TS2820

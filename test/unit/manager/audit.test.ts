@@ -48,8 +48,8 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
     told: 'updateSettings settings.changed ',
   },
   finishUpgrade: { input: {}, told: 'setVersion version.changed 1' },
-  pause: { input: { body: { handler: 'work' } }, told: 'pause handler.paused work' },
-  resume: { input: { body: { handler: 'work' } }, told: 'resume handler.active work' },
+  pause: { input: { body: { queue: 'work' } }, told: 'pause queue.paused work' },
+  resume: { input: { body: { queue: 'work' } }, told: 'resume queue.active work' },
   upsertSchedule: {
     input: { body: { id: 's', every: '1h', task: { run: work } } },
     told: 'upsertSchedule schedule.active s',

@@ -41,7 +41,7 @@ t.test(
         },
         purgeTasks: { olderThan: 60_000 },
         updateSettings: { maxStateBytes: 2 ** 28 },
-        pause: { handler: 'resize' },
+        pause: { queue: 'resize' },
         resume: {},
         registerNode: {
           id: 'n',

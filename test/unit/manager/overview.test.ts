@@ -247,7 +247,7 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
     ...['x', 'y', 'z'].map((name) => submit(name, { run: { type: 'handler', name, input: null } })),
   );
   t.match(findUnschedulable(state), { listed: { length: 3 }, more: 2 });
-  apply(1, ...['gone', 'x', 'y', 'z'].map((handler) => ({ type: 'pause' as const, handler })));
+  apply(1, ...['gone', 'x', 'y', 'z'].map((queue) => ({ type: 'pause' as const, queue })));
   t.match(findUnschedulable(state), { listed: [large], more: 0 }, 'paused tasks are not stuck');
 });
 

@@ -163,7 +163,7 @@ t.test('a task that may not start yet is not assigned in its batch', async (t) =
   const leader = new Leader();
   leader.apply(
     register('n', { capacity: { slots: 9 } }),
-    { type: 'pause', handler: 'paused' },
+    { type: 'pause', queue: 'paused' },
     submit('known'),
   );
   const later = leader.state.nowMs + 1000;

@@ -389,7 +389,13 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
           usedDevices: new Map([['gpu', gpus]]),
         };
         const node = offer as unknown as Parameters<typeof canPlace>[0];
-        const requirements: Requirements = { ...task, constraints, run, placement: 'auto' };
+        const requirements: Requirements = {
+          ...task,
+          constraints,
+          run,
+          queue: '',
+          placement: 'auto',
+        };
         const reasons = findObstacles(node, requirements);
         for (const { code, detail } of reasons) {
           codes.add(code);

@@ -5,17 +5,17 @@ import { print, printJson, formatTime } from '../../lib/output.js';
 import { parseId } from '../../lib/parse.js';
 
 interface Flags extends ClusterFlags {
-  handler?: string;
+  queue?: string;
 }
 
 /** Creates the commands `pause` and `resume`. */
 export const createPauseCommand = (name: 'pause' | 'resume', description: string): Command =>
   createClusterCommand(name, description)
-    .option('--handler <name>', 'only tasks of this handler')
+    .option('--queue <name>', 'only tasks of this queue')
     .action(async (flags: Flags) => {
-      const handler = flags.handler === undefined ? undefined : parseId(flags.handler, '--handler');
+      const queue = flags.queue === undefined ? undefined : parseId(flags.queue, '--queue');
       await withClient(flags, async (client) => {
-        const response = await client[name](handler);
+        const response = await client[name](queue);
         if (flags.json === true) printJson(response);
         else print(formatPauses(response));
       });
@@ -28,8 +28,8 @@ function formatPauses({ paused }: PausesResponse): string {
   if (paused.length === 0) return 'nothing is paused';
   return paused
     .map(
-      ({ handler, pausedAt }) =>
-        `${handler === null ? 'everything' : `handler ${handler}`} is paused since ${formatTime(pausedAt)}`,
+      ({ queue, pausedAt }) =>
+        `${queue === null ? 'everything' : `queue ${queue}`} is paused since ${formatTime(pausedAt)}`,
     )
     .join('\n');
 }

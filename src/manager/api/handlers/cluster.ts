@@ -179,11 +179,11 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
     if (!recentlyActive)
       warnings.push(`Manager ${replica.members.getName(server)} does not respond to the leader.`);
   const paused = listPauses(state);
-  for (const { handler } of paused)
+  for (const { queue } of paused)
     warnings.push(
-      handler === null
+      queue === null
         ? 'Everything is paused: no task is started before quorate resume.'
-        : `Tasks of ${handler} are paused: quorate resume --handler ${handler}.`,
+        : `Tasks of ${queue} are paused: quorate resume --queue ${queue}.`,
     );
   if (state.counts.pending > 0 && nodes.ready === 0)
     warnings.push(

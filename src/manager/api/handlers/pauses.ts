@@ -9,7 +9,7 @@ import { proposeOne, unexpected } from './outcomes.js';
 
 export const listPauses = ({ paused, clockSegments }: ClusterState): PausesResponse['paused'] =>
   [...paused].map(([name, sinceMs]) => ({
-    handler: name === ALL_TASKS ? null : name,
+    queue: name === ALL_TASKS ? null : name,
     pausedAt: toWallTime(clockSegments, sinceMs),
   }));
 
@@ -17,14 +17,14 @@ export function pauseHandlers({ replica }: HandlersOptions): Pick<ApiHandlers, '
   const change =
     (type: 'pause' | 'resume') =>
     async (
-      { body: { handler } }: { readonly body: { readonly handler?: string } },
+      { body: { queue } }: { readonly body: { readonly queue?: string } },
       { caller }: CallContext,
     ): Promise<PausesResponse> => {
-      const outcome = await proposeOne(replica, { type, handler: handler ?? null }, caller);
+      const outcome = await proposeOne(replica, { type, queue: queue ?? null }, caller);
       if (outcome.code === 'tooManyPauses')
         throw new QuorateError(
           'tooManyPauses',
-          `handler ${handler}: too many handlers are paused already; pause everything, or resume some`,
+          `queue ${queue}: too many queues are paused already; pause everything, or resume some`,
         );
       if (outcome.code !== 'ok') throw unexpected(outcome);
       return { paused: listPauses(replica.state) };

@@ -61,7 +61,7 @@ export function findUnschedulable(state: ClusterState): {
     .filter(({ state }) => state === 'ready')
     .map((node) => ({ ...node, used: NO_RESOURCES, usedDevices: NO_DEVICES_USED }));
   const largest = [...queues.active]
-    .filter(({ run }) => !isPaused(paused, run))
+    .filter(({ queue }) => !isPaused(paused, queue))
     .sort((a, b) => b.placeable - a.placeable);
   const stuck = largest
     .slice(0, MAX_CLASSES)

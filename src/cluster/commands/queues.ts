@@ -1,0 +1,67 @@
+import type { Command, Outcome } from '../../model/command.js';
+import { NO_LIMITS, QUEUE_SETTINGS, type QueueSettings } from '../../model/queue.js';
+import { sameFields } from '../codec/fields.js';
+import type { QueueEntry } from '../state/entries.js';
+import { setGroupBucket, touchGroup } from '../state/groups.js';
+import { checkQueueCount, getOrCreateQueue, markQueue } from '../state/queue-table.js';
+import { convertBucket } from '../state/rate.js';
+import { QUEUE_BYTES } from '../state/sizes.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
+import { checkSpace } from '../state/usage.js';
+
+/** Replaces or changes the settings of a queue. A pause and a hold are not settings, and stay. */
+export function upsertQueue(
+  { state, index }: ApplyContext,
+  { name, settings, merge }: Extract<Command, { type: 'upsertQueue' }>,
+): Outcome {
+  const { queues } = state;
+  const error = queues.byName.has(name)
+    ? null
+    : (checkQueueCount(queues, name) ?? checkSpace(state, QUEUE_BYTES));
+  if (error !== null) return error;
+  const queue = getOrCreateQueue(queues, name);
+  setSettings(
+    state,
+    queue,
+    patch(QUEUE_SETTINGS, merge ? queue.settings : QUEUE_SETTINGS, settings),
+  );
+  return { code: 'ok', revision: index };
+}
+
+/** Removes the settings of a queue. Its tasks stay. */
+export function resetQueue({ state, index }: ApplyContext, name: string): Outcome {
+  const queue = state.queues.byName.get(name);
+  if (queue !== undefined) setSettings(state, queue, QUEUE_SETTINGS);
+  return { code: 'ok', revision: index };
+}
+
+/** A field whose default is an object is a section, which is patched in turn. */
+function patch<Table extends object>(defaults: Table, current: Table, changes: object): Table {
+  const result = { ...current };
+  for (const [key, value] of Object.entries(changes)) {
+    const name = key as keyof Table;
+    const fallback = defaults[name];
+    if (value === null && fallback === undefined) delete result[name];
+    else if (value !== null && typeof fallback === 'object' && fallback !== null)
+      result[name] = patch(fallback, current[name] as typeof fallback, value);
+    else result[name] = value ?? fallback;
+  }
+  return result;
+}
+
+function setSettings(
+  { queues, nowMs }: ClusterState,
+  queue: QueueEntry,
+  next: QueueSettings,
+): void {
+  const { rateLimit, perGroup, ordered } = queue.settings;
+  queue.settings = next;
+  queue.bucket = convertBucket(queue.bucket, rateLimit, next.rateLimit, nowMs);
+  markQueue(queues, queue);
+  if (ordered === next.ordered && sameFields(NO_LIMITS, perGroup, next.perGroup)) return;
+  for (const group of queue.groups.values()) {
+    const bucket = convertBucket(group.bucket, perGroup.rateLimit, next.perGroup.rateLimit, nowMs);
+    setGroupBucket(queues, group, bucket);
+    touchGroup(queues, group);
+  }
+}

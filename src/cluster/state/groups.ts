@@ -1,0 +1,175 @@
+import type { Task } from '../../model/model.js';
+import type { RateBucket } from '../../model/queue.js';
+import type { ClusterTime } from '../../model/time.js';
+import { groupKey } from '../codec/records.js';
+import type { GroupEntry, Lane, QueueEntry, Queues, TaskEntry, TurnRank } from './entries.js';
+import { Heap, setHeapIndex } from './heap.js';
+import { rateOpensAt } from './rate.js';
+import { groupBytes, LANE_BYTES } from './sizes.js';
+
+/** The groups of a queue, and the index of those that may start a task (docs/decisions/0044). */
+
+export const ranksFirst = (a: TurnRank, b: TurnRank): boolean =>
+  (b.priority - a.priority || a.turn - b.turn || a.queuedSeq - b.queuedSeq) < 0;
+
+type Ranked = Pick<Task, 'spec' | 'queuedSeq'>;
+/** The order of tasks within a group. */
+export const urgentFirst = (a: Ranked, b: Ranked): boolean =>
+  (b.spec.priority - a.spec.priority || a.queuedSeq - b.queuedSeq) < 0;
+
+/** A new queue or group goes just before the one that started last, so it starves no other. */
+export const newcomerTurn = ({ turn }: Queues): number => turn - 1;
+
+export function getOrCreateGroup(queues: Queues, queue: QueueEntry, name: string): GroupEntry {
+  let group = queue.groups.get(name);
+  if (group === undefined) {
+    group = {
+      name,
+      queue,
+      active: 0,
+      bucket: null,
+      turn: 0,
+      first: null,
+      last: null,
+      lanes: new Map(),
+      touched: false,
+      timers: null,
+      wakeAt: 0,
+      heapIndex: -1,
+    };
+    queue.groups.set(name, group);
+    queues.bytes += groupBytes(name);
+  }
+  touchGroup(queues, group);
+  return group;
+}
+
+/** Schedules `settleGroup` for the end of the batch. */
+export function touchGroup(queues: Queues, group: GroupEntry): void {
+  if (group.touched) return;
+  group.touched = true;
+  queues.touchedGroups.push(group);
+}
+
+export function setGroupBucket(queues: Queues, group: GroupEntry, bucket: RateBucket | null): void {
+  if (group.bucket === bucket) return;
+  group.bucket = bucket;
+  const { name, queue } = group;
+  queues.dirtyGroups.set(groupKey(queue.name, name), bucket && { queue: queue.name, name, bucket });
+}
+
+/** Adds an unfinished task to its group. */
+export function joinGroup(queues: Queues, task: TaskEntry): void {
+  const { schedulingClass } = task;
+  const group = getOrCreateGroup(queues, schedulingClass.queueEntry, task.spec.group);
+  if (group.first === null) group.turn = newcomerTurn(queues);
+  // A restart reads a large task after up to 15 later ones.
+  let previous = group.last;
+  while (previous !== null && previous.queuedSeq > task.queuedSeq)
+    previous = previous.previous as TaskEntry | null;
+  link(group, task, previous === null ? group.first : (previous.next as TaskEntry | null));
+  link(group, previous, task);
+  let lane = group.lanes.get(schedulingClass);
+  if (lane === undefined) {
+    lane = {
+      group,
+      schedulingClass,
+      tasks: 0,
+      due: new Heap<TaskEntry>(urgentFirst, setHeapIndex),
+      held: 0,
+      priority: 0,
+      turn: 0,
+      queuedSeq: 0,
+      heapIndex: -1,
+    };
+    group.lanes.set(schedulingClass, lane);
+    queues.bytes += LANE_BYTES;
+  }
+  lane.tasks++;
+  task.lane = lane;
+}
+
+export function leaveGroup(queues: Queues, task: TaskEntry, lane: Lane): void {
+  const { group } = lane;
+  link(group, task.previous as TaskEntry | null, task.next as TaskEntry | null);
+  task.previous = null;
+  task.next = null;
+  touchGroup(queues, group);
+  if (--lane.tasks > 0) return;
+  indexLane(queues, lane, undefined, 0);
+  group.lanes.delete(lane.schedulingClass);
+  queues.bytes -= LANE_BYTES;
+}
+
+function link(group: GroupEntry, previous: TaskEntry | null, next: TaskEntry | null): void {
+  if (previous === null) group.first = next;
+  else previous.next = next;
+  if (next === null) group.last = previous;
+  else next.previous = previous;
+}
+
+/** The setting that allows the group no start now, or null. */
+export function findGroupLimit({ queue, active, bucket }: GroupEntry, nowMs: ClusterTime) {
+  const { ordered, perGroup } = queue.settings;
+  if (ordered && active > 0) return 'ordered';
+  if (perGroup.concurrency !== null && active >= perGroup.concurrency)
+    return 'perGroup.concurrency';
+  return rateOpensAt(bucket, perGroup.rateLimit) > nowMs ? 'perGroup.rateLimit' : null;
+}
+
+/** Updates the lanes and the timer of a changed group. Returns whether it can start a task. */
+export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTime): boolean {
+  const { first, bucket } = group;
+  const { ordered, perGroup } = group.queue.settings;
+  const { rateLimit } = perGroup;
+  group.touched = false;
+  if (first === null && group.active === 0) {
+    if (bucket === null || rateLimit === null) dropGroup(queues, group);
+    else setTimer(group, queues.idleGroups, rateOpensAt(bucket, rateLimit, rateLimit.burst));
+    return false;
+  }
+  const opensAt = rateOpensAt(bucket, rateLimit);
+  setTimer(group, opensAt > nowMs ? queues.throttledGroups : null, opensAt);
+  const isOpen = findGroupLimit(group, nowMs) === null;
+  let canStart = false;
+  for (const lane of group.lanes.values()) {
+    const due = lane.due.items.length;
+    if (isOpen && !ordered) indexLane(queues, lane, lane.due.first, 0);
+    else if (isOpen && first?.lane === lane && first.queued === 'grouped')
+      indexLane(queues, lane, first, due - 1);
+    else indexLane(queues, lane, undefined, due);
+    canStart ||= lane.heapIndex >= 0;
+  }
+  return canStart;
+}
+
+/** `next` is the task that the lane may start, if any. */
+function indexLane(queues: Queues, lane: Lane, next: TaskEntry | undefined, held: number): void {
+  const { schedulingClass } = lane;
+  schedulingClass.heldByGroup += held - lane.held;
+  lane.held = held;
+  if (next === undefined) schedulingClass.openLanes.delete(lane.heapIndex);
+  else {
+    lane.priority = next.spec.priority;
+    lane.turn = lane.group.turn;
+    lane.queuedSeq = next.queuedSeq;
+    schedulingClass.openLanes.upsert(lane, lane.heapIndex);
+  }
+  queues.observer?.classChanged(schedulingClass);
+}
+
+function setTimer(group: GroupEntry, timers: GroupEntry['timers'], wakeAt: ClusterTime): void {
+  group.timers?.remove(group.heapIndex);
+  group.timers = timers;
+  group.wakeAt = wakeAt;
+  timers?.push(group);
+}
+
+export function dropGroup(queues: Queues, group: GroupEntry): void {
+  const { queue, name } = group;
+  setTimer(group, null, 0);
+  setGroupBucket(queues, group, null);
+  queue.groups.delete(name);
+  queues.bytes -= groupBytes(name);
+  if (queue.groups.size === 0) queues.touched.add(queue);
+}

@@ -1,0 +1,64 @@
+import type { TaskId } from '../../model/ids.js';
+import type { Task } from '../../model/model.js';
+import { type PendingReason, queueOf } from '../../model/queue.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { GroupEntry, QueueEntry } from './entries.js';
+import { findGroupLimit } from './groups.js';
+import { isPaused } from './paused.js';
+import { delayReason, dueAt } from './queue.js';
+import { rateOpensAt } from './rate.js';
+import type { ClusterState } from './state.js';
+
+/** Why a pending task may not start on any node. */
+export interface Hold {
+  readonly reason: Exclude<PendingReason, 'capacity' | 'noSuchNode'>;
+  /** With reason `limit`: the setting that binds, or `postponed` if a handler holds the queue. */
+  readonly limit: 'postponed' | 'concurrency' | 'rateLimit' | ReturnType<typeof findGroupLimit>;
+  /** When it ends by itself, or null. */
+  readonly until: ClusterTime | null;
+  /** The task that must finish first, or null. */
+  readonly ahead: TaskId | null;
+}
+
+const hold = (
+  reason: Hold['reason'],
+  limit: Hold['limit'] = null,
+  until: Hold['until'] = null,
+  ahead: Hold['ahead'] = null,
+): Hold => ({ reason, limit, until, ahead });
+
+/**
+ * The one check before every start. Returns null if the pending task only needs a node. It reads
+ * no index in which replicas may differ after a restart.
+ */
+export function findHold(state: ClusterState, task: Task, nowMs: ClusterTime): Hold | null {
+  const { spec } = task;
+  const blocker = state.uniqueKeys.getBlocker(task);
+  if (blocker !== null) return hold('dependency', null, null, blocker);
+  if (dueAt(task) > nowMs) return hold(delayReason(task), null, dueAt(task));
+  const queue = state.queues.byName.get(queueOf(spec)) as QueueEntry;
+  const queueHold = findQueueHold(state, queue, nowMs);
+  if (queueHold !== null || spec.group === '') return queueHold;
+  const { ordered, perGroup } = queue.settings;
+  const group = queue.groups.get(spec.group) as GroupEntry;
+  const oldest = (group.first as Task).spec.id;
+  if (ordered && oldest !== spec.id) return hold('limit', 'ordered', null, oldest);
+  const limit = findGroupLimit(group, nowMs);
+  if (limit === 'perGroup.rateLimit')
+    return hold('limit', limit, rateOpensAt(group.bucket, perGroup.rateLimit));
+  return limit === null ? null : hold('limit', limit);
+}
+
+/** The hold on all due tasks of the queue, or null. */
+export function findQueueHold(
+  { paused }: ClusterState,
+  { name, settings, heldUntil, active, bucket }: QueueEntry,
+  nowMs: ClusterTime,
+): Hold | null {
+  if (isPaused(paused, name)) return hold('paused');
+  if (heldUntil > nowMs) return hold('limit', 'postponed', heldUntil);
+  if (settings.concurrency !== null && active >= settings.concurrency)
+    return hold('limit', 'concurrency');
+  const opensAt = rateOpensAt(bucket, settings.rateLimit);
+  return opensAt > nowMs ? hold('limit', 'rateLimit', opensAt) : null;
+}

@@ -1,0 +1,217 @@
+import type { Outcome } from '../../model/command.js';
+import type { Resources, TaskState } from '../../model/model.js';
+import {
+  MAX_QUEUES,
+  QUEUE_SETTINGS,
+  type QueueRecord,
+  type QueueSettings,
+} from '../../model/queue.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { QueueEntry, Queues, TaskEntry } from './entries.js';
+import {
+  dropGroup,
+  joinGroup,
+  leaveGroup,
+  newcomerTurn,
+  setGroupBucket,
+  settleGroup,
+  touchGroup,
+} from './groups.js';
+import { chargeStart, rateOpensAt } from './rate.js';
+import { QUEUE_BYTES } from './sizes.js';
+import { WaitTimes } from './wait-times.js';
+
+/** The named queues: their lifetime, their counts, and the use of their limits. */
+
+export const getQueueSettings = ({ byName }: Queues, name: string): QueueSettings =>
+  byName.get(name)?.settings ?? QUEUE_SETTINGS;
+
+export function getOrCreateQueue(queues: Queues, name: string): QueueEntry {
+  let queue = queues.byName.get(name);
+  if (queue === undefined) {
+    queue = {
+      name,
+      settings: QUEUE_SETTINGS,
+      heldUntil: 0,
+      bucket: null,
+      active: 0,
+      slots: 0,
+      turn: newcomerTurn(queues),
+      ungroupedTurn: newcomerTurn(queues),
+      counts: { pending: 0, assigned: 0, running: 0, scheduled: 0, backoff: 0 },
+      due: new WaitTimes(),
+      classes: new Set(),
+      groups: new Map(),
+      wakeAt: 0,
+      heapIndex: -1,
+    };
+    queues.byName.set(name, queue);
+    queues.bytes += QUEUE_BYTES;
+  }
+  return queue;
+}
+
+/** Returns null if the queue exists or may be created. */
+export const checkQueueCount = ({ byName }: Queues, name: string): Outcome | null =>
+  byName.size < MAX_QUEUES || byName.has(name) ? null : { code: 'tooManyQueues', queue: name };
+
+/** Returns null if the queue accepts one more pending task. */
+export function checkQueueSpace(queues: Queues, name: string): Outcome | null {
+  const queue = queues.byName.get(name);
+  if (queue === undefined) return checkQueueCount(queues, name);
+  const { maxPending } = queue.settings;
+  return maxPending !== null && queue.counts.pending >= maxPending
+    ? { code: 'queueFull', queue: name, maxPending }
+    : null;
+}
+
+/** Returns null if the queue has nothing to store. */
+export function toQueueRecord({
+  name,
+  settings,
+  heldUntil,
+  bucket,
+}: QueueEntry): QueueRecord | null {
+  if (settings !== QUEUE_SETTINGS) return { name, settings, heldUntil, bucket };
+  return heldUntil === 0 ? null : { name, settings: null, heldUntil, bucket };
+}
+
+/** Called after a stored field of the queue has changed. */
+export function markQueue(queues: Queues, queue: QueueEntry): void {
+  queues.dirty.set(queue.name, toQueueRecord(queue));
+  queues.touched.add(queue);
+}
+
+/** Starts no task of the queue before `until`. Never shortens an earlier hold. */
+export function holdQueue(queues: Queues, queue: QueueEntry, until: ClusterTime): void {
+  queue.heldUntil = Math.max(queue.heldUntil, until);
+  markQueue(queues, queue);
+}
+
+/** Adds a new or restored task to the counts of its queue, and to its group. */
+export function joinQueue(queues: Queues, task: TaskEntry): void {
+  countState(task, 1);
+  if (task.spec.group !== '') joinGroup(queues, task);
+}
+
+/** Changes the state of an unfinished task, and all counts. A finished task leaves its group. */
+export function setTaskState(
+  { queues, counts }: { readonly queues: Queues; readonly counts: Record<TaskState, number> },
+  task: TaskEntry,
+  next: TaskState,
+): void {
+  counts[task.state]--;
+  countState(task, -1);
+  task.state = next;
+  counts[next]++;
+  if (!countState(task, 1) && task.lane !== null) leaveGroup(queues, task, task.lane);
+}
+
+/** Returns false for a finished task, which is not counted here. */
+function countState({ state, schedulingClass }: TaskEntry, sign: 1 | -1): boolean {
+  const { counts } = schedulingClass.queueEntry;
+  if (state === 'pending') counts.pending += sign;
+  else if (state === 'assigned') counts.assigned += sign;
+  else if (state === 'running') counts.running += sign;
+  else return false;
+  return true;
+}
+
+/** What an attempt counts towards its queue's fair share. */
+export const fairSlots = ({ slots }: Resources): number => Math.max(1, slots);
+
+/** Called when an attempt enters (1) or leaves (-1) `node.assigned`, also by a restart. */
+export function addQueueUsage(
+  queues: Queues,
+  { schedulingClass, lane }: TaskEntry,
+  sign: 1 | -1,
+): void {
+  const queue = schedulingClass.queueEntry;
+  queue.active += sign;
+  queue.slots += sign * fairSlots(schedulingClass.resources);
+  if (sign === 1) {
+    queues.turn += 2;
+    queue.turn = queues.turn;
+    if (lane === null) queue.ungroupedTurn = queues.turn;
+    else lane.group.turn = queues.turn;
+  } else if (queue.classes.size === 0) queues.touched.add(queue);
+  if (lane === null) return;
+  lane.group.active += sign;
+  touchGroup(queues, lane.group);
+}
+
+/** Charges a new attempt to the rate limits. Nothing refunds it. */
+export function chargeRateLimits(
+  queues: Queues,
+  { schedulingClass, lane }: TaskEntry,
+  nowMs: ClusterTime,
+): void {
+  const queue = schedulingClass.queueEntry;
+  const { rateLimit, perGroup } = queue.settings;
+  if (rateLimit !== null) {
+    queue.bucket = chargeStart(queue.bucket, rateLimit, nowMs);
+    markQueue(queues, queue);
+  }
+  if (lane !== null && perGroup.rateLimit !== null)
+    setGroupBucket(queues, lane.group, chargeStart(lane.group.bucket, perGroup.rateLimit, nowMs));
+}
+
+/** When the next rate limit opens or the next hold ends; Infinity if none is closed. */
+export const nextLimitOpensAt = ({ throttled, throttledGroups }: Queues): ClusterTime =>
+  Math.min(
+    throttled.first?.wakeAt ?? Number.POSITIVE_INFINITY,
+    throttledGroups.first?.wakeAt ?? Number.POSITIVE_INFINITY,
+  );
+
+const MAX_GROUP_TIMERS_PER_BATCH = 5000;
+
+/**
+ * Ends a batch or a restart: updates the indexes of changed queues and groups, opens those whose
+ * time has come, and drops unused ones. Returns whether a task may have become placeable.
+ * A restart passes `maxTimers` 0, because it must drop no group that other replicas still have.
+ */
+export function settleQueues(
+  queues: Queues,
+  nowMs: ClusterTime,
+  maxTimers = MAX_GROUP_TIMERS_PER_BATCH,
+): boolean {
+  const { touched, touchedGroups, throttled, throttledGroups, idleGroups } = queues;
+  let opened = false;
+  for (const group of touchedGroups) opened = settleGroup(queues, group, nowMs) || opened;
+  touchedGroups.length = 0;
+  for (let count = 0; count < maxTimers && isDue(throttledGroups.first, nowMs); count++)
+    opened = settleGroup(queues, throttledGroups.first, nowMs) || opened;
+  for (let count = 0; count < maxTimers && isDue(idleGroups.first, nowMs); count++)
+    dropGroup(queues, idleGroups.first);
+  while (isDue(throttled.first, nowMs)) touched.add(throttled.remove() as QueueEntry);
+  if (touched.size === 0) return opened;
+  for (const queue of touched) opened = settleQueue(queues, queue, nowMs) || opened;
+  touched.clear();
+  return opened;
+}
+
+const isDue = <Timer extends { readonly wakeAt: ClusterTime }>(
+  timer: Timer | undefined,
+  nowMs: ClusterTime,
+): timer is Timer => timer !== undefined && timer.wakeAt <= nowMs;
+
+function settleQueue(queues: Queues, queue: QueueEntry, nowMs: ClusterTime): boolean {
+  if (queue.heldUntil !== 0 && queue.heldUntil <= nowMs) {
+    queue.heldUntil = 0;
+    markQueue(queues, queue);
+  }
+  queue.wakeAt = Math.max(queue.heldUntil, rateOpensAt(queue.bucket, queue.settings.rateLimit));
+  if (queue.wakeAt > nowMs) {
+    queues.throttled.upsert(queue, queue.heapIndex);
+    return false;
+  }
+  queues.throttled.delete(queue.heapIndex);
+  if (
+    queue.settings === QUEUE_SETTINGS &&
+    queue.classes.size + queue.groups.size + queue.active === 0
+  ) {
+    queues.byName.delete(queue.name);
+    queues.bytes -= QUEUE_BYTES;
+  }
+  return queue.due.size > 0;
+}

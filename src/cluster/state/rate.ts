@@ -1,0 +1,50 @@
+import type { RateBucket, RateLimit, StartLimits } from '../../model/queue.js';
+import type { ClusterTime } from '../../model/time.js';
+
+/** The arithmetic of limits. A null bucket has its whole burst left. */
+
+const levelAt = (bucket: RateBucket | null, { max }: RateLimit, nowMs: ClusterTime): number =>
+  bucket === null ? 0 : Math.max(0, bucket.level - Math.max(0, nowMs - bucket.at) * max);
+
+export const chargeStart = (
+  bucket: RateBucket | null,
+  limit: RateLimit,
+  nowMs: ClusterTime,
+): RateBucket => ({ level: levelAt(bucket, limit, nowMs) + limit.per, at: nowMs });
+
+/** The time from which the limit allows `starts` at once, or 0 if it has since the last start. */
+export function rateOpensAt(
+  bucket: RateBucket | null,
+  limit: RateLimit | null,
+  starts = 1,
+): ClusterTime {
+  if (bucket === null || limit === null) return 0;
+  const excess = bucket.level - (limit.burst - starts) * limit.per;
+  return excess <= 0 ? 0 : bucket.at + Math.ceil(excess / limit.max);
+}
+
+/** Carries the starts that are still charged over to another limit, up to its burst. */
+export function convertBucket(
+  bucket: RateBucket | null,
+  from: RateLimit | null,
+  to: RateLimit | null,
+  nowMs: ClusterTime,
+): RateBucket | null {
+  if (bucket === null || from === null || to === null) return null;
+  if (from.max === to.max && from.per === to.per && from.burst === to.burst) return bucket;
+  const starts = Math.min(to.burst, levelAt(bucket, from, nowMs) / from.per);
+  return { level: Math.ceil(starts * to.per), at: nowMs };
+}
+
+/** How many more attempts the limits allow now, after `starts` and `ends` that are not applied. */
+export function countAllowed(
+  { concurrency, rateLimit }: StartLimits,
+  used: { readonly active: number; readonly bucket: RateBucket | null } | undefined,
+  { starts, ends }: { readonly starts: number; readonly ends: number },
+  nowMs: ClusterTime,
+): number {
+  const free = (concurrency ?? Number.POSITIVE_INFINITY) - (used?.active ?? 0) + ends;
+  if (rateLimit === null) return free - starts;
+  const charged = Math.ceil(levelAt(used?.bucket ?? null, rateLimit, nowMs) / rateLimit.per);
+  return Math.min(free, rateLimit.burst - charged) - starts;
+}

@@ -1,0 +1,46 @@
+import type { ClusterTime } from '../../model/time.js';
+import { Heap, setHeapIndex } from './heap.js';
+
+interface Second {
+  earliestAt: ClusterTime;
+  count: number;
+  heapIndex: number;
+}
+
+const earlierFirst = (a: Second, b: Second): boolean => a.earliestAt < b.earliestAt;
+
+/** Counts waiting tasks by the second in which they became due, to find the oldest. */
+export class WaitTimes {
+  size = 0;
+  readonly #seconds = new Map<number, Second>();
+  readonly #heap = new Heap(earlierFirst, setHeapIndex);
+
+  /** When the longest wait began, up to a second too early; null if no task waits. */
+  get oldestAt(): ClusterTime | null {
+    return this.#heap.first?.earliestAt ?? null;
+  }
+
+  add(at: ClusterTime): void {
+    this.size++;
+    const key = Math.floor(at / 1000);
+    const second = this.#seconds.get(key);
+    if (second === undefined) {
+      const added = { earliestAt: at, count: 1, heapIndex: -1 };
+      this.#seconds.set(key, added);
+      this.#heap.push(added);
+    } else {
+      second.count++;
+      if (at < second.earliestAt) second.earliestAt = at;
+    }
+  }
+
+  /** `at` must have been added. */
+  remove(at: ClusterTime): void {
+    this.size--;
+    const key = Math.floor(at / 1000);
+    const second = this.#seconds.get(key) as Second;
+    if (--second.count > 0) return;
+    this.#seconds.delete(key);
+    this.#heap.remove(second.heapIndex);
+  }
+}

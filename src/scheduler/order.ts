@@ -1,0 +1,341 @@
+import type {
+  Lane,
+  QueueEntry,
+  Requirements,
+  SchedulingClass,
+  TaskEntry,
+  TurnRank,
+} from '../cluster/state/entries.js';
+import { newcomerTurn, ranksFirst, urgentFirst } from '../cluster/state/groups.js';
+import { Heap, setHeapIndex } from '../cluster/state/heap.js';
+import { isPaused } from '../cluster/state/paused.js';
+import { fairSlots } from '../cluster/state/queue-table.js';
+import { countAllowed } from '../cluster/state/rate.js';
+import type { ClusterState } from '../cluster/state/state.js';
+import { ungroupedTasks } from '../cluster/state/walk.js';
+import type { TaskId } from '../model/ids.js';
+import type { TaskSpec } from '../model/model.js';
+import { NO_LIMITS, QUEUE_SETTINGS, queueOf, type QueueSettings } from '../model/queue.js';
+import type { ClusterTime } from '../model/time.js';
+import type { InFlight } from './in-flight.js';
+import { groupByRequirements, inOrder, type WaitingTask } from './new-tasks.js';
+import { type QueueChanges, sumChanges, type UsageChange } from './queue-changes.js';
+
+/** The task to place next. Valid until the order changes. */
+export interface NextTask {
+  readonly task: WaitingTask;
+  /** The same object for all tasks of a class: the class itself, or a spec for new tasks. */
+  readonly requirements: Requirements;
+  /** null for a task from `addNew`. */
+  readonly schedulingClass: SchedulingClass | null;
+}
+
+/** The tasks of one class and one group. */
+interface Stream extends NextTask {
+  task: WaitingTask;
+  readonly rest: Iterator<WaitingTask, unknown>;
+}
+
+/** The open lanes of a class that are not streams yet. None ranks before `lane`. */
+interface LaneCursor {
+  lane: Lane;
+  readonly rest: Iterator<Lane, void>;
+}
+
+/** A group or queue during the pass. Its rank has the priority and age of its next task. */
+interface Contender extends TurnRank {
+  /** How many more starts its limits allow. */
+  allowed: number;
+  heapIndex: number;
+}
+
+interface PassGroup extends Contender {
+  readonly streams: Heap<Stream>;
+  readonly succeeded: TaskId | null;
+}
+
+interface PassQueue extends Contender {
+  readonly name: string;
+  readonly entry: QueueEntry | undefined;
+  readonly settings: QueueSettings;
+  slots: number;
+  readonly groups: Map<string, PassGroup>;
+  readonly ready: Heap<PassGroup>;
+  readonly cursors: Heap<LaneCursor>;
+  /** Closed lanes that reports in flight may open. */
+  readonly freed: ReadonlyMap<SchedulingClass, readonly Lane[]> | null;
+}
+
+const streamFirst = (a: Stream, b: Stream): boolean => urgentFirst(a.task, b.task);
+const cursorFirst = (a: LaneCursor, b: LaneCursor): boolean => ranksFirst(a.lane, b.lane);
+
+function queueFirst(a: PassQueue, b: PassQueue): boolean {
+  const lead = b.priority - a.priority || a.slots * b.settings.weight - b.slots * a.settings.weight;
+  return lead === 0 ? ranksFirst(a, b) : lead < 0;
+}
+
+/**
+ * The order of tasks in one pass of the scheduler: the highest priority; then the queue with the
+ * fewest slots per weight, ties in turn; then the groups of that queue in turn; then the oldest.
+ * Tasks that a pause or a limit holds back never appear. The state must not change meanwhile.
+ * PERF: O(classes added + tasks in flight + log n for each task), whatever is held back.
+ */
+export class TaskOrder {
+  readonly #state: ClusterState;
+  readonly #inFlight: InFlight;
+  readonly #changes: readonly QueueChanges[];
+  readonly #nowMs: ClusterTime;
+  readonly #queues = new Map<string, PassQueue>();
+  readonly #ready = new Heap<PassQueue>(queueFirst, setHeapIndex);
+  /** The added classes, and whether each was skipped. */
+  readonly #skipped = new Map<Requirements, boolean>();
+  #turn: number;
+
+  constructor(state: ClusterState, inFlight: InFlight, nowMs: ClusterTime) {
+    this.#state = state;
+    this.#inFlight = inFlight;
+    this.#changes = inFlight.queueChanges();
+    this.#nowMs = nowMs;
+    this.#turn = this.#changes.reduce((turn, { starts }) => turn + starts, state.queues.turn);
+  }
+
+  /** Whether the queue may start another task in this pass. */
+  isOpen(queueName: string): boolean {
+    return this.#getQueue(queueName).allowed > 0;
+  }
+
+  /** Adds the due tasks of a class, once and at any time. Returns false if it offers none. */
+  add(schedulingClass: SchedulingClass): boolean {
+    const queue = this.#getQueue(schedulingClass.queue);
+    if (queue.allowed <= 0 || this.#skipped.has(schedulingClass)) return false;
+    this.#skipped.set(schedulingClass, false);
+    const { priorityQueues, openLanes } = schedulingClass;
+    const freed = queue.freed?.get(schedulingClass) ?? [];
+    const hasUngrouped =
+      priorityQueues.length > 0 &&
+      this.#addStream(queue, ungroupedTasks(schedulingClass), schedulingClass, schedulingClass);
+    if (openLanes.first !== undefined) {
+      const rest = openLanes.sorted();
+      queue.cursors.push({ lane: rest.next().value as Lane, rest });
+    }
+    for (const lane of freed) this.#addLane(queue, lane);
+    this.#rankQueue(queue);
+    return hasUngrouped || openLanes.first !== undefined || freed.length > 0;
+  }
+
+  /** Adds tasks that the next batch submits. They are younger than all pending ones. Call once. */
+  addNew(specs: readonly TaskSpec[]): void {
+    for (const { requirements, tasks } of groupByRequirements(this.#state, specs)) {
+      const queue = this.#getQueue(queueOf(requirements));
+      if (queue.allowed <= 0) continue;
+      // Only the applied state knows which task of an ordered group is the first.
+      for (const [group, members] of groupBy(tasks, ({ spec }) => spec.group))
+        if (group === '' || !queue.settings.ordered)
+          this.#addStream(
+            queue,
+            inOrder(this.#state, { requirements, tasks: members }),
+            requirements,
+            null,
+          );
+      this.#rankQueue(queue);
+    }
+  }
+
+  /** The next task, or null. `take`, `skipTask` and `skipClass` refer to it. */
+  peek(): NextTask | null {
+    return this.#ready.first?.ready.first?.streams.first ?? null;
+  }
+
+  /** The task was placed. */
+  take(): void {
+    const queue = this.#ready.first as PassQueue;
+    const group = queue.ready.first as PassGroup;
+    queue.slots += fairSlots((group.streams.first as Stream).requirements.resources);
+    queue.allowed--;
+    group.allowed--;
+    queue.turn = ++this.#turn;
+    group.turn = this.#turn;
+    this.skipTask();
+  }
+
+  /** Passes over this task alone. It uses no turn and no limit. */
+  skipTask(): void {
+    const queue = this.#ready.first as PassQueue;
+    const group = queue.ready.first as PassGroup;
+    const stream = group.streams.first as Stream;
+    const next = group.allowed > 0 ? this.#nextTask(stream.rest) : null;
+    if (next === null) group.streams.remove();
+    else {
+      stream.task = next;
+      group.streams.firstChanged();
+    }
+    rankGroup(queue, group);
+    this.#rankQueue(queue);
+  }
+
+  /** Passes over all tasks of this class, because they fit on no node. */
+  skipClass(): void {
+    this.#skipped.set((this.peek() as NextTask).requirements, true);
+    this.#rankQueue(this.#ready.first as PassQueue);
+  }
+
+  /** Finds the queue's next task, reading only the lanes that could have it. */
+  #rankQueue(queue: PassQueue): void {
+    while (queue.allowed > 0) {
+      const group = queue.ready.first;
+      const cursor = queue.cursors.first;
+      if (cursor !== undefined && (group === undefined || ranksFirst(cursor.lane, group)))
+        this.#advance(queue, cursor);
+      else if (group === undefined) break;
+      else if (this.#skipped.get((group.streams.first as Stream).requirements) === true) {
+        group.streams.remove();
+        rankGroup(queue, group);
+      } else {
+        queue.priority = group.priority;
+        queue.queuedSeq = group.queuedSeq;
+        this.#ready.upsert(queue, queue.heapIndex);
+        return;
+      }
+    }
+    this.#ready.delete(queue.heapIndex);
+  }
+
+  #advance(queue: PassQueue, cursor: LaneCursor): void {
+    const isSkipped = this.#skipped.get(cursor.lane.schedulingClass);
+    if (!isSkipped) this.#addLane(queue, cursor.lane);
+    const next = isSkipped ? undefined : cursor.rest.next().value;
+    if (next) {
+      cursor.lane = next;
+      queue.cursors.firstChanged();
+    } else queue.cursors.remove();
+  }
+
+  #addLane(queue: PassQueue, lane: Lane): void {
+    const { schedulingClass, group, due } = lane;
+    if (!queue.settings.ordered) {
+      this.#addStream(queue, due.sorted(), schedulingClass, schedulingClass);
+      return;
+    }
+    let { first } = group;
+    if (first?.spec.id === this.#getGroup(queue, group.name).succeeded)
+      first = first.next as TaskEntry | null;
+    if (first?.lane === lane && first.queued === 'grouped')
+      this.#addStream(queue, [first].values(), schedulingClass, schedulingClass);
+  }
+
+  #addStream(
+    queue: PassQueue,
+    rest: Stream['rest'],
+    requirements: Requirements,
+    schedulingClass: SchedulingClass | null,
+  ): boolean {
+    const task = this.#nextTask(rest);
+    if (task === null) return false;
+    const group = this.#getGroup(queue, task.spec.group);
+    group.streams.push({ task, requirements, schedulingClass, rest });
+    rankGroup(queue, group);
+    return true;
+  }
+
+  /** The next task that no batch in flight assigns, or null. */
+  #nextTask(tasks: Stream['rest']): WaitingTask | null {
+    for (let next = tasks.next(); next.done !== true; next = tasks.next())
+      if (!this.#inFlight.assigns(next.value.queuedSeq)) return next.value;
+    return null;
+  }
+
+  #getQueue(name: string): PassQueue {
+    let queue = this.#queues.get(name);
+    if (queue !== undefined) return queue;
+    const entry = this.#state.queues.byName.get(name);
+    const settings = entry?.settings ?? QUEUE_SETTINGS;
+    const change = sumChanges(this.#changes, name, null);
+    const isHeld = isPaused(this.#state.paused, name) || (entry?.heldUntil ?? 0) > this.#nowMs;
+    queue = {
+      priority: 0,
+      turn: this.#getTurn(entry?.turn, change),
+      queuedSeq: 0,
+      allowed: isHeld ? 0 : countAllowed(settings, entry, change, this.#nowMs),
+      heapIndex: -1,
+      name,
+      entry,
+      settings,
+      slots: (entry?.slots ?? 0) + change.slots,
+      groups: new Map(),
+      ready: new Heap<PassGroup>(ranksFirst, setHeapIndex),
+      cursors: new Heap(cursorFirst),
+      freed: entry !== undefined && entry.groups.size > 0 ? this.#findFreed(entry) : null,
+    };
+    this.#queues.set(name, queue);
+    return queue;
+  }
+
+  #findFreed({ name, groups }: QueueEntry): PassQueue['freed'] {
+    const lanes = new Set<Lane>();
+    for (const { byQueue } of this.#changes)
+      for (const [group, { ends }] of byQueue.get(name)?.groups ?? [])
+        if (ends > 0)
+          for (const lane of groups.get(group)?.lanes.values() ?? [])
+            if (lane.heapIndex < 0 && lane.held > 0) lanes.add(lane);
+    return groupBy(lanes, (lane) => lane.schedulingClass);
+  }
+
+  #getGroup(queue: PassQueue, name: string): PassGroup {
+    let group = queue.groups.get(name);
+    if (group !== undefined) return group;
+    const { ordered, perGroup } = queue.settings;
+    const entry = queue.entry?.groups.get(name);
+    const change = sumChanges(this.#changes, queue.name, name);
+    const limits = ordered ? { ...perGroup, concurrency: 1 } : perGroup;
+    group = {
+      priority: 0,
+      turn: this.#getTurn(name === '' ? queue.entry?.ungroupedTurn : entry?.turn, change),
+      queuedSeq: 0,
+      allowed: countAllowed(name === '' ? NO_LIMITS : limits, entry, change, this.#nowMs),
+      heapIndex: -1,
+      streams: new Heap(streamFirst),
+      succeeded: change.succeeded,
+    };
+    queue.groups.set(name, group);
+    return group;
+  }
+
+  #getTurn(applied: number | undefined, { lastStart }: UsageChange): number {
+    const { queues } = this.#state;
+    return lastStart > 0 ? queues.turn + lastStart : (applied ?? newcomerTurn(queues));
+  }
+}
+
+function rankGroup({ ready }: PassQueue, group: PassGroup): void {
+  const task = group.streams.first?.task;
+  if (task === undefined || group.allowed <= 0) {
+    ready.delete(group.heapIndex);
+    return;
+  }
+  group.priority = task.spec.priority;
+  group.queuedSeq = task.queuedSeq;
+  ready.upsert(group, group.heapIndex);
+}
+
+function groupBy<Item, Key>(items: Iterable<Item>, keyOf: (item: Item) => Key): Map<Key, Item[]> {
+  const groups = new Map<Key, Item[]>();
+  for (const item of items) {
+    const key = keyOf(item);
+    if (groups.get(key)?.push(item) === undefined) groups.set(key, [item]);
+  }
+  return groups;
+}
+
+/** Where a class stands in its queue, by its first open lane or else its first ungrouped task. */
+export function classRank({
+  openLanes,
+  priorityQueues,
+}: SchedulingClass): Omit<TurnRank, 'queuedSeq'> {
+  const [lane, top] = [openLanes.first, priorityQueues[0]];
+  const none = Number.POSITIVE_INFINITY;
+  const turn = Math.min(top?.first?.queuedSeq ?? none, top?.requeued.first?.queuedSeq ?? none);
+  const priority = top === undefined || turn === none ? -none : top.priority;
+  return lane !== undefined && lane.priority >= priority
+    ? { priority: lane.priority, turn: lane.turn }
+    : { priority, turn };
+}

@@ -1,0 +1,116 @@
+import type { GroupEntry, QueueEntry, TaskEntry } from '../src/cluster/state/entries.js';
+import { findGroupLimit } from '../src/cluster/state/groups.js';
+import { waitsSinceMs } from '../src/cluster/state/queue.js';
+import { groupBytes, LANE_BYTES, QUEUE_BYTES } from '../src/cluster/state/sizes.js';
+import type { ClusterState } from '../src/cluster/state/state.js';
+import { invariant } from '../src/model/invariant.js';
+import type { Task } from '../src/model/model.js';
+import { QUEUE_SETTINGS, queueOf } from '../src/model/queue.js';
+
+/** Compares the counts and indexes of queues and groups with a scan of all tasks. */
+export function checkNamedQueues(state: ClusterState): void {
+  const { byName, touched, touchedGroups } = state.queues;
+  same('no queue or group is unsettled', touched.size + touchedGroups.length, 0);
+  const tasks = new Map([...byName.keys()].map((name) => [name, [] as Task[]]));
+  for (const task of state.tasks.values())
+    invariant(
+      tasks.get(queueOf(task.spec))?.push(task) !== undefined,
+      'every task has its queue',
+      task.spec.id,
+    );
+  let bytes = 0;
+  for (const queue of byName.values()) {
+    checkQueue(state, queue, tasks.get(queue.name) as Task[]);
+    bytes += QUEUE_BYTES;
+    for (const { name, lanes } of queue.groups.values())
+      bytes += groupBytes(name) + lanes.size * LANE_BYTES;
+  }
+  same('the size of the queues is exact', state.queues.bytes, bytes);
+}
+
+const same = (rule: string, actual: number, expected: number): void =>
+  invariant(actual === expected, rule, actual, expected);
+
+function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task[]): void {
+  const counts = { pending: 0, assigned: 0, running: 0, scheduled: 0, backoff: 0 };
+  let [slots, due, grouped, oldestAt] = [0, 0, 0, Number.POSITIVE_INFINITY];
+  for (const task of tasks) {
+    const { queued } = task as TaskEntry;
+    counts[task.state as 'pending']++;
+    if (task.spec.group !== '') grouped++;
+    if (task.state !== 'pending') slots += Math.max(1, task.spec.resources.slots);
+    else if (queued === 'delayed') counts[task.backoffUntil > 0 ? 'backoff' : 'scheduled']++;
+    else if (queued !== 'blocked') {
+      due++;
+      oldestAt = Math.min(oldestAt, waitsSinceMs(task));
+    }
+  }
+  for (const name of Object.keys(counts) as (keyof typeof counts)[])
+    same(`a queue counts its tasks: ${name}`, queue.counts[name], counts[name]);
+  same('a queue counts its attempts', queue.active, counts.assigned + counts.running);
+  same('a queue counts its slots', queue.slots, slots);
+  same('a queue counts its due tasks', queue.due.size, due);
+  same(
+    'a queue knows its longest wait',
+    Math.floor((queue.due.oldestAt ?? Number.POSITIVE_INFINITY) / 1000),
+    Math.floor(oldestAt / 1000),
+  );
+  invariant(
+    tasks.length > 0 || queue.settings !== QUEUE_SETTINGS || queue.heldUntil > state.nowMs,
+    'an unused queue is dropped',
+    queue.name,
+  );
+  let [held, open] = [0, 0];
+  for (const group of queue.groups.values()) {
+    grouped -= checkGroup(state, group);
+    for (const lane of group.lanes.values()) {
+      held += lane.held;
+      if (lane.heapIndex >= 0) open++;
+    }
+  }
+  for (const { heldByGroup, openLanes } of queue.classes) {
+    held -= heldByGroup;
+    open -= openLanes.items.length;
+  }
+  same('every task with a group is in its list', grouped, 0);
+  same('classes count the tasks that groups hold', held, 0);
+  same('classes index only the lanes of groups', open, 0);
+}
+
+/** Returns the number of its tasks. */
+function checkGroup({ queues, nowMs }: ClusterState, group: GroupEntry): number {
+  const tasks: TaskEntry[] = [];
+  for (let task = group.first; task !== null; task = task.next as TaskEntry | null) {
+    invariant(
+      task.spec.group === group.name && task.queuedSeq > (tasks.at(-1)?.queuedSeq ?? 0),
+      'a group lists its tasks in order',
+      task.spec.id,
+    );
+    tasks.push(task);
+  }
+  same(
+    'a group counts its attempts',
+    group.active,
+    tasks.filter(({ state }) => state !== 'pending').length,
+  );
+  invariant(
+    (tasks.length === 0) === (group.timers === queues.idleGroups),
+    'only a group without tasks will be dropped',
+    group.name,
+  );
+  const isOpen = group.timers === null && findGroupLimit(group, nowMs) === null;
+  for (const lane of group.lanes.values()) {
+    const due = tasks.filter((task) => task.lane === lane && task.queued === 'grouped');
+    const free = due.filter(
+      (task) => isOpen && (!group.queue.settings.ordered || task === group.first),
+    );
+    same('a lane has its due tasks', lane.due.items.length, due.length);
+    same('a lane counts its held tasks', lane.held, due.length - free.length);
+    invariant(
+      free.length > 0 === lane.heapIndex >= 0,
+      'a lane is open while it can start a task',
+      group.name,
+    );
+  }
+  return tasks.length;
+}

@@ -44,6 +44,7 @@ export function formatRun(run: unknown): string {
     type,
     argv = [],
     image,
+    entrypoint = [],
     command = [],
     name = '?',
     input,
@@ -51,12 +52,13 @@ export function formatRun(run: unknown): string {
     readonly type: string;
     readonly argv?: readonly string[];
     readonly image?: string;
+    readonly entrypoint?: readonly string[];
     readonly command?: readonly string[];
     readonly name?: string;
     readonly input?: unknown;
   };
   if (type !== 'handler')
-    return (image === undefined ? argv : [`[${image}]`, ...command])
+    return (image === undefined ? argv : [`[${image}]`, ...entrypoint, ...command])
       .map((word) =>
         /^[\w@%+=:,./[\]-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`,
       )

@@ -59,6 +59,8 @@ export const CONTAINER_OPTIONS = {
   env: {} as { readonly [name: string]: string },
   /** Here and below, null leaves it to the image. */
   cwd: null as string | null,
+  /** Replaces the image's entry point, and drops the image's command. Empty for none. */
+  entrypoint: null as readonly string[] | null,
   mounts: [] as readonly Mount[],
   /** `user`, `uid`, `user:group` or `uid:gid`. */
   user: null as string | null,
@@ -66,6 +68,10 @@ export const CONTAINER_OPTIONS = {
   network: null as string | null,
   /** When the image is pulled. missing: if the engine does not have it. */
   pull: 'missing' as 'missing' | 'always' | 'never',
+  /** The most milliseconds that a pull may take; 0 for no limit. */
+  pullTimeout: 1_800_000,
+  /** The size of /dev/shm; null for the engine's default. */
+  shmSizeMiB: null as number | null,
   /** The signal that asks it to end. */
   stopSignal: null as string | null,
 };

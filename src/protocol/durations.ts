@@ -26,6 +26,7 @@ export const MAX_DURATIONS = {
   'backoff.delay': '1d',
   'backoff.maxDelay': '60d',
   'run.childTimeout': '1h',
+  'run.pullTimeout': '1d',
   'unique.ttl': '36500d',
   delay: '36500d',
   every: '36500d',

@@ -92,6 +92,10 @@ const ContainerSchemas = {
     maxItems: 4096,
     description: 'Replaces the command of the image, but not its entry point',
   }),
+  entrypoint: Type.Array(Type.String({ maxLength: 131_072 }), {
+    maxItems: 4096,
+    description: 'Replaces the entry point of the image, and drops its command. Empty for none',
+  }),
   env: Environment,
   cwd: AbsolutePath,
   mounts: Type.Array(
@@ -113,6 +117,8 @@ const ContainerSchemas = {
     description: 'none, host, or a network that the engine has',
   }),
   pull: Type.Enum(['missing', 'always', 'never'], { description: 'When the image is pulled' }),
+  pullTimeout: Duration('run.pullTimeout', 'How long a pull may take; 0 for no limit'),
+  shmSizeMiB: Type.Integer({ minimum: 1, maximum: 2 ** 30, description: 'The size of /dev/shm' }),
   stopSignal: Type.String({ pattern: STOP_SIGNAL_PATTERN }),
 } satisfies SchemasOf<ContainerOptions>;
 

@@ -1,11 +1,14 @@
 /** Tasks in containers of a real engine, on a real worker of a real cluster. */
-import { spawnSync } from 'node:child_process';
-import { mkdtempSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { execSync, spawnSync } from 'node:child_process';
+import { existsSync, mkdtempSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from 'tap';
 import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas.js';
+import { systemClock } from '../../src/clock.js';
+import { DockerClient, findDockerSocket } from '../../src/worker/executors/docker/client.js';
+import { pullImage } from '../../src/worker/executors/docker/pull.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 
 t.setTimeout(600_000);
@@ -22,6 +25,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   writeFileSync(join(folder, 'secrets', 'TOKEN'), 'a-value\n', { mode: 0o600 });
   // For `docker login` and the worker.
   process.env['DOCKER_CONFIG'] = join(folder, 'docker');
+  process.env['PATH'] = `${folder}:${process.env['PATH']}`;
   const engine = await PrivateEngine.start();
   const cluster = await LocalCluster.start({
     managers: 1,
@@ -70,12 +74,23 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   const runs = async (id: string): Promise<boolean> =>
     (await client.getTask(id)).state === 'running' &&
     engine.docker('ps', '-q', '-f', `label=quorate.task=${id}`) !== '';
+  /** One character for each byte. */
+  const readLog = async (id: string) => {
+    const log = { stdout: '', stderr: '' };
+    for await (const { stream, bytes } of client.logs(id)) log[stream] += bytes.toString('latin1');
+    return log;
+  };
+  const onHost = (script: string): string =>
+    execSync(script, { encoding: 'latin1', maxBuffer: 1 << 24 });
   const noneLeft = () => until('no container is left', () => engine.docker('ps', '-aq') === '');
 
   await t.test('the environment, output and exit status of a container', async (t) => {
     mkdirSync(join(folder, 'data'));
     writeFileSync(join(folder, 'data', 'file'), 'from the node\n');
     const mounts = [{ source: join(folder, 'data'), target: '/in', readOnly: true }];
+    const base = engine.docker('create', '--entrypoint', 'ls', IMAGE, '/absent');
+    engine.docker('commit', base, 'with-entrypoint');
+    engine.docker('rm', base);
     const started = performance.now();
     const asked: [TaskRequest & { id: string }, (view: TaskView) => unknown, unknown][] = [
       [
@@ -185,6 +200,26 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         ({ result }) => [result?.output.length, result?.output.endsWith('\0\nend\n')],
         [40005, true],
       ],
+      [
+        task('entrypoint', { image: 'with-entrypoint', entrypoint: ['sh', '-c', 'echo $0'] }),
+        ({ result }) => result?.output,
+        'sh\n',
+      ],
+      [
+        sh(
+          'no-entrypoint',
+          'cat /proc/mounts',
+          {},
+          { image: 'with-entrypoint', entrypoint: [], shmSizeMiB: 200 },
+        ),
+        ({ result }) => /dev.shm .*size=(\w+)/.exec(result?.output ?? '')?.[1],
+        '204800k',
+      ],
+      [
+        task('stalled', { image: `${await engine.startSilentRegistry()}/a`, pullTimeout: '300ms' }),
+        ({ result }) => [result?.errors[0]?.code, result?.nonRetryable],
+        ['imagePullTimeout', false],
+      ],
     ];
     await client.submitMany(asked.map(([request]) => request));
     for (const [{ id }, look, expected] of asked)
@@ -195,6 +230,19 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       message: /run\.image: "Alpine" is not a valid image name: it must be lowercase/,
     });
     await noneLeft();
+  });
+
+  await t.test('a container writes the same bytes as a program', async (t) => {
+    const script = 'seq 200000; seq 1000 | gzip';
+    await client.submit(sh('bytes', script, { logRetention: '1h' }));
+    await client.waitFor('bytes', WAIT);
+    t.ok((await readLog('bytes')).stdout === onHost(script));
+  });
+
+  await t.test("the engine of Docker's current context is found", async (t) => {
+    engine.docker('context', 'create', 'other', '--docker', 'host=unix:///other.sock');
+    const { DOCKER_CONFIG } = process.env;
+    t.equal(findDockerSocket({ DOCKER_CONFIG, DOCKER_CONTEXT: 'other' }), '/other.sock');
   });
 
   const noRegistry =
@@ -229,7 +277,48 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         state: 'failed',
         result: { error: /^imageNotFound/ },
       });
-      engine.docker('logout', registry);
+      const messages: (string | null)[] = [];
+      const pullHere = (name: string): Promise<void> =>
+        pullImage(name, {
+          docker: new DockerClient(engine.socket),
+          clock: systemClock,
+          timeoutMs: 0,
+          signal: new AbortController().signal,
+          progress: (_, message) => messages.push(message),
+        });
+      execSync(`tar -C ${folder} -c data | docker import - ${image}:new`, { env: engine.env });
+      engine.docker('push', `${image}:new`);
+      engine.docker('rmi', `${image}:new`);
+      await pullHere(`${image}:new`);
+      t.match(messages[1], /^pulling the image .*: [\d.]+ of [\d.]+ MiB$/);
+
+      writeFileSync(
+        join(folder, 'docker-credential-test'),
+        `#!/bin/sh\n[ "$1 $(cat)" = "get ${registry}" ] && echo '{"Username":"a","Secret":"secret"}'`,
+        { mode: 0o755 },
+      );
+      const [right, wrong] = [{ auth: btoa('a:secret') }, { auth: btoa('a:wrong') }];
+      for (const [config, expected] of [
+        [{ auths: { [`https://${registry}`]: right } }, true],
+        [{ auths: { [`http://${registry}/v2/`]: right } }, true],
+        [{ auths: { [registry]: { username: 'a', password: 'secret' } } }, true],
+        [{ auths: { [registry]: wrong }, credsStore: 'test' }, true],
+        [{ credHelpers: { [registry]: 'test' }, credsStore: 'absent' }, true],
+        [
+          { auths: { [registry]: right }, credHelpers: { [registry]: '' }, credsStore: 'absent' },
+          true,
+        ],
+        [{ credsStore: 'absent' }, false],
+        [{ auths: { '127.0.0.1': right } }, false],
+      ] as const) {
+        writeFileSync(join(folder, 'docker', 'config.json'), JSON.stringify(config));
+        const docker = spawnSync('docker', ['pull', image], { env: engine.env }).status === 0;
+        const worker = await pullHere(image).then(
+          () => true,
+          () => false,
+        );
+        t.same({ docker, worker }, { docker: expected, worker: expected }, JSON.stringify(config));
+      }
       t.match(await pull('logged-out'), {
         state: 'failed',
         result: { error: /no basic auth credentials/ },
@@ -239,20 +328,27 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   );
 
   await t.test('a worker that is killed and restarted adopts its containers', async (t) => {
+    const run = { mounts: [{ source: join(folder, 'data'), target: '/in' }] };
+    const gate = (name: string): string => `until [ -e /in/${name} ]; do sleep 0.1; done`;
+    const binary = 'seq 1000 | gzip; head -c 40000 /dev/zero; echo; seq 1000; printf open';
     await client.submitMany([
+      sh('goes-on', `${binary}; ${gate('go')}; ${binary}`, {}, run),
+      sh('ends-alone', `echo alone; ${gate('killed')}; exit 7`, {}, run),
       sh(
-        'goes-on',
-        'echo first; while [ ! -e /in/go ]; do sleep 0.1; done; echo last',
-        {},
-        { mounts: [{ source: join(folder, 'data'), target: '/in' }] },
+        'rotates',
+        `echo first; ${gate('killed')}; head -c 34000000 /dev/zero; echo; touch /in/full; ${gate('go')}; echo last`,
+        { logRetention: '1h' },
+        run,
       ),
-      sh('ends-alone', 'echo alone; sleep 1; exit 7'),
     ]);
-    await until('both run', async () => (await runs('goes-on')) && (await runs('ends-alone')));
+    for (const id of ['goes-on', 'ends-alone', 'rotates'])
+      await until(`${id} has written`, async () => (await readLog(id)).stdout !== '');
     const getName = (id: string): string =>
       engine.docker('ps', '-f', `label=quorate.task=${id}`, '--format', '{{.Names}}');
     const name = getName('goes-on');
     await cluster.kill(cluster.workers.get('n1') as never);
+    writeFileSync(join(folder, 'data', 'killed'), '');
+    await until('the log is full', () => existsSync(join(folder, 'data', 'full')));
     await until(
       'one ends without its worker',
       () => engine.docker('ps', '-q', '-f', 'label=quorate.task=ends-alone') === '',
@@ -261,7 +357,21 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     t.not(getName('goes-on'), name, 'the guard of the dead worker no longer applies to it');
     writeFileSync(join(folder, 'data', 'go'), '');
     const view = await client.waitFor('goes-on', WAIT);
-    t.match(view, { state: 'succeeded', attempt: 1, result: { output: 'first\nlast\n' } });
+    t.match(view, { state: 'succeeded', attempt: 1 });
+    const { stdout, stderr } = await readLog('goes-on');
+    t.same([stdout.length, stderr], [onHost(binary).length * 2, '']);
+    t.ok(stdout === onHost(binary).repeat(2), 'with the exact bytes');
+    t.ok((await client.waitFor('rotates', WAIT)).result?.output.includes('last\n'));
+    let head = '';
+    for await (const { bytes } of client.logs('rotates')) {
+      head += bytes.subarray(0, 200);
+      if (head.length > 100) break;
+    }
+    t.match(
+      head,
+      /^first\n\n\[quorate: output may be missing/,
+      'the stored log stays, and the gap is marked',
+    );
     t.equal(view.attempts.length, 1, 'under the same epoch');
     t.match(await client.waitFor('ends-alone', WAIT), {
       state: 'failed',

@@ -14,7 +14,7 @@ import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 
 /** The host programs that are copied into the test image, with their libraries. */
-const PROGRAMS = ['sh', 'cat', 'env', 'head', 'id', 'ls', 'sleep', 'tail', 'touch'];
+const PROGRAMS = ['sh', 'cat', 'env', 'gzip', 'head', 'id', 'ls', 'seq', 'sleep', 'tail', 'touch'];
 export const IMAGE = 'tiny:1';
 /** Asynchronous, because the engine is slow to stop and other work must continue. */
 const run = promisify(execFile);
@@ -153,6 +153,15 @@ export class PrivateEngine {
       '-c',
       `docker-registry serve ${at('registry.yml')} > ${at('registry.log')} 2>&1 & ${listens}`,
     ]);
+    return address;
+  }
+
+  /** Starts a registry that accepts connections and never responds. Resolves to its address. */
+  async startSilentRegistry(): Promise<string> {
+    const address = '127.0.0.1:5001';
+    const listen = `$s = IO::Socket::INET->new(LocalAddr => "${address}", Listen => 9) or die`;
+    const detach = 'exit if fork; close STDOUT; close STDERR; sleep';
+    await this.#inside(['perl', '-MIO::Socket::INET', '-e', `${listen}; ${detach}`]);
     return address;
   }
 

@@ -17,6 +17,7 @@ interface RunView {
   readonly type: string;
   readonly argv?: readonly string[];
   readonly image?: string;
+  readonly entrypoint?: readonly string[];
   readonly command?: readonly string[];
   readonly name?: string;
   readonly input?: unknown;
@@ -27,7 +28,12 @@ export function formatRun(run: unknown): string {
   const view = run as RunView;
   if (view.type === 'exec') return sanitize((view.argv ?? []).map(shellQuote).join(' '));
   if (view.type === 'container')
-    return sanitize([`[${view.image ?? '?'}]`, ...(view.command ?? []).map(shellQuote)].join(' '));
+    return sanitize(
+      [
+        `[${view.image ?? '?'}]`,
+        ...[...(view.entrypoint ?? []), ...(view.command ?? [])].map(shellQuote),
+      ].join(' '),
+    );
   return sanitize(
     `${view.name ?? '?'}${view.input === undefined || view.input === null ? '' : ` ${JSON.stringify(view.input)}`}`,
   );

@@ -154,6 +154,14 @@ export function addTaskOptions(command: Command): Command {
       'run the command in a container of this image; without a command, that of the image',
     )
     .option(
+      '--entrypoint <program>',
+      `replaces the image's entry point and command: a program, a list like '["sh","-c"]', or '' for none`,
+    )
+    .option(
+      '--shm-size <amount>',
+      "the size of the container's /dev/shm: 1GiB (default: the engine's, 64MiB)",
+    )
+    .option(
       '--mount <SOURCE:TARGET[:ro]>',
       "a file or folder of the worker's machine, and its path in the container; may be repeated",
       collect,
@@ -172,6 +180,10 @@ export function addTaskOptions(command: Command): Command {
         'always',
         'never',
       ]),
+    )
+    .option(
+      '--pull-timeout <duration>',
+      'how long the pull may take; 0 for no limit (default: 30m)',
     )
     .option('--cpu <amount>', 'how many cores it needs: 2, 0.5 or 500m')
     .option('--memory <amount>', 'how much memory it needs: 512MiB, 2GiB')
@@ -264,6 +276,9 @@ export interface TaskFlags extends OptionValues {
   handler?: string;
   input?: string;
   image?: string;
+  entrypoint?: string;
+  shmSize?: string;
+  pullTimeout?: string;
   mount?: string[];
   user?: string;
   network?: string;
@@ -326,7 +341,10 @@ const PROGRAM_FLAGS = {
   mergeOutput: '--merge-output',
   childTimeout: '--child-timeout',
 } as const;
-const CONTAINER_FLAGS = {
+export const CONTAINER_FLAGS = {
+  entrypoint: '--entrypoint',
+  shmSize: '--shm-size',
+  pullTimeout: '--pull-timeout',
   mount: '--mount',
   user: '--user',
   network: '--network',
@@ -348,6 +366,12 @@ function parseMount(text: string): { source: string; target: string; readOnly?: 
   return { source, target, ...(mode === 'ro' ? { readOnly: true } : {}) };
 }
 
+/** The manager checks the items of a list. */
+function parseEntrypoint(text: string): string[] {
+  if (text.startsWith('[')) return parseJson(text, '--entrypoint') as string[];
+  return text === '' ? [] : [text];
+}
+
 function containerRun(
   flags: TaskFlags & { readonly image: string },
   argv: readonly string[],
@@ -355,7 +379,7 @@ function containerRun(
   for (const name of ['mergeOutput', 'childTimeout'] as const)
     if (flags[name] !== undefined)
       throw new UsageError(`${PROGRAM_FLAGS[name]} is for commands without --image`);
-  const { image, cwd, user, network, pull } = flags;
+  const { image, cwd, user, network, pull, entrypoint, shmSize, pullTimeout } = flags;
   return {
     type: 'container',
     image,
@@ -366,6 +390,11 @@ function containerRun(
     ...(user === undefined ? {} : { user }),
     ...(network === undefined ? {} : { network }),
     ...(pull === undefined ? {} : { pull }),
+    ...(pullTimeout === undefined
+      ? {}
+      : { pullTimeout: parseDurationFlag(pullTimeout, '--pull-timeout') }),
+    ...(entrypoint === undefined ? {} : { entrypoint: parseEntrypoint(entrypoint) }),
+    ...(shmSize === undefined ? {} : { shmSizeMiB: parseMemoryMiB(shmSize, '--shm-size') }),
     ...(flags.stopSignal === undefined ? {} : { stopSignal: stopSignal(flags.stopSignal) }),
   };
 }

@@ -38,8 +38,10 @@ const LARGE_RUN_CHARS = 2048;
 export function isLargeRun(run: StoredRun): boolean {
   if (run.type === 'handler') return run.inputText.length > LARGE_RUN_CHARS;
   let remaining = LARGE_RUN_CHARS - (run.cwd?.length ?? 0);
-  if (run.type === 'container')
+  if (run.type === 'container') {
+    for (const argument of run.entrypoint ?? []) remaining -= argument.length + 3;
     for (const { source, target } of run.mounts ?? []) remaining -= source.length + target.length;
+  }
   for (const argument of (run.type === 'exec' ? run.argv : run.command) ?? [])
     remaining -= argument.length + 3;
   for (const name in run.env) remaining -= name.length + (run.env[name] as string).length + 6;

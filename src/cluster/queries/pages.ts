@@ -64,7 +64,7 @@ function containsText({ spec, attempts, result }: Task, text: string): boolean {
       : has((run.type === 'exec' ? run.argv : run.command)?.join(' ')) || has(run.cwd)
   )
     return true;
-  if (run.type === 'container' && has(run.image)) return true;
+  if (run.type === 'container' && (has(run.image) || has(run.entrypoint?.join(' ')))) return true;
   if (attempts.some(({ reason }) => has(reason))) return true;
   return (
     result !== null &&

@@ -51,7 +51,16 @@ function runBytes(run: StoredRun): number {
   return valueBytes(
     run.type === 'exec'
       ? [run.argv, run.env, run.cwd]
-      : [run.image, run.command, run.env, run.cwd, run.mounts, run.user, run.network],
+      : [
+          run.image,
+          run.entrypoint,
+          run.command,
+          run.env,
+          run.cwd,
+          run.mounts,
+          run.user,
+          run.network,
+        ],
   );
 }
 

@@ -1,6 +1,7 @@
 import { sliceSegments, type EncodedOutput, encodeOutput } from '../../client/output.js';
 import type { Clock } from '../../clock.js';
 import type { AttemptResult } from '../../model/model.js';
+import type { WallTime } from '../../model/time.js';
 import type { LogResponse } from '../../protocol/log-schemas.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
 import type { SecretMask, MaskedStream } from '../task/mask.js';
@@ -61,6 +62,11 @@ export class OutputRing {
     if (odd !== (stream === 'stderr')) this.#segments.push(0);
     (this.#segments[this.#segments.length - 1] as number) += chunk.length;
     if (this.#segments.length > 2 * MAX_SEGMENTS) this.#dropOldestSegments();
+  }
+
+  /** Begins at this position, because the bytes before it are kept elsewhere. Must be empty. */
+  skipTo(position: number): void {
+    this.#written = this.#droppedBytes = position;
   }
 
   /** PERF: most programs write little. Bytes keep their index: only a full ring wraps around. */
@@ -138,7 +144,15 @@ export interface OutputStore {
   end(): void;
 }
 export interface OutputStoreFactory {
+  /** Replaces what an earlier process of the worker has stored for the attempt. */
   open(assignment: Assignment): OutputStore;
+  /** Continues it instead. Returns null if there is nothing. */
+  reopen(assignment: Assignment): ReopenedStore | null;
+}
+export interface ReopenedStore {
+  readonly store: OutputStore;
+  /** The time of its last write. */
+  readonly writtenAt: WallTime;
 }
 
 /** The largest chunk of a log that one read returns. */
@@ -173,6 +187,19 @@ export class AttemptOutput {
   /** The number of bytes in memory. */
   get keptBytes(): number {
     return this.#ring.total - this.#ring.begin;
+  }
+
+  /**
+   * Continues the log that an earlier process of the worker has stored. Returns the time of its
+   * last write, or null if there is none or this process has written already.
+   */
+  resumeStored(): WallTime | null {
+    if (this.#assignment === null || this.total > 0) return null;
+    const reopened = this.#logStore?.reopen(this.#assignment) ?? null;
+    if (reopened === null) return null;
+    this.#store = reopened.store;
+    this.#ring.skipTo(reopened.store.total);
+    return reopened.writtenAt;
   }
 
   /** From now on, secrets in the output are replaced. */

@@ -4,7 +4,7 @@ import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
-import type { OutputStoreFactory } from '../executors/output.js';
+import type { OutputStoreFactory, ReopenedStore } from '../executors/output.js';
 import { dataPath, StoredLog, segmentsPath } from './stored-log.js';
 
 interface Entry {
@@ -93,7 +93,26 @@ export class LogStore implements OutputStoreFactory {
       bytes: 0,
       finishedAt: null,
     };
+    this.bytes -= this.#entries.get(epoch)?.bytes ?? 0;
     this.#entries.set(epoch, entry);
+    return this.#createLog(epoch, entry);
+  }
+
+  reopen({ taskId, epoch }: Assignment): ReopenedStore | null {
+    const entry = this.#entries.get(epoch);
+    if (entry?.taskId !== taskId) return null;
+    try {
+      const store = this.#createLog(epoch, entry);
+      const writtenAt = store.resume();
+      entry.finishedAt = null;
+      return { store, writtenAt };
+    } catch {
+      return null;
+    }
+  }
+
+  #createLog(epoch: number, entry: Entry): StoredLog {
+    const { taskId } = entry;
     const log = (text: string, extra: object = {}): void =>
       this.#logger.log('warn', text, { taskId, epoch, ...extra });
     return new StoredLog(

@@ -1,5 +1,6 @@
-import { closeSync, constants, openSync, writeSync } from 'node:fs';
+import { closeSync, openSync, statSync, writeSync } from 'node:fs';
 import { type FileHandle, open } from 'node:fs/promises';
+import type { WallTime } from '../../model/time.js';
 import type { OutputStream } from '../executors/exec/launcher.js';
 import { type OutputChunk, type OutputStore, PAGE_BYTES } from '../executors/output.js';
 
@@ -29,6 +30,15 @@ export class StoredLog implements OutputStore {
     this.#onError = onError;
   }
 
+  /** Continues existing files, and returns the time of their last write. Throws without them. */
+  resume(): WallTime {
+    const { size, mtimeMs } = statSync(dataPath(this.#path));
+    const switches = statSync(segmentsPath(this.#path)).size / POSITION_BYTES;
+    this.total = size;
+    this.#stream = size === 0 || switches % 2 === 0 ? 'stdout' : 'stderr';
+    return mtimeMs;
+  }
+
   append(stream: OutputStream, chunk: Uint8Array): void {
     if (chunk.length === 0 || this.#full) return;
     if (!this.#mayGrow(chunk.length + POSITION_BYTES)) {
@@ -37,8 +47,8 @@ export class StoredLog implements OutputStore {
     }
     try {
       this.#files ??= {
-        data: create(dataPath(this.#path)),
-        segments: create(segmentsPath(this.#path)),
+        data: this.#open(dataPath(this.#path)),
+        segments: this.#open(segmentsPath(this.#path)),
       };
       if (stream !== this.#stream) {
         const position = Buffer.alloc(POSITION_BYTES);
@@ -64,11 +74,12 @@ export class StoredLog implements OutputStore {
     this.#full = true;
     if (files !== null) for (const file of [files.data, files.segments]) closeSync(file);
   }
-}
 
-/** Only the user of the worker may read the output of programs. */
-const create = (path: string): number =>
-  openSync(path, constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC, 0o600);
+  /** Only the user of the worker may read the output of programs. */
+  #open(path: string): number {
+    return openSync(path, this.total === 0 ? 'w' : 'a', 0o600);
+  }
+}
 
 function writeAll(file: number, bytes: Uint8Array): void {
   for (let offset = 0; offset < bytes.length; ) offset += writeSync(file, bytes, offset);

@@ -4,13 +4,14 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { Readable } from 'node:stream';
 import t from 'tap';
 import type { ContainerRun } from '../../../src/model/model.js';
 import type { Logger } from '../../../src/logger.js';
 import { validateImageName } from '../../../src/protocol/image-name.js';
 import { DockerClient, findDockerSocket } from '../../../src/worker/executors/docker/client.js';
 import { ContainerExecutor } from '../../../src/worker/executors/docker/executor.js';
-import { LogFrameDecoder } from '../../../src/worker/executors/docker/log-frames.js';
+import { readFrames } from '../../../src/worker/executors/docker/log-frames.js';
 import { findRegistryLogin } from '../../../src/worker/executors/docker/registry-login.js';
 import {
   ALLOW_ALL,
@@ -50,48 +51,22 @@ t.test('image names are parsed as registries expect', async (t) => {
     t.match(validateImageName(name), why, name);
 });
 
-/** A frame as an engine sends it. */
-function frame(kind: number, stamp: string, text: string): Buffer {
-  const piece = Buffer.from(`${stamp} ${text}`);
-  const header = Buffer.alloc(8);
-  header[0] = kind;
-  header.writeUInt32BE(piece.length, 4);
-  return Buffer.concat([header, piece]);
-}
-const at = (nanos: number): string => `2026-12-24T18:00:00.${String(nanos).padStart(9, '0')}Z`;
-
-t.test(
-  'a container log is decoded with any chunking, and repeated frames are dropped',
-  async (t) => {
-    const log = Buffer.concat([
-      frame(1, at(1), 'one\n'),
-      frame(2, at(1), 'bad\n'),
-      frame(1, at(5), 'a long line '),
-      frame(1, at(5), 'of two pieces\n'),
-      // After a log rotation, the engine resends the contents of the old file.
-      frame(1, at(1), 'one\n'),
-      frame(1, at(5), 'a long line '),
-      frame(1, at(5), 'of two pieces\n'),
-      frame(1, at(6), '\n'),
-      frame(2, at(7), 'ü without an end'),
-    ]);
-    const expected =
-      'stdout:one\n|stderr:bad\n|stdout:a long line |stdout:of two pieces\n|stdout:\n|stderr:ü without an end';
-    for (const size of [1, 3, 8, 1000]) {
-      const pieces: string[] = [];
-      const frames = new LogFrameDecoder((stream, piece) =>
-        pieces.push(`${stream}:${Buffer.from(piece)}`),
-      );
-      for (let from = 0; from < log.length; from += size)
-        frames.read(log.subarray(from, from + size));
-      t.equal(pieces.join('|'), expected, `in parts of ${size}`);
-    }
-    t.throws(
-      () => new LogFrameDecoder(() => {}).read(Buffer.from('this is no log at all')),
-      /unknown format/,
-    );
-  },
-);
+t.test('frames are decoded with any chunking, and a broken stream is noticed', async (t) => {
+  const decode = async (text: string, size = 100): Promise<string[]> => {
+    const chunks = text.match(new RegExp(`.{1,${size}}`, 'gs')) ?? [];
+    const frames: string[] = [];
+    for await (const { stream, bytes } of readFrames(
+      Readable.from(chunks.map((chunk) => Buffer.from(chunk))),
+    ))
+      frames.push(`${stream}:${bytes}`);
+    return frames;
+  };
+  const text = '\x01\0\0\0\0\0\0\x04one\n\x02\0\0\0\0\0\0\x03two';
+  for (const size of [1, 3, 8, 100])
+    t.same(await decode(text, size), ['stdout:one\n', 'stderr:two']);
+  await t.rejects(decode(text.slice(0, -1)), /broke off/);
+  await t.rejects(decode('this is no log at all'), /unknown format/);
+});
 
 t.test("a container's access to the host is checked against the worker's rules", async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-rules-'));
@@ -158,24 +133,39 @@ t.test("a container's access to the host is checked against the worker's rules",
 t.test("registry credentials and the engine's socket are found", async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-login-'));
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
-  const environment = { DOCKER_CONFIG: folder };
-  t.equal(findRegistryLogin('alpine', environment), null, 'no credentials are stored');
-  const auth = (text: string) => ({ auth: Buffer.from(text).toString('base64') });
-  writeFileSync(
-    join(folder, 'config.json'),
-    JSON.stringify({
-      auths: { 'ghcr.io': auth('ann:a:b'), 'https://index.docker.io/v1/': auth('bob:c') },
-    }),
-  );
-  const told = (image: string) => findRegistryLogin(image, environment);
-  t.same(told('ghcr.io/team/app:1'), {
-    username: 'ann',
-    password: 'a:b',
-    serveraddress: 'ghcr.io',
-  });
-  for (const image of ['team/app', 'docker.io/team/app'])
-    t.match(told(image), { username: 'bob' }, image);
-  t.equal(told('other.example/app'), null);
+  const environment = { DOCKER_CONFIG: folder, PATH: folder };
+  const find = (image: string, config: object | string, more = {}) => {
+    writeFileSync(
+      join(folder, 'config.json'),
+      typeof config === 'string' ? config : JSON.stringify(config),
+    );
+    return findRegistryLogin(image, new AbortController().signal, { ...environment, ...more });
+  };
+  const auth = btoa('ann:a:b');
+  const login = { username: 'ann', password: 'a:b' };
+  for (const key of ['https://index.docker.io/v1/', 'docker.io', 'registry-1.docker.io'])
+    for (const host of ['', 'docker.io/', 'index.docker.io/', 'registry-1.docker.io/'])
+      t.has(await find(`${host}team/app`, { auths: { [key]: { auth } } }), login, `${key} ${host}`);
+  const auths = { 'https://ghcr.io': { auth: btoa('old:x') }, 'ghcr.io': { auth } };
+  t.has(await find('ghcr.io/a', { auths }), login, 'the exact key comes first');
+  for (const image of ['ghcr.io:444/a', 'ghcr.io.example/a', 'team/ghcr.io', 'ghcr.io'])
+    t.equal(await find(image, { auths }), null, `${image} gets no other registry's login`);
+  t.has(await find('ghcr.io/a', '', { DOCKER_AUTH_CONFIG: JSON.stringify({ auths }) }), login);
+  t.has(await find('ghcr.io/a', `\ufeff${JSON.stringify({ auths })}`), login);
+  const token = { identitytoken: 'a.io' };
+  t.has(await find('a.io/a', { auths: { 'a.io': token } }), token);
+  const withHelper = (script: string) => {
+    writeFileSync(join(folder, 'docker-credential-secretservice'), `#!/bin/sh\n${script}`, {
+      mode: 0o755,
+    });
+    return find('a.io/a', { credsStore: 'secretservice' });
+  };
+  t.has(await withHelper(`read h; printf '{"Username":"<token>","Secret":"%s"}' $h`), token);
+  if (process.platform === 'linux') t.has(await find('a.io/a', {}), token, 'the default helper');
+  t.equal(await withHelper('echo credentials not found in native keychain; exit 1'), null);
+  await t.rejects(withHelper('echo private; exit 3'), /get' failed \(3\)$/);
+  await t.rejects(withHelper('echo private'), /secretservice is not valid JSON$/);
+  await t.rejects(find('a', '{"auths": private'), /config.json is not valid JSON$/);
 
   t.equal(findDockerSocket({ DOCKER_HOST: 'unix:///x/y' }), '/x/y');
   t.equal(findDockerSocket({ DOCKER_HOST: 'tcp://elsewhere:2375' }), null);

@@ -27,6 +27,7 @@ import {
 import { parseId, parsePairs } from '../../lib/parse.js';
 import {
   addTaskOptions,
+  CONTAINER_FLAGS,
   programOptions,
   type TaskFlags,
   taskDefaults,
@@ -49,6 +50,15 @@ const MAX_CONCURRENT_WAITS = 64;
 /** How many errors are printed. Further ones are only counted. */
 const MAX_ERRORS_SHOWN = 20;
 
+const SINGLE_TASK_FLAGS = {
+  id: '--id',
+  handler: '--handler',
+  input: '--input',
+  cwd: '--cwd',
+  image: '--image',
+  ...CONTAINER_FLAGS,
+};
+
 export const command = (): Command =>
   addTaskOptions(
     createClusterCommand(
@@ -69,19 +79,9 @@ export const command = (): Command =>
     )
     .action(async (argv: string[], flags: Flags) => {
       if (flags.file === undefined) return submitOne(buildTaskRequest(flags, argv, uuidv7), flags);
-      for (const name of [
-        'id',
-        'handler',
-        'input',
-        'cwd',
-        'image',
-        'mount',
-        'user',
-        'network',
-        'pull',
-      ] as const)
-        if (flags[name] !== undefined)
-          throw new UsageError(`--${name} is for one task: with --file, set it in each line`);
+      for (const [name, flag] of Object.entries(SINGLE_TASK_FLAGS))
+        if (flags[name as keyof typeof SINGLE_TASK_FLAGS] !== undefined)
+          throw new UsageError(`${flag} is for one task: with --file, set it in each line`);
       continueOnOutputError('submitted tasks stay, and the rest continues');
       if (argv.length > 0)
         throw new UsageError('--file and a command were given: name one of them');

@@ -217,8 +217,12 @@ function validateContainer(run: Extract<TaskRequest['run'], { type: 'container' 
   const validationError = validateImageName(run.image);
   if (validationError !== null) return `run.image: ${validationError}`;
   const paths = (run.mounts ?? []).flatMap(({ source, target }) => [source, target]);
-  const texts = [...(run.command ?? []), ...Object.values(run.env ?? {}), ...paths, run.cwd ?? ''];
-  if (texts.some(containsNul)) return `run: its command, env, cwd or a path ${NUL_TEXT}`;
+  if (run.entrypoint?.[0] === '')
+    return 'run.entrypoint[0] is empty: name a program, or give [] for no entry point';
+  const argv = [...(run.entrypoint ?? []), ...(run.command ?? [])];
+  const texts = [...argv, ...Object.values(run.env ?? {}), ...paths, run.cwd ?? ''];
+  if (texts.some(containsNul))
+    return `run: its entrypoint, command, env, cwd or a path ${NUL_TEXT}`;
   const duplicate = run.mounts?.find(
     ({ target }, index) => run.mounts?.findIndex((other) => other.target === target) !== index,
   );

@@ -26,11 +26,13 @@ export function parseTaskOptions(
 ): Partial<ParsedOptions> | null {
   const { run, backoff, delay, logRetention, timeout, stopTimeout, unique } = request;
   const childTimeout = run.type === 'exec' ? run.childTimeout : undefined;
+  const pullTimeout = run.type === 'container' ? run.pullTimeout : undefined;
   // PERF: called for each submitted task.
   if (
     Number.isInteger(timeout ?? 0) &&
     Number.isInteger(stopTimeout ?? 0) &&
     childTimeout === undefined &&
+    pullTimeout === undefined &&
     backoff === undefined &&
     delay === undefined &&
     logRetention === undefined &&
@@ -52,6 +54,8 @@ export function parseTaskOptions(
   if (run.type === 'exec' && childTimeout !== undefined)
     value.run = { ...run, childTimeout: toMilliseconds(childTimeout) };
   if (backoff !== undefined) value.backoff = parseBackoff(backoff);
+  if (run.type === 'container' && pullTimeout !== undefined)
+    value.run = { ...run, pullTimeout: toMilliseconds(pullTimeout) };
   if (unique !== undefined) value.unique = parseUnique(unique);
   return value;
 }
@@ -77,6 +81,7 @@ export function validateTaskOptions(request: TaskRequest): string | null {
     validateDuration('backoff.delay', backoff?.delay) ??
     validateDuration('backoff.maxDelay', backoff?.maxDelay) ??
     validateDuration('unique.ttl', typeof unique === 'object' ? unique?.ttl : 0) ??
+    validateDuration('run.pullTimeout', run.type === 'container' ? run.pullTimeout : 0) ??
     validateDuration('run.childTimeout', run.type === 'exec' ? run.childTimeout : 0)
   );
 }

@@ -1,7 +1,7 @@
 import { cpus } from 'node:os';
 import { pause } from '../../../client/retry.js';
 import type { Clock, Timer } from '../../../clock.js';
-import type { ContainerRun } from '../../../model/model.js';
+import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
@@ -23,8 +23,8 @@ import {
   DockerApiError,
   DockerUnavailableError,
 } from './client.js';
-import { LogFrameDecoder } from './log-frames.js';
-import { findRegistryLogin } from './registry-login.js';
+import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
+import { ImagePullError, pullImage } from './pull.js';
 import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
 
 /** What an attempt needs from its executor. */
@@ -55,10 +55,8 @@ const MIN_CPU_MILLIS = 10;
 const ENGINE_WAIT_MS = 2000;
 /** How long to wait after SIGKILL for the end of a container. */
 const KILL_WAIT_MS = 10_000;
-/** How long to wait for the rest of the log after the end of a container. */
-const LOG_WAIT_MS = 10_000;
-/** How the engine stores the log of a container: the last 8 to 16 MB of it. */
-const LOG_CONFIG = { Type: 'json-file', Config: { 'max-size': '8m', 'max-file': '2' } };
+/** How long the rest of the output may stall after the end of a container. */
+const OUTPUT_WAIT_MS = 10_000;
 
 /** Runs one attempt in a container. After any interruption it resumes from the engine's state. */
 export class ContainerAttempt implements RunningAttempt {
@@ -67,7 +65,7 @@ export class ContainerAttempt implements RunningAttempt {
   readonly #run: ContainerRun;
   readonly #context: AttemptContext;
   readonly #hooks: ExecutorHooks;
-  readonly #frames: LogFrameDecoder;
+  readonly #output: ContainerOutput;
   readonly #pulling = new AbortController();
   #resolve!: (outcome: ExecutionOutcome) => void;
   /** The id of the container, or null while there is none. */
@@ -78,6 +76,8 @@ export class ContainerAttempt implements RunningAttempt {
   #exited = false;
   #finished = false;
   #stopReason: StopReason | null = null;
+  /** Checked once, before a shutdown's signal. If false, even exit code 0 may mean that it gave up. */
+  #ignoresStop: Promise<boolean> | null = null;
   #killAt = Number.POSITIVE_INFINITY;
   #timer: Timer | null = null;
 
@@ -94,7 +94,7 @@ export class ContainerAttempt implements RunningAttempt {
     this.#id = existingId;
     this.#hooks = hooks;
     this.#context = context;
-    this.#frames = new LogFrameDecoder((stream, chunk) => hooks.output.write(stream, chunk));
+    this.#output = new ContainerOutput(context.docker, hooks.output, context.clock);
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
@@ -109,7 +109,7 @@ export class ContainerAttempt implements RunningAttempt {
     const killAt = this.#context.clock.nowMs() + graceMs;
     if (killAt >= this.#killAt) return;
     this.#killAt = killAt;
-    this.#requestStop();
+    void this.#requestStop();
     this.#timer?.cancel();
     this.#timer = this.#context.clock.after(graceMs, () => {
       if (this.#id !== null) this.#context.docker.kill(this.#id).catch(() => {});
@@ -119,6 +119,7 @@ export class ContainerAttempt implements RunningAttempt {
           'a container could not be killed, or its engine does not respond: its attempt counts as ended',
           this.#logFields(),
         );
+        this.#output.markGap('the container did not end in time');
         this.#finish(this.#stoppedOutcome());
       });
     });
@@ -128,8 +129,12 @@ export class ContainerAttempt implements RunningAttempt {
     return { taskId: this.#assignment.taskId, epoch: this.#assignment.epoch };
   }
 
-  #requestStop(): void {
+  async #requestStop(): Promise<void> {
     if (this.#id === null) return;
+    if (this.#stopReason === 'shutdown') {
+      this.#ignoresStop ??= this.#context.docker.ignoresStop(this.#id).catch(() => false);
+      await this.#ignoresStop;
+    }
     const remainingSeconds = Math.max(
       0,
       Math.ceil((this.#killAt - this.#context.clock.nowMs()) / 1000),
@@ -141,6 +146,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (this.#finished) return;
     this.#finished = true;
     this.#timer?.cancel();
+    this.#output.close();
     this.#resolve(outcome);
   }
 
@@ -187,13 +193,28 @@ export class ContainerAttempt implements RunningAttempt {
     const id = this.#id;
     if (id === null || (state === 'created' && this.#stopReason !== null))
       return this.#stoppedOutcome();
-    if (state === 'created') await docker.start(id);
-    if (this.#stopReason !== null) this.#requestStop();
-    const log = this.#followLog(id);
+    const { copied } =
+      state === 'created' ? await this.#output.attach(id) : { copied: this.#output.resume(id) };
+    if (state === 'created') {
+      if (this.#stopReason !== null) return this.#stoppedOutcome();
+      await docker.start(id);
+    }
+    if (this.#stopReason !== null) void this.#requestStop();
     await docker.wait(id);
     this.#exited = true;
-    await this.#waitAtMost(LOG_WAIT_MS, log);
-    return this.#outcome((await docker.inspect(id)).State);
+    await this.#drain(copied);
+    const { State } = await docker.inspect(id);
+    this.#output.checkEnd(Date.parse(State.FinishedAt));
+    return this.#outcome(State);
+  }
+
+  /** Waits for the rest of the output for as long as some arrives. */
+  async #drain(copied: Promise<void>): Promise<void> {
+    for (let frames = -1; frames < this.#output.frames; ) {
+      frames = this.#output.frames;
+      if (await this.#waitAtMost(OUTPUT_WAIT_MS, copied)) return;
+    }
+    this.#output.markGap('the container engine stopped sending it');
   }
 
   /** Returns the id of the container, or null if the attempt was stopped meanwhile. */
@@ -201,18 +222,23 @@ export class ContainerAttempt implements RunningAttempt {
     const { docker, policy, containerName } = this.#context;
     const run = applyPolicy(this.#run, policy);
     if (run.pull === 'always' && !this.#pulled) await this.#pull(run.image);
+    let logConfig: object = LOG_CONFIG;
     for (;;) {
       if (this.#stopReason !== null) return null;
       try {
         return await docker.create(
           containerName(this.#assignment.epoch),
-          this.#buildCreateRequest(run),
+          this.#buildCreateRequest(run, logConfig),
         );
       } catch (error) {
         if (!(error instanceof DockerApiError)) throw error;
         // An earlier call created the container, and its response was lost.
         if (error.status === 409)
           return this.#findCreated(containerName(this.#assignment.epoch), error);
+        if (logConfig === LOG_CONFIG && /log driver/i.test(error.message)) {
+          logConfig = FALLBACK_LOG_CONFIG;
+          continue;
+        }
         if (error.status !== 404 || run.pull === 'never' || this.#pulled) throw error;
         await this.#pull(run.image);
       }
@@ -226,19 +252,17 @@ export class ContainerAttempt implements RunningAttempt {
   }
 
   async #pull(image: string): Promise<void> {
-    this.#hooks.progress(null, `pulling the image ${image}`.slice(0, 1000));
-    try {
-      await this.#context.docker.pull(image, findRegistryLogin(image), this.#pulling.signal);
-    } catch (error) {
-      if (this.#stopReason !== null) return;
-      if (!(error instanceof DockerApiError)) throw error;
-      throw new ImagePullError(image, error);
-    }
+    await pullImage(image, {
+      docker: this.#context.docker,
+      clock: this.#context.clock,
+      timeoutMs: this.#run.pullTimeout ?? CONTAINER_OPTIONS.pullTimeout,
+      signal: this.#pulling.signal,
+      progress: (fraction, message) => this.#hooks.progress(fraction, message),
+    });
     this.#pulled = true;
-    this.#hooks.progress(null, null);
   }
 
-  #buildCreateRequest(run: ContainerRun): object {
+  #buildCreateRequest(run: ContainerRun, logConfig: object): object {
     const { taskId, epoch, attempt, resources } = this.#assignment;
     const own = {
       ...this.#context.variables,
@@ -253,6 +277,10 @@ export class ContainerAttempt implements RunningAttempt {
       Math.max(memoryMiB || this.#context.limits.maxMemoryMiB, MIN_MEMORY_MIB) * 2 ** 20;
     return {
       Image: run.image,
+      // For the engine, one empty string clears the entry point.
+      ...(run.entrypoint == null
+        ? {}
+        : { Entrypoint: run.entrypoint.length === 0 ? [''] : run.entrypoint }),
       ...(run.command === undefined ? {} : { Cmd: run.command }),
       Env: Object.entries({ ...this.#context.defaults, ...run.env, ...own }).map(
         ([name, value]) => `${name}=${value}`,
@@ -268,6 +296,7 @@ export class ContainerAttempt implements RunningAttempt {
         // amount of swap in addition.
         Memory: memory,
         MemorySwap: memory,
+        ...(run.shmSizeMiB == null ? {} : { ShmSize: run.shmSizeMiB * 2 ** 20 }),
         OomScoreAdj: oomScoreAdjFor(memoryMiB),
         PidsLimit: this.#context.limits.maxProcesses,
         // Docker rejects more processors than the machine has.
@@ -283,23 +312,9 @@ export class ContainerAttempt implements RunningAttempt {
         })),
         ...(run.network == null ? {} : { NetworkMode: run.network }),
         SecurityOpt: ['no-new-privileges'],
-        LogConfig: LOG_CONFIG,
+        LogConfig: logConfig,
       },
     };
-  }
-
-  async #followLog(id: string): Promise<void> {
-    try {
-      const log = await this.#context.docker.logs(id);
-      for await (const bytes of log as AsyncIterable<Buffer>) this.#frames.read(bytes);
-    } catch (error) {
-      // Without the engine, continue() fails, too, and reads the log again later.
-      if (!(error instanceof DockerUnavailableError))
-        this.#context.logger.log('info', 'the log of a container could not be read to its end', {
-          ...this.#logFields(),
-          error: String(error),
-        });
-    }
   }
 
   #stoppedOutcome(): ExecutionOutcome {
@@ -312,7 +327,8 @@ export class ContainerAttempt implements RunningAttempt {
 
   async #outcome({ ExitCode: exitCode, OOMKilled }: ContainerState): Promise<ExecutionOutcome> {
     const fields = { ...this.#hooks.output.result(), exitCode };
-    if (this.#stopReason !== null)
+    const ranToEnd = exitCode !== SIGKILL_EXIT_CODE && (await this.#ignoresStop) === true;
+    if (this.#stopReason !== null && !ranToEnd)
       return createOutcome(stoppedState(this.#stopReason), {
         ...fields,
         error: formatStopReason(this.#stopReason, this.#assignment.timeout),
@@ -365,6 +381,7 @@ export class ContainerAttempt implements RunningAttempt {
       return codedFailure(
         'containerRemoved',
         'the container was removed from outside while its task ran',
+        this.#hooks.output.result(),
       );
     if (/bind source path does not exist/i.test(message))
       return codedFailure(
@@ -400,13 +417,3 @@ export class ContainerAttempt implements RunningAttempt {
 
 /** 128 + SIGKILL */
 const SIGKILL_EXIT_CODE = 137;
-
-class ImagePullError extends Error {
-  readonly code: 'imageNotFound' | 'imagePullFailed';
-  constructor(image: string, { status, message }: DockerApiError) {
-    super(
-      `image ${image} ${status === 404 ? 'does not exist, or its registry does not allow this node to pull it' : 'could not be pulled'}: ${message}`,
-    );
-    this.code = status === 404 ? 'imageNotFound' : 'imagePullFailed';
-  }
-}

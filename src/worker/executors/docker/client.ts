@@ -1,13 +1,14 @@
 import { accessSync, constants, existsSync } from 'node:fs';
 import { Agent } from 'node:http';
 import { join } from 'node:path';
-import type { Readable } from 'node:stream';
+import { addAbortSignal, type Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import type Docker from 'dockerode';
 import { systemClock, type Timer } from '../../../clock.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
-import type { RegistryLogin } from './registry-login.js';
+import { signalNumber } from '../signals.js';
+import { findContextHost, type RegistryLogin } from './docker-config.js';
 import type { WallTime } from '../../../model/time.js';
 
 /** The engine rejected a call, with this HTTP status and message. */
@@ -38,6 +39,8 @@ export interface ContainerState {
   readonly OOMKilled: boolean;
   /** Why the container could not be started, or ''. */
   readonly Error: string;
+  /** In the format of RFC 3339. */
+  readonly FinishedAt: string;
 }
 export interface ContainerSummary {
   readonly Id: string;
@@ -50,7 +53,23 @@ export interface ContainerSummary {
 interface ContainerDetails {
   readonly Id: string;
   readonly State: ContainerState;
-  readonly Config: { readonly Labels: ContainerSummary['Labels'] };
+  readonly Config: { readonly Labels: ContainerSummary['Labels']; readonly StopSignal?: string };
+}
+
+export interface LogRange {
+  /** Continues until the container exits. */
+  readonly follow?: boolean;
+  readonly since?: WallTime;
+  readonly until?: WallTime;
+}
+
+export interface PullEvent {
+  /** The layer. */
+  readonly id?: string;
+  readonly status?: string;
+  /** In bytes. */
+  readonly progressDetail?: { readonly current?: number; readonly total?: number };
+  readonly error?: string;
 }
 
 /** The default timeout. To remove a large container takes seconds on a slow disk. */
@@ -107,14 +126,8 @@ export class DockerClient {
   /** Resolves when the container exits. Call start() first, or it resolves immediately. */
   async wait(id: string): Promise<void> {
     // Read as a stream, which reports a lost connection. Container.wait() does not.
-    const options = {
-      method: 'POST',
-      path: `/containers/${id}/wait`,
-      isStream: true,
-      statusCodes: { 200: true },
-    };
     await this.#request(
-      async ({ modem }) => text((await promisify(modem.dial.bind(modem))(options)) as Readable),
+      async (docker) => text(await openStream(docker, 'POST', `/containers/${id}/wait`)),
       null,
     );
   }
@@ -123,6 +136,24 @@ export class DockerClient {
   async stop(id: string, graceS: number): Promise<void> {
     await this.#request((docker) => docker.getContainer(id).stop({ t: graceS }), null).catch(
       ignoreStatus(304, 404),
+    );
+  }
+
+  /** Whether stop() cannot interrupt the program: it ignores its stop signal, or has exited. */
+  async ignoresStop(id: string): Promise<boolean> {
+    const { State, Config } = await this.inspect(id);
+    if (State.Status === 'exited') return true;
+    const bit = 1n << BigInt((signalNumber(Config.StopSignal || 'SIGTERM') ?? 9) - 1);
+    const { Processes }: { readonly Processes: readonly string[][] } = await this.#request(
+      (docker, abortSignal) =>
+        docker.getContainer(id).top({ ps_args: '-o pid,ppid,ignored', abortSignal }),
+    );
+    // The init process passes the signal to its child only.
+    const pids = new Set(Processes.map(([pid]) => pid));
+    const roots = Processes.filter(([, parent]) => !pids.has(parent)).map(([pid]) => pid);
+    const children = Processes.filter(([, parent]) => roots.includes(parent));
+    return (
+      children.length > 0 && children.every(([, , mask]) => (BigInt(`0x${mask}`) & bit) !== 0n)
     );
   }
 
@@ -140,15 +171,30 @@ export class DockerClient {
     ).catch(ignoreStatus(404, 409));
   }
 
-  /** The whole log, until the container has ended. log-frames.ts decodes it. */
-  logs(id: string): Promise<NodeJS.ReadableStream> {
-    return this.#request(
-      (docker) =>
-        docker
-          .getContainer(id)
-          .logs({ follow: true, stdout: true, stderr: true, timestamps: true }),
-      null,
-    );
+  /** The output from now until the exit, in frames (log-frames.ts). Blocks it unless it is read. */
+  attach(id: string, signal: AbortSignal): Promise<Readable> {
+    return this.#openOutput('POST', `/containers/${id}/attach`, { stream: true }, signal);
+  }
+
+  /** The log in frames, each with a time, a space, and a line or a part of one. */
+  logs(id: string, range: LogRange, signal: AbortSignal): Promise<Readable> {
+    const { follow = false, since, until } = range;
+    const toSeconds = (wallMs = 0): string => (wallMs === 0 ? '0' : (wallMs / 1000).toFixed(3));
+    const query = { follow, timestamps: true, since: toSeconds(since), until: toSeconds(until) };
+    return this.#openOutput('GET', `/containers/${id}/logs`, query, signal);
+  }
+
+  async #openOutput(
+    method: string,
+    path: string,
+    query: object,
+    signal: AbortSignal,
+  ): Promise<Readable> {
+    const options = { _query: { ...query, stdout: true, stderr: true }, _body: {} };
+    const stream = await this.#request((docker) => openStream(docker, method, `${path}?`, options));
+    // A reader that starts later still gets the error.
+    stream.on('error', () => {});
+    return addAbortSignal(signal, stream);
   }
 
   /**
@@ -158,9 +204,14 @@ export class DockerClient {
    */
   async events(id: string, wallMs: WallTime): Promise<string[]> {
     const query = { since: 0, until: Math.ceil(wallMs / 1000) + 1, filters: { container: [id] } };
-    return this.#request(async (docker, abortSignal) =>
-      readField(await docker.getEvents({ ...query, abortSignal }), 'Action'),
+    const actions: string[] = [];
+    await this.#request(async (docker, abortSignal) =>
+      forEachLine<{ readonly Action: string }>(
+        await docker.getEvents({ ...query, abortSignal }),
+        ({ Action }) => actions.push(Action),
+      ),
     );
+    return actions;
   }
 
   /** Pulls an image. Rejects with the error of the registry. */
@@ -168,10 +219,16 @@ export class DockerClient {
     image: string,
     authconfig: RegistryLogin | null,
     abortSignal: AbortSignal,
+    onEvent: (event: PullEvent) => void,
   ): Promise<void> {
     // A pull that fails after it has begun has the status 200.
-    const [error] = await this.#request(
-      async (docker) => readField(await docker.pull(image, { authconfig, abortSignal }), 'error'),
+    let error: string | undefined;
+    await this.#request(
+      async (docker) =>
+        forEachLine<PullEvent>(await docker.pull(image, { authconfig, abortSignal }), (event) => {
+          error ??= event.error;
+          onEvent(event);
+        }),
       null,
     );
     if (error !== undefined)
@@ -237,24 +294,36 @@ function ignoreStatus(...statuses: number[]): (error: unknown) => void {
   };
 }
 
-/** Returns the values of one field in a stream of JSON lines. */
-async function readField(stream: NodeJS.ReadableStream, field: string): Promise<string[]> {
-  const splitter = new LineSplitter(MAX_LINE_BYTES);
-  const values: string[] = [];
-  for await (const chunk of stream)
-    values.push(
-      ...splitter
-        .push(chunk as Buffer)
-        .flatMap((line) => JSON.parse(line.text ?? '{}')[field] ?? []),
-    );
-  return values;
+function openStream(
+  { modem }: Docker,
+  method: string,
+  path: string,
+  options: object = {},
+): Promise<Readable> {
+  const request = { method, path, options, isStream: true, statusCodes: { 200: true } };
+  return promisify(modem.dial.bind(modem))(request) as Promise<Readable>;
 }
 
-/** DOCKER_HOST (null if not a unix socket), else the first usual socket found, else Docker's. */
+/** Parses a stream of JSON lines. */
+async function forEachLine<Line>(
+  stream: NodeJS.ReadableStream,
+  onLine: (line: Line) => void,
+): Promise<void> {
+  const splitter = new LineSplitter(MAX_LINE_BYTES);
+  for await (const chunk of stream)
+    for (const line of splitter.push(chunk as Buffer)) onLine(JSON.parse(line.text ?? '{}'));
+}
+
+/**
+ * DOCKER_HOST (null if not a unix socket), else the socket of Docker's current context, else the
+ * first usual socket found, else Docker's.
+ */
 export function findDockerSocket(environment: NodeJS.ProcessEnv = process.env): string | null {
   const { DOCKER_HOST: dockerHost = '', XDG_RUNTIME_DIR: runtimeDir = '' } = environment;
   if (dockerHost !== '')
     return dockerHost.startsWith('unix://') ? dockerHost.slice('unix://'.length) : null;
+  const contextHost = findContextHost(environment);
+  if (contextHost.startsWith('unix://')) return contextHost.slice('unix://'.length);
   const userSockets =
     runtimeDir === ''
       ? []

@@ -223,6 +223,8 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   #finished = false;
   #stopReason: StopReason | null = null;
   #signalled = false;
+  /** It may have given up because of the stop signal, even if it exits with 0. */
+  #interrupted = false;
   #killed = false;
   /** A process of the attempt is left after SIGKILL. */
   #survived = false;
@@ -276,6 +278,10 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
 
   onStartError(step: StartStep, errno: number): void {
     this.#startError = explainStartError(this.#program, step, errno);
+  }
+
+  onInterrupted(): void {
+    this.#interrupted = true;
   }
 
   onExit(exit: ProgramExit): void {
@@ -378,7 +384,9 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       signal: name,
       ...this.#output.result(),
     };
-    if (this.#stopReason !== null)
+    const ranToEnd =
+      this.#stopReason === 'shutdown' && code !== null && !this.#interrupted && !this.#killed;
+    if (this.#stopReason !== null && !ranToEnd)
       return createOutcome(stoppedState(this.#stopReason), {
         ...fields,
         error: formatStopReason(this.#stopReason, this.#assignment.timeout),

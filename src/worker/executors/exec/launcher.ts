@@ -34,6 +34,8 @@ export interface ProgramEvents {
   output(stream: OutputStream, chunk: Uint8Array): void;
   /** `step` failed with this positive errno. `onEmpty` follows. */
   onStartError(step: StartStep, errno: number): void;
+  /** The stop signal went to a process that may react to it. */
+  onInterrupted(): void;
   /** The program itself has ended. Processes that it started may still run. */
   onExit(exit: ProgramExit): void;
   /** No process of the attempt is left, and `output` got everything. The last call. */

@@ -22,6 +22,7 @@ export class ProcessGroup implements ProcessLauncher {
   readonly #pipes: OutputPipes;
   #ends: WriteEnds | null;
   #child: ChildProcess | null = null;
+  #events: ProgramEvents | null = null;
   #timer: Timer | null = null;
   #killed = false;
 
@@ -43,6 +44,7 @@ export class ProcessGroup implements ProcessLauncher {
     // the shell.
     const argv =
       groups.length === 0 ? program.argv : ['/bin/sh', '-c', AWAIT_GROUPS, 'sh', ...program.argv];
+    this.#events = events;
     const ends = this.#ends as WriteEnds;
     this.#pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
     const failed = (error: NodeJS.ErrnoException): void => {
@@ -89,6 +91,7 @@ export class ProcessGroup implements ProcessLauncher {
   stop(signal: number): void {
     const pid = this.#child?.pid;
     if (pid === undefined) return;
+    this.#events?.onInterrupted();
     try {
       process.kill(-pid, signal);
       process.kill(-pid, 'SIGCONT');

@@ -23,6 +23,7 @@
 #   ready               the first response
 #   failed STEP ERRNO   the program was not started; STEP is fork, group, user, chdir or exec
 #   stdout LENGTH       LENGTH bytes of output follow; likewise stderr
+#   interrupted         the stop signal went to a process that does not ignore it
 #   exit STATUS         the program has exited, with this wait status
 #   empty               no process of the attempt is left, and all output was sent
 #
@@ -112,7 +113,7 @@ sub pipe_readers {
 sub signal_next {
   my %signalled = map { $_ => 1 } @signalled;
   my @all = grep { !$signalled{$_} } descendants();
-  return $group && kill $stop_signal, -$group unless @all || @signalled;
+  return $group && kill($stop_signal, -$group) && respond('interrupted') unless @all || @signalled;
   my %reads = map { $_ => 1 } pipe_readers(@all);
   my @writers = grep { !$reads{$_} } @all;
   @deferred = @writers ? keys %reads : ();
@@ -125,7 +126,18 @@ sub signal_remaining {
   @deferred = ();
 }
 
+# Whether the stop signal has no effect on this process (proc_pid_status(5)).
+sub ignores_stop {
+  open my $file, '<', "/proc/$_[0]/status" or return !kill 0, $_[0];
+  local $/;
+  my $status = <$file> // '';
+  my ($mask) = $status =~ /^SigIgn:\s*(\w+)/m or return !kill 0, $_[0];
+  return $status =~ /^State:\s*[ZX].*^Threads:\s*[01]$/ms
+    || substr unpack('B*', pack 'H*', $mask), -$stop_signal, 1;
+}
+
 sub signal_now {
+  respond('interrupted') if grep { !ignores_stop($_) } @_;
   send_signal($stop_signal, @_);
   push @signalled, @_;
   $deferred_at = 0;

@@ -198,6 +198,9 @@ export class Supervisor implements ProcessLauncher {
         this.#notStarted = true;
         this.#events?.onStartError(first as StartStep, Number(second));
         break;
+      case 'interrupted':
+        this.#events?.onInterrupted();
+        break;
       case 'exit': {
         // The program was not started: this is the status of the forked supervisor.
         if (this.#notStarted) break;

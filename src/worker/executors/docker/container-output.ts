@@ -1,0 +1,193 @@
+import type { Clock } from '../../../clock.js';
+import type { WallTime } from '../../../model/time.js';
+import type { AttemptOutput } from '../output.js';
+import type { DockerClient, LogRange } from './client.js';
+import { type OutputFrame, readFrames } from './log-frames.js';
+
+/** The engine keeps the last 16 to 32 MB. Unlike `json-file`, `local` does not alter binary data. */
+export const LOG_CONFIG = {
+  Type: 'local',
+  Config: { 'max-size': '16m', 'max-file': '2', compress: 'false' },
+};
+/** For Podman, which has no `local`. */
+export const FALLBACK_LOG_CONFIG = { Type: 'json-file', Config: { 'max-size': '32m' } };
+/** A smaller log is still in its first file, so nothing of it has been dropped. */
+const MAX_UNROTATED_BYTES = 15e6;
+/** An upper bound for what the driver stores with each line. */
+const LINE_OVERHEAD_BYTES = 32;
+/** Docker stores a longer line in parts. Version 20 drops the line feed after the last one. */
+const LINE_PART_BYTES = 16_384;
+const LINE_FEED = Buffer.from('\n');
+
+/** Docker buffers 1 MB for a reader, and drops what does not fit in 2 s after the exit. */
+const ENGINE_FLUSH_MS = 2000;
+const CHECKPOINT_BYTES = 100_000;
+const CHECKPOINTS = 9;
+
+/**
+ * Copies the output of a container to its attempt (docs/decisions/0049). An attached stream has the
+ * exact bytes. The engine's log is read only for times in which the worker was not attached.
+ */
+export class ContainerOutput {
+  /** The number of frames read so far, which shows whether copying makes progress. */
+  frames = 0;
+  readonly #docker: DockerClient;
+  readonly #output: AttemptOutput;
+  readonly #clock: Clock;
+  #reading = new AbortController();
+  readonly #copiedBytes = { stdout: 0, stderr: 0 };
+  /** The time up to which output has been copied, or null if this process has copied none. */
+  #copiedUntil: WallTime | null = null;
+  /** The time of the log's first line. It changes when the engine drops a file. */
+  #logBeganAt: WallTime | null = null;
+  /** When each of the last CHECKPOINTS parts of the attached stream was read. */
+  #checkpoints: WallTime[] = [];
+  /** Streams whose log ends with a long line so far. If more follows, that had a line feed. */
+  readonly #lacksLineFeed = new Set<OutputFrame['stream']>();
+  #isAtGap = false;
+
+  constructor(docker: DockerClient, output: AttemptOutput, clock: Clock) {
+    this.#docker = docker;
+    this.#output = output;
+    this.#clock = clock;
+  }
+
+  /** Call it before the container starts. `copied` resolves at the end, and never rejects. */
+  async attach(id: string): Promise<{ readonly copied: Promise<void> }> {
+    const signal = this.#restart();
+    const stream = await this.#docker.attach(id, signal);
+    this.#copiedUntil = this.#clock.wallMs();
+    return { copied: this.#markFailure(this.#copyAttached(stream), signal) };
+  }
+
+  /** For a container that ran without a reader. Resolves at the end, and never rejects. */
+  resume(id: string): Promise<void> {
+    const signal = this.#restart();
+    return this.#markFailure(this.#resume(id, signal), signal);
+  }
+
+  /** Marks a gap if the engine's buffer may have been full for too long after this exit. */
+  checkEnd(exitedAt: WallTime): void {
+    if ((this.#checkpoints.at(-CHECKPOINTS) ?? 0) > exitedAt + ENGINE_FLUSH_MS)
+      this.markGap('the worker was blocked when the container exited');
+  }
+
+  /** Writes a notice to stderr, so that it stays with the log and the result. */
+  markGap(reason: string): void {
+    if (this.#isAtGap) return;
+    this.#isAtGap = true;
+    const notice = `\n[quorate: output may be missing or repeated here: ${reason}]\n`;
+    this.#output.write('stderr', Buffer.from(notice));
+  }
+
+  close(): void {
+    this.#reading.abort();
+  }
+
+  #restart(): AbortSignal {
+    this.close();
+    this.#reading = new AbortController();
+    return this.#reading.signal;
+  }
+
+  #markFailure(copying: Promise<void>, signal: AbortSignal): Promise<void> {
+    return copying.catch((error: Error) => {
+      if (signal.aborted) return;
+      this.markGap(error.message);
+      // An attached stream that nobody reads would block the container.
+      this.close();
+    });
+  }
+
+  async #resume(id: string, signal: AbortSignal): Promise<void> {
+    if (this.#copiedUntil !== null)
+      return this.#bridgeGap(id, 'the connection to the container engine was lost', signal);
+    const isComplete =
+      (await this.#readWholeLog(id, 'check', signal)) &&
+      (await this.#readWholeLog(id, 'follow', signal)) &&
+      // A follower can miss the last lines before the exit.
+      (await this.#readWholeLog(id, 'copy', signal));
+    if (isComplete && this.#lacksLineFeed.size > 0)
+      this.markGap("the engine's log does not show whether the last line ended with a line feed");
+    if (isComplete) return;
+    this.#copiedUntil ??= this.#output.resumeStored();
+    return this.#bridgeGap(id, "the worker restarted, and the engine's log is full", signal);
+  }
+
+  /** Skips what was copied before. Returns false as soon as the log may have been rotated. */
+  async #readWholeLog(
+    id: string,
+    mode: 'check' | 'follow' | 'copy',
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const offsets = { stdout: 0, stderr: 0 };
+    let storedBytes = 0;
+    const lines = this.#readLog(id, { follow: mode === 'follow' }, signal);
+    for await (const { stream, bytes, loggedAt } of lines) {
+      this.#logBeganAt ??= loggedAt;
+      if (storedBytes === 0 && loggedAt !== this.#logBeganAt) return false;
+      storedBytes += bytes.length + LINE_OVERHEAD_BYTES;
+      if (storedBytes > MAX_UNROTATED_BYTES) return false;
+      offsets[stream] += bytes.length;
+      if (mode !== 'check' && offsets[stream] > this.#copiedBytes[stream])
+        this.#copy({ stream, bytes }, loggedAt);
+    }
+    return true;
+  }
+
+  /** Attaches again, and fills the time in between from the log. Times cannot join them exactly. */
+  async #bridgeGap(id: string, reason: string, signal: AbortSignal): Promise<void> {
+    this.markGap(reason);
+    const isRunning = async (): Promise<boolean> =>
+      (await this.#docker.inspect(id)).State.Status !== 'exited';
+    const stream = (await isRunning()) ? await this.#docker.attach(id, signal) : null;
+    const since = this.#copiedUntil ?? 0;
+    // If the container exited just before the attach, the stream never ends.
+    const isAttached = stream !== null && (await isRunning());
+    const range = isAttached ? { since, until: this.#clock.wallMs() } : { since };
+    for await (const line of this.#readLog(id, range, signal)) this.#copy(line, line.loggedAt);
+    if (!isAttached) return;
+    this.markGap(reason);
+    await this.#copyAttached(stream);
+  }
+
+  async *#readLog(
+    id: string,
+    range: LogRange,
+    signal: AbortSignal,
+  ): AsyncGenerator<OutputFrame & { readonly loggedAt: WallTime }> {
+    const inLongLine = { stdout: false, stderr: false };
+    this.#lacksLineFeed.clear();
+    for await (const frame of readFrames(await this.#docker.logs(id, range, signal))) {
+      this.frames++;
+      const { stream } = frame;
+      const space = frame.bytes.indexOf(' ');
+      const loggedAt = Date.parse(frame.bytes.toString('latin1', 0, space));
+      const bytes = frame.bytes.subarray(space + 1);
+      if (this.#lacksLineFeed.delete(stream)) yield { stream, bytes: LINE_FEED, loggedAt };
+      const isOpen = bytes.at(-1) !== LINE_FEED[0];
+      if (inLongLine[stream] && isOpen && bytes.length < LINE_PART_BYTES)
+        this.#lacksLineFeed.add(stream);
+      inLongLine[stream] = isOpen && bytes.length === LINE_PART_BYTES;
+      yield { stream, bytes, loggedAt };
+    }
+  }
+
+  async #copyAttached(stream: AsyncIterable<Buffer>): Promise<void> {
+    let bytes = 0;
+    for await (const frame of readFrames(stream)) {
+      this.frames++;
+      const wallMs = this.#clock.wallMs();
+      this.#copy(frame, wallMs);
+      for (bytes += frame.bytes.length; bytes >= CHECKPOINT_BYTES; bytes -= CHECKPOINT_BYTES)
+        this.#checkpoints = [...this.#checkpoints, wallMs].slice(-CHECKPOINTS);
+    }
+  }
+
+  #copy({ stream, bytes }: OutputFrame, writtenAt: WallTime): void {
+    this.#copiedBytes[stream] += bytes.length;
+    this.#copiedUntil = writtenAt;
+    this.#isAtGap = false;
+    this.#output.write(stream, bytes);
+  }
+}

@@ -1,0 +1,58 @@
+import { createHash } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { homedir } from 'node:os';
+import { join } from 'node:path';
+
+/** The fields of the engine's X-Registry-Auth header. */
+export interface RegistryLogin {
+  readonly username?: string | undefined;
+  readonly password?: string | undefined;
+  readonly identitytoken?: string | undefined;
+  readonly registrytoken?: string | undefined;
+  readonly serveraddress?: string;
+}
+
+/** https://docs.docker.com/reference/cli/docker/#configuration-files */
+export interface DockerConfig {
+  readonly auths?: { readonly [registry: string]: RegistryLogin & { readonly auth?: string } };
+  readonly credHelpers?: { readonly [registry: string]: string };
+  readonly credsStore?: string;
+  readonly currentContext?: string;
+}
+
+/** Reads the `docker` command's config.json. Throws if it exists but cannot be used. */
+export const readDockerConfig = (environment: NodeJS.ProcessEnv): DockerConfig =>
+  readConfigFile(environment, 'config.json');
+
+/** The engine's address in the context chosen by `docker context use`, or '' without one. */
+export function findContextHost(environment: NodeJS.ProcessEnv): string {
+  try {
+    const name = environment['DOCKER_CONTEXT'] || readDockerConfig(environment).currentContext;
+    if (!name) return '';
+    const digest = createHash('sha256').update(name).digest('hex');
+    const context: { readonly Endpoints?: { readonly docker?: { readonly Host?: string } } } =
+      readConfigFile(environment, `contexts/meta/${digest}/meta.json`);
+    return context.Endpoints?.docker?.Host ?? '';
+  } catch {
+    return '';
+  }
+}
+
+function readConfigFile(environment: NodeJS.ProcessEnv, name: string): object {
+  const path = join(environment['DOCKER_CONFIG'] || join(homedir(), '.docker'), name);
+  try {
+    return parseConfig(readFileSync(path, 'utf8'), path);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return {};
+    throw error;
+  }
+}
+
+/** Throws an error that names `source`. That of JSON.parse would quote the credentials. */
+export function parseConfig(text: string, source: string): object {
+  try {
+    return JSON.parse(text.trim() || '{}') ?? {};
+  } catch {
+    throw new Error(`${source} is not valid JSON`);
+  }
+}

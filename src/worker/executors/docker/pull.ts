@@ -1,0 +1,88 @@
+import type { Clock } from '../../../clock.js';
+import type { ExecutorHooks } from '../executor.js';
+import { DockerApiError, type DockerClient, type PullEvent } from './client.js';
+import { findRegistryLogin } from './registry-login.js';
+
+/** Each progress report is a write to the cluster's log. */
+const MIN_PROGRESS_INTERVAL_MS = 1000;
+
+export class ImagePullError extends Error {
+  readonly code: 'imageNotFound' | 'imagePullFailed' | 'imagePullTimeout';
+  constructor(code: ImagePullError['code'], message: string) {
+    super(message);
+    this.code = code;
+  }
+}
+
+interface PullOptions {
+  readonly docker: DockerClient;
+  readonly clock: Clock;
+  /** 0 for no limit. */
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal;
+  readonly progress: ExecutorHooks['progress'];
+}
+
+/** Rejects with ImagePullError, or with DockerUnavailableError, also if `signal` is aborted. */
+export async function pullImage(image: string, options: PullOptions): Promise<void> {
+  const { docker, clock, timeoutMs, progress } = options;
+  const timeout = new AbortController();
+  const timer = timeoutMs === 0 ? null : clock.after(timeoutMs, () => timeout.abort());
+  const signal = AbortSignal.any([options.signal, timeout.signal]);
+  progress(null, `pulling the image ${image}`);
+  let loginError = '';
+  // A public image needs no login, so the pull is tried anyway.
+  const login = await findRegistryLogin(image, signal).catch((error: Error) => {
+    loginError = ` (no login was sent: ${error.message})`;
+    return null;
+  });
+  try {
+    await docker.pull(image, login, signal, trackProgress(image, options));
+    progress(null, null);
+  } catch (error) {
+    if (timeout.signal.aborted)
+      throw new ImagePullError(
+        'imagePullTimeout',
+        `image ${image} was not pulled within ${timeoutMs} ms${loginError}: check the node's connection to the registry, or raise --pull-timeout`,
+      );
+    if (!(error instanceof DockerApiError)) throw error;
+    throw error.status === 404 && loginError === ''
+      ? new ImagePullError(
+          'imageNotFound',
+          `image ${image} does not exist, or its registry does not allow this node to pull it: ${error.message}`,
+        )
+      : new ImagePullError(
+          'imagePullFailed',
+          `image ${image} could not be pulled: ${error.message}${loginError}`,
+        );
+  } finally {
+    timer?.cancel();
+  }
+}
+
+/** The engine names the size of a layer when its download begins, so the total can grow. */
+function trackProgress(
+  image: string,
+  { clock, progress }: PullOptions,
+): (event: PullEvent) => void {
+  const layers = new Map<string, { readonly current: number; readonly total: number }>();
+  let reportedAt = Number.NEGATIVE_INFINITY;
+  return ({ id = '', status, progressDetail }) => {
+    const { current = 0, total = 0 } = progressDetail ?? {};
+    const size = layers.get(id)?.total ?? total;
+    if (size <= 0) return;
+    if (status === 'Downloading') layers.set(id, { current, total: size });
+    else if (status === 'Download complete' || status === 'Extracting')
+      layers.set(id, { current: size, total: size });
+    else return;
+    if (clock.nowMs() - reportedAt < MIN_PROGRESS_INTERVAL_MS) return;
+    reportedAt = clock.nowMs();
+    const sumMiB = (field: 'current' | 'total'): number =>
+      [...layers.values()].reduce((sum, layer) => sum + layer[field], 0) / 2 ** 20;
+    const [done, all] = [sumMiB('current'), sumMiB('total')];
+    progress(
+      Math.min(1, done / all),
+      `pulling the image ${image}: ${done.toFixed(1)} of ${all.toFixed(1)} MiB`,
+    );
+  };
+}

@@ -11,6 +11,7 @@ import type { PriorityQueue, QueueItem, SchedulingClass } from '../src/cluster/s
 import { headBytes, type PackSummary } from '../src/cluster/state/pack-header.js';
 import { nextDeadline } from '../src/cluster/state/deadlines.js';
 import { idHash } from '../src/cluster/state/id-hash.js';
+import { getWaitingRun } from '../src/model/schedule.js';
 import { invariant } from '../src/model/invariant.js';
 import { checkNamedQueues } from './queue-invariants.js';
 import { indexedPairs } from '../src/cluster/state/labels.js';
@@ -73,7 +74,8 @@ function checkSchedules({ schedules, nowMs }: ClusterState): void {
   const waking = new Set(
     [...schedules.due(Number.MAX_VALUE, Number.MAX_VALUE)].map(({ id }) => id),
   );
-  for (const { id, paused, dueAt, exhaustedAt, lastDueAt, task } of schedules.values()) {
+  for (const schedule of schedules.values()) {
+    const { id, waitingRuns, dueAt, exhaustedAt, lastDueAt, task } = schedule;
     invariant(
       schedules.get(id)?.id === id && task.id === '',
       'a schedule is found under its id, and its task has none yet',
@@ -93,15 +95,16 @@ function checkSchedules({ schedules, nowMs }: ClusterState): void {
       exhaustedAt,
     );
     invariant(
-      dueAt === null || lastDueAt === null || dueAt > lastDueAt || paused,
+      dueAt === null || lastDueAt === null || dueAt > lastDueAt,
       'no due time comes twice',
       id,
       dueAt,
       lastDueAt,
     );
     invariant(
-      waking.delete(id) === (!paused || exhaustedAt !== null),
-      'the leader finds each schedule that is not paused',
+      waking.delete(id) ===
+        (dueAt !== null || waitingRuns.length === 0 || getWaitingRun(schedule) !== undefined),
+      'the leader finds each schedule that has something left to do',
       id,
     );
   }

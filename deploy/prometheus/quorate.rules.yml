@@ -157,6 +157,13 @@ groups:
         annotations:
           summary: 'A task of cluster {{ $labels.cluster }} has waited for {{ humanizeDuration $value }}'
           runbook_url: docs/runbook.md#quoratehighqueuelatency
+      - alert: QuorateScheduleFailing
+        expr: max by (cluster, schedule) (quorate_schedules_failing) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Schedule {{ $labels.schedule }} of cluster {{ $labels.cluster }} no longer succeeds'
+          runbook_url: docs/runbook.md#quorateschedulefailing
       - alert: QuorateHighTaskFailureRate
         expr: >-
           cluster:quorate_tasks_failed:ratio10m > 0.05

@@ -401,6 +401,19 @@ tests:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 17m, exp_samples: [] }
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 25m, exp_samples: [] }
 
+  - name: one schedule no longer succeeds, and another fails once
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_schedules_failing{cluster="c", name="m1", schedule="nightly"}', values: '1x60' }
+      - { series: 'quorate_schedules_failing{cluster="c", name="m1", schedule="poll"}', values: '1x10 stale' }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 14m, exp_samples: [] }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 16m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateScheduleFailing", alertstate="firing", cluster="c", schedule="nightly", severity="warning"}', value: 1 }
+
   - name: workers and a manager are taken away
     interval: 30s
     input_series:

@@ -20,6 +20,7 @@ import type {
   TaskView,
 } from '../protocol/schemas.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
+import { RUN_ID_LENGTH } from '../model/schedule.js';
 import { type Random, systemRandom, randomString } from '../random.js';
 import { checkOptions } from './check-options.js';
 import { parseDurationOption } from './duration.js';
@@ -389,6 +390,19 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /** The schedule continues with its next due time. */
   resumeSchedule(id: string): Promise<ScheduleView> {
     return this.#request('resumeSchedule', { params: { id }, query: {}, body: null });
+  }
+
+  /**
+   * Submits a task of the schedule now, even if it is paused. Calls with the same `runId` submit one
+   * task.
+   *
+   * @throws QuorateError uniqueConflict: its overlap is `skip`, and a run is unfinished.
+   */
+  runSchedule(
+    id: string,
+    { runId = randomString(systemRandom, RUN_ID_LENGTH) } = {},
+  ): Promise<{ taskId: string }> {
+    return this.#request('triggerSchedule', { params: { id }, query: {}, body: { runId } });
   }
 
   getNode(id: string): Promise<NodeView> {

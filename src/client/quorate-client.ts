@@ -194,8 +194,8 @@ export class QuorateClient<
     input: InputOf<HandlerMap, Name>,
     options: ScheduleOptions,
   ): Promise<ScheduleView> {
-    const { cron, timeZone, every, at, overlap, catchUp, ...task } = options;
-    const trigger = { cron, timeZone, every, at, overlap, catchUp };
+    const { cron, timeZone, every, at, overlap, catchUp, startWithin, ...task } = options;
+    const trigger = { cron, timeZone, every, at, overlap, catchUp, startWithin };
     const args = Object.fromEntries(
       Object.entries(trigger).filter(([, value]) => value !== undefined),
     ) as Omit<ScheduleBody, 'id' | 'task'>;

@@ -13,6 +13,8 @@ import type { Replica } from './replica/replica.js';
 import { getNodeLimit, stateBytes } from '../cluster/state/usage.js';
 import { getStateLimit } from '../model/settings.js';
 
+const MAX_NAMED_SCHEDULES = 50;
+
 /** The storage with its synced writes timed. */
 export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram): Storage {
   return {
@@ -227,6 +229,25 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   register(leaderCounts.waitSeconds);
   register(leaderCounts.runSeconds);
+  counter(
+    'schedule_runs_skipped_total',
+    'Due times of schedules that got no task while this manager led',
+    ['reason'],
+    () => toSamples('reason', leaderCounts.skippedRuns),
+  );
+  gauge(
+    'schedules_failing',
+    `1 for each schedule that no longer succeeds; those beyond ${MAX_NAMED_SCHEDULES} are counted as (others)`,
+    ['schedule'],
+    () => {
+      const { failing } = replica.state.schedules;
+      const ids = Array.from(failing, ({ id }) => id).sort();
+      const samples = ids
+        .slice(0, MAX_NAMED_SCHEDULES)
+        .map((schedule): Sample => [{ schedule }, 1]);
+      return [...samples, [{ schedule: '(others)' }, failing.size - samples.length]];
+    },
+  );
   counter(
     'nodes_lost_total',
     'Nodes that this manager declared lost',

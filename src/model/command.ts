@@ -76,13 +76,11 @@ type CommandBody =
   /** With a revision, only if the schedule has not changed since. */
   | { readonly type: 'removeSchedule'; readonly id: ScheduleId; readonly revision?: Revision }
   | { readonly type: 'pauseSchedule'; readonly id: ScheduleId }
-  /** The due time was computed from the schedule at this revision. */
-  | {
-      readonly type: 'resumeSchedule';
-      readonly id: ScheduleId;
-      readonly revision: Revision;
-      readonly dueAt: number | null;
-    }
+  | { readonly type: 'resumeSchedule'; readonly id: ScheduleId }
+  /** Submits a task outside of the due times. */
+  | { readonly type: 'triggerSchedule'; readonly id: ScheduleId; readonly taskId: TaskId }
+  /** Submits the first of the schedule's `waitingRuns`. */
+  | { readonly type: 'catchUpSchedule'; readonly id: ScheduleId; readonly run: ScheduledRun }
   /** The leader computes `nextDueAt`, because managers may differ in their time zone data. */
   | {
       readonly type: 'runSchedule';

@@ -5,7 +5,7 @@ import { toWallTime, type ClockSegment } from './dates.js';
 
 /** When tasks come due. Times are milliseconds since 1970. */
 export type Trigger =
-  /** Five fields, in local time of the time zone. */
+  /** A pattern (docs/schedules.md), in local time of the time zone. */
   | { readonly type: 'cron'; readonly pattern: string; readonly timeZone: string }
   /** `everyMs` after the last due time. */
   | { readonly type: 'every'; readonly everyMs: number }
@@ -14,6 +14,25 @@ export type Trigger =
 /** If the last task is unfinished at a due time. replace: cancels it, then runs the new one. */
 export type Overlap = 'allow' | 'skip' | 'replace';
 
+/** Why a due time got no task. docs/schedules.md explains each. */
+export const SKIP_REASONS = [
+  'overlap',
+  'paused',
+  'missed',
+  'expired',
+  'rejected',
+  'changed',
+] as const;
+export type SkipReason = (typeof SKIP_REASONS)[number];
+export const RUN_OUTCOMES = ['succeeded', 'failed', 'cancelled', ...SKIP_REASONS] as const;
+export type RunOutcome = (typeof RUN_OUTCOMES)[number];
+
+/** The most missed runs that a schedule catches up on, and the most that get an event each. */
+export const MAX_CATCH_UP_RUNS = 100;
+/** Random characters in the task id of a manual run. */
+export const RUN_ID_LENGTH = 12;
+const MAX_RUNS_WITHOUT_SUCCESS = 3;
+
 /** A schedule as it was requested. */
 export interface ScheduleSpec {
   readonly id: ScheduleId;
@@ -21,6 +40,8 @@ export interface ScheduleSpec {
   readonly overlap: Overlap;
   /** Which missed runs are made up. latest: the newest of the last hour. all: the oldest 100. */
   readonly catchUp: 'latest' | 'all';
+  /** A run must start within this many milliseconds of its due time. Default 0: no limit. */
+  readonly startWithin?: number;
   /** The template of its tasks. Its id is empty. */
   readonly task: TaskSpec;
 }
@@ -28,7 +49,7 @@ export interface ScheduleSpec {
 /** The fields of a schedule that change. */
 export const NEW_SCHEDULE = {
   paused: false,
-  /** The next due time, or null if there is none. Does not advance while the schedule is paused. */
+  /** The next due time, or null if there is none. */
   dueAt: null as number | null,
   /** Since when it has no next due time. */
   exhaustedAt: null as ClusterTime | null,
@@ -37,10 +58,19 @@ export const NEW_SCHEDULE = {
   lastTaskId: null as TaskId | null,
   /** How many tasks it has submitted. */
   submitted: 0,
-  /** How many due times were skipped because the last task was unfinished. */
+  /** How many due times got no task, for any SkipReason but `missed`. */
   skipped: 0,
-  /** How many missed due times were dropped because there were too many. */
+  /** How many missed due times were not caught up. */
   missedRuns: 0,
+  /** Missed due times that wait to run one after another, oldest first. */
+  waitingRuns: [] as readonly number[],
+  /** Its newest unfinished task, for which `waitingRuns` wait. */
+  activeTaskId: null as TaskId | null,
+  /** How its last runs ended, newest last. */
+  recentOutcomes: [] as readonly RunOutcome[],
+  lastSucceededAt: null as ClusterTime | null,
+  /** Due times outside of pauses since a task last succeeded. */
+  runsSinceSuccess: 0,
 };
 
 export interface Schedule extends ScheduleSpec, Readonly<typeof NEW_SCHEDULE> {
@@ -49,9 +79,21 @@ export interface Schedule extends ScheduleSpec, Readonly<typeof NEW_SCHEDULE> {
   readonly revision: Revision;
 }
 
+/** Whether a schedule no longer succeeds. A pause is deliberate, unless it cost the only run. */
+export function isFailing({ paused, dueAt, recentOutcomes, runsSinceSuccess }: Schedule): boolean {
+  const last = recentOutcomes.at(-1);
+  if (dueAt === null) return last !== undefined && last !== 'succeeded';
+  return !paused && (last === 'failed' || runsSinceSuccess > MAX_RUNS_WITHOUT_SUCCESS);
+}
+
+/** The missed due time whose turn it is, if any. */
+export const getWaitingRun = (schedule: Schedule): number | undefined =>
+  schedule.activeTaskId === null && !schedule.paused ? schedule.waitingRuns[0] : undefined;
+
 /** Adds options that an older build did not write. */
 export const completeSchedule = <Spec extends ScheduleSpec>(spec: Spec): Spec => ({
   ...spec,
+  startWithin: spec.startWithin ?? 0,
   task: { ...BLANK_SPEC, ...spec.task },
 });
 

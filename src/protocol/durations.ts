@@ -32,6 +32,7 @@ export const MAX_DURATIONS = {
   every: '36500d',
   logRetention: '36500d',
   olderThan: '36500d',
+  startWithin: '365d',
   stopTimeout: '1h',
   timeout: '365d',
   ttl: '36500d',

@@ -18,6 +18,9 @@ export const AuditEventSchema = Type.Object({
   handler: TextOrNull,
   before: TextOrNull,
   after: TextOrNull,
+  reason: Type.Optional(
+    Type.String({ description: 'For schedule.skipped: why the run was skipped' }),
+  ),
 });
 export type AuditEvent = Static<typeof AuditEventSchema>;
 

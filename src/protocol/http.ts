@@ -54,6 +54,7 @@ import {
   ScheduleBodySchema,
   SchedulesResponseSchema,
   ScheduleViewSchema,
+  TriggerScheduleBodySchema,
 } from './schedule-schemas.js';
 import type { RouteName } from './routes.js';
 
@@ -174,6 +175,12 @@ export const contracts = {
   removeSchedule: { params: byId, query: none, body: null, response: RevisionSchema },
   pauseSchedule: { params: byId, query: none, body: null, response: ScheduleViewSchema },
   resumeSchedule: { params: byId, query: none, body: null, response: ScheduleViewSchema },
+  triggerSchedule: {
+    params: byId,
+    query: none,
+    body: TriggerScheduleBodySchema,
+    response: Type.Object({ taskId: Type.String() }),
+  },
   getCalendar: { params: none, query: read, body: null, response: CalendarSchema },
   listNodes: {
     params: none,

@@ -143,6 +143,13 @@ export const routes = {
     role: 'submit',
     summary: 'Resume a schedule with its next due time',
   },
+  triggerSchedule: {
+    method: 'POST',
+    path: '/v1/schedules/:id/run',
+    where: 'leader',
+    role: 'submit',
+    summary: 'Submit a task of the schedule now, even if it is paused',
+  },
   getCalendar: {
     method: 'GET',
     path: '/v1/calendar',

@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { ID_PATTERN } from '../model/ids.js';
 import { Duration, TaskRequestSchema, TaskViewSchema, Time } from './schemas.js';
+import { RUN_OUTCOMES } from '../model/schedule.js';
 import { omitTimeOptions } from '../model/model.js';
 
 const closed = { additionalProperties: false } as const;
@@ -28,7 +29,8 @@ export const ScheduleBodySchema = Type.Object(
     cron: Type.Optional(
       Type.String({
         maxLength: 256,
-        description: 'Five fields: minute, hour, day of the month, month, day of the week',
+        description:
+          'Five fields: minute, hour, day of the month, month, day of the week. Or six with the second first, or a macro such as @daily',
       }),
     ),
     timeZone: Type.Optional(
@@ -41,11 +43,31 @@ export const ScheduleBodySchema = Type.Object(
     at: Type.Optional(Time('The only due time')),
     overlap: Type.Optional(OverlapSchema),
     catchUp: Type.Optional(CatchUpSchema),
+    startWithin: Type.Optional(
+      Duration(
+        'startWithin',
+        'A run expires if it has not started this long after its due time; at least 1s',
+      ),
+    ),
     task: ScheduledTaskSchema,
   },
   closed,
 );
 export type ScheduleBody = Static<typeof ScheduleBodySchema>;
+
+export const TriggerScheduleBodySchema = Type.Object(
+  {
+    runId: Type.Optional(
+      Type.String({
+        pattern: ID_PATTERN,
+        maxLength: 24,
+        description:
+          "Ends the task's id, so that a repeated request submits no second task. Default: random",
+      }),
+    ),
+  },
+  closed,
+);
 
 const TimeOrNull = Type.Union([Type.Number(), Type.Null()]);
 
@@ -58,7 +80,16 @@ export const ScheduleViewSchema = Type.Object({
   at: TimeOrNull,
   overlap: OverlapSchema,
   catchUp: CatchUpSchema,
+  startWithin: Type.Union([Type.Integer({ description: 'Milliseconds' }), Type.Null()]),
   paused: Type.Boolean(),
+  failing: Type.Boolean({
+    description: 'Its last task failed, or none has succeeded for more than three due times',
+  }),
+  lastSucceededAt: TimeOrNull,
+  recentOutcomes: Type.Array(Type.Enum([...RUN_OUTCOMES]), {
+    description: 'How the last ten runs ended, or why they were skipped; newest last',
+  }),
+  waitingRuns: Type.Integer({ description: 'Missed runs that wait to run one after another' }),
   next: Type.Array(Type.Number(), {
     description:
       'The next due times: five for a single schedule, one in a list. None if the schedule is paused or over',
@@ -69,11 +100,11 @@ export const ScheduleViewSchema = Type.Object({
   lastTaskId: Type.Union([Type.String(), Type.Null()]),
   submitted: Type.Integer({ description: 'How many tasks it has submitted' }),
   skipped: Type.Integer({
-    description: 'Due times that were skipped because the previous task was not finished',
+    description: 'Due times that got no task, without the missed ones',
   }),
   missedRuns: Type.Integer({
     description:
-      'Missed due times that were not caught up. At most 1,000 are counted for each outage',
+      'Missed due times that were not caught up. Of a cron pattern, at most 200 due times are counted for each outage',
   }),
   createdAt: Type.Number(),
   revision: Type.Integer(),

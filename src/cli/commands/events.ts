@@ -63,11 +63,21 @@ export const command = (): Command =>
       });
     });
 
-function formatEvent({ at, kind, id, before, after, action, actor, node }: EventView): string {
+function formatEvent({
+  at,
+  kind,
+  id,
+  before,
+  after,
+  action,
+  actor,
+  node,
+  reason,
+}: EventView): string {
   const change =
     before === after
       ? sanitize(action)
       : `${before === null ? '' : `${colorizeState(before)} -> `}${after === null ? 'removed' : colorizeState(after)}`;
   const where = node === null ? '' : ` on ${node}`;
-  return `${formatTime(at)}  ${sanitize(`${kind} ${id}`)}  ${change}${where}${actor === null ? '' : `  by ${sanitize(actor)}`}`;
+  return `${formatTime(at)}  ${sanitize(`${kind} ${id}`)}  ${change}${reason === undefined ? '' : `: ${reason}`}${where}${actor === null ? '' : `  by ${sanitize(actor)}`}`;
 }

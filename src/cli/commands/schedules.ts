@@ -81,6 +81,14 @@ export function command(): Command {
       'is resumed',
     ),
   );
+  schedules.addCommand(
+    change(
+      'run',
+      'Submit a task of each schedule now, even if it is paused. Its due times stay.',
+      (client, scheduleId) => client.runSchedule(scheduleId),
+      ({ taskId }) => `submitted task ${taskId}`,
+    ),
+  );
   return schedules;
 }
 
@@ -89,6 +97,7 @@ interface AddFlags extends TaskFlags {
   readonly timeZone?: string;
   readonly every?: string;
   readonly at?: string;
+  readonly startWithin?: string;
   readonly overlap?: NonNullable<ScheduleBody['overlap']>;
   readonly catchUp?: NonNullable<ScheduleBody['catchUp']>;
 }
@@ -104,9 +113,16 @@ function add(): Command {
     .usage('[options] <id> [-- COMMAND ARGS...]')
     .argument('<id>', 'the id of the schedule; the ids of its tasks begin with it')
     .argument('[command...]', 'the command and its arguments, after --')
-    .option('--cron <pattern>', "five fields: '30 2 * * 1-5' is half past two, Monday to Friday")
+    .option(
+      '--cron <pattern>',
+      "'30 2 * * 1-5' is half past two, Monday to Friday; also @daily, or six fields with the second first",
+    )
     .option('--time-zone <name>', 'the time zone of --cron, such as Europe/Berlin (default: UTC)')
     .option('--every <duration>', 'the interval between due times: 90s, 15m')
+    .option(
+      '--start-within <duration>',
+      'a run expires if it has not started this long after its due time',
+    )
     .option('--at <time>', 'once: 2026-12-24T18:00:00+01:00')
     .addOption(
       new Option(
@@ -142,10 +158,10 @@ function add(): Command {
           throw new UsageError(
             `${subcommand.options.find((option) => option.attributeName() === name)?.long} is for one task, and a schedule has many`,
           );
-      const { cron, timeZone, every, at, overlap, catchUp } = flags;
+      const { cron, timeZone, every, at, overlap, catchUp, startWithin } = flags;
       const { id: _id, ...task } = buildTaskRequest(flags, argv, () => '');
       const trigger = Object.fromEntries(
-        Object.entries({ cron, timeZone, every, at, overlap, catchUp }).filter(
+        Object.entries({ cron, timeZone, every, at, overlap, catchUp, startWithin }).filter(
           ([, value]) => value !== undefined,
         ),
       );
@@ -175,11 +191,11 @@ function countTrailingArgs(subcommand: Command): () => number {
   return () => trailing;
 }
 
-const change = (
+const change = <Response>(
   name: string,
   description: string,
-  act: (client: Client, scheduleId: string) => Promise<unknown>,
-  done: string,
+  act: (client: Client, scheduleId: string) => Promise<Response>,
+  done: string | ((response: Response) => string),
 ): Command =>
   createClusterCommand(name, description)
     .argument('<id...>', 'the schedules')
@@ -191,7 +207,7 @@ const change = (
         forEachId(requested, async (scheduleId) => {
           const response = await act(client, scheduleId);
           if (flags.json === true) printJson(response ?? { id: scheduleId });
-          else print(`${scheduleId} ${done}`);
+          else print(`${scheduleId} ${typeof done === 'string' ? done : done(response)}`);
         }),
       );
     });
@@ -205,7 +221,9 @@ function toRow(schedule: ScheduleView): string[] {
     schedule.id,
     formatTrigger(schedule),
     upcoming,
-    lastDueAt === null ? '-' : `${formatDuration(nowMs - lastDueAt)} ago`,
+    lastDueAt === null
+      ? '-'
+      : `${formatDuration(nowMs - lastDueAt)} ago${schedule.failing ? ', failing' : ''}`,
     formatCount(schedule.submitted),
   ];
 }
@@ -221,7 +239,7 @@ const formatTrigger = ({ cron, timeZone, every, at }: ScheduleView): string =>
 
 function formatSchedule(schedule: ScheduleView): string {
   const { id, overlap, catchUp, next, lastDueAt, lastTaskId, task } = schedule;
-  const { submitted, skipped, missedRuns } = schedule;
+  const { submitted, skipped, missedRuns, startWithin, waitingRuns } = schedule;
   return formatFields([
     ['schedule', id],
     ['when', formatTrigger(schedule)],
@@ -233,11 +251,19 @@ function formatSchedule(schedule: ScheduleView): string {
         ? 'not yet'
         : `${formatTime(lastDueAt)}${lastTaskId === null ? '' : `, task ${lastTaskId}`}`,
     ],
+    [
+      'recent',
+      `${schedule.recentOutcomes.join(', ') || '-'}${schedule.failing ? ' (failing)' : ''}`,
+    ],
+    [
+      'expires',
+      startWithin === null ? 'never' : `${formatDuration(startWithin)} after the due time`,
+    ],
     ['overlap', overlap],
     ['catchUp', catchUp],
     [
       'tasks',
-      `${formatCount(submitted)}, skipped ${formatCount(skipped)}, missed ${formatCount(missedRuns)}`,
+      `${formatCount(submitted)}, skipped ${formatCount(skipped)}, missed ${formatCount(missedRuns)}${waitingRuns === 0 ? '' : `, waiting ${waitingRuns}`}`,
     ],
   ]);
 }

@@ -88,6 +88,8 @@ const OBJECT_COMMANDS: ReadonlySet<unknown> = new Set<
   'pauseSchedule',
   'resumeSchedule',
   'runSchedule',
+  'triggerSchedule',
+  'catchUpSchedule',
   'putToken',
   'removeToken',
   'login',

@@ -19,10 +19,11 @@ import { report } from './reports.js';
 import { resetQueue, upsertQueue } from './queues.js';
 import { settleQueues } from '../state/queue-table.js';
 import {
-  pauseSchedule,
+  catchUpSchedule,
+  setSchedulePaused,
+  triggerSchedule,
   upsertSchedule,
   removeSchedule,
-  resumeSchedule,
   runSchedule,
 } from './schedules.js';
 import { retryTask } from './retry.js';
@@ -110,9 +111,12 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
     case 'removeSchedule':
       return removeSchedule(context, command);
     case 'pauseSchedule':
-      return pauseSchedule(context, command);
     case 'resumeSchedule':
-      return resumeSchedule(context, command);
+      return setSchedulePaused(context, command.id, command.type === 'pauseSchedule');
+    case 'triggerSchedule':
+      return triggerSchedule(context, command);
+    case 'catchUpSchedule':
+      return catchUpSchedule(context, command);
     case 'runSchedule':
       return runSchedule(context, command);
     case 'login':

@@ -21,6 +21,7 @@ export function rejectUnlessHandler(
     case 'removeSchedule':
     case 'pauseSchedule':
     case 'resumeSchedule':
+    case 'triggerSchedule':
       return check('schedule', command.id, state.schedules.get(command.id)?.task);
     default:
       return null;

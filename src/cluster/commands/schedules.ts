@@ -1,9 +1,12 @@
 import { sameJson } from '../codec/json.js';
 import type { ClusterState, ApplyContext } from '../state/state.js';
 import type { Command, Outcome } from '../../model/command.js';
-import { type ScheduleId, taskId } from '../../model/ids.js';
+import { type ScheduleId, type TaskId, taskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import {
+  getWaitingRun,
+  MAX_CATCH_UP_RUNS,
+  type SkipReason,
   toTriggerTime,
   NEW_SCHEDULE,
   type Schedule,
@@ -14,8 +17,12 @@ import {
 import { sameSpec } from './spec.js';
 import { submit } from './submit.js';
 import { toWallTime, toClusterTime } from '../../model/dates.js';
+import { appendOutcome } from '../state/schedules.js';
 import { scheduleBytes } from '../state/sizes.js';
 import { checkRunSpace, checkSpace } from '../state/usage.js';
+
+/** A single run that is later than this counts as missed. */
+const MISSED_AFTER_MS = 5000;
 
 type CommandOf<Type extends Command['type']> = Extract<Command, { type: Type }>;
 
@@ -25,9 +32,10 @@ type CommandOf<Type extends Command['type']> = Extract<Command, { type: Type }>;
  * no longer count.
  */
 export function upsertSchedule(
-  { state, index }: ApplyContext,
+  context: ApplyContext,
   { schedule: requested, dueAt }: CommandOf<'upsertSchedule'>,
 ): Outcome {
+  const { state, index } = context;
   const spec = completeSchedule(requested);
   const existing = state.schedules.get(spec.id);
   if (existing !== undefined && sameSchedule(existing, spec))
@@ -49,8 +57,17 @@ export function upsertSchedule(
   const isInterval = spec.trigger.type === 'every';
   if (lastDueAt !== null && isInterval !== (existing?.trigger.type === 'every'))
     lastDueAt = (isInterval ? toClusterTime : toWallTime)(state.clockSegments, lastDueAt);
-  state.schedules.put({ ...before, ...spec, dueAt, lastDueAt, exhaustedAt: null, revision: index });
+  state.schedules.put({
+    ...before,
+    ...spec,
+    dueAt,
+    lastDueAt,
+    waitingRuns: [],
+    exhaustedAt: null,
+    revision: index,
+  });
   recordEvent(state, spec.id, existing, before);
+  skip(context, spec.id, 'changed', before.waitingRuns.length);
   return { code: 'ok', revision: index };
 }
 
@@ -66,35 +83,17 @@ export function removeSchedule(
   return { code: 'ok', revision: index };
 }
 
-export function pauseSchedule(
+export function setSchedulePaused(
   { state, index }: ApplyContext,
-  { id }: CommandOf<'pauseSchedule'>,
+  id: ScheduleId,
+  paused: boolean,
 ): Outcome {
   const existing = state.schedules.get(id);
   if (existing === undefined) return notFound(id);
-  if (existing.paused) return { code: 'ok', revision: index };
-  state.schedules.put({ ...existing, paused: true, revision: index });
-  recordEvent(state, id, existing, { paused: true });
-  return { code: 'ok', revision: index };
-}
-
-/** Due times during the pause do not count as missed. */
-export function resumeSchedule(
-  { state, index }: ApplyContext,
-  { id, revision, dueAt }: CommandOf<'resumeSchedule'>,
-): Outcome {
-  const existing = state.schedules.get(id);
-  if (existing === undefined) return notFound(id);
-  if (!existing.paused) return { code: 'ok', revision: index };
-  if (existing.revision !== revision) return changed(id);
-  state.schedules.put({
-    ...existing,
-    paused: false,
-    dueAt,
-    exhaustedAt: dueAt === null ? state.nowMs : null,
-    revision: index,
-  });
-  recordEvent(state, id, existing, { paused: false });
+  if (existing.paused !== paused) {
+    state.schedules.update(id, { paused, revision: index });
+    recordEvent(state, id, existing, { paused });
+  }
   return { code: 'ok', revision: index };
 }
 
@@ -110,49 +109,139 @@ export function runSchedule(
   const { state, index } = context;
   const existing = state.schedules.get(id);
   if (existing === undefined) return notFound(id);
-  if (existing.revision !== revision || existing.paused || existing.dueAt === null)
-    return changed(id);
-  if (existing.dueAt > toTriggerTime(existing.trigger, state.clockSegments, state.nowMs))
-    return { code: 'stale', reason: `schedule ${id} is not due yet` };
+  if (existing.revision !== revision || existing.dueAt === null) return changed(id);
+  const nowMs = toTriggerTime(existing.trigger, state.clockSegments, state.nowMs);
+  if (existing.dueAt > nowMs) return { code: 'stale', reason: `schedule ${id} is not due yet` };
+  const { paused, catchUp, overlap } = existing;
+  const spaceError = paused || runs.length === 0 ? null : checkRunSpace(state, existing);
+  if (spaceError !== null) return spaceError;
+  const wasMissed = runs.length > 1 || nowMs - existing.dueAt > MISSED_AFTER_MS;
+  const isSerial = wasMissed && catchUp === 'all' && overlap !== 'allow';
   const submitted: TaskSpec[] = [];
+  const waitingRuns = [...existing.waitingRuns];
   let done = 0;
   for (const run of runs) {
-    const spaceError = checkRunSpace(state, existing);
-    if (spaceError !== null && done === 0) return spaceError;
-    if (spaceError !== null) break;
-    const spec = submitRun(context, existing.task, run);
-    if (spec !== null) submitted.push(spec);
+    if (paused) skip(context, id, 'paused');
+    else if (isSerial && waitingRuns.length < MAX_CATCH_UP_RUNS) waitingRuns.push(run.dueAt);
+    else if (waitingRuns.length > 0 && overlap !== 'allow') skip(context, id, 'overlap');
+    else if (checkRunSpace(state, existing) !== null) break;
+    else {
+      const result = submitRun(context, existing, run);
+      if ('code' in result) skip(context, id, getSkipReason(result));
+      else submitted.push(result);
+    }
     done++;
   }
+  const missed = done === runs.length ? missedRuns : 0;
+  skip(context, id, paused ? 'paused' : 'missed', missed);
   // Runs that did not fit stay due.
   const dueAt = runs[done]?.dueAt ?? nextDueAt;
-  state.schedules.put({
-    ...existing,
+  state.schedules.update(id, {
     dueAt,
+    waitingRuns,
     exhaustedAt: dueAt === null ? state.nowMs : null,
-    lastDueAt: runs[done - 1]?.dueAt ?? existing.lastDueAt,
-    lastTaskId: submitted.at(-1)?.id ?? existing.lastTaskId,
-    submitted: existing.submitted + submitted.length,
-    skipped: existing.skipped + done - submitted.length,
-    missedRuns: existing.missedRuns + (done === runs.length ? missedRuns : 0),
+    runsSinceSuccess: existing.runsSinceSuccess + (paused ? 0 : done + missed),
     revision: index,
   });
   return { code: 'scheduleRun', submitted, revision: index };
 }
 
-/** Returns null if the task is skipped because the one before is still unfinished. */
-function submitRun(context: ApplyContext, task: TaskSpec, run: ScheduledRun): TaskSpec | null {
+/** Submits the oldest of the missed runs that must not overlap. */
+export function catchUpSchedule(
+  context: ApplyContext,
+  { id, run }: CommandOf<'catchUpSchedule'>,
+): Outcome {
+  const { state, index } = context;
+  const existing = state.schedules.get(id);
+  if (existing === undefined) return notFound(id);
+  if (getWaitingRun(existing) !== run.dueAt) return changed(id);
+  const result = submitRun(context, existing, run);
+  if ('code' in result) {
+    if (result.code === 'stateFull') return result;
+    // An earlier run was retried. Its end wakes the schedule.
+    if (
+      result.code === 'uniqueConflict' &&
+      state.tasks.get(result.holder)?.spec.labels['schedule'] === id
+    ) {
+      state.schedules.update(id, { activeTaskId: result.holder });
+      return changed(id);
+    }
+    skip(context, id, getSkipReason(result));
+  }
+  state.schedules.update(id, { waitingRuns: existing.waitingRuns.slice(1), revision: index });
+  return { code: 'scheduleRun', submitted: 'code' in result ? [] : [result], revision: index };
+}
+
+/** Submits a task at once, even during a pause. Returns the submit's outcome if it adds none. */
+export function triggerSchedule(
+  context: ApplyContext,
+  { id, taskId }: CommandOf<'triggerSchedule'>,
+): Outcome {
+  const existing = context.state.schedules.get(id);
+  if (existing === undefined) return notFound(id);
+  const spec = { ...existing.task, id: taskId };
+  const outcome = submit(context, spec);
+  if (outcome.code !== 'submitted') return outcome;
+  recordSubmit(context, id, taskId, existing.lastDueAt);
+  return { code: 'scheduleRun', submitted: [spec], revision: context.index };
+}
+
+/** Returns the new task, or the outcome that rejected it. */
+function submitRun(
+  context: ApplyContext,
+  { id, task, trigger, startWithin }: Schedule,
+  run: ScheduledRun,
+): TaskSpec | Outcome {
+  const dueAt =
+    trigger.type === 'every' ? run.dueAt : toClusterTime(context.state.clockSegments, run.dueAt);
+  const startDeadline = startWithin ? dueAt + startWithin : 0;
   for (let count = 1; ; count++) {
     // If another task already has this id, the next free one is used.
-    const spec = { ...task, id: count === 1 ? run.taskId : taskId(`${run.taskId}.${count}`) };
+    const runId = count === 1 ? run.taskId : taskId(`${run.taskId}.${count}`);
+    const spec = { ...task, id: runId, startDeadline };
     const outcome = submit(context, spec);
-    if (outcome.code === 'submitted') return spec;
-    if (
-      outcome.code !== 'taskConflict' &&
-      !(outcome.code === 'existing' && outcome.taskId === spec.id)
-    )
-      return null;
+    if (outcome.code === 'submitted') {
+      recordSubmit(context, id, runId, run.dueAt);
+      return spec;
+    }
+    const isIdTaken =
+      outcome.code === 'taskConflict' || (outcome.code === 'existing' && outcome.taskId === runId);
+    if (!isIdTaken) return outcome;
   }
+}
+
+function recordSubmit(
+  { state: { schedules } }: ApplyContext,
+  id: ScheduleId,
+  lastTaskId: TaskId,
+  lastDueAt: number | null,
+): void {
+  const submitted = (schedules.get(id) as Schedule).submitted + 1;
+  schedules.update(id, { submitted, lastDueAt, lastTaskId, activeTaskId: lastTaskId });
+}
+
+function getSkipReason({ code }: Outcome): SkipReason {
+  if (code === 'deadlineExceeded') return 'expired';
+  return code === 'uniqueConflict' || code === 'existing' ? 'overlap' : 'rejected';
+}
+
+/** Reports due times that get no task. Their events hold the reason in place of a former state. */
+function skip(
+  { state, events }: ApplyContext,
+  id: ScheduleId,
+  reason: SkipReason,
+  count = 1,
+): void {
+  if (count === 0) return;
+  const schedule = state.schedules.get(id) as Schedule;
+  const counter = reason === 'missed' ? 'missedRuns' : 'skipped';
+  state.schedules.update(id, {
+    [counter]: schedule[counter] + count,
+    recentOutcomes: appendOutcome(schedule, reason),
+  });
+  for (let recorded = 0; recorded < Math.min(count, MAX_CATCH_UP_RUNS); recorded++)
+    state.recorder.record('schedule', id, reason, 'skipped');
+  events.push({ type: 'runsSkipped', reason, count });
 }
 
 type Pausable = Pick<Schedule, 'paused'> | undefined;
@@ -176,6 +265,7 @@ const changed = (id: ScheduleId): Outcome => ({
 const sameSchedule = (a: Schedule, b: ScheduleSpec): boolean =>
   a.overlap === b.overlap &&
   a.catchUp === b.catchUp &&
+  a.startWithin === b.startWithin &&
   sameJson(a.trigger, b.trigger) &&
   sameSpec(a.task, b.task) &&
   sameJson(a.task.headers, b.task.headers);

@@ -304,6 +304,7 @@ export function finishTask(
   task.revision = context.index;
   state.tasks.delete(task);
   state.deadlines.remove(task);
+  state.schedules.onFinished(task);
   state.recorder.recordTask(task);
   addFinished(state.finished, task);
   const next = state.uniqueKeys.release(task, state.nowMs);

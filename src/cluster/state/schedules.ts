@@ -1,12 +1,13 @@
 import { Heap } from './heap.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
 import type { ScheduleId } from '../../model/ids.js';
-import type { Schedule } from '../../model/schedule.js';
+import type { Task } from '../../model/model.js';
+import { queueOf } from '../../model/queue.js';
+import { getWaitingRun, isFailing, type RunOutcome, type Schedule } from '../../model/schedule.js';
 import { scheduleBytes } from './sizes.js';
 
 interface Entry {
   readonly schedule: Schedule;
-  /** Infinity while it is paused. */
   readonly wakeAt: number;
   index: number;
 }
@@ -18,10 +19,17 @@ const soonerFirst = (a: Entry, b: Entry): boolean =>
   a.wakeAt < b.wakeAt || (a.wakeAt === b.wakeAt && a.schedule.id < b.schedule.id);
 
 /** When the leader must next act on a schedule. */
-const getWakeTime = ({ paused, dueAt, exhaustedAt }: Schedule): number => {
-  if (exhaustedAt !== null) return exhaustedAt + FINISHED_RETENTION_MS;
-  return paused || dueAt === null ? Number.POSITIVE_INFINITY : dueAt;
+const getWakeTime = (schedule: Schedule): number => {
+  if (getWaitingRun(schedule) !== undefined) return 0;
+  const { dueAt, exhaustedAt, waitingRuns } = schedule;
+  if (exhaustedAt !== null && waitingRuns.length === 0) return exhaustedAt + FINISHED_RETENTION_MS;
+  return dueAt ?? Number.POSITIVE_INFINITY;
 };
+
+const MAX_RECENT_OUTCOMES = 10;
+
+export const appendOutcome = ({ recentOutcomes }: Schedule, outcome: RunOutcome): RunOutcome[] =>
+  [...recentOutcomes, outcome].slice(-MAX_RECENT_OUTCOMES);
 
 const newHeap = (): Heap<Entry> =>
   new Heap<Entry>(soonerFirst, (entry, index) => {
@@ -38,6 +46,7 @@ export class Schedules {
   readonly dirty = new Map<ScheduleId, Schedule | null>();
   /** The size of all schedules. */
   bytes = 0;
+  readonly failing = new Set<Schedule>();
 
   get size(): number {
     return this.#byId.size;
@@ -55,9 +64,30 @@ export class Schedules {
     this.#drop(schedule.id);
     const entry: Entry = { schedule, wakeAt: getWakeTime(schedule), index: -1 };
     this.#byId.set(schedule.id, entry);
+    if (isFailing(schedule)) this.failing.add(schedule);
     this.bytes += scheduleBytes(schedule);
     this.#getHeap(schedule).push(entry);
     this.dirty.set(schedule.id, schedule);
+  }
+
+  /** Changes fields of a schedule that exists. */
+  update(id: ScheduleId, changes: Partial<Schedule>): void {
+    this.put({ ...(this.get(id) as Schedule), ...changes });
+  }
+
+  /** Records the outcome of a finished task, if it is a run of a schedule. */
+  onFinished({ spec, state, finishedAt }: Task): void {
+    const schedule = this.size === 0 ? undefined : this.get(spec.labels['schedule'] as ScheduleId);
+    if (schedule === undefined) return;
+    const { id, activeTaskId, task } = schedule;
+    // Any caller can set the label.
+    const isRun = spec.id.startsWith(`${id}:`) && queueOf(spec) === queueOf(task);
+    if (!isRun && spec.id !== activeTaskId) return;
+    this.update(id, {
+      activeTaskId: spec.id === activeTaskId ? null : activeTaskId,
+      recentOutcomes: appendOutcome(schedule, state as RunOutcome),
+      ...(state === 'succeeded' ? { lastSucceededAt: finishedAt, runsSinceSuccess: 0 } : null),
+    });
   }
 
   remove(id: ScheduleId): void {
@@ -79,6 +109,7 @@ export class Schedules {
   #drop(id: ScheduleId): void {
     const existing = this.#byId.get(id);
     if (existing === undefined) return;
+    this.failing.delete(existing.schedule);
     this.bytes -= scheduleBytes(existing.schedule);
     this.#getHeap(existing.schedule).remove(existing.index);
   }

@@ -20,7 +20,8 @@ export const SCHEDULING_CLASS_BYTES = 1024;
 export const QUEUE_BYTES = 2048;
 export const LANE_BYTES = 384;
 const GROUP_BYTES = 512;
-const SCHEDULE_BYTES = 1024;
+const SCHEDULE_BYTES = 1280;
+const WAITING_RUNS_BYTES = 1024;
 const NODE_BYTES = 2048;
 /** An attempt, or an entry in an index such as that of the deadlines. */
 const ENTRY_BYTES = 320;
@@ -101,8 +102,12 @@ export function taskBytes({ spec, attempts }: Task): number {
 export const retainedKeyBytes = ({ key, taskId }: RetainedKey): number =>
   2 * ENTRY_BYTES + taskId.length + textBytes(key);
 
-export const scheduleBytes = ({ id, trigger, task }: ScheduleSpec): number =>
-  SCHEDULE_BYTES + id.length + valueBytes(trigger) + specBytes(task);
+export const scheduleBytes = ({ id, trigger, task, catchUp }: ScheduleSpec): number =>
+  SCHEDULE_BYTES +
+  (catchUp === 'all' ? WAITING_RUNS_BYTES : 0) +
+  id.length +
+  valueBytes(trigger) +
+  specBytes(task);
 
 export function nodeBytes({ labels, capabilities, devices, secrets, metrics }: NodeSpec): number {
   const indexed = Object.keys(labels).length + (capabilities?.handlers.length ?? 0);

@@ -20,6 +20,7 @@ import type { TaskState } from '../../model/model.js';
 import { EventRecorder } from './event-recorder.js';
 import { createQueues } from './queue.js';
 import { TaskStore } from './task-store.js';
+import type { SkipReason } from '../../model/schedule.js';
 import { Schedules } from './schedules.js';
 import { UniqueKeys } from './unique-keys.js';
 import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
@@ -94,6 +95,7 @@ export type ClusterEvent =
   /** A task may be placed, or a node has free resources. At most one for each batch. */
   | { readonly type: 'placeable' }
   | { readonly type: 'progressed'; readonly taskId: TaskId }
+  | { readonly type: 'runsSkipped'; readonly reason: SkipReason; readonly count: number }
   | {
       readonly type: 'assigned';
       readonly nodeId: NodeId;

@@ -7,8 +7,8 @@ import type { ClusterState } from './state.js';
 export type StateFull = Extract<Outcome, { code: 'stateFull' }>;
 
 const MIN_NODE_LIMIT_BYTES = 8 << 20;
-/** More than the id of any scheduled task. */
-const RUN_ID_BYTES = 256;
+/** More than the id and the deadline of any scheduled task. */
+const RUN_BYTES = 640;
 
 /** The size of the unfinished tasks, queues, schedules and the unique keys of finished tasks. */
 export const stateBytes = ({ usage, queues, schedules, uniqueKeys }: ClusterState): number =>
@@ -42,7 +42,7 @@ export const checkSpace = (state: ClusterState, bytes: number): StateFull | null
 
 /** Returns null if the next task of the schedule fits. */
 export const checkRunSpace = (state: ClusterState, { task }: ScheduleSpec): StateFull | null =>
-  checkSpace(state, specBytes(task) + RUN_ID_BYTES);
+  checkSpace(state, specBytes(task) + RUN_BYTES);
 
 /** Returns null if the nodes may grow by `bytes`. */
 export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | null =>

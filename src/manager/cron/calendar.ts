@@ -1,7 +1,15 @@
-import type { Schedule } from '../../model/schedule.js';
+import type { Schedule, Trigger } from '../../model/schedule.js';
 import { nextOccurrence } from './trigger.js';
 
 export const HOUR_MS = 3_600_000;
+const MINUTE_MS = 60_000;
+
+function countRuns(trigger: Trigger, first: number, until: number): number {
+  let runs = 0;
+  for (let time: number | null = first; time !== null && time < until; runs++)
+    time = nextOccurrence(trigger, time, time);
+  return runs;
+}
 
 /**
  * The number of runs of a schedule in each hour from `fromMs` on, which must be the start of an
@@ -28,13 +36,16 @@ export function countRunsByHour(
       continue;
     }
     if (runsPerHour === null || hour === 0) {
+      const minuteEnd = (time: number): number => time - (time % MINUTE_MS) + MINUTE_MS;
       let runs = 0;
-      for (
-        let time: number | null = next;
-        time !== null && time < endAt;
-        time = nextOccurrence(trigger, time, time)
-      )
-        runs++;
+      let runsPerMinute = 0;
+      let time: number | null = next;
+      for (let minutes = 0; time !== null && time < endAt; minutes++) {
+        // The first minute may have begun, but all later ones are alike.
+        if (minutes < 2) runsPerMinute = countRuns(trigger, time, minuteEnd(time));
+        runs += runsPerMinute;
+        time = nextOccurrence(trigger, minuteEnd(time) - 1, time);
+      }
       counts[hour] = runs;
       if (hour > 0) runsPerHour = runs;
     } else counts[hour] = runsPerHour;

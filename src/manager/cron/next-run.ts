@@ -41,7 +41,7 @@ const zones = new Cache<Period[]>();
 const results = new Cache<{ readonly nextAt: number | null }>();
 
 /**
- * The first run of a cron pattern with five fields after `afterMs`, or null if there is none.
+ * The first run of a cron pattern after `afterMs`, or null if there is none.
  * Throws TriggerError.
  *
  * Clock changes are handled as in Debian's cron, but each moment runs only once. A fixed time that
@@ -76,22 +76,38 @@ function find(pattern: string, timeZone: string, afterMs: number): number | null
   }
 }
 
-const FIELDS = 5;
+/** The macros of crontab(5). */
+const MACROS = new Map([
+  ['@yearly', '0 0 1 1 *'],
+  ['@annually', '0 0 1 1 *'],
+  ['@monthly', '0 0 1 * *'],
+  ['@weekly', '0 0 * * 0'],
+  ['@daily', '0 0 * * *'],
+  ['@midnight', '0 0 * * *'],
+  ['@hourly', '0 * * * *'],
+]);
 
 function parsePattern(pattern: string): { readonly fixed: boolean; readonly wallClock: Cron } {
-  const fields = pattern.trim().split(/\s+/);
-  if (fields.length !== FIELDS)
+  const text = MACROS.get(pattern.trim().toLowerCase()) ?? pattern.trim();
+  if (text.startsWith('@'))
     throw new TriggerError(
       'cron',
-      `${JSON.stringify(pattern)} has ${fields.length} fields; expected five: minute, hour, day of the month, month, day of the week`,
+      `${JSON.stringify(pattern)} is not supported; use one of ${[...MACROS.keys()].join(', ')}, or @every with a duration`,
     );
-  const [minute, hour, day, , weekday] = fields as [string, string, string, string, string];
-  const starred = (...values: readonly string[]): boolean =>
-    values.some((field) => field.startsWith('*'));
+  const fields = text.split(/\s+/);
+  if (fields.length !== 5 && fields.length !== 6)
+    throw new TriggerError(
+      'cron',
+      `${JSON.stringify(pattern)} has ${fields.length} fields; expected five: minute, hour, day of the month, month, day of the week; or six, with the second first`,
+    );
+  const [minute = '', hour = '', day = '', , weekday = ''] = fields.slice(-5);
+  // In the time of day, `0/5` means the same as a star with that step.
+  const followsClock = [minute, hour].some((field) => /^([*?]|0?\/)/.test(field));
+  const domAndDow = [day, weekday].some((field) => /^[*?]/.test(field));
   try {
     return {
-      fixed: !starred(minute, hour),
-      wallClock: new Cron(fields.join(' '), { timezone: 'UTC', domAndDow: starred(day, weekday) }),
+      fixed: !followsClock,
+      wallClock: new Cron(fields.join(' '), { timezone: 'UTC', domAndDow, sloppyRanges: true }),
     };
   } catch (error) {
     throw new TriggerError(

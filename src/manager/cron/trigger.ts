@@ -1,12 +1,10 @@
-import type { Schedule, Trigger } from '../../model/schedule.js';
+import { MAX_CATCH_UP_RUNS, type Schedule, type Trigger } from '../../model/schedule.js';
 import { nextRun, TriggerError } from './next-run.js';
 
-/** A schedule that catches up on one missed run does so for this long after its due time. */
+/** Without `startWithin`, the latest missed run is caught up for this long after its due time. */
 const CATCH_UP_WINDOW_MS = 3_600_000;
-/** The maximum number of missed runs that a schedule catches up on. */
-export const MAX_CATCH_UP_RUNS = 100;
-/** Skipped runs are counted only up to this number, because each takes 0.1 ms. */
-const MAX_COUNTED_RUNS = 1000;
+/** Due times of a pattern are counted only up to this number, because each takes 0.1 ms. */
+const MAX_COUNTED_RUNS = 200;
 
 /**
  * The first due time after `afterMs`, or null if there is none. `anchorAt` is any due time, from
@@ -35,54 +33,46 @@ export interface Occurrences {
 
 /** The runs of a schedule that are due at `at`. Throws TriggerError. */
 export function getDueOccurrences(
-  { trigger, catchUp, dueAt }: Pick<Schedule, 'trigger' | 'catchUp' | 'dueAt'>,
+  {
+    trigger,
+    catchUp,
+    dueAt,
+    startWithin,
+  }: Pick<Schedule, 'trigger' | 'catchUp' | 'dueAt' | 'startWithin'>,
   at: number,
 ): Occurrences {
   if (dueAt === null || dueAt > at) return { runs: [], missedRuns: 0, nextDueAt: dueAt };
   // Its only run is never skipped, however late it is.
   if (trigger.type === 'once') return { runs: [dueAt], missedRuns: 0, nextDueAt: null };
-  return catchUp === 'latest' ? catchUpLatest(trigger, dueAt, at) : catchUpAll(trigger, dueAt, at);
-}
-
-function catchUpLatest(trigger: Trigger, dueAt: number, at: number): Occurrences {
-  const windowStart = at - CATCH_UP_WINDOW_MS;
-  let nextDueAt: number | null =
-    dueAt >= windowStart ? dueAt : nextOccurrence(trigger, windowStart - 1, dueAt);
-  let run: number | null = null;
-  while (nextDueAt !== null && nextDueAt <= at) {
-    run = nextDueAt;
-    // PERF: computes the last interval directly instead of iterating over all of them.
-    nextDueAt =
-      trigger.type === 'every'
-        ? nextOccurrence(trigger, at, dueAt)
-        : nextOccurrence(trigger, nextDueAt, dueAt);
-    if (trigger.type === 'every' && nextDueAt !== null) run = nextDueAt - trigger.everyMs;
-  }
-  return { runs: run === null ? [] : [run], missedRuns: 0, nextDueAt };
-}
-
-function catchUpAll(trigger: Trigger, dueAt: number, at: number): Occurrences {
-  const runs: number[] = [];
+  const oldest: number[] = [];
+  const max = trigger.type === 'every' ? MAX_CATCH_UP_RUNS : MAX_COUNTED_RUNS;
   let nextDueAt: number | null = dueAt;
-  for (
-    ;
-    nextDueAt !== null && nextDueAt <= at && runs.length < MAX_CATCH_UP_RUNS;
-    nextDueAt = nextOccurrence(trigger, nextDueAt, dueAt)
-  )
-    runs.push(nextDueAt);
-  if (nextDueAt === null || nextDueAt > at) return { runs, missedRuns: 0, nextDueAt };
-  const firstMissedAt = nextDueAt;
-  nextDueAt = nextOccurrence(trigger, at, dueAt);
-  if (trigger.type === 'every')
-    return { runs, missedRuns: Math.floor((at - firstMissedAt) / trigger.everyMs) + 1, nextDueAt };
-  let missedRuns = 0;
-  for (
-    let time: number | null = firstMissedAt;
-    time !== null && time <= at && missedRuns < MAX_COUNTED_RUNS;
-    time = nextOccurrence(trigger, time, dueAt)
-  )
-    missedRuns++;
-  return { runs, missedRuns, nextDueAt };
+  while (nextDueAt !== null && nextDueAt <= at && oldest.length < max) {
+    oldest.push(nextDueAt);
+    nextDueAt = nextOccurrence(trigger, nextDueAt, dueAt);
+  }
+  let latest = oldest.at(-1) as number;
+  if (nextDueAt !== null && nextDueAt <= at) {
+    latest = findLatest(trigger, nextDueAt, at);
+    nextDueAt = nextOccurrence(trigger, latest, dueAt);
+  }
+  const count =
+    trigger.type === 'every' ? Math.round((latest - dueAt) / trigger.everyMs) + 1 : oldest.length;
+  const isRecent = at - latest <= (startWithin || CATCH_UP_WINDOW_MS);
+  const runs = catchUp === 'all' ? oldest.slice(0, MAX_CATCH_UP_RUNS) : isRecent ? [latest] : [];
+  return { runs, missedRuns: count - runs.length, nextDueAt };
+}
+
+/** The last due time from `dueAt` up to `at`, by bisection. */
+function findLatest(trigger: Trigger, dueAt: number, at: number): number {
+  let latest = dueAt;
+  for (let until = at; until - latest >= 1; ) {
+    const middle = latest + Math.floor((until - latest) / 2);
+    const next = nextOccurrence(trigger, middle, dueAt);
+    if (next !== null && next <= until) latest = next;
+    else until = middle;
+  }
+  return latest;
 }
 
 /** The next due times, at most `count`. */

@@ -1,5 +1,6 @@
 import { OutcomeCounts } from '../../metrics/counts.js';
 import { createHistogram, TASK_BUCKETS } from '../../metrics/page.js';
+import { SKIP_REASONS, type SkipReason } from '../../model/schedule.js';
 
 /**
  * Counts over all leaderships of this process. A finished task is counted by the manager that led
@@ -19,6 +20,10 @@ export class LeaderCounts {
     TASK_BUCKETS,
   );
   nodesLost = 0;
+  readonly skippedRuns = Object.fromEntries(SKIP_REASONS.map((reason) => [reason, 0])) as Record<
+    SkipReason,
+    number
+  >;
 
   assigned(waitedMs: number): void {
     this.waitSeconds.observe(waitedMs / 1000);

@@ -113,6 +113,9 @@ export class Leadership implements ControllerContext {
       case 'nodeChanged':
         this.#nodeChanged(event.nodeId, event.session, nowMs);
         return;
+      case 'runsSkipped':
+        this.host.counts.skippedRuns[event.reason] += event.count;
+        return;
       case 'nodeRemoved':
         this.liveness.remove(event.nodeId);
         this.watches.clearUnconfirmed(event.nodeId);

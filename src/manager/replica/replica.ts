@@ -24,7 +24,12 @@ import { WritePacer } from './write-pacer.js';
 
 const STOP_WAIT_MS = 1000;
 /** Commands that need more disk space, and are rejected while most disks are nearly full. */
-const GROWING_COMMANDS: ReadonlySet<Command['type']> = new Set(['submit', 'retry', 'putToken']);
+const GROWING_COMMANDS: ReadonlySet<Command['type']> = new Set([
+  'submit',
+  'retry',
+  'triggerSchedule',
+  'putToken',
+]);
 
 /** One manager's copy of the cluster state: the facade of `Loop` for the rest of the manager. */
 export class Replica {

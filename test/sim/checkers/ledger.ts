@@ -144,6 +144,8 @@ export class Ledger {
         return;
       }
       case 'runSchedule':
+      case 'catchUpSchedule':
+      case 'triggerSchedule':
         if (outcome.code !== 'scheduleRun') return;
         for (const task of outcome.submitted)
           this.#submit(

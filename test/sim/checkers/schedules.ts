@@ -63,27 +63,14 @@ export class ScheduleChecker {
         (this.#accounts.get(command.id) as Account).paused = true;
         this.stats.pauses++;
         return;
-      case 'resumeSchedule': {
-        const account = this.#accounts.get(command.id) as Account;
-        if (!account.paused) return;
-        const { nextDueAt, everyMs } = account;
-        const dueAt = command.dueAt as number;
-        if (dueAt < nextDueAt || (dueAt - nextDueAt) % everyMs !== 0)
-          fail(
-            CHECK,
-            `block ${index} resumes ${command.id} at ${dueAt}, but it was due at ${nextDueAt} before the pause`,
-          );
-        account.nextDueAt = dueAt;
-        account.paused = false;
+      case 'resumeSchedule':
+        (this.#accounts.get(command.id) as Account).paused = false;
         return;
-      }
       case 'runSchedule': {
         const account = this.#accounts.get(command.id);
-        if (account === undefined || account.paused)
-          fail(
-            CHECK,
-            `block ${index} runs ${command.id}, which is ${account === undefined ? 'gone' : 'paused'}`,
-          );
+        if (account === undefined) fail(CHECK, `block ${index} runs ${command.id}, which is gone`);
+        if (account.paused && outcome.code === 'scheduleRun' && outcome.submitted.length > 0)
+          fail(CHECK, `block ${index} runs ${command.id}, which is paused`);
         this.#run(command, account, atMs, index);
         return;
       }
@@ -114,6 +101,8 @@ export class ScheduleChecker {
         CHECK,
         `block ${index} runs ${id} for the due times ${due.join()}; expected ${wanted.join()}`,
       );
+    if (due.length + missedRuns !== all.length)
+      fail(CHECK, `block ${index} drops due times of ${id} without counting them`);
     if ((all.at(-1) ?? 0) > atMs)
       fail(CHECK, `block ${index} runs ${id} at ${atMs}, before its due time ${all.at(-1)}`);
     this.stats.runs += due.length;

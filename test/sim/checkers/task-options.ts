@@ -58,6 +58,8 @@ export class TaskOptionsChecker {
         this.#submit(command.task, outcome, index);
         return;
       case 'runSchedule':
+      case 'catchUpSchedule':
+      case 'triggerSchedule':
         if (outcome.code === 'scheduleRun')
           for (const task of outcome.submitted) this.#submitted(task, index);
         return;

@@ -1,7 +1,7 @@
 import t from 'tap';
 import { scheduleId, taskId } from '../../../src/model/ids.js';
 import { BLANK_SPEC } from '../../../src/model/model.js';
-import type { Schedule, ScheduleSpec } from '../../../src/model/schedule.js';
+import { NEW_SCHEDULE, type Schedule, type ScheduleSpec } from '../../../src/model/schedule.js';
 import { Cluster, submit } from './helpers.js';
 
 const id = scheduleId('nightly');
@@ -115,21 +115,10 @@ t.test(
     const c = new Story();
     c.put();
     c.one({ type: 'pauseSchedule', id }, 'ok');
-    const { revision } = c.wait(3 * HOUR).schedule;
-    t.same([...c.state.schedules.due(c.at, Number(c.at))], [], 'it is not due');
-    t.equal(c.run(), 'stale');
-    c.one(
-      {
-        type: 'resumeSchedule',
-        id,
-        revision: (revision - 1) as typeof revision,
-        dueAt: c.at + 5,
-      },
-      'stale',
-    );
-    c.one({ type: 'resumeSchedule', id, revision, dueAt: c.at + 5 }, 'ok');
-    t.match(c.schedule, { paused: false, dueAt: c.at + 5, missedRuns: 0, submitted: 0 });
-    t.same(c.wait(5).run(), ['nightly:a']);
+    t.same(c.wait(HOUR).run(), []);
+    c.one({ type: 'resumeSchedule', id }, 'ok');
+    t.match(c.schedule, { paused: false, dueAt: c.at + HOUR, skipped: 1, submitted: 0 });
+    t.same(c.wait(HOUR).run(), ['nightly:a']);
   },
 );
 
@@ -184,8 +173,7 @@ t.test('due() returns all schedules that are due, however many', async (t) => {
     overlap: 'allow',
     catchUp: 'latest',
     task: BLANK_SPEC,
-    paused: false,
-    exhaustedAt: null,
+    ...NEW_SCHEDULE,
   } as const;
   for (let at = 0; at < 500; at++) {
     const dueAt = (at * 7919) % 1000;

@@ -51,8 +51,12 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   pause: { input: { body: { queue: 'work' } }, told: 'pause queue.paused work' },
   resume: { input: { body: { queue: 'work' } }, told: 'resume queue.active work' },
   upsertSchedule: {
-    input: { body: { id: 's', every: '1h', task: { run: work } } },
+    input: { body: { id: 's', every: '1h', task: { run: work, delay: '1h' } } },
     told: 'upsertSchedule schedule.active s',
+  },
+  triggerSchedule: {
+    input: { ...named('s'), body: { runId: 'a' } },
+    told: 'triggerSchedule task.pending s:manual-a',
   },
   pauseSchedule: { input: named('s'), told: 'pauseSchedule schedule.paused s' },
   resumeSchedule: { input: named('s'), told: 'resumeSchedule schedule.active s' },

@@ -24,6 +24,7 @@ export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
   upsertSchedule: SUBMIT,
   removeSchedule: SUBMIT,
   pauseSchedule: SUBMIT,
+  triggerSchedule: SUBMIT,
   resumeSchedule: SUBMIT,
   getCalendar: SEE,
   listNodes: SEE,

@@ -47,12 +47,12 @@ t.test(
     });
     t.same(occurrences(minutely, 'latest', due - 5 * MINUTE), {
       runs: [due],
-      missedRuns: 0,
+      missedRuns: 5,
       nextDueAt: due + MINUTE,
     });
     t.same(occurrences(minutely, 'latest', due - 500 * HOUR), {
       runs: [due],
-      missedRuns: 0,
+      missedRuns: 199,
       nextDueAt: due + MINUTE,
     });
     t.same(occurrences(hourly, 'latest', at - 30 * MINUTE), {
@@ -62,7 +62,7 @@ t.test(
     });
     t.same(occurrences(hourly, 'latest', at - 90 * MINUTE), {
       runs: [at - 30 * MINUTE],
-      missedRuns: 0,
+      missedRuns: 1,
       nextDueAt: at + 30 * MINUTE,
     });
     t.equal(
@@ -73,7 +73,7 @@ t.test(
     const daily = { type: 'cron', pattern: '0 3 * * *', timeZone: 'UTC' } as const;
     t.same(
       getDueOccurrences({ trigger: daily, catchUp: 'latest', dueAt: due - 9 * HOUR }, at),
-      { runs: [], missedRuns: 0, nextDueAt: due + 15 * HOUR },
+      { runs: [], missedRuns: 1, nextDueAt: due + 15 * HOUR },
       'more than an hour ago',
     );
     t.same(getDueOccurrences({ trigger: daily, catchUp: 'all', dueAt: due - 33 * HOUR }, at), {
@@ -120,6 +120,9 @@ t.test('an invalid schedule is rejected, with the field and the reason', async (
   await rejected({ every: '99999999999999999999d' }, /^every is .* 36500d at most/);
   await rejected({ at: '2026-12-24T18:00:00Z' }, /^schedule\.at: this time has passed already/);
   await rejected({ at: '2027-02-30T18:00:00Z' }, /^schedule\.at: .*is not a valid time/);
+  await rejected({ cron: '@reboot' }, /not supported; use one of @yearly/);
+  await rejected({ cron: 'TZ=UTC @daily', timeZone: 'CET' }, /differs from UTC/);
+  await rejected({ every: '1h', startWithin: 0 }, /^schedule\.startWithin: 0 leaves no time/);
   await rejected({}, /^schedule\.cron: give one of cron, every and at, not none/);
   await rejected({ every: '1h', cron: '* * * * *' }, /not several/);
   await rejected(
@@ -188,6 +191,92 @@ t.test('a schedule can be shown, run, paused, resumed, changed, listed and remov
   t.equal(due.take(state, start + 27 * HOUR).commands.length, 1, 'until it has failed');
 });
 
+const show = (sim: VirtualCluster, id = 'nightly'): Promise<ScheduleView> =>
+  sim.wait(sim.call(sim.leader, 'getSchedule', { params: { id } }));
+const cancel = (sim: VirtualCluster, id: string) =>
+  sim.wait(sim.call(sim.leader, 'cancelTask', { params: { id }, body: {} }));
+async function skips(sim: VirtualCluster): Promise<string[]> {
+  const query = { type: 'schedule.skipped', limit: 1000 };
+  const { events } = await sim.wait(sim.call(sim.leader, 'listAuditEvents', { query }));
+  return events.map(({ id, reason }) => `${id} ${reason}`).sort();
+}
+async function outage(sim: VirtualCluster, ms: number): Promise<void> {
+  const { leader } = sim;
+  sim.crash(leader);
+  await sim.elapse(ms);
+  await sim.wait(sim.boot(leader));
+  await sim.until(() => sim.leading !== null, 'it leads again', 60_000);
+  await sim.elapse(3000);
+}
+const NEW_YEAR = Date.parse('2027-01-01T00:00:00Z');
+const openSingle = () => VirtualCluster.open({ ...SLOW, managers: 1, wallStartMs: NEW_YEAR });
+
+t.test("other tools' patterns mean what they mean there", async (t) => {
+  const sim = await openSingle();
+  for (const [cron, first] of Object.entries({
+    '@daily': '01-02T00:00:00',
+    '@WEEKLY': '01-03T00:00:00',
+    '0/5 * * * *': '01-01T00:05:00',
+    '15 30 2 * * *': '01-01T02:30:15',
+    '0 0 12 ? * MON': '01-04T12:00:00',
+    '0 0 12 L * ?': '01-31T12:00:00',
+    'CRON_TZ=Asia/Tokyo @midnight': '01-01T15:00:00',
+  }))
+    t.equal((await put(sim, { cron })).next[0], Date.parse(`2027-${first}Z`), cron);
+  t.match(await put(sim, { cron: '@every 1h30m' }), { every: 90 * MINUTE });
+  const autumn = Date.parse('2027-10-31T00:45Z');
+  t.equal(nextRun('0/30 0/1 * * *', 'Europe/Berlin', autumn), autumn + 15 * MINUTE);
+});
+
+t.test('each due time without a task has an event with its reason', async (t) => {
+  const sim = await openSingle();
+  await put(sim, { cron: '* * * * *', overlap: 'skip' });
+  await put(sim, { id: 'once', at: NEW_YEAR + MINUTE });
+  await sim.wait(sim.call(sim.leader, 'pauseSchedule', { params: { id: 'once' } }));
+  await sim.elapse(5 * MINUTE + 1000);
+  t.same(await skips(sim), [...Array(4).fill('nightly overlap'), 'once paused']);
+  t.match(await show(sim), { failing: true, skipped: 4 });
+  t.match(await show(sim, 'once'), { failing: true, recentOutcomes: ['paused'] });
+  await outage(sim, 3 * MINUTE);
+  t.equal((await skips(sim)).filter((text) => text === 'nightly missed').length, 2);
+  t.equal(sim.leader.replica.state.schedules.failing.size, 2, 'also after a restart');
+});
+
+for (const overlap of ['skip', 'replace'] as const)
+  t.test(`missed runs with overlap ${overlap} run one after another`, async (t) => {
+    const sim = await openSingle();
+    await put(sim, { cron: '@hourly', overlap, catchUp: 'all' });
+    await outage(sim, 8 * HOUR);
+    for (let hour = 1; hour <= 8; hour++) {
+      if (hour === 4) await outage(sim, 0);
+      const lastTaskId = `nightly:2027-01-01T0${hour}:00:00Z`;
+      t.match(await show(sim), { lastTaskId, submitted: hour, waitingRuns: 8 - hour });
+      await cancel(sim, lastTaskId);
+      await sim.elapse(2000);
+    }
+    t.same(await skips(sim), []);
+  });
+
+t.test('a run expires, in its queue or before it is caught up', async (t) => {
+  const sim = await openSingle();
+  await put(sim, { cron: '@hourly', catchUp: 'all', startWithin: '2m' });
+  await outage(sim, 2 * HOUR);
+  await sim.elapse(2 * MINUTE);
+  t.match(await show(sim), { submitted: 1, recentOutcomes: ['expired', 'failed'], failing: true });
+  t.equal((await put(sim, { cron: '@hourly' })).startWithin, null, 'an upsert removes the expiry');
+});
+
+t.test('a schedule runs on request, once for each runId, and keeps its due times', async (t) => {
+  const sim = await openSingle();
+  const { next } = await put(sim, { cron: '@daily', overlap: 'skip' });
+  const run = (runId: string, id = 'nightly') =>
+    sim.wait(sim.call(sim.leader, 'triggerSchedule', { params: { id }, body: { runId } }));
+  t.same([await run('a'), await run('a')], Array(2).fill({ taskId: 'nightly:manual-a' }));
+  await t.rejects(run('b'), { code: 'uniqueConflict' });
+  await t.rejects(run('b', 'other'), { code: 'scheduleNotFound' });
+  t.match(await show(sim), { next, submitted: 1, skipped: 0 });
+});
+
 const PATTERNS = [
   '30 2 * * *',
   '0,30 2 * * *',
@@ -245,7 +334,14 @@ t.test('the calendar counts the due times in each hour', async (t) => {
   const from = Date.parse('2027-03-26T22:00:00Z');
   const HOURS = 60;
   // Berlin's clocks change during the second night.
-  const patterns = ['* * * * *', '*/20 8-10 * * *', '5,35 4 * * *', '0 0 1 1 *', '30 9 * * 1'];
+  const patterns = [
+    '* * * * *',
+    '*/20 8-10 * * *',
+    '5,35 4 * * *',
+    '0 0 1 1 *',
+    '30 9 * * 1',
+    '0/20 1-4 7 * * *',
+  ];
   for (const pattern of patterns) {
     const trigger = { type: 'cron', pattern, timeZone: 'Europe/Berlin' } as const;
     const expected = Array.from({ length: HOURS }, () => 0);

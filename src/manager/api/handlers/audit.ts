@@ -129,6 +129,7 @@ function requireKnown(subject: 'type' | 'action', value: string, all: readonly s
 export const toEventView = ({ clockSegments }: ClusterState, event: Event): AuditEvent => ({
   type: getEventType(event) as EventType,
   ...event,
+  ...(event.after === 'skipped' ? { before: null, reason: event.before as string } : null),
   at: toWallTime(clockSegments, event.at),
 });
 

@@ -3,10 +3,17 @@ import { scheduledTaskView } from '../../../cluster/queries/views.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import { type ScheduleId, scheduleId, type TaskId } from '../../../model/ids.js';
 import { toWallTime, type ClockSegment } from '../../../model/dates.js';
-import { toTriggerTime, type Schedule, type Trigger } from '../../../model/schedule.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import {
+  isFailing,
+  RUN_ID_LENGTH,
+  toTriggerTime,
+  type Schedule,
+  type Trigger,
+} from '../../../model/schedule.js';
+import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import type { ScheduleBody, ScheduleView } from '../../../protocol/schedule-schemas.js';
 import type { TaskRequest } from '../../../protocol/schemas.js';
+import { randomString } from '../../../random.js';
 import { TriggerError } from '../../cron/next-run.js';
 import { nextOccurrence, upcoming } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';
@@ -19,7 +26,7 @@ import { proposeOne, unexpected } from './outcomes.js';
 import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
 import { scheduleNotFound, stateFullError } from './errors.js';
-import { validateTask, toTaskSpec } from './submit.js';
+import { validateTask, toResult, toTaskSpec } from './submit.js';
 
 type ScheduleHandlers = Pick<
   ApiHandlers,
@@ -29,6 +36,7 @@ type ScheduleHandlers = Pick<
   | 'removeSchedule'
   | 'pauseSchedule'
   | 'resumeSchedule'
+  | 'triggerSchedule'
 >;
 type Ok = Extract<Outcome, { code: 'ok' }>;
 
@@ -38,7 +46,7 @@ const MIN_INTERVAL_MS = 1000;
 /** A change is repeated if the schedule came due meanwhile. */
 const MAX_TRIES = 5;
 
-export function scheduleHandlers({ replica, config }: HandlersOptions): ScheduleHandlers {
+export function scheduleHandlers({ replica, config, random }: HandlersOptions): ScheduleHandlers {
   const requireSchedule = (id: string): Schedule => {
     const schedule = replica.state.schedules.get(scheduleId(id));
     if (schedule === undefined) throw scheduleNotFound(id);
@@ -104,9 +112,10 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       );
       if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
       const task = toTaskSpec(replica, request, '' as TaskId, caller);
+      const startWithin = parseStartWithin(body, task.delay);
       await change(id, caller, bytes + COMMAND_BYTES, () => ({
         type: 'upsertSchedule',
-        schedule: { id, trigger, overlap, catchUp, task },
+        schedule: { id, trigger, overlap, catchUp, startWithin, task },
         dueAt: firstDue(replica, id, trigger),
       }));
       return getView(id, caller);
@@ -129,18 +138,24 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
     },
 
     resumeSchedule: async ({ params }, { caller = null }) => {
-      await change(params.id, caller, COMMAND_BYTES, () => {
-        const { id, revision, trigger, dueAt, lastDueAt } = requireSchedule(params.id);
-        // The clock may have been set back, but the last due time must not repeat.
-        const nowMs = Math.max(lastDueAt ?? 0, getTriggerTime(replica, trigger));
-        return {
-          type: 'resumeSchedule',
-          id,
-          revision,
-          dueAt: dueAt === null ? null : checkTrigger(() => nextOccurrence(trigger, nowMs, dueAt)),
-        };
-      });
+      await change(params.id, caller, COMMAND_BYTES, () => ({
+        type: 'resumeSchedule',
+        id: scheduleId(params.id),
+      }));
       return getView(params.id, caller);
+    },
+
+    triggerSchedule: async ({ params, body }, { caller }) => {
+      const id = scheduleId(params.id);
+      const taskId = `${id}:manual-${body.runId ?? randomString(random, RUN_ID_LENGTH)}` as TaskId;
+      const outcome = await proposeOne(replica, { type: 'triggerSchedule', id, taskId }, caller);
+      if (outcome.code === 'scheduleNotFound') throw scheduleNotFound(id);
+      if (outcome.code === 'scheduleRun') return { taskId };
+      if (outcome.code === 'existing') return { taskId: outcome.taskId };
+      const { error } = toResult(taskId, outcome);
+      throw error === null
+        ? unexpected(outcome)
+        : new QuorateError(error.code as ErrorCode, error.detail);
     },
   };
 }
@@ -160,7 +175,28 @@ function checkTrigger<Value>(work: () => Value): Value {
   }
 }
 
-function parseTrigger({ cron, timeZone, every, at }: ScheduleBody): Trigger {
+function parseStartWithin(body: ScheduleBody, delayMs: number): number {
+  if (body.startWithin === undefined) return 0;
+  const startWithin = requireDuration('startWithin', body.startWithin);
+  if (startWithin < delayMs + MIN_INTERVAL_MS)
+    throw invalidField(
+      'startWithin',
+      `${JSON.stringify(body.startWithin)} leaves no time to start: give at least a second more than the task's delay`,
+    );
+  return startWithin;
+}
+
+/** Also reads `CRON_TZ=ZONE PATTERN` and `@every DURATION`, which Go programs use. */
+function parseCron(cron: string, timeZone: string | undefined): Trigger {
+  const [, zone = timeZone, pattern = cron] = /^(?:CRON_)?TZ=(\S+)\s+(.*)$/.exec(cron) ?? [];
+  if (timeZone !== undefined && zone !== timeZone)
+    throw invalidField('timeZone', `it differs from ${zone} in the pattern: give only one of them`);
+  const every = /^@every\s+(.*)$/.exec(pattern)?.[1];
+  if (every !== undefined) return parseTrigger({ every });
+  return { type: 'cron', pattern, timeZone: zone ?? 'UTC' };
+}
+
+function parseTrigger({ cron, timeZone, every, at }: Partial<ScheduleBody>): Trigger {
   const count = [cron, every, at].filter((item) => item !== undefined).length;
   if (count !== 1)
     throw invalidField(
@@ -172,8 +208,7 @@ function parseTrigger({ cron, timeZone, every, at }: ScheduleBody): Trigger {
       'timeZone',
       'it can only be used with cron, because intervals and single times do not depend on a time zone',
     );
-  if (cron !== undefined)
-    return { type: 'cron', pattern: cron.trim(), timeZone: timeZone ?? 'UTC' };
+  if (cron !== undefined) return parseCron(cron.trim(), timeZone);
   if (every !== undefined) {
     const everyMs = requireDuration('every', every);
     if (!(everyMs >= MIN_INTERVAL_MS))
@@ -206,6 +241,11 @@ function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | 
 
 /** The request for the tasks of a schedule. Overlaps are prevented by a unique key. */
 function toTaskRequest({ id, overlap = 'allow', task }: ScheduleBody): TaskRequest {
+  if ((task.labels?.['schedule'] ?? id) !== id)
+    throw invalidField(
+      'task.labels',
+      'the label schedule is set to the id of the schedule: use another name',
+    );
   const request: TaskRequest = { ...task, labels: { schedule: id, ...task.labels } };
   if (overlap === 'allow') return request;
   if (task.unique !== undefined && task.unique !== null)
@@ -226,7 +266,7 @@ function toView(
   caller: Caller | null | undefined,
 ): ScheduleView {
   const { id, trigger, overlap, catchUp, paused, createdAt, revision, task } = schedule;
-  const { lastDueAt, lastTaskId, submitted, skipped, missedRuns } = schedule;
+  const { lastDueAt, lastSucceededAt, lastTaskId, submitted, skipped, missedRuns } = schedule;
   const dueDate = (ms: number): number =>
     trigger.type === 'every' ? toWallTime(clockSegments, ms) : ms;
   return {
@@ -237,7 +277,12 @@ function toView(
     at: trigger.type === 'once' ? trigger.at : null,
     overlap,
     catchUp,
+    startWithin: schedule.startWithin || null,
     paused,
+    failing: isFailing(schedule),
+    lastSucceededAt: lastSucceededAt === null ? null : toWallTime(clockSegments, lastSucceededAt),
+    recentOutcomes: [...schedule.recentOutcomes],
+    waitingRuns: schedule.waitingRuns.length,
     next: upcoming(schedule, next).map(dueDate),
     lastDueAt: lastDueAt === null ? null : dueDate(lastDueAt),
     lastTaskId,

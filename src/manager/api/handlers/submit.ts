@@ -256,7 +256,7 @@ const rejected = (id: TaskId, { code, detail }: Rejection): SubmitResult => ({
   error: { code, detail },
 });
 
-function toResult(id: TaskId, outcome: Outcome | undefined): SubmitResult {
+export function toResult(id: TaskId, outcome: Outcome | undefined): SubmitResult {
   switch (outcome?.code) {
     case 'submitted':
     case 'existing':

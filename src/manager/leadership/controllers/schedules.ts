@@ -4,7 +4,13 @@ import type { Command } from '../../../model/command.js';
 import { type ScheduleId, taskId } from '../../../model/ids.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { toWallTime } from '../../../model/dates.js';
-import { toTriggerTime, type Schedule } from '../../../model/schedule.js';
+import {
+  getWaitingRun,
+  MAX_CATCH_UP_RUNS,
+  toTriggerTime,
+  type Schedule,
+  type ScheduledRun,
+} from '../../../model/schedule.js';
 import type { Logger } from '../../../logger.js';
 import { TriggerError } from '../../cron/next-run.js';
 import { getDueOccurrences } from '../../cron/trigger.js';
@@ -75,7 +81,9 @@ export class DueSchedules {
     let waiting = 0;
     for (const schedule of schedules.due(at, toWallTime(clockSegments, at))) {
       // It stays due until its task fits.
-      if (schedule.exhaustedAt === null && checkRunSpace(state, schedule) !== null) {
+      const submits =
+        !schedule.paused && (schedule.dueAt !== null || schedule.waitingRuns.length > 0);
+      if (submits && checkRunSpace(state, schedule) !== null) {
         if (++waiting >= MAX_TASKS) break;
         continue;
       }
@@ -86,13 +94,15 @@ export class DueSchedules {
       commands.push(command);
       batch.schedules.push(schedule);
       this.#inFlight.add(schedule);
-      if (command.type === 'runSchedule') tasks += command.runs.length;
-      const { trigger } = schedule;
-      if (trigger.type === 'cron') {
-        searches += patterns.has(trigger.pattern) ? 0 : 1;
-        patterns.add(trigger.pattern);
-        if (command.type === 'runSchedule' && schedule.catchUp === 'all')
-          searches += command.runs.length + command.missedRuns - 1;
+      if (command.type === 'runSchedule') {
+        const { runs, missedRuns } = command;
+        tasks += runs.length + Math.min(missedRuns, MAX_CATCH_UP_RUNS);
+        const { trigger, dueAt } = schedule;
+        const key = trigger.type === 'cron' && `${trigger.pattern} ${trigger.timeZone} ${dueAt}`;
+        if (key && !patterns.has(key)) {
+          searches += runs.length + missedRuns;
+          patterns.add(key);
+        }
       }
       batch.full = tasks >= MAX_TASKS || commands.length >= MAX_TASKS;
       if (batch.full) break;
@@ -108,23 +118,20 @@ export class DueSchedules {
 
   #createCommand(schedule: Schedule, at: number): Command | null {
     const { id, revision, exhaustedAt, trigger } = schedule;
+    const waitingRun = getWaitingRun(schedule);
+    if (waitingRun !== undefined)
+      return { type: 'catchUpSchedule', id, run: toRun(id, waitingRun) };
     if (exhaustedAt !== null) return { type: 'removeSchedule', id, revision };
     const nowMs = this.#clock.nowMs();
     if ((this.#stuck.get(id) ?? 0) > nowMs) return null;
     this.#stuck.delete(id);
     try {
       const { runs, missedRuns, nextDueAt } = getDueOccurrences(schedule, at);
-      if (missedRuns > 0)
-        this.#logger.log(
-          'warn',
-          'a schedule missed more runs than it catches up on; the rest is skipped',
-          { schedule: id, runs: runs.length, missedRuns },
-        );
       return {
         type: 'runSchedule',
         id,
         revision,
-        runs: runs.map((dueAt) => ({ dueAt, taskId: taskId(`${id}:${formatTime(dueAt)}`) })),
+        runs: runs.map((dueAt) => toRun(id, dueAt)),
         missedRuns,
         nextDueAt,
       };
@@ -146,6 +153,11 @@ export class DueSchedules {
     }
   }
 }
+
+const toRun = (id: ScheduleId, dueAt: number): ScheduledRun => ({
+  dueAt,
+  taskId: taskId(`${id}:${formatTime(dueAt)}`),
+});
 
 /** Such as 2027-03-28T01:00:00Z. */
 const formatTime = (ms: number): string => new Date(ms).toISOString().replace('.000Z', 'Z');

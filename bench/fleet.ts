@@ -2,12 +2,14 @@
  * Thousands of workers at three managers: idle ones, ones that work through a million no-op tasks
  * while the leader is killed, and how long all are away after a leader's death. `node
  * dist/bench/fleet.js [--idle 10000] [--workers 5000] [--slots 10] [--tasks 1000000] [--only
- * idle,deaths,silence,tasks,tls,machines]`
+ * idle,deaths,silence,tasks,tls,machines] [--manager-cpu 0.25]`. The last holds each manager to that
+ * share of a core, and the run then fails on an unwanted election, a lost node or a failed task.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../src/client/index.js';
-import { Fleet, WATCHED } from './support/fleet.js';
+import { limitCpu } from './support/cpu-limit.js';
+import { Fleet, type FleetCluster, WATCHED } from './support/fleet.js';
 import type { LongPass } from './support/long-passes.js';
 import { waitFor } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
@@ -22,6 +24,7 @@ const { values } = parseArgs({
     tasks: { type: 'string', default: '1000000' },
     rest: { type: 'string', default: '20' },
     deaths: { type: 'string', default: '3' },
+    'manager-cpu': { type: 'string' },
     only: { type: 'string', default: 'idle,deaths,silence,tasks,tls,machines' },
   },
 });
@@ -30,9 +33,12 @@ const workers = Number(values.workers);
 const slots = Number(values.slots);
 const tasks = Number(values.tasks);
 const deaths = Number(values.deaths);
+const managerCpu = values['manager-cpu'] === undefined ? null : Number(values['manager-cpu']);
 const ARRAY = 100;
 const CALLERS = 4;
-const TASKS_WITHIN_MS = 600_000;
+const TASKS_WITHIN_MS = 1_800_000;
+const POLL_MS = 250;
+const PROGRESS_MS = 5000;
 /** How long after a worker the leader dies: shortly before the node's lease can expire. */
 const LEADER_DIES_MS = 4000;
 
@@ -42,14 +48,24 @@ const note = (what: string, measured: string, goal = ''): void => {
   progress(`${what}: ${measured}`);
 };
 
+function createFleet(cluster: FleetCluster): Fleet {
+  if (managerCpu !== null) for (const id of [1, 2, 3]) limitCpu(cluster.pid(id), managerCpu);
+  return new Fleet(cluster);
+}
+
+function noteZero(what: string, count: number): void {
+  note(what, String(count), '0');
+  if (count !== 0 && managerCpu !== null) process.exitCode = 1;
+}
+
 const started = async (): Promise<Fleet> =>
-  new Fleet(await QuorateProcesses.start({ managers: 3, nodeFlags: WATCHED }));
+  createFleet(await QuorateProcesses.start({ managers: 3, nodeFlags: WATCHED }));
 
 /** Notes lost nodes and elections that the bench did not cause. */
 async function noteHarm(fleet: Fleet, name: string, killed: number): Promise<void> {
   const { lost, leaderships } = await fleet.count();
-  note(`${name}: healthy nodes that were declared lost`, number(lost), '0');
-  note(`${name}: leaderships lost without a kill`, number(leaderships - 1 - killed), '0');
+  noteZero(`${name}: healthy nodes that were declared lost`, lost);
+  noteZero(`${name}: leaderships lost without a kill`, leaderships - 1 - killed);
 }
 
 /** Ranks passes by CPU time, because their elapsed time includes waiting for a core. */
@@ -126,8 +142,12 @@ async function manyTasks(): Promise<void> {
     requestTimeout: 120_000,
   });
   try {
-    await fleet.start('worker', workers, slots);
+    note(
+      `${name}: seconds until all are registered`,
+      number(await fleet.start('worker', workers, slots)),
+    );
     const startedMs = Date.now();
+    let printedMs = startedMs;
     let next = 0;
     const submitting = Array.from({ length: CALLERS }, async () => {
       while (next < tasks) {
@@ -146,7 +166,15 @@ async function manyTasks(): Promise<void> {
       waitFor(
         `${count} tasks completed`,
         async () => {
-          seen = (await client.cluster()).tasks;
+          await sleep(POLL_MS);
+          const cluster = await client.cluster();
+          seen = cluster.tasks;
+          if (Date.now() - printedMs >= PROGRESS_MS) {
+            printedMs = Date.now();
+            progress(
+              `${Math.round((printedMs - startedMs) / 1000)} s: term ${cluster.term}, ${cluster.nodes.lost} nodes lost, ${Math.min(next, tasks)} submitted, ${seen.succeeded} succeeded`,
+            );
+          }
           return seen.succeeded + seen.failed >= count ? true : null;
         },
         TASKS_WITHIN_MS,
@@ -161,9 +189,9 @@ async function manyTasks(): Promise<void> {
     note(
       `${name}, leader killed halfway: seconds`,
       number((Date.now() - startedMs) / 1000),
-      tasks === 1_000_000 ? '100' : '',
+      tasks === 1_000_000 && managerCpu === null ? '100' : '',
     );
-    note(`${name}: failed`, number(seen.failed), '0');
+    noteZero(`${name}: failed`, seen.failed);
     note(
       `${name}: seconds until all work again after the leader's death`,
       number(backSeconds),
@@ -230,7 +258,7 @@ const parts: { readonly [name: string]: () => Promise<void> } = {
   tasks: manyTasks,
   tls: () =>
     leadersDie(
-      async () => new Fleet(await SecureQuorate.start(WATCHED)),
+      async () => createFleet(await SecureQuorate.start(WATCHED)),
       `${workers} workers with TLS`,
       1,
     ),
@@ -247,4 +275,11 @@ for (const name of values.only.split(',')) {
 }
 progress('');
 printTable('A large fleet at three managers', ['what', 'measured', 'goal'], rows);
-writeResult('fleet', { idle, workers, slots, tasks, rows });
+writeResult(managerCpu === null ? 'fleet' : 'fleet-limited', {
+  managerCpu,
+  idle,
+  workers,
+  slots,
+  tasks,
+  rows,
+});

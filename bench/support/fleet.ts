@@ -34,7 +34,7 @@ process.env['LONG_PASSES'] = join(temporary('passes'), 'long');
 /** Workers in one process: each has three connections, and a process may open some 20,000 files. */
 const MAX_WORKERS = 5000;
 const PATIENCE_MS = 480_000;
-const LOOK_MS = 200;
+const LOOK_MS = 250;
 
 export class Fleet {
   readonly cluster: FleetCluster;

@@ -54,6 +54,7 @@ export async function execute<Name extends RouteName>(
     routes[name].where === 'local' ||
     (input.query as { readonly consistency?: string }).consistency === 'stale';
   let ambiguous = false;
+  let overloads = 0;
   let code: ErrorCode = 'noLeader';
   let last = 'no manager names a leader';
   for (let attempt = 0; ; attempt++) {
@@ -101,10 +102,9 @@ export async function execute<Name extends RouteName>(
       }
       last = `${address}: ${rejection.code}: ${rejection.detail}`;
       code = rejection.code === 'overloaded' ? 'overloaded' : 'noLeader';
-      if (rejection.code === 'overloaded') {
-        waitMs = Math.max(MIN_WAIT_MS, rejection.retryAfterMs ?? 50 * 2 ** Math.min(attempt, 5));
-        waitMs += jitter(context.random, waitMs);
-      } else {
+      if (rejection.code === 'overloaded')
+        waitMs = overloadBackoffMs(context.random, overloads++, rejection.retryAfterMs);
+      else {
         managers.failed(address, `${rejection.code} (${rejection.detail})`);
         if (rejection.code === 'outcomeUnknown') ambiguous = true;
       }
@@ -139,6 +139,13 @@ const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set([
   'staleTimeline',
 ]);
 const MIN_WAIT_MS = 25;
+const MAX_BACKOFF_MS = 4000;
+
+/** The manager's hint, plus a random pause that doubles with each earlier rejection. */
+function overloadBackoffMs(random: Random, earlier: number, retryAfterMs = 50): number {
+  const hintMs = Math.max(MIN_WAIT_MS, retryAfterMs);
+  return hintMs + jitter(random, Math.min(MAX_BACKOFF_MS, hintMs * 2 ** earlier));
+}
 
 type AttemptResult<Name extends RouteName> = RequestResult<Name> | { readonly kind: 'moved' };
 

@@ -291,6 +291,7 @@ export async function startManager(
     const hostCheck = new HostCheck(members, config.allowHosts);
     const server = await createHttpServer({
       handlers,
+      work: replica.work,
       hostCheck,
       authorizer,
       tls:
@@ -321,6 +322,7 @@ export async function startManager(
     acceptWorkerConnections(server.app.server, gateway, {
       hostCheck,
       authorizer,
+      work: replica.work,
       maxMessageBytes: config.limits.maxBodyBytes,
     });
     closers.push(() => server.close());

@@ -9,6 +9,7 @@ import type { HttpStats } from './api/http/server.js';
 import type { BackupSchedule } from './backup/schedule.js';
 import type { DiskWatch } from './disk-watch.js';
 import type { TcpTransport } from './peers/peers.js';
+import { WORK_CLASSES } from './shared/work-queue.js';
 import type { Replica } from './replica/replica.js';
 import { getNodeLimit, stateBytes } from '../cluster/state/usage.js';
 import { getStateLimit } from '../model/settings.js';
@@ -115,6 +116,23 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   gauge('state_revision', 'The log index of the last applied command; none on a witness', () =>
     replica.isWitness ? [] : replica.state.revision,
+  );
+
+  gauge(
+    'work_delay_seconds',
+    'How long the oldest unhandled call has waited: of workers, submits, or other requests',
+    ['class'],
+    () => WORK_CLASSES.map((name): Sample => [{ class: name }, replica.work.delayMs(name) / 1000]),
+  );
+  counter(
+    'requests_shed_total',
+    'Requests rejected with 429, because they waited too long at this manager',
+    ['class'],
+    () =>
+      toSamples('class', {
+        request: replica.work.shed('request'),
+        submit: replica.work.shed('submit'),
+      }),
   );
 
   gauge('raft_is_leader', '1 while this manager leads', () => (replica.isLeader ? 1 : 0));

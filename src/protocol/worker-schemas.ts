@@ -145,6 +145,8 @@ export type AssignmentUpdate =
       readonly assignments: readonly Assignment[];
       readonly stop: readonly StopRequest[];
       readonly later?: readonly number[];
+      /** No `heartbeat` lines will follow. Only over the WebSockets of a large fleet. */
+      readonly quiet?: boolean;
     }
   | {
       readonly type: 'change';

@@ -2,12 +2,12 @@ import { markNode, markNodeRemoved } from '../state/dirty-set.js';
 import type { Command, HeldAttempt, Outcome } from '../../model/command.js';
 import { type NodeId, type Session, session, parseWorkerId } from '../../model/ids.js';
 import { pickFields } from '../codec/fields.js';
-import { sortedKeys, sortedStrings } from '../codec/json.js';
+import { sameJson, sortedKeys, sortedStrings } from '../codec/json.js';
 import { createNodeEntry } from '../state/entries.js';
 import { addLabels, removeLabels } from '../state/labels.js';
-import { NODE_SPEC, type NodeSpec } from '../../model/model.js';
-import type { NodeEntry, ApplyContext } from '../state/state.js';
-import { admitWorker, releaseName } from './node-owners.js';
+import { type Json, NODE_SPEC, type NodeSpec } from '../../model/model.js';
+import type { ClusterState, NodeEntry, ApplyContext } from '../state/state.js';
+import { admitWorker, ownsNode, releaseName } from './node-owners.js';
 import { loseTasks, type LossCause } from './quarantine.js';
 import { endAttempt } from './tasks.js';
 import { nodeBytes } from '../state/sizes.js';
@@ -61,6 +61,27 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   markChanged(context, node);
   context.placeable = true;
   return { code: 'registered', session: node.session, keep, revision: index };
+}
+
+/** The outcome of a registration that would change nothing but the session, which then stays. */
+export function resumeSession(
+  state: ClusterState,
+  command: RegisterCommand,
+): Extract<Outcome, { code: 'registered' }> | null {
+  const { nodeId, credential, held } = command;
+  const node = state.nodes.get(nodeId);
+  if (node === undefined || node.state === 'lost') return null;
+  if (node.session !== command.session || node.incarnation !== command.incarnation) return null;
+  if (credential !== undefined && !ownsNode(state, nodeId, credential)) return null;
+  const spec = normalizeSpec(command);
+  spec.labels = state.access.nodeOwners.get(nodeId)?.token.labels ?? command.labels;
+  for (const field of Object.keys(NODE_SPEC) as (keyof NodeSpec)[])
+    if (!sameJson(spec[field] as Json, node[field] as Json)) return null;
+  const keep = held.filter(({ taskId, epoch }) => node.assigned.get(taskId)?.epoch === epoch);
+  const kept = new Set(keep.map(({ taskId }) => taskId));
+  for (const task of node.assigned.values())
+    if (task.state !== 'assigned' && !kept.has(task.spec.id)) return null;
+  return { code: 'registered', session: node.session, keep, revision: state.revision };
 }
 
 function normalizeSpec(command: RegisterCommand): NodeSpec {

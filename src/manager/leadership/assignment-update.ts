@@ -9,7 +9,7 @@ export function serializeUpdate(update: AssignmentUpdate): string {
     case 'set':
       return `{"type":"set","term":${update.term},"revision":${update.revision},"assignments":${serializeAssignments(update.assignments)},"stop":${JSON.stringify(update.stop)}${
         update.later === undefined ? '' : `,"later":${JSON.stringify(update.later)}`
-      }}`;
+      }${update.quiet === true ? ',"quiet":true' : ''}}`;
     case 'change':
       return `{"type":"change","term":${update.term},"revision":${update.revision},"start":${serializeAssignments(update.start)},"stop":${JSON.stringify(update.stop)}}`;
     default:

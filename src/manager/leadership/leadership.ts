@@ -25,6 +25,11 @@ import type { Controller, ControllerContext, LeadershipHost } from './controller
 import { unreachable } from '../../model/invariant.js';
 import { stateLimitController } from './controllers/state-limit.js';
 
+/** Updates per iteration. Commits proceed in between, and other watches batch more changes. */
+const MAX_UPDATES = 64;
+const MIN_UPDATES = 4;
+const MAX_REPORT_DELAY_MS = 100;
+
 const NEVER_SENT = { ...NO_RESULT, error: 'it was never sent to its worker' };
 
 /** The duties of a leader besides placement, in the order in which they run. */
@@ -62,6 +67,7 @@ export class Leadership implements ControllerContext {
   /** PERF: the controllers with `onEvent`. Each task causes several events. */
   readonly #listeners: readonly Controller[];
   readonly #runner: ControllerRunner;
+  #isIterationScheduled = false;
 
   constructor(host: LeadershipHost, term: Term, handoffCache: HandoffCache) {
     this.host = host;
@@ -167,8 +173,25 @@ export class Leadership implements ControllerContext {
     const watch = this.watches.open(nodeId, session, nowMs);
     // Its worker can get assignments now.
     this.placement.wake();
-    this.iterate();
+    this.#iterateSoon();
     return watch;
+  }
+
+  /** PERF: one plan serves all workers that have connected meanwhile. */
+  #iterateSoon(): void {
+    if (this.#isIterationScheduled) return;
+    this.#isIterationScheduled = true;
+    this.host.clock.soon(() => {
+      this.#isIterationScheduled = false;
+      this.iterate();
+    });
+  }
+
+  /** Sends a slice of the pending updates. Returns whether more are left. */
+  sendAssignments(): boolean {
+    // Each assignment causes a report, so few leave while reports wait.
+    const max = this.host.workerDelayMs() > MAX_REPORT_DELAY_MS ? MIN_UPDATES : MAX_UPDATES;
+    return this.watches.flush(this.host.clock.nowMs(), max);
   }
 
   /**

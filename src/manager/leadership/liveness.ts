@@ -77,6 +77,11 @@ export class Liveness {
     return this.#leases.size;
   }
 
+  /** False from the moment that the node is declared lost. */
+  has(nodeId: NodeId): boolean {
+    return this.#leases.has(nodeId);
+  }
+
   /** Starts a leadership. `silent` has the sessions that were silent under the last one. */
   begin(
     nodes: Iterable<{ readonly id: NodeId; readonly session: Session }>,

@@ -16,8 +16,8 @@ const MAX_PENDING = 4096;
 /** Updates are split after the assignment that reaches this size, as workers limit their length. */
 const MAX_UPDATE_BYTES = 4 << 20;
 
-/** Per event loop iteration. Commits proceed in between, and other watches batch more changes. */
-const MAX_FLUSHED_WATCHES = 64;
+/** With more nodes, heartbeats to all of them would take much of the leader's CPU time. */
+export const MAX_NODES_WITH_HEARTBEATS = 500;
 
 /**
  * The stream of assignments for one node. Updates are built only when the reader asks for them: a
@@ -31,6 +31,8 @@ export class Watch
   readonly session: Session;
   /** Whether the reader calls `received`. If not, reading the next update confirms the last. */
   confirms = false;
+  /** It gets no heartbeats. Only for readers that confirm: they can probe their connection. */
+  isQuiet = false;
   /** When the next heartbeat update is due, on the monotonic clock. */
   nextHeartbeatAt = 0;
   readonly #source: WatchSource;
@@ -135,7 +137,7 @@ export class Watch
   }
 
   heartbeat(): void {
-    this.#heartbeatDue = true;
+    this.#heartbeatDue = !this.isQuiet;
   }
 
   /** Sends the next update if the reader is waiting. Returns whether it got something. */
@@ -175,11 +177,13 @@ export class Watch
     const { term, state } = this.#source;
     if (this.#setDue) {
       this.#clearPending();
+      this.isQuiet ||= this.confirms && state.nodes.size > MAX_NODES_WITH_HEARTBEATS;
       return {
         type: 'set',
         term,
         revision: state.revision,
         ...this.#wholeSet(state.nodes.get(this.nodeId)),
+        ...(this.isQuiet ? { quiet: true } : {}),
       };
     }
     if (this.#starts.size > 0 || this.#stops.length > 0) {
@@ -261,6 +265,10 @@ export class Watches {
     return this.#byNode.size;
   }
 
+  get hasUnsent(): boolean {
+    return this.#dirty.size > 0;
+  }
+
   get(nodeId: NodeId): Watch | undefined {
     return this.#byNode.get(nodeId);
   }
@@ -301,10 +309,10 @@ export class Watches {
   }
 
   /** Sends pending updates, the longest waiting first. Returns whether it must be called again. */
-  flush(nowMs: MonotonicTime): boolean {
+  flush(nowMs: MonotonicTime, max = Number.POSITIVE_INFINITY): boolean {
     let flushed = 0;
     for (const watch of this.#dirty) {
-      if (flushed++ >= MAX_FLUSHED_WATCHES) return true;
+      if (flushed++ >= max) return true;
       this.#dirty.delete(watch);
       // Any update shows that the leader is alive.
       if (watch.flush()) this.#scheduleHeartbeat(watch, nowMs);
@@ -323,6 +331,7 @@ export class Watches {
 
   #scheduleHeartbeat(watch: Watch, nowMs: MonotonicTime): void {
     this.#heartbeats.delete(watch);
+    if (watch.isQuiet) return;
     watch.nextHeartbeatAt = nowMs + this.#heartbeatMs;
     this.#heartbeats.add(watch);
   }

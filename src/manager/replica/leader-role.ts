@@ -13,6 +13,7 @@ import type { Members } from '../members/members.js';
 import type { ManagerVersion } from '../members/versions.js';
 import type { HandoffState, PeerTransport } from '../peers/transport.js';
 import type { ManagerConfig } from '../shared/config.js';
+import type { WorkQueue } from '../shared/work-queue.js';
 import type { ReplicaCounters } from './replica-stats.js';
 import type { MachineMonitor } from './machine-monitor.js';
 import type { LeadershipHost } from '../leadership/controllers/controller.js';
@@ -25,6 +26,7 @@ export interface LeaderRoleOptions {
   readonly transport: PeerTransport;
   readonly members: Members;
   readonly monitor: MachineMonitor;
+  readonly work: WorkQueue;
   readonly counters: ReplicaCounters;
   readonly state: () => ClusterState;
   readonly voters: () => readonly ServerId[];
@@ -59,6 +61,7 @@ export class LeaderRole {
       get state() {
         return options.state();
       },
+      workerDelayMs: () => options.work.delayMs('worker'),
       proposeInternal: options.propose,
       sendHandoff: (handoff) => this.#broadcastHandoff(handoff),
       machines: monitor.machines,

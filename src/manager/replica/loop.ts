@@ -30,6 +30,7 @@ import { Snapshots } from './snapshots.js';
 import { MachineMonitor } from './machine-monitor.js';
 import { StateMachine } from './state-machine.js';
 import { Ticker } from './ticker.js';
+import { SLICE_MS, WorkQueue } from '../shared/work-queue.js';
 import { Waiters } from './waiters.js';
 import type { PeerTransport, TransportEvents } from '../peers/transport.js';
 
@@ -52,13 +53,17 @@ export interface ReplicaOptions {
 }
 
 /** The maximum length of an iteration, so that timers and sockets are served too. */
-const MAX_ITERATION_MS = 20;
+const MAX_ITERATION_MS = 2 * SLICE_MS;
+/** With more unstarted tasks than this, further submits cannot make anything finish sooner. */
+const MIN_BACKLOG_TASKS = 1000;
 /** A witness keeps little of its log, because it never leads and so never sends it to others. */
 const WITNESS_LOG_BYTES = 1 << 20;
 /** A longer gap between ticks does not count against the leases of nodes. */
 const STALL_MS = 500;
 const REPAIRING =
   'the data directory may have lost acknowledged entries: this manager will not vote until the others have restored them';
+/** A read that nobody waits for: it sends heartbeats, and unlike a tick advances no timeout. */
+const HEARTBEAT_ROUND: RaftEvent = { type: 'read', context: 0 };
 const TICK: RaftEvent = { type: 'tick' };
 const STALLED_TICK: RaftEvent = { type: 'tick', stalled: true };
 
@@ -77,6 +82,7 @@ export class Loop {
   readonly reads: Reads;
   readonly snapshots: Snapshots;
   readonly ticker: Ticker;
+  readonly work: WorkQueue;
   readonly counters = createCounters();
   readonly waiters: Waiters;
   readonly members: Members;
@@ -96,6 +102,7 @@ export class Loop {
   #raft: Raft | null = null;
   #iterationScheduled = false;
   #iterating = false;
+  #heartbeatRoundAt: MonotonicTime = 0;
   #compactionScheduled = false;
   #repairing = false;
 
@@ -134,6 +141,10 @@ export class Loop {
       commitWithTick: true,
       ...options.raft,
     };
+    this.work = new WorkQueue(clock, {
+      serveConsensus: () => this.#sendOverdueHeartbeats(),
+      holdsSubmits: () => this.#holdsSubmits(),
+    });
     this.waiters = new Waiters(clock, limits.maxWorkers);
     const logRetentionBytes = witness
       ? Math.min(limits.logRetentionBytes, WITNESS_LOG_BYTES)
@@ -219,6 +230,7 @@ export class Loop {
       members: this.members,
       monitor: this.monitor,
       counters: this.counters,
+      work: this.work,
       state: () => this.machine.state,
       voters: () => this.core.status().configuration.voters,
       propose: (commands, bytes) => this.propose(commands, bytes, 'internal'),
@@ -424,6 +436,34 @@ export class Loop {
     }
     if (more) this.wake();
     this.#compactTasksSoon();
+    this.work.wake();
+  }
+
+  /** No timer fires while the event loop reads sockets, and thousands may be readable. */
+  #sendOverdueHeartbeats(): void {
+    const { tickMs, heartbeatTicks } = this.#config.timing;
+    const nowMs = this.#clock.nowMs();
+    const sentAt = Math.max(this.ticker.lastTickAt + tickMs, this.#heartbeatRoundAt);
+    if (nowMs - sentAt < heartbeatTicks * tickMs || !this.isLeader || this.#iterating) return;
+    this.#heartbeatRoundAt = nowMs;
+    this.step(HEARTBEAT_ROUND);
+    try {
+      if (this.core.drain(this.#effects, false)) this.#effectRunner.run(this.core, this.#effects);
+      this.#transport.flush();
+    } catch (error) {
+      this.#fail(error);
+    }
+  }
+
+  /** Submits wait for committed entries, for assignments, and for reports that drain a backlog. */
+  #holdsSubmits(): boolean {
+    const { leadership } = this.role;
+    if (leadership === null) return false;
+    return (
+      !this.machine.queued.isEmpty() ||
+      leadership.watches.hasUnsent ||
+      (this.proposals.pendingOfWorkers > 0 && this.machine.state.counts.pending > MIN_BACKLOG_TASKS)
+    );
   }
 
   /** PERF: compacts tasks only after the responses of this iteration are sent. */
@@ -457,7 +497,7 @@ export class Loop {
       more = packed || drained || applied || (role.leadership !== null && this.proposals.ready);
       if (more && this.#clock.nowMs() - startedAt > MAX_ITERATION_MS) break;
     }
-    const updatesLeft = role.leadership?.watches.flush(this.#clock.nowMs()) ?? false;
+    const updatesLeft = role.leadership?.sendAssignments() ?? false;
     this.groupCommit.startWrite();
     return more || updatesLeft;
   }

@@ -8,6 +8,7 @@ import { QuorateError } from '../../protocol/errors.js';
 interface Proposal {
   readonly commands: readonly Command[];
   readonly bytes: number;
+  readonly kind: ProposalClass;
   readonly deadline: MonotonicTime;
   readonly resolve: (outcomes: Outcome[]) => void;
   readonly reject: (error: QuorateError) => void;
@@ -68,6 +69,8 @@ export class Proposals {
   };
   pendingCommands = 0;
   pendingBytes = 0;
+  /** The number of pending proposals of the class `worker`. */
+  pendingOfWorkers = 0;
   readonly #limits: ProposalLimits;
   readonly #queue = new Denque<Proposal>();
   readonly #inFlight = new Denque<InFlightBatch>();
@@ -122,10 +125,12 @@ export class Proposals {
     this.stats.commands += commands.length;
     this.pendingCommands += commands.length;
     this.pendingBytes += bytes;
+    if (kind === 'worker') this.pendingOfWorkers += 1;
     return new Promise((resolve, reject) => {
       this.#queue.push({
         commands,
         bytes,
+        kind,
         deadline: nowMs + timeoutMs,
         resolve,
         reject,
@@ -212,6 +217,7 @@ export class Proposals {
     return {
       commands: [command],
       bytes: 0,
+      kind: 'internal',
       deadline: Number.POSITIVE_INFINITY,
       resolve: () => {},
       reject: () => {},
@@ -358,6 +364,7 @@ export class Proposals {
   #release(proposal: Proposal): void {
     this.pendingCommands -= proposal.commands.length;
     this.pendingBytes -= proposal.bytes;
+    if (proposal.kind === 'worker') this.pendingOfWorkers -= 1;
   }
 }
 

@@ -20,6 +20,7 @@ import { bootstrappingError, nearlyFullError, stoppingError } from './errors.js'
 import { type ReplicaStats, collectStats } from './replica-stats.js';
 import type { PeerTransport } from '../peers/transport.js';
 import type { Waiters } from './waiters.js';
+import type { WorkClass, WorkQueue } from '../shared/work-queue.js';
 import { WritePacer } from './write-pacer.js';
 
 const STOP_WAIT_MS = 1000;
@@ -65,6 +66,11 @@ export class Replica {
     // The only voter need not wait for an election timeout.
     if (voters.length === 1 && voters[0] === this.config.serverId) loop.step({ type: 'campaign' });
     loop.wake();
+  }
+
+  /** All work for workers and clients takes its turn here. */
+  get work(): WorkQueue {
+    return this.#loop.work;
   }
 
   get waiters(): Waiters {
@@ -224,11 +230,15 @@ export class Replica {
   }
 
   /** A linearizable read barrier: resolves when all earlier commits are applied here. */
-  read(): Promise<void> {
-    if (this.#loop.phase !== 'running') return Promise.reject(stoppingError());
-    const granted = this.#loop.reads.add(this.#clock.nowMs());
-    this.#loop.wake();
-    return granted;
+  async read(workClass: WorkClass = 'request'): Promise<void> {
+    do {
+      if (this.#loop.phase !== 'running') throw stoppingError();
+      const granted = this.#loop.reads.add(this.#clock.nowMs());
+      this.#loop.wake();
+      await granted;
+      // One round serves any number of readers, which must not all continue at once.
+      await this.work.yield(workClass);
+    } while (this.isReplacing);
   }
 
   /** The last index a manager synced and applied while able to vote. Reported once a second. */

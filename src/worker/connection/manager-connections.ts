@@ -267,7 +267,7 @@ export class ManagerConnections {
       ...(this.#node === null ? {} : { node: this.#node }),
     });
     this.#clock.after(HELLO_TIMEOUT_MS, () => {
-      if (connection.socket === socket && connection.lastMessageAt < sentAt) socket.close();
+      if (connection.socket === socket) this.#closeIfSilent(connection, sentAt);
     });
   }
 
@@ -411,32 +411,48 @@ export class ManagerConnections {
   }
 
   #setHeartbeat(config: HeartbeatConfig | null): void {
-    this.#heartbeat?.timer.cancel();
-    this.#heartbeat = null;
-    if (config === null) return;
-    if (this.#node !== config.nodeId) {
-      this.#node = config.nodeId;
-      for (const connection of this.#connections.values()) this.#sendHello(connection);
+    const previous = this.#heartbeat;
+    // The timer keeps running, or frequent changes would suppress all heartbeats.
+    if (previous !== null && config?.intervalMs === previous.config.intervalMs)
+      this.#heartbeat = { config, timer: previous.timer };
+    else {
+      previous?.timer.cancel();
+      this.#heartbeat = config === null ? null : { config, timer: this.#armHeartbeat(config) };
     }
-    const next = (): Timer => this.#clock.after(config.intervalMs, send);
-    const send = (): void => {
-      if (this.#heartbeat === null) return;
-      this.#heartbeat.timer = next();
-      const connection = this.#connections.get(config.address);
-      if (connection === undefined || !connection.open) return;
-      if (this.#clock.nowMs() - connection.lastMessageAt > config.silenceMs)
-        connection.socket?.close();
-      else
-        this.#write(connection, {
-          heartbeat: {
-            nodeId: config.nodeId,
-            session: config.session,
-            blockedMs: Math.round(this.#blockedMs()),
-          },
-          ack: connection.updatesReceived,
-        });
-    };
-    this.#heartbeat = { config, timer: next() };
+    if (config === null || this.#node === config.nodeId) return;
+    this.#node = config.nodeId;
+    for (const connection of this.#connections.values()) this.#sendHello(connection);
+  }
+
+  #armHeartbeat({ intervalMs }: HeartbeatConfig): Timer {
+    return this.#clock.after(intervalMs, () => this.#sendHeartbeat());
+  }
+
+  #sendHeartbeat(): void {
+    if (this.#heartbeat === null) return;
+    const { config } = this.#heartbeat;
+    this.#heartbeat.timer = this.#armHeartbeat(config);
+    const own = this.#connections.get(config.address);
+    if (own?.open === true) this.#closeIfSilent(own, this.#clock.nowMs() - config.silenceMs);
+    const leader = this.#connections.get(
+      this.#target ?? this.#bestInformed()?.leaderInfo?.address ?? config.address,
+    );
+    const connection = leader?.open === true ? leader : own;
+    if (connection?.open !== true) return;
+    const { nodeId, session } = config;
+    this.#write(connection, {
+      heartbeat: { nodeId, session, blockedMs: Math.round(this.#blockedMs()) },
+      ack: connection.updatesReceived,
+    });
+  }
+
+  /** Decides after the sockets were read, because this thread may have been stalled itself. */
+  #closeIfSilent(connection: Connection, since: number): void {
+    const { socket } = connection;
+    if (connection.lastMessageAt >= since) return;
+    this.#clock.soon(() => {
+      if (connection.socket === socket && connection.lastMessageAt < since) socket?.close();
+    });
   }
 
   /** Checks the connections that have been silent. */

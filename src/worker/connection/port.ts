@@ -33,11 +33,18 @@ export interface ConnectionPort extends Transport {
   permanentError(): Problem | null;
 }
 
+/**
+ * How long a worker waits for a response. The connection finds a dead or deposed leader much sooner.
+ * Repeating a call that is merely slow would add to the load that made it slow.
+ */
+export const CALL_TIMEOUT_MS = 30_000;
+
 export interface HeartbeatConfig {
+  /** The manager of the session. After a failover, heartbeats go to the new leader at once. */
   readonly address: string;
   readonly nodeId: string;
   readonly session: number;
   readonly intervalMs: number;
-  /** The connection is closed when nothing was received for this long. */
+  /** The connection to `address` is closed when nothing was received for this long. */
   readonly silenceMs: number;
 }

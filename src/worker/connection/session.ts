@@ -9,7 +9,7 @@ import type { AssignmentUpdate, RegisterResponse } from '../../protocol/worker-s
 import { jitter, type Random } from '../../random.js';
 import type { Attempts } from '../task/attempts.js';
 import { sendLastReport } from '../task/last-report.js';
-import type { ConnectionPort } from './port.js';
+import { CALL_TIMEOUT_MS, type ConnectionPort } from './port.js';
 import {
   FinishedEpochs,
   isOlder,
@@ -55,8 +55,6 @@ export interface SessionStats extends ReportStats {
 /** Why the worker must register again. removed: by an operator. changed: its node spec. */
 type SessionEnd = ReportsEnd | 'removed' | 'changed';
 
-const REGISTER_TIMEOUT_MS = 5000;
-const GET_NODE_TIMEOUT_MS = 3000;
 const RETRY_MS = 100;
 const REMOVED_PAUSE_MS = 1000;
 /** The delay of the first "no leader" warning, and the interval of later ones. */
@@ -142,6 +140,7 @@ export class WorkerSession {
     } catch (error) {
       this.#fatal(error instanceof Error ? error : new Error(String(error)));
     }
+    this.#connection.setHeartbeat(null);
   }
 
   /**
@@ -288,7 +287,7 @@ export class WorkerSession {
       leader,
       'registerNode',
       { params: {}, query: {}, body },
-      { timeoutMs: REGISTER_TIMEOUT_MS, signal: this.#closing.signal },
+      { timeoutMs: CALL_TIMEOUT_MS, signal: this.#closing.signal },
     );
     if (this.#closing.signal.aborted) return null;
     if (result.kind === 'ok') {
@@ -304,6 +303,8 @@ export class WorkerSession {
         'a manager rejected the registration',
         { leader, code, detail },
       );
+      // A node that cannot register cannot report either, so its tasks must move.
+      if (code === 'stateFull' || code === 'nodeConflict') this.#connection.setHeartbeat(null);
       if (code === 'invalidRequest' || code === 'bodyTooLarge')
         this.#fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
       else if (code === 'nodeConflict' && retryAfterMs === undefined) this.#rename(detail);
@@ -370,20 +371,15 @@ export class WorkerSession {
     if (this.#closing.signal.aborted) end('lost');
     // The node spec changed after this registration was sent.
     else if (this.#specChanged || (this.#leaving && !this.#withoutCapacity)) end('changed');
-    const { session, heartbeatMs, leaseMs } = registered;
     this.#leaderAddress = leader;
-    this.#connection.setHeartbeat({
-      address: leader,
-      nodeId: this.#options.nodeId,
-      session,
-      intervalMs: heartbeatMs,
-      silenceMs: leaseMs,
-    });
+    this.#sendHeartbeats(leader, registered, registered.leaseMs);
     await Promise.all([
       this.#readAssignments(leader, registered, aborter.signal).then(end, crashed),
       this.#sender.run(leader, registered, aborter.signal).then(end, crashed),
     ]);
-    this.#connection.setHeartbeat(null);
+    // The session outlives its leader, and must not expire while the worker waits to resume it.
+    if (endReason === 'lost' || endReason === 'changed') this.#sendHeartbeats(leader, registered);
+    else this.#connection.setHeartbeat(null);
     this.#leaderAddress = null;
     this.#endServing = null;
     this.#outbox.requeue();
@@ -391,22 +387,34 @@ export class WorkerSession {
     return endReason ?? 'lost';
   }
 
+  #sendHeartbeats(
+    address: string,
+    { session, heartbeatMs: intervalMs }: RegisterResponse,
+    silenceMs = Number.POSITIVE_INFINITY,
+  ): void {
+    const { nodeId } = this.#options;
+    this.#connection.setHeartbeat({ address, nodeId, session, intervalMs, silenceMs });
+  }
+
   async #readAssignments(
     leader: string,
-    { session, leaseMs }: RegisterResponse,
+    registered: RegisterResponse,
     signal: AbortSignal,
   ): Promise<SessionEnd> {
     const { nodeId } = this.#options;
+    const { session } = registered;
     for (;;) {
       const opened = await this.#connection.watch(
         leader,
         { params: { id: nodeId }, query: { session }, body: null },
-        { silenceMs: leaseMs, signal },
+        { silenceMs: CALL_TIMEOUT_MS, signal },
       );
       if (signal.aborted) return 'lost';
       if (opened.kind === 'ok') {
         for await (const update of opened.lines) {
           if (signal.aborted) return 'lost';
+          if (update.type === 'set' && update.quiet === true)
+            this.#sendHeartbeats(leader, registered);
           const endReason = this.#onUpdate(leader, update);
           if (endReason !== null) return endReason;
         }
@@ -493,7 +501,7 @@ export class WorkerSession {
         leader,
         'getNode',
         { params: { id: nodeId }, query: {}, body: null },
-        { timeoutMs: GET_NODE_TIMEOUT_MS, signal },
+        { timeoutMs: CALL_TIMEOUT_MS, signal },
       );
       if (signal.aborted) return;
       if (result.kind === 'ok') {

@@ -7,7 +7,7 @@ import { jitter, type Random } from '../../random.js';
 import type { Attempts } from './attempts.js';
 import { createOutcome, toReportedResult } from '../executors/executor.js';
 import { MAX_REPORT_BYTES, MAX_REPORT_ITEMS } from './last-report.js';
-import type { ConnectionPort } from '../connection/port.js';
+import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
 import type { FinishedEpochs } from './reconcile.js';
 import type { Outbox, PendingReport } from './reports.js';
 
@@ -33,7 +33,6 @@ export interface ReportStats {
  */
 export type ReportsEnd = 'lost' | 'unregistered' | 'superseded';
 
-const TIMEOUT_MS = 3000;
 /** Progress alone causes a report at most this often. */
 const PROGRESS_MS = 200;
 const RETRY_MS = 100;
@@ -78,7 +77,7 @@ export class ReportSender {
       const { nodeId, connection } = this.#options;
       const input = { params: { id: nodeId }, query: {}, body: { session, items } };
       const result = await connection.call(leader, 'reportNode', input, {
-        timeoutMs: TIMEOUT_MS,
+        timeoutMs: CALL_TIMEOUT_MS,
         signal,
       });
       if (result.kind === 'ok' && result.response.verdicts.length === items.length) {
@@ -90,7 +89,8 @@ export class ReportSender {
       if (signal.aborted) break;
       const end = this.#onFailure(leader, items, result);
       if (end !== null) return end;
-      if (++failures >= MAX_FAILURES) {
+      const isBusy = result.kind === 'rejected' && result.problem.code === 'overloaded';
+      if (!isBusy && ++failures >= MAX_FAILURES) {
         connection.markFailed(leader, `accepted none of ${failures} reports`);
         return 'lost';
       }

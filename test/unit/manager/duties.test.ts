@@ -70,6 +70,7 @@ t.test(
         logger: { log: () => {}, child: () => ({}) as never },
         storage: leader.replica.storagePort,
         state,
+        workerDelayMs: () => 0,
         proposeInternal: async (commands) => {
           for (const { type } of commands) written.push({ type, at: nowMs });
           throw new Error('the log takes nothing');

@@ -8,6 +8,7 @@ import {
 } from '../../../src/manager/api/workers/gateway.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
 import { ANONYMOUS, type Caller } from '../../../src/manager/api/access/roles.js';
+import { WorkQueue } from '../../../src/manager/shared/work-queue.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import type { LeaderInfo } from '../../../src/protocol/worker-messages.js';
@@ -23,6 +24,7 @@ function setUp(handlers: object = {}, options: Partial<GatewayOptions> = {}) {
   const logger = memoryLogger();
   const server = new WorkerGateway({
     handlers: handlers as ApiHandlers,
+    work: new WorkQueue(clock),
     checkCluster: () => {},
     leader: () => leading.word,
     onWaiting: () => {},

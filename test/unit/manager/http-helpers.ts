@@ -2,6 +2,7 @@ import { request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import type t from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
+import { WorkQueue } from '../../../src/manager/shared/work-queue.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { HostCheck } from '../../../src/manager/api/http/host-check.js';
 import {
@@ -67,6 +68,7 @@ export async function serve(
   ) as unknown as ApiHandlers;
   const server = await createHttpServer({
     handlers,
+    work: new WorkQueue(systemClock),
     hostCheck: new HostCheck(directoryOf(founded(1, { api: () => 'http://manager-1.test:7101' }))),
     limits: DEFAULT_LIMITS,
     listen: { host: '127.0.0.1', port: 0 },

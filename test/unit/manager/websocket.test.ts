@@ -8,6 +8,7 @@ import { HostCheck } from '../../../src/manager/api/http/host-check.js';
 import { WorkerGateway } from '../../../src/manager/api/workers/gateway.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
 import { acceptWorkerConnections } from '../../../src/manager/api/workers/websocket.js';
+import { WorkQueue } from '../../../src/manager/shared/work-queue.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { serve } from './http-helpers.js';
@@ -18,7 +19,9 @@ async function setUp(
   overrides: Partial<ApiHandlers> = {},
 ) {
   const { server, port, logger } = await serve(overrides);
+  const work = new WorkQueue(systemClock);
   const lines = new WorkerGateway({
+    work,
     handlers: { getNode: async () => ({ id: 'n' }), ...overrides } as unknown as ApiHandlers,
     checkCluster: () => {},
     leader: () => ({ term: 3, address: 'http://a:1', ready: false }),
@@ -34,6 +37,7 @@ async function setUp(
   acceptWorkerConnections(server.app.server, lines, {
     hostCheck: new HostCheck(directoryOf(founded(1))),
     authorizer: null,
+    work,
     maxMessageBytes: 1 << 20,
   });
   t.teardown(async () => {

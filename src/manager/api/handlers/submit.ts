@@ -22,9 +22,9 @@ import { parseTaskOptions, validateTaskOptions } from './task-options.js';
 
 /** The levels of the request around the input. */
 const REQUEST_LEVELS = 2;
-/** An array is split into proposals with these limits. */
-const MAX_BATCH_COMMANDS = 2000;
-const MAX_BATCH_BYTES = 1 << 20;
+/** An array is split into proposals with these limits, and other work runs in between. */
+const MAX_BATCH_COMMANDS = 1000;
+const MAX_BATCH_BYTES = 256 << 10;
 const COMMAND_OVERHEAD = 64;
 
 export interface SubmitDeps {
@@ -86,7 +86,10 @@ export async function submitMany(
       results[index] = rejected(id, size);
       continue;
     }
-    if (commands.length >= MAX_BATCH_COMMANDS || bytes + size > MAX_BATCH_BYTES) send();
+    if (commands.length >= MAX_BATCH_COMMANDS || (bytes > 0 && bytes + size > MAX_BATCH_BYTES)) {
+      send();
+      await deps.replica.work.yield('submit');
+    }
     indexes.push(index);
     commands.push({ type: 'submit', task: toTaskSpec(deps.replica, request, id, caller) });
     bytes += size + COMMAND_OVERHEAD;

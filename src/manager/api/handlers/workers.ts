@@ -1,5 +1,5 @@
 import { formatWorkerActor } from '../../../model/event.js';
-import type { Command, HeldAttempt } from '../../../model/command.js';
+import type { Command, HeldAttempt, Outcome } from '../../../model/command.js';
 import {
   epoch,
   nodeId as toNodeId,
@@ -9,6 +9,7 @@ import {
 } from '../../../model/ids.js';
 import { type AttemptResult, NO_RESULT, NODE_SPEC } from '../../../model/model.js';
 import { checkClaim, ownsNode } from '../../../cluster/commands/node-owners.js';
+import { resumeSession } from '../../../cluster/commands/nodes.js';
 import { resetGatedFields } from '../../../cluster/commands/versions.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
@@ -87,9 +88,9 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         body.session !== undefined
           ? []
           : requireLeadership(replica).releaseUnsent(holder.id);
-      const outcome = (
-        await replica.propose([...releases, command], measureJson(body, 4), 'worker')
-      ).at(-1);
+      const outcome =
+        (body.session === undefined ? null : await resume(replica, command)) ??
+        (await replica.propose([...releases, command], measureJson(body, 4), 'worker')).at(-1);
       if (outcome?.code === 'sessionSuperseded')
         throw superseded(body.id, body.session ?? 0, replica.state.nodes.get(command.nodeId));
       if (outcome?.code === 'nodeOwned' || outcome?.code === 'credentialRevoked')
@@ -113,7 +114,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
     reportNode: async ({ params, body }, { caller }) => {
       requireOwnNode(caller, params.id);
       // After a pause of its event loop, the leader must confirm that it still leads.
-      if (!replica.leadershipConfirmed) await replica.read();
+      if (!replica.leadershipConfirmed) await replica.read('worker');
       const leadership = requireLeadership(replica);
       const node = requireSession(replica, params.id, body.session, caller);
       leadership.recordHeartbeat(node.id, node.session);
@@ -177,7 +178,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
     watchAssignments: async ({ params, query }, context) => {
       requireOwnNode(context.caller, params.id);
       if (!replica.isLeader) throw replica.isStopping ? stoppingError() : replica.noLeader();
-      if (!replica.leadershipConfirmed) await replica.read();
+      if (!replica.leadershipConfirmed) await replica.read('worker');
       const leadership = requireLeadership(replica);
       if (leadership.watches.size >= config.limits.maxWorkers)
         throw new QuorateError(
@@ -192,6 +193,21 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       return watch;
     },
   };
+}
+
+/** Continues the worker's session without a write. Null if the registration changes something. */
+async function resume(
+  replica: Replica,
+  command: Extract<Command, { type: 'registerNode' }>,
+): Promise<Outcome | null> {
+  if (resumeSession(replica.state, command) === null) return null;
+  // A deposed leader must not tell the worker which attempts to stop.
+  await replica.read('worker');
+  const leadership = requireLeadership(replica);
+  const outcome = resumeSession(replica.state, command);
+  if (outcome === null || !leadership.liveness.has(command.nodeId)) return null;
+  leadership.recordHeartbeat(command.nodeId, outcome.session);
+  return outcome;
 }
 
 /** Returns the node. Throws if the session is stale, so that the worker registers again. */

@@ -1,6 +1,5 @@
-import type { FastifyInstance, FastifyRequest } from 'fastify';
+import type { FastifyInstance } from 'fastify';
 import type { IncomingHttpHeaders, ServerResponse } from 'node:http';
-import { finished } from 'node:stream';
 import { QuorateError } from '../../../protocol/errors.js';
 import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import { getRouteName } from './replies.js';
@@ -11,8 +10,38 @@ const BYTE_ORDER_MARK = '\ufeff';
 /** Shorter texts are always parsed quickly: see isWithinDepth. */
 const MIN_SCANNED_LENGTH = 256 << 10;
 
-/** A body parser gets only the request. */
-type WithResponse = FastifyRequest & { response: ServerResponse };
+/** A JSON body that is not parsed yet (queueing.ts). */
+export class JsonBody {
+  readonly #bytes: Buffer;
+  readonly #budget: ParseBudget;
+
+  constructor(bytes: Buffer, budget: ParseBudget) {
+    this.#bytes = bytes;
+    this.#budget = budget;
+  }
+
+  /** Holds heap of the budget until `response` has ended. Throws a QuorateError. */
+  parse(response: ServerResponse): unknown {
+    const budget = this.#budget;
+    if (this.#bytes.length >= MIN_COUNTED_BYTES) {
+      const reserved = budget.reserve(this.#bytes);
+      if (typeof reserved !== 'number') throw reserved;
+      // PERF: cheaper than stream.finished.
+      response.once('close', () => budget.release(reserved));
+    }
+    const whole = this.#bytes.toString();
+    // A byte order mark can be ignored (RFC 8259, section 8.1).
+    const text = whole.startsWith(BYTE_ORDER_MARK) ? whole.slice(1) : whole;
+    if (text === '') return undefined;
+    if (text.length >= MIN_SCANNED_LENGTH && !isWithinDepth(text))
+      throw new QuorateError('invalidRequest', `body: nests deeper than ${MAX_TEXT_DEPTH} levels`);
+    try {
+      return JSON.parse(text);
+    } catch (error) {
+      throw new QuorateError('invalidRequest', `body: not JSON: ${(error as Error).message}`);
+    }
+  }
+}
 
 /** An NDJSON body, which is read as a stream. */
 export class NdjsonBody {
@@ -27,39 +56,9 @@ export class NdjsonBody {
 /** Accepts JSON bodies, and NDJSON for submits. */
 export function registerBodies(app: FastifyInstance): void {
   const budget = new ParseBudget(getOldSpaceBytes() / 4);
-  app.decorateRequest('response', null);
-  app.addHook('onRequest', (request, reply, done) => {
-    (request as WithResponse).response = reply.raw;
-    done();
-  });
   app.removeAllContentTypeParsers();
   app.addContentTypeParser('application/json', { parseAs: 'buffer' }, (request, body, done) => {
-    const unsupported = unsupportedBody(request.headers);
-    if (unsupported !== null) return done(unsupported, undefined);
-    if (body.length >= MIN_COUNTED_BYTES) {
-      const reserved = budget.reserve(body as Buffer);
-      if (typeof reserved !== 'number') return done(reserved, undefined);
-      finished((request as WithResponse).response, () => budget.release(reserved));
-    }
-    const whole = body.toString();
-    // A byte order mark can be ignored (RFC 8259, section 8.1).
-    const text = whole.startsWith(BYTE_ORDER_MARK) ? whole.slice(1) : whole;
-    if (text === '') return done(null, undefined);
-    if (text.length >= MIN_SCANNED_LENGTH && !isWithinDepth(text))
-      return done(
-        new QuorateError('invalidRequest', `body: nests deeper than ${MAX_TEXT_DEPTH} levels`),
-        undefined,
-      );
-    let value: unknown;
-    try {
-      value = JSON.parse(text);
-    } catch (error) {
-      return done(
-        new QuorateError('invalidRequest', `body: not JSON: ${(error as Error).message}`),
-        undefined,
-      );
-    }
-    done(null, value);
+    done(unsupportedBody(request.headers), new JsonBody(body as Buffer, budget));
   });
   app.addContentTypeParser('application/x-ndjson', (request, payload, done) => {
     const unsupported = unsupportedBody(request.headers);

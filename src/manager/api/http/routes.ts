@@ -9,6 +9,7 @@ import {
   type TaskRequest,
   TaskRequestSchema,
 } from '../../../protocol/schemas.js';
+import type { WorkQueue } from '../../shared/work-queue.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import type { AssignmentStreams } from './assignments.js';
 import { NdjsonBody } from './bodies.js';
@@ -21,6 +22,7 @@ import { compileValidator, queryCoercion } from './validate.js';
 
 export interface RoutesOptions {
   readonly handlers: ApiHandlers;
+  readonly work: WorkQueue;
   readonly replies: Replies;
   readonly assignments: AssignmentStreams;
   readonly events: EventStreams;
@@ -94,10 +96,10 @@ async function submitStream(
   reply: FastifyReply,
   body: NdjsonBody,
   context: RequestContext,
-  { handlers, replies, maxTaskBytes, clock }: RoutesOptions,
+  { handlers, replies, maxTaskBytes, clock, work }: RoutesOptions,
 ): Promise<void> {
   context.track();
-  const results = submitLines(body.payload, {
+  const results = submitLines(inSlices(body.payload, work), {
     maxLineBytes: maxTaskBytes,
     budget: body.budget,
     validate: validTask,
@@ -126,6 +128,14 @@ async function submitStream(
   } catch (error) {
     if (reply.raw.headersSent) reply.raw.destroy();
     else replies.fail(error, request, reply);
+  }
+}
+
+/** A stream is slowed down instead of shed: each chunk waits for its turn. */
+async function* inSlices(chunks: AsyncIterable<Uint8Array>, work: WorkQueue) {
+  for await (const chunk of chunks) {
+    await work.yield('submit');
+    yield chunk;
   }
 }
 

@@ -24,11 +24,14 @@ import { registerFallbacks } from './methods.js';
 import { registerOpenApi } from './openapi.js';
 import { type OperationsOptions, registerOperations } from './operations.js';
 import { type ResponseCounts, Replies } from './replies.js';
+import type { WorkQueue } from '../../shared/work-queue.js';
+import { queueRequests } from './queueing.js';
 import { registerRoutes } from './routes.js';
 import { registerSession } from './session.js';
 
 export interface HttpOptions extends OperationsOptions {
   readonly handlers: ApiHandlers;
+  readonly work: WorkQueue;
   /** Missing or null if all callers are allowed. */
   readonly authorizer?: Authorizer | null;
   /** Missing or null for plain HTTP. */
@@ -65,7 +68,7 @@ export interface HttpServer {
   close(graceMs?: number): Promise<void>;
 }
 
-/** Serves the API: host check, authorizer, body budget, parser, validation, then the handler. */
+/** Serves the API: host check, authorizer, body budget, work queue, parser, validation, handler. */
 export async function createHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { handlers, limits, logger, clock } = options;
   const replies = new Replies(logger, clock, limits.maxBodyBytes);
@@ -135,6 +138,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   admitRequests(app, authorizer);
   limitBodies(app, limits.maxBodyBytes);
   registerBodies(app);
+  queueRequests(app, options.work);
   // Before the routes, which it collects.
   await registerOpenApi(app, options, count);
   registerRoutes(app, {
@@ -143,6 +147,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     assignments,
     events,
     inFlight,
+    work: options.work,
     maxTaskBytes: limits.maxTaskBytes,
     clock,
   });

@@ -14,6 +14,7 @@ import {
 import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
 import { serializeUpdate } from '../../leadership/assignment-update.js';
 import { LimitedLog } from '../../shared/log-limit.js';
+import type { WorkQueue } from '../../shared/work-queue.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import { type Caller, requireOwnNode } from '../access/roles.js';
 import type { CallContext, ApiHandlers } from '../api.js';
@@ -23,6 +24,7 @@ import type { WorkerRequests } from './requests.js';
 
 export interface GatewayOptions {
   readonly handlers: ApiHandlers;
+  readonly work: WorkQueue;
   /** Called with the cluster that a worker belongs to. Throws if that is not this one. */
   readonly checkCluster: (cluster: ClusterRef) => void;
   /** The identity for forwarding heartbeats. Defaults to that of one of the workers. */
@@ -46,7 +48,7 @@ export interface GatewayOptions {
 
 /** How often this manager checks whether the leadership has moved. */
 const LEADER_POLL_MS = 20;
-/** Connections notified of a new leader per event loop iteration, which takes 2 ms. */
+/** Connections notified of a new leader at once. The next batch waits behind their calls. */
 const NOTIFY_BATCH_SIZE = 200;
 /** Workers invited or registering. More would block the event loop; fewer cost round trips. */
 export const MAX_INVITED = 1024;
@@ -57,6 +59,9 @@ const WAITING_REPORT_MS = 250;
 const HEARTBEAT_BATCH_MS = 100;
 /** A witness asks the leader about each worker: at most 200 idle connections per second. */
 const WITNESS_BATCH_SIZE = 10;
+
+/** PERF: without a reason, abort() builds an exception with a stack. */
+const ENDED = new Error('the stream has ended');
 
 /** The leader's own streams (leadership/watches.ts) track which updates the worker has received. */
 type UpdateStream = AsyncIterable<AssignmentUpdate> & { confirms?: boolean; received?(): void };
@@ -166,7 +171,7 @@ export class WorkerGateway {
     this.#registering.delete(connection);
     if (connection.node !== null)
       this.#options.workerRequests.closed(connection.node, connection.socket);
-    for (const stream of connection.streams.values()) stream.abort();
+    for (const stream of connection.streams.values()) stream.abort(ENDED);
     connection.streams.clear();
   }
 
@@ -211,7 +216,7 @@ export class WorkerGateway {
     }
     if (notified < NOTIFY_BATCH_SIZE) return;
     this.#notifying = true;
-    this.#clock.soon(() => {
+    void this.#options.work.yield('worker').then(() => {
       this.#notifying = false;
       this.#notifyBatch();
     });
@@ -231,7 +236,7 @@ export class WorkerGateway {
     if (typeof id === 'number' && Number.isSafeInteger(id) && id >= 0)
       return this.#call(connection, id, call, message.input);
     if (heartbeat !== undefined) this.#onHeartbeat(connection, heartbeat, ack);
-    else if (typeof stop === 'number') connection.streams.get(stop)?.abort();
+    else if (typeof stop === 'number') connection.streams.get(stop)?.abort(ENDED);
     else if (message.hello === true) this.#onHello(connection, message.cluster, message.node);
     else if (responseTo !== undefined) {
       const validationError = this.#options.workerRequests.onResponse(
@@ -410,7 +415,7 @@ export class WorkerGateway {
       }
       connection.socket.send(`{"id":${id},"end":true}`);
     } finally {
-      controller.abort();
+      controller.abort(ENDED);
       if (connection.streams.get(id) === controller) connection.streams.delete(id);
     }
   }

@@ -9,11 +9,13 @@ import type { Caller } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
 import { checkWorkerCluster } from '../handlers/check-cluster.js';
 import type { HandlersOptions } from '../handlers/options.js';
+import type { WorkQueue } from '../../shared/work-queue.js';
 import { fromProblem } from '../../shared/calls.js';
 
 /** The gateway's dependencies other than the API handlers. */
 export interface GatewaySource {
   readonly isWitness: boolean;
+  readonly work: WorkQueue;
   /** Throws a QuorateError if the worker belongs elsewhere. */
   checkCluster(cluster: ClusterRef): void;
   leader(): LeaderInfo;
@@ -33,6 +35,7 @@ export function createGatewaySource(
 ): GatewaySource {
   return {
     isWitness: replica.isWitness,
+    work: replica.work,
     checkCluster: (cluster) => checkWorkerCluster({ replica, ...options }, cluster),
     leader: () => {
       const { leader } = replica;

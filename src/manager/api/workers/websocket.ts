@@ -5,6 +5,7 @@ import { WebSocketServer } from 'ws';
 import { type Problem, problem, QuorateError } from '../../../protocol/errors.js';
 import { WORKER_CONNECT_PATH } from '../../../protocol/worker-messages.js';
 import { getOldSpaceBytes } from '../../shared/heap-size.js';
+import type { WorkQueue } from '../../shared/work-queue.js';
 import { MIN_COUNTED_BYTES, ParseBudget } from '../http/parse-budget.js';
 import { PROBLEM_TYPE } from '../http/errors.js';
 import type { Authorizer } from '../access/authorizer.js';
@@ -15,10 +16,16 @@ import { ANONYMOUS_PEER, type WorkerGateway, type RemotePeer } from './gateway.j
 /** Enough for any result of 1 MiB. */
 const MIN_BUDGET_BYTES = 40 << 20;
 const CALL_PREFIX = /^\{\s*"id":\s*(\d+),/;
+/** Heartbeats and hellos never wait, so that a busy manager is not taken for a dead one. */
+const KEEPALIVE_PREFIX = /^\{\s*"(heartbeat|hello)"/;
+const MAX_KEEPALIVE_BYTES = 2048;
+/** A connection is not read while this many of its messages wait. */
+const MAX_QUEUED_MESSAGES = 16;
 
 export interface UpgradeOptions {
   readonly hostCheck: HostCheck;
   readonly authorizer: Authorizer | null;
+  readonly work: WorkQueue;
   readonly maxMessageBytes: number;
 }
 
@@ -26,7 +33,7 @@ export interface UpgradeOptions {
 export function acceptWorkerConnections(
   server: Server,
   gateway: WorkerGateway,
-  { hostCheck, authorizer, maxMessageBytes }: UpgradeOptions,
+  { hostCheck, authorizer, work, maxMessageBytes }: UpgradeOptions,
 ): void {
   // Separate from the budget of HTTP requests, so that submits cannot block reports.
   const budget = new ParseBudget(Math.max(MIN_BUDGET_BYTES, getOldSpaceBytes() / 8));
@@ -99,12 +106,24 @@ export function acceptWorkerConnections(
         },
         peer,
       );
+      let queued = 0;
+      const enqueue = (data: Buffer, onHandled?: () => void): void => {
+        if (++queued === MAX_QUEUED_MESSAGES) accepted.pause();
+        work.add('worker', () => {
+          if (queued-- === MAX_QUEUED_MESSAGES) accepted.resume();
+          connection.onMessage(data.toString(), onHandled);
+        });
+      };
       accepted.on('message', (data: Buffer, isBinary) => {
         if (isBinary) return accepted.close(1003, 'texts only');
-        if (data.length < MIN_COUNTED_BYTES) return connection.onMessage(data.toString());
+        const text = data.length <= MAX_KEEPALIVE_BYTES ? data.toString() : '';
+        if (KEEPALIVE_PREFIX.test(text)) {
+          work.serveConsensus();
+          return connection.onMessage(text);
+        }
+        if (data.length < MIN_COUNTED_BYTES) return enqueue(data);
         const reserved = budget.reserve(data);
-        if (typeof reserved === 'number')
-          return connection.onMessage(data.toString(), () => budget.release(reserved));
+        if (typeof reserved === 'number') return enqueue(data, () => budget.release(reserved));
         // A long message without an id is part of a log, whose request then times out.
         const id = CALL_PREFIX.exec(data.toString('latin1', 0, 32))?.[1];
         const { code, message, retryAfterMs } = reserved;
@@ -117,7 +136,7 @@ export function acceptWorkerConnections(
           );
       });
       accepted.on('error', () => accepted.terminate());
-      accepted.on('close', () => connection.closed());
+      accepted.on('close', () => work.add('worker', connection.closed));
     });
   };
 }

@@ -80,6 +80,8 @@ export interface LeadershipHost {
   readonly logger: Logger;
   readonly storage: Storage;
   readonly state: ClusterState;
+  /** How long the oldest unhandled call of a worker has waited. */
+  workerDelayMs(): number;
   /** Proposes commands of the leader itself, which no limit rejects. */
   proposeInternal(commands: readonly Command[], bytes: number): Promise<Outcome[]>;
 

@@ -10,7 +10,8 @@ export function leaseController(context: ControllerContext): Controller {
     onStall: (ms, nowMs) => liveness.onStall(ms, nowMs),
     warnings: () => [liveness.warning()].filter((warning) => warning !== null),
     *reconcile(_, now) {
-      for (const { nodeId, session } of liveness.due(now.monotonic)) {
+      // The heartbeats of workers that use HTTP may still be in the work queue.
+      for (const { nodeId, session } of liveness.due(now.monotonic - host.workerDelayMs())) {
         host.counts.nodesLost += 1;
         host.logger.log('warn', 'a node is declared lost, and its tasks will run elsewhere', {
           nodeId,

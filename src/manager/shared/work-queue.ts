@@ -1,0 +1,222 @@
+import Denque from 'denque';
+import type { Clock, Timer } from '../../clock.js';
+import type { MonotonicTime } from '../../model/time.js';
+import { QuorateError } from '../../protocol/errors.js';
+
+/** By priority: reports and registrations, other API requests, new tasks. */
+export const WORK_CLASSES = ['worker', 'request', 'submit'] as const;
+export type WorkClass = (typeof WORK_CLASSES)[number];
+
+/** No job starts later than this after the first one of an event loop iteration. */
+export const SLICE_MS = 10;
+const MAX_JOBS_PER_SLICE = 256;
+/** The share of the time that a class gets even while more important work waits. */
+const MIN_SHARE = 0.1;
+/** The period over which that share is averaged. */
+const SHARE_WINDOW_MS = 500;
+/** A queue that was never empty for this long is overloaded, not just absorbing a burst. */
+export const BURST_MS = 2000;
+/** An overloaded queue rejects the jobs that have waited longer. */
+export const MAX_DELAY_MS = 500;
+
+export interface WorkQueueHost {
+  /** Called before each job. Sends Raft's heartbeats if they are overdue. */
+  serveConsensus(): void;
+  /** Whether accepted tasks need the time that new ones would take. Call `wake` when that ends. */
+  holdsSubmits(): boolean;
+}
+
+interface Job {
+  readonly queuedAt: MonotonicTime;
+  readonly run: () => void;
+  readonly reject: ((error: QuorateError) => void) | null;
+}
+
+class Lane {
+  readonly jobs = new Denque<Job>();
+  /** When it was last empty. */
+  emptyAt: MonotonicTime = 0;
+  /** From then on its share lets it go before more important work. */
+  entitledAt: MonotonicTime = Number.NEGATIVE_INFINITY;
+  shed = 0;
+}
+
+/**
+ * Runs the work of workers and clients in slices, between which the event loop serves Raft, and
+ * sheds load by the time that jobs wait (docs/decisions/0037). Jobs of a class run in order.
+ */
+export class WorkQueue {
+  readonly #clock: Clock;
+  readonly #host: WorkQueueHost;
+  readonly #lanes = { worker: new Lane(), request: new Lane(), submit: new Lane() };
+  #size = 0;
+  /** Null until a job has run in this iteration. */
+  #sliceEndsAt: MonotonicTime | null = null;
+  #isScheduled = false;
+  #shareTimer: Timer | null = null;
+  /** The lane whose share pays for the job that began at `#chargedAt`. */
+  #charged: Lane | null = null;
+  #chargedAt: MonotonicTime = 0;
+  #hasAccepted = false;
+  #lastJobAt: MonotonicTime = 0;
+
+  constructor(
+    clock: Clock,
+    host: WorkQueueHost = { serveConsensus() {}, holdsSubmits: () => false },
+  ) {
+    this.#clock = clock;
+    this.#host = host;
+  }
+
+  /**
+   * Calls `run`, which must not throw: at once if nothing waits, else in a later slice. Under
+   * overload it calls `reject` instead; a job without one is never shed.
+   */
+  add(workClass: WorkClass, run: () => void, reject: Job['reject'] = null): void {
+    this.serveConsensus();
+    const lane = this.#lanes[workClass];
+    const nowMs = this.#clock.nowMs();
+    if (!lane.jobs.isEmpty() || this.#isOutranked(lane) || !this.#hasTime(nowMs))
+      this.#push(lane, { queuedAt: nowMs, run, reject });
+    else {
+      this.#schedule();
+      run();
+    }
+  }
+
+  /** Resolves in a later slice, which then pays for what the caller does next. */
+  yield(workClass: WorkClass): Promise<void> {
+    return new Promise((run) =>
+      this.#push(this.#lanes[workClass], { queuedAt: this.#clock.nowMs(), run, reject: null }),
+    );
+  }
+
+  /** For work that bypasses the queue: thousands of sockets can be readable at once. */
+  serveConsensus(): void {
+    this.#host.serveConsensus();
+  }
+
+  /** Node.js accepts one connection per iteration, so iterations stay short while more may wait. */
+  onConnection(): void {
+    this.#hasAccepted = true;
+    this.#schedule();
+  }
+
+  wake(): void {
+    if (this.#size > 0) this.#schedule();
+  }
+
+  /** How long the oldest job of a class has waited; 0 if none waits. */
+  delayMs(workClass: WorkClass): number {
+    const oldest = this.#lanes[workClass].jobs.peekFront();
+    return oldest === undefined ? 0 : this.#clock.nowMs() - oldest.queuedAt;
+  }
+
+  /** The number of jobs that were rejected. */
+  shed(workClass: WorkClass): number {
+    return this.#lanes[workClass].shed;
+  }
+
+  #push(lane: Lane, job: Job): void {
+    if (lane.jobs.isEmpty()) lane.emptyAt = job.queuedAt;
+    lane.jobs.push(job);
+    this.#size += 1;
+    this.#schedule();
+  }
+
+  #hasTime(nowMs: MonotonicTime): boolean {
+    this.#sliceEndsAt ??= nowMs + SLICE_MS;
+    return nowMs < this.#sliceEndsAt;
+  }
+
+  #isOutranked(lane: Lane): boolean {
+    const { worker, request } = this.#lanes;
+    if (lane === worker) return false;
+    if (!worker.jobs.isEmpty()) return true;
+    return lane !== request && (!request.jobs.isEmpty() || this.#host.holdsSubmits());
+  }
+
+  /** Each job has its own callback, so that the promises it settles count towards the slice. */
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    const steps = Math.min(this.#size, MAX_JOBS_PER_SLICE);
+    if (steps > 0) this.#clock.soon(this.#beginSlice);
+    for (let step = 0; step < steps; step += 1) this.#clock.soon(this.#step);
+    this.#clock.soon(this.#endSlice);
+  }
+
+  readonly #beginSlice = (): void => {
+    const nowMs = this.#clock.nowMs();
+    const isAccepting = this.#hasAccepted && nowMs - this.#lastJobAt < SLICE_MS;
+    this.#sliceEndsAt = isAccepting ? nowMs : nowMs + SLICE_MS;
+  };
+
+  readonly #step = (): void => {
+    const nowMs = this.#clock.nowMs();
+    this.#charge(nowMs);
+    if (!this.#hasTime(nowMs)) return;
+    const lane = this.#nextLane(nowMs);
+    if (lane === null) return;
+    const isShed = this.#mustShed(lane, nowMs);
+    const { queuedAt, run, reject } = lane.jobs.shift() as Job;
+    this.#size -= 1;
+    this.#lastJobAt = nowMs;
+    this.serveConsensus();
+    if (isShed) {
+      lane.shed += 1;
+      reject?.(overloadedError(nowMs - queuedAt));
+      return;
+    }
+    if (this.#isOutranked(lane)) this.#charged = lane;
+    this.#chargedAt = nowMs;
+    run();
+  };
+
+  readonly #endSlice = (): void => {
+    const nowMs = this.#clock.nowMs();
+    this.#charge(nowMs);
+    this.#isScheduled = false;
+    this.#hasAccepted = false;
+    this.#sliceEndsAt = null;
+    if (this.#size === 0) return;
+    if (this.#nextLane(nowMs) !== null) this.#schedule();
+    else
+      this.#shareTimer ??= this.#clock.after(this.#lanes.submit.entitledAt - nowMs + 1, () => {
+        this.#shareTimer = null;
+        this.wake();
+      });
+  };
+
+  #nextLane(nowMs: MonotonicTime): Lane | null {
+    const { worker, request, submit } = this.#lanes;
+    if (this.#isDue(submit, nowMs)) return submit;
+    if (this.#isDue(request, nowMs)) return request;
+    return worker.jobs.isEmpty() ? null : worker;
+  }
+
+  #isDue(lane: Lane, nowMs: MonotonicTime): boolean {
+    if (lane.jobs.isEmpty()) return false;
+    return lane.entitledAt <= nowMs || !this.#isOutranked(lane) || this.#mustShed(lane, nowMs);
+  }
+
+  #mustShed({ jobs, emptyAt }: Lane, nowMs: MonotonicTime): boolean {
+    const { queuedAt, reject } = jobs.peekFront() as Job;
+    return reject !== null && nowMs - emptyAt > BURST_MS && nowMs - queuedAt > MAX_DELAY_MS;
+  }
+
+  #charge(nowMs: MonotonicTime): void {
+    const lane = this.#charged;
+    if (lane === null) return;
+    this.#charged = null;
+    const from = Math.max(lane.entitledAt, this.#chargedAt - SHARE_WINDOW_MS);
+    lane.entitledAt = Math.min(from + (nowMs - this.#chargedAt) / MIN_SHARE, nowMs + BURST_MS);
+  }
+}
+
+const overloadedError = (waitedMs: number): QuorateError =>
+  new QuorateError(
+    'overloaded',
+    `this manager gets more requests than it can handle, and this one waited for ${Math.round(waitedMs)} ms. It had no effect: send it again later`,
+    MAX_DELAY_MS,
+  );

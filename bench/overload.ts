@@ -91,9 +91,9 @@ async function startCluster(root: string) {
     const endsAt = performance.now() + ms;
     do {
       await sleep(POLL_MS);
-      const { tasks, leader } = await client.cluster();
+      const { tasks, leader, managers } = await client.cluster();
       completed = tasks.succeeded;
-      origin = leader?.address ?? origin;
+      origin = managers.find(({ serverId }) => serverId === leader)?.address ?? origin;
     } while (performance.now() < endsAt);
     return { at: performance.now(), accepted, completed };
   }

@@ -75,7 +75,9 @@ export class TaskStore {
   readonly #table = new TaskTable<TaskEntry | TaskPack>(hasId);
   /** By `first`, without the packs of large tasks. */
   readonly #packs = new Map<number, TaskPack>();
-  #dirty: TaskPack[] = [];
+  readonly #dirty: TaskPack[] = [];
+  /** The records for the next `takeDirty` by key; null deletes one. */
+  #encoded = new Map<string, Uint8Array | null>();
   /** Packs that became full since the last `compact`. */
   readonly #closed: TaskPack[] = [];
   readonly #lastSeq: () => number;
@@ -203,19 +205,27 @@ export class TaskStore {
     this.#closed.length = 0;
   }
 
-  /** The records that changed since the last call. Compacts their tasks too. */
-  takeDirty(): RecordChange[] {
-    const changes: RecordChange[] = [];
-    for (const pack of this.#dirty) {
+  get dirtyPacks(): number {
+    return this.#dirty.length;
+  }
+
+  /** Does a part of `takeDirty` in advance: encodes and compacts the packs that changed first. */
+  encodeDirty(maxPacks: number): void {
+    for (const pack of this.#dirty.splice(0, maxPacks)) {
       const value = pack.dehydrated === null && pack.tasks.length === 0 ? null : encode(pack);
-      if (value !== null || pack.stored)
-        changes.push({ key: packKey(pack.first, pack.large), value });
+      if (value !== null || pack.stored) this.#encoded.set(packKey(pack.first, pack.large), value);
       if (value === null && !pack.large) this.#packs.delete(pack.first);
       if (value !== null && this.#isCold(pack)) this.#dehydrate(pack, value);
       pack.stored = value !== null;
       pack.dirty = false;
     }
-    this.#dirty = [];
+  }
+
+  /** The records that changed since the last call. Compacts their tasks too. */
+  takeDirty(): RecordChange[] {
+    this.encodeDirty(this.#dirty.length);
+    const changes = Array.from(this.#encoded, ([key, value]) => ({ key, value }));
+    this.#encoded = new Map();
     this.dirtyCount = 0;
     return changes;
   }

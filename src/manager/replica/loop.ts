@@ -499,7 +499,8 @@ export class Loop {
     }
     const updatesLeft = role.leadership?.sendAssignments() ?? false;
     this.groupCommit.startWrite();
-    return more || updatesLeft;
+    const encoded = this.machine.writer.encodeSlice(this.machine.state);
+    return more || updatesLeft || encoded;
   }
 
   #proposeQueued(raft: Raft, leadership: Leadership): boolean {

@@ -5,6 +5,7 @@ import type { Clock } from '../../clock.js';
 import { markDurable, dirtyCount, takeChanges } from '../../cluster/state/dirty-set.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { fraction, type Random } from '../../random.js';
+import { SLICE_MS } from '../shared/work-queue.js';
 import type { StateWrite } from './group-commit.js';
 import { LogCompaction } from './log-compaction.js';
 
@@ -16,6 +17,7 @@ const MAX_DIRTY = 30_000;
  * ever written as pending.
  */
 const MAX_BACKLOG = 6000;
+const PACKS_PER_STEP = 4;
 
 /** From two thirds to one. */
 const randomShare = (random: Random): number => (2 + fraction(random)) / 3;
@@ -51,6 +53,8 @@ export class StateWriter {
   /** When the first unwritten change was applied; null if all are written. */
   #firstUnwrittenAt: number | null = null;
   #urgent = false;
+  /** How many of the packs that were dirty when the write became due are left. Null before. */
+  #packsToEncode: number | null = null;
   readonly #waiters: Waiter[] = [];
 
   constructor(
@@ -91,7 +95,13 @@ export class StateWriter {
       this.#urgent ||
       this.#clock.nowMs() - this.#firstUnwrittenAt >= this.#flushIntervalMs * this.#share ||
       this.#overBudget(state);
-    if (!due) return null;
+    if (this.#packsToEncode === null) {
+      if (!due) return null;
+      this.#packsToEncode = state.tasks.dirtyPacks;
+      this.encodeSlice(state);
+    }
+    if (this.#packsToEncode > 0) return null;
+    this.#packsToEncode = null;
     const { changes, writeSeq } = takeChanges(state);
     this.#firstUnwrittenAt = null;
     this.#urgent = false;
@@ -101,6 +111,17 @@ export class StateWriter {
       applied: { index, term, configuration: this.#configuration },
       durable: () => markDurable(state, writeSeq),
     };
+  }
+
+  /** Encodes more tasks for a write that is due. Returns whether there were any. */
+  encodeSlice({ tasks }: ClusterState): boolean {
+    if (this.#packsToEncode === null || this.#packsToEncode <= 0) return false;
+    const deadline = this.#clock.nowMs() + SLICE_MS;
+    do {
+      tasks.encodeDirty(PACKS_PER_STEP);
+      this.#packsToEncode -= PACKS_PER_STEP;
+    } while (this.#packsToEncode > 0 && this.#clock.nowMs() < deadline);
+    return true;
   }
 
   #overBudget(state: ClusterState): boolean {
@@ -126,6 +147,7 @@ export class StateWriter {
     this.durable = meta;
     this.#configuration = meta.configuration;
     this.#changedIndex = meta.index;
+    this.#packsToEncode = null;
     this.#firstUnwrittenAt = null;
     this.#logCompaction.begin(meta);
     this.#resolveWaiters();

@@ -317,7 +317,7 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
   const again =
     task.retriedAt > 0 &&
     attempts.length <= MAX_RETAINED_ATTEMPTS &&
-    task.attempt <= task.spec.maxAttempts;
+    task.attempt - task.lostAttempts <= task.spec.maxAttempts;
   invariant(
     existing || again,
     'the last attempts are kept, and each counts unless it was returned',
@@ -327,7 +327,8 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
     task.attempt,
   );
   invariant(
-    task.attempt <= Math.max(1, task.spec.maxAttempts),
+    task.attempt - task.lostAttempts <= Math.max(1, task.spec.maxAttempts) &&
+      task.lostAttempts <= (task.spec.maxAttempts > 1 ? task.spec.maxLostAttempts : 0),
     'no more attempts than allowed',
     id,
     task.attempt,

@@ -265,8 +265,16 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     } while (cursor !== null);
   }
 
-  async cancel(id: string, reason?: string): Promise<TaskView> {
-    const input = { params: { id }, query: {}, body: reason === undefined ? {} : { reason } };
+  /**
+   * Cancels a task; a string is the reason. A running task ends when its code has stopped. With
+   * `force` it ends at once, and releases its slots, key and limits even if the code still runs.
+   */
+  async cancel(
+    id: string,
+    options: string | { readonly reason?: string; readonly force?: boolean } = {},
+  ): Promise<TaskView> {
+    const body = typeof options === 'string' ? { reason: options } : options;
+    const input = { params: { id }, query: {}, body };
     const result = await this.#execute('cancelTask', input);
     if (result.kind === 'ok') return result.response;
     if (result.ambiguous && result.problem.code === 'taskFinished') {

@@ -1,4 +1,5 @@
 import { X509Certificate } from 'node:crypto';
+import { findStuckTasks } from '../cluster/queries/trouble.js';
 import { statfs } from 'node:fs/promises';
 import type { Histogram } from 'prom-client';
 import type { Storage } from '../../storage/storage.js';
@@ -85,6 +86,9 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     for (const node of replica.state.nodes.values()) counts[node.state] += 1;
     return toSamples('state', counts);
   });
+  gauge('tasks_stuck', 'Tasks whose code runs beyond its stop timeout; none on a witness', () =>
+    replica.isWitness ? [] : findStuckTasks(replica.state).length,
+  );
   gauge(
     'nodes_connected',
     'Nodes whose workers get their assignments from this manager; 0 unless it leads',

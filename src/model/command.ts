@@ -21,7 +21,13 @@ export type Command = CommandBody & { readonly actor?: string; readonly handlers
 
 type CommandBody =
   | { readonly type: 'submit'; readonly task: TaskSpec }
-  | { readonly type: 'cancel'; readonly taskId: TaskId; readonly reason: string }
+  /** With `force`, the task ends at once, even if its code still runs. */
+  | {
+      readonly type: 'cancel';
+      readonly taskId: TaskId;
+      readonly reason: string;
+      readonly force?: true;
+    }
   /** Retries a task that failed or was cancelled, or ends the backoff of a pending one. */
   | { readonly type: 'retry'; readonly taskId: TaskId }
   /** Stops or allows new starts of this queue; null means all tasks. Running tasks continue. */
@@ -64,6 +70,7 @@ type CommandBody =
     }
   /** With a session: only if still lost under it. Without: also revokes name and certificates. */
   | { readonly type: 'removeNode'; readonly nodeId: NodeId; readonly session?: Session }
+  /** Marks an attempt as stuck: it should have stopped, and its worker has not reported that. */
   | { readonly type: 'timeoutAttempt'; readonly taskId: TaskId; readonly epoch: Epoch }
   /** Purges tasks that finished up to this finishedSeq. */
   | { readonly type: 'purge'; readonly upTo: number }
@@ -139,6 +146,8 @@ export type ReportItem =
       readonly epoch: Epoch;
       readonly state: 'running';
       readonly progress: Progress | null;
+      /** Set if the code runs beyond its stop timeout: the output so far. */
+      readonly stuck?: AttemptResult;
     }
   | {
       readonly taskId: TaskId;
@@ -149,6 +158,12 @@ export type ReportItem =
 
 /** superseded: the worker must stop the attempt. unknown: the node never had it. */
 export type ReportVerdict = 'accepted' | 'superseded' | 'unknown';
+
+/** The state in which an accepted outcome has left its task. pending: it runs again. */
+export interface ReportDecision {
+  readonly epoch: Epoch;
+  readonly state: 'pending' | 'failed' | 'cancelled';
+}
 
 /** The response to a command. Outcomes with a revision mean success. */
 export type Outcome =
@@ -184,6 +199,8 @@ export type Outcome =
   | {
       readonly code: 'reported';
       readonly verdicts: readonly ReportVerdict[];
+      /** Without the tasks that succeeded. Absent if there are no others. */
+      readonly decisions?: readonly ReportDecision[];
       readonly revision: Revision;
     }
   | { readonly code: 'sessionSuperseded'; readonly nodeId: NodeId }

@@ -122,7 +122,7 @@ export const RUN_OPTIONS = {
   timeout: 0,
   /** Milliseconds between SIGTERM (or abort) and SIGKILL. */
   stopTimeout: 5000,
-  /** 1 .. 1000 attempts in all. */
+  /** 1 .. 1000 attempts, without lost ones. */
   maxAttempts: 3,
   /** Milliseconds that the node keeps a finished attempt's log. 0: only the result's 64 KiB. */
   logRetention: 0,
@@ -173,6 +173,8 @@ export const TASK_OPTIONS = {
    * jitter (0 .. 1) is its random part: 0.5 gives between half of the wait and all of it.
    */
   backoff: { delay: 1000, maxDelay: 60_000, jitter: 0 },
+  /** How often the task runs again after its node was lost. Never if `maxAttempts` is 1. */
+  maxLostAttempts: 10,
   /** A program that ends with one of these codes is not retried. */
   nonRetryableExitCodes: [] as readonly number[],
   ...TIME_OPTIONS,
@@ -279,6 +281,8 @@ export const TASK_TIMES = {
   backoffUntil: 0 as ClusterTime,
   /** It may have killed its worker, and runs alone until then (commands/quarantine.ts); or 0. */
   quarantinedUntil: 0 as ClusterTime,
+  /** Since when its attempt has been running beyond its stop timeout, or 0. */
+  stuckAt: 0 as ClusterTime,
   /** When the finished task was last retried on request, or 0. Attempts count from then. */
   retriedAt: 0 as ClusterTime,
   finishedAt: null as ClusterTime | null,
@@ -289,17 +293,21 @@ export const NEW_TASK = {
   state: 'pending' as TaskState,
   /** The number of attempts so far, with the current one and without released ones. */
   attempt: 0,
+  /** How many of those were lost, and did not count towards `maxAttempts`. */
+  lostAttempts: 0,
   /** The epoch of the current or last attempt. */
   epoch: 0 as Epoch,
   nodeId: null as NodeId | null,
   cancelRequested: false,
+  /** Its deadline passed during an attempt. It fails when that attempt has stopped. */
+  deadlineMissed: false,
   ...TASK_TIMES,
   /** Its index among finished tasks; 0 while it is unfinished. */
   finishedSeq: 0,
   /** The last 10 attempts. */
   attempts: NO_ATTEMPTS,
   progress: null as Progress | null,
-  /** The result of the attempt that finished the task. */
+  /** The result of the attempt that finished the task, or the output of a stuck attempt. */
   result: null as AttemptResult | null,
 };
 export type TaskStatus = typeof NEW_TASK;
@@ -363,6 +371,8 @@ export const NODE_SPEC = {
   limits: false,
   /** HOST:PORT of its metrics, or null. */
   metrics: null as string | null,
+  /** The worker is shutting down, so its tasks are not to blame if it is killed. */
+  stopping: false,
 };
 export type NodeSpec = typeof NODE_SPEC;
 

@@ -16,8 +16,8 @@ export interface HandlerContext {
   readonly attempt: number;
   readonly maxAttempts: number;
   /**
-   * Aborted when the attempt must stop. The reason is a StoppedError. After `stopTimeout` the
-   * attempt counts as finished, even if the handler still runs.
+   * Aborted when the attempt must stop. The reason is a StoppedError. The task keeps its slots and
+   * its key until the handler returns, and is shown as stuck after `stopTimeout`.
    */
   readonly signal: AbortSignal;
   /** The ids of its devices, by kind. No other attempt uses them until this one ends. */

@@ -150,7 +150,13 @@ export const contracts = {
   cancelTask: {
     params: byId,
     query: none,
-    body: Type.Object({ reason: Type.Optional(Type.String({ maxLength: 1024 })) }, closed),
+    body: Type.Object(
+      {
+        force: Type.Optional(Type.Boolean()),
+        reason: Type.Optional(Type.String({ maxLength: 1024 })),
+      },
+      closed,
+    ),
     response: TaskViewSchema,
   },
   retryTask: { params: byId, query: none, body: null, response: TaskViewSchema },

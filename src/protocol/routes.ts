@@ -62,7 +62,8 @@ export const routes = {
     path: '/v1/tasks/:id/cancel',
     where: 'leader',
     role: 'submit',
-    summary: 'Cancel a task; a running attempt is stopped by its worker',
+    summary:
+      'Cancel a task; a running attempt is stopped by its worker. With `force` the task ends at once, even if its code still runs',
   },
   retryTask: {
     method: 'POST',

@@ -195,7 +195,12 @@ const OptionSchemas = {
   maxAttempts: Type.Integer({
     minimum: 1,
     maximum: 1000,
-    description: 'How many attempts there are in all',
+    description: 'How many attempts may fail or time out. With 1, a lost attempt is final too',
+  }),
+  maxLostAttempts: Type.Integer({
+    minimum: 0,
+    maximum: 1000,
+    description: 'How often the task runs again after its worker died or was unreachable',
   }),
   backoff: Type.Partial(
     Type.Object({
@@ -370,7 +375,10 @@ export const TaskViewSchema = Type.Object({
   attempt: Type.Integer(),
   epoch: Type.Integer(),
   nodeId: Nullable(Type.String()),
+  lostAttempts: Type.Integer({ description: 'Lost attempts that do not count for maxAttempts' }),
   cancelRequested: Type.Boolean(),
+  deadlineMissed: Type.Boolean({ description: 'It is being stopped because of its deadline' }),
+  stuckAt: Type.Number({ description: 'Since when its code runs beyond its stop timeout, or 0' }),
   backoffUntil: Type.Number(),
   quarantinedUntil: Type.Number(),
   submittedAt: Type.Number(),
@@ -412,6 +420,7 @@ export const NodeViewSchema = Type.Object({
   }),
   /** HOST:PORT of the metrics of its worker, or null. */
   metrics: Nullable(Type.String()),
+  stopping: Type.Boolean({ description: 'Whether its worker is shutting down' }),
   tasks: Type.Integer(),
   /** How long a handler has blocked the worker's main loop, or 0. Null in a follower's view. */
   busyMs: Nullable(Type.Integer()),

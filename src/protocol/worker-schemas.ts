@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import type { StopCause } from '../model/attempts.js';
 import type { ContainerRun, DeviceCounts, ExecRun, Resources, RunOptions } from '../model/model.js';
 import {
   CapabilitiesSchema,
@@ -39,6 +40,8 @@ export const RegisterBodySchema = Type.Object({
   ),
   /** Whether programs are limited to the memory and CPU that they asked for. Default: false. */
   limits: Type.Optional(Type.Boolean()),
+  /** The worker is shutting down. If it is killed now, that costs its tasks nothing. */
+  stopping: Type.Optional(Type.Boolean()),
   /** HOST:PORT of its metrics. */
   metrics: Type.Optional(Type.String({ pattern: '^[^\\s/@]+:\\d{1,5}$', maxLength: 300 })),
   /**
@@ -78,6 +81,8 @@ export const ReportItemSchema = Type.Union([
     epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
     state: Type.Literal('running'),
     progress: Nullable(ProgressSchema),
+    /** Set if the code runs beyond its stop timeout: the output so far. */
+    stuck: Type.Optional(ReportedResultSchema),
   }),
   Type.Object({
     taskId: Id,
@@ -95,6 +100,12 @@ export type ReportsBody = Static<typeof ReportsBodySchema>;
 /** `verdicts[i]` belongs to `items[i]`. A report without items is a heartbeat. */
 export const ReportsResponseSchema = Type.Object({
   verdicts: Type.Array(Type.Enum(['accepted', 'superseded', 'unknown'])),
+  /** The task's state after each accepted outcome, unless it succeeded. pending: it runs again. */
+  decisions: Type.Optional(
+    Type.Array(
+      Type.Object({ epoch: Type.Integer(), state: Type.Enum(['pending', 'failed', 'cancelled']) }),
+    ),
+  ),
   revision: Type.Integer(),
 });
 export type ReportsResponse = Static<typeof ReportsResponseSchema>;
@@ -162,9 +173,9 @@ export type AssignmentUpdate =
       readonly reason: 'leadershipMoved' | 'sessionSuperseded' | 'nodeRemoved' | 'shuttingDown';
       readonly leader: string | null;
     };
-/** The worker stops the attempt. It reports a cancelled one, but not a superseded one. */
+/** The worker stops the attempt. It reports the end, unless the attempt is superseded. */
 export interface StopRequest {
   readonly taskId: string;
   readonly epoch: number;
-  readonly reason: 'cancelled' | 'superseded';
+  readonly reason: StopCause | 'superseded';
 }

@@ -247,7 +247,7 @@ export class Worker {
       const undo = [
         closeOnSignals(this),
         installFaultHandlers({
-          onProcessExit: (owner, state, cause) => this.#onProcessExit(owner, state, cause),
+          onProcessExit: (...exit) => this.#onProcessExit(...exit),
         }),
       ];
       this.#unhook = () => {
@@ -437,7 +437,12 @@ export class Worker {
   }
 
   /** Must be synchronous: the process ends when it returns. */
-  #onProcessExit(owner: CodeOwner | null, state: 'failed' | 'timedOut', cause: Error): void {
+  #onProcessExit(
+    owner: CodeOwner | null,
+    state: 'failed' | 'timedOut',
+    cause: Error,
+    isShutdown: boolean,
+  ): void {
     if (owner !== null) {
       const { taskId, epoch } = owner;
       this.#logger.log(
@@ -447,7 +452,7 @@ export class Worker {
       );
       this.#attempts.onProcessExit(owner, state, formatErrorChain(cause));
     }
-    this.#session.reportSync(LAST_REPORT_MS);
+    this.#session.reportSync(LAST_REPORT_MS, isShutdown && owner === null);
   }
 
   #fatal(error: Error): void {

@@ -417,9 +417,9 @@ const manager: readonly Mutant[] = [
     'silence-is-guilt',
     'a task is stopped as poisonous after another worker took its node',
     'src/cluster/commands/quarantine.ts',
-    "(cause === 'restarted' || wasLostBefore(task, 2))",
+    "cause === 'restarted'",
     'true',
-    unit('takeovers of its node by another worker fail a task only the third time'),
+    unit('takeovers of its node by another worker never make a task poisonous'),
   ),
   mutant(
     'hole-hides-a-task',

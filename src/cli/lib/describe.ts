@@ -1,4 +1,5 @@
 import type { ClusterView, NodeView, TaskView } from '../../protocol/schemas.js';
+import { attemptLimit } from '../../model/attempts.js';
 import {
   formatCount,
   pluralize,
@@ -54,14 +55,20 @@ export function formatTaskTable(tasks: readonly TaskView[], wallMs: WallTime): s
     TASK_COLUMNS,
     tasks.map((task) => [
       task.id,
-      colorizeState(task.state),
+      colorizeState(task.state) + formatStopNote(task),
       task.nodeId ?? '-',
-      `${task.attempt}/${task.maxAttempts}`,
+      `${task.attempt}/${attemptLimit(task)}`,
       task.epoch === 0 ? '-' : String(task.epoch),
       formatDuration(wallMs - task.submittedAt),
       formatRun(task.run),
     ]),
   );
+}
+
+function formatStopNote(task: TaskView): string {
+  if (task.stuckAt > 0) return ' (stuck)';
+  if (task.cancelRequested && task.finishedAt === null) return ' (cancel requested)';
+  return task.deadlineMissed ? ' (deadline missed)' : '';
 }
 
 interface ConstraintView {
@@ -85,13 +92,10 @@ const limit = (ms: number): string => (ms === 0 ? 'none' : formatDuration(ms));
 export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
   const rows: [string, string][] = [
     ['id', task.id],
-    [
-      'state',
-      `${colorizeState(task.state)}${task.cancelRequested && task.finishedAt === null ? ' (cancel requested)' : ''}`,
-    ],
+    ['state', colorizeState(task.state) + formatStopNote(task)],
     ['run', formatRun(task.run)],
     ['node', task.nodeId ?? '-'],
-    ['attempt', `${task.attempt} of ${task.maxAttempts}`],
+    ['attempt', `${task.attempt} of ${attemptLimit(task)}`],
     ['epoch', task.epoch === 0 ? '-' : String(task.epoch)],
     ['priority', String(task.priority)],
     ['takes', formatResources(task.resources)],

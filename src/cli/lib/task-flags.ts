@@ -48,6 +48,12 @@ const OPTION_FLAGS = {
     description: 'the maximum number of attempts (default: 3, or 1 for run)',
     parse: (text, flag) => parseInteger(text, flag, 1, 1000),
   },
+  maxLostAttempts: {
+    flag: '--max-lost-attempts <n>',
+    description:
+      'how often it runs again after its node was lost (default: 10; never with --max-attempts 1)',
+    parse: (text, flag) => parseInteger(text, flag, 0, 1000),
+  },
   'backoff.delay': {
     flag: '--backoff <duration>',
     description: 'the pause before the second attempt; doubles with each (default: 1s)',

@@ -135,6 +135,7 @@ function packItem(item: ReportItem): unknown[] {
   const { taskId, epoch } = item;
   const state = stateLetter(item.state);
   if (item.state !== 'running') return [taskId, epoch, state, packResult(item.result)];
+  if (item.stuck !== undefined) return [taskId, epoch, state, packResult(item.stuck)];
   if (item.progress === null) return [taskId, epoch, state];
   assertJson(item.progress.fraction, 'fraction');
   return [taskId, epoch, state, item.progress.fraction, item.progress.message];
@@ -145,6 +146,8 @@ function unpackItem(packed: readonly unknown[]): ReportItem {
   const epoch = packed[1] as Epoch;
   const state = stateFromLetter(packed[2]) as ReportItem['state'];
   if (state !== 'running') return { taskId, epoch, state, result: unpackResult(packed[3]) };
+  if (packed.length === 4)
+    return { taskId, epoch, state, progress: null, stuck: unpackResult(packed[3]) };
   return {
     taskId,
     epoch,

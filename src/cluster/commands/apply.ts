@@ -80,7 +80,7 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
     case 'submit':
       return submit(context, command.task);
     case 'cancel':
-      return cancel(context, command.taskId, command.reason);
+      return cancel(context, command.taskId, command.reason, command.force);
     case 'retry':
       return retryTask(context, command.taskId);
     case 'pause':

@@ -1,9 +1,8 @@
 import { nextDeadline } from '../state/deadlines.js';
 import type { ApplyContext } from '../state/state.js';
 import type { Deadline } from '../../model/command.js';
-import type { NodeId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
-import { endAttempt, finishTask } from './tasks.js';
+import { finishTask, lastAttempt, requestStop } from './tasks.js';
 
 /** Limits the work of one batch. If more tasks are overdue, the leader proposes another `tick`. */
 const MAX_OVERDUE_PER_BATCH = 2000;
@@ -13,7 +12,7 @@ const MISSED: { readonly [Name in Deadline]: string } = {
   deadline: 'deadline: the task did not finish by its deadline',
 };
 
-/** Fails tasks whose deadline has passed. Those beyond the limit are not assigned meanwhile. */
+/** Fails or stops overdue tasks. Those beyond the limit are not assigned meanwhile. */
 export function failOverdueTasks(context: ApplyContext): void {
   const { state } = context;
   for (let remaining = MAX_OVERDUE_PER_BATCH; remaining > 0; remaining--) {
@@ -29,14 +28,10 @@ export function failOverdueTasks(context: ApplyContext): void {
     const reason = MISSED[missed.deadline];
     if (task.state === 'pending') finishTask(context, task, 'failed', null, reason);
     else {
-      context.events.push({
-        type: 'stop',
-        nodeId: task.nodeId as NodeId,
-        taskId: due.id,
-        epoch: task.epoch,
-        reason: 'superseded',
-      });
-      endAttempt(context, task, 'timedOut', reason, null, true);
+      task.deadlineMissed = true;
+      lastAttempt(task).reason ??= reason;
+      state.deadlines.update(task);
+      requestStop(context, task);
     }
   }
 }

@@ -146,7 +146,8 @@ function endMissingAttempts(
     parseWorkerId(incarnation) === parseWorkerId(node.incarnation)
       ? 'restarted'
       : 'replaced';
-  if (!same) loseTasks(context, lost, cause, 'the worker was restarted');
+  if (!same)
+    loseTasks(context, lost, node.stopping ? 'stopping' : cause, 'the worker was restarted');
   else
     for (const task of lost)
       endAttempt(context, task, 'lost', 'the worker does not have it any more', null);
@@ -181,7 +182,12 @@ export function loseNode(
     };
   if (node.state === 'lost') return { code: 'stale', reason: `node ${id} is lost already` };
   node.state = 'lost';
-  loseTasks(context, [...node.assigned.values()], 'silent', `node ${id} was lost: ${reason}`);
+  loseTasks(
+    context,
+    [...node.assigned.values()],
+    node.stopping ? 'stopping' : 'silent',
+    `node ${id} was lost: ${reason}`,
+  );
   markChanged(context, node);
   return { code: 'ok', revision: context.index };
 }

@@ -1,28 +1,27 @@
-import { NO_RESULT } from '../../model/model.js';
 import type { TaskEntry, ApplyContext } from '../state/state.js';
-import { endAttempt, lastAttempt } from './tasks.js';
+import { endAttempt, lastAttempt, wasLostBefore } from './tasks.js';
 
 /** A quarantine lasts this plus twice the tasks' run time, so that each can get as far again. */
 const MIN_QUARANTINE_MS = 60_000;
 const MAX_QUARANTINE_MS = 600_000;
 
 const POISON_TASK_ERROR =
-  'poisonous: the worker process ended while this task ran, and again when it ran there alone. It is not tried any more. If something else ended the worker, submit it again';
+  'poisonous: this task had lost a worker before, and now the worker process ended while it ran there alone. It is not tried any more. If something else ended the worker, submit it again';
 
 /**
  * Why a node lost its tasks without a report.
  * restarted: the same worker has started again, so its process had ended.
  * replaced: another worker serves the node. The first one may only have been disconnected.
  * silent: the network or the machine may have failed.
+ * stopping: the worker had announced its shutdown, and was killed before it could report.
  */
-export type LossCause = 'restarted' | 'replaced' | 'silent';
+export type LossCause = 'restarted' | 'replaced' | 'silent' | 'stopping';
 
 /**
  * Ends the attempts of `tasks`, which ran side by side. Any of them may have killed the worker
  * process, for example by using all memory. So each is quarantined, and for some minutes it runs
- * only on nodes without other tasks. A quarantined task that kills a worker while it runs alone
- * fails for good. If a node only fell silent, a task is quarantined when it is lost for the second
- * time in a row, and fails when it is lost for the third time, alone.
+ * only on nodes without other tasks. If a node only fell silent, that happens at the second loss in
+ * a row. A task is poisonous only if the process has certainly ended while the task ran alone.
  */
 export function loseTasks(
   context: ApplyContext,
@@ -30,36 +29,25 @@ export function loseTasks(
   cause: LossCause,
   reason: string,
 ): void {
-  const { nowMs } = context.state;
-  const toQuarantine = cause === 'silent' ? tasks.filter((task) => wasLostBefore(task, 1)) : tasks;
-  let ranMs = 0;
-  for (const task of toQuarantine) ranMs += nowMs - lastAttempt(task).assignedAt;
-  const poisonTasks = new Set(
-    toQuarantine.filter(
-      (task) => task.quarantinedUntil > nowMs && (cause === 'restarted' || wasLostBefore(task, 2)),
-    ),
-  );
-  for (const task of toQuarantine)
-    task.quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
-  for (const task of tasks) {
-    if (poisonTasks.has(task))
+  if (cause === 'stopping') {
+    for (const task of tasks)
       endAttempt(
         context,
         task,
-        'lost',
-        POISON_TASK_ERROR,
-        { ...NO_RESULT, error: POISON_TASK_ERROR },
-        true,
+        task.spec.maxAttempts > 1 ? 'released' : 'lost',
+        `${reason} (during its shutdown)`,
+        null,
       );
-    else endAttempt(context, task, 'lost', reason, null);
+    return;
   }
-}
-
-/** Whether the `count` previous attempts were lost too, all since the last manual retry. */
-function wasLostBefore({ attempts, retriedAt }: TaskEntry, count: number): boolean {
-  for (let back = 2; back < 2 + count; back++) {
-    const before = attempts.at(-back);
-    if (before?.outcome !== 'lost' || before.assignedAt < retriedAt) return false;
+  const { nowMs } = context.state;
+  const suspects = new Set(cause === 'silent' ? tasks.filter(wasLostBefore) : tasks);
+  let ranMs = 0;
+  for (const task of suspects) ranMs += nowMs - lastAttempt(task).assignedAt;
+  for (const task of tasks) {
+    const isPoison = cause === 'restarted' && task.quarantinedUntil > nowMs;
+    if (suspects.has(task))
+      task.quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
+    endAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, null, isPoison);
   }
-  return true;
 }

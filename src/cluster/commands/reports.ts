@@ -1,5 +1,5 @@
 import { markTask } from '../state/dirty-set.js';
-import type { Outcome, ReportItem, ReportVerdict } from '../../model/command.js';
+import type { Outcome, ReportDecision, ReportItem, ReportVerdict } from '../../model/command.js';
 import { findFinished } from '../state/finished.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import { unreachable } from '../../model/invariant.js';
@@ -11,7 +11,7 @@ import {
   type TaskEntry,
   type ApplyContext,
 } from '../state/state.js';
-import { endAttempt, lastAttempt } from './tasks.js';
+import { endAttempt, lastAttempt, markStuck } from './tasks.js';
 
 /** Rejects reports under an old session or from a lost node: the worker must register again. */
 export function report(
@@ -25,26 +25,45 @@ export function report(
   if (node.session !== session || node.state === 'lost')
     return { code: 'sessionSuperseded', nodeId };
   const verdicts: ReportVerdict[] = [];
-  for (const item of items) verdicts.push(reportItem(context, node, item));
-  return { code: 'reported', verdicts, revision: context.index };
+  const decisions: ReportDecision[] = [];
+  for (const item of items) verdicts.push(reportItem(context, node, item, decisions));
+  const outcome = { code: 'reported', verdicts, revision: context.index } as const;
+  return decisions.length === 0 ? outcome : { ...outcome, decisions };
 }
 
-function reportItem(context: ApplyContext, node: NodeEntry, item: ReportItem): ReportVerdict {
+function reportItem(
+  context: ApplyContext,
+  node: NodeEntry,
+  item: ReportItem,
+  decisions: ReportDecision[],
+): ReportVerdict {
   const task = node.assigned.get(item.taskId);
   if (task !== undefined && task.epoch === item.epoch) {
     applyToCurrent(context, task, item);
+    addDecision(decisions, task, item);
     return 'accepted';
   }
   const existing =
     context.state.tasks.get(item.taskId) ??
     findFinished(context.state.finished, item.taskId, context.lookup);
-  return existing === null ? 'unknown' : checkLateReport(existing, node.id, item);
+  if (existing === null) return 'unknown';
+  const verdict = checkLateReport(existing, node.id, item);
+  if (verdict === 'accepted') addDecision(decisions, existing, item);
+  return verdict;
+}
+
+function addDecision(decisions: ReportDecision[], task: Task, item: ReportItem): void {
+  // The report may be a repeat: then a later attempt or a cancel may have finished the task.
+  const state = task.epoch === item.epoch && task.nodeId !== null ? task.state : 'pending';
+  if (state === 'pending' || state === 'failed' || state === 'cancelled')
+    decisions.push({ epoch: item.epoch, state });
 }
 
 function applyToCurrent(context: ApplyContext, task: TaskEntry, item: ReportItem): void {
   switch (item.state) {
     case 'running':
       markRunning(context, task, item.progress);
+      if (item.stuck !== undefined) markStuck(context, task, { ...item.stuck, error: null });
       break;
     case 'succeeded':
       endAttempt(context, task, 'succeeded', null, item.result);

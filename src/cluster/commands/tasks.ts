@@ -1,4 +1,5 @@
 import { markTask } from '../state/dirty-set.js';
+import { attemptLimit, getStopCause, type StopCause } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import { isOverdue } from '../state/deadlines.js';
 import { createTaskEntry, shareOptions } from '../state/entries.js';
@@ -57,7 +58,7 @@ export function addTask(
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }
 
-export function cancel(context: ApplyContext, id: TaskId, reason: string): Outcome {
+export function cancel(context: ApplyContext, id: TaskId, reason: string, force = false): Outcome {
   const { state, index } = context;
   const task = state.tasks.getForUpdate(id);
   if (task === undefined) {
@@ -74,20 +75,32 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string): Outco
       null,
       reason === '' ? 'cancelled before it was started' : reason,
     );
+  } else if (force) {
+    task.cancelRequested = true;
+    lastAttempt(task).reason = reason === '' ? 'cancelled by force' : reason;
+    sendStop(context, task, 'superseded');
+    endAttempt(context, task, 'cancelled', null, null);
   } else if (!task.cancelRequested) {
     task.cancelRequested = true;
     lastAttempt(task).reason = reason === '' ? 'cancellation was requested' : reason;
-    task.revision = index;
-    markTask(state, task);
-    context.events.push({
-      type: 'stop',
-      nodeId: task.nodeId as NodeId,
-      taskId: id,
-      epoch: task.epoch,
-      reason: 'cancelled',
-    });
+    requestStop(context, task);
   }
   return { code: 'ok', revision: index };
+}
+
+/** Asks the worker to stop. The task keeps its slots, key and limits until the attempt ends. */
+export function requestStop(context: ApplyContext, task: TaskEntry): void {
+  task.revision = context.index;
+  markTask(context.state, task);
+  sendStop(context, task, getStopCause(task) as StopCause);
+}
+
+function sendStop(
+  { events }: ApplyContext,
+  { nodeId, spec, epoch }: TaskEntry,
+  reason: StopCause | 'superseded',
+): void {
+  events.push({ type: 'stop', nodeId: nodeId as NodeId, taskId: spec.id, epoch, reason });
 }
 
 /** Assigns tasks to nodes. A pair that became impossible since the plan gets epoch 0. */
@@ -162,60 +175,86 @@ export function timeoutAttempt(context: ApplyContext, id: TaskId, expectedEpoch:
   const task = state.tasks.getForUpdate(id);
   if (task === undefined || task.epoch !== expectedEpoch || task.state === 'pending')
     return { code: 'stale', reason: `task ${id} is not under epoch ${expectedEpoch} any more` };
-  if (task.spec.timeout === 0) return { code: 'stale', reason: `task ${id} has no timeout` };
-  context.events.push({
-    type: 'stop',
-    nodeId: task.nodeId as NodeId,
-    taskId: id,
-    epoch: expectedEpoch,
-    reason: 'superseded',
-  });
-  endAttempt(context, task, 'timedOut', `ran longer than ${task.spec.timeout} ms`, null);
+  if (task.spec.timeout === 0 && getStopCause(task) === null)
+    return { code: 'stale', reason: `task ${id} has no timeout` };
+  markStuck(context, task, null);
   return { code: 'ok', revision: index };
 }
 
+/** `output` becomes the attempt's result if the attempt ends without a report. */
+export function markStuck(
+  context: ApplyContext,
+  task: TaskEntry,
+  output: AttemptResult | null,
+): void {
+  const { state } = context;
+  const kept = output !== null && checkSpace(state, 1) === null ? output : task.result;
+  setStuck(context, task, task.stuckAt || state.nowMs, kept);
+  requestStop(context, task);
+}
+
+function setStuck(
+  { state }: ApplyContext,
+  task: TaskEntry,
+  stuckAt: ClusterTime,
+  output: AttemptResult | null,
+): void {
+  state.usage.taskBytes -= taskBytes(task);
+  task.stuckAt = stuckAt;
+  task.result = output;
+  state.usage.taskBytes += taskBytes(task);
+}
+
 /**
- * Ends the current attempt and decides the next state of the task. `succeeded` finishes it, even if
- * a cancel was requested meanwhile. Otherwise it is cancelled if that was requested, pending again
- * while attempts are left, or failed. `last` forbids another attempt. After `lost` and `released`
- * there is no backoff, because the task did nothing wrong, and `released` does not count as an
- * attempt. But a task that is lost twice in a row does wait: two workers may be taking one node
- * from each other, or the task may kill its workers, and would use up its attempts at once.
+ * Ends the current attempt, and decides what that costs the task (docs/decisions/0041). A success
+ * counts even if a cancel was requested meanwhile, but not after the deadline. `last` forbids
+ * another attempt.
  */
 export function endAttempt(
   context: ApplyContext,
   task: TaskEntry,
   outcome: AttemptOutcome,
   reason: string | null,
-  result: AttemptResult | null,
+  reported: AttemptResult | null,
   last = false,
 ): void {
   const { state } = context;
+  const result = reported ?? task.result;
+  if (task.stuckAt > 0) setStuck(context, task, 0, null);
   const attempt = lastAttempt(task);
   attempt.finishedAt = state.nowMs;
-  attempt.outcome = outcome;
+  attempt.outcome = task.deadlineMissed && outcome === 'succeeded' ? 'timedOut' : outcome;
   attempt.reason ??= reason;
   state.usage.taskBytes += attemptBytes(attempt);
   // The worker has survived the attempt, so the task leaves quarantine.
   if (outcome !== 'lost' && outcome !== 'released') task.quarantinedUntil = 0;
   const why = attempt.reason ?? outcome;
-  if (outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
+  if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
   else if (task.cancelRequested) finishTask(context, task, 'cancelled', result, why);
+  else if (task.deadlineMissed)
+    finishTask(context, task, 'failed', result && { ...result, error: null, errors: [] }, why);
   else if (outcome === 'released') {
     task.attempt--;
     retry(context, task, 0);
-  } else if (
-    last ||
-    task.attempt >= task.spec.maxAttempts ||
-    hasNonRetryableExit(task.spec, outcome, result)
-  )
+  } else if (last || !hasBudget(task, outcome) || hasNonRetryableExit(task.spec, outcome, result))
     finishTask(context, task, 'failed', result, why);
-  else
-    retry(
-      context,
-      task,
-      outcome === 'lost' && task.attempts.at(-2)?.outcome !== 'lost' ? 0 : computeBackoff(task),
-    );
+  else if (outcome === 'lost') {
+    task.lostAttempts++;
+    // Without a wait, two workers that take one node from each other would use up the budget.
+    retry(context, task, wasLostBefore(task) ? computeBackoff(task, task.lostAttempts) : 0);
+  } else retry(context, task, computeBackoff(task, task.attempt - task.lostAttempts));
+}
+
+/** Whether another attempt may follow. Losses and failures have separate budgets. */
+const hasBudget = (task: TaskEntry, outcome: AttemptOutcome): boolean =>
+  outcome === 'lost'
+    ? task.spec.maxAttempts > 1 && task.lostAttempts < task.spec.maxLostAttempts
+    : task.attempt < attemptLimit(task);
+
+/** Whether the attempt before the latest one was lost, since the last manual retry. */
+export function wasLostBefore({ attempts, retriedAt }: TaskEntry): boolean {
+  const before = attempts.at(-2);
+  return before?.outcome === 'lost' && before.assignedAt >= retriedAt;
 }
 
 const hasNonRetryableExit = (
@@ -230,7 +269,7 @@ const hasNonRetryableExit = (
   nonRetryableExitCodes.includes(result.exitCode);
 
 /** The delay in milliseconds before the next attempt. */
-function computeBackoff({ spec, attempt, idHash: hash, epoch: seed }: TaskEntry): number {
+function computeBackoff({ spec, idHash: hash, epoch: seed }: TaskEntry, attempt: number): number {
   const { delay, maxDelay, jitter } = spec.backoff;
   const delayMs = Math.min(delay * 2 ** (attempt - 1), Math.max(delay, maxDelay));
   return jitter === 0 ? delayMs : Math.round(delayMs * (1 - jitter * seededRandom(hash, seed)));
@@ -252,10 +291,7 @@ function shortenAttempts({ state }: ApplyContext, task: TaskEntry): void {
   // Copied, because a slice would keep the whole text in memory.
   if (last.reason !== null)
     last.reason = Buffer.from(last.reason).toString('utf8', 0, SHORT_REASON_BYTES);
-  // quarantine.ts looks back at two losses.
-  task.attempts = task.attempts.slice(
-    last.outcome === 'lost' && task.attempts.at(-2)?.outcome === 'lost' ? -2 : -1,
-  );
+  task.attempts = [last];
   state.usage.taskBytes += taskBytes(task);
 }
 
@@ -294,6 +330,7 @@ export function finishTask(
   state.usage.taskBytes -= taskBytes(task);
   setTaskState(state, task, finalState);
   task.backoffUntil = 0;
+  task.deadlineMissed = false;
   task.quarantinedUntil = 0;
   task.finishedAt = state.nowMs;
   task.finishedSeq = ++state.finishedSeq;

@@ -1,4 +1,5 @@
 import { findFinished } from '../state/finished.js';
+import { attemptLimit } from '../../model/attempts.js';
 import { pickFields } from '../codec/fields.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
@@ -172,6 +173,7 @@ export function toAssignment(task: Task): AssignmentView {
     run,
     ...pickFields<RunOptions>(RUN_OPTIONS, spec),
   };
+  assignment.maxAttempts = attemptLimit(task);
   const { resources, devices, secrets, headers } = spec;
   // Handlers share one process, so they cannot be limited separately.
   const limited =

@@ -69,7 +69,7 @@ export function nextDeadline(
     startDeadline !== 0 && task.state === 'pending' && !task.attempts.some(hasBegun);
   if (mustBegin && (deadline === 0 || startDeadline <= deadline))
     return { at: startDeadline, deadline: 'startDeadline' };
-  return deadline === 0 ? null : { at: deadline, deadline: 'deadline' };
+  return deadline === 0 || task.deadlineMissed ? null : { at: deadline, deadline: 'deadline' };
 }
 
 /** An attempt without startedAt may have begun: for a short one only the outcome is reported. */

@@ -92,8 +92,9 @@ export const groupBytes = (name: string): number => GROUP_BYTES + textBytes(name
 export const attemptBytes = ({ outcome, nodeId, reason }: Attempt): number =>
   outcome === null ? 0 : ENTRY_BYTES + nodeId.length + valueBytes(reason);
 
-export function taskBytes({ spec, attempts }: Task): number {
+export function taskBytes({ spec, attempts, stuckAt, result }: Task): number {
   let bytes = specBytes(spec);
+  if (stuckAt > 0) bytes += valueBytes(result);
   for (const attempt of attempts) bytes += attemptBytes(attempt);
   return bytes;
 }

@@ -1,4 +1,5 @@
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
+import type { StopCause } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import type { Retention } from './event-log.js';
 import { Deadlines } from './deadlines.js';
@@ -108,7 +109,7 @@ export type ClusterEvent =
       readonly nodeId: NodeId;
       readonly taskId: TaskId;
       readonly epoch: Epoch;
-      readonly reason: 'cancelled' | 'superseded';
+      readonly reason: StopCause | 'superseded';
     }
   | {
       readonly type: 'started';

@@ -1,4 +1,5 @@
 import { useEffect } from 'preact/hooks';
+import { attemptLimit } from '../../model/attempts.js';
 import type { TaskView } from '../../protocol/schemas.js';
 import { linkTo } from '../router.js';
 import type { ViewProps } from '../view-props.js';
@@ -39,6 +40,7 @@ export function Task({ id, role }: ViewProps & { readonly id: string }) {
     return error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />;
   const canSubmit = hasRole(role, 'submit');
   const params = { id };
+  const force = task.stuckAt > 0;
   return (
     <>
       <div class="title">
@@ -46,11 +48,14 @@ export function Task({ id, role }: ViewProps & { readonly id: string }) {
         <State of={task.state} />
         {canSubmit && !FINISHED.has(task.state) && (
           <ConfirmButton
-            text="Cancel"
-            disabled={act.busy || task.cancelRequested}
+            text={force ? 'Cancel by force' : 'Cancel'}
+            disabled={act.busy || (task.cancelRequested && !force)}
             act={() =>
               act.run(() =>
-                callApi('cancelTask', { params, body: { reason: 'cancelled in the dashboard' } }),
+                callApi('cancelTask', {
+                  params,
+                  body: { reason: 'cancelled in the dashboard', force },
+                }),
               )
             }
           />
@@ -67,10 +72,13 @@ export function Task({ id, role }: ViewProps & { readonly id: string }) {
         )}
       </div>
       <ErrorMessage error={act.error} />
+      {force && (
+        <p role="status">Stuck: its code does not stop, and keeps its slots and its key.</p>
+      )}
       <pre class="command">{formatRun(task.run)}</pre>
       {task.state === 'pending' && <Scheduling id={id} />}
       {task.attempts.length > 0 && (
-        <Section title="Attempts" aside={`${task.attempt} of ${task.maxAttempts}`}>
+        <Section title="Attempts" aside={`${task.attempt} of ${attemptLimit(task)}`}>
           <Attempts task={task} />
         </Section>
       )}

@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks';
+import { attemptLimit } from '../../model/attempts.js';
 import type { TaskView } from '../../protocol/schemas.js';
 import type { QueryOf } from '../../protocol/http.js';
 import { linkTo } from '../router.js';
@@ -155,7 +156,7 @@ const TaskTable = ({ tasks }: { readonly tasks: readonly TaskView[] }) => (
       </tr>
     </thead>
     <tbody>
-      {tasks.map(({ id, state, run, nodeId, submittedAt, attempts, attempt, maxAttempts }) => {
+      {tasks.map(({ id, state, run, nodeId, submittedAt, attempts, attempt, ...budget }) => {
         const last = attempts.at(-1);
         return (
           <tr key={id}>
@@ -167,7 +168,7 @@ const TaskTable = ({ tasks }: { readonly tasks: readonly TaskView[] }) => (
               {attempt > 1 && (
                 <small>
                   {' '}
-                  {attempt}/{maxAttempts}
+                  {attempt}/{attemptLimit(budget)}
                 </small>
               )}
             </td>

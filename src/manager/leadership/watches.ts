@@ -1,4 +1,5 @@
 import { TransientMap } from '../../cluster/state/transient-map.js';
+import { getStopCause } from '../../model/attempts.js';
 import type { Epoch, NodeId, Session, TaskId } from '../../model/ids.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { MonotonicTime } from '../../model/time.js';
@@ -226,8 +227,8 @@ export class Watch
     const later: number[] = [];
     let bytes = 0;
     for (const task of node?.assigned.values() ?? []) {
-      if (task.cancelRequested)
-        stop.push({ taskId: task.spec.id, epoch: task.epoch, reason: 'cancelled' });
+      const reason = getStopCause(task);
+      if (reason !== null) stop.push({ taskId: task.spec.id, epoch: task.epoch, reason });
       if (bytes < MAX_UPDATE_BYTES) {
         const assignment = toAssignment(task);
         bytes += assignmentBytes(assignment);

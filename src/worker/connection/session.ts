@@ -160,7 +160,8 @@ export class WorkerSession {
   }
 
   /** Sends the reports that wait, for a process that ends now. Blocks: see task/last-report.ts. */
-  reportSync(timeoutMs: number): void {
+  reportSync(timeoutMs: number, isShutdown: boolean): void {
+    this.#leaving ||= isShutdown;
     if (this.#leaderAddress === null) return;
     this.#outbox.requeue();
     sendLastReport(
@@ -273,6 +274,7 @@ export class WorkerSession {
       limits,
       incarnation,
       ...(metrics === null ? {} : { metrics }),
+      ...(this.#leaving ? { stopping: true } : {}),
       held: [...held.values()],
       ...(this.#session === null ? {} : { session: this.#session }),
     };
@@ -479,7 +481,7 @@ export class WorkerSession {
         attempts.has(epoch) || outbox.hasOutcome(epoch) || finishedEpochs.has(epoch),
     });
     for (const { epoch, reason } of plan.stop) attempts.stop(epoch, reason);
-    for (const { taskId, epoch } of plan.neverStarted) attempts.neverStarted(taskId, epoch);
+    for (const request of plan.neverStarted) attempts.neverStarted(request);
     for (const assignment of plan.start) attempts.start(assignment);
     finishedEpochs.pruneThrough(update.revision);
     if (this.#withoutCapacity && update.type === 'set') this.#onLastAssignments?.();

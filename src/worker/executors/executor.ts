@@ -9,7 +9,7 @@ export type { AttemptResult };
 export type ReportedResult = Static<typeof ReportedResultSchema>;
 
 /** Why an attempt must end early. superseded: its result does not count any more. */
-export type StopReason = 'cancelled' | 'superseded' | 'timeout' | 'shutdown';
+export type StopReason = 'cancelled' | 'superseded' | 'timeout' | 'deadline' | 'shutdown';
 
 /** How an attempt finished. `bytes` is the approximate length of the result as JSON. */
 export interface ExecutionOutcome {
@@ -119,6 +119,7 @@ export function stoppedState(reason: StopReason): ExecutionOutcome['state'] {
     case 'superseded':
       return 'cancelled';
     case 'timeout':
+    case 'deadline':
       return 'timedOut';
     // The worker stops, and the task is not to blame: it runs elsewhere, without losing an attempt.
     case 'shutdown':
@@ -134,6 +135,8 @@ export function formatStopReason(reason: StopReason, timeoutMs: number): string 
       return 'superseded';
     case 'timeout':
       return `timed out after ${timeoutMs} ms`;
+    case 'deadline':
+      return 'the deadline has passed';
     case 'shutdown':
       return 'worker shutting down';
   }

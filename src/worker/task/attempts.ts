@@ -4,7 +4,7 @@ import type { Clock, Timer } from '../../clock.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { Logger } from '../../logger.js';
 import { OutcomeCounts } from '../../metrics/counts.js';
-import type { Assignment } from '../../protocol/worker-schemas.js';
+import type { Assignment, StopRequest } from '../../protocol/worker-schemas.js';
 import {
   type ExecutionOutcome,
   createOutcome,
@@ -49,6 +49,10 @@ interface Attempt {
   timeout: Timer | null;
   /** A newer attempt of the same task. It starts when this one has ended. */
   next: Attempt | null;
+  /** Nothing waits for its code after the stop timeout: it is superseded, or the worker closes. */
+  abandoned: boolean;
+  /** Set while its code runs beyond the stop timeout. Ends the wait for it. */
+  stopWaiting: (() => void) | null;
 }
 
 /** Counters since the worker's start. */
@@ -174,6 +178,8 @@ export class Attempts {
       startedAt: -ranMs,
       timeout: null,
       next: null,
+      abandoned: false,
+      stopWaiting: null,
     };
     this.#byEpoch.set(assignment.epoch, attempt);
     const earlier = this.#byTask.get(assignment.taskId);
@@ -194,6 +200,10 @@ export class Attempts {
       attempt.reason = reason;
       this.#outbox.drop(epoch);
     } else attempt.reason ??= reason;
+    if (reason === 'superseded' || reason === 'shutdown') {
+      attempt.abandoned = true;
+      attempt.stopWaiting?.();
+    }
     if (run !== null) {
       run.stop(reason, Math.min(assignment.stopTimeout, this.#maxGraceMs));
       return;
@@ -212,10 +222,10 @@ export class Attempts {
     this.#wakeIfIdle();
   }
 
-  /** Reports an attempt that was cancelled before it arrived, because the cluster waits for it. */
-  neverStarted(taskId: string, epoch: number): void {
-    const { state, result, bytes } = createOutcome('cancelled', {
-      error: 'cancelled before it was started',
+  /** Reports an attempt that was stopped before it arrived, because the cluster waits for it. */
+  neverStarted({ taskId, epoch, reason }: StopRequest): void {
+    const { state, result, bytes } = createOutcome(stoppedState(reason), {
+      error: `${reason === 'cancelled' ? reason : 'stopped'} before it was started`,
     });
     this.#outbox.end({ taskId, epoch, state, result: toReportedResult(result) }, bytes);
   }
@@ -308,8 +318,10 @@ export class Attempts {
   }
 
   /** Devices stay in use while a handler ignores its signal, or a process hangs in a driver. */
-  #releaseDevices({ assignment, run, resources: { devices } }: Attempt): void {
-    const leftover = run?.leftover?.() ?? null;
+  #releaseDevices(
+    { assignment, resources: { devices } }: Attempt,
+    leftover: Promise<void> | null,
+  ): void {
     this.#devices.mark(devices, leftover === null ? 'free' : 'stuck');
     if (leftover === null) return;
     const names = { taskId: assignment.taskId, epoch: assignment.epoch, devices };
@@ -405,14 +417,36 @@ export class Attempts {
   }
 
   #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {
-    const { assignment, next } = attempt;
+    const { assignment } = attempt;
     const outcome =
       attempt.mask === null
         ? unmasked
         : { ...unmasked, result: attempt.mask.result(unmasked.result) };
     attempt.timeout?.cancel();
     this.#logs.end(assignment);
-    if (assignment.devices !== undefined) this.#releaseDevices(attempt);
+    const leftover = attempt.run?.leftover?.() ?? null;
+    if (leftover === null || attempt.abandoned) this.#end(attempt, outcome, leftover);
+    else void this.#endWhenStopped(attempt, outcome, leftover);
+  }
+
+  /** Holds the outcome back, so that the task keeps its slots, key and limits while code runs. */
+  async #endWhenStopped(
+    attempt: Attempt,
+    outcome: ExecutionOutcome,
+    leftover: Promise<void>,
+  ): Promise<void> {
+    const { taskId, epoch } = attempt.assignment;
+    this.#outbox.stuck(taskId, epoch, toReportedResult(outcome.result), outcome.bytes);
+    await new Promise<void>((resolve) => {
+      attempt.stopWaiting = resolve;
+      void leftover.then(resolve);
+    });
+    this.#end(attempt, outcome, attempt.abandoned ? leftover : null);
+  }
+
+  #end(attempt: Attempt, outcome: ExecutionOutcome, leftover: Promise<void> | null): void {
+    const { assignment, next } = attempt;
+    if (assignment.devices !== undefined) this.#releaseDevices(attempt, leftover);
     this.#byEpoch.delete(assignment.epoch);
     this.#byTask.delete(assignment.taskId);
     if (attempt.reason === 'superseded') {

@@ -18,7 +18,8 @@ export function sendLastReport(
   outbox: Outbox,
   timeoutMs: number,
 ): void {
-  if (connection.callSync === undefined || outbox.size === 0) return;
+  const announcesShutdown = registration.stopping === true && registration.held.length > 0;
+  if (connection.callSync === undefined || (outbox.size === 0 && !announcesShutdown)) return;
   const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   const [registered] = connection.callSync(
     leader,
@@ -35,5 +36,5 @@ export function sendLastReport(
       query: {},
       body: { session, items: outbox.take(MAX_REPORT_ITEMS, MAX_REPORT_BYTES) },
     });
-  connection.callSync(leader, 'reportNode', reports, timeoutMs);
+  if (reports.length > 0) connection.callSync(leader, 'reportNode', reports, timeoutMs);
 }

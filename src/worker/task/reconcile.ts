@@ -19,9 +19,9 @@ export interface LocalAttempts {
 }
 
 export interface ReconcilePlan {
-  readonly stop: { readonly epoch: number; readonly reason: 'cancelled' | 'superseded' }[];
+  readonly stop: { readonly epoch: number; readonly reason: StopRequest['reason'] }[];
   readonly start: Assignment[];
-  /** Cancelled before they reached this worker. It only has to report their end. */
+  /** Stopped before they reached this worker. It only has to report their end. */
   readonly neverStarted: StopRequest[];
 }
 
@@ -43,7 +43,7 @@ export function reconcile(update: StateUpdate, local: LocalAttempts): ReconcileP
   }
   for (const stop of update.stop) {
     if (local.isKnown(stop.epoch)) plan.stop.push({ epoch: stop.epoch, reason: stop.reason });
-    else if (stop.reason === 'cancelled') plan.neverStarted.push(stop);
+    else if (stop.reason !== 'superseded') plan.neverStarted.push(stop);
   }
   for (const assignment of assignments) {
     if (local.isKnown(assignment.epoch)) continue;

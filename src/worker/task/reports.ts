@@ -1,4 +1,5 @@
 import { TransientMap } from '../../cluster/state/transient-map.js';
+import type { ReportedResult } from '../executors/executor.js';
 import type { ReportsBody } from '../../protocol/worker-schemas.js';
 import type { Progress } from '../../model/model.js';
 
@@ -52,6 +53,15 @@ export class Outbox {
       bytes: RUNNING_BYTES + (progress?.message?.length ?? 0),
     });
     this.onItem(progress === null);
+  }
+
+  /** Reports that the code runs beyond its stop timeout. `bytes` is the size of `stuck`. */
+  stuck(taskId: string, epoch: number, stuck: ReportedResult, bytes: number): void {
+    this.#pending.set(epoch, {
+      item: { taskId, epoch, state: 'running', progress: null, stuck },
+      bytes,
+    });
+    this.onItem(true);
   }
 
   /** Replaces any earlier item of this attempt. `bytes` is its approximate size as JSON. */

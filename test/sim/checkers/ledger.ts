@@ -40,8 +40,7 @@ export interface Account {
   finishedSeq: number;
   /** The time of the latest retry in the task's record. */
   retriedAt: number;
-  /** The state machine ends any attempt still running at this time. 0 means no deadline. */
-  readonly deadline: number;
+  readonly atMostOnce: boolean;
   /** The index of the block that removed the task when its retention expired. */
   forgottenAt: number | null;
 }
@@ -100,6 +99,8 @@ export class Ledger {
   };
   readonly #open = new Set<Account>();
   readonly #incarnations = new Map<string, string>();
+  /** The nodes whose workers have announced their shutdown. */
+  readonly #stopping = new Set<string | null>();
   /** The retained finished tasks, by finishedSeq. Tasks up to `#forgotten` have been removed. */
   readonly #finished = new Map<number, Account>();
   #forgotten = 0;
@@ -128,11 +129,6 @@ export class Ledger {
     if (this.#atMs > 0 && block.at - this.#atMs > HOUR_MS)
       for (const account of this.accounts.values()) account.died = false;
     this.#atMs = Math.max(this.#atMs, block.at);
-    this.#close(
-      (account) => account.deadline !== 0 && account.deadline <= this.#atMs,
-      'timedOut',
-      NEVER,
-    );
     for (let at = 0; at < outcomes.length; at++)
       this.#command(block.commands[at] as Command, outcomes[at] as Outcome, index);
   }
@@ -236,6 +232,8 @@ export class Ledger {
           !keep.has(`${account.id} ${account.epoch}`) &&
           !(same && account.state === 'assigned');
         this.#close(gone, 'lost', same ? NEVER : 1);
+        if (command.stopping) this.#stopping.add(command.nodeId);
+        else this.#stopping.delete(command.nodeId);
         return;
       }
       case 'loseNode':
@@ -280,6 +278,8 @@ export class Ledger {
       }
       case 'cancel':
         if (outcome.code === 'ok') this.stats.cancels++;
+        if (outcome.code === 'ok' && command.force === true)
+          this.#close(({ id }) => id === command.taskId, 'cancelled', NEVER);
         return;
       case 'setClock':
         this.#corrected = true;
@@ -287,11 +287,6 @@ export class Ledger {
       case 'timeoutAttempt':
         if (outcome.code !== 'ok') return;
         this.stats.timeouts++;
-        this.#close(
-          (account) => account.id === command.taskId && account.epoch === command.epoch,
-          'timedOut',
-          NEVER,
-        );
         return;
       default:
     }
@@ -322,12 +317,18 @@ export class Ledger {
    */
   #close(
     which: (account: Account) => boolean,
-    state: 'lost' | 'timedOut',
+    state: 'lost' | 'cancelled',
     suspectAfter: number,
   ): void {
     for (const account of this.#open) {
       if (!which(account)) continue;
-      this.#end(account, { state, result: '', nodeId: account.nodeId });
+      const isFree =
+        suspectAfter !== NEVER && this.#stopping.has(account.nodeId) && !account.atMostOnce;
+      this.#end(account, {
+        state: isFree ? 'released' : state,
+        result: '',
+        nodeId: account.nodeId,
+      });
       if (state === 'lost') this.stats.losses++;
       if (account.lostInARow < suspectAfter) continue;
       account.died = true;
@@ -365,7 +366,7 @@ export class Ledger {
         final: null,
         finishedSeq: 0,
         retriedAt: 0,
-        deadline: command.task.deadline,
+        atMostOnce: command.task.maxAttempts === 1,
         forgottenAt: null,
       });
     } else if (outcome.code === 'existing') {
@@ -514,7 +515,7 @@ export class Ledger {
         'records',
         `block ${index} makes ${id} back off until ${task.backoffUntil}, although its worker returned the attempt`,
       );
-    if (task.attempt > task.spec.maxAttempts)
+    if (task.attempt - (account.atMostOnce ? 0 : task.lostAttempts) > task.spec.maxAttempts)
       fail(
         'records',
         `block ${index} gives ${id} attempt ${task.attempt} of ${task.spec.maxAttempts}`,

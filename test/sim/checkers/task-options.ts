@@ -235,7 +235,14 @@ export class TaskOptionsChecker {
           'deadlines',
           `block ${index} fails ${id} at ${atMs} for missing its deadline of ${deadline}, although it still has time`,
         );
-    } else if (!error.startsWith('poisonous: ') && now.attempt !== maxAttempts)
+    } else if (now.attempts.at(-1)?.outcome === 'lost') {
+      if (
+        !error.startsWith('poisonous: ') &&
+        maxAttempts > 1 &&
+        now.lostAttempts !== task.spec.maxLostAttempts
+      )
+        fail('retries', `block ${index} fails ${id} after only ${now.lostAttempts} lost attempts`);
+    } else if (now.attempt - now.lostAttempts !== maxAttempts)
       fail('retries', `block ${index} fails ${id} after ${now.attempt} of ${maxAttempts} attempts`);
   }
 

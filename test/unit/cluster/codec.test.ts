@@ -124,6 +124,7 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
       limits: true,
       incarnation: 'i',
       metrics: '10.0.0.1:9464',
+      stopping: true,
       held: [],
       session: session(7),
     },

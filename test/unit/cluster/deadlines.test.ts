@@ -99,9 +99,17 @@ t.test(
     for (const id of ['runs', 'unwanted', 'waits']) c.submit(id, { deadline });
     c.place();
     c.report('runs', 'running');
-    const { epoch } = c.task('runs');
     c.one({ type: 'cancel', taskId: taskId('unwanted'), reason: 'changed my mind' }, 'ok');
     c.wait(100).one(tick, 'ok');
+    t.match(
+      c.events.filter(({ type }) => type === 'stop'),
+      [{ taskId: 'runs', reason: 'deadline' }, { taskId: 'unwanted' }],
+    );
+    t.equal(c.node('n').used.slots, 2, 'until their code has stopped');
+    t.equal(nextDueMs(c.state), null);
+    c.report('runs', 'timedOut', { output: 'so far', error: 'stopped' });
+    c.report('unwanted', 'cancelled');
+    t.equal(c.task('runs').result?.output, 'so far');
     t.match(c.task('runs'), {
       state: 'failed',
       attempt: 1,
@@ -110,15 +118,6 @@ t.test(
     });
     t.equal(c.stateOf('unwanted'), 'cancelled', 'a requested cancellation takes precedence');
     t.match(c.task('waits'), { state: 'failed', result: { error: /^deadline/ } });
-    t.match(
-      c.events.filter(({ type }) => type === 'stop'),
-      [{ taskId: 'runs', reason: 'superseded' }, { taskId: 'unwanted' }],
-    );
-    t.equal(
-      c.reportAs('n', c.node('n').session, 'runs', epoch, 'succeeded'),
-      'superseded',
-      'the report came too late',
-    );
     t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
   },
 );
@@ -131,7 +130,7 @@ t.test('a success exactly at the deadline is too late, and an earlier one counts
   const { epoch } = c.task('late');
   c.wait(99).report('in-time', 'succeeded');
   c.wait(1);
-  t.equal(c.reportAs('n', c.node('n').session, 'late', epoch, 'succeeded'), 'superseded');
+  t.equal(c.reportAs('n', c.node('n').session, 'late', epoch, 'succeeded'), 'accepted');
   t.same([c.stateOf('in-time'), c.stateOf('late')], ['succeeded', 'failed']);
 });
 

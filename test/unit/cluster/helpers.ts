@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { NODE_SPEC } from '../../../src/model/model.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import { markDurable, liveRecords, takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
@@ -285,7 +286,8 @@ export function register(
     capacity = {},
     incarnation = 'first',
     held = [],
-  }: Partial<Pick<NodeSpec, 'devices' | 'secrets'>> & {
+    ...spec
+  }: Partial<Omit<NodeSpec, 'capacity'>> & {
     labels?: Record<string, string>;
     capabilities?: Capabilities | null;
     capacity?: Partial<Resources>;
@@ -294,6 +296,8 @@ export function register(
   },
 ): Command {
   return {
+    ...NODE_SPEC,
+    ...spec,
     type: 'registerNode',
     nodeId: nodeId(id),
     labels,

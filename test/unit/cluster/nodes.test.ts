@@ -44,6 +44,7 @@ t.test('every registration gets a new session, and sets labels and capacity', as
     tasks: 0,
     incarnation: 'first',
     metrics: null,
+    stopping: false,
     session: 3,
     registeredAt: 1_000_000,
     updatedAt: 1_000_007,
@@ -121,6 +122,7 @@ t.test(
       limits: false,
       incarnation,
       metrics: null,
+      stopping: false,
       held: [],
       session: session(of),
     });

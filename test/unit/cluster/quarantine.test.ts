@@ -90,8 +90,8 @@ t.test(
     goesSilent(c);
     t.match(
       c.task('poison'),
-      { state: 'failed', attempt: 3, result: { error: /^poisonous: / } },
-      'it lost three nodes in a row, the last while running alone',
+      { state: 'pending', attempt: 3 },
+      'silence is no evidence that a process ended',
     );
     t.match(c.task('new'), { state: 'pending', attempt: 1, quarantinedUntil: 0 });
 
@@ -108,14 +108,14 @@ t.test(
   },
 );
 
-t.test('takeovers of its node by another worker fail a task only the third time', async (t) => {
+t.test('takeovers of its node by another worker never make a task poisonous', async (t) => {
   const c = afterDeath(['a']);
   t.same(c.place(), { a: 'n' });
   c.register('n', { incarnation: 'other.1' });
   t.match(c.task('a'), { state: 'pending', result: null });
   t.same(c.place(), { a: 'n' });
   c.register('n', { incarnation: 'without' });
-  t.match(c.task('a'), { state: 'failed', attempt: 3, result: { error: /^poisonous: / } });
+  t.match(c.task('a'), { state: 'pending', attempt: 3 });
 });
 
 t.test('suspicion expires', async (t) => {

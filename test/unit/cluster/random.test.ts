@@ -300,9 +300,9 @@ class Promises {
           !task.attempts.some(({ startedAt }) => startedAt !== null),
           'a task that started in time continues',
         );
-    } else if (task.state === 'failed')
+    } else if (task.state === 'failed' && task.lostAttempts < task.spec.maxLostAttempts)
       assert.equal(
-        task.attempt,
+        task.attempt - task.lostAttempts,
         task.spec.maxAttempts,
         'a task fails when its attempts are used up',
       );
@@ -322,7 +322,7 @@ class Promises {
           ? 0
           : (last.finishedAt as number) +
               Math.min(
-                task.spec.backoff.delay * 2 ** (task.attempt - 1),
+                task.spec.backoff.delay * 2 ** (task.attempt - task.lostAttempts - 1),
                 task.spec.backoff.maxDelay,
               ),
       );

@@ -59,6 +59,9 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
     epoch: 1,
     nodeId: 'n',
     cancelRequested: false,
+    deadlineMissed: false,
+    lostAttempts: 0,
+    stuckAt: 0,
     backoffUntil: 0,
     quarantinedUntil: 0,
     retriedAt: 0,
@@ -468,7 +471,7 @@ t.test('every unsuccessful task has an error, even if no result was reported', a
   c.register('n', { capacity: { slots: 3 } });
   c.place();
   for (const id of ['timed', 'silent', 'stopped']) c.report(id, 'running');
-  c.one({ type: 'timeoutAttempt', taskId: taskId('timed'), epoch: c.task('timed').epoch }, 'ok');
+  c.report('timed', 'timedOut');
   c.report('silent', 'failed');
   c.one({ type: 'cancel', taskId: taskId('stopped'), reason: 'too dear' }, 'ok');
   c.report('stopped', 'cancelled');
@@ -480,7 +483,7 @@ t.test('every unsuccessful task has an error, even if no result was reported', a
       c.task(id).result?.error,
     ]),
     [
-      ['failed', 'ran longer than 10 ms'],
+      ['failed', 'timedOut'],
       ['failed', 'failed'],
       ['cancelled', 'too dear'],
       ['cancelled', 'cancelled before it was started'],
@@ -585,10 +588,10 @@ t.test(
 );
 
 t.test(
-  'a lost attempt counts and is retried at once, but a second loss in a row causes a backoff',
+  'a lost attempt is retried at once, but a second loss in a row causes a backoff',
   async (t) => {
     const c = new Cluster();
-    c.submit('a', { maxAttempts: 5, backoff: { delay: 100 } });
+    c.submit('a', { maxAttempts: 2, maxLostAttempts: 3, backoff: { delay: 100 } });
     const lose = (state: string, n: number, waitMs: number): void => {
       const { session: of } = c.register('n');
       t.same(c.place(), { a: 'n' });
@@ -642,7 +645,7 @@ t.test('a requeued task keeps its age, and is placed before tasks submitted late
   t.same(Object.keys(c.place()), ['urgent', 'a', 'b', 'c', 'd', 'e']);
 });
 
-t.test('a timeout ends the attempt it was meant for, and no other', async (t) => {
+t.test('a timeout stops the attempt it was meant for, and no other', async (t) => {
   const c = new Cluster();
   const over = (id: string, of: number): Command => ({
     type: 'timeoutAttempt',
@@ -659,17 +662,13 @@ t.test('a timeout ends the attempt it was meant for, and no other', async (t) =>
   c.one(over('endless', 2), 'stale');
   c.one(over('a', 2), 'stale');
   c.one(over('a', 1), 'ok');
-  t.same(c.events, [
-    { type: 'stop', nodeId: 'n', taskId: 'a', epoch: 1, reason: 'superseded' },
-    { type: 'placeable' },
-  ]);
-  t.equal(c.reportAs('n', 1, 'a', 1, 'succeeded'), 'superseded', 'too late');
+  t.same(c.events, [{ type: 'stop', nodeId: 'n', taskId: 'a', epoch: 1, reason: 'timeout' }]);
+  c.report('a', 'timedOut');
   c.one(over('a', 1), 'stale');
   c.place();
   c.one(over('a', 1), 'stale');
   c.one(over('a', 3), 'ok');
-  t.equal(c.stateOf('a'), 'failed');
-  t.match(c.task('a').attempts.at(-1), { outcome: 'timedOut', reason: 'ran longer than 50 ms' });
+  t.equal(c.task('a').stuckAt, c.at);
 });
 
 t.test(

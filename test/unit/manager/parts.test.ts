@@ -204,6 +204,7 @@ t.test(
         spec: { ...BLANK_SPEC, id },
         idHash: idHash(id as never),
         epoch,
+        stuckAt: 0,
         state: 'running',
       } as never);
     };

@@ -634,7 +634,7 @@ t.test('retention: finished tasks are forgotten by count and by age, oldest firs
 });
 
 t.test(
-  'the leader times out an attempt that its worker does not end, and the retry waits for its backoff',
+  'the leader marks an attempt as stuck that its worker does not end, and the retry waits for its backoff',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
     const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
@@ -657,14 +657,19 @@ t.test(
       await sim.elapse(1000);
       await sim.wait(sim.report(sim.leader, 'n1', session));
     };
-    while (task()?.state === 'running') {
+    while (task()?.stuckAt === 0) {
       if (sim.scheduler.nowMs - startedAt > 12_000) break;
       await heartbeat();
     }
     const tookMs = sim.scheduler.nowMs - startedAt;
     t.ok(tookMs >= 8000 && tookMs < 9500, `timeout + grace + 5 s: ended after ${tookMs} ms`);
-    t.equal(task()?.state, 'pending');
-    t.match(reader.ofType('change').at(-1), { stop: [{ taskId: 'a', reason: 'superseded' }] });
+    t.equal(task()?.state, 'running');
+    t.match(reader.ofType('change').at(-1), { stop: [{ taskId: 'a', reason: 'timeout' }] });
+    const epoch = task()?.epoch as number;
+    const { decisions } = await sim.wait(
+      sim.report(sim.leader, 'n1', session, [{ taskId: 'a', epoch, state: 'timedOut' }]),
+    );
+    t.same(decisions, [{ epoch, state: 'pending' }]);
     await sim.until(() => task()?.state === 'assigned', 'tried again', 6000);
     t.ok(sim.scheduler.nowMs - startedAt - tookMs >= 1900, 'not before its backoff is over');
     t.ok(sim.leader.replica.stats.leadership?.ticks === 1);

@@ -139,8 +139,7 @@ t.test(
     gates.find(({ context }) => context.taskId === 'd')?.finish();
     await settle();
     t.same(has()['stubborn'], ['0']);
-    cluster.stop('n1', stubborn, 'cancelled');
-    await clock.until(() => cluster.ends('stubborn').length > 0, 'its grace is over');
+    cluster.stop('n1', stubborn, 'superseded');
     await clock.until(
       () => cluster.count('registerNode') > registrations,
       'the worker says what it offers now',

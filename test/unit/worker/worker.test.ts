@@ -192,7 +192,7 @@ t.test('a newer attempt of a task waits until the older one has ended', async (t
 });
 
 t.test("the worker enforces timeouts, with the task's grace period", async (t) => {
-  const { clock, cluster, worker, logged } = await started(t);
+  const { clock, cluster, gates, worker, logged } = await started(t);
   cluster.assign('n1', 'a', handler('hold'), { timeout: 2000, stopTimeout: 500 });
   cluster.assign('n1', 'b', handler('deaf'), { timeout: 2000, stopTimeout: 500 });
   await clock.advance(1990);
@@ -201,6 +201,10 @@ t.test("the worker enforces timeouts, with the task's grace period", async (t) =
   t.match(cluster.ends('a'), [{ state: 'timedOut', result: { error: 'timed out after 2000 ms' } }]);
   t.same(cluster.ends('b'), []);
   await clock.advance(500);
+  t.same(cluster.ends('b'), [], 'its code still runs');
+  t.match(cluster.accepted.at(-1), { taskId: 'b', state: 'running', stuck: Object });
+  gates[1]?.finish();
+  await settle();
   t.match(cluster.ends('b'), [{ state: 'timedOut' }]);
   t.equal(worker.stats.running, 0, 'the slot is free');
   t.ok(logged.some((line) => /ignores its signal/.test(line)));

@@ -3,14 +3,17 @@ import { colorizeState } from '../../lib/output.js';
 import { type SelectionFlags, createBulkCommand } from '../../lib/task-selection.js';
 
 export const command = (): Command =>
-  createBulkCommand<SelectionFlags & { reason?: string }>({
+  createBulkCommand<SelectionFlags & { reason?: string; force?: boolean }>({
     name: 'cancel',
     description:
       'Cancel the given tasks, or all that match the flags. A waiting task is cancelled at once. A running one is stopped by its worker (SIGTERM, then SIGKILL after its stop timeout).',
     states: ['pending', 'assigned', 'running'],
     done: 'cancelled',
     example: '--state pending --handler resize',
-    act: (client, taskId, { reason }) => client.cancel(taskId, reason),
+    act: (client, taskId, { reason = '', force = false }) =>
+      client.cancel(taskId, { reason, force }),
     line: (task) =>
       `${task.id}  ${colorizeState(task.state)}${task.finishedAt === null ? ' (its worker is stopping it)' : ''}`,
-  }).option('--reason <text>', 'the reason, which is stored with the task');
+  })
+    .option('--reason <text>', 'the reason, which is stored with the task')
+    .option('--force', 'release its slots, key and limits at once, even if its code still runs');

@@ -1,4 +1,5 @@
 import { constants } from 'node:os';
+import { attemptLimit } from '../../../model/attempts.js';
 import type { Command } from 'commander';
 import { uuidv7 } from '../../lib/ids.js';
 import type { Client } from '../../../client/client.js';
@@ -267,7 +268,7 @@ async function findUnmetRequirement(
 }
 
 export function formatTaskState(task: TaskView): string {
-  const where = `on ${task.nodeId ?? '?'} (attempt ${task.attempt} of ${task.maxAttempts}, epoch ${task.epoch})`;
+  const where = `on ${task.nodeId ?? '?'} (attempt ${task.attempt} of ${attemptLimit(task)}, epoch ${task.epoch})`;
   if (task.state === 'assigned') return `${task.id} assigned ${where}`;
   if (task.state === 'running')
     return `${task.id} running ${where}${task.progress === null ? '' : ` ${formatProgress(task.progress)}`}`;

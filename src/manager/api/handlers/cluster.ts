@@ -1,4 +1,5 @@
 import { isWitness } from '../../../../raft/membership.js';
+import { describeTrouble } from '../../../cluster/queries/trouble.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { raiseVersion } from '../../../cluster/commands/versions.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
@@ -165,6 +166,7 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
     warnings.push(
       'This manager knows no leader. An election takes about a second. If it takes longer, a majority of the managers cannot be reached.',
     );
+  warnings.push(...describeTrouble(state));
   const { minVoters } = replica.members.book;
   if (minVoters > 0)
     warnings.push(

@@ -26,7 +26,11 @@ export function splitReport(
     let stored: ReportItem;
     const id = toTaskId(item.taskId);
     const attemptEpoch = epoch(item.epoch);
-    if (item.state === 'running')
+    if (item.state === 'running' && item.stuck !== undefined) {
+      const stuck = allowed(normalizeResult({ ...item.stuck, value: null }, 0, maxValueBytes));
+      stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, stuck };
+      bytes += measureJson(stuck, MAX_JSON_DEPTH);
+    } else if (item.state === 'running')
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: item.progress };
     else {
       const valueBytes = measureJson(item.result?.value ?? null, MAX_JSON_DEPTH);

@@ -99,7 +99,12 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const task = replica.state.tasks.get(toTaskId(params.id));
       const outcome = await proposeOne(
         replica,
-        { type: 'cancel', taskId: toTaskId(params.id), reason: body.reason ?? '' },
+        {
+          type: 'cancel',
+          taskId: toTaskId(params.id),
+          reason: body.reason ?? '',
+          ...(body.force === true && { force: true }),
+        },
         caller,
         task && taskBytes(task),
       );

@@ -1,5 +1,5 @@
 import { formatWorkerActor } from '../../../model/event.js';
-import type { Command, HeldAttempt, Outcome } from '../../../model/command.js';
+import type { Command, HeldAttempt, Outcome, ReportDecision } from '../../../model/command.js';
 import {
   epoch,
   nodeId as toNodeId,
@@ -129,6 +129,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         ),
       );
       const verdicts: ResponseOf<'reportNode'>['verdicts'] = [];
+      const decisions: ReportDecision[] = [];
       let revision = 0;
       for (const [outcome] of outcomes) {
         if (outcome?.code === 'nodeNotFound') throw nodeNotFound(params.id);
@@ -136,9 +137,10 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
           throw superseded(params.id, body.session, replica.state.nodes.get(node.id));
         if (outcome?.code !== 'reported') throw unexpected(outcome);
         for (const verdict of outcome.verdicts) verdicts.push(verdict);
+        if (outcome.decisions !== undefined) decisions.push(...outcome.decisions);
         revision = outcome.revision;
       }
-      return { verdicts, revision };
+      return decisions.length === 0 ? { verdicts, revision } : { verdicts, decisions, revision };
     },
 
     leaveNode: async ({ params, body }, { caller }) => {

@@ -1,4 +1,6 @@
 import { Heap } from '../../../cluster/state/heap.js';
+import { getStopCause } from '../../../model/attempts.js';
+import type { Task } from '../../../model/model.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import type { Epoch, TaskId } from '../../../model/ids.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
@@ -10,23 +12,29 @@ interface TimeoutEntry {
   readonly epoch: Epoch;
 }
 
-/** The leader's extra wait before it enforces a timeout that the worker has failed to enforce. */
+/** The leader's extra wait for the report of an attempt that should have stopped. */
 const MARGIN_MS = 5000;
 const MIN_SWEEP_SIZE = 1024;
 const MAX_TIMEOUTS_PER_TICK = 1000;
 
-/** Ends attempts that run longer than their timeout. */
+/** Marks attempts as stuck that run on after their timeout, or after a request to stop. */
 export function timeoutController({ host }: ControllerContext): Controller {
   const timeouts = new AttemptTimeouts();
   const startedAt = host.clock.nowMs();
+  const track = (task: Task | undefined, nowMs: MonotonicTime): void => {
+    if (task === undefined) return;
+    const { id, timeout, stopTimeout } = task.spec;
+    const isStopping = getStopCause(task) !== null;
+    if (isStopping || task.state === 'running')
+      timeouts.add(id, task.epoch, isStopping ? 1 : timeout, stopTimeout, nowMs, host.state);
+  };
   for (const node of host.state.nodes.values())
-    for (const { state, spec, epoch } of node.assigned.values())
-      if (state === 'running')
-        timeouts.add(spec.id, epoch, spec.timeout, spec.stopTimeout, startedAt, host.state);
+    for (const task of node.assigned.values()) track(task, startedAt);
   return {
     maxInFlight: Number.POSITIVE_INFINITY,
     onEvent(event, nowMs) {
-      if (event.type === 'started')
+      if (event.type === 'stop') track(host.state.tasks.get(event.taskId), nowMs);
+      else if (event.type === 'started')
         timeouts.add(
           event.taskId,
           event.epoch,
@@ -109,5 +117,7 @@ export class AttemptTimeouts {
 
 function isRunning(due: TimeoutEntry, state: ClusterState): boolean {
   const task = state.tasks.get(due.taskId);
-  return task !== undefined && task.epoch === due.epoch && task.state === 'running';
+  return (
+    task !== undefined && task.epoch === due.epoch && task.state !== 'pending' && task.stuckAt === 0
+  );
 }

@@ -10,7 +10,12 @@ import { getTickCount } from '../../connection/thread.js';
  */
 interface ExitListener {
   /** Must be synchronous. `owner` is the attempt that caused the exit, `state` its outcome. */
-  onProcessExit(owner: CodeOwner | null, state: 'failed' | 'timedOut', cause: Error): void;
+  onProcessExit(
+    owner: CodeOwner | null,
+    state: 'failed' | 'timedOut',
+    cause: Error,
+    isShutdown: boolean,
+  ): void;
 }
 const workers = new Set<ExitListener>();
 
@@ -71,6 +76,9 @@ function onLoopBlocked(blockedMs: number, tick: number): number {
   process.exit(1);
 }
 
+/** Success, or the conventional code after SIGHUP, SIGINT or SIGTERM. */
+const SHUTDOWN_EXIT_CODES = new Set([0, 129, 130, 143]);
+
 function onExit(code: number): void {
   exiting = true;
   const cause =
@@ -83,7 +91,8 @@ function onExit(code: number): void {
   const owner = getCurrentOwner();
   const state =
     blockedError !== null && owner !== null && owner.timeoutMs > 0 ? 'timedOut' : 'failed';
-  for (const worker of workers) worker.onProcessExit(owner, state, cause);
+  for (const worker of workers)
+    worker.onProcessExit(owner, state, cause, SHUTDOWN_EXIT_CODES.has(code));
   // The service manager must not take this for a planned end.
   if (owner !== null && code === 0) process.exitCode = 1;
 }

@@ -266,7 +266,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     this.#timer = this.#clock.after(graceMs, () => {
       this.#logger.log(
         'warn',
-        'a handler ignores its signal: its attempt counts as ended, but its code may still run',
+        'a handler ignores its signal: it is still running after its stop timeout',
         {
           taskId: this.taskId,
           epoch: this.epoch,

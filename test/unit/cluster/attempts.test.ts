@@ -1,0 +1,96 @@
+/** What each end of an attempt costs its task. */
+import t from 'tap';
+import { describeTrouble } from '../../../src/cluster/queries/trouble.js';
+import { toAssignment } from '../../../src/cluster/queries/views.js';
+import type { ReportItem } from '../../../src/model/command.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import { Cluster, item, NOTHING, submit } from './helpers.js';
+
+const NO_BACKOFF = { backoff: { delay: 0 } };
+const lose = (c: Cluster) =>
+  c.one({ type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: '' }, 'ok');
+const send = (c: Cluster, ...items: ReportItem[]) =>
+  c.one({ type: 'report', nodeId: nodeId('n'), session: c.node('n').session, items }, 'reported');
+
+t.test('lost nodes leave a task all its attempts, unless it may start only once', async (t) => {
+  const c = new Cluster();
+  c.submit('a', NO_BACKOFF);
+  c.submit('once', { maxAttempts: 1 });
+  for (let losses = 0; losses < 10; losses++) {
+    c.register('n');
+    c.place();
+    lose(c);
+  }
+  t.match(c.task('once'), { state: 'failed', attempt: 1, lostAttempts: 0 });
+  c.register('n');
+  for (const state of ['pending', 'pending', 'failed']) {
+    c.place();
+    const { attempt, maxAttempts } = toAssignment(c.task('a'));
+    t.equal(attempt === maxAttempts, state === 'failed', 'the worker can tell the last attempt');
+    c.report('a', 'failed');
+    t.equal(c.stateOf('a'), state);
+  }
+  c.one({ type: 'retry', taskId: taskId('a') }, 'ok');
+  t.match(c.task('a'), { attempt: 0, lostAttempts: 0 });
+});
+
+t.test('a kill during a shutdown costs nothing, however often it happens', async (t) => {
+  const c = new Cluster();
+  c.submit('a');
+  c.submit('once', { maxAttempts: 1 });
+  for (let start = 1; start <= 12; start++) {
+    const incarnation = `worker.${start}`;
+    c.register('n', { incarnation });
+    t.match(c.task('a'), { state: 'pending', attempt: 0, lostAttempts: 0, quarantinedUntil: 0 });
+    c.place();
+    c.register('n', { incarnation, stopping: true });
+    if (start % 3 === 0) lose(c);
+  }
+  t.match(c.task('once'), { state: 'failed', attempt: 1 }, 'it may have finished its work');
+});
+
+t.test("the response to a report has the cluster's decision, also if it is repeated", async (t) => {
+  const c = new Cluster();
+  c.register('n');
+  for (const id of ['good', 'again', 'final', 'unwanted']) c.submit(id, NO_BACKOFF);
+  c.place();
+  c.one({ type: 'cancel', taskId: taskId('unwanted'), reason: '' }, 'ok');
+  const items = [
+    item('good', 1, 'succeeded'),
+    item('again', 2, 'failed'),
+    item('final', 3, 'failed', { nonRetryable: true }),
+    item('unwanted', 4, 'failed'),
+  ];
+  const decisions = ['pending', 'failed', 'cancelled'].map((state, i) => ({ epoch: i + 2, state }));
+  t.same(send(c, ...items).decisions, decisions);
+  c.one({ type: 'cancel', taskId: taskId('again'), reason: '' }, 'ok');
+  t.same(send(c, ...items).decisions, decisions);
+});
+
+t.test('a stuck task holds its key and slot, and keeps its output however it ends', async (t) => {
+  for (const end of ['force', 'restart', 'silence'] as const) {
+    const c = new Cluster();
+    const unique = { key: 'k', ttl: 0, onConflict: 'reject' } as const;
+    c.register('n', { capacity: { slots: 1 } });
+    c.submit('a', { unique, deadline: c.at + 10 });
+    c.submit('next');
+    c.place();
+    const { spec, epoch } = c.task('a');
+    const stuck = { ...NOTHING, output: 'so far' };
+    send(c.wait(10), { taskId: spec.id, epoch, state: 'running', progress: null, stuck });
+    c.one(submit('copy', { unique }), 'uniqueConflict');
+    t.same(c.place(), {});
+    t.match(describeTrouble(c.state), [/^Task a is stuck on node n/]);
+
+    if (end === 'force') c.one({ type: 'cancel', taskId: spec.id, reason: '', force: true }, 'ok');
+    else if (end === 'restart') c.register('n', { incarnation: 'second' });
+    else lose(c);
+    t.match(c.task('a'), {
+      state: end === 'force' ? 'cancelled' : 'failed',
+      result: { output: 'so far', error: end === 'force' ? /by force/ : /^deadline: / },
+    });
+    t.equal(c.node('n').used.slots, 0);
+    t.same(describeTrouble(c.state), []);
+    c.submit('copy', { unique });
+  }
+});

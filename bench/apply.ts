@@ -76,7 +76,8 @@ class Cluster {
       if (pack.tasks.length === 0) packs.delete(pack.first);
     }
     store.dirtyCount = 0;
-    finished.unwritten = [];
+    finished.dirty.clear();
+    finished.open = null;
     finished.unflushed.clear();
   }
 }

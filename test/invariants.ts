@@ -32,6 +32,7 @@ import {
   scheduleBytes,
   taskBytes,
 } from '../src/cluster/state/sizes.js';
+import { sumOutcomes } from '../src/cluster/state/finished.js';
 
 /** Checks what must hold after every batch. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {
@@ -62,12 +63,7 @@ function checkUsage(state: ClusterState): void {
   check('nodes', usage.nodeBytes, nodes.values(), nodeBytes);
   check('schedules', schedules.bytes, schedules.values(), scheduleBytes);
   check('unique keys', uniqueKeys.retainedBytes, uniqueKeys.retained, retainedKeyBytes);
-  check(
-    'finished packs',
-    finished.headBytes,
-    finished.heads.slice(finished.purgedHeads),
-    headBytes,
-  );
+  check('finished packs', finished.headBytes, finished.heads, headBytes);
 }
 
 function checkSchedules({ schedules, nowMs }: ClusterState): void {
@@ -117,7 +113,7 @@ function checkUniques(state: ClusterState): void {
   for (const task of state.tasks.values()) {
     const { id, unique } = task.spec;
     if (unique === null) continue;
-    const key = scopedKey(task.spec.run.type, unique.key);
+    const key = scopedKey(task.spec, unique.key);
     keys.set(key, (keys.get(key) ?? 0) + 1);
     const holder = uniqueKeys.getHolder(key, nowMs);
     const held = holder?.taskId !== id;
@@ -252,55 +248,23 @@ function isInItsQueue({ queues, nowMs }: ClusterState, task: TaskEntry): boolean
 }
 
 function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
-  const { unwritten, taken, unflushed: unread, index, heads, purgedHeads, purgedSeq } = finished;
-  const counted = counts.succeeded + counts.failed + counts.cancelled;
-  invariant(
-    counts.succeeded >= 0 &&
-      counts.failed >= 0 &&
-      counts.cancelled >= 0 &&
-      counted <= finishedSeq - purgedSeq,
-    'finished tasks are counted until they are purged or tried again',
-    counted,
-    finishedSeq,
-    purgedSeq,
-  );
-  invariant(
-    index.size === finishedSeq - purgedSeq,
-    'the index has every end of a task',
-    index.size,
-    finishedSeq,
-    purgedSeq,
-  );
-  const packs = [...taken.flatMap((take) => take.packs), ...unwritten];
-  invariant(
-    unread.size === packs.length,
-    'memory has exactly the packs that are not on disk yet',
-    unread.size,
-    packs.length,
-  );
-  // A pack that was purged before it was written leaves a gap.
-  const follows = (before: number, first: number): boolean =>
-    first === before || (first > before && first - 1 <= purgedSeq);
-  let next = packs[0]?.first ?? finishedSeq + 1;
-  for (const pack of packs) {
-    invariant(
-      follows(next, pack.first) && unread.get(pack.first) === pack,
-      'new packs follow each other',
-      pack.first,
-      next,
-    );
-    next = pack.first + pack.ids.length;
+  const { byQueue, dirty, unflushed, heads, emptyHeads } = finished;
+  for (const outcome of ['succeeded', 'failed', 'cancelled'] as const) {
+    const sum = [...byQueue.values()].reduce((total, queue) => total + queue[outcome], 0);
+    invariant(sum === counts[outcome], 'the queues have all finished tasks', outcome, sum);
   }
+  invariant(finished.index.size >= sumOutcomes(counts), 'the index has every finished task');
+  invariant((heads.at(-1)?.last ?? 0) <= finishedSeq, 'no pack is ahead of the counter');
   invariant(
-    follows(next, finishedSeq + 1),
-    'the newest pack ends with the newest finished task',
-    next,
-    finishedSeq,
+    heads.filter(({ groups }) => groups.length === 0).length === emptyHeads,
+    'deleted packs are counted',
   );
-  for (let index = purgedHeads + 1; index < heads.length; index++) {
+  for (const [first, pack] of dirty)
+    invariant(pack === (unflushed.get(first) ?? null), 'memory has the unwritten packs', first);
+  for (let index = 1; index < heads.length; index++) {
     const [before, head] = [heads[index - 1] as PackSummary, heads[index] as PackSummary];
     invariant(
-      head.first > before.first && head.fromMs >= before.untilMs && head.untilMs >= head.fromMs,
+      head.first > before.last && head.fromMs >= before.untilMs && head.untilMs >= head.fromMs,
       'packs lie in order',
       index,
     );

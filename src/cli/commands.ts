@@ -72,6 +72,16 @@ export const COMMANDS: readonly CommandEntry[] = [
     load: () => import('./commands/tasks/retry.js'),
   },
   {
+    name: 'update',
+    summary: 'change the priority or start time of pending tasks',
+    load: () => import('./commands/tasks/update.js'),
+  },
+  {
+    name: 'delete',
+    summary: 'delete single finished tasks',
+    load: () => import('./commands/tasks/delete.js'),
+  },
+  {
     name: 'schedules',
     summary: 'run tasks at certain times: list, add, remove, pause or resume',
     load: () => import('./commands/schedules.js'),

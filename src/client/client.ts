@@ -18,6 +18,8 @@ import type {
   SubmitResult,
   TaskRequest,
   TaskView,
+  PurgeFilter,
+  TaskUpdate,
 } from '../protocol/schemas.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
 import { RUN_ID_LENGTH } from '../model/schedule.js';
@@ -32,6 +34,7 @@ import { Managers } from './managers.js';
 import { toErrorCode, TasksRejectedError } from './errors.js';
 import { type RetryContext, type RetryLimits, execute } from './retry.js';
 import { TaskWaiter, type WaitOptions } from './wait.js';
+import { getSuccessor } from './join.js';
 
 export interface ClientOptions {
   /** Base URLs of some managers, such as http://127.0.0.1:7101. The client finds the others. */
@@ -170,6 +173,14 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#waiter.waitFor(id, options);
   }
 
+  /** Like waitFor, but follows a `coalesce` task to the tasks that replace it. */
+  async waitForLatest(id: string, options: Omit<WaitOptions, 'timeout'> = {}): Promise<TaskView> {
+    let task = await this.waitFor(id, options);
+    for (let next = getSuccessor(task); next !== null; next = getSuccessor(task))
+      task = await this.waitFor(next, options);
+    return task;
+  }
+
   /**
    * With `await`: one page of matching tasks, which has `limit` of them (default 100) unless it is
    * the last. With `for await`: all matching tasks, fetched page by page.
@@ -294,13 +305,47 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     throw toError(result.problem);
   }
 
+  /**
+   * Changes a pending task. `runAt` is `'now'`, milliseconds since 1970 or an ISO 8601 time, and
+   * also ends a delay or backoff. Pauses, limits and unique keys still apply.
+   *
+   * @throws QuorateError taskNotFound, taskNotPending, deadlineExceeded, stateFull.
+   */
+  async updateTask(id: string, update: TaskUpdate): Promise<TaskView> {
+    const result = await this.#execute('updateTask', { params: { id }, query: {}, body: update });
+    if (result.kind === 'ok') return result.response;
+    if (result.ambiguous && result.problem.code === 'taskNotPending') {
+      // The task may have started because of an earlier attempt of this call.
+      const task = await this.getTask(id);
+      const { priority = task.priority, runAt = 'now' } = update;
+      if (
+        priority === task.priority &&
+        (runAt === 'now' || new Date(runAt).getTime() <= task.runAt)
+      )
+        return task;
+    }
+    throw toError(result.problem);
+  }
+
+  /**
+   * Deletes a finished task, with its input and result.
+   *
+   * @throws QuorateError taskNotFound, taskNotFinished.
+   */
+  deleteTask(id: string): Promise<void> {
+    return this.#remove('deleteTask', id, 'taskNotFound');
+  }
+
   explain(id: string): Promise<Explanation> {
     return this.#request('explainTask', { params: { id }, query: {}, body: null });
   }
 
   /** Deletes tasks that finished more than `olderThan` ago, with results. Repeat while `more`. */
-  purgeTasks(olderThan: number | string): Promise<ResponseOf<'purgeTasks'>> {
-    return this.#request('purgeTasks', { params: {}, query: {}, body: { olderThan } });
+  purgeTasks(
+    olderThan: number | string,
+    filter: PurgeFilter = {},
+  ): Promise<ResponseOf<'purgeTasks'>> {
+    return this.#request('purgeTasks', { params: {}, query: {}, body: { ...filter, olderThan } });
   }
 
   /** Returns the configured and effective limits of the state, and its size, all in bytes. */
@@ -432,7 +477,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   /** If an earlier attempt had no response, "not found" means that it succeeded. */
   async #remove(
-    route: 'removeNode' | 'removeSchedule' | 'removeManager',
+    route: 'deleteTask' | 'removeNode' | 'removeSchedule' | 'removeManager',
     id: string,
     notFoundCode: ErrorCode,
   ): Promise<void> {

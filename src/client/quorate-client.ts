@@ -27,6 +27,7 @@ import { checkJsonInput } from './check-input.js';
 import { checkOptions, type OptionNames } from './check-options.js';
 import { TaskFailedError, TasksRejectedError } from './errors.js';
 import type { WaitOptions } from './wait.js';
+import { isSharedTask } from './join.js';
 
 /**
  * Wraps the submit of each task, which has its id by then. `next` submits the task or a changed
@@ -154,7 +155,8 @@ export class QuorateClient<
 
   /**
    * Runs a handler on a worker: submits a task, waits for its end, and resolves with the result of
-   * the handler. If `signal` aborts, the task is cancelled.
+   * the handler. If `signal` aborts, the task is cancelled, unless this call has joined it by its
+   * id or unique key, or it is a `coalesce` task.
    *
    * @throws TaskFailedError as the handler threw; the signal's reason; and what submit() and
    * waitFor() throw.
@@ -168,14 +170,16 @@ export class QuorateClient<
   ): Promise<ResultOf<HandlerMap, Name>> {
     const { signal, onProgress, ...rest } = options ?? {};
     signal?.throwIfAborted();
-    const { id } = await this.#submitHandler(name, input, rest);
+    const request = { ...rest, id: rest.id ?? this.#newId() };
+    const submitted = await this.#submitHandler(name, input, request);
+    const { id } = submitted;
     try {
-      const task = await this.waitFor(id, { signal, onProgress });
+      const task = await this.waitForLatest(id, { signal, onProgress });
       if (task.state !== 'succeeded') throw new TaskFailedError(task);
       return (task.result?.value ?? null) as ResultOf<HandlerMap, Name>;
     } catch (error) {
       // The caller gets the reason of its abort, even if the task cannot be cancelled.
-      if (signal?.aborted === true)
+      if (signal?.aborted === true && !isSharedTask(request, submitted, rest.id === undefined))
         await this.cancel(id, 'the caller does not wait for the result any more').catch(() => {});
       throw error;
     }

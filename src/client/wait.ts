@@ -34,6 +34,9 @@ const POLL_MS = 20_000;
 /** Polls are short while other waiters have none, so that every waiter gets its turn. */
 const SHORT_POLL_MS = 1000;
 const MAX_POLLS = 200;
+/** A round over all waiters takes about POLL_MS at most, so no result expires before its turn. */
+const getPollMs = (waiting: number): number =>
+  waiting === 0 ? POLL_MS : Math.min(SHORT_POLL_MS, Math.ceil((POLL_MS * MAX_POLLS) / waiting));
 /** How much later than its deadline a wait may end. */
 const LATE_MS = 500;
 const FINISHED: ReadonlySet<string> = new Set(['succeeded', 'failed', 'cancelled']);
@@ -78,10 +81,7 @@ export class TaskWaiter {
       try {
         const leftMs = deadlineAt - clock.nowMs();
         if (leftMs <= 0 && task !== null) throw new WaitTimeoutError(id, timeoutMs, task);
-        const waitMs = Math.max(
-          0,
-          Math.min(Math.floor(leftMs), polls.hasWaiters ? SHORT_POLL_MS : POLL_MS),
-        );
+        const waitMs = Math.max(0, Math.min(Math.floor(leftMs), getPollMs(polls.waiting)));
         const limits = {
           attemptMs: attemptMs + waitMs,
           timeoutMs: Math.min(this.#options.timeoutMs + waitMs, Math.max(leftMs, 1) + LATE_MS),
@@ -126,8 +126,8 @@ class Semaphore {
     this.#clock = clock;
   }
 
-  get hasWaiters(): boolean {
-    return this.#waiters.length > 0;
+  get waiting(): number {
+    return this.#waiters.length;
   }
 
   /** True when acquired: the caller must then release(). False after the deadline or an abort. */

@@ -100,6 +100,7 @@ const LIMIT_BOUNDS: Record<keyof Limits, Bounds> = {
   maxWorkers: [1, 1_000_000],
   maxFinishedTasks: [0, 100_000_000],
   taskRetentionMs: [0, 3650 * DAY_MS],
+  retryWindowMs: [0, DAY_MS],
   lostNodeRetentionMs: [0, 3650 * DAY_MS],
   logRetentionBytes: [0, 4 * 1024 * MIB],
   maxReserveBytes: [0, 1024 * 1024 * MIB],

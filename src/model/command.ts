@@ -72,8 +72,25 @@ type CommandBody =
   | { readonly type: 'removeNode'; readonly nodeId: NodeId; readonly session?: Session }
   /** Marks an attempt as stuck: it should have stopped, and its worker has not reported that. */
   | { readonly type: 'timeoutAttempt'; readonly taskId: TaskId; readonly epoch: Epoch }
-  /** Purges tasks that finished up to this finishedSeq. */
-  | { readonly type: 'purge'; readonly upTo: number }
+  /**
+   * Deletes the finished tasks up to finishedSeq `upTo`, and those in the ascending `seqs`. Their
+   * ids are remembered until `retryWindowMs` after their submit.
+   */
+  | {
+      readonly type: 'purge';
+      readonly upTo: number;
+      readonly seqs?: readonly number[];
+      readonly retryWindowMs?: number;
+    }
+  /** The same for one finished task. */
+  | { readonly type: 'deleteTask'; readonly taskId: TaskId; readonly retryWindowMs: number }
+  /** Changes a pending task. `runAt` also replaces its delay and backoff; 0 means now. */
+  | {
+      readonly type: 'updateTask';
+      readonly taskId: TaskId;
+      readonly priority?: number;
+      readonly runAt?: ClusterTime;
+    }
   /** `dueAt` is the first due time, or null if the schedule already has this trigger. */
   | {
       readonly type: 'upsertSchedule';
@@ -180,7 +197,7 @@ export type Outcome =
       readonly state: TaskState;
       readonly revision: Revision;
     }
-  | { readonly code: 'taskConflict'; readonly taskId: TaskId }
+  | { readonly code: 'taskConflict'; readonly taskId: TaskId; readonly isDeleted?: true }
   /** Task `holder` has the unique key. */
   | {
       readonly code: 'uniqueConflict';
@@ -208,6 +225,8 @@ export type Outcome =
   | { readonly code: 'assigned'; readonly epochs: readonly Epoch[] }
   | { readonly code: 'ok'; readonly revision: Revision }
   | { readonly code: 'taskNotFound'; readonly taskId: TaskId }
+  | { readonly code: 'taskNotFinished'; readonly taskId: TaskId; readonly state: TaskState }
+  | { readonly code: 'taskNotPending'; readonly taskId: TaskId; readonly state: TaskState }
   | { readonly code: 'taskFinished'; readonly taskId: TaskId; readonly state: TaskState }
   | { readonly code: 'tooManyPauses' }
   | { readonly code: 'tooManyQueues'; readonly queue: string }

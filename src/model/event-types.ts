@@ -5,7 +5,7 @@ import type { TaskState } from './model.js';
 
 /** The states that events can report, by kind of entity. `changed`: the state stayed the same. */
 const STATES = {
-  task: [...(Object.keys(TASK_STATE_CODES) as TaskState[]), 'changed'],
+  task: [...(Object.keys(TASK_STATE_CODES) as TaskState[]), 'changed', 'removed'],
   node: ['ready', 'draining', 'lost', 'changed', 'removed'],
   queue: ['active', 'paused', 'changed'],
   cluster: ['active', 'paused', 'changed'],
@@ -61,6 +61,8 @@ const ACTIONS: Readonly<Record<EventAction, true>> = {
   removeNode: true,
   timeoutAttempt: true,
   purge: true,
+  deleteTask: true,
+  updateTask: true,
   upsertSchedule: true,
   removeSchedule: true,
   pauseSchedule: true,

@@ -29,6 +29,10 @@ export type StoredRun =
   | ExecRun
   | ContainerRun
   | { readonly type: 'handler'; readonly name: string; readonly inputText: string };
+/** The name of the handler, or null for a program or container. */
+export const handlerOf = (run: { readonly type: string; readonly name?: string }): string | null =>
+  run.name ?? null;
+
 /** Defaults for programs. Stored runs omit them, so a released default must never change. */
 export const PROGRAM_OPTIONS = {
   /** The signal that asks its processes to end. */
@@ -96,13 +100,16 @@ export interface Constraint {
  * `{ ...NEW_TASK, spec }`, takes V8 three microseconds.
  */
 
-/** At most one unfinished task in the cluster may have this key, whatever it runs. */
+/** Of the tasks in a queue with this key, at most one runs and one waits for it. */
 export interface Unique {
   readonly key: string;
   /** The key is held until the task finishes, and at least this many ms after the submit. */
   readonly ttl: number;
-  /** For a submit while the key is held. ignore: returns the holder. replace: cancels it. */
-  readonly onConflict: 'reject' | 'ignore' | 'replace';
+  /**
+   * For a submit while the key is held. ignore: returns the holder. replace: cancels it. coalesce:
+   * cancels it only if it is pending, and else waits for it.
+   */
+  readonly onConflict: 'reject' | 'ignore' | 'replace' | 'coalesce';
 }
 
 /** How many devices of each kind: `{ gpu: 2 }`. */
@@ -159,7 +166,7 @@ export const omitTimeOptions = <Options extends object>(options: Options) =>
     TimeOption
   >;
 
-/** Options of a task. They never change after the submit. */
+/** Options of a task. After the submit, only commands/update-task.ts changes them. */
 export const TASK_OPTIONS = {
   /** Empty for the default queue. Read it with `queueOf` (queue.ts). */
   queue: '',
@@ -206,6 +213,7 @@ export const BLANK_SPEC: TaskSpec = {
 };
 
 export type TaskState = 'pending' | 'assigned' | 'running' | 'succeeded' | 'failed' | 'cancelled';
+export type FinishedState = 'succeeded' | 'failed' | 'cancelled';
 export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 'cancelled']);
 
 /** lost: its node was lost, removed or came back without it. released: its worker gave it up. */
@@ -301,6 +309,12 @@ export const NEW_TASK = {
   cancelRequested: false,
   /** Its deadline passed during an attempt. It fails when that attempt has stopped. */
   deadlineMissed: false,
+  /** The task with the same unique key that cancelled it. */
+  replacedBy: null as TaskId | null,
+  /** It has the queuedSeq of the task that it replaced. */
+  inheritsSeq: false,
+  /** The submitted values of the options that an update can change; null before any update. */
+  original: null as Pick<TaskSpecOptions, 'priority' | 'runAt' | 'delay'> | null,
   ...TASK_TIMES,
   /** Its index among finished tasks; 0 while it is unfinished. */
   finishedSeq: 0,
@@ -314,7 +328,7 @@ export type TaskStatus = typeof NEW_TASK;
 
 /** A task in the state. */
 export interface Task extends TaskStatus {
-  readonly spec: TaskSpec;
+  spec: TaskSpec;
   readonly submittedAt: ClusterTime;
   readonly submittedRevision: Revision;
   revision: Revision;
@@ -334,6 +348,7 @@ export const BLANK_TASK: Task = {
 export interface RetainedKey {
   /** With the prefix of its key space. */
   readonly key: string;
+  readonly handler: string | null;
   readonly expiresAt: ClusterTime;
   readonly taskId: TaskId;
   readonly queuedSeq: number;

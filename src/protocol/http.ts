@@ -18,6 +18,7 @@ import {
   TargetsResponseSchema,
   TaskStateSchema,
   TaskViewSchema,
+  TaskUpdateSchema,
 } from './schemas.js';
 import {
   HeartbeatsBodySchema,
@@ -160,6 +161,8 @@ export const contracts = {
     response: TaskViewSchema,
   },
   retryTask: { params: byId, query: none, body: null, response: TaskViewSchema },
+  updateTask: { params: byId, query: none, body: TaskUpdateSchema, response: TaskViewSchema },
+  deleteTask: { params: byId, query: none, body: null, response: RevisionSchema },
   getLog: { params: byId, query: LogQuerySchema, body: null, response: LogPageSchema },
   explainTask: { params: byId, query: none, body: null, response: ExplanationSchema },
   purgeTasks: { params: none, query: none, body: PurgeBodySchema, response: PurgeResponseSchema },

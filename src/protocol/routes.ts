@@ -73,6 +73,20 @@ export const routes = {
     summary:
       'Run a failed or cancelled task again, with all its attempts. If it waits between two attempts, the next one starts at once',
   },
+  updateTask: {
+    method: 'POST',
+    path: '/v1/tasks/:id/update',
+    where: 'leader',
+    role: 'submit',
+    summary: 'Change the priority or the start time of a pending task',
+  },
+  deleteTask: {
+    method: 'DELETE',
+    path: '/v1/tasks/:id',
+    where: 'leader',
+    role: 'submit',
+    summary: 'Delete a finished task, with its input and result',
+  },
   explainTask: {
     method: 'GET',
     path: '/v1/tasks/:id/explain',

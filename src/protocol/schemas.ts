@@ -166,9 +166,9 @@ export const Time = (description: string) =>
   });
 
 const UniqueKey = Type.String({ minLength: 1, maxLength: 256 });
-const OnConflict = Type.Enum(['reject', 'ignore', 'replace'], {
+const OnConflict = Type.Enum(['reject', 'ignore', 'replace', 'coalesce'], {
   description:
-    'reject: this one is rejected. ignore: the response names the one that has the key. replace: that one is cancelled, and this one runs when it has finished',
+    'reject: this one is rejected. ignore: the response names the one that has the key. replace: that one is cancelled, and this one runs when it has finished. coalesce: this one replaces a pending task, and waits for a running one',
 });
 
 /** The schemas of the options of a task (TASK_OPTIONS in model/model.ts). */
@@ -238,7 +238,7 @@ const OptionSchemas = {
       ),
       Type.Null(),
     ],
-    { description: 'At most one task with this key is unfinished at a time' },
+    { description: 'At most one task of the queue with this key runs at a time' },
   ),
   labels: Labels,
   headers: Type.Record(Label, Type.String({ maxLength: 8192, pattern: '^[^\\x00]*$' }), {
@@ -291,6 +291,15 @@ export const TaskRequestSchema = Type.Object(
   closed,
 );
 export type TaskRequest = Static<typeof TaskRequestSchema>;
+
+export const TaskUpdateSchema = Type.Object(
+  {
+    priority: Type.Optional(OptionSchemas.priority),
+    runAt: Type.Optional(Time('Replaces runAt, delay and the current backoff. `now`, or a time')),
+  },
+  closed,
+);
+export type TaskUpdate = Static<typeof TaskUpdateSchema>;
 
 export const SubmitBodySchema = Type.Union([
   TaskRequestSchema,
@@ -379,6 +388,9 @@ export const TaskViewSchema = Type.Object({
   cancelRequested: Type.Boolean(),
   deadlineMissed: Type.Boolean({ description: 'It is being stopped because of its deadline' }),
   stuckAt: Type.Number({ description: 'Since when its code runs beyond its stop timeout, or 0' }),
+  replacedBy: Nullable(
+    Type.String({ description: 'The task with the same unique key that cancelled it' }),
+  ),
   backoffUntil: Type.Number(),
   quarantinedUntil: Type.Number(),
   submittedAt: Type.Number(),
@@ -455,9 +467,14 @@ const PausesSchema = Type.Array(
   Type.Object({ queue: Nullable(Type.String()), pausedAt: Type.Number() }),
 );
 export const PurgeBodySchema = Type.Object(
-  { olderThan: Duration('olderThan', 'The minimum time since the tasks finished') },
+  {
+    olderThan: Duration('olderThan', 'The minimum time since the tasks finished'),
+    queue: Type.Optional(Id),
+    state: Type.Optional(Type.Enum(['succeeded', 'failed', 'cancelled'])),
+  },
   closed,
 );
+export type PurgeFilter = Omit<Static<typeof PurgeBodySchema>, 'olderThan'>;
 export const PurgeResponseSchema = Type.Object({ purged: Type.Integer(), more: Type.Boolean() });
 
 export const PausesResponseSchema = Type.Object({ paused: PausesSchema });

@@ -78,7 +78,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   taskNotFound: [
     'api',
-    'The task was never submitted, or finished so long ago that it was purged',
+    'The task was never submitted, was deleted or purged, or is outside the queues of the token',
     'Check the id. `--task-retention` keeps tasks for longer',
   ],
   scheduleNotFound: [
@@ -98,6 +98,16 @@ export const ERRORS: Record<CliCode, Entry> = {
     'api',
     'The task has finished',
     'There is nothing to cancel. To run it again, use `quorate retry ID`, or a new id if it succeeded',
+  ],
+  taskNotFinished: [
+    'api',
+    'Only a finished task can be deleted',
+    'Cancel it, and wait for its end',
+  ],
+  taskNotPending: [
+    'api',
+    'Only a pending task can be changed',
+    'It has started or finished. Cancel it and submit another, if needed',
   ],
   uniqueConflict: [
     'api',

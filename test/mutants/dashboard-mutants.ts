@@ -22,8 +22,8 @@ export const DASHBOARD: readonly Mutant[] = [
     'ended-twice',
     'finished tasks are counted again on every request',
     'src/manager/api/handlers/overview/finished-counts.ts',
-    '      this.#last = Math.max(to, this.#last + 1);',
-    '      this.#last = Math.max(to, this.#last + 1);\n      this.#first = this.#last + 1;',
+    '      this.#last = head?.last ?? finishedSeq;',
+    '      this.#last = head?.last ?? finishedSeq;\n      this.#first = this.#last + 1;',
     unit('finished tasks are counted per minute'),
   ),
   mutant(

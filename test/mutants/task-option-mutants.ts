@@ -3,6 +3,22 @@ import { type Mutant, mutant, sim, unit } from './mutant.js';
 /** Bugs in task options, one for each rule in test/sim/checkers/task-options.ts. */
 export const ASKED: readonly Mutant[] = [
   mutant(
+    'deleted-id-is-free',
+    'a repeated submit runs a deleted task again',
+    'src/cluster/commands/purge.ts',
+    'if (heldUntil <= nowMs) continue;',
+    'if (heldUntil >= 0) continue;',
+    unit('the original submit is recognized after updates'),
+  ),
+  mutant(
+    'new-input-ends-backoff',
+    'a task that replaces one in backoff starts at once',
+    'src/cluster/commands/submit.ts',
+    'backoffUntil = task.backoffUntil;',
+    'backoffUntil = 0;',
+    unit('U4: new input does not end a backoff'),
+  ),
+  mutant(
     'delay-forgotten',
     'a task that asks for a delay does not wait',
     'src/cluster/state/queue.ts',

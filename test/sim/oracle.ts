@@ -3,10 +3,8 @@ import { markDurable, liveRecords, takeChanges } from '../../src/cluster/state/d
 import { decodeBatch } from '../../src/cluster/codec/command-batch.js';
 import { EventReader } from '../../src/cluster/codec/event-reader.js';
 import {
-  decodeMeta,
   decodeFinishedHeader,
   EVENT_LOG_KEY,
-  META_KEY,
   USER_EVENTS_PREFIX,
   ALL_EVENTS_PREFIX,
 } from '../../src/cluster/codec/records.js';
@@ -27,6 +25,7 @@ import { ReadChecker } from './checkers/reads.js';
 import { ScheduleChecker } from './checkers/schedules.js';
 import { SimFailure } from './failure.js';
 import { RecordDigest, type Share, getShare } from './record-digest.js';
+import { getSlot } from '../../src/cluster/state/pack-header.js';
 
 const DIGESTS_KEPT = 4000;
 
@@ -58,12 +57,6 @@ export class Oracle {
   readonly empty: Digests = { all: this.#all.text, live: this.#live.text };
 
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
-  /**
-   * The lines of the retained finished tasks, by finishedSeq. Disks may group them into records
-   * differently.
-   */
-  readonly #lines = new Map<number, Uint8Array>();
-  #forgotten = 0;
   readonly #tail = new EventTail(
     this.state.recorder.all,
     { revision: 0, index: 0 },
@@ -111,8 +104,6 @@ export class Oracle {
       const { changes, writeSeq: mark } = takeChanges(this.state);
       for (const change of changes) this.#record(change.key, change.value, touched);
       markDurable(this.state, mark);
-      for (; this.#forgotten < this.state.finished.purgedSeq; this.#forgotten++)
-        this.#unsubscribers(this.#forgotten + 1, touched);
       for (const id of touched) this.#changed(id as TaskId, entry.index);
       this.asked.settled(entry.index);
     }
@@ -129,11 +120,15 @@ export class Oracle {
     if (isHistory(key)) {
       // Changes are counted one by one, because disks may split packs differently.
     } else if (key.startsWith('f/')) {
-      for (const { seq, id, line } of value === null ? [] : finishedLines(value)) {
-        touched.add(id);
-        this.#lines.set(seq, line);
-        this.#all.add(`f/${seq}`, line);
-      }
+      // Slots are counted one by one, for the same reason.
+      for (const [record, sign] of [
+        [this.records.get(key), -1],
+        [value, 1],
+      ] as const)
+        for (const { seq, id, line } of record == null ? [] : finishedLines(record)) {
+          touched.add(id);
+          this.#all.add(`f/${seq}`, line, sign);
+        }
     } else {
       const before = this.#known.get(key);
       if (before !== undefined) {
@@ -156,14 +151,6 @@ export class Oracle {
     }
     if (value === null) this.records.delete(key);
     else this.records.set(key, value);
-  }
-
-  #unsubscribers(seq: number, touched: Set<string>): void {
-    const line = this.#lines.get(seq);
-    if (line === undefined) return;
-    touched.add(idOfLine(getText(line)));
-    this.#all.add(`f/${seq}`, line, -1);
-    this.#lines.delete(seq);
   }
 
   #changed(id: TaskId, index: number): void {
@@ -205,29 +192,27 @@ const idOfLine = (line: string): string =>
 export function finishedLines(
   record: Uint8Array,
 ): { readonly seq: number; readonly id: string; readonly line: Uint8Array }[] {
-  const { first, ids } = decodeFinishedHeader(record);
-  return getLines(record).map((line, at) => ({
-    seq: first + at,
-    id: ids[at] as string,
-    line: Buffer.from(line),
-  }));
+  const header = decodeFinishedHeader(record);
+  return getLines(record)
+    .map((line, at) => ({
+      seq: header.first + at,
+      id: header.ids[at] as string,
+      line: Buffer.from(JSON.stringify(getSlot(header, at)) + line),
+    }))
+    .filter(({ id }) => id !== '');
 }
 
-/** The digest of a disk's records. The meta record must come first, the rest in any order. */
+/** The digest of a disk's records. */
 export class DiskDigest {
   readonly #digest = new RecordDigest();
-  #forgotten = 0;
 
   add(key: string, value: Uint8Array): void {
-    if (key === META_KEY) this.#forgotten = decodeMeta(value).purgedSeq;
     if (isHistory(key)) {
       if (key.startsWith(ALL_EVENTS_PREFIX))
         for (const change of new EventReader().read(value))
           this.#digest.add(...changeRecord(change));
     } else if (!key.startsWith('f/')) this.#digest.add(key, value);
-    else
-      for (const { seq, line } of finishedLines(value))
-        if (seq > this.#forgotten) this.#digest.add(`f/${seq}`, line);
+    else for (const { seq, line } of finishedLines(value)) this.#digest.add(`f/${seq}`, line);
   }
 
   get text(): string {

@@ -38,6 +38,9 @@ type OperationName =
   | 'list'
   | 'cancel'
   | 'retry'
+  | 'update'
+  | 'delete'
+  | 'retention'
   | 'explain'
   | 'nodes'
   | 'cluster'
@@ -57,6 +60,9 @@ const WEIGHTS: Record<OperationName, number> = {
   list: 1,
   cancel: 1,
   retry: 1.5,
+  update: 1.5,
+  delete: 1,
+  retention: 0.3,
   explain: 1,
   nodes: 1,
   cluster: 1,
@@ -490,6 +496,31 @@ export class Workload {
         }
         return;
       }
+      case 'update':
+      case 'delete':
+        try {
+          const recent = this.#known.at(-random.between(1, 5))?.request.id ?? id;
+          const later = toWallTime(oracle.state.clockSegments, oracle.state.nowMs) + 500;
+          if (name === 'delete') await client.deleteTask(random.pick([id, recent]));
+          else
+            await client.updateTask(
+              recent,
+              random.pick([
+                { priority: random.between(-3, 3) },
+                { runAt: 'now' },
+                { runAt: oracle.state.nowMs === 0 ? 0 : Math.round(later) },
+              ]),
+            );
+        } catch (error) {
+          if (!/^(taskNot|deadlineExceeded)/.test((error as QuorateError).code)) throw error;
+        }
+        return;
+      case 'retention':
+        await client.purgeTasks(random.pick([0, 2000]), {
+          queue: 'work',
+          state: random.pick(['succeeded', 'failed', 'cancelled']),
+        });
+        return;
       case 'explain':
         try {
           await client.explain(id);
@@ -716,7 +747,7 @@ export class Workload {
       deadline: 2,
       unique: 4,
     });
-    const onConflict = random.pick(['reject', 'ignore', 'replace'] as const);
+    const onConflict = random.pick(['reject', 'ignore', 'replace', 'coalesce'] as const);
     if (what === 'unique')
       return {
         unique: {

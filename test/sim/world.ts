@@ -277,7 +277,7 @@ export class World {
 
   #addManager(id: ServerId): void {
     const { timing, logRetentionBytes, maxFinishedTasks, maxPendingCommands } = this.plan;
-    const limits = { logRetentionBytes, maxFinishedTasks, maxPendingCommands };
+    const limits = { retryWindowMs: 3000, logRetentionBytes, maxFinishedTasks, maxPendingCommands };
     const config = {
       ...configOf(this.#founded, id, { clusterId: 'sim', timing, limits }),
       replaceAfterMs: REPLACE_AFTER_MS,

@@ -43,7 +43,8 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
   maxFinishedTasks: 'finished tasks that are kept',
   maxReserveBytes:
     'the largest reserve file (1 % of the disk, more of a small one), which is freed when the disk is full; 0 for none',
-  taskRetentionMs: 'how long finished tasks are kept',
+  taskRetentionMs: 'how long finished tasks are kept, unless their queue has a retention',
+  retryWindowMs: 'the minimum retention; must exceed the request timeout of the clients',
   lostNodeRetentionMs: 'how long lost nodes are listed',
   logRetentionBytes: 'the part of the log that is kept for slow followers, at most 2 % of the disk',
 };

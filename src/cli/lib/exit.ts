@@ -72,6 +72,8 @@ export function toExitCode(error: unknown): number {
       return EXIT.notFound;
     case 'taskConflict':
     case 'taskFinished':
+    case 'taskNotFinished':
+    case 'taskNotPending':
     case 'deadlineExceeded':
     case 'uniqueConflict':
     case 'tooManyPauses':

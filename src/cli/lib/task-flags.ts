@@ -209,7 +209,7 @@ export function addTaskOptions(command: Command): Command {
       "a secret of the worker, as a variable of the command or in a handler's context; may be repeated",
       collect,
     )
-    .option('--unique <key>', 'at most one task with this key is unfinished at a time')
+    .option('--unique <key>', 'at most one task of the queue with this key runs at a time')
     .option(
       '--unique-ttl <duration>',
       'how long the key stays taken after the submit, even if the task has ended (default: 0)',
@@ -217,8 +217,8 @@ export function addTaskOptions(command: Command): Command {
     .addOption(
       new Option(
         '--on-conflict <what>',
-        'what happens while the key is taken: reject this task (default), ignore it (the response names the other one), or replace the other one',
-      ).choices(['reject', 'ignore', 'replace']),
+        'what happens while the key is taken: reject this task (default), ignore it (the response names the other one), replace the other one, or coalesce (one runs, and the newest one waits)',
+      ).choices(['reject', 'ignore', 'replace', 'coalesce']),
     )
     .option('--label <NAME=VALUE>', 'a label, to find the task in lists; may be repeated', collect)
     .option(

@@ -83,6 +83,8 @@ const OBJECT_COMMANDS: ReadonlySet<unknown> = new Set<
   'removeNode',
   'timeoutAttempt',
   'purge',
+  'deleteTask',
+  'updateTask',
   'upsertSchedule',
   'removeSchedule',
   'pauseSchedule',

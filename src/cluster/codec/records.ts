@@ -20,9 +20,9 @@ import {
   NODE_SPEC,
   type Task,
   type TaskState,
+  type FinishedState,
 } from '../../model/model.js';
 import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
-import { stateFromLetter } from './packing.js';
 import { decodeTask, encodeTask } from './task-record.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 
@@ -87,7 +87,7 @@ export interface RecordChange {
  * line feed, so a reader parses only the lines that it needs. A pack of tasks that are as they were
  * submitted has a shorter form (submitted-pack.ts).
  */
-const LINE_FEED = 10;
+export const LINE_FEED = 10;
 
 /** The value of `t/`. */
 export function encodeUnfinishedPack(tasks: readonly Task[]): Uint8Array {
@@ -97,24 +97,23 @@ export function encodeUnfinishedPack(tasks: readonly Task[]): Uint8Array {
   return encodeVersioned(RECORD_VERSION, text);
 }
 
-/** The value of `f/`. `lines` are the encoded tasks. */
+/** The value of `f/`. `lines` has one line for each slot. */
 export function encodeFinishedPack(
-  { first, ids, states, finishedAt, hashes }: FinishedHeader,
+  { first, ids, states, queues, finishedAt, heldUntil, hashes }: FinishedHeader,
   lines: Uint8Array,
 ): Uint8Array {
   const since = finishedAt[0] ?? 0;
-  const header = [
+  const header: PackedHeader = [
     first,
     ids,
     states.map((state) => state[0]).join(''),
     since,
     finishedAt.map((timeMs) => timeMs - since),
+    hashes,
+    queues.map((queue, offset) => (offset > 0 && queue === queues[offset - 1] ? 0 : queue)),
+    heldUntil.some((time) => time !== 0) ? heldUntil : 0,
   ];
-  return Buffer.concat([
-    encodeRecord(hashes === null ? header : [...header, hashes]),
-    Uint8Array.of(LINE_FEED),
-    lines,
-  ]);
+  return Buffer.concat([encodeRecord(header), Uint8Array.of(LINE_FEED), lines]);
 }
 
 /** The ids of a `t/` record. Throws CodecError, as do all readers below. */
@@ -123,66 +122,80 @@ export const decodeTaskIds = (value: Uint8Array): readonly TaskId[] =>
     ? idsInUntouchedPack(value, RECORD_VERSION)
     : (parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of tasks') as readonly TaskId[]);
 
-/** The header of an `f/` record. Task n has finishedSeq first + n. */
+/**
+ * What a slot of an `f/` record holds: a finished task, or what is left of one.
+ * deleted: the task without its data, by which a repeated submit is recognized.
+ * retried: only the id, by which a list in progress finds the task. empty: nothing.
+ */
+export type SlotState = FinishedState | 'deleted' | 'retried' | 'empty';
+
+const SLOT_STATES: Readonly<Record<string, SlotState>> = {
+  s: 'succeeded',
+  f: 'failed',
+  c: 'cancelled',
+  d: 'deleted',
+  r: 'retried',
+  e: 'empty',
+};
+
+export const holdsTask = (state: SlotState | undefined): state is FinishedState =>
+  state === 'succeeded' || state === 'failed' || state === 'cancelled';
+
+/** The header of an `f/` record. Slot n has finishedSeq first + n. */
 export interface FinishedHeader {
   readonly first: number;
-  readonly ids: readonly TaskId[];
-  readonly states: readonly TaskState[];
-  readonly finishedAt: readonly ClusterTime[];
-  /** Hashes by which lists find the tasks (state/pack-header.ts); null if the record has none. */
-  readonly hashes: readonly number[] | null;
+  readonly ids: TaskId[];
+  readonly states: SlotState[];
+  readonly queues: string[];
+  readonly finishedAt: ClusterTime[];
+  /** The slot does not expire before this time; usually 0. */
+  readonly heldUntil: ClusterTime[];
+  /** Hashes by which lists find the tasks (state/pack-header.ts). */
+  readonly hashes: number[];
 }
 
+/** A queue of 0 repeats the one before it. */
 type PackedHeader = [
   first: number,
   ids: TaskId[],
   states: string,
   since: number,
   times: number[],
-  hashes?: number[],
+  hashes: number[],
+  queues: (string | 0)[],
+  heldUntil: number[] | 0,
 ];
 
 export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
-  const [first, ids, letters, since, offsets, hashes] = parseVersioned(
+  const [first, ids, letters, since, offsets, hashes, queues, heldUntil] = parseVersioned(
     headerBytes(value),
     RECORD_VERSION,
     'pack of finished tasks',
   ) as PackedHeader;
-  const states = Array.from(letters, (letter) => stateFromLetter(letter) as TaskState);
+  for (let offset = 1; offset < queues.length; offset++)
+    if (queues[offset] === 0) queues[offset] = queues[offset - 1] as string;
   return {
     first,
     ids,
-    states,
+    states: Array.from(letters, (letter) => SLOT_STATES[letter] as SlotState),
+    queues: queues as string[],
     finishedAt: offsets.map((timeMs) => timeMs + since),
-    hashes: hashes ?? null,
+    heldUntil: heldUntil === 0 ? ids.map(() => 0) : heldUntil,
+    hashes,
   };
 }
 
-/** All tasks of a `t/` or `f/` record. */
+/** The tasks of all lines of a `t/` or `f/` record. */
 export function decodePack(value: Uint8Array): Task[] {
   if (isUntouchedPack(value)) return tasksInUntouchedPack(value, RECORD_VERSION);
   parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of tasks');
   const tasks: Task[] = [];
   for (let from = value.indexOf(LINE_FEED) + 1; from > 0 && from < value.length; ) {
     const end = value.indexOf(LINE_FEED, from);
-    tasks.push(decodeTask(value, from, end < 0 ? value.length : end));
+    if (end !== from) tasks.push(decodeTask(value, from, end < 0 ? value.length : end));
     from = end + 1;
   }
   return tasks;
-}
-
-/** The newest task with this id in an `f/` record, or null. */
-export function taskInPack(value: Uint8Array, id: TaskId): Task | null {
-  const line = decodeFinishedHeader(value).ids.lastIndexOf(id);
-  return line < 0 ? null : taskInLines(value, value.indexOf(LINE_FEED) + 1, line);
-}
-
-/** The task on line `line`, counted from 0 at offset `from`. */
-export function taskInLines(value: Uint8Array, from: number, line: number): Task {
-  let start = from;
-  for (let before = 0; before < line; before++) start = value.indexOf(LINE_FEED, start) + 1;
-  const end = value.indexOf(LINE_FEED, start);
-  return decodeTask(value, start, end < 0 ? value.length : end);
 }
 
 /** The version byte and the first line. */
@@ -228,8 +241,6 @@ export interface Meta {
   readonly session: Session;
   readonly queuedSeq: number;
   readonly finishedSeq: number;
-  /** Finished tasks up to this finishedSeq are purged. */
-  readonly purgedSeq: number;
   readonly counts: { readonly [State in TaskState]: number };
   /** Absent for the first version, because builds of that time do not know the field. */
   readonly version?: ClusterVersion;
@@ -246,7 +257,6 @@ export function encodeMeta(meta: Meta): Uint8Array {
     session,
     queuedSeq,
     finishedSeq,
-    purgedSeq,
     counts,
     version = FIRST_VERSION,
     settings = DEFAULT_SETTINGS,
@@ -261,7 +271,6 @@ export function encodeMeta(meta: Meta): Uint8Array {
     session,
     queuedSeq,
     finishedSeq,
-    purgedSeq,
     counts,
     ...later,
     ...changed,
@@ -280,6 +289,7 @@ export const decodePaused = (value: Uint8Array): [string, number][] =>
 /** The value of `u/`. */
 export const encodeRetainedKey = ({
   key,
+  handler,
   expiresAt,
   taskId,
   queuedSeq,
@@ -288,6 +298,7 @@ export const encodeRetainedKey = ({
 }: RetainedKey): Uint8Array =>
   encodeRecord({
     key,
+    handler,
     expiresAt,
     taskId,
     queuedSeq,

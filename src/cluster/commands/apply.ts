@@ -31,8 +31,10 @@ import { pause } from './pause.js';
 import { rejectUnlessHandler } from './permissions.js';
 import type { ApplyResult, ClusterState, RecordLookup, ApplyContext } from '../state/state.js';
 import { submit } from './submit.js';
-import { assign, cancel, purgeTasks, timeoutAttempt } from './tasks.js';
+import { assign, cancel, timeoutAttempt } from './tasks.js';
 import { planVersion, setVersion } from './versions.js';
+import { deleteTask, purgeTasks } from './purge.js';
+import { updateTask } from './update-task.js';
 
 export type { ApplyResult, ClusterEvent, RecordLookup } from '../state/state.js';
 
@@ -105,7 +107,11 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
     case 'timeoutAttempt':
       return timeoutAttempt(context, command.taskId, command.epoch);
     case 'purge':
-      return purgeTasks(context, command.upTo);
+      return purgeTasks(context, command);
+    case 'deleteTask':
+      return deleteTask(context, command.taskId, command.retryWindowMs);
+    case 'updateTask':
+      return updateTask(context, command);
     case 'upsertSchedule':
       return upsertSchedule(context, command);
     case 'removeSchedule':

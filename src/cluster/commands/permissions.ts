@@ -15,6 +15,8 @@ export function rejectUnlessHandler(
   switch (command.type) {
     case 'cancel':
     case 'retry':
+    case 'deleteTask':
+    case 'updateTask':
       return check('task', command.taskId, findTask(state, command.taskId, lookup)?.spec);
     case 'upsertSchedule':
       return check('schedule', command.schedule.id, state.schedules.get(command.schedule.id)?.task);

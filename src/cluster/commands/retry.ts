@@ -12,12 +12,12 @@ import { addTask } from './tasks.js';
 import { taskBytes } from '../state/sizes.js';
 import { scopedKey } from '../state/unique-keys.js';
 import { checkSpace } from '../state/usage.js';
+import { markRetried } from './purge.js';
 
 /**
  * Retries a task on request. A task in backoff may start at once. A task that failed or was
  * cancelled goes to the end of the queue with all its attempts available again. It keeps its id,
- * its last attempts and the time of its submit. Its finished record stays until it is purged;
- * the newer task counts (state/finished.ts).
+ * its last attempts and the time of its submit.
  */
 export function retryTask(context: ApplyContext, id: TaskId): Outcome {
   const { state, index } = context;
@@ -37,23 +37,25 @@ export function retryTask(context: ApplyContext, id: TaskId): Outcome {
       taskId: id,
       deadline: nextDeadline(retried)?.deadline as Deadline,
     };
-  const { unique, run } = finished.spec;
+  const { unique } = finished.spec;
   const holder =
     unique === null
       ? null
-      : state.uniqueKeys.getHolder(scopedKey(run.type, unique.key), state.nowMs);
+      : state.uniqueKeys.getHolder(scopedKey(finished.spec, unique.key), state.nowMs);
   if (unique !== null && holder !== null && holder.taskId !== id)
     return { code: 'uniqueConflict', taskId: id, key: unique.key, holder: holder.taskId };
   const spaceError =
     checkSpace(state, taskBytes(finished)) ?? checkQueueSpace(state.queues, queueOf(finished.spec));
   if (spaceError !== null) return spaceError;
   state.counts[finished.state]--;
+  markRetried(context, id);
   addTask(context, finished.spec, {
     submittedAt,
     submittedRevision,
     epoch,
     attempts,
     retriedAt: state.nowMs,
+    original: finished.original,
     recordedState: finished.state,
   });
   return { code: 'ok', revision: index };

@@ -1,8 +1,8 @@
 import { nextDeadline } from '../state/deadlines.js';
-import { findFinished } from '../state/finished.js';
+import { findSlot } from '../state/finished.js';
 import { idHash } from '../state/id-hash.js';
 import { dueAt } from '../state/queue.js';
-import type { ApplyContext } from '../state/state.js';
+import type { ApplyContext, TaskEntry } from '../state/state.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Deadline, Outcome } from '../../model/command.js';
 import {
@@ -11,25 +11,31 @@ import {
   type TaskSpec,
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
+  handlerOf,
+  type Unique,
 } from '../../model/model.js';
 import { checkQueueSpace } from '../state/queue-table.js';
 import { queueOf } from '../../model/queue.js';
 import { sameSpec } from './spec.js';
 import { addTask, cancel } from './tasks.js';
-import { unreachable } from '../../model/invariant.js';
 import { specBytes } from '../state/sizes.js';
 import { scopedKey } from '../state/unique-keys.js';
 import { checkSpace } from '../state/usage.js';
 import { pickFields } from '../codec/fields.js';
+import { digestSpec } from './purge.js';
 
 export function submit(context: ApplyContext, spec: TaskSpec): Outcome {
   const { state, index } = context;
   const hash = idHash(spec.id);
-  const existing =
-    state.tasks.get(spec.id, hash) ?? findFinished(state.finished, spec.id, context.lookup);
-  if (existing !== null) {
-    if (!sameSpec(existing.spec, spec) && !sameIgnoringDates(context, existing.spec, spec))
-      return { code: 'taskConflict', taskId: spec.id };
+  const unfinished = state.tasks.get(spec.id, hash);
+  const slot = unfinished === undefined ? findSlot(state.finished, spec.id, context.lookup) : null;
+  const existing = unfinished ?? slot?.pack.getTask(slot.offset);
+  if (existing !== undefined) {
+    const isDeleted = slot?.isDeleted === true;
+    const submitted = { ...existing.spec, ...existing.original };
+    const repeated = isDeleted ? digestSpec(spec) : spec;
+    if (!sameSpec(submitted, repeated) && !sameIgnoringDates(context, submitted, repeated))
+      return { code: 'taskConflict', taskId: spec.id, ...(isDeleted ? { isDeleted } : null) };
     return {
       code: 'existing',
       taskId: spec.id,
@@ -42,12 +48,10 @@ export function submit(context: ApplyContext, spec: TaskSpec): Outcome {
   if (missed !== null) return { code: 'deadlineExceeded', taskId: spec.id, deadline: missed };
   const spaceError =
     checkSpace(state, specBytes(spec)) ?? checkQueueSpace(state.queues, queueOf(spec));
-  // A rejected task must not cancel the one that it would replace.
-  if (spaceError !== null && spec.unique?.onConflict === 'replace') return spaceError;
-  const conflict = uniqueConflict(context, spec);
-  if (conflict !== null) return conflict;
-  if (spaceError !== null) return spaceError;
-  addTask(context, spec, null, hash);
+  const claim =
+    spec.unique === null ? spaceError : claimKey(context, spec, spec.unique, spaceError);
+  if (claim !== null && 'code' in claim) return claim;
+  addTask(context, spec, claim, hash);
   return { code: 'submitted', taskId: spec.id, state: 'pending', revision: index };
 }
 
@@ -68,29 +72,38 @@ function missedDeadline(spec: TaskSpec, nowMs: ClusterTime): Deadline | null {
   return next !== null && next.at <= Math.max(nowMs, dueAt(task)) ? next.deadline : null;
 }
 
-/** The outcome of a unique key conflict, or null if the task may take or await the key. */
-function uniqueConflict(context: ApplyContext, { id, unique, run }: TaskSpec): Outcome | null {
-  const { state } = context;
-  if (unique === null) return null;
-  const { key, onConflict } = unique;
-  const scoped = scopedKey(run.type, key);
-  const holder = state.uniqueKeys.getHolder(scoped, state.nowMs);
-  if (holder === null) return null;
-  const taskId = state.uniqueKeys.getWaiter(scoped) ?? holder.taskId;
-  switch (onConflict) {
-    case 'reject':
-      return { code: 'uniqueConflict', taskId: id, key, holder: taskId };
-    case 'ignore': {
-      const existing = holder.retained ?? state.tasks.get(taskId);
-      return existing === undefined
-        ? null
-        : { code: 'existing', taskId, state: existing.state, revision: existing.submittedRevision };
-    }
-    case 'replace':
-      if (holder.retained === null)
-        cancel(context, taskId, `replaced by task ${id}, which has the same unique key`);
-      return null;
-    default:
-      return unreachable(onConflict);
+/**
+ * Cancels the tasks that `spec` replaces, and returns what it inherits from them, or null. Returns
+ * an outcome, and changes nothing, if no task is to be added.
+ */
+function claimKey(
+  context: ApplyContext,
+  spec: TaskSpec,
+  { key, onConflict }: Unique,
+  spaceError: Outcome | null,
+): Outcome | Partial<Task> | null {
+  const { tasks, uniqueKeys, nowMs } = context.state;
+  const scoped = scopedKey(spec, key);
+  const holder = uniqueKeys.getHolder(scoped, nowMs);
+  if (holder === null) return spaceError;
+  const taskId = uniqueKeys.getWaiter(scoped) ?? holder.taskId;
+  const newest = holder.retained ?? (tasks.get(taskId) as Task);
+  const handler = 'spec' in newest ? handlerOf(newest.spec.run) : newest.handler;
+  if (onConflict === 'reject' || handler !== handlerOf(spec.run))
+    return { code: 'uniqueConflict', taskId: spec.id, key, holder: taskId };
+  if (onConflict === 'ignore')
+    return { code: 'existing', taskId, state: newest.state, revision: newest.submittedRevision };
+  const isPending = newest.state === 'pending';
+  if (spaceError !== null && !(isPending && spaceError.code === 'queueFull')) return spaceError;
+  if (!('spec' in newest) || (onConflict === 'coalesce' && !isPending)) return null;
+  let backoffUntil: ClusterTime = 0;
+  for (const id of onConflict === 'replace' ? new Set([taskId, holder.taskId]) : [taskId]) {
+    const task = tasks.getForUpdate(id) as TaskEntry;
+    if (task.backoffUntil > nowMs) backoffUntil = task.backoffUntil;
+    if (!task.cancelRequested) task.replacedBy = spec.id;
+    cancel(context, id, `replaced by task ${spec.id}, which has the same unique key`);
   }
+  return onConflict === 'coalesce' && spec.group === ''
+    ? { backoffUntil, queuedSeq: newest.queuedSeq, inheritsSeq: true }
+    : { backoffUntil };
 }

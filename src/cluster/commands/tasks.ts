@@ -3,7 +3,7 @@ import { attemptLimit, getStopCause, type StopCause } from '../../model/attempts
 import type { Outcome } from '../../model/command.js';
 import { isOverdue } from '../state/deadlines.js';
 import { createTaskEntry, shareOptions } from '../state/entries.js';
-import { addFinished, findFinished, purgeFinished } from '../state/finished.js';
+import { addFinished, findFinished } from '../state/finished.js';
 import { canColocate, canPlace, addUsage, excludesNode } from '../state/fit.js';
 import { idHash } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -30,7 +30,7 @@ import {
 import { attemptBytes, taskBytes } from '../state/sizes.js';
 import { checkSpace } from '../state/usage.js';
 
-/** Enqueues a task whose id no unfinished task has. `carriedOver`: what a retried task keeps. */
+/** Enqueues a task whose id no unfinished task has. `carriedOver`: from its predecessor. */
 export function addTask(
   context: ApplyContext,
   spec: TaskSpec,
@@ -43,7 +43,7 @@ export function addTask(
     shareOptions(spec, schedulingClass),
     hash,
     schedulingClass,
-    ++state.queuedSeq,
+    carriedOver?.queuedSeq ?? ++state.queuedSeq,
     state.nowMs,
     index,
   );
@@ -343,8 +343,8 @@ export function finishTask(
   state.deadlines.remove(task);
   state.schedules.onFinished(task);
   state.recorder.recordTask(task);
-  addFinished(state.finished, task);
   const next = state.uniqueKeys.release(task, state.nowMs);
+  addFinished(state.finished, task, state.uniqueKeys.getExpiry(task));
   if (next !== null && enqueueUnlessBlocked(state, state.tasks.getForUpdate(next) as TaskEntry))
     context.placeable = true;
   context.events.push({
@@ -371,24 +371,6 @@ function leaveNode(context: ApplyContext, task: TaskEntry): void {
   addQueueUsage(context.state.queues, task, -1);
   context.state.queues.observer?.nodeChanged(node);
   context.placeable = true;
-}
-
-/** Purges tasks that finished up to finishedSeq `upTo`. */
-export function purgeTasks(context: ApplyContext, upTo: number): Outcome {
-  const { state, index } = context;
-  const last = Math.min(upTo, state.finishedSeq);
-  if (last > state.finished.purgedSeq) {
-    const dropped = purgeFinished(state.finished, last, context.lookup, (id, finalState) => {
-      // A task that was retried is counted in its newer state.
-      if (
-        state.tasks.get(id) === undefined &&
-        findFinished(state.finished, id, context.lookup) === null
-      )
-        state.counts[finalState]--;
-    });
-    state.dirty.dropped.push(...dropped);
-  }
-  return { code: 'ok', revision: index };
 }
 
 export function lastAttempt(task: TaskEntry): Attempt {

@@ -121,7 +121,7 @@ export function listFromIndex(
     if (page.length > limit) page.pop();
   };
   if (filter.key !== null) {
-    for (const id of state.uniqueKeys.getUnfinished(filter.key))
+    for (const id of state.uniqueKeys.getUnfinished(filter.key, state.queues.classes.values()))
       add(state.tasks.get(id as TaskId) as Task);
     return page;
   }

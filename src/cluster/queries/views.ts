@@ -78,7 +78,7 @@ export class LazyHandlerRun {
   }
 }
 
-type StatusView = Omit<TaskStatus, 'finishedSeq'>;
+type StatusView = Omit<TaskStatus, 'finishedSeq' | 'original' | 'inheritsSeq'>;
 export interface TaskSnapshot extends TaskSpecOptions, StatusView {
   id: string;
   run: Run;
@@ -87,7 +87,7 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView {
   submittedRevision: number;
 }
 
-const { finishedSeq: _, ...VIEW_FIELDS } = NEW_TASK;
+const { finishedSeq: _, original: _original, inheritsSeq: _inheritsSeq, ...VIEW_FIELDS } = NEW_TASK;
 
 export function taskView(task: Task): TaskSnapshot {
   const { spec, submittedAt, revision, submittedRevision } = task;

@@ -26,20 +26,15 @@ export function markNodeRemoved({ dirty, recorder, queues }: ClusterState, node:
   queues.observer?.nodeChanged(node);
 }
 
-/** The number of finished tasks that are not purged. */
-export const finishedCount = ({ finishedSeq, finished }: ClusterState): number =>
-  finishedSeq - finished.purgedSeq;
-
 /** The size of the next write. Unfinished tasks are encoded then; finished ones already are. */
-export function dirtyCount({ tasks, dirty, finishedSeq, finished }: ClusterState): {
+export function dirtyCount({ tasks, dirty, finished }: ClusterState): {
   readonly unfinished: number;
   readonly finished: number;
   readonly nodes: number;
 } {
-  const first = finished.unwritten[0]?.first;
   return {
     unfinished: tasks.dirtyCount,
-    finished: first === undefined ? 0 : finishedSeq - first + 1,
+    finished: finished.dirtyCount,
     nodes: dirty.nodes.size,
   };
 }

@@ -64,14 +64,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     records: (state) => [
       {
         key: codec.META_KEY,
-        value: codec.encodeMeta({ ...state, purgedSeq: state.finished.purgedSeq }),
+        value: codec.encodeMeta(state),
       },
     ],
     loader: (state) => ({
       add(value) {
-        const { purgedSeq, ...fields } = codec.decodeMeta(value);
-        Object.assign(state, fields);
-        state.finished.purgedSeq = purgedSeq;
+        Object.assign(state, codec.decodeMeta(value));
         state.dirty.takenRevision = state.revision;
         // No event was recorded yet.
         if (state.recorder.all.last === 1)
@@ -145,13 +143,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   },
   {
     range: codec.FINISHED_RANGE,
-    takeDirty: ({ dirty, finished }) => [
-      ...dirty.dropped.splice(0).map((first) => ({ key: codec.finishedKey(first), value: null })),
-      ...takeFinished(finished, dirty.writeSeq).map((pack) => ({
-        key: codec.finishedKey(pack.first),
-        value: pack.encode(),
-      })),
-    ],
+    takeDirty: ({ dirty, finished }) => takeFinished(finished, dirty.writeSeq),
     records: () => [],
     loader: ({ finished }) => ({
       add: (value) => restoreFinished(finished, codec.decodeFinishedHeader(value)),

@@ -81,8 +81,10 @@ export class EventRecorder {
     this.#begin();
     const handler = schedulingClass.run.type === 'handler' ? schedulingClass.run.name : null;
     const node = getNodeId(task, before);
-    this.all.writer.task(spec.id, task.queuedSeq, handler, node, before, state);
-    if (this.#byUser) this.users.writer.task(spec.id, task.queuedSeq, handler, node, before, state);
+    // The writer would take an inherited queuedSeq for the replaced task.
+    const seq = task.inheritsSeq ? -1 : task.queuedSeq;
+    this.all.writer.task(spec.id, seq, handler, node, before, state);
+    if (this.#byUser) this.users.writer.task(spec.id, seq, handler, node, before, state);
   }
 
   recordNode(node: NodeEntry): void {

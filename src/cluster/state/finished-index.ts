@@ -33,11 +33,6 @@ export class FinishedIndex {
     return true;
   }
 
-  /** The newest pack that may hold the task, or 0. */
-  newest(id: TaskId): number {
-    return this.find(id, (first) => first) ?? 0;
-  }
-
   /** The first non-null result of `search` over the packs that may hold the task, newest first. */
   find<Found>(id: TaskId, search: (first: number) => Found | null): Found | null {
     const hash = hashString(id);

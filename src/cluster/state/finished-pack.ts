@@ -1,59 +1,134 @@
-import { encodeFinishedPack, type FinishedHeader, taskInLines } from '../codec/records.js';
-import { encodeTask } from '../codec/task-record.js';
-import { addToSummary, type PackSummary } from './pack-header.js';
+import { asBuffer } from '../codec/bytes.js';
+import {
+  decodeFinishedHeader,
+  encodeFinishedPack,
+  type FinishedHeader,
+  holdsTask,
+  LINE_FEED,
+  type SlotState,
+} from '../codec/records.js';
+import { decodeTask, encodeTask } from '../codec/task-record.js';
+import { addHashes } from './pack-header.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
-import type { Task, TaskState } from '../../model/model.js';
+import type { FinishedState, Task } from '../../model/model.js';
 
 /** Limits of a pack. PERF: the whole record is read to find one task. */
 const FINISHED_PACK_TASKS = 64;
 const PACK_BYTES = 32 << 10;
 
-/** A pack of finished tasks that is not on disk yet. Tasks are encoded as they are added. */
-export class FinishedPackBuilder implements FinishedHeader {
-  readonly first: number;
-  readonly head: PackSummary;
-  readonly ids: TaskId[] = [];
-  readonly states: TaskState[] = [];
-  readonly finishedAt: ClusterTime[] = [];
-  /** The first `#length` bytes are the tasks, each followed by a line feed. */
-  #bytes = Buffer.allocUnsafeSlow(PACK_BYTES + (4 << 10));
-  #length = 0;
+const NO_BYTES = Buffer.alloc(0);
+const SEPARATOR = Buffer.of(LINE_FEED);
 
-  constructor(head: PackSummary) {
-    this.first = head.first;
-    this.head = head;
+/** What stays in the slot of a removed task. */
+export interface Tombstone {
+  readonly state: Exclude<SlotState, FinishedState>;
+  readonly heldUntil: ClusterTime;
+  readonly task: Task | null;
+}
+
+/** A pack of finished tasks in memory. Its tasks stay encoded. */
+export class FinishedPack {
+  readonly header: FinishedHeader;
+  /** The write that makes its content durable; Infinity until it is taken. */
+  writeSeq = Number.POSITIVE_INFINITY;
+  /** The first `#length` bytes are the lines of the slots, separated by line feeds. */
+  #bytes: Buffer;
+  #length: number;
+
+  constructor(header: FinishedHeader, bytes: Buffer, length: number) {
+    this.header = header;
+    this.#bytes = bytes;
+    this.#length = length;
   }
 
-  get hashes(): readonly number[] | null {
-    return this.head.hashes;
+  static create(first: number): FinishedPack {
+    return new FinishedPack(
+      { first, ids: [], states: [], queues: [], finishedAt: [], heldUntil: [], hashes: [] },
+      Buffer.allocUnsafeSlow(PACK_BYTES + (4 << 10)),
+      0,
+    );
+  }
+
+  /** Throws CodecError. */
+  static decode(record: Uint8Array): FinishedPack {
+    const lines = asBuffer(record).subarray(record.indexOf(LINE_FEED) + 1);
+    return new FinishedPack(decodeFinishedHeader(record), lines, lines.length);
   }
 
   get full(): boolean {
-    return this.ids.length >= FINISHED_PACK_TASKS || this.#length >= PACK_BYTES;
+    return this.header.ids.length >= FINISHED_PACK_TASKS || this.#length >= PACK_BYTES;
   }
 
-  add(task: Task): void {
-    const line = `${encodeTask(task)}\n`;
+  get lines(): Buffer {
+    return this.#bytes.subarray(0, this.#length);
+  }
+
+  add(task: Task, queue: string, heldUntil: ClusterTime): void {
+    const { header } = this;
+    const line = header.ids.length === 0 ? encodeTask(task) : `\n${encodeTask(task)}`;
     // A UTF-16 unit takes three bytes at most.
     if (this.#length + 3 * line.length > this.#bytes.length) {
       const needed = this.#length + Buffer.byteLength(line);
       if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], needed);
     }
     this.#length += this.#bytes.write(line, this.#length);
-    this.ids.push(task.spec.id);
-    this.states.push(task.state);
-    this.finishedAt.push(task.finishedAt as ClusterTime);
-    addToSummary(this.head, task);
+    header.ids.push(task.spec.id);
+    header.states.push(task.state as FinishedState);
+    header.queues.push(queue);
+    header.finishedAt.push(task.finishedAt as ClusterTime);
+    header.heldUntil.push(heldUntil);
+    addHashes(header.hashes, task.spec);
   }
 
-  /** The newest task with this id, or null. */
-  find(id: TaskId): Task | null {
-    const line = this.ids.lastIndexOf(id);
-    return line < 0 ? null : taskInLines(this.#bytes, 0, line);
+  /** The slot must hold a task, or be `deleted`. */
+  getTask(offset: number): Task {
+    let start = 0;
+    for (let line = 0; line < offset; line++) start = this.#findLineEnd(start) + 1;
+    return decodeTask(this.#bytes, start, this.#findLineEnd(start));
+  }
+
+  /** By offset, with null for the slots that hold no task. */
+  getTasks(): (Task | null)[] {
+    return this.#splitLines().map((line, offset) =>
+      holdsTask(this.header.states[offset]) ? decodeTask(line, 0, line.length) : null,
+    );
+  }
+
+  /** Replaces the slots at these offsets. A pack that becomes empty must not be used again. */
+  replace(tombstones: ReadonlyMap<number, Tombstone>): void {
+    const { header } = this;
+    for (const [offset, { state, heldUntil }] of tombstones) {
+      header.states[offset] = state;
+      header.heldUntil[offset] = heldUntil;
+      if (state !== 'retried') header.queues[offset] = '';
+      if (state === 'empty') header.ids[offset] = '' as TaskId;
+    }
+    if (header.states.every((state) => state === 'empty')) return;
+    if (!header.states.some((state) => holdsTask(state) || state === 'retried'))
+      header.hashes.length = 0;
+    const lines = this.#splitLines();
+    for (const [offset, { task }] of tombstones)
+      lines[offset] = task === null ? NO_BYTES : Buffer.from(encodeTask(task));
+    this.#bytes = Buffer.concat(lines.flatMap((line) => [line, SEPARATOR]));
+    this.#length = this.#bytes.length - 1;
   }
 
   encode(): Uint8Array {
-    return encodeFinishedPack(this, this.#bytes.subarray(0, this.#length - 1));
+    return encodeFinishedPack(this.header, this.lines);
+  }
+
+  #splitLines(): Buffer[] {
+    let start = 0;
+    return this.header.ids.map(() => {
+      const line = this.#bytes.subarray(start, this.#findLineEnd(start));
+      start += line.length + 1;
+      return line;
+    });
+  }
+
+  #findLineEnd(start: number): number {
+    const end = this.#bytes.indexOf(LINE_FEED, start);
+    return end < 0 ? this.#length : Math.min(end, this.#length);
   }
 }

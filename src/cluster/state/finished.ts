@@ -1,212 +1,240 @@
 import {
   type FinishedHeader,
-  decodeFinishedHeader,
   finishedKey,
-  taskInPack,
+  holdsTask,
+  type RecordChange,
+  type SlotState,
 } from '../codec/records.js';
 import { FinishedIndex } from './finished-index.js';
-import { FinishedPackBuilder } from './finished-pack.js';
+import { FinishedPack, type Tombstone } from './finished-pack.js';
 import type { ClusterTime } from '../../model/time.js';
-import { headBytes, toPackSummary, createPackSummary, type PackSummary } from './pack-header.js';
+import { addToSummary, headBytes, toPackSummary, type PackSummary } from './pack-header.js';
 import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
-import type { Task, TaskState } from '../../model/model.js';
+import type { FinishedState, Task } from '../../model/model.js';
+import { queueOf } from '../../model/queue.js';
 
 /**
  * Finished tasks. They are on disk in packs, in order of finishedSeq; memory has only an index.
- * They are purged in the same order. A task that was retried is stored each time that it
- * finishes, and the newest one counts.
+ * Removing a task rewrites its pack. Replicas may differ in where packs begin, but not in what a
+ * slot holds (docs/decisions/0046-retention.md).
  */
 export interface FinishedTasks {
+  /** The slots that hold a task or are `deleted`: at most one for each id. */
   readonly index: FinishedIndex;
-  /** One for each pack, oldest first. The first `purgedHeads` belong to purged packs. */
+  /** The counts of the queues that have finished tasks. */
+  readonly byQueue: Map<string, OutcomeCounts>;
+  /** One for each pack, oldest first. `emptyHeads` of them belong to deleted packs. */
   heads: PackSummary[];
-  purgedHeads: number;
-  /** The heap size of the heads that are not purged. Replicas may differ in it. */
+  emptyHeads: number;
+  /** The heap size of the heads. Replicas may differ in it. */
   headBytes: number;
-  /** Packs that are not written yet, in order. New tasks join the last one. */
-  unwritten: FinishedPackBuilder[];
-  /** Packs that were taken and may not be readable on disk yet. */
-  readonly taken: { readonly writeSeq: number; readonly packs: readonly FinishedPackBuilder[] }[];
-  /** The packs of `unwritten` and `taken` by their first finishedSeq. */
-  readonly unflushed: Map<number, FinishedPackBuilder>;
-  /** Finished tasks up to this finishedSeq are purged. */
-  purgedSeq: number;
+  /** The pack that new tasks join. */
+  open: FinishedPack | null;
+  /** Packs to write or, with null, to delete. Here and below, by their first finishedSeq. */
+  readonly dirty: Map<number, FinishedPack | null>;
+  /** The number of slots that the next write encodes, at most. */
+  dirtyCount: number;
+  /** Packs whose current content may not be readable on disk yet. */
+  readonly unflushed: Map<number, FinishedPack>;
+  /** Packs that begin after this finishedSeq have no record. */
+  writtenSeq: number;
 }
+
+export type OutcomeCounts = Record<FinishedState, number>;
+
+export const sumOutcomes = ({ succeeded, failed, cancelled }: OutcomeCounts): number =>
+  succeeded + failed + cancelled;
 
 /** Reads a stored record by its key. It need not know records that are not written yet. */
 export type RecordLookup = (key: string) => Uint8Array | undefined;
 
+export interface Slot {
+  readonly pack: FinishedPack;
+  readonly offset: number;
+  readonly isDeleted: boolean;
+}
+
 export const createFinishedTasks = (): FinishedTasks => ({
   index: new FinishedIndex(),
+  byQueue: new Map(),
   heads: [],
-  purgedHeads: 0,
+  emptyHeads: 0,
   headBytes: 0,
-  unwritten: [],
-  taken: [],
+  open: null,
+  dirty: new Map(),
+  dirtyCount: 0,
   unflushed: new Map(),
-  purgedSeq: 0,
+  writtenSeq: 0,
 });
 
 /** PERF: encodes the task at once, so that its objects are freed while they are young. */
-export function addFinished(finished: FinishedTasks, task: Task): void {
-  let pack = finished.unwritten.at(-1);
-  if (pack === undefined || pack.full) {
-    pack = new FinishedPackBuilder(
-      createPackSummary(task.finishedSeq, task.finishedAt as ClusterTime),
-    );
-    finished.unwritten.push(pack);
-    finished.heads.push(pack.head);
-    finished.unflushed.set(pack.first, pack);
-  } else finished.headBytes -= headBytes(pack.head);
-  pack.add(task);
-  finished.headBytes += headBytes(pack.head);
-  finished.index.add(task.spec.id, pack.first);
+export function addFinished(finished: FinishedTasks, task: Task, heldUntil: ClusterTime): void {
+  if (finished.open === null || finished.open.full) {
+    finished.open = FinishedPack.create(task.finishedSeq);
+    markPack(finished, finished.open);
+  }
+  const { open, heads } = finished;
+  const { header } = open;
+  const offset = header.ids.length;
+  if (offset > 0) finished.headBytes -= headBytes(heads.at(-1) as PackSummary);
+  open.add(task, queueOf(task.spec), heldUntil);
+  if (offset > 0) addToSummary(heads.at(-1) as PackSummary, header, offset);
+  else heads.push(toPackSummary(header));
+  finished.headBytes += headBytes(heads.at(-1) as PackSummary);
+  finished.dirtyCount++;
+  countSlot(finished, header, offset, 1);
 }
 
-/** The newest finished task with this id, or null. */
+/** Replaces slots of a pack from `readPack`, by offset. Deletes the pack if nothing is left. */
+export function replaceSlots(
+  finished: FinishedTasks,
+  pack: FinishedPack,
+  tombstones: ReadonlyMap<number, Tombstone>,
+): void {
+  const { header } = pack;
+  const index = findHeadIndex(finished, header.first);
+  finished.headBytes -= headBytes(finished.heads[index] as PackSummary);
+  for (const offset of tombstones.keys()) countSlot(finished, header, offset, -1);
+  pack.replace(tombstones);
+  for (const offset of tombstones.keys()) countSlot(finished, header, offset, 1);
+  const head = toPackSummary(header);
+  finished.headBytes += headBytes(head);
+  finished.heads[index] = head;
+  if (head.groups.length > 0) markPack(finished, pack);
+  else deletePack(finished, pack);
+}
+
+function markPack(finished: FinishedTasks, pack: FinishedPack): void {
+  const { first, ids } = pack.header;
+  if (!finished.dirty.has(first)) finished.dirtyCount += ids.length;
+  pack.writeSeq = Number.POSITIVE_INFINITY;
+  finished.dirty.set(first, pack);
+  finished.unflushed.set(first, pack);
+}
+
+function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
+  const { first } = pack.header;
+  if (finished.open === pack) finished.open = null;
+  finished.unflushed.delete(first);
+  if (first > finished.writtenSeq) finished.dirty.delete(first);
+  else finished.dirty.set(first, null);
+  if (++finished.emptyHeads * 8 <= finished.heads.length) return;
+  finished.heads = finished.heads.filter(({ groups }) => groups.length > 0);
+  finished.emptyHeads = 0;
+}
+
+/** Adds a slot to the index and the counts, or removes it. */
+function countSlot(
+  { index, byQueue }: FinishedTasks,
+  { first, ids, states, queues }: FinishedHeader,
+  offset: number,
+  sign: 1 | -1,
+): void {
+  const state = states[offset] as SlotState;
+  if (state === 'empty' || state === 'retried') return;
+  const id = ids[offset] as TaskId;
+  if (sign === 1) index.add(id, first);
+  else invariant(index.remove(id, first), 'a finished task is in the index', id, first);
+  if (state === 'deleted') return;
+  const queue = queues[offset] as string;
+  let counts = byQueue.get(queue);
+  if (counts === undefined) {
+    counts = { succeeded: 0, failed: 0, cancelled: 0 };
+    byQueue.set(queue, counts);
+  }
+  counts[state] += sign;
+  if (sumOutcomes(counts) === 0) byQueue.delete(queue);
+}
+
+/** The slot of a finished task, or of a deleted one whose id is still remembered; or null. */
+export function findSlot(finished: FinishedTasks, id: TaskId, lookup: RecordLookup): Slot | null {
+  if (finished.index.size === 0) return null;
+  return finished.index.find(id, (first) => {
+    const pack = readPack(finished, first, lookup);
+    const offset = pack.header.ids.lastIndexOf(id);
+    const state = pack.header.states[offset];
+    const isDeleted = state === 'deleted';
+    return isDeleted || holdsTask(state) ? { pack, offset, isDeleted } : null;
+  });
+}
+
+/** The finished task with this id, or null. */
 export function findFinished(
   finished: FinishedTasks,
   id: TaskId,
   lookup: RecordLookup,
 ): Task | null {
-  if (finished.index.size === 0) return null;
-  return finished.index.find(id, (first) => {
-    const pack = finished.unflushed.get(first);
-    const task = pack === undefined ? taskInPack(recordAt(first, lookup), id) : pack.find(id);
-    return task !== null && task.finishedSeq > finished.purgedSeq ? task : null;
-  });
+  const slot = findSlot(finished, id, lookup);
+  return slot === null || slot.isDeleted ? null : slot.pack.getTask(slot.offset);
 }
 
-/** Whether the task at `offset` of a pack is the newest one with its id. */
-export function isNewest(
-  finished: FinishedTasks,
-  { first, ids }: FinishedHeader,
-  offset: number,
-  lookup: RecordLookup,
-): boolean {
-  const id = ids[offset] as TaskId;
-  // PERF: this is nearly always the case, and saves reading the pack.
-  if (finished.index.newest(id) === first) return ids.lastIndexOf(id) === offset;
-  return findFinished(finished, id, lookup)?.finishedSeq === first + offset;
-}
-
-/** The index in `heads` of the pack with this finishedSeq, which must not be purged. */
-export function packAt({ heads, purgedHeads }: FinishedTasks, finishedSeq: number): number {
-  let low = purgedHeads;
+/** The index of the first head that reaches `finishedSeq`, or the number of heads. */
+function findHeadIndex({ heads }: FinishedTasks, finishedSeq: number): number {
+  let low = 0;
   let high = heads.length;
-  while (high - low > 1) {
+  while (low < high) {
     const middle = (low + high) >> 1;
-    if ((heads[middle] as PackSummary).first <= finishedSeq) low = middle;
+    if ((heads[middle] as PackSummary).last < finishedSeq) low = middle + 1;
     else high = middle;
   }
   return low;
 }
 
-function recordAt(first: number, lookup: RecordLookup): Uint8Array {
+/** The pack with this finishedSeq, else the nearest newer (1) or older (-1) one; or null. */
+export function findHead(
+  finished: FinishedTasks,
+  finishedSeq: number,
+  direction: 1 | -1,
+): PackSummary | null {
+  const { heads } = finished;
+  let index = findHeadIndex(finished, finishedSeq);
+  if (direction === -1 && !((heads[index]?.first ?? Number.NaN) <= finishedSeq)) index--;
+  while (heads[index]?.groups.length === 0) index += direction;
+  return heads[index] ?? null;
+}
+
+/** The pack must not be deleted. */
+export function readPack(
+  finished: FinishedTasks,
+  first: number,
+  lookup: RecordLookup,
+): FinishedPack {
+  const pack = finished.unflushed.get(first);
+  if (pack !== undefined) return pack;
   const record = lookup(finishedKey(first));
   invariant(
     record !== undefined,
     'a pack of finished tasks has a record: its first finishedSeq',
     first,
   );
-  return record;
+  return FinishedPack.decode(record);
 }
 
-/** Returns the packs to write. Tasks that finish later go into a new pack. */
-export function takeFinished(
-  finished: FinishedTasks,
-  writeSeq: number,
-): readonly FinishedPackBuilder[] {
-  const packs = finished.unwritten;
-  if (packs.length > 0) {
-    finished.taken.push({ writeSeq, packs });
-    finished.unwritten = [];
+/** Returns the records to write. Tasks that finish later go into a new pack. */
+export function takeFinished(finished: FinishedTasks, writeSeq: number): RecordChange[] {
+  const changes: RecordChange[] = [];
+  for (const [first, pack] of finished.dirty) {
+    if (pack !== null) pack.writeSeq = writeSeq;
+    changes.push({ key: finishedKey(first), value: pack?.encode() ?? null });
+    finished.writtenSeq = Math.max(finished.writtenSeq, first);
   }
-  return packs;
+  finished.dirty.clear();
+  finished.dirtyCount = 0;
+  finished.open = null;
+  return changes;
 }
 
 /** Called when the writes up to `writeSeq` can be read on disk. */
-export function finishedDurable({ taken, unflushed }: FinishedTasks, writeSeq: number): void {
-  let done = 0;
-  for (const take of taken) {
-    if (take.writeSeq > writeSeq) break;
-    done++;
-    for (const { first } of take.packs) unflushed.delete(first);
-  }
-  if (done > 0) taken.splice(0, done);
+export function finishedDurable({ unflushed }: FinishedTasks, writeSeq: number): void {
+  for (const [first, pack] of unflushed) if (pack.writeSeq <= writeSeq) unflushed.delete(first);
 }
 
-/**
- * Purges all tasks up to finishedSeq `upTo`, and calls `onPurged` for every one after it
- * was removed. Returns the first finishedSeq of each pack whose record must be deleted.
- */
-export function purgeFinished(
-  finished: FinishedTasks,
-  upTo: number,
-  lookup: RecordLookup,
-  onPurged: (id: TaskId, state: TaskState) => void,
-): number[] {
-  const { index, heads, purgedSeq } = finished;
-  const dropped: number[] = [];
-  let headIndex = finished.purgedHeads;
-  for (; headIndex < heads.length && (heads[headIndex] as PackSummary).first <= upTo; headIndex++) {
-    const { first, ids, states } = readPackHeader(
-      finished,
-      (heads[headIndex] as PackSummary).first,
-      lookup,
-    );
-    for (let offset = 0; offset < ids.length; offset++) {
-      const seq = first + offset;
-      if (seq <= purgedSeq || seq > upTo) continue;
-      const id = ids[offset] as TaskId;
-      invariant(
-        index.remove(id, first),
-        'a finished task that is not purged is in the index',
-        id,
-        seq,
-      );
-      onPurged(id, states[offset] as TaskState);
-    }
-    if (first + ids.length - 1 > upTo) break;
-    finished.headBytes -= headBytes(heads[headIndex] as PackSummary);
-    if (finished.unwritten[0]?.first !== first) dropped.push(first);
-    else {
-      // This pack has no record yet.
-      finished.unwritten.shift();
-      finished.unflushed.delete(first);
-    }
-  }
-  finished.purgedHeads = headIndex;
-  if (finished.purgedHeads * 8 > heads.length) {
-    finished.heads = heads.slice(finished.purgedHeads);
-    finished.purgedHeads = 0;
-  }
-  finished.purgedSeq = upTo;
-  return dropped;
-}
-
-/** The header of a pack that is not completely purged. */
-export const readPackHeader = (
-  finished: FinishedTasks,
-  first: number,
-  lookup: RecordLookup,
-): FinishedHeader => finished.unflushed.get(first) ?? decodeFinishedHeader(recordAt(first, lookup));
-
-/** Adds a stored pack at a restart. Packs must come in order, after purgedSeq was set. */
+/** Adds a stored pack at a restart. Packs must come in order. */
 export function restoreFinished(finished: FinishedTasks, header: FinishedHeader): void {
-  const { purgedSeq } = finished;
-  const { first, ids } = header;
-  // Deletes are written in the same batch as purgedSeq.
-  invariant(
-    first + ids.length - 1 > purgedSeq,
-    'a pack that is purged has no record: first, purged',
-    first,
-    purgedSeq,
-  );
   const head = toPackSummary(header);
   finished.heads.push(head);
   finished.headBytes += headBytes(head);
-  for (let offset = 0; offset < ids.length; offset++)
-    if (first + offset > purgedSeq) finished.index.add(ids[offset] as TaskId, first);
+  finished.writtenSeq = header.first;
+  for (let offset = 0; offset < header.ids.length; offset++) countSlot(finished, header, offset, 1);
 }

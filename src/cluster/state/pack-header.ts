@@ -1,24 +1,33 @@
-import type { FinishedHeader } from '../codec/records.js';
+import type { FinishedHeader, SlotState } from '../codec/records.js';
 import type { ClusterTime } from '../../model/time.js';
 import { hashString } from './id-hash.js';
-import type { Task, TaskState } from '../../model/model.js';
+import type { TaskState, TaskSpec } from '../../model/model.js';
 
-/** Summarizes a pack of finished tasks, so that lists read only packs that may match. */
+/** Summarizes a pack of finished tasks, so that lists and retention read only packs that matter. */
 export interface PackSummary {
+  /** The finishedSeq of its first and last slot. */
   readonly first: number;
+  last: number;
   readonly fromMs: ClusterTime;
   untilMs: ClusterTime;
-  /** A bit mask of the states that occur. */
-  states: number;
-  /** Hashes of the handlers, unique keys and labels that occur; null if the record has none. */
-  readonly hashes: number[] | null;
+  /** Empty once the pack is deleted. */
+  groups: readonly SlotGroup[];
+  /** Hashes of the handlers, unique keys and labels that occur or occurred. */
+  hashes: number[];
 }
 
-const BITS: { readonly [State in TaskState]?: number } = { succeeded: 1, failed: 2, cancelled: 4 };
-export const hasState = ({ states }: PackSummary, state: TaskState): boolean =>
-  (states & (BITS[state] ?? 0)) !== 0;
-export const hasHash = ({ hashes }: PackSummary, hash: number): boolean =>
-  hashes === null || hashes.includes(hash);
+/** The slots of a pack that have the same queue and state, with the earliest of their times. */
+export interface SlotGroup {
+  readonly queue: string;
+  readonly state: SlotState;
+  readonly finishedAt: ClusterTime;
+  heldUntil: ClusterTime;
+}
+
+export const hasState = ({ groups }: PackSummary, state: TaskState): boolean =>
+  groups.some((group) => group.state === state || group.state === 'retried');
+
+export const hasHash = ({ hashes }: PackSummary, hash: number): boolean => hashes.includes(hash);
 
 export const handlerHash = (name: string): number => hashString(`h ${name}`);
 export const uniqueKeyHash = (key: string): number => hashString(`u ${key}`);
@@ -26,43 +35,53 @@ export const labelHash = (label: string, value: string): number =>
   hashString(`l ${label} ${value}`);
 
 /** The approximate heap size of a head. */
-export const headBytes = ({ hashes }: PackSummary): number => 256 + 12 * (hashes?.length ?? 0);
+export const headBytes = ({ groups, hashes }: PackSummary): number =>
+  groups.length === 0 ? 0 : 256 + 160 * groups.length + 12 * hashes.length;
 
-export const createPackSummary = (first: number, fromMs: ClusterTime): PackSummary => ({
-  first,
-  fromMs,
-  untilMs: fromMs,
-  states: 0,
-  hashes: [],
-});
-
-export function toPackSummary({ first, states, finishedAt, hashes }: FinishedHeader): PackSummary {
-  let bits = 0;
-  for (const state of states) bits |= BITS[state] ?? 0;
-  return {
-    first,
-    fromMs: finishedAt[0] ?? 0,
-    untilMs: finishedAt.at(-1) ?? 0,
-    states: bits,
-    hashes: hashes === null ? null : [...hashes],
-  };
+/** Shares `hashes` with the header. */
+export function toPackSummary(header: FinishedHeader): PackSummary {
+  const { first, ids, finishedAt, hashes } = header;
+  const fromMs = finishedAt[0] ?? 0;
+  const summary: PackSummary = { first, last: first, fromMs, untilMs: fromMs, groups: [], hashes };
+  for (let offset = 0; offset < ids.length; offset++) addToSummary(summary, header, offset);
+  return summary;
 }
+
+/** Slots must be added in order. */
+export function addToSummary(summary: PackSummary, header: FinishedHeader, offset: number): void {
+  const state = header.states[offset] as SlotState;
+  summary.last = header.first + offset;
+  summary.untilMs = header.finishedAt[offset] as ClusterTime;
+  if (state === 'empty') return;
+  for (const group of summary.groups) {
+    if (group.state !== state || group.queue !== header.queues[offset]) continue;
+    group.heldUntil = Math.min(group.heldUntil, header.heldUntil[offset] as ClusterTime);
+    return;
+  }
+  // PERF: unlike push, concat reserves no spare capacity.
+  summary.groups = summary.groups.concat(getSlot(header, offset));
+}
+
+/** One slot, as a group of its own. */
+export const getSlot = (header: FinishedHeader, offset: number): SlotGroup => ({
+  queue: header.queues[offset] as string,
+  state: header.states[offset] as SlotState,
+  finishedAt: header.finishedAt[offset] as ClusterTime,
+  heldUntil: header.heldUntil[offset] as ClusterTime,
+});
 
 /** PERF: consecutive tasks usually have the same handler, so its hash is cached. */
 let cached = { name: '', hash: handlerHash('') };
 
-export function addToSummary(summary: PackSummary, { state, finishedAt, spec }: Task): void {
-  const { run, unique, labels } = spec;
-  summary.untilMs = finishedAt as ClusterTime;
-  summary.states |= BITS[state] ?? 0;
+export function addHashes(hashes: number[], { run, unique, labels }: TaskSpec): void {
   if (run.type === 'handler') {
     if (cached.name !== run.name) cached = { name: run.name, hash: handlerHash(run.name) };
-    addHash(summary, cached.hash);
+    addHash(hashes, cached.hash);
   }
-  if (unique !== null) addHash(summary, uniqueKeyHash(unique.key));
-  for (const label in labels) addHash(summary, labelHash(label, labels[label] as string));
+  if (unique !== null) addHash(hashes, uniqueKeyHash(unique.key));
+  for (const label in labels) addHash(hashes, labelHash(label, labels[label] as string));
 }
 
-function addHash({ hashes }: PackSummary, hash: number): void {
-  if (hashes !== null && !hashes.includes(hash)) hashes.push(hash);
+function addHash(hashes: number[], hash: number): void {
+  if (!hashes.includes(hash)) hashes.push(hash);
 }

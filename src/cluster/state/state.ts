@@ -84,8 +84,6 @@ export interface DirtySet {
   readonly nodeOwners: Map<NodeId, NodeOwner | null>;
   access: boolean;
   paused: boolean;
-  /** Packs of finished tasks whose records must be deleted. */
-  dropped: number[];
   /** The number of the last write. */
   writeSeq: number;
   takenRevision: Revision;
@@ -175,7 +173,6 @@ export function createState(hotTasks?: number, retention?: Retention): ClusterSt
       nodeOwners: new Map(),
       access: false,
       paused: false,
-      dropped: [],
       writeSeq: 0,
       takenRevision: revision(0),
     },

@@ -138,9 +138,12 @@ export class TaskStore {
     };
   }
 
-  /** Adds a task with a new id and the highest queuedSeq. */
+  /** Adds a task with a new id, and the highest queuedSeq or that of a deleted task. */
   add(task: TaskEntry): void {
+    const neighbours = task.inheritsSeq ? this.#packs.get(groupStart(task.queuedSeq)) : undefined;
+    if (neighbours?.dehydrated != null) this.#hydrate(neighbours);
     this.restore(task);
+    neighbours?.tasks.sort((a, b) => a.queuedSeq - b.queuedSeq);
     const pack = getPack(task);
     if (pack.dirty) this.dirtyCount++;
     else this.markDirty(task);

@@ -1,18 +1,19 @@
-import type { Queues, TaskEntry } from './entries.js';
+import type { Queues, TaskEntry, Requirements } from './entries.js';
 import { Heap } from './heap.js';
 import type { TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import { invariant } from '../../model/invariant.js';
-import { FINISHED, type RetainedKey, type Task, type TaskSpec } from '../../model/model.js';
+import { FINISHED, type RetainedKey, type Task, handlerOf } from '../../model/model.js';
 import { enqueue } from './queue.js';
 import { retainedKeyBytes } from './sizes.js';
+import { queueOf } from '../../model/queue.js';
 
 interface Holder {
   readonly taskId: TaskId;
   readonly queuedSeq: number;
   /** Set if its task has finished. */
   readonly retained: RetainedEntry | null;
-  /** The task that gets the key when this one, which is being stopped, has ended. */
+  /** The task that gets the key when this one has finished. */
   readonly next: { readonly taskId: TaskId; readonly queuedSeq: number } | null;
 }
 
@@ -21,11 +22,11 @@ interface RetainedEntry extends RetainedKey {
 }
 
 /**
- * Handlers have their own key space. Otherwise a caller that may submit only handler tasks could
- * block or replace programs and containers.
+ * Keys belong to their queue. Within it, handlers have their own key space. Otherwise a caller that
+ * may submit only handler tasks could block or replace programs and containers.
  */
-export const scopedKey = (type: TaskSpec['run']['type'], key: string): string =>
-  `${type === 'handler' ? 'handler' : 'program'}/${key}`;
+export const scopedKey = (requirements: Requirements, key: string): string =>
+  `${queueOf(requirements)}/${requirements.run.type === 'handler' ? 'h' : 'p'}/${key}`;
 
 const soonerFirst = (a: RetainedKey, b: RetainedKey): boolean =>
   a.expiresAt < b.expiresAt || (a.expiresAt === b.expiresAt && a.queuedSeq < b.queuedSeq);
@@ -77,8 +78,14 @@ export class UniqueKeys {
   /** The task that must end before this one may run, or null. */
   getBlocker({ spec }: Task): TaskId | null {
     if (spec.unique === null) return null;
-    const holder = this.#holders.get(scopedKey(spec.run.type, spec.unique.key));
+    const holder = this.#holders.get(scopedKey(spec, spec.unique.key));
     return holder?.next?.taskId === spec.id ? holder.taskId : null;
+  }
+
+  /** Until when submits can join a task that has just finished, or 0. */
+  getExpiry({ spec }: Task): ClusterTime {
+    if (spec.unique === null) return 0;
+    return this.#holders.get(scopedKey(spec, spec.unique.key))?.retained?.expiresAt ?? 0;
   }
 
   /** The task that waits for the key, or null. */
@@ -86,9 +93,9 @@ export class UniqueKeys {
     return this.#holders.get(key)?.next?.taskId ?? null;
   }
 
-  /** The unfinished tasks of both key spaces with this key, which is not scoped. */
-  getUnfinished(key: string): readonly TaskId[] {
-    return [scopedKey('handler', key), scopedKey('exec', key)].flatMap((scoped) => {
+  /** The unfinished tasks of these classes with this key, which is not scoped. */
+  getUnfinished(key: string, classes: Iterable<Requirements>): readonly TaskId[] {
+    return [...new Set(Array.from(classes, (each) => scopedKey(each, key)))].flatMap((scoped) => {
       const holder = this.#holders.get(scoped);
       if (holder === undefined || holder.retained !== null) return [];
       return holder.next === null ? [holder.taskId] : [holder.taskId, holder.next.taskId];
@@ -98,7 +105,7 @@ export class UniqueKeys {
   /** Gives an unfinished task its key, or lets it wait for the task that has it. */
   acquire({ spec, queuedSeq }: Task): void {
     if (spec.unique === null) return;
-    const key = scopedKey(spec.run.type, spec.unique.key);
+    const key = scopedKey(spec, spec.unique.key);
     const claim = { taskId: spec.id, queuedSeq };
     const holder = this.#holders.get(key);
     if (holder === undefined || holder.retained !== null) {
@@ -119,12 +126,12 @@ export class UniqueKeys {
 
   /** Called when a task has finished. Returns the task that has waited for its key, or null. */
   release(
-    { spec, submittedAt, state, submittedRevision, queuedSeq }: Task,
+    { spec, submittedAt, state, submittedRevision, queuedSeq, replacedBy }: Task,
     nowMs: ClusterTime,
   ): TaskId | null {
     const { unique, id } = spec;
     if (unique === null) return null;
-    const key = scopedKey(spec.run.type, unique.key);
+    const key = scopedKey(spec, unique.key);
     const holder = this.#holders.get(key);
     invariant(
       holder !== undefined && FINISHED.has(state),
@@ -142,8 +149,16 @@ export class UniqueKeys {
       return next.taskId;
     }
     const expiresAt = submittedAt + unique.ttl;
-    if (expiresAt > nowMs)
-      this.retain({ key, expiresAt, taskId: id, queuedSeq, state, submittedRevision });
+    if (expiresAt > nowMs && replacedBy === null)
+      this.retain({
+        key,
+        handler: handlerOf(spec.run),
+        expiresAt,
+        taskId: id,
+        queuedSeq,
+        state,
+        submittedRevision,
+      });
     else this.#holders.delete(key);
     return null;
   }

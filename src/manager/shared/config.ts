@@ -93,6 +93,8 @@ export interface Limits {
   readonly maxWorkers: number;
   readonly maxFinishedTasks: number;
   readonly taskRetentionMs: number;
+  /** How long results and ids are kept for callers that wait or retry, whatever the retention. */
+  readonly retryWindowMs: number;
   /** How long a lost node is kept. */
   readonly lostNodeRetentionMs: number;
   /** Bytes of applied log entries that are kept for slow followers. */
@@ -121,6 +123,7 @@ export const DEFAULT_LIMITS: Limits = {
   maxWorkers: 10_000,
   maxFinishedTasks: 1_000_000,
   taskRetentionMs: 7 * 86_400_000,
+  retryWindowMs: 60_000,
   lostNodeRetentionMs: 86_400_000,
   logRetentionBytes: 64 << 20,
   maxReserveBytes: 1 << 30,

@@ -17,6 +17,11 @@ export interface Account {
   /** The JSON of the spec when it was last verified to equal `spec`, or '' before that. */
   specText: string;
   readonly submittedRevision: number;
+  readonly submittedAt: number;
+  /** Set once `updateTask` has changed it. */
+  isUpdated: boolean;
+  /** After its removal, its id must be remembered until this time. */
+  rememberedUntil: number;
   state: Task['state'];
   epoch: number;
   attempt: number;
@@ -58,6 +63,8 @@ export interface LedgerStats {
   repeatedEnds: number;
   losses: number;
   forgotten: number;
+  deleted: number;
+  updated: number;
   cancels: number;
   /**
    * `alone` counts attempts run in isolation after a worker died. `poisonous` counts tasks that
@@ -91,6 +98,8 @@ export class Ledger {
     repeatedEnds: 0,
     losses: 0,
     forgotten: 0,
+    deleted: 0,
+    updated: 0,
     cancels: 0,
     alone: 0,
     poisonous: 0,
@@ -101,10 +110,8 @@ export class Ledger {
   readonly #incarnations = new Map<string, string>();
   /** The nodes whose workers have announced their shutdown. */
   readonly #stopping = new Set<string | null>();
-  /** The retained finished tasks, by finishedSeq. Tasks up to `#forgotten` have been removed. */
+  /** The retained finished tasks, by finishedSeq. */
   readonly #finished = new Map<number, Account>();
-  #forgotten = 0;
-  #lastFinished = 0;
   #epoch = 0;
   #session = 0;
   #atMs = 0;
@@ -249,16 +256,24 @@ export class Ledger {
       case 'purge':
         // Handled here rather than in `record`, because the same block may reuse the id.
         if (outcome.code !== 'ok') return;
-        while (this.#forgotten < Math.min(command.upTo, this.#lastFinished)) {
-          this.#forgotten++;
-          const account = this.#finished.get(this.#forgotten);
-          this.#finished.delete(this.#forgotten);
+        for (const [seq, account] of this.#finished) {
+          if (seq > command.upTo && command.seqs?.includes(seq) !== true) continue;
+          this.#finished.delete(seq);
           // A retried task has, or will have, a different finishedSeq.
-          if (account?.finishedSeq !== this.#forgotten) continue;
-          account.forgottenAt = index;
-          this.stats.forgotten++;
+          if (account.finishedSeq === seq) this.#forget(account, command.retryWindowMs ?? 0, index);
         }
         return;
+      case 'deleteTask':
+      case 'updateTask': {
+        if (outcome.code !== 'ok') return;
+        const account = this.accounts.get(command.taskId);
+        if (account === undefined || account.forgottenAt !== null || account.open)
+          fail('records', `block ${index} accepts ${command.type} of ${command.taskId}`);
+        if (command.type === 'updateTask') account.isUpdated = true;
+        else this.#forget(account, command.retryWindowMs, index);
+        this.stats[command.type === 'updateTask' ? 'updated' : 'deleted']++;
+        return;
+      }
       case 'retry': {
         if (outcome.code !== 'ok' && outcome.code !== 'taskFinished') return;
         const account = this.accounts.get(command.taskId);
@@ -336,11 +351,23 @@ export class Ledger {
     }
   }
 
+  #forget(account: Account, retryWindowMs: number, index: number): void {
+    if (account.forgottenAt !== null) return;
+    account.forgottenAt = index;
+    if (account.submittedAt + retryWindowMs > this.#atMs)
+      account.rememberedUntil = account.submittedAt + retryWindowMs;
+    this.stats.forgotten++;
+  }
+
   #submit(command: Extract<Command, { type: 'submit' }>, outcome: Outcome, index: number): void {
     const id = command.task.id;
     const spec = canonicalSpec(command.task);
     const known = this.accounts.get(id);
-    const alive = known !== undefined && known.forgottenAt === null;
+    // An id may be remembered for longer than it must.
+    const alive =
+      known !== undefined &&
+      (known.forgottenAt === null ||
+        known.rememberedUntil > (outcome.code === 'submitted' ? this.#atMs : 0));
     if (outcome.code === 'submitted') {
       if (alive)
         fail(
@@ -353,6 +380,9 @@ export class Ledger {
         spec,
         specText: '',
         submittedRevision: index,
+        submittedAt: this.#atMs,
+        isUpdated: false,
+        rememberedUntil: 0,
         state: 'pending',
         epoch: 0,
         attempt: 0,
@@ -469,17 +499,16 @@ export class Ledger {
       fail('records', `block ${index} leaves a record of ${id}, which was never submitted`);
     if (task === null) {
       if (account.forgottenAt !== null) return;
-      if (account.final === null)
-        fail('acknowledged is never lost', `block ${index} drops ${id}, which is ${account.state}`);
-      account.forgottenAt = index;
-      this.stats.forgotten++;
-      return;
+      fail('acknowledged is never lost', `block ${index} drops ${id}, which is ${account.state}`);
     }
     if (account.forgottenAt !== null)
       fail('records', `block ${index} brings ${id} back, forgotten at ${account.forgottenAt}`);
     const specText = JSON.stringify(task.spec);
     if (specText !== account.specText) {
-      if (canonicalSpec(task.spec) !== account.spec)
+      if (
+        canonicalSpec({ ...task.spec, ...(account.isUpdated ? task.original : null) }) !==
+        account.spec
+      )
         fail('acknowledged is never lost', `block ${index} changes the spec of ${id}`);
       account.specText = specText;
     }
@@ -565,13 +594,12 @@ export class Ledger {
     if (!FINISHED.has(task.state)) return;
     account.final = canonical(task);
     account.finishedSeq = task.finishedSeq;
-    if (task.finishedSeq <= this.#forgotten || this.#finished.has(task.finishedSeq))
+    if (this.#finished.has(task.finishedSeq))
       fail(
         'records',
         `block ${index} finishes ${id} with finishedSeq ${task.finishedSeq}, which was already used`,
       );
     this.#finished.set(task.finishedSeq, account);
-    this.#lastFinished = Math.max(this.#lastFinished, task.finishedSeq);
   }
 }
 

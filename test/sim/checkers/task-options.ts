@@ -6,7 +6,7 @@ import type { Ledger } from './ledger.js';
 
 /** A task's options and its progress so far. */
 interface TrackedTask {
-  readonly spec: TaskSpec;
+  spec: TaskSpec;
   readonly submittedAt: number;
   /** A worker has reported it as running or finished. */
   begun: boolean;
@@ -86,6 +86,18 @@ export class TaskOptionsChecker {
           this.stats.pauses++;
         }
         return;
+      case 'updateTask': {
+        const task = this.#tasks.get(command.taskId);
+        if (outcome.code === 'ok' && task !== undefined && command.runAt !== undefined)
+          task.spec = { ...task.spec, runAt: command.runAt, delay: 0 };
+        return;
+      }
+      case 'deleteTask': {
+        // It may have finished in this block, and then leaves no record.
+        const task = this.#tasks.get(command.taskId);
+        if (outcome.code === 'ok' && task?.alive === true) this.#leave(task);
+        return;
+      }
       case 'retry': {
         const task = this.#tasks.get(command.taskId);
         if (outcome.code === 'uniqueConflict')
@@ -129,12 +141,21 @@ export class TaskOptionsChecker {
     this.#tasks.set(id, task);
     if (unique === null) return;
     const kept = this.#heldKeys.get(unique.key);
-    if (kept !== undefined && kept.untilMs > this.#atMs && unique.onConflict !== 'replace')
+    if (kept !== undefined && kept.untilMs > this.#atMs && /reject|ignore/.test(unique.onConflict))
       fail(
         'unique',
         `block ${index} accepts ${id}, although ${kept.id} holds the unique key ${unique.key} until ${kept.untilMs}`,
       );
     this.#join(task, unique.key);
+  }
+
+  #leave(task: TrackedTask, isReplaced = false): void {
+    const { id, unique } = task.spec;
+    task.alive = false;
+    if (unique === null) return;
+    this.#alive.get(unique.key)?.delete(task);
+    if (this.#alive.get(unique.key)?.size === 0 && !isReplaced)
+      this.#heldKeys.set(unique.key, { id, untilMs: task.submittedAt + unique.ttl });
   }
 
   #join(task: TrackedTask, key: string): void {
@@ -208,11 +229,7 @@ export class TaskOptionsChecker {
     task.alive = alive;
     if (!ended) return;
     task.finishedSeq = now.finishedSeq;
-    if (unique !== null) {
-      this.#alive.get(unique.key)?.delete(task);
-      if (this.#alive.get(unique.key)?.size === 0)
-        this.#heldKeys.set(unique.key, { id, untilMs: task.submittedAt + unique.ttl });
-    }
+    this.#leave(task, now.replacedBy !== null);
     const atMs = now.finishedAt as number;
     if (now.state === 'succeeded' && deadline !== 0 && atMs >= deadline)
       fail(
@@ -260,7 +277,8 @@ export class TaskOptionsChecker {
       const [first, second] = [...alive].sort(
         (a, b) => Number(b.cancelRequested) - Number(a.cancelRequested),
       ) as [TrackedTask, TrackedTask];
-      if (alive.size > 2 || !first.cancelRequested || second.spec.unique?.onConflict !== 'replace')
+      const mode = second.spec.unique?.onConflict;
+      if (alive.size > 2 || !(mode === 'coalesce' || (mode === 'replace' && first.cancelRequested)))
         fail(
           'unique',
           `after block ${index}, the unique key ${key} is held by several tasks: ${[...alive].map(({ spec }) => spec.id).join(' and ')}`,

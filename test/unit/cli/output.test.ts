@@ -47,6 +47,7 @@ function task(change: Partial<TaskView> = {}): TaskView {
     deadlineMissed: false,
     lostAttempts: 0,
     stuckAt: 0,
+    replacedBy: null,
     backoff: { delay: 0, maxDelay: 0, jitter: 0 },
     stopTimeout: 1000,
     backoffUntil: 0,

@@ -96,7 +96,7 @@ export class Replica {
       ({ key, value }) => `${key} ${Buffer.from(value as Uint8Array).toString('utf8', 1)}`,
     );
     const ids = new Set<TaskId>(
-      [...this.state.finished.unflushed.values()].flatMap((pack) => pack.ids),
+      [...this.state.finished.unflushed.values()].flatMap((pack) => pack.header.ids),
     );
     for (const [key, value] of this.records)
       if (key >= FINISHED_RANGE.gte && key < FINISHED_RANGE.lt)

@@ -216,7 +216,7 @@ function commandOf(replica: Replica, what: Step): Command {
         ),
       };
     case 'purge':
-      return { type: 'purge', upTo: state.finished.purgedSeq + what.task };
+      return { type: 'purge', upTo: state.finishedSeq - state.finished.index.size + what.task };
     case 'tick':
       return { type: 'tick' };
   }

@@ -204,7 +204,7 @@ t.test(
     markDurable(state, second.writeSeq);
     t.same(keys(state), [`-${F(1)}`, `-${F(2)}`, 'm']);
     t.equal(
-      state.finished.unflushed.size + state.finished.taken.length + state.finished.index.size,
+      state.finished.unflushed.size + state.finished.dirty.size + state.finished.index.size,
       0,
     );
   },
@@ -246,6 +246,8 @@ t.test(
       first: 129,
       ids: ids.slice(0, 22).reverse(),
       states: Array(22).fill('cancelled'),
+      queues: Array(22).fill('work'),
+      heldUntil: Array(22).fill(0),
       finishedAt: Array(22).fill(2),
       hashes: [handlerHash('work')],
     });

@@ -62,6 +62,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
     deadlineMissed: false,
     lostAttempts: 0,
     stuckAt: 0,
+    replacedBy: null,
     backoffUntil: 0,
     quarantinedUntil: 0,
     retriedAt: 0,
@@ -900,11 +901,17 @@ t.test('schedule commands have their own outcomes', async (t) => {
 });
 
 t.test('the tests have covered every outcome code', async (t) => {
-  // node-owners.test.ts, queues.test.ts and usage.test.ts cover the excluded ones.
+  // Other files in this folder cover the excluded ones.
   const all: Record<
     Exclude<
       Outcome['code'],
-      'nodeOwned' | 'credentialRevoked' | 'stateFull' | 'queueFull' | 'tooManyQueues'
+      | 'nodeOwned'
+      | 'credentialRevoked'
+      | 'stateFull'
+      | 'queueFull'
+      | 'tooManyQueues'
+      | 'taskNotFinished'
+      | 'taskNotPending'
     >,
     true
   > = {

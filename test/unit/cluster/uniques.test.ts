@@ -141,7 +141,10 @@ t.test('handlers neither block nor replace programs, nor the other way round', a
       const c = new Cluster();
       c.submit('a', { run: first, ...unique('reject', 1000) });
       c.submit('b', { run: second, ...unique(onConflict) });
-      t.same(c.state.uniqueKeys.getUnfinished('k').toSorted(), ['a', 'b']);
+      t.same(c.state.uniqueKeys.getUnfinished('k', c.state.queues.classes.values()).toSorted(), [
+        'a',
+        'b',
+      ]);
       c.apply(cancel('a'), cancel('b'));
       c.one({ type: 'retry', taskId: taskId('b') }, 'ok');
       t.match(c.one(submit('c', { run: first, ...unique() }), 'uniqueConflict'), { holder: 'a' });

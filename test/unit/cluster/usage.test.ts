@@ -131,7 +131,7 @@ t.test(
     const c = new Cluster();
     const host = {
       storage: { getState: c.leader.finished },
-      config: { limits: { maxFinishedTasks: 100, taskRetentionMs: 1e9 } },
+      config: { limits: { maxFinishedTasks: 100, taskRetentionMs: 1e9, retryWindowMs: 0 } },
     };
     const due = () => [
       ...taskRetentionController({ host } as never).reconcile(c.state, {
@@ -144,6 +144,6 @@ t.test(
     leaveSpace(c, 100);
     t.same(due(), []);
     c.one({ type: 'updateSettings', settings: { heapCapacityBytes: 100 } }, 'ok');
-    t.same(due(), [{ commands: [{ type: 'purge', upTo: 1 }] }]);
+    t.match(due(), [{ commands: [{ type: 'purge', upTo: 1 }] }]);
   },
 );

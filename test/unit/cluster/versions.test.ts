@@ -92,7 +92,7 @@ t.test(
   'records of the first version are the same as those of builds without versions',
   async (t) => {
     const state = createState();
-    t.notMatch(Buffer.from(encodeMeta({ ...state, purgedSeq: 0 })).toString(), /version/);
+    t.notMatch(Buffer.from(encodeMeta(state)).toString(), /version/);
   },
 );
 

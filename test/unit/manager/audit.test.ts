@@ -37,11 +37,23 @@ const named = (id: string) => ({ params: { id } });
 /** The routes are called in this order. Omitting one is a compile error. */
 const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   submitTasks: {
-    input: { body: { id: 'a', run: work, delay: '1h' } },
+    input: {
+      body: ['old', 'older', 'a'].map((id) => ({
+        id,
+        run: work,
+        delay: '1h',
+        unique: { key: 'k', onConflict: 'replace' },
+      })),
+    },
     told: 'submit task.pending a',
   },
   cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
   retryTask: { input: named('a'), told: 'retry task.pending a' },
+  updateTask: {
+    input: { ...named('a'), body: { priority: 1 } },
+    told: 'updateTask task.changed a',
+  },
+  deleteTask: { input: named('old'), told: 'deleteTask task.removed old' },
   purgeTasks: { input: { body: { olderThan: 0 } }, told: 'purge cluster.changed ' },
   updateSettings: {
     input: { body: { maxStateBytes: 2 ** 28 } },

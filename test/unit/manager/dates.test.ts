@@ -133,7 +133,7 @@ t.test(
     );
     // The rest of its one-minute retention.
     await sim.until(
-      () => sim.leader.replica.state.finished.purgedSeq > 0,
+      () => sim.leader.replica.state.finished.index.size < sim.leader.replica.state.finishedSeq,
       'it is forgotten when its time is over',
       60_000,
     );

@@ -16,7 +16,7 @@ t.test(
   'a decision that cannot be written is retried for as long as the leader leads',
   async (t) => {
     const sim = await VirtualCluster.open({
-      limits: { lostNodeRetentionMs: 10_000, taskRetentionMs: 10_000 },
+      limits: { lostNodeRetentionMs: 10_000, retryWindowMs: 0, taskRetentionMs: 10_000 },
     });
     const { leader } = sim;
     const task = (id: string) => leader.replica.state.tasks.get(id as never);
@@ -152,7 +152,10 @@ for (const [name, hours] of [
     `backoffs and retention take their normal time under a new leader whose wall clock is ${name}`,
     async (t) => {
       const ageMs = 120_000;
-      const sim = await VirtualCluster.open({ managers: 3, limits: { taskRetentionMs: ageMs } });
+      const sim = await VirtualCluster.open({
+        managers: 3,
+        limits: { retryWindowMs: 0, taskRetentionMs: ageMs },
+      });
       const old = sim.leader;
       const { session } = await sim.wait(sim.register(old, 'n1', { slots: 2 }));
       const submitted = ['done', 'retried'].map((id) =>
@@ -192,7 +195,7 @@ for (const [name, hours] of [
       const backoffMs = sim.scheduler.nowMs - endedMs;
       t.ok(Math.abs(backoffMs - 60_000) < 1500, `the backoff of 60 s took ${backoffMs} ms`);
       await sim.until(
-        () => leader.replica.state.finished.purgedSeq > 0,
+        () => leader.replica.state.finished.index.size < leader.replica.state.finishedSeq,
         'the finished task is forgotten',
         200_000,
       );

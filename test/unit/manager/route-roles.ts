@@ -14,6 +14,8 @@ export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
   getTask: SEE,
   cancelTask: SUBMIT,
   retryTask: SUBMIT,
+  updateTask: SUBMIT,
+  deleteTask: SUBMIT,
   purgeTasks: OPERATE,
   pause: OPERATE,
   resume: OPERATE,

@@ -81,9 +81,7 @@ t.test(
       });
       const state = createState();
       state.tasks.dirtyCount = alive;
-      state.finishedSeq = finished;
-      if (finished > 0)
-        state.finished.unwritten.push({ first: 1, encode: () => new Uint8Array(0) } as never);
+      state.finished.dirtyCount = finished;
       return writer.take(state, logIndex(1), term(1)) !== null;
     };
     t.same([due(5900, 0), due(6100, 0)], [false, true]);

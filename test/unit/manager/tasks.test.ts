@@ -586,7 +586,7 @@ t.test(
 
 t.test('retention: finished tasks are forgotten by count and by age, oldest first', async (t) => {
   const sim = await VirtualCluster.open({
-    limits: { maxFinishedTasks: 500, taskRetentionMs: 60_000 },
+    limits: { maxFinishedTasks: 500, retryWindowMs: 0, taskRetentionMs: 60_000 },
   });
   const { leader } = sim;
   const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 4000 }));

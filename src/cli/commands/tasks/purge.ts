@@ -1,10 +1,11 @@
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { formatCount, print, printJson } from '../../lib/output.js';
-import { parseDurationFlag } from '../../lib/parse.js';
+import { parseDurationFlag, parseId } from '../../lib/parse.js';
 import { ProgressBar } from '../../lib/progress.js';
+import type { PurgeFilter } from '../../../protocol/schemas.js';
 
-interface Flags extends ClusterFlags {
+interface Flags extends ClusterFlags, PurgeFilter {
   readonly olderThan: string;
 }
 
@@ -17,8 +18,20 @@ export const command = (): Command =>
       '--older-than <duration>',
       'only tasks that finished at least this long ago: 2d, 12h; 0 for all',
     )
+    .option('--queue <name>', 'only tasks of this queue')
+    .addOption(
+      new Option('--state <state>', 'only tasks in this state').choices([
+        'succeeded',
+        'failed',
+        'cancelled',
+      ]),
+    )
     .action(async (flags: Flags) => {
       const olderThan = parseDurationFlag(flags.olderThan, '--older-than');
+      const filter = {
+        ...(flags.queue === undefined ? {} : { queue: parseId(flags.queue, '--queue') }),
+        ...(flags.state === undefined ? {} : { state: flags.state }),
+      };
       await withClient(flags, async (client) => {
         let purged = 0;
         const bar = new ProgressBar('deleting', () => ({
@@ -28,7 +41,7 @@ export const command = (): Command =>
         }));
         try {
           for (let more = true; more; ) {
-            const response = await client.purgeTasks(olderThan);
+            const response = await client.purgeTasks(olderThan, filter);
             purged += response.purged;
             more = response.more;
           }

@@ -20,6 +20,7 @@ import {
 import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../../lib/task-flags.js';
 import { printLog } from './logs.js';
 import { firstLine } from '../../lib/text.js';
+import { getSuccessor, isSharedTask } from '../../../client/join.js';
 
 interface Flags extends ClusterFlags, TaskFlags {
   quiet?: boolean;
@@ -44,7 +45,7 @@ export const command = (): Command =>
     .passThroughOptions()
     .addHelpText(
       'after',
-      '\nCtrl-C cancels the task; a second one exits at once.\nExample: quorate run --timeout 1m -- sha256sum /etc/hostname',
+      '\nCtrl-C cancels the task, unless it is shared with another caller; a second one exits at once.\nExample: quorate run --timeout 1m -- sha256sum /etc/hostname',
     )
     .action(async (argv: string[], flags: Flags) => {
       const request = buildTaskRequest(
@@ -81,7 +82,8 @@ export const command = (): Command =>
 /** Prints the output of the task. A failure here changes neither the task nor the exit code. */
 async function followLog(
   client: Client,
-  { id: taskId, run }: ReturnType<typeof buildTaskRequest>,
+  taskId: string,
+  { run }: ReturnType<typeof buildTaskRequest>,
   signal: AbortSignal,
 ): Promise<void> {
   try {
@@ -105,16 +107,26 @@ async function runTask(
       printStderr(colorize(process.stderr, 'dim', line));
   };
   const interruption = cancelOnSignal(client, request.id, report);
+  let id: string = request.id;
   try {
     const submitted = await Promise.race([client.submit(request), interruption.aborted]);
     onSubmitted();
-    report(`${request.id} ${submitted.existing ? 'was submitted before' : 'submitted'}`);
-    interruption.onSubmitted();
-    const finished = client.waitFor(request.id, { signal: interruption.signal });
-    void printStates(client, request.id, finished, report);
-    const printed = flags.json === true ? null : followLog(client, request, interruption.signal);
-    const task = await finished;
-    await printed;
+    id = submitted.id;
+    report(`${id} ${submitted.existing ? 'was submitted before' : 'submitted'}`);
+    interruption.onSubmitted(isSharedTask(request, submitted, flags.id === undefined));
+    const follow = async (): Promise<TaskView> => {
+      const finished = client.waitFor(id, { signal: interruption.signal });
+      void printStates(client, id, finished, report);
+      const printed =
+        flags.json === true ? null : followLog(client, id, request, interruption.signal);
+      return (await Promise.all([finished, printed]))[0];
+    };
+    let task = await follow();
+    for (let next = getSuccessor(task); next !== null; next = getSuccessor(task)) {
+      report(`${id} was replaced by ${next}`);
+      id = next;
+      task = await follow();
+    }
     if (flags.json === true) printJson(task);
     else if (
       (task.run as { readonly type: string }).type === 'handler' &&
@@ -137,7 +149,7 @@ async function runTask(
   } catch (error) {
     if (!interruption.signal.aborted) throw error;
     printStderr(
-      `left before task ${request.id} was finished: 'quorate tasks ${request.id}' shows it, 'quorate cancel ${request.id}' stops it`,
+      `left before task ${id} was finished: 'quorate tasks ${id}' shows it, 'quorate cancel ${id}' stops it`,
     );
     return EXIT.cancelled;
   } finally {
@@ -150,8 +162,8 @@ interface Interruption {
   readonly signal: AbortSignal;
   /** Rejects when `signal` is aborted. */
   readonly aborted: Promise<never>;
-  /** Call it when the task is submitted, and can be cancelled. */
-  onSubmitted(): void;
+  /** Call it when the task is submitted. A shared task is left running. */
+  onSubmitted(isShared: boolean): void;
   stop(): void;
 }
 
@@ -167,6 +179,7 @@ function cancelOnSignal(
   const abandoned = new AbortController();
   let isCancelRequested = false;
   let submitted = false;
+  let isShared = false;
   let done = false;
   let exitTimer: Timer | null = null;
   const cancel = (): void => {
@@ -186,7 +199,7 @@ function cancelOnSignal(
     );
   };
   const onSignal = (): void => {
-    if (isCancelRequested) {
+    if (isCancelRequested || isShared) {
       abandoned.abort();
       return;
     }
@@ -202,9 +215,11 @@ function cancelOnSignal(
   return {
     signal: abandoned.signal,
     aborted,
-    onSubmitted: () => {
+    onSubmitted: (shared) => {
       submitted = true;
-      if (isCancelRequested) cancel();
+      isShared = shared;
+      if (isCancelRequested && isShared) abandoned.abort();
+      else if (isCancelRequested) cancel();
     },
     stop: () => {
       done = true;

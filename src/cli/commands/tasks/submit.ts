@@ -91,7 +91,7 @@ export const command = (): Command =>
 async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void> {
   await withClient(flags, async (client) => {
     const result = await client.submit(request);
-    continueOnOutputError(`task ${request.id} was submitted`);
+    continueOnOutputError(`task ${result.id} was submitted`);
     if (flags.wait !== true) {
       if (flags.json === true) printJson(result);
       else print(result.id);
@@ -107,7 +107,7 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
       () =>
         `task ${result.id} continues: 'quorate tasks ${result.id}' shows it, 'quorate cancel ${result.id}' stops it`,
     );
-    const task = await client.waitFor(result.id).finally(() => {
+    const task = await client.waitForLatest(result.id).finally(() => {
       removeListeners();
       bar.stop();
     });
@@ -376,7 +376,7 @@ async function waitForAll(
   let next = 0;
   const processQueue = async (): Promise<void> => {
     for (let taskId = ids[next++]; taskId !== undefined; taskId = ids[next++]) {
-      const task: TaskView = await client.waitFor(taskId);
+      const task: TaskView = await client.waitForLatest(taskId);
       tally.finished += 1;
       if (task.state !== 'succeeded') tally.unsuccessful += 1;
       if (flags.json === true) printJson(task);

@@ -2,14 +2,11 @@ import type { Storage } from '../../../../storage/storage.js';
 import {
   UNFINISHED_RANGE,
   decodeTaskIds,
-  finishedKey,
   groupStart,
   parsePackKey,
   packKey,
-  decodePack,
 } from '../../../cluster/codec/records.js';
-import { findFinished, readPackHeader, isNewest, packAt } from '../../../cluster/state/finished.js';
-import type { PackSummary } from '../../../cluster/state/pack-header.js';
+import { findFinished, findHead, readPack } from '../../../cluster/state/finished.js';
 import type { TaskId } from '../../../model/ids.js';
 import { TASKS_PER_UNFINISHED_PACK, FINISHED, type Task } from '../../../model/model.js';
 import {
@@ -251,31 +248,28 @@ async function scanFinished(
     // The state is read again after each pause, because tasks finish and are deleted meanwhile.
     const state = live();
     const { finished } = state;
-    const next = newest
-      ? Math.min(seq === 0 ? state.finishedSeq : seq - 1, state.finishedSeq)
-      : Math.max(seq, finished.purgedSeq) + 1;
-    if (next <= finished.purgedSeq || next > state.finishedSeq) return null;
-    const index = packAt(finished, next);
-    const head = finished.heads[index] as PackSummary;
-    if (newest ? head.untilMs < filter.sinceMs : head.fromMs > filter.untilMs) return null;
-    const last = (finished.heads[index + 1]?.first ?? state.finishedSeq + 1) - 1;
+    const step = newest ? -1 : 1;
+    const next = newest && seq === 0 ? state.finishedSeq : seq + step;
+    const head = findHead(finished, next, step);
+    if (head === null || (newest ? head.untilMs < filter.sinceMs : head.fromMs > filter.untilMs))
+      return null;
+    const { first, last } = head;
     if (packMayMatch(head, filter, hashes)) {
-      const record =
-        finished.unflushed.get(head.first)?.encode() ?? lookup(finishedKey(head.first));
-      const header = readPackHeader(finished, head.first, lookup);
-      const tasks =
-        record !== undefined && texts.every((forms) => forms.some((text) => contains(record, text)))
-          ? decodePack(record)
-          : null;
+      const pack = readPack(finished, first, lookup);
+      const { ids, states } = pack.header;
+      const tasks = texts.every((forms) => forms.some((text) => pack.lines.includes(text)))
+        ? pack.getTasks()
+        : [];
       for (
-        let current = next;
-        newest ? current >= Math.max(head.first, finished.purgedSeq + 1) : current <= last;
-        current += newest ? -1 : 1
+        let current = Math.min(Math.max(next, first), last);
+        current >= first && current <= last;
+        current += step
       ) {
         if (page.full) return { ...position, seq };
-        const task = tasks?.[current - head.first];
-        if (task !== undefined)
-          addToPage(state, task, isNewest(finished, header, current - head.first, lookup));
+        const task = tasks[current - first];
+        if (task != null) page.addOnce(task);
+        else if (states[current - first] === 'retried')
+          addRetried(state, ids[current - first] as TaskId);
         seq = current;
       }
     }
@@ -285,14 +279,12 @@ async function scanFinished(
   }
 
   /** Shows a retried task once, in its current state. */
-  function addToPage(state: ClusterState, task: Task, last: boolean): void {
-    const { id } = task.spec;
+  function addRetried(state: ClusterState, id: TaskId): void {
     const unfinished = state.tasks.get(id);
     if (unfinished !== undefined) {
       if (unfinished.queuedSeq > position.queuedSeq) page.addOnce(unfinished);
       else page.checked += 1;
-    } else if (last) page.addOnce(task);
-    else {
+    } else {
       const now = findFinished(state.finished, id, lookup);
       if (now !== null && newest && now.finishedSeq > position.finishedSeq) page.addOnce(now);
       else page.checked += 1;
@@ -306,9 +298,6 @@ const toSearchTerms = (text: string | null): Buffer[][] =>
     .split(/\s+/)
     .filter((word) => word !== '')
     .map((word) => [word, JSON.stringify(word).slice(1, -1)].map((form) => Buffer.from(form)));
-
-const contains = (record: Uint8Array, text: Buffer): boolean =>
-  Buffer.from(record.buffer, record.byteOffset, record.byteLength).includes(text);
 
 /**
  * `a:<seq>:<queuedSeq>`: unfinished tasks after `seq`, where 0 means all. `queuedSeq` was the last

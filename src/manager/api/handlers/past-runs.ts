@@ -1,4 +1,3 @@
-import { finishedKey, decodePack } from '../../../cluster/codec/records.js';
 import type { SchedulingClass } from '../../../cluster/state/entries.js';
 import { dueAt } from '../../../cluster/state/queue.js';
 import { handlerHash, hasHash, type PackSummary } from '../../../cluster/state/pack-header.js';
@@ -10,6 +9,7 @@ import {
   type RunSample,
   type RunSamples,
 } from '../../../scheduler/estimate.js';
+import { findHead, readPack } from '../../../cluster/state/finished.js';
 
 /** Packs read for all waiting tasks, and again for the target. PERF: about 200 us each. */
 const MAX_PACKS_READ = 20;
@@ -50,18 +50,17 @@ export function collectRuns(
       add(key, task);
     }
   const read = ({ first }: PackSummary, only: string | null): void => {
-    const record = finished.unflushed.get(first)?.encode() ?? lookup(finishedKey(first));
-    for (const task of record === undefined ? [] : decodePack(record)) {
+    for (const task of readPack(finished, first, lookup).getTasks()) {
+      if (task === null) continue;
       const key = similarityKey(task.spec);
       if (only === null || only === key) add(key, task);
     }
   };
-  const { heads, purgedHeads } = finished;
-  let index = heads.length - 1;
-  const coveredSince = (): number =>
-    index < purgedHeads ? 0 : (heads[index] as PackSummary).untilMs;
-  for (let packs = 0; index >= purgedHeads && packs < MAX_PACKS_READ; index--, packs++)
-    read(heads[index] as PackSummary, null);
+  const findOlder = ({ first }: PackSummary) => findHead(finished, first - 1, -1);
+  let head = findHead(finished, Number.MAX_SAFE_INTEGER, -1);
+  const coveredSince = (): number => head?.untilMs ?? 0;
+  for (let packs = 0; head !== null && packs < MAX_PACKS_READ; head = findOlder(head), packs++)
+    read(head, null);
   const sinceMs = coveredSince();
   const { run } = target.spec;
   const hash = run.type === 'handler' ? handlerHash(run.name) : null;
@@ -69,8 +68,11 @@ export function collectRuns(
   const enough = (): boolean =>
     (runs.get(targetKey) ?? []).filter(({ startedMs }) => startedMs >= coveredSince()).length >=
     MIN_STARTS;
-  for (let packs = 0; index >= purgedHeads && packs < MAX_PACKS_READ && !enough(); index--) {
-    const head = heads[index] as PackSummary;
+  for (
+    let packs = 0;
+    head !== null && packs < MAX_PACKS_READ && !enough();
+    head = findOlder(head)
+  ) {
     if (hash !== null && !hasHash(head, hash)) continue;
     read(head, targetKey);
     packs++;

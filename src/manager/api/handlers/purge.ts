@@ -1,8 +1,14 @@
-import { expiredUpTo, purgeStepEnd } from '../../leadership/controllers/retention.js';
 import type { ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { requireDuration } from './task-options.js';
+import type { SlotGroup } from '../../../cluster/state/pack-header.js';
+import { holdsTask } from '../../../cluster/codec/records.js';
+import { isOlderThan, selectPurge } from '../../../cluster/queries/retention.js';
+import { requireLeadership } from './reads.js';
+import { taskNotFound } from './errors.js';
+import { taskId } from '../../../model/ids.js';
+import { QuorateError } from '../../../protocol/errors.js';
 
 /** The longest call. The caller repeats it for the rest. */
 const MAX_CALL_MS = 1000;
@@ -10,30 +16,56 @@ const MAX_CALL_MS = 1000;
 export function purgeHandlers({
   replica,
   clock,
-}: HandlersOptions): Pick<ApiHandlers, 'purgeTasks'> {
+  config,
+}: HandlersOptions): Pick<ApiHandlers, 'purgeTasks' | 'deleteTask'> {
+  const { retryWindowMs } = config.limits;
   return {
-    purgeTasks: async ({ body: { olderThan } }, { caller }) => {
-      const minAgeMs = requireDuration('olderThan', olderThan);
+    purgeTasks: async ({ body }, { caller }) => {
+      const minAgeMs = requireDuration('olderThan', body.olderThan);
+      await replica.read();
+      const now = requireLeadership(replica).time.nowMs();
       const deadline = clock.nowMs() + MAX_CALL_MS;
+      const isDue = ({ queue, state, finishedAt }: SlotGroup): boolean =>
+        holdsTask(state) &&
+        state === (body.state ?? state) &&
+        queue === (body.queue ?? queue) &&
+        isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);
       let purged = 0;
-      while (true) {
-        const { leadership, state } = replica;
-        if (leadership === null) throw replica.noLeader();
-        const { purgedSeq } = state.finished;
-        const maxSeq = purgeStepEnd(state);
-        const upTo = expiredUpTo(
-          state,
-          (key) => replica.storagePort.getState(key),
-          minAgeMs,
-          leadership.time.nowMs(),
-          maxSeq,
+      for (let from: number | null = 1; from !== null; ) {
+        requireLeadership(replica);
+        const step = selectPurge(replica.state, replica.finished, from, isDue);
+        const { upTo, seqs, slots } = step;
+        from = step.next;
+        if (slots === 0) {
+          await new Promise<void>((resolve) => clock.soon(resolve));
+          continue;
+        }
+        if (purged > 0 && clock.nowMs() > deadline) return { purged, more: true };
+        const outcome = await proposeOne(
+          replica,
+          { type: 'purge', upTo, seqs, retryWindowMs },
+          caller,
         );
-        if (upTo <= purgedSeq) return { purged, more: false };
-        if (clock.nowMs() > deadline) return { purged, more: true };
-        const outcome = await proposeOne(replica, { type: 'purge', upTo }, caller);
         if (outcome.code !== 'ok') throw unexpected(outcome);
-        purged += upTo - purgedSeq;
+        purged += slots;
       }
+      return { purged, more: false };
+    },
+
+    deleteTask: async ({ params: { id } }, { caller }) => {
+      const outcome = await proposeOne(
+        replica,
+        { type: 'deleteTask', taskId: taskId(id), retryWindowMs },
+        caller,
+      );
+      if (outcome.code === 'taskNotFound') throw taskNotFound(id);
+      if (outcome.code === 'taskNotFinished')
+        throw new QuorateError(
+          'taskNotFinished',
+          `task ${id} is ${outcome.state}, and only a finished task can be deleted: cancel it first`,
+        );
+      if (outcome.code !== 'ok') throw unexpected(outcome);
+      return { revision: outcome.revision };
     },
   };
 }

@@ -288,7 +288,9 @@ export function toResult(id: TaskId, outcome: Outcome | undefined): SubmitResult
     case 'taskConflict':
       return rejected(id, {
         code: 'taskConflict',
-        detail: `task ${id} exists already with a different specification: submit this one under another id`,
+        detail: outcome.isDeleted
+          ? `task ${id} was just deleted, and its id is remembered for the retry window: use another id, or try again later`
+          : `task ${id} exists already with a different specification: submit this one under another id`,
       });
     case 'uniqueConflict':
       return rejected(id, { code: outcome.code, detail: uniqueConflict(outcome).message });

@@ -1,6 +1,6 @@
 import { taskId as toTaskId } from '../../../model/ids.js';
 import { FINISHED } from '../../../model/model.js';
-import { toWallTime } from '../../../model/dates.js';
+import { toWallTime, toClusterTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
 import { type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -20,11 +20,17 @@ import { submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
-import { requireDuration } from './task-options.js';
+import { requireDuration, TIME_TEXT, timeMs } from './task-options.js';
 
 type TaskHandlers = Pick<
   ApiHandlers,
-  'submitTasks' | 'listTasks' | 'getTask' | 'cancelTask' | 'retryTask' | 'explainTask'
+  | 'submitTasks'
+  | 'listTasks'
+  | 'getTask'
+  | 'cancelTask'
+  | 'retryTask'
+  | 'updateTask'
+  | 'explainTask'
 >;
 
 /** `2026-12-24 17:00:00` */
@@ -140,6 +146,41 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       if (outcome.code === 'deadlineExceeded') throw deadlineExceeded(outcome);
       if (outcome.code !== 'ok') throw unexpected(outcome);
       return toView(caller, taskView(requireTask(replica, params.id)));
+    },
+
+    updateTask: async ({ params: { id }, body: { priority, runAt } }, { caller }) => {
+      if (priority === undefined && runAt === undefined)
+        throw new QuorateError('invalidRequest', 'body: give priority, runAt or both');
+      const dateMs = runAt === undefined || runAt === 'now' ? 0 : timeMs(runAt);
+      if (Number.isNaN(dateMs))
+        throw new QuorateError(
+          'invalidRequest',
+          `body.runAt is ${JSON.stringify(runAt)}: ${TIME_TEXT}, or now`,
+        );
+      const task = replica.state.tasks.get(toTaskId(id));
+      const outcome = await proposeOne(
+        replica,
+        {
+          type: 'updateTask',
+          taskId: toTaskId(id),
+          ...(priority === undefined ? null : { priority }),
+          ...(runAt === undefined
+            ? null
+            : { runAt: dateMs === 0 ? 0 : toClusterTime(replica.state.clockSegments, dateMs) }),
+        },
+        caller,
+        task && taskBytes(task),
+      );
+      if (outcome.code === 'stateFull') throw stateFullError(`task ${id}`, outcome);
+      if (outcome.code === 'taskNotFound') throw taskNotFound(id);
+      if (outcome.code === 'deadlineExceeded') throw deadlineExceeded(outcome);
+      if (outcome.code === 'taskNotPending')
+        throw new QuorateError(
+          'taskNotPending',
+          `task ${id} is ${outcome.state}, and only a pending task can be changed`,
+        );
+      if (outcome.code !== 'ok') throw unexpected(outcome);
+      return toView(caller, taskView(requireTask(replica, id)));
     },
 
     explainTask: async ({ params }) => {

@@ -1,29 +1,24 @@
-import { finishedCount } from '../../../cluster/state/dirty-set.js';
-import { type RecordLookup, readPackHeader } from '../../../cluster/state/finished.js';
-import type { PackSummary } from '../../../cluster/state/pack-header.js';
+import {
+  type RecordLookup,
+  sumOutcomes,
+  type OutcomeCounts,
+} from '../../../cluster/state/finished.js';
+import type { SlotGroup } from '../../../cluster/state/pack-header.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import { downtimeSince } from '../../../model/dates.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import { DEFAULT_SETTINGS } from '../../../model/settings.js';
 import type { Controller, ControllerContext } from './controller.js';
+import { holdsTask } from '../../../cluster/codec/records.js';
+import {
+  computeExcess,
+  isOlderThan,
+  MAX_PURGED_TASKS,
+  selectPurge,
+} from '../../../cluster/queries/retention.js';
 
-/** The limit for one command, because applying it blocks the event loop. */
-export const MAX_PURGED_TASKS = 1000;
-/** A purge reads each pack, and a large task fills one alone. */
-const MAX_PURGED_PACKS = 64;
-/** How often the oldest finished task is checked while there is nothing to purge. */
+/** The pause after a pass that found little to delete. */
 const IDLE_INTERVAL_MS = 5000;
-
-/** The last finishedSeq that the next command may purge. */
-export function purgeStepEnd({
-  finished: { purgedSeq, heads, purgedHeads },
-  finishedSeq,
-}: ClusterState): number {
-  return Math.min(
-    purgedSeq + MAX_PURGED_TASKS,
-    (heads[purgedHeads + MAX_PURGED_PACKS]?.first ?? finishedSeq + 1) - 1,
-  );
-}
 
 /** Whether the finished index takes too much heap. Lowering `maxStateBytes` never deletes tasks. */
 const isIndexFull = ({ finished, settings }: ClusterState): boolean =>
@@ -31,53 +26,51 @@ const isIndexFull = ({ finished, settings }: ClusterState): boolean =>
   (settings.heapCapacityBytes ?? Math.max(settings.maxStateBytes, DEFAULT_SETTINGS.maxStateBytes)) /
     2;
 
-/** Purges the oldest finished tasks beyond the limits on count, age and heap size. */
+/** Purges finished tasks beyond the limits on age, count and heap size, in passes over all packs. */
 export function taskRetentionController({ host }: ControllerContext): Controller {
-  const { maxFinishedTasks: maxCount, taskRetentionMs: ageMs } = host.config.limits;
+  const { maxFinishedTasks, taskRetentionMs, retryWindowMs } = host.config.limits;
   const lookup: RecordLookup = (key) => host.storage.getState(key);
   let nextAt: MonotonicTime = 0;
+  let from = 1;
+  let purgedInPass = 0;
+  let isFull = false;
+  let excess: Map<string, OutcomeCounts> | null = null;
   return {
-    // PERF: compares a few numbers. Reads records once in IDLE_INTERVAL_MS, and while there is much
-    // to purge.
-    *reconcile(state, { cluster: at, monotonic: nowMs }) {
-      const excess = isIndexFull(state)
-        ? Number.POSITIVE_INFINITY
-        : finishedCount(state) - maxCount;
-      if (nowMs < nextAt && excess <= MAX_PURGED_TASKS) return;
-      const { purgedSeq } = state.finished;
-      const max = purgeStepEnd(state);
-      const upTo = Math.min(
-        Math.max(purgedSeq + excess, expiredUpTo(state, lookup, ageMs, at, max)),
-        max,
-      );
-      if (upTo < max || upTo === state.finishedSeq) nextAt = nowMs + IDLE_INTERVAL_MS;
-      if (upTo > purgedSeq) yield { commands: [{ type: 'purge', upTo }] };
+    *reconcile(state, now) {
+      isFull = (isFull || from === 1) && isIndexFull(state);
+      if (now.monotonic < nextAt && !isFull) return;
+      // Limits are measured when a pass begins. Later, it has left the oldest tasks behind.
+      if (sumOutcomes(state.counts) <= maxFinishedTasks) excess = null;
+      else if (from === 1) excess = computeExcess(state.finished.byQueue, maxFinishedTasks);
+      const hasAge = (time: ClusterTime, ageMs: number): boolean =>
+        isOlderThan(state.clockSegments, time, ageMs, now.cluster);
+      const isDue = ({ queue, state: outcome, finishedAt, heldUntil }: SlotGroup): boolean => {
+        if (!holdsTask(outcome)) return heldUntil <= now.cluster;
+        if (isFull) return true;
+        // A caller may be about to repeat its submit, or to fetch the result.
+        if (!hasAge(finishedAt, retryWindowMs)) return false;
+        if ((excess?.get(queue)?.[outcome] ?? 0) > 0) return true;
+        return (
+          hasAge(
+            finishedAt,
+            state.queues.byName.get(queue)?.settings.retention[outcome] ?? taskRetentionMs,
+          ) && hasAge(heldUntil, retryWindowMs)
+        );
+      };
+      const { upTo, seqs, slots, next } = selectPurge(state, lookup, from, isDue, (slot) => {
+        const counts = excess?.get(slot.queue);
+        if (counts !== undefined && holdsTask(slot.state)) counts[slot.state]--;
+      });
+      purgedInPass += slots;
+      from = next ?? 1;
+      if (next === null) {
+        if (purgedInPass < MAX_PURGED_TASKS) nextAt = now.monotonic + IDLE_INTERVAL_MS;
+        purgedInPass = 0;
+      }
+      if (slots > 0)
+        yield { commands: [{ type: 'purge', upTo, seqs, retryWindowMs }], requeue: next !== null };
     },
   };
-}
-
-/** The last finishedSeq up to `max` whose task finished more than `ageMs` before `at`, or 0. */
-export function expiredUpTo(
-  { finished, clockSegments }: ClusterState,
-  lookup: RecordLookup,
-  ageMs: number,
-  at: ClusterTime,
-  max: number,
-): number {
-  let last = 0;
-  for (let index = finished.purgedHeads; index < finished.heads.length && last < max; index++) {
-    const head = finished.heads[index] as PackSummary;
-    if (head.fromMs + ageMs > at) return last;
-    const { first, finishedAt } = readPackHeader(finished, head.first, lookup);
-    for (let offset = 0; offset < finishedAt.length; offset++) {
-      const time = finishedAt[offset] as ClusterTime;
-      // Time during which all managers were down does not count, because nobody could look at the
-      // task.
-      if (time + downtimeSince(clockSegments, time) + ageMs > at) return last;
-      last = first + offset;
-    }
-  }
-  return last;
 }
 
 /** The number of nodes that one call checks. */

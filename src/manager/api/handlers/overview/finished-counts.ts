@@ -1,9 +1,10 @@
-import { readPackHeader, packAt } from '../../../../cluster/state/finished.js';
+import { findHead, readPack } from '../../../../cluster/state/finished.js';
 import type { PackSummary } from '../../../../cluster/state/pack-header.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
 import type { ClusterState, RecordLookup } from '../../../../cluster/state/state.js';
 import { toWallTime, lastClockSegment } from '../../../../model/dates.js';
 import type { Overview } from '../../../../protocol/overview-schemas.js';
+import { holdsTask } from '../../../../cluster/codec/records.js';
 
 export const STEP_MS = 60_000;
 /** Six hours. */
@@ -44,13 +45,11 @@ export class FinishedCounts {
       this.#first = finishedSeq + 1;
       this.#last = finishedSeq;
     }
-    const count = (seq: number, to: number, from: number): void => {
-      const { first, states, finishedAt } = readPackHeader(
-        finished,
-        (finished.heads[packAt(finished, seq)] as PackSummary).first,
-        lookup,
-      );
-      for (let taskSeq = from; taskSeq <= to; taskSeq++) {
+    const count = ({ first, last }: PackSummary, from: number, to: number): void => {
+      const { states, finishedAt } = readPack(finished, first, lookup).header;
+      for (let taskSeq = Math.max(first, from); taskSeq <= Math.min(last, to); taskSeq++) {
+        const outcome = states[taskSeq - first];
+        if (!holdsTask(outcome)) continue;
         const minute = Math.floor(
           toWallTime(clockSegments, finishedAt[taskSeq - first] as ClusterTime) / STEP_MS,
         );
@@ -59,31 +58,23 @@ export class FinishedCounts {
           counts = { succeeded: 0, failed: 0, cancelled: 0 };
           this.#minutes.set(minute, counts);
         }
-        counts[states[taskSeq - first] as keyof Counts]++;
+        counts[outcome]++;
       }
     };
-    const lastSeqInPack = (seq: number): number =>
-      Math.min(
-        (finished.heads[packAt(finished, seq) + 1]?.first ?? finishedSeq + 1) - 1,
-        finishedSeq,
-      );
     while (this.#last < finishedSeq) {
-      const from = Math.max(this.#last, finished.purgedSeq) + 1;
-      const to = lastSeqInPack(from);
-      if (from <= to) count(from, to, from);
-      this.#last = Math.max(to, this.#last + 1);
+      const head = findHead(finished, this.#last + 1, 1);
+      if (head !== null) count(head, this.#last + 1, finishedSeq);
+      this.#last = head?.last ?? finishedSeq;
     }
     let isComplete = false;
-    for (let packs = 0; packs < MAX_PACKS_PER_CALL && !isComplete; packs++) {
-      const to = this.#first - 1;
-      isComplete = to <= finished.purgedSeq;
-      if (isComplete) break;
-      const head = finished.heads[packAt(finished, to)] as PackSummary;
-      isComplete = toWallTime(clockSegments, head.untilMs) < oldest * STEP_MS;
-      if (isComplete) break;
-      const from = Math.max(head.first, finished.purgedSeq + 1);
-      count(to, to, from);
-      this.#first = from;
+    for (let packs = 0; packs < MAX_PACKS_PER_CALL; packs++) {
+      const head = findHead(finished, this.#first - 1, -1);
+      if (head === null || toWallTime(clockSegments, head.untilMs) < oldest * STEP_MS) {
+        isComplete = true;
+        break;
+      }
+      count(head, head.first, this.#first - 1);
+      this.#first = head.first;
     }
     for (const minute of this.#minutes.keys()) if (minute < oldest) this.#minutes.delete(minute);
     const column = (name: keyof Counts): number[] =>

@@ -1,0 +1,96 @@
+import { type ClockSegment, downtimeSince } from '../../model/dates.js';
+import type { ClusterTime } from '../../model/time.js';
+import {
+  findHead,
+  type OutcomeCounts,
+  readPack,
+  type RecordLookup,
+  sumOutcomes,
+} from '../state/finished.js';
+import { getSlot, type SlotGroup } from '../state/pack-header.js';
+import type { ClusterState } from '../state/state.js';
+
+/** Limits for one command, because selecting and applying block the event loop. */
+export const MAX_PURGED_TASKS = 1000;
+const MAX_READ_PACKS = 64;
+const MAX_CHECKED_GROUPS = 5000;
+
+/** The slots for one `purge` command. */
+export interface PurgeStep {
+  upTo: number;
+  readonly seqs: number[];
+  /** The number of selected slots. */
+  slots: number;
+  /** The finishedSeq at which the next step begins, or null at the end. */
+  next: number | null;
+}
+
+/**
+ * Selects slots, oldest first, beginning with the pack that has finishedSeq `from`. `isDue` is
+ * asked for the groups of a pack before the pack is read, so it must also hold for earlier times.
+ */
+export function selectPurge(
+  { finished }: ClusterState,
+  lookup: RecordLookup,
+  from: number,
+  isDue: (slot: SlotGroup) => boolean,
+  onSelected: (slot: SlotGroup) => void = () => {},
+): PurgeStep {
+  const step: PurgeStep = { upTo: 0, seqs: [], slots: 0, next: null };
+  let head = findHead(finished, from, 1);
+  let isPrefix = head === findHead(finished, 1, 1);
+  for (let packs = 0, groups = 0; head !== null; head = findHead(finished, head.last + 1, 1)) {
+    if (step.slots >= MAX_PURGED_TASKS || packs >= MAX_READ_PACKS || groups >= MAX_CHECKED_GROUPS)
+      return { ...step, next: head.first };
+    groups += head.groups.length;
+    if (!head.groups.some(isDue)) {
+      isPrefix = false;
+      continue;
+    }
+    packs++;
+    const { header } = readPack(finished, head.first, lookup);
+    for (let seq = head.first; seq <= head.last; seq++) {
+      const slot = getSlot(header, seq - head.first);
+      if (slot.state === 'empty') continue;
+      if (!isDue(slot)) {
+        isPrefix = false;
+        continue;
+      }
+      onSelected(slot);
+      step.slots++;
+      if (isPrefix) step.upTo = seq;
+      else step.seqs.push(seq);
+    }
+  }
+  return step;
+}
+
+/** Time during which all managers were down does not count, as nobody could read the task. */
+export const isOlderThan = (
+  clockSegments: readonly ClockSegment[],
+  time: ClusterTime,
+  ageMs: number,
+  now: ClusterTime,
+): boolean => time + ageMs <= now && time + downtimeSince(clockSegments, time) + ageMs <= now;
+
+/**
+ * How many tasks each queue has to give up so that `max` remain. The largest queues are cut to an
+ * equal share. Within a queue, successes go first and failures last.
+ */
+export function computeExcess(
+  byQueue: ReadonlyMap<string, OutcomeCounts>,
+  max: number,
+): Map<string, OutcomeCounts> {
+  const excess = new Map<string, OutcomeCounts>();
+  const queues = [...byQueue].sort(([, a], [, b]) => sumOutcomes(a) - sumOutcomes(b));
+  let remaining = max;
+  for (const [index, [queue, counts]] of queues.entries()) {
+    const kept = Math.min(sumOutcomes(counts), Math.floor(remaining / (queues.length - index)));
+    remaining -= kept;
+    const over = sumOutcomes(counts) - kept;
+    const succeeded = Math.min(over, counts.succeeded);
+    const cancelled = Math.min(over - succeeded, counts.cancelled);
+    if (over > 0) excess.set(queue, { succeeded, cancelled, failed: over - succeeded - cancelled });
+  }
+  return excess;
+}

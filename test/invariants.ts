@@ -179,7 +179,7 @@ function checkTasks(state: ClusterState): void {
       !FINISHED.has(task.state) &&
         task.finishedSeq === 0 &&
         task.finishedAt === null &&
-        task.result === null,
+        (task.result === null || task.stuckAt > 0),
       'only unfinished tasks are in memory',
       id,
       task.state,

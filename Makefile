@@ -183,6 +183,9 @@ bench-cpu: build ## CPU microseconds per operation, by process (PROFILE_DIR=fold
 bench-schedules: build ## 100,000 idle schedules, and 10,000 that come due in the same second
 	node dist/bench/schedules.js
 
+bench-scheduler: build ## replay production traces from TRACES=folder; draws the chart of docs/scheduling.md (BASE_DIR=folder compares with another build)
+	node dist/bench/scheduler/main.js $(if $(TRACES),--traces '$(TRACES)') $(if $(BASE_DIR),--base '$(BASE_DIR)')
+
 bench-start: build ## CPU time of short commands (status, tasks, --help, ...), against node -e 0
 	node dist/bench/start.js
 

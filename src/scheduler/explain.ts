@@ -1,5 +1,4 @@
-import { InFlight } from './in-flight.js';
-import { planQuarantined } from './quarantine.js';
+import { Scheduler } from './scheduler.js';
 import type { QueuePosition } from '../cluster/state/task-store.js';
 import { nextDeadline } from '../cluster/state/deadlines.js';
 import { ALL_TASKS, isPaused } from '../cluster/state/paused.js';
@@ -23,7 +22,6 @@ import {
 } from './filters.js';
 import type { Explanation } from '../protocol/schemas.js';
 
-const NOTHING_IN_FLIGHT = new InFlight();
 const MAX_LISTED_NODES = 100;
 const MAX_COUNTED_AHEAD = 1000;
 
@@ -47,13 +45,9 @@ export function explain(
       nodes: [],
     };
   const verdicts: Verdict[] = [];
-  const { reserved } = planQuarantined(
-    state,
-    Number.POSITIVE_INFINITY,
-    NOTHING_IN_FLIGHT,
-    isConnected,
-    state.nowMs,
-  );
+  const scheduler = new Scheduler(state, { isConnected });
+  scheduler.plan(1);
+  const { reserved } = scheduler.quarantine;
   for (const node of state.nodes.values()) {
     const reasons = findObstacles(node, position.schedulingClass);
     if (node.state !== 'lost' && !isConnected(node.id)) reasons.unshift(NOT_CONNECTED);

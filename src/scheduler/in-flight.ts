@@ -1,5 +1,10 @@
 import type { Command } from '../model/command.js';
-import type { Requirements, NodeEntry, NodeLoad } from '../cluster/state/entries.js';
+import type {
+  Requirements,
+  NodeEntry,
+  NodeLoad,
+  PlacementObserver,
+} from '../cluster/state/entries.js';
 import { addUsage, createLoad, isIdle } from '../cluster/state/fit.js';
 import { TransientMap } from '../cluster/state/transient-map.js';
 import { QueueChanges } from './queue-changes.js';
@@ -14,6 +19,7 @@ const NO_TASKS: ReadonlyMap<TaskId, TaskSpec> = new Map();
 
 /** What one batch will change for placement when it is applied. */
 interface BatchEffect {
+  readonly number: number;
   readonly commands: readonly Command[];
   readonly queues: QueueChanges;
   /** The queuedSeqs of tasks that it assigns. */
@@ -33,9 +39,26 @@ interface BatchEffect {
  * costs only one pair of the plan, because `assign` checks again.
  */
 export class InFlight {
+  observer: PlacementObserver | null = null;
+  /** The number of the last batch. */
+  added = 0;
   readonly #effects: BatchEffect[] = [];
   readonly #tasks = new Set<number>();
   readonly #used = new TransientMap<NodeEntry, NodeLoad>();
+
+  get isEmpty(): boolean {
+    return this.#effects.length === 0;
+  }
+
+  /** Whether the batch with this number is still in flight. */
+  has(batch: number): boolean {
+    return this.#effects.some(({ number }) => number === batch);
+  }
+
+  *assignedTo(node: NodeEntry): Iterable<Requirements> {
+    for (const { uses } of this.#effects)
+      for (const use of uses) if (use.node === node && use.sign === 1) yield use.requirements;
+  }
 
   /** Whether a batch in flight assigns this task. */
   assigns(queuedSeq: number): boolean {
@@ -54,7 +77,13 @@ export class InFlight {
 
   /** Called when a batch of these commands is proposed. Returns whether it frees resources. */
   add(state: ClusterState, commands: readonly Command[]): boolean {
-    const effect: BatchEffect = { commands, queues: new QueueChanges(), tasks: [], uses: [] };
+    const effect: BatchEffect = {
+      number: ++this.added,
+      commands,
+      queues: new QueueChanges(),
+      tasks: [],
+      uses: [],
+    };
     let freesCapacity = false;
     for (const command of commands) {
       if (command.type === 'assign') this.#assign(state, effect, command.pairs);
@@ -125,6 +154,7 @@ export class InFlight {
   #use(node: NodeEntry, requirements: Requirements, sign: 1 | -1): void {
     const load = this.#used.get(node) ?? createLoad();
     addUsage(load, requirements, sign);
+    this.observer?.nodeChanged(node);
     if (isIdle(load)) this.#used.delete(node);
     else this.#used.set(node, load);
   }

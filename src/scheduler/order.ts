@@ -123,6 +123,23 @@ export class TaskOrder {
     return hasUngrouped || openLanes.first !== undefined || freed.length > 0;
   }
 
+  /** Adds the classes whose groups are opened by reports in flight. */
+  addFreed(): void {
+    for (const { byQueue } of this.#changes)
+      for (const [name, { total }] of byQueue)
+        if (total.ends > 0)
+          for (const schedulingClass of this.#getQueue(name).freed?.keys() ?? [])
+            this.add(schedulingClass);
+  }
+
+  /** Whether a task of this rank would be the queue's next. Without a group, `turn` is ignored. */
+  wouldLead(queueName: string, rank: TurnRank, isGrouped: boolean): boolean {
+    const queue = this.#getQueue(queueName);
+    const next = queue.ready.first;
+    if (queue.allowed <= 0 || next === undefined) return queue.allowed > 0;
+    return ranksFirst(isGrouped ? rank : { ...rank, turn: this.#getGroup(queue, '').turn }, next);
+  }
+
   /** Adds tasks that the next batch submits. They are younger than all pending ones. Call once. */
   addNew(specs: readonly TaskSpec[]): void {
     for (const { requirements, tasks } of groupByRequirements(this.#state, specs)) {
@@ -324,18 +341,4 @@ function groupBy<Item, Key>(items: Iterable<Item>, keyOf: (item: Item) => Key): 
     if (groups.get(key)?.push(item) === undefined) groups.set(key, [item]);
   }
   return groups;
-}
-
-/** Where a class stands in its queue, by its first open lane or else its first ungrouped task. */
-export function classRank({
-  openLanes,
-  priorityQueues,
-}: SchedulingClass): Omit<TurnRank, 'queuedSeq'> {
-  const [lane, top] = [openLanes.first, priorityQueues[0]];
-  const none = Number.POSITIVE_INFINITY;
-  const turn = Math.min(top?.first?.queuedSeq ?? none, top?.requeued.first?.queuedSeq ?? none);
-  const priority = top === undefined || turn === none ? -none : top.priority;
-  return lane !== undefined && lane.priority >= priority
-    ? { priority: lane.priority, turn: lane.turn }
-    : { priority, turn };
 }

@@ -127,6 +127,8 @@ export const SOMETIMES: readonly {
   { what: 'a snapshot was installed', counter: 'snapshotsInstalled' },
   { what: 'a state was compared with the log', counter: 'stateDigests' },
   { what: 'a disk was compared with the log', counter: 'diskDigests' },
+  { what: 'a plan was compared with a full scan', counter: 'fullScans' },
+  { what: 'a node was reserved', counter: 'scansWithReservation' },
   { what: 'a worker crashed', counter: 'workerCrashes' },
   { what: 'a worker stopped cleanly', counter: 'workerStops' },
   { what: 'an attempt was returned by its worker', counter: 'tasks.returned' },

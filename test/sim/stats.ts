@@ -32,6 +32,9 @@ export interface WorldStats {
   workersTakenOver: number;
   stateDigests: number;
   diskDigests: number;
+  /** Passes of the scheduler that were compared with a scan of all tasks and nodes. */
+  fullScans: number;
+  scansWithReservation: number;
   workload: WorkloadStats;
 }
 
@@ -59,5 +62,7 @@ export const newStats = (): WorldStats => ({
   workersTakenOver: 0,
   stateDigests: 0,
   diskDigests: 0,
+  fullScans: 0,
+  scansWithReservation: 0,
   workload: { operations: 0, failed: 0, acknowledged: 0, unknown: 0, overloaded: 0, longestMs: 0 },
 });

@@ -718,7 +718,7 @@ export class Workload {
             resources: {
               cpuMillis: random.pick([100, 1000, 3000]),
               memoryMiB: random.pick([0, 64, 512]),
-              slots: 1,
+              slots: [1, 2, 1, 4, 1, 1, 6][this.#tasks % 7] as number,
             },
           }
         : {}),

@@ -24,6 +24,7 @@ import type { ConnectionPort } from '../../src/worker/connection/port.js';
 import { checkedHandlers, simDial, simLines } from './sockets.js';
 import { type CallHooks, type ServerTable, SimCallPort } from './calls.js';
 import type { SimManager, Planted } from './box.js';
+import { watchPasses } from './checkers/placement.js';
 import { RaftChecker } from './checkers/raft.js';
 import { checkDisk, checkState } from './checkers/states.js';
 import { newStats } from './stats.js';
@@ -734,6 +735,8 @@ export class World {
     const box = this.#boxes.get(owner);
     if (box === undefined || box.replica === null || !owner.alive || box.fate !== 'fine') return;
     this.observe(box, box.replica);
+    const placer = box.replica.leadership?.placement.scheduler;
+    if (placer) watchPasses(placer, this.stats, (error) => this.scheduler.breakWith(error));
     if (++box.events % DIGEST_EVERY === 0) checkState(this, box, box.replica);
   }
 

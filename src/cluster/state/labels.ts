@@ -32,18 +32,21 @@ export function indexedPairs({
   return pairs;
 }
 
-/** The nodes whose label has one of these distinct values. */
-function findNodes(index: LabelIndex, label: string, values: Iterable<string>) {
-  const sets: ReadonlySet<NodeEntry>[] = [];
-  let size = 0;
-  for (const value of values) {
-    const nodes = index.get(label)?.get(value);
-    if (nodes === undefined) continue;
-    sets.push(nodes);
-    size += nodes.size;
-  }
-  return { sets, size };
+/** The `size` nodes whose label has one of these distinct values. */
+export interface LabelSelector {
+  readonly label: string;
+  readonly values: readonly string[];
+  readonly size: number;
 }
+
+function select(index: LabelIndex, label: string, values: readonly string[]): LabelSelector {
+  let size = 0;
+  for (const value of values) size += index.get(label)?.get(value)?.size ?? 0;
+  return { label, values, size };
+}
+
+export const findNodes = (index: LabelIndex, { label, values }: LabelSelector): NodeEntry[] =>
+  values.flatMap((value) => [...(index.get(label)?.get(value) ?? [])]);
 
 /** Removes a node, which must have the same labels and handlers as when it was added. */
 export function removeLabels(index: LabelIndex, node: NodeEntry): void {
@@ -59,16 +62,16 @@ function remove(index: LabelIndex, label: string, value: string, node: NodeEntry
 }
 
 /** The smallest indexed superset of a task's candidate nodes, or null for all nodes. */
-export function smallestCandidates(
+export function narrowestSelector(
   index: LabelIndex,
   constraints: readonly Constraint[],
-  run: RunKind,
-): { readonly sets: readonly ReadonlySet<NodeEntry>[]; readonly size: number } | null {
-  let best = run.type === 'handler' ? findNodes(index, HANDLER, [run.name, ANY_HANDLER]) : null;
+  run: RunKind | null,
+): LabelSelector | null {
+  let best = run?.type === 'handler' ? select(index, HANDLER, [run.name, ANY_HANDLER]) : null;
   for (const { label, operator, values } of constraints) {
     if (operator !== 'in') continue;
-    const found = findNodes(index, label, new Set(values));
-    if (best === null || found.size < best.size) best = found;
+    const found = select(index, label, [...new Set(values)]);
+    if (best === null || found.size <= best.size) best = found;
   }
   return best;
 }

@@ -51,12 +51,16 @@ export function waitingSinceMs({ priorityQueues }: SchedulingClass): ClusterTime
 }
 
 /** A due task at the front of a scheduling class, or null if their groups hold back all. */
-export function firstWaiting({ priorityQueues, openLanes }: SchedulingClass): Task | null {
-  for (const { first, requeued } of priorityQueues) {
-    const task = requeued.first ?? tasksInList(first).next().value;
-    if (task != null) return task;
-  }
-  return openLanes.first?.due.first ?? null;
+export const firstWaiting = (schedulingClass: SchedulingClass): Task | null =>
+  firstUngrouped(schedulingClass) ?? schedulingClass.openLanes.first?.due.first ?? null;
+
+/** The first of `ungroupedTasks`, or null. */
+export function firstUngrouped({ priorityQueues: [top] }: SchedulingClass): Task | null {
+  const listed = (top?.first?.queued === 'range' ? top.first.tasks()[0] : top?.first) ?? null;
+  const requeued = top?.requeued.first;
+  return requeued !== undefined && (listed === null || olderFirst(requeued, listed))
+    ? requeued
+    : listed;
 }
 
 function* tasksInList(first: QueueItem | null): Generator<Task, void, undefined> {

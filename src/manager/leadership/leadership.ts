@@ -61,7 +61,7 @@ export class Leadership implements ControllerContext {
   readonly time: ClusterClock;
   readonly stats = { planned: 0, ticks: 0 };
   readonly host: LeadershipHost;
-  readonly placement: PlacementController = new PlacementController(this);
+  readonly placement: PlacementController;
   diskLevel: DiskLevel = 'ample';
   readonly #controllers: readonly Controller[];
   /** PERF: the controllers with `onEvent`. Each task causes several events. */
@@ -88,6 +88,7 @@ export class Leadership implements ControllerContext {
     const alive = [...state.nodes.values()].filter((node) => node.state !== 'lost');
     this.liveness.begin(alive, handoffCache.silent(nowMs, config.timing.leaseMs), nowMs);
     for (const node of alive) this.handlerHistory.update(node.id, node, state.nowMs);
+    this.placement = new PlacementController(this, () => this.#iterateSoon());
     this.#controllers = [...CONTROLLERS.map((create) => create(this)), this.placement];
     this.#listeners = this.#controllers.filter(({ onEvent }) => onEvent !== undefined);
     this.#runner = new ControllerRunner(this, this.#controllers);
@@ -172,7 +173,7 @@ export class Leadership implements ControllerContext {
     this.liveness.recordHeartbeat(nodeId, session, nowMs);
     const watch = this.watches.open(nodeId, session, nowMs);
     // Its worker can get assignments now.
-    this.placement.wake();
+    this.placement.wake(nodeId);
     this.#iterateSoon();
     return watch;
   }
@@ -227,6 +228,7 @@ export class Leadership implements ControllerContext {
 
   end(update: AssignmentUpdate & { readonly type: 'end' }): void {
     this.#runner.stopped = true;
+    this.placement.scheduler.detach();
     this.watches.endAll(update);
   }
 }

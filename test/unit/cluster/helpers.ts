@@ -34,7 +34,7 @@ import {
 } from '../../../src/cluster/state/state.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
-import { plan } from '../../../src/scheduler/plan.js';
+import { Scheduler } from '../../../src/scheduler/scheduler.js';
 
 /** A cluster state and the records it has written: a manager without log, disk or network. */
 export class Replica {
@@ -170,6 +170,11 @@ export class Cluster {
     return this.leader.state;
   }
 
+  /** Lasts as long as the leader's state, like that of a leadership. */
+  get scheduler(): Scheduler {
+    return (this.state.queues.observer as Scheduler | null) ?? new Scheduler(this.state).attach();
+  }
+
   apply(...commands: Command[]): Outcome[] {
     this.index++;
     const batch: CommandBatch = { at: this.at, commands };
@@ -215,7 +220,7 @@ export class Cluster {
 
   /** Makes a plan and applies it. Returns the node of each placed task. */
   place(pairsMax = 1000): Record<string, string> {
-    const pairs = plan(this.state, pairsMax);
+    const pairs = this.scheduler.plan(pairsMax);
     const { epochs } = this.one({ type: 'assign', pairs }, 'assigned');
     assert.ok(
       epochs.every((given) => given > 0),

@@ -15,6 +15,7 @@ import {
 import { InFlight } from '../../../src/scheduler/in-flight.js';
 import { getNewTasks } from '../../../src/scheduler/new-tasks.js';
 import { plan } from '../../../src/scheduler/plan.js';
+import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { item, register, submit } from '../cluster/helpers.js';
 
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as const;
@@ -23,6 +24,7 @@ const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as con
 class Leader {
   readonly state: ClusterState = createState();
   readonly ahead = new InFlight();
+  readonly scheduler = new Scheduler(this.state, { inFlight: this.ahead }).attach();
   readonly flight: Command[][] = [];
   index = 0;
 
@@ -46,10 +48,7 @@ class Leader {
   propose(...commands: Command[]): string[] {
     const room = this.ahead.add(this.state, commands);
     const coming = getNewTasks(commands, this.state.nowMs);
-    const pairs =
-      room || coming.length > 0
-        ? plan(this.state, 100, this.ahead, undefined, undefined, coming)
-        : [];
+    const pairs = room || coming.length > 0 ? this.scheduler.plan(100, undefined, coming) : [];
     if (pairs.length > 0) {
       commands.push({ type: 'assign', pairs });
       this.ahead.complete(this.state, pairs, coming);

@@ -25,6 +25,7 @@ import {
 import { explain } from '../../../src/scheduler/explain.js';
 import { findObstacles } from '../../../src/scheduler/filters.js';
 import { hasPlaceable, type Placement, plan } from '../../../src/scheduler/plan.js';
+import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { Cluster, register, submit } from '../cluster/helpers.js';
@@ -65,7 +66,7 @@ t.test('load spreads: each task goes to the node with the largest share left', a
   tight.register('cpu', { capacity: { slots: 10, cpuMillis: 1000, memoryMiB: 1000 } });
   tight.register('memory', { capacity: { slots: 10, cpuMillis: 2000, memoryMiB: 500 } });
   for (let i = 0; i < 5; i++)
-    tight.submit(`t${i}`, { resources: { cpuMillis: 500, memoryMiB: 100 } });
+    tight.submit(`t${i}`, { resources: { cpuMillis: 500, memoryMiB: 100 }, placement: 'spread' });
   t.same(
     into(tight),
     ['t0:cpu', 't1:memory', 't2:memory', 't3:cpu', 't4:memory'],
@@ -84,14 +85,14 @@ t.test('a plan accounts for its own assignments, across different requirements',
   t.same(into(c), ['a:n', 'c:n', 'e:n']);
 });
 
-t.test('a task that fits nowhere does not batch others', async (t) => {
+t.test('a task that fits nowhere does not block others', async (t) => {
   const c = new Cluster();
   for (let i = 0; i < 20; i++)
     c.submit(`huge${i}`, { priority: 9, resources: { memoryMiB: 9_000_000 } });
   for (let i = 0; i < 20; i++)
     c.submit(`nowhere${i}`, { priority: 9, constraints: [{ label: 'moon', operator: 'exists' }] });
   c.submit('large', { priority: 8, resources: { slots: 3 } });
-  c.submit('larger', { priority: 8, resources: { slots: 4 } });
+  c.submit('larger', { priority: 8, resources: { slots: 5 } });
   c.submit('plain');
   c.register('n', { capacity: { slots: 4 } });
   t.same(into(c), ['large:n', 'plain:n']);
@@ -231,8 +232,8 @@ t.test('tasks bound to hosts find them through the index of labels', async (t) =
   t.same(into(c), []);
 });
 
-/** A naive reference scheduler that tries every task on every node. */
-function plainPlan(state: ClusterState, pairsMax: number): Placement[] {
+/** A naive reference scheduler that tries every task on every node, up to task `holder`. */
+function plainPlan(state: ClusterState, pairsMax: number, holder?: string): Placement[] {
   const left = new Map(
     [...state.nodes.values()].map((node) => [
       node,
@@ -252,7 +253,7 @@ function plainPlan(state: ClusterState, pairsMax: number): Placement[] {
     );
   const pairs: Placement[] = [];
   for (const task of pending) {
-    if (pairs.length >= pairsMax) break;
+    if (pairs.length >= pairsMax || task.spec.id === holder) break;
     const [best] = [...left.values()]
       .filter((node) => canPlace(node, task.spec))
       .sort((a, b) => share(b) - share(a) || a.session - b.session);
@@ -323,12 +324,15 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
         );
         apply(
           ...tasks.map(({ zone, ...task }, i) =>
-            submit(`t${i}`, { ...task, constraints: zoneOf(zone) }),
+            submit(`t${i}`, { ...task, constraints: zoneOf(zone), placement: 'spread' }),
           ),
         );
         for (let round = 0; round < 4; round++) {
-          const planned = plan(state, pairsMax);
-          assert.deepEqual(planned, plainPlan(state, pairsMax));
+          const scheduler = new Scheduler(state);
+          const planned = scheduler.plan(pairsMax);
+          const holder = scheduler.reservations.all[0]?.spec.id;
+          const expected = plainPlan(state, pairsMax, holder);
+          assert.deepEqual(holder ? planned.slice(0, expected.length) : planned, expected);
           const [outcome] = apply({ type: 'assign', pairs: planned }).outcomes;
           assert.ok(
             outcome?.code === 'assigned' && outcome.epochs.every((given) => given > 0),

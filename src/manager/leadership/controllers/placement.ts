@@ -1,46 +1,56 @@
-import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
+import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import { isAtLeast } from '../../shared/disk-space.js';
 import type { Command } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { MonotonicTime } from '../../../model/time.js';
-import { InFlight } from '../../../scheduler/in-flight.js';
 import { getNewTasks } from '../../../scheduler/new-tasks.js';
-import { hasPlaceable, plan } from '../../../scheduler/plan.js';
+import { hasPlaceable } from '../../../scheduler/plan.js';
+import { Scheduler } from '../../../scheduler/scheduler.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
 
 const MAX_PAIRS = 2048;
 const PAIR_BYTES = 96;
 /** Placement is tried again after this time, even without an event. */
 const REPLAN_MS = 1000;
+/** Each time, parked tasks are tried again on this many nodes, as some obstacles lapse silently. */
+const SWEPT_NODES = 256;
 
 /** Assigns pending tasks to nodes. */
 export class PlacementController implements Controller {
   readonly trigger = 'iteration';
+  readonly scheduler: Scheduler;
   readonly #context: ControllerContext;
-  readonly #inFlight = new InFlight();
-  readonly #isWatched = (nodeId: NodeId): boolean =>
-    this.#context.watches.get(nodeId) !== undefined;
-  #replanAt: MonotonicTime = Number.NEGATIVE_INFINITY;
+  readonly #iterateSoon: () => void;
+  #isWoken = true;
+  #sweepAt: MonotonicTime = Number.NEGATIVE_INFINITY;
+  #unswept: Iterator<NodeEntry> | null = null;
 
-  constructor(context: ControllerContext) {
+  constructor(context: ControllerContext, iterateSoon: () => void) {
     this.#context = context;
+    this.#iterateSoon = iterateSoon;
+    const isConnected = (nodeId: NodeId): boolean => context.watches.get(nodeId) !== undefined;
+    this.scheduler = new Scheduler(context.host.state, { isConnected }).attach();
   }
 
-  wake(): void {
-    this.#replanAt = Number.NEGATIVE_INFINITY;
+  /** Asks for a pass. `nodeId` names a node that may take tasks that it could not take before. */
+  wake(nodeId?: NodeId): void {
+    this.#isWoken = true;
+    const node = nodeId && this.#context.host.state.nodes.get(nodeId);
+    if (node) this.scheduler.reopen(node);
   }
 
-  onEvent({ type }: ClusterEvent): void {
-    if (type === 'placeable' || type === 'nodeChanged') this.wake();
+  onEvent(event: ClusterEvent): void {
+    if (event.type === 'placeable') this.wake();
+    else if (event.type === 'nodeChanged') this.wake(event.nodeId);
   }
 
   *reconcile(state: ClusterState, now: Now): Iterable<Decision> {
-    if (now.monotonic < this.#replanAt || isAtLeast(this.#context.diskLevel, 'out')) return;
-    this.#replanAt = now.monotonic + REPLAN_MS;
-    if (!hasPlaceable(state)) return;
-    const pairs = plan(state, MAX_PAIRS, this.#inFlight, this.#isWatched, now.cluster);
+    if (isAtLeast(this.#context.diskLevel, 'out')) return;
+    if (now.monotonic >= this.#sweepAt) this.#sweep(state, now.monotonic);
+    if (!this.#isWoken) return;
+    this.#isWoken = false;
+    const pairs = this.#plan(MAX_PAIRS, now.cluster);
     if (pairs.length === 0) return;
-    this.#context.stats.planned += pairs.length;
     yield {
       commands: [{ type: 'assign', pairs }],
       bytes: pairs.length * PAIR_BYTES,
@@ -59,29 +69,47 @@ export class PlacementController implements Controller {
    * instead of two.
    */
   complete(commands: readonly Command[], maxBytes: number): Command | null {
-    const { host, time, stats, diskLevel } = this.#context;
+    const { host, time, diskLevel } = this.#context;
     const { state } = host;
-    const freesCapacity = this.#inFlight.add(state, commands);
+    const freesCapacity = this.scheduler.inFlight.add(state, commands);
     if (isAtLeast(diskLevel, 'out')) return null;
     const nowMs = time.nowMs();
     const newTasks = getNewTasks(commands, nowMs);
     if (newTasks.length === 0 && !(freesCapacity && hasPlaceable(state))) return null;
-    const pairs = plan(
-      state,
-      Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES)),
-      this.#inFlight,
-      this.#isWatched,
-      nowMs,
-      newTasks,
-    );
+    const maxPairs = Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES));
+    const pairs = this.#plan(maxPairs, nowMs, newTasks);
     if (pairs.length === 0) return null;
-    stats.planned += pairs.length;
-    this.#inFlight.complete(state, pairs, newTasks);
+    this.scheduler.inFlight.complete(state, pairs, newTasks);
     return { type: 'assign', pairs };
   }
 
   /** Called when a batch that went through `complete` was applied. */
   applied(commands: readonly Command[]): void {
-    this.#inFlight.remove(commands);
+    this.scheduler.inFlight.remove(commands);
+    // A holder may have been cancelled or paused, which causes no event.
+    const { reservations, quarantine } = this.scheduler;
+    if (reservations.all.length > 0 || quarantine.reserved !== null) this.wake();
+  }
+
+  #plan(...args: Parameters<Scheduler['plan']>): ReturnType<Scheduler['plan']> {
+    const pairs = this.scheduler.plan(...args);
+    this.#context.stats.planned += pairs.length;
+    if (this.scheduler.hasMore) {
+      this.wake();
+      this.#iterateSoon();
+    }
+    return pairs;
+  }
+
+  #sweep(state: ClusterState, nowMs: MonotonicTime): void {
+    this.#sweepAt = nowMs + REPLAN_MS;
+    this.wake();
+    if (!hasPlaceable(state)) return;
+    this.#unswept ??= state.nodes.values();
+    for (let i = 0; i < SWEPT_NODES && this.#unswept !== null; i++) {
+      const next = this.#unswept.next();
+      if (next.done === true) this.#unswept = null;
+      else this.scheduler.reopen(next.value);
+    }
   }
 }

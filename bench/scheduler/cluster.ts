@@ -1,0 +1,105 @@
+/** The real `apply` and scheduler of a build, without log, disk or network. */
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import type { SpecRequest } from '../../src/cluster/commands/spec.js';
+import type { ClusterState } from '../../src/cluster/state/state.js';
+import type { Command } from '../../src/model/command.js';
+import { nodeId, revision, taskId } from '../../src/model/ids.js';
+import type { NodeSpec } from '../../src/model/model.js';
+import type { Placement } from '../../src/scheduler/pass.js';
+import type { Scheduler } from '../../src/scheduler/scheduler.js';
+
+export type Build = typeof import('../../src/cluster/commands/apply.js') &
+  typeof import('../../src/cluster/commands/spec.js') &
+  typeof import('../../src/cluster/state/state.js') &
+  typeof import('../../src/model/model.js') & {
+    /** Older builds have `plan` instead. */
+    readonly Scheduler?: typeof Scheduler;
+    plan(state: ClusterState, maxPairs: number): Placement[];
+  };
+
+export async function loadBuild(root: string): Promise<Build> {
+  const files = [
+    'cluster/commands/apply',
+    'cluster/commands/spec',
+    'cluster/state/state',
+    'model/model',
+    'scheduler/scheduler',
+    'scheduler/plan',
+  ].map((name) => join(root, 'dist/src', `${name}.js`));
+  return Object.assign({}, ...(await Promise.all(files.filter(existsSync).map((f) => import(f)))));
+}
+
+export type Request = Partial<SpecRequest>;
+const MAX_PAIRS = 2048;
+
+export class ReplayCluster {
+  readonly state: ClusterState;
+  readonly scheduler: Scheduler | undefined;
+  nowMs = 1;
+  readonly #build: Build;
+  readonly #defaults: Request;
+
+  constructor(build: Build, defaults: Request = {}) {
+    this.#build = build;
+    this.#defaults = defaults;
+    this.state = build.createState();
+    this.scheduler = build.Scheduler && new build.Scheduler(this.state).attach();
+  }
+
+  apply(command: Command) {
+    const batch = { at: this.nowMs, commands: [command] };
+    const index = revision(this.state.revision + 1);
+    return this.#build.applyBatch(this.state, batch, index, () => undefined).outcomes[0];
+  }
+
+  register(id: string, spec: Partial<NodeSpec>): void {
+    const node = { ...this.#build.NODE_SPEC, ...spec };
+    this.apply({ type: 'registerNode', nodeId: nodeId(id), incarnation: 'a', held: [], ...node });
+  }
+
+  submit(id: string, request: Request = {}): void {
+    const run = { type: 'handler', name: 'work' } as const;
+    const task = this.#build.specFromRequest({ run, ...this.#defaults, ...request }, taskId(id));
+    const outcome = this.apply({ type: 'submit', task });
+    if (outcome?.code !== 'submitted') throw new Error(`submit ${id}: ${outcome?.code}`);
+  }
+
+  cancel(id: string): void {
+    this.apply({ type: 'cancel', taskId: taskId(id), reason: '' });
+  }
+
+  finish(id: string): void {
+    const task = this.state.tasks.get(taskId(id));
+    const node = task?.nodeId ? this.state.nodes.get(task.nodeId) : undefined;
+    if (task === undefined || node === undefined) throw new Error(`task ${id} is on no node`);
+    const result = this.#build.NO_RESULT;
+    const item = { taskId: task.spec.id, epoch: task.epoch, state: 'succeeded', result } as const;
+    this.apply({ type: 'report', nodeId: node.id, session: node.session, items: [item] });
+  }
+
+  /** Makes one plan and applies it. */
+  pass(): Placement[] {
+    const pairs = this.scheduler?.plan(MAX_PAIRS) ?? this.#build.plan(this.state, MAX_PAIRS);
+    if (pairs.length === 0) return pairs;
+    const outcome = this.apply({ type: 'assign', pairs });
+    if (outcome?.code !== 'assigned' || outcome.epochs.some((epoch) => epoch === 0))
+      throw new Error('assign rejected a part of the plan');
+    return pairs;
+  }
+
+  /** Places everything that can start. */
+  place(): Placement[] {
+    const all: Placement[] = [];
+    for (;;) {
+      const pairs = this.pass();
+      all.push(...pairs);
+      if (!(this.scheduler?.hasMore ?? pairs.length === MAX_PAIRS)) return all;
+    }
+  }
+}
+
+export const gpuNode = (gpus: number, cores = 128, memoryGiB = 768): Partial<NodeSpec> => ({
+  capacity: { cpuMillis: cores * 1000, memoryMiB: memoryGiB * 1024, slots: 1000 },
+  devices: gpus === 0 ? {} : { gpu: Array.from({ length: gpus }, (_, i) => String(i)) },
+});

@@ -1,0 +1,136 @@
+/**
+ * Replays production traces over the real `apply` and scheduler, and measures what a pass costs.
+ *
+ *   node dist/bench/scheduler/main.js --traces FOLDER [--base CLONE] [--seeds 3]
+ *                                     [--only fill,arrivals,cost]
+ *
+ * It compares with another build or, without --base, with `placement: 'spread'`. Only a full run
+ * writes the result file and the chart.
+ */
+import { existsSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { parseArgs } from 'node:util';
+import { packageRoot } from '../../test/package-root.js';
+import { number, printTable, progress, series, writeResult } from '../support/report.js';
+import { drawChart, type Panel } from './chart.js';
+import { gpuNode, loadBuild, ReplayCluster } from './cluster.js';
+import { createBacklog, measureMs, runUnrelated } from './cost.js';
+import { fill, type FillResult, mean, replayArrivals } from './replay.js';
+import { findMissing, HOW_TO_GET_TRACES, readTraces } from './traces.js';
+
+const { values } = parseArgs({
+  options: {
+    traces: { type: 'string' },
+    base: { type: 'string' },
+    seeds: { type: 'string', default: '3' },
+    only: { type: 'string' },
+  },
+});
+
+function fail(text: string): never {
+  process.stderr.write(`error: ${text}\n`);
+  process.exit(2);
+}
+
+const folder = values.traces ?? fail(`TRACES is not set.\n${HOW_TO_GET_TRACES}`);
+const missing = findMissing(folder);
+if (missing.length > 0) fail(`${folder} lacks ${missing.join(', ')}.\n${HOW_TO_GET_TRACES}`);
+if (values.base !== undefined && !existsSync(join(values.base, 'dist')))
+  fail(`${values.base} holds no build: run make build there`);
+const traces = readTraces(folder);
+const ours = await loadBuild(packageRoot());
+const base = values.base === undefined ? null : await loadBuild(resolve(values.base));
+const names = ['this build', base === null ? 'spread' : 'base'];
+const sides = [
+  () => new ReplayCluster(ours),
+  () => new ReplayCluster(base ?? ours, base === null ? { placement: 'spread' } : {}),
+];
+const rows: string[][] = [];
+const panels: Panel[] = [];
+
+function benchFill(): void {
+  const seeds = Array.from({ length: Number(values.seeds) }, (_, i) => i + 1);
+  for (const [list, tasks] of traces.lists) {
+    progress(`fill: ${list}`);
+    const runs = sides.map((create) => seeds.map((n) => fill(create(), traces.nodes, tasks, n)));
+    const means = (pick: (result: FillResult) => number | undefined): number[] =>
+      runs.map((results) => mean(results.map((result) => pick(result) ?? Number.NaN)));
+    const addRow = (what: string, pick: Parameters<typeof means>[0]) =>
+      rows.push([`Alibaba, ${list}: ${what}`, ...means(pick).map((n) => `${n.toFixed(1)} %`)]);
+    addRow('allocated when the first 8-GPU task fails', (r) => r.allocatedAtFirstFailure);
+    addRow('allocated at 100 % demand', (r) => r.allocated[100]);
+    addRow('on empty nodes at 50 % demand', (r) => r.onEmptyNodes[50]);
+    const curve = list === 'default' ? 'onEmptyNodes' : 'allocated';
+    panels.push({
+      title: `GPUs ${curve === 'allocated' ? curve : 'on empty nodes'}: ${list}`,
+      lines: names.map((name, side) => ({
+        name,
+        values: Array.from({ length: 130 }, (_, i) => means((r) => r[curve][i])[side] as number),
+      })),
+    });
+  }
+}
+
+function benchArrivals(): void {
+  for (const [name, tasks, nodes] of [
+    ['Philly', traces.philly, 160],
+    ['Philly', traces.philly, 140],
+    ['Alibaba', traces.alibaba, 8],
+    ['Alibaba', traces.alibaba, 5],
+  ] as const) {
+    progress(`arrivals: ${name}, ${nodes} nodes`);
+    const cells = sides.map((create) => {
+      const cluster = create();
+      for (let i = 0; i < nodes; i++) cluster.register(`n${i}`, gpuNode(8));
+      const { large, others } = replayArrivals(cluster, tasks);
+      return `${mean(large).toFixed(2)} h; ${mean(others).toFixed(2)} h`;
+    });
+    rows.push([`${name}, ${nodes} nodes: mean wait of 8-GPU tasks; of others`, ...cells]);
+  }
+}
+
+function benchCost(): void {
+  progress('cost');
+  const costs = sides.map((create) => {
+    const cluster = create();
+    createBacklog(cluster, 1000, 10_000);
+    const times = cluster.scheduler === undefined ? 3 : 500;
+    return [
+      measureMs(1, () => cluster.place()),
+      measureMs(times, () => runUnrelated(cluster)),
+      measureMs(times, (i) => {
+        cluster.finish(`busy${i}`);
+        cluster.place();
+      }),
+    ];
+  });
+  for (const [i, what] of ['first reading them all', 'an unrelated task', 'a freed GPU'].entries())
+    rows.push([
+      `1,000 nodes, 10,000 different requests: CPU for ${what}`,
+      ...costs.map((cost) => `${number(cost[i] as number)} ms`),
+    ]);
+  const clusters = [100_000, 0].map((pending) => {
+    const cluster = new ReplayCluster(ours);
+    createBacklog(cluster, 5000, pending);
+    cluster.place();
+    return cluster;
+  });
+  const rounds = Array.from({ length: 11 }, () => {
+    const [full = 0, empty = 0] = clusters.map((c) => measureMs(1000, () => runUnrelated(c)));
+    return full / empty;
+  });
+  rows.push([
+    '5,000 nodes: CPU for an unrelated task, 100,000 different requests / none',
+    number(series(rounds).median),
+    '',
+  ]);
+}
+
+const parts = { fill: benchFill, arrivals: benchArrivals, cost: benchCost };
+for (const [name, run] of Object.entries(parts)) if (values.only?.includes(name) ?? true) run();
+printTable('The scheduler on production traces', ['', ...names], rows);
+if (values.only === undefined) {
+  writeResult('scheduler', { seeds: Number(values.seeds), columns: names, rows });
+  writeFileSync(join(packageRoot(), 'docs/images/packing.svg'), drawChart(panels));
+  process.stdout.write('written: docs/images/packing.svg\n');
+}

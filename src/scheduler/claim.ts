@@ -1,0 +1,98 @@
+import type { Requirements, TaskEntry } from '../cluster/state/entries.js';
+import { addUsage, addLoad, canPlace, countDevices, createLoad } from '../cluster/state/fit.js';
+import type { RunOptions } from '../model/model.js';
+import type { ClusterTime } from '../model/time.js';
+import { CPU, type IndexedNode, MEMORY, SLOTS } from './node-group.js';
+
+/** The arithmetic of a reservation. Amounts are CPU, memory, slots and the holder's device kinds. */
+
+const amountsOf = ({ resources, devices }: Requirements, holder: Requirements): number[] => [
+  resources.cpuMillis,
+  resources.memoryMiB,
+  resources.slots,
+  ...Object.keys(holder.devices).map((kind) =>
+    Object.hasOwn(devices, kind) ? (devices[kind] as number) : 0,
+  ),
+];
+
+const freeAmounts = ({ node, values, load }: IndexedNode, holder: Requirements): number[] => [
+  values[CPU],
+  values[MEMORY],
+  values[SLOTS],
+  ...Object.keys(holder.devices).map((kind) =>
+    Math.max(0, countDevices(node, kind) - (load.usedDevices.get(kind) ?? 0)),
+  ),
+];
+
+/** The sum, over all resources, of the share of the request that the node lacks. */
+export function computeLack(indexed: IndexedNode, holder: Requirements): number {
+  const free = freeAmounts(indexed, holder);
+  return amountsOf(holder, holder).reduce(
+    (sum, needed, i) => sum + Math.max(0, needed - (free[i] as number)) / (needed || 1),
+    0,
+  );
+}
+
+/**
+ * What must stay free on the node. For each resource that the holder lacks, one of the `running`
+ * tasks that use it must end. What that is sure to free need not be kept. So the claim is zero among
+ * tasks of the holder's size, and they need no reservation.
+ */
+export function computeClaim(
+  indexed: IndexedNode,
+  holder: Requirements,
+  running: Iterable<Requirements>,
+): number[] {
+  const needed = amountsOf(holder, holder);
+  const free = freeAmounts(indexed, holder);
+  const all = Array.from(running, (each) => amountsOf(each, holder));
+  const claim = [...needed];
+  needed.forEach((amount, lacking) => {
+    const users = all.filter((amounts) => (amounts[lacking] as number) > 0);
+    if (amount <= (free[lacking] as number) || users.length === 0) return;
+    needed.forEach((whole, i) => {
+      const freed = users.reduce((min, amounts) => Math.min(min, amounts[i] as number), whole);
+      claim[i] = Math.min(claim[i] as number, whole - freed);
+    });
+  });
+  return claim;
+}
+
+/** Whether the claim stays free if the other task starts on the node. */
+export function leavesClaim(
+  indexed: IndexedNode,
+  holder: Requirements,
+  claim: readonly number[],
+  other: Requirements,
+): boolean {
+  const free = freeAmounts(indexed, holder);
+  return amountsOf(other, holder).every(
+    (taken, i) => taken === 0 || (free[i] as number) - taken >= (claim[i] as number),
+  );
+}
+
+/** When an attempt that starts at `at` has ended at the latest; Infinity without a timeout. */
+export const latestEnd = ({ timeout, stopTimeout }: RunOptions, at: ClusterTime): ClusterTime =>
+  timeout === 0 ? Number.POSITIVE_INFINITY : at + timeout + stopTimeout;
+
+export function startOf({ attempts }: TaskEntry): ClusterTime {
+  const attempt = attempts.at(-1);
+  return attempt?.startedAt ?? attempt?.assignedAt ?? 0;
+}
+
+/** When the holder fits, if the tasks of the node end at `endOf`; 0 if it fits now. */
+export function computeFitTime(
+  { node, load: current }: IndexedNode,
+  holder: Requirements,
+  endOf: (task: TaskEntry) => ClusterTime,
+): ClusterTime {
+  const load = createLoad();
+  addLoad(load, current);
+  if (canPlace(node, holder, load)) return 0;
+  const ends = Array.from(node.assigned.values(), (task) => ({ task, at: endOf(task) }));
+  for (const { task, at } of ends.sort((a, b) => a.at - b.at || 0)) {
+    addUsage(load, task.schedulingClass, -1);
+    if (canPlace(node, holder, load)) return at;
+  }
+  return Number.POSITIVE_INFINITY;
+}

@@ -1,0 +1,132 @@
+import type { Requirements, SchedulingClass, TurnRank } from '../cluster/state/entries.js';
+import { ranksFirst } from '../cluster/state/groups.js';
+import { Heap } from '../cluster/state/heap.js';
+import { type Bucket, type ClassBranch, park, parkedAt } from './class-index.js';
+import { type NodeIndex, withResources } from './node-index.js';
+import type { TaskOrder } from './order.js';
+import type { Reservations } from './reservations.js';
+
+/** A bucket during one pass. */
+interface BucketSearch {
+  readonly bucket: Bucket;
+  /** One of its classes fitted nowhere. Until then such classes are offered too: they may reserve. */
+  isBlocked: boolean;
+  /** How many of its candidates have not been looked at. */
+  unread: number;
+  readonly offered: SchedulingClass[];
+}
+
+/** One class, or all classes of a subtree. */
+interface Candidate {
+  readonly search: BucketSearch;
+  readonly branch: ClassBranch;
+  readonly isSubtree: boolean;
+  readonly rank: TurnRank;
+}
+
+const candidateFirst = (a: Candidate, b: Candidate): boolean => ranksFirst(a.rank, b.rank);
+
+/**
+ * Gives a TaskOrder only the classes that could have its next task: a best-first search, which
+ * parks a whole subtree if its smallest request fits nowhere.
+ */
+export class ClassFeed {
+  /** How often something was parked. Unlike other work, a later pass need not repeat that. */
+  parked = 0;
+  readonly #order: TaskOrder;
+  readonly #nodes: NodeIndex;
+  readonly #reservations: Reservations;
+  readonly #searches = new Map<Bucket, BucketSearch>();
+  /** By queue: the candidates for tasks without a group, and for those with one. */
+  readonly #candidates = new Map<string, readonly [Heap<Candidate>, Heap<Candidate>]>();
+  readonly #budget: number;
+
+  constructor(order: TaskOrder, nodes: NodeIndex, reservations: Reservations, budget: number) {
+    this.#order = order;
+    this.#nodes = nodes;
+    this.#reservations = reservations;
+    this.#budget = budget;
+  }
+
+  /** If so, the order may lack its next task. */
+  get isOverBudget(): boolean {
+    return this.parked > this.#budget + this.#searches.size;
+  }
+
+  /** Returns false if the pass has the bucket already. Call `fill` afterwards. */
+  include(bucket: Bucket): boolean {
+    if (this.#searches.has(bucket)) return false;
+    const search: BucketSearch = { bucket, isBlocked: false, unread: 0, offered: [] };
+    this.#searches.set(bucket, search);
+    if (!this.#candidates.has(bucket.queue))
+      this.#candidates.set(bucket.queue, [new Heap(candidateFirst), new Heap(candidateFirst)]);
+    this.#push(search, bucket.tree.root, true);
+    return true;
+  }
+
+  /** Must be called whenever the next task of the queue has changed. */
+  fill(queue: string): void {
+    for (const heap of this.#candidates.get(queue) ?? [])
+      for (let next = heap.first; next !== undefined && !this.isOverBudget; next = heap.first) {
+        const { search, branch, isSubtree, rank } = next;
+        if (!this.#order.wouldLead(queue, rank, search.bucket.isGrouped)) break;
+        heap.remove();
+        search.unread--;
+        if (!this.#mayStart(next)) continue;
+        if (isSubtree) {
+          this.#push(search, branch.left, true);
+          this.#push(search, branch, false);
+          this.#push(search, branch.right, true);
+        } else {
+          search.offered.push(branch.item.schedulingClass);
+          this.#order.add(branch.item.schedulingClass);
+        }
+      }
+  }
+
+  /** The class fits on no unreserved node. */
+  block(branch: ClassBranch): void {
+    const search = this.#searches.get(branch.item.bucket);
+    if (search !== undefined) search.isBlocked = true;
+    this.#park(branch, false);
+  }
+
+  /** The buckets that were searched to the end, and whose offered classes are all `blocked`. */
+  *exhausted(blocked: ReadonlySet<Requirements>): Iterable<Bucket> {
+    for (const { bucket, unread, offered } of this.#searches.values())
+      if (unread === 0 && offered.every((each) => blocked.has(each))) yield bucket;
+  }
+
+  #mayStart({ search, branch, isSubtree, rank }: Candidate): boolean {
+    const { scope, tree } = search.bucket;
+    // PERF: most buckets have one class, and the pass checks that anyway.
+    if (branch === tree.root && isLeaf(branch)) return true;
+    const least = isSubtree ? branch.max : branch.values;
+    const requirements = withResources(scope.requirements, {
+      cpuMillis: -least[0] | 0,
+      memoryMiB: -least[1] | 0,
+      slots: scope.requirements.resources.slots,
+    });
+    if (!search.isBlocked) return this.#nodes.isFeasible(scope, requirements);
+    const query = { scope, requirements, since: parkedAt(least), accepts: null };
+    if (this.#nodes.findBest(query) !== null) return true;
+    this.#park(branch, isSubtree);
+    return this.#reservations.mayAdmit(query, rank.priority);
+  }
+
+  #park(branch: ClassBranch, isSubtree: boolean): void {
+    if (parkedAt(branch.values) < this.#nodes.clock) this.parked++;
+    park(branch, this.#nodes.clock, isSubtree);
+  }
+
+  #push(search: BucketSearch, branch: ClassBranch | null, isSubtree: boolean): void {
+    const rank = (isSubtree ? branch?.firstRank : branch?.rank) ?? null;
+    if (branch === null || rank === null) return;
+    const { queue, isGrouped } = search.bucket;
+    const heap = this.#candidates.get(queue)?.[isGrouped ? 1 : 0];
+    heap?.push({ search, branch, isSubtree: isSubtree && !isLeaf(branch), rank });
+    search.unread++;
+  }
+}
+
+const isLeaf = ({ left, right }: ClassBranch): boolean => left === null && right === null;

@@ -1,0 +1,207 @@
+import type { SchedulingClass, TurnRank } from '../cluster/state/entries.js';
+import { narrowestSelector } from '../cluster/state/labels.js';
+import type { ClusterState } from '../cluster/state/state.js';
+import { firstUngrouped } from '../cluster/state/walk.js';
+import { Branch, MaxTree, refresh } from './max-tree.js';
+import type { IndexedNode } from './node-group.js';
+import type { NodeIndex, Scope } from './node-index.js';
+
+/** Negated, so that the maxima of a subtree give its smallest request and its earliest parking. */
+type ClassValues = [minusCpuMillis: number, minusMemoryMiB: number, minusParkedAt: number];
+const PARKED_AT = 2;
+
+export type ClassBranch = Branch<
+  { readonly schedulingClass: SchedulingClass; readonly bucket: Bucket },
+  ClassValues
+>;
+
+/** The classes of one scope. Tasks with and without a group rank differently, so each has one. */
+export interface Bucket {
+  readonly key: string;
+  readonly queue: string;
+  readonly isGrouped: boolean;
+  readonly scope: Scope;
+  readonly tree: MaxTree<ClassBranch['item'], ClassValues>;
+  /** Every node that it could use has one of these keys. */
+  readonly wakeKeys: readonly string[];
+}
+
+export interface IndexedClass {
+  readonly scope: Scope;
+  /** For its tasks without a group, and for those with one. */
+  readonly branches: [ClassBranch | null, ClassBranch | null];
+  /** How many tasks waited when it was last read. */
+  placeable: number;
+}
+
+/** Z-order (Morton, 1966) keeps requests together that are similar in both CPU and memory. */
+function isBeforeInZOrder(a: ClassValues, b: ClassValues): boolean {
+  const axis = Math.clz32(-a[0] ^ -b[0]) <= Math.clz32(-a[1] ^ -b[1]) ? 0 : 1;
+  return a[axis] > b[axis];
+}
+
+/** Records that the class, or its whole subtree, fits on no unreserved node at this clock. */
+export function park(branch: ClassBranch, clock: number, isSubtree: boolean): void {
+  branch.values[PARKED_AT] = -clock;
+  if (isSubtree) branch.max[PARKED_AT] = -clock;
+  refresh(isSubtree ? branch.parent : branch);
+}
+
+/** The NodeIndex.clock at which these classes were parked; 0 if one of them never was. */
+export const parkedAt = (values: ClassValues): number => -values[PARKED_AT];
+
+/**
+ * The classes with due tasks. A bucket in which nothing fits sleeps, and costs a pass nothing, until
+ * one of its classes changes or one of its nodes gains capacity.
+ */
+export class ClassIndex {
+  /** By queue. */
+  readonly awake = new Map<string, Set<Bucket>>();
+  readonly #state: ClusterState;
+  readonly #nodes: NodeIndex;
+  readonly #classes = new Map<SchedulingClass, IndexedClass>();
+  readonly #buckets = new Map<string, Bucket>();
+  readonly #byWakeKey = new Map<string, Set<Bucket>>();
+  /** Buckets for which no node was suitable at a NodeIndex.version; the oldest first. */
+  readonly #unmatched = new Map<Bucket, number>();
+  /** The sets to wake. Buckets that take at most the given number of slots have gained nothing. */
+  readonly #toWake = new Map<Set<Bucket>, number>();
+
+  constructor(state: ClusterState, nodes: NodeIndex) {
+    this.#state = state;
+    this.#nodes = nodes;
+  }
+
+  get(schedulingClass: SchedulingClass): IndexedClass | undefined {
+    return this.#classes.get(schedulingClass);
+  }
+
+  /** Reads a class again. Returns whether it is new. */
+  update(schedulingClass: SchedulingClass): boolean {
+    const { placeable, openLanes } = schedulingClass;
+    const known = this.#classes.get(schedulingClass);
+    if (placeable === 0) {
+      for (const branch of known?.branches ?? []) if (branch !== null) this.#remove(branch);
+      this.#classes.delete(schedulingClass);
+      return false;
+    }
+    const indexed = known ?? {
+      scope: this.#nodes.scopeOf(schedulingClass),
+      branches: [null, null],
+      placeable: 0,
+    };
+    this.#classes.set(schedulingClass, indexed);
+    const arrived = placeable - indexed.placeable;
+    if (arrived > 0) this.#nodes.packing.recordDemand(indexed.scope, schedulingClass, arrived);
+    indexed.placeable = placeable;
+    const task = firstUngrouped(schedulingClass);
+    const lane = openLanes.first ?? null;
+    const ranks: (TurnRank | null)[] = [
+      task && { priority: task.spec.priority, turn: 0, queuedSeq: task.queuedSeq },
+      lane && { priority: lane.priority, turn: lane.turn, queuedSeq: lane.queuedSeq },
+    ];
+    ranks.forEach((rank, i) => {
+      if (rank === null && indexed.branches[i] === null) return;
+      const branch = indexed.branches[i] ?? this.#insert(schedulingClass, indexed.scope, i === 1);
+      indexed.branches[i] = branch;
+      branch.rank = rank;
+      refresh(branch);
+      this.wake(branch.item.bucket);
+    });
+    return known === undefined;
+  }
+
+  /** The buckets that may use the node. */
+  *bucketsOf({ keys }: IndexedNode): Iterable<Bucket> {
+    for (const key of keys) yield* this.#byWakeKey.get(key) ?? [];
+  }
+
+  /** `slotsBefore`: the free slots that the node had if it gained nothing but slots, or else -1. */
+  nodeOpened({ keys }: IndexedNode, slotsBefore: number): void {
+    if (this.#byWakeKey.size === 0) return;
+    for (const key of keys) {
+      const buckets = this.#byWakeKey.get(key);
+      if (buckets !== undefined)
+        this.#toWake.set(buckets, Math.min(slotsBefore, this.#toWake.get(buckets) ?? slotsBefore));
+    }
+  }
+
+  /** Wakes the buckets of opened nodes. Returns false if over `max` unmatched ones need a check. */
+  wakeOpened(max: number): boolean {
+    if (this.#toWake.size > 0) {
+      for (const [buckets, slots] of this.#toWake)
+        for (const bucket of buckets)
+          if (bucket.scope.requirements.resources.slots > slots) this.wake(bucket);
+      this.#toWake.clear();
+    }
+    let checked = 0;
+    for (const [bucket, version] of this.#unmatched) {
+      if (version === this.#nodes.version) break;
+      if (++checked > max) return false;
+      this.#match(bucket);
+    }
+    return true;
+  }
+
+  wake(bucket: Bucket): void {
+    if (!this.#unmatched.has(bucket)) addTo(this.awake, bucket.queue, bucket);
+  }
+
+  sleep(bucket: Bucket): void {
+    deleteFrom(this.awake, bucket.queue, bucket);
+  }
+
+  #match(bucket: Bucket): void {
+    this.#unmatched.delete(bucket);
+    if (this.#nodes.isFeasible(bucket.scope, bucket.scope.requirements)) {
+      for (const key of bucket.wakeKeys) addTo(this.#byWakeKey, key, bucket);
+      this.wake(bucket);
+    } else this.#unmatched.set(bucket, this.#nodes.version);
+  }
+
+  #insert(schedulingClass: SchedulingClass, scope: Scope, isGrouped: boolean): ClassBranch {
+    const { queue, constraints, run, resources } = schedulingClass;
+    const key = isGrouped ? ` ${scope.key}` : scope.key;
+    let bucket = this.#buckets.get(key);
+    if (bucket === undefined) {
+      const selector = narrowestSelector(this.#state.labels, constraints, run);
+      bucket = {
+        key,
+        queue,
+        isGrouped,
+        scope,
+        tree: new MaxTree(isBeforeInZOrder),
+        wakeKeys: selector?.values.map((value) => `${selector.label}=${value}`) ?? [''],
+      };
+      this.#buckets.set(key, bucket);
+      this.#match(bucket);
+    }
+    const values: ClassValues = [-resources.cpuMillis, -resources.memoryMiB, -0];
+    const branch = new Branch({ schedulingClass, bucket }, values);
+    bucket.tree.insert(branch);
+    return branch;
+  }
+
+  #remove(branch: ClassBranch): void {
+    const { bucket } = branch.item;
+    bucket.tree.remove(branch);
+    if (bucket.tree.root !== null) {
+      // Another class is now the first, and may need a reservation.
+      this.wake(bucket);
+      return;
+    }
+    this.sleep(bucket);
+    this.#buckets.delete(bucket.key);
+    this.#unmatched.delete(bucket);
+    for (const key of bucket.wakeKeys) deleteFrom(this.#byWakeKey, key, bucket);
+  }
+}
+
+function addTo(sets: Map<string, Set<Bucket>>, key: string, bucket: Bucket): void {
+  if (sets.get(key)?.add(bucket) === undefined) sets.set(key, new Set<Bucket>().add(bucket));
+}
+
+function deleteFrom(sets: Map<string, Set<Bucket>>, key: string, bucket: Bucket): void {
+  const set = sets.get(key);
+  if (set?.delete(bucket) === true && set.size === 0) sets.delete(key);
+}

@@ -1,0 +1,352 @@
+import { pickFields } from '../cluster/codec/fields.js';
+import type { NodeEntry, NodeLoad, Requirements } from '../cluster/state/entries.js';
+import {
+  addLoad,
+  addUsage,
+  canEverFit,
+  canPlace,
+  countDevices,
+  createLoad,
+  hasReleased,
+  isSuitable,
+} from '../cluster/state/fit.js';
+import { findNodes, indexedPairs, narrowestSelector } from '../cluster/state/labels.js';
+import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
+import type { ClusterState } from '../cluster/state/state.js';
+import type { NodeId } from '../model/ids.js';
+import { type Constraint, NO_DEVICES, NODE_SPEC } from '../model/model.js';
+import { Branch } from './max-tree.js';
+import {
+  CPU,
+  createValues,
+  FIRST_KIND,
+  type IndexedNode,
+  isEmptier,
+  MEMORY,
+  type NodeBranch,
+  NodeGroup,
+  type NodeValues,
+  OPENED_AT,
+  SLOTS,
+  TOTAL_CPU,
+  TOTAL_MEMORY,
+  TOTAL_SLOTS,
+} from './node-group.js';
+import { isPacked, Packing } from './packing.js';
+
+/** A label with more values, such as a host name, does not divide nodes into groups. */
+const MAX_GROUPING_VALUES = 32;
+/** If such a label selects at most this many nodes, they are checked one by one. */
+const MAX_PINNED_NODES = 256;
+const MAX_CACHED_SCOPES = 4096;
+
+/** Where to look for nodes, for all requirements that differ only in CPU and memory. */
+export interface Scope {
+  readonly key: string;
+  /** Without CPU and memory. */
+  readonly requirements: Requirements;
+  /** The NodeIndex.version for which the fields below hold. */
+  version: number;
+  groups: readonly NodeGroup[];
+  /** Single nodes, each as a tree of its own. */
+  pinned: readonly NodeBranch[];
+}
+
+/** What a search asks of a node. */
+export interface NodeQuery {
+  readonly scope: Scope;
+  readonly requirements: Requirements;
+  /** Only nodes that gained capacity after this value of the clock; 0 for all. */
+  readonly since: number;
+  readonly accepts: ((node: NodeEntry) => boolean) | null;
+}
+
+/**
+ * Finds nodes without a scan. It only narrows the search: every node that it returns has passed the
+ * checks of state/fit.ts. PERF: a search takes O(groups x log nodes), a change O(log nodes).
+ */
+export class NodeIndex {
+  /** Increases whenever a node gains capacity. */
+  clock = 0;
+  /** Increases whenever a node changes in anything but its load. */
+  version = 0;
+  /** How many subtrees all searches have looked at. */
+  steps = 0;
+  readonly packing = new Packing<Scope>((scope) => this.#resolve(scope).groups);
+  readonly #state: ClusterState;
+  readonly #isConnected: (node: NodeId) => boolean;
+  readonly #nodes = new Map<NodeEntry, IndexedNode>();
+  readonly #groups = new Map<string, NodeGroup>();
+  /** The labels that constraints have named, and what about them divides nodes into groups. */
+  readonly #labels = new Map<string, 'value' | 'presence'>();
+  readonly #scopes = new Map<string, Scope>();
+  #latest: Scope | null = null;
+
+  constructor(state: ClusterState, isConnected: (node: NodeId) => boolean) {
+    this.#state = state;
+    this.#isConnected = isConnected;
+  }
+
+  get(node: NodeEntry): IndexedNode | undefined {
+    return this.#nodes.get(node);
+  }
+
+  /**
+   * Reads a node again; `inFlight` is added to its load. Returns what it has gained: nothing, only
+   * slots, or possibly anything. `force` assumes the last.
+   */
+  update(
+    node: NodeEntry,
+    inFlight: NodeLoad | null,
+    isClosed: boolean,
+    force: boolean,
+  ): 'nothing' | 'slots' | 'anything' {
+    const isReady = node.state === 'ready' && this.#state.nodes.get(node.id) === node;
+    const known = this.#nodes.get(node);
+    if (known !== undefined && (!isReady || known.session !== node.session)) this.#delete(known);
+    if (!isReady) return 'nothing';
+    const indexed = this.#nodes.get(node) ?? this.#add(node);
+    const before = indexed.load;
+    const load = createLoad();
+    addLoad(load, node);
+    if (inFlight !== null) addLoad(load, inFlight);
+    let gain: ReturnType<NodeIndex['update']> = 'nothing';
+    const hasChanged = indexed.revision !== node.revision;
+    if (force || hasChanged || indexed.isClosed !== isClosed || hasReleased(before, load))
+      gain = 'anything';
+    else if (load.used.slots < before.used.slots) gain = 'slots';
+    else if (load.used.slots === before.used.slots && !hasReleased(load, before)) return gain;
+    if (hasChanged) this.version++;
+    if (gain !== 'nothing') indexed.openedAt = ++this.clock;
+    indexed.load = load;
+    indexed.revision = node.revision;
+    indexed.isClosed = isClosed;
+    indexed.group.update(indexed);
+    return gain;
+  }
+
+  allocate(indexed: IndexedNode, requirements: Requirements): void {
+    addUsage(indexed.load, requirements, 1);
+    indexed.group.update(indexed);
+    this.packing.recordStart(requirements);
+  }
+
+  /** Searches leave out a reserved node. */
+  setReserved(indexed: IndexedNode, isReserved: boolean): void {
+    indexed.isReserved = isReserved;
+    if (!isReserved) indexed.openedAt = ++this.clock;
+    if (this.#nodes.get(indexed.node) === indexed) indexed.group.update(indexed);
+  }
+
+  scopeOf(full: Requirements): Scope {
+    const { cpuMillis, memoryMiB, slots } = full.resources;
+    const requirements =
+      cpuMillis === 0 && memoryMiB === 0
+        ? full
+        : withResources(full, { cpuMillis: 0, memoryMiB: 0, slots });
+    if (this.#latest !== null && sameRequirements(this.#latest.requirements, requirements))
+      return this.#latest;
+    const key = requirementsKey(requirements);
+    if (this.#scopes.size >= MAX_CACHED_SCOPES) this.#scopes.clear();
+    this.#latest = this.#scopes.get(key) ?? {
+      key,
+      requirements: withResources(requirements, requirements.resources),
+      version: -1,
+      groups: [],
+      pinned: [],
+    };
+    this.#scopes.set(key, this.#latest);
+    return this.#latest;
+  }
+
+  /** Whether the node can take the task now, if no reservation is in the way. */
+  fits({ node, load, isClosed }: IndexedNode, { requirements, accepts }: NodeQuery): boolean {
+    return (
+      !isClosed &&
+      canPlace(node, requirements, load) &&
+      this.#isConnected(node.id) &&
+      (accepts === null || accepts(node))
+    );
+  }
+
+  /** The best unreserved node that can take the task now, or null. */
+  findBest(query: NodeQuery): IndexedNode | null {
+    const { requirements } = query;
+    const packs = isPacked(requirements);
+    if (packs) this.packing.refresh(this.#groups, this.version);
+    const { groups, pinned } = this.#resolve(query.scope);
+    let best: IndexedNode | null = null;
+    for (let i = 0; i < groups.length + pinned.length; i++) {
+      const root =
+        i < groups.length
+          ? rootOf(groups[i] as NodeGroup, packs)
+          : (pinned[i - groups.length] as NodeBranch);
+      let found = this.#findFirst(root, query, false);
+      if (found === null) continue;
+      if (packs && this.packing.strandsDevices(found.values, requirements))
+        found = this.#findFirst(root, query, true) ?? found;
+      if (
+        best === null ||
+        (packs
+          ? this.packing.isBetter(found, best, requirements)
+          : isEmptier(found.values, best.values))
+      )
+        best = found;
+    }
+    return best;
+  }
+
+  /** Nodes that could run the task once they are empty: the `max` emptiest of each group. */
+  findFeasible({ scope, requirements, accepts }: NodeQuery, max: number): IndexedNode[] {
+    const { groups, pinned } = this.#resolve(scope);
+    const byDevices = requirements.devices !== NO_DEVICES;
+    const { cpuMillis, memoryMiB, slots } = requirements.resources;
+    const found: IndexedNode[] = [];
+    const visit = (branch: NodeBranch | null, limit: number): void => {
+      if (branch === null || found.length >= limit) return;
+      this.steps++;
+      const { max: top, item, left, right } = branch;
+      if (cpuMillis > top[TOTAL_CPU] || memoryMiB > top[TOTAL_MEMORY] || slots > top[TOTAL_SLOTS])
+        return;
+      visit(byDevices ? right : left, limit);
+      if (found.length >= limit) return;
+      if (canEverFit(item.node, requirements) && (accepts?.(item.node) ?? true)) found.push(item);
+      visit(byDevices ? left : right, limit);
+    };
+    for (const group of groups) visit(rootOf(group, byDevices), found.length + max);
+    for (const branch of pinned) visit(branch, Number.POSITIVE_INFINITY);
+    return found;
+  }
+
+  /** Whether any node could run such a task once it is empty. */
+  isFeasible(scope: Scope, requirements: Requirements): boolean {
+    return this.findFeasible({ scope, requirements, since: 0, accepts: null }, 1).length > 0;
+  }
+
+  #findFirst(branch: NodeBranch | null, query: NodeQuery, guarded: boolean): IndexedNode | null {
+    if (branch === null) return null;
+    this.steps++;
+    const { item } = branch;
+    if (!this.#mayFit(branch.max, item.group, query, guarded)) return null;
+    return (
+      this.#findFirst(branch.left, query, guarded) ??
+      (this.#mayFit(item.values, item.group, query, guarded) && this.fits(item, query)
+        ? item
+        : this.#findFirst(branch.right, query, guarded))
+    );
+  }
+
+  #mayFit(free: NodeValues, { kinds }: NodeGroup, query: NodeQuery, guarded: boolean): boolean {
+    const { resources, devices } = query.requirements;
+    if (
+      free[OPENED_AT] <= query.since ||
+      free[SLOTS] < resources.slots ||
+      free[CPU] < resources.cpuMillis ||
+      free[MEMORY] < resources.memoryMiB
+    )
+      return false;
+    if (devices !== NO_DEVICES)
+      for (let i = 0; i < kinds.length; i++)
+        if ((free[FIRST_KIND + i] as number) < (devices[kinds[i] as string] ?? 0)) return false;
+    return !(guarded && this.packing.strandsDevices(free, query.requirements));
+  }
+
+  #resolve(scope: Scope): Scope {
+    if (scope.version === this.version) return scope;
+    const { requirements } = scope;
+    const { constraints, devices } = requirements;
+    const { labels } = this.#state;
+    for (const { label } of constraints) if (labels.has(label)) this.#groupBy(label);
+    const isExact = ({ label, operator }: Constraint): boolean =>
+      this.#labels.get(label) !== 'presence' || operator === 'exists' || operator === 'notExists';
+    const inexact = constraints.filter((constraint) => !isExact(constraint));
+    const selector = narrowestSelector(labels, inexact, null);
+    scope.version = this.version;
+    scope.groups = [];
+    scope.pinned = [];
+    if (selector !== null && selector.size <= MAX_PINNED_NODES) {
+      scope.pinned = findNodes(labels, selector)
+        .flatMap((node) => this.#nodes.get(node) ?? [])
+        .map((indexed) => new Branch(indexed, indexed.values, indexed.values));
+      return scope;
+    }
+    const exact = { ...requirements, constraints: constraints.filter(isExact) };
+    scope.groups = [...this.#groups.values()].filter(
+      ({ sample }) =>
+        isSuitable(sample, exact) &&
+        Object.entries(devices).every(([kind, count]) => countDevices(sample, kind) >= count),
+    );
+    return scope;
+  }
+
+  /** PERF: forms all groups again, but at most twice for each label. */
+  #groupBy(label: string): void {
+    const values = this.#state.labels.get(label)?.size ?? 0;
+    const by = values > MAX_GROUPING_VALUES ? 'presence' : 'value';
+    const current = this.#labels.get(label);
+    if (current === by || current === 'presence') return;
+    this.#labels.set(label, by);
+    this.#groups.clear();
+    for (const indexed of this.#nodes.values()) this.#groupOf(indexed.node).add(indexed);
+    this.version++;
+  }
+
+  #groupOf(node: NodeEntry): NodeGroup {
+    const labels: Record<string, string> = {};
+    for (const [label, value] of Object.entries(node.labels))
+      if (this.#labels.has(label)) labels[label] = this.#labels.get(label) === 'value' ? value : '';
+    const key = JSON.stringify({
+      ...pickFields(NODE_SPEC, node),
+      labels,
+      devices: Object.entries(node.devices).map(([kind, ids]) => [kind, ids.length]),
+      capacity: null,
+      metrics: null,
+    });
+    const group = this.#groups.get(key) ?? new NodeGroup(key, { ...node, labels });
+    this.#groups.set(key, group);
+    return group;
+  }
+
+  #add(node: NodeEntry): IndexedNode {
+    for (const label in node.labels) if (this.#labels.has(label)) this.#groupBy(label);
+    const indexed: IndexedNode = {
+      node,
+      session: node.session,
+      keys: ['', ...indexedPairs(node).map((pair) => pair.join('='))],
+      values: createValues(node),
+      group: this.#groupOf(node),
+      load: createLoad(),
+      revision: -1,
+      openedAt: 0,
+      isClosed: true,
+      isReserved: false,
+    };
+    this.#nodes.set(node, indexed);
+    indexed.group.add(indexed);
+    return indexed;
+  }
+
+  #delete(indexed: IndexedNode): void {
+    this.#nodes.delete(indexed.node);
+    indexed.group.delete(indexed);
+    if (indexed.group.size === 0) this.#groups.delete(indexed.group.key);
+    this.version++;
+  }
+}
+
+const rootOf = (group: NodeGroup, fullestFirst: boolean): NodeBranch | null =>
+  (fullestFirst ? group.fullestFirst : group.emptiestFirst).root;
+
+/** A copy that keeps no task or input alive. */
+export const withResources = (
+  { run, queue, constraints, devices, secrets, placement }: Requirements,
+  resources: Requirements['resources'],
+): Requirements => ({
+  run: run.type === 'handler' ? { type: run.type, name: run.name } : { type: run.type },
+  queue,
+  resources,
+  constraints,
+  devices,
+  secrets,
+  placement,
+});

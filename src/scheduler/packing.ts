@@ -1,0 +1,125 @@
+import type { Requirements } from '../cluster/state/entries.js';
+import { NO_DEVICES } from '../model/model.js';
+import {
+  CPU,
+  type IndexedNode,
+  isFuller,
+  MEMORY,
+  MINUS_DEVICES,
+  type NodeGroup,
+  type NodeValues,
+} from './node-group.js';
+
+/** Whether the task declares CPU, memory or devices. */
+export const isSized = ({ resources, devices }: Requirements): boolean =>
+  resources.cpuMillis > 0 || resources.memoryMiB > 0 || devices !== NO_DEVICES;
+
+export const isPacked = (requirements: Requirements): boolean =>
+  requirements.placement === 'auto' ? isSized(requirements) : requirements.placement === 'pack';
+
+type Amounts = NodeGroup['free'];
+const RESOURCES = ['cpuMillis', 'memoryMiB', 'slots', 'devices'] as const;
+const createAmounts = (): Amounts => ({ cpuMillis: 0, memoryMiB: 0, slots: 0, devices: 0 });
+
+/** A free device should keep this share of the CPU and memory that tasks ask for with one. */
+const GUARD_SHARE = 2 / 3;
+/** Each task makes earlier ones count this much less: about the last 2,000 matter. */
+const DECAY = 0.9995;
+/** Scarcity is computed again after this many starts. */
+const REFRESH_STARTS = 16;
+const MAX_TRACKED_SCOPES = 128;
+
+/** Ranks nodes for packed tasks, by what recent tasks have asked for (docs/scheduling.md). */
+export class Packing<Scope> {
+  readonly #groupsOf: (scope: Scope) => readonly NodeGroup[];
+  /** The least recently used first. */
+  readonly #demand = new Map<Scope, Amounts>();
+  /** The sums over started tasks with devices. */
+  readonly #withDevices = createAmounts();
+  #starts = 0;
+  #version = -1;
+
+  constructor(groupsOf: (scope: Scope) => readonly NodeGroup[]) {
+    this.#groupsOf = groupsOf;
+  }
+
+  /** Called when `count` such tasks arrive. */
+  recordDemand(scope: Scope, requirements: Requirements, count: number): void {
+    if (!isSized(requirements) && requirements.constraints.length === 0) return;
+    const demand = this.#demand.get(scope) ?? createAmounts();
+    if (!this.#demand.delete(scope)) this.#version = -1;
+    this.#demand.set(scope, demand);
+    add(demand, requirements, count);
+    if (this.#demand.size > MAX_TRACKED_SCOPES)
+      this.#demand.delete(this.#demand.keys().next().value as Scope);
+  }
+
+  recordStart(requirements: Requirements): void {
+    if (isPacked(requirements)) this.#starts++;
+    if (requirements.devices === NO_DEVICES) return;
+    scale(this.#withDevices, DECAY);
+    add(this.#withDevices, requirements, 1);
+  }
+
+  /** A group's scarcity is the sum, over all demand that it can serve, of demand per free supply. */
+  refresh(all: ReadonlyMap<string, NodeGroup>, version: number): void {
+    if (this.#version === version && this.#starts < REFRESH_STARTS) return;
+    for (const group of all.values()) group.scarcity = 0;
+    for (const [scope, demand] of this.#demand) {
+      const groups = this.#groupsOf(scope);
+      let pressure = 0;
+      for (const name of RESOURCES) {
+        let supply = 1;
+        for (const { free } of groups) supply += free[name];
+        pressure = Math.max(pressure, demand[name] / supply);
+      }
+      for (const group of groups) group.scarcity += pressure;
+      scale(demand, DECAY ** this.#starts);
+    }
+    this.#starts = 0;
+    this.#version = version;
+  }
+
+  /** Whether the task would leave free devices with too little CPU or memory to be used. */
+  strandsDevices(free: NodeValues, requirements: Requirements): boolean {
+    const usual = this.#withDevices;
+    const left = -free[MINUS_DEVICES] - sumDevices(requirements);
+    if (left <= 0 || usual.devices === 0) return false;
+    const factor = (GUARD_SHARE * left) / usual.devices;
+    return (
+      free[CPU] - requirements.resources.cpuMillis < factor * usual.cpuMillis ||
+      free[MEMORY] - requirements.resources.memoryMiB < factor * usual.memoryMiB
+    );
+  }
+
+  /** Compares two nodes on which the task fits. The first difference decides. */
+  isBetter(a: IndexedNode, b: IndexedNode, requirements: Requirements): boolean {
+    const difference =
+      a.group.kinds.length - b.group.kinds.length ||
+      Number(this.strandsDevices(a.values, requirements)) -
+        Number(this.strandsDevices(b.values, requirements)) ||
+      scarcityOf(a) - scarcityOf(b);
+    return difference === 0 ? isFuller(a.values, b.values) : difference < 0;
+  }
+}
+
+/** What is left beside devices that are all in use is not scarce. */
+const scarcityOf = ({ group, values }: IndexedNode): number =>
+  group.kinds.length > 0 && values[MINUS_DEVICES] === 0 ? 0 : group.scarcity;
+
+function sumDevices({ devices }: Requirements): number {
+  let sum = 0;
+  for (const kind in devices) sum += devices[kind] as number;
+  return sum;
+}
+
+function add(sum: Amounts, requirements: Requirements, count: number): void {
+  sum.cpuMillis += count * requirements.resources.cpuMillis;
+  sum.memoryMiB += count * requirements.resources.memoryMiB;
+  sum.slots += count * requirements.resources.slots;
+  sum.devices += count * sumDevices(requirements);
+}
+
+function scale(amounts: Amounts, factor: number): void {
+  for (const name of RESOURCES) amounts[name] *= factor;
+}

@@ -1,0 +1,200 @@
+import type { NodeEntry, Requirements, SchedulingClass } from '../cluster/state/entries.js';
+import { avoidsNode, excludesNode } from '../cluster/state/fit.js';
+import type { ClusterState } from '../cluster/state/state.js';
+import type { NodeId, TaskId } from '../model/ids.js';
+import type { Task, TaskSpec } from '../model/model.js';
+import { queueOf } from '../model/queue.js';
+import { ClassFeed } from './class-feed.js';
+import { type Bucket, type ClassIndex, parkedAt } from './class-index.js';
+import type { WaitingTask } from './new-tasks.js';
+import type { IndexedNode } from './node-group.js';
+import type { NodeIndex, NodeQuery } from './node-index.js';
+import type { NextTask, TaskOrder } from './order.js';
+import { isSized } from './packing.js';
+import type { Reservations } from './reservations.js';
+
+export interface Placement {
+  readonly taskId: TaskId;
+  readonly nodeId: NodeId;
+}
+
+/** What outlives a pass. */
+export interface PassContext {
+  readonly state: ClusterState;
+  readonly nodes: NodeIndex;
+  readonly classes: ClassIndex;
+  readonly reservations: Reservations;
+  /** The NodeIndex.clock at which a task excluded all nodes on which its class fitted. */
+  readonly parkedTasks: WeakMap<WaitingTask, number>;
+  readonly budget: number;
+}
+
+/** Only the first blocked classes of a pass try to reserve a node. */
+const MAX_RESERVING_CLASSES = 32;
+
+/** One pass: takes tasks in order, and places each or parks its class. */
+export class Pass {
+  readonly #context: PassContext;
+  readonly #order: TaskOrder;
+  readonly #feed: ClassFeed;
+  readonly #pairs: Placement[];
+  readonly #queries = new Map<Requirements, NodeQuery>();
+  /** The classes with a task that found no node, in order. */
+  readonly #waiting = new Set<Requirements>();
+  /** Those of which no further task can start. */
+  readonly #blocked = new Set<Requirements>();
+  #reserving = 0;
+  /** A reservation has ended that may have kept earlier tasks of this pass from starting. */
+  #isOutdated = false;
+
+  /** Placements are appended to `pairs`. */
+  constructor(context: PassContext, order: TaskOrder, pairs: Placement[]) {
+    this.#context = context;
+    this.#order = order;
+    this.#pairs = pairs;
+    this.#feed = new ClassFeed(order, context.nodes, context.reservations, context.budget);
+  }
+
+  /** Returns false if it stopped before it had looked at every task that could start. */
+  run(maxPairs: number, newTasks: readonly TaskSpec[]): boolean {
+    const { classes } = this.#context;
+    const order = this.#order;
+    order.addFreed();
+    order.addNew(newTasks);
+    for (const [queue, buckets] of classes.awake) this.#include(queue, buckets);
+    const mayContinue = (): boolean => !this.#isOutdated && !this.#feed.isOverBudget;
+    let next = order.peek();
+    for (; next !== null && this.#pairs.length < maxPairs && mayContinue(); next = order.peek()) {
+      this.#decide(next);
+      this.#feed.fill(queueOf(next.requirements));
+    }
+    const isComplete = next === null && mayContinue();
+    if (isComplete)
+      for (const each of this.#waiting) if (order.isOpen(queueOf(each))) this.#blocked.add(each);
+    for (const bucket of this.#feed.exhausted(this.#blocked)) classes.sleep(bucket);
+    return isComplete;
+  }
+
+  /** Returns whether any of the buckets is new to this pass. */
+  #include(queue: string, buckets: Iterable<Bucket>): boolean {
+    if (!this.#order.isOpen(queue)) return false;
+    const { state, reservations } = this.#context;
+    let isNew = false;
+    for (const bucket of buckets) isNew = this.#feed.include(bucket) || isNew;
+    if (!isNew) return false;
+    // The feed would not know that a holder may use its own node.
+    for (const { classKey } of reservations.all) {
+      const holder = state.queues.classes.get(classKey);
+      if (holder?.queue === queue) this.#order.add(holder);
+    }
+    this.#feed.fill(queue);
+    return true;
+  }
+
+  #includeAllFor(indexed: IndexedNode): boolean {
+    let isNew = false;
+    for (const bucket of this.#context.classes.bucketsOf(indexed))
+      isNew = this.#include(bucket.queue, [bucket]) || isNew;
+    return isNew;
+  }
+
+  #decide(next: NextTask): void {
+    const { task, requirements, schedulingClass } = next;
+    const { nodes, classes, reservations, parkedTasks } = this.#context;
+    const ofClass = this.#queryOf(requirements, schedulingClass);
+    let query = ofClass;
+    let found: IndexedNode | null = null;
+    if (hasAttempts(task)) {
+      const accepts = (node: NodeEntry): boolean => !excludesNode(task, node);
+      const prefers = (node: NodeEntry): boolean => accepts(node) && !avoidsNode(task, node);
+      query = { ...ofClass, since: Math.max(ofClass.since, parkedTasks.get(task) ?? 0), accepts };
+      found = this.#findNode(task.spec, { ...query, accepts: prefers });
+    }
+    found ??= this.#findNode(task.spec, query);
+    if (found !== null) {
+      this.#place(next, found);
+      return;
+    }
+    if (!this.#waiting.has(requirements) && !this.#reserve(task.spec, query)) return;
+    this.#waiting.add(requirements);
+    if (query !== ofClass && nodes.findBest(ofClass) !== null) {
+      if (!parkedTasks.has(task)) this.#feed.parked++;
+      parkedTasks.set(task, nodes.clock);
+      this.#order.skipTask();
+      return;
+    }
+    for (const branch of (schedulingClass && classes.get(schedulingClass))?.branches ?? [])
+      if (branch !== null) this.#feed.block(branch);
+    const own = reservations.findOwn(task.spec, requirements);
+    if (
+      own ? nodes.fits(own.indexed, ofClass) : reservations.mayAdmit(ofClass, task.spec.priority)
+    ) {
+      reservations.backfillSteps++;
+      this.#order.skipTask();
+    } else {
+      this.#blocked.add(requirements);
+      this.#order.skipClass();
+    }
+  }
+
+  #findNode(spec: TaskSpec, query: NodeQuery): IndexedNode | null {
+    const { nodes, reservations } = this.#context;
+    const own = reservations.findOwn(spec, query.requirements);
+    if (own !== undefined && nodes.fits(own.indexed, query)) return own.indexed;
+    return nodes.findBest(query) ?? reservations.findAdmitting(query, spec);
+  }
+
+  #place({ task, requirements, schedulingClass }: NextTask, indexed: IndexedNode): void {
+    const { nodes, reservations } = this.#context;
+    const { node } = indexed;
+    this.#pairs.push({ taskId: task.spec.id, nodeId: node.id });
+    this.#order.take();
+    nodes.allocate(indexed, requirements);
+    if (schedulingClass === null)
+      nodes.packing.recordDemand(this.#queryOf(requirements, null).scope, requirements, 1);
+    reservations.planned.push({ node, requirements });
+    if (indexed.isReserved) reservations.nodeChanged(indexed);
+    const own = reservations.findOwn(task.spec, requirements);
+    if (own === undefined) return;
+    reservations.release(own);
+    if (this.#waiting.size > 0) this.#isOutdated = true;
+    else this.#includeAllFor(own.indexed);
+  }
+
+  /** Reserves a node if the task needs one. Returns false if other tasks must be decided first. */
+  #reserve(spec: TaskSpec, query: NodeQuery): boolean {
+    const { reservations } = this.#context;
+    const { requirements } = query;
+    if (
+      (requirements.resources.slots <= 1 && !isSized(requirements)) ||
+      reservations.findOwn(spec, requirements) !== undefined ||
+      !this.#context.nodes.isFeasible(query.scope, requirements) ||
+      this.#reserving++ >= MAX_RESERVING_CLASSES
+    )
+      return true;
+    const indexed = reservations.choose(query, spec.priority, [...this.#waiting]);
+    if (indexed === null) return true;
+    // A sleeping class may be ahead of this one.
+    if (this.#includeAllFor(indexed)) return false;
+    if (reservations.reserve(spec, requirements, indexed)) this.#isOutdated = true;
+    return true;
+  }
+
+  #queryOf(requirements: Requirements, schedulingClass: SchedulingClass | null): NodeQuery {
+    let query = this.#queries.get(requirements);
+    if (query === undefined) {
+      const { state, nodes, classes } = this.#context;
+      const known = schedulingClass === null ? undefined : classes.get(schedulingClass);
+      const scope = known?.scope ?? nodes.scopeOf(requirements);
+      // A new task fits nowhere if the same without CPU and memory does not.
+      const smaller = schedulingClass ?? state.queues.classes.get(scope.key);
+      const branch = smaller && classes.get(smaller)?.branches.find((each) => each !== null);
+      query = { scope, requirements, since: branch ? parkedAt(branch.values) : 0, accepts: null };
+      this.#queries.set(requirements, query);
+    }
+    return query;
+  }
+}
+
+const hasAttempts = (task: WaitingTask): task is Task =>
+  ((task as Partial<Task>).attempts?.length ?? 0) > 0;

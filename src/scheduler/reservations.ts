@@ -1,0 +1,259 @@
+import type { NodeEntry, Requirements } from '../cluster/state/entries.js';
+import { canPlace, excludesNode, NO_LOAD } from '../cluster/state/fit.js';
+import { findHold } from '../cluster/state/holds.js';
+import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
+import type { ClusterState } from '../cluster/state/state.js';
+import type { NodeId } from '../model/ids.js';
+import type { TaskSpec } from '../model/model.js';
+import type { ClusterTime } from '../model/time.js';
+import {
+  computeClaim,
+  computeFitTime,
+  computeLack,
+  latestEnd,
+  leavesClaim,
+  startOf,
+} from './claim.js';
+import type { InFlight } from './in-flight.js';
+import type { IndexedNode } from './node-group.js';
+import type { NodeIndex, NodeQuery } from './node-index.js';
+
+const MAX_RESERVATIONS = 64;
+/** A reservation begins on one of this many of the emptiest nodes of each group. */
+const SAMPLE_SIZE = 8;
+/** How many tasks one pass steps over in search of one with a short enough timeout. */
+const MAX_BACKFILL_STEPS = 256;
+/** After this time a reservation may leave a node that does not drain. Doubles with each move. */
+const PATIENCE_MS = 30_000;
+/** A node does not drain if its tasks are this many times older than those of another. */
+const STUCK_FACTOR = 16;
+
+/** A node on which capacity is kept free for a blocked task, the holder. */
+export interface Reservation {
+  readonly spec: TaskSpec;
+  readonly requirements: Requirements;
+  readonly classKey: string;
+  readonly reservedAt: ClusterTime;
+  /** InFlight.added when it was made: the holder may be in a batch that is not applied yet. */
+  readonly batch: number;
+  indexed: IndexedNode;
+  patienceMs: number;
+  /** Computed when needed, and dropped when the node changes. */
+  terms: { readonly claim: readonly number[]; readonly fitsAt: ClusterTime } | null;
+}
+
+/** A node that has gained capacity. */
+export interface Opening {
+  readonly indexed: IndexedNode;
+  /** The free slots that it had if it gained nothing but slots, or else -1. */
+  readonly slotsBefore: number;
+}
+
+/** Keeps large tasks from starving (docs/scheduling.md). Lives in the leader's memory only. */
+export class Reservations {
+  all: readonly Reservation[] = [];
+  /** What the current pass has placed. */
+  planned: { readonly node: NodeEntry; readonly requirements: Requirements }[] = [];
+  backfillSteps = 0;
+  readonly #state: ClusterState;
+  readonly #nodes: NodeIndex;
+  readonly #inFlight: InFlight;
+  readonly #isConnected: (node: NodeId) => boolean;
+  readonly #onOpened: (indexed: IndexedNode) => void;
+  #nowMs: ClusterTime = 0;
+
+  constructor(
+    state: ClusterState,
+    nodes: NodeIndex,
+    inFlight: InFlight,
+    isConnected: (node: NodeId) => boolean,
+    onOpened: (indexed: IndexedNode) => void,
+  ) {
+    this.#state = state;
+    this.#nodes = nodes;
+    this.#inFlight = inFlight;
+    this.#isConnected = isConnected;
+    this.#onOpened = onOpened;
+  }
+
+  /** Ends the reservations that serve nobody, and moves others to better nodes among `opened`. */
+  beginPass(nowMs: ClusterTime, opened: readonly Opening[]): void {
+    this.#nowMs = nowMs;
+    this.planned = [];
+    this.backfillSteps = 0;
+    for (const reservation of this.all) {
+      if (!this.#isValid(reservation, reservation.indexed)) this.release(reservation);
+      else
+        for (const { indexed, slotsBefore } of opened)
+          if (reservation.requirements.resources.slots > slotsBefore)
+            this.#moveIfBetter(reservation, indexed);
+    }
+  }
+
+  nodeChanged(indexed: IndexedNode): void {
+    for (const reservation of this.all)
+      if (reservation.indexed === indexed) reservation.terms = null;
+  }
+
+  /** Tasks of one class and priority are interchangeable, so any of them may use the reservation. */
+  findOwn({ priority }: TaskSpec, requirements: Requirements): Reservation | undefined {
+    if (this.all.length === 0) return undefined;
+    return this.all.find(
+      (each) =>
+        each.spec.priority === priority && sameRequirements(each.requirements, requirements),
+    );
+  }
+
+  /** Whether another task than the holder may start on the reserved node, if it fits. */
+  admits(reservation: Reservation, spec: TaskSpec, nowMs = this.#nowMs): boolean {
+    if (this.#admitsAny(reservation, spec, spec.priority)) return true;
+    const { fitsAt } = this.termsOf(reservation);
+    return Number.isFinite(fitsAt) && latestEnd(spec, nowMs) <= fitsAt;
+  }
+
+  /** A reserved node on which the task may start now, or null. */
+  findAdmitting(query: NodeQuery, spec: TaskSpec): IndexedNode | null {
+    for (const each of this.all)
+      if (this.#nodes.fits(each.indexed, query) && this.admits(each, spec)) return each.indexed;
+    return null;
+  }
+
+  /** Whether such a task could start on a reserved node, if its timeout was short enough. */
+  mayAdmit(query: NodeQuery, priority: number): boolean {
+    return this.all.some((each) => {
+      if (!this.#nodes.fits(each.indexed, query)) return false;
+      if (this.#admitsAny(each, query.requirements, priority)) return true;
+      const { fitsAt } = this.termsOf(each);
+      return (
+        Number.isFinite(fitsAt) && fitsAt > this.#nowMs && this.backfillSteps < MAX_BACKFILL_STEPS
+      );
+    });
+  }
+
+  /**
+   * The node that a blocked task should reserve, or null. It reserves none that a task before it
+   * waits for: one of `ahead`, or a holder of at least its priority.
+   */
+  choose(query: NodeQuery, priority: number, ahead: readonly Requirements[]): IndexedNode | null {
+    const { requirements } = query;
+    const holders = this.all.filter(({ spec }) => spec.priority >= priority);
+    if (holders.length >= MAX_RESERVATIONS) return null;
+    const rivals = [...holders.map((each) => each.requirements), ...ahead];
+    const best = this.#nodes
+      .findFeasible(query, SAMPLE_SIZE)
+      .filter((indexed) => !holders.some((each) => each.indexed === indexed))
+      .filter((indexed) => !rivals.some((rival) => this.#waitsFor(rival, indexed)))
+      .filter((indexed) => this.#waitsFor(requirements, indexed))
+      .map((indexed) => ({ indexed, lack: computeLack(indexed, requirements) }))
+      .sort((a, b) => a.lack - b.lack || a.indexed.session - b.indexed.session)
+      .find(({ indexed }) => this.#claimOn(indexed, requirements).some((amount) => amount > 0));
+    return best?.indexed ?? null;
+  }
+
+  /** Reserves a node from `choose`. Returns whether that displaced a lower priority. */
+  reserve(spec: TaskSpec, requirements: Requirements, indexed: IndexedNode): boolean {
+    const displaced = this.all.filter(
+      (each) => each.indexed === indexed || this.#waitsFor(each.requirements, indexed),
+    );
+    if (displaced.length === 0 && this.all.length >= MAX_RESERVATIONS)
+      displaced.push(this.all.reduce((a, b) => (a.spec.priority < b.spec.priority ? a : b)));
+    for (const each of displaced) this.release(each);
+    this.all = this.all.concat({
+      spec,
+      requirements,
+      classKey: requirementsKey(requirements),
+      reservedAt: this.#nowMs,
+      batch: this.#inFlight.added,
+      indexed,
+      patienceMs: PATIENCE_MS,
+      terms: null,
+    });
+    this.#nodes.setReserved(indexed, true);
+    return displaced.length > 0;
+  }
+
+  release(reservation: Reservation): void {
+    this.all = this.all.filter((each) => each !== reservation);
+    this.#open(reservation.indexed);
+  }
+
+  /** `fitsAt`: when timeouts will have made room for the holder; Infinity if they may never. */
+  termsOf(reservation: Reservation): NonNullable<Reservation['terms']> {
+    const { indexed, requirements } = reservation;
+    reservation.terms ??= {
+      claim: this.#claimOn(indexed, requirements),
+      fitsAt: computeFitTime(indexed, requirements, (task) => latestEnd(task.spec, startOf(task))),
+    };
+    return reservation.terms;
+  }
+
+  #admitsAny(reservation: Reservation, other: Requirements, priority: number): boolean {
+    const { spec, indexed, requirements } = reservation;
+    return (
+      priority > spec.priority ||
+      leavesClaim(indexed, requirements, this.termsOf(reservation).claim, other)
+    );
+  }
+
+  #claimOn(indexed: IndexedNode, holder: Requirements): number[] {
+    const running = new Set(this.#inFlight.assignedTo(indexed.node));
+    for (const task of indexed.node.assigned.values()) running.add(task.schedulingClass);
+    for (const { node, requirements } of this.planned)
+      if (node === indexed.node) running.add(requirements);
+    return computeClaim(indexed, holder, running);
+  }
+
+  /** Whether nothing but the resources of other tasks keeps such a task off the node. */
+  #waitsFor(requirements: Requirements, { node, load, isClosed }: IndexedNode): boolean {
+    if (isClosed || !this.#isConnected(node.id)) return false;
+    const { used, usedDevices } = NO_LOAD;
+    return canPlace(node, requirements, { ...load, used, usedDevices });
+  }
+
+  #isValid({ spec, requirements, batch }: Reservation, indexed: IndexedNode): boolean {
+    if (this.#nodes.get(indexed.node) !== indexed || !this.#waitsFor(requirements, indexed))
+      return false;
+    const task = this.#state.tasks.get(spec.id);
+    if (task === undefined) return this.#inFlight.has(batch);
+    return (
+      task.state === 'pending' &&
+      task.spec.priority === spec.priority &&
+      sameRequirements(task.spec, spec) &&
+      !this.#inFlight.assigns(task.queuedSeq) &&
+      !excludesNode(task, indexed.node) &&
+      findHold(this.#state, task, this.#nowMs) === null
+    );
+  }
+
+  #moveIfBetter(reservation: Reservation, other: IndexedNode): void {
+    const { indexed, requirements, reservedAt, patienceMs } = reservation;
+    if (other.isReserved) return;
+    const lacksLess = computeLack(other, requirements) < computeLack(indexed, requirements);
+    const waitedMs = this.#nowMs - reservedAt;
+    if (!(lacksLess || waitedMs >= patienceMs) || !this.#isValid(reservation, other)) return;
+    const here = this.#guessDrainMs(indexed, requirements);
+    const there = this.#guessDrainMs(other, requirements);
+    if (lacksLess ? there > STUCK_FACTOR * here : here <= STUCK_FACTOR * there) return;
+    if (!lacksLess) reservation.patienceMs = 2 * waitedMs;
+    reservation.indexed = other;
+    reservation.terms = null;
+    this.#nodes.setReserved(other, true);
+    this.#open(indexed);
+  }
+
+  /** Assumes that a task runs as long again as it has run, unless its timeout ends it earlier. */
+  #guessDrainMs(indexed: IndexedNode, holder: Requirements): number {
+    const nowMs = this.#nowMs;
+    const fitsAt = computeFitTime(indexed, holder, (task) => {
+      const endsAt = latestEnd(task.spec, startOf(task));
+      const guess = 2 * nowMs - startOf(task);
+      return endsAt > nowMs ? Math.min(endsAt, guess) : guess;
+    });
+    return Math.max(0, fitsAt - nowMs);
+  }
+
+  #open(indexed: IndexedNode): void {
+    this.#nodes.setReserved(indexed, false);
+    this.#onOpened(indexed);
+  }
+}

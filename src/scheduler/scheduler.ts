@@ -1,0 +1,176 @@
+import type { PlacementObserver, SchedulingClass } from '../cluster/state/entries.js';
+import { findQuarantinedTask } from '../cluster/state/fit.js';
+import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
+import type { NodeId } from '../model/ids.js';
+import type { TaskSpec } from '../model/model.js';
+import type { ClusterTime } from '../model/time.js';
+import { ClassIndex } from './class-index.js';
+import { InFlight } from './in-flight.js';
+import type { WaitingTask } from './new-tasks.js';
+import { SLOTS } from './node-group.js';
+import { NodeIndex } from './node-index.js';
+import { TaskOrder } from './order.js';
+import { Pass, type PassContext, type Placement } from './pass.js';
+import { EMPTY_PLAN, planQuarantined, type QuarantinePlan } from './quarantine.js';
+import { type Opening, Reservations } from './reservations.js';
+
+export interface SchedulerOptions {
+  readonly inFlight?: InFlight | undefined;
+  /** Nodes whose worker is not connected get no tasks. Call `reopen` when one connects. */
+  readonly isConnected?: ((node: NodeId) => boolean) | undefined;
+  /** How many new nodes and classes a pass reads, and how many parkings it makes. */
+  readonly budget?: number;
+}
+
+const DEFAULT_BUDGET = 1024;
+const MAX_QUARANTINED_PAIRS = 256;
+const QUARANTINE_SAMPLE_SIZE = 16;
+
+/**
+ * Chooses nodes for pending tasks (docs/scheduling.md). It keeps indexes between passes, so that a
+ * pass costs what has changed. They are derived from the state, which it never changes.
+ */
+export class Scheduler implements PlacementObserver, PassContext {
+  readonly state: ClusterState;
+  readonly inFlight: InFlight;
+  readonly nodes: NodeIndex;
+  readonly classes: ClassIndex;
+  readonly reservations: Reservations;
+  readonly parkedTasks = new WeakMap<WaitingTask, number>();
+  readonly budget: number;
+  readonly isConnected: (node: NodeId) => boolean;
+  /** The last pass was cut short, so another one should follow without any event. */
+  hasMore = false;
+  quarantine: QuarantinePlan = EMPTY_PLAN;
+  readonly #changedClasses: Set<SchedulingClass>;
+  readonly #changedNodes: Set<NodeEntry>;
+  readonly #reopened = new Set<NodeEntry>();
+  /** Nodes that a quarantine closes. It can end without an event. */
+  readonly #quarantined = new Set<NodeEntry>();
+
+  /** Without `attach`, it is good for one pass only. */
+  constructor(state: ClusterState, options: SchedulerOptions = {}) {
+    const { inFlight = new InFlight(), isConnected = () => true } = options;
+    this.state = state;
+    this.inFlight = inFlight;
+    this.isConnected = isConnected;
+    this.budget = options.budget ?? DEFAULT_BUDGET;
+    this.nodes = new NodeIndex(state, isConnected);
+    this.classes = new ClassIndex(state, this.nodes);
+    this.reservations = new Reservations(state, this.nodes, inFlight, isConnected, (indexed) =>
+      this.classes.nodeOpened(indexed, -1),
+    );
+    this.#changedClasses = new Set(state.queues.active);
+    this.#changedNodes = new Set(state.nodes.values());
+  }
+
+  /** Follows the changes of the state from now on. A state has at most one such scheduler. */
+  attach(): this {
+    this.state.queues.observer = this;
+    this.inFlight.observer = this;
+    return this;
+  }
+
+  detach(): void {
+    if (this.state.queues.observer === this) this.state.queues.observer = null;
+  }
+
+  classChanged(schedulingClass: SchedulingClass): void {
+    this.#changedClasses.add(schedulingClass);
+  }
+
+  nodeChanged(node: NodeEntry): void {
+    this.#changedNodes.add(node);
+  }
+
+  /** Tries parked tasks on the node again, although its load has not changed. */
+  reopen(node: NodeEntry): void {
+    this.#changedNodes.add(node);
+    this.#reopened.add(node);
+  }
+
+  /**
+   * Chooses nodes for up to `maxPairs` tasks. `nowMs` is the cluster time, which may be later than
+   * that of the state. `newTasks` are submitted by the last batch in flight. The result must be
+   * applied or in flight before the next pass, or that will plan the same tasks again.
+   */
+  plan(
+    maxPairs: number,
+    nowMs = this.state.nowMs,
+    newTasks: readonly TaskSpec[] = [],
+  ): Placement[] {
+    const { state, classes, reservations } = this;
+    const opened: Opening[] = [];
+    this.hasMore = true;
+    for (const node of this.#quarantined) this.#changedNodes.add(node);
+    // Placing before everything is read would ignore priorities.
+    if (!this.#readNodes(nowMs, opened) || !this.#readClasses()) return [];
+    const pairs = this.#planQuarantined(maxPairs, nowMs, opened);
+    reservations.beginPass(nowMs, opened);
+    this.hasMore = !classes.wakeOpened(this.budget);
+    if (classes.awake.size === 0 && newTasks.length === 0 && this.inFlight.isEmpty) return pairs;
+    const order = new TaskOrder(state, this.inFlight, nowMs);
+    if (!new Pass(this, order, pairs).run(maxPairs, newTasks)) this.hasMore = true;
+    // The plan may be rejected.
+    for (const { node } of reservations.planned) this.#changedNodes.add(node);
+    return pairs;
+  }
+
+  #readNodes(nowMs: ClusterTime, opened: Opening[]): boolean {
+    let added = 0;
+    for (const node of this.#changedNodes) {
+      const known = this.nodes.get(node);
+      if (known === undefined && ++added > this.budget) return false;
+      this.#changedNodes.delete(node);
+      const freeSlots = known?.values[SLOTS] ?? 0;
+      const { reserved, pairs } = this.quarantine;
+      const isQuarantined =
+        findQuarantinedTask(node, nowMs) !== null ||
+        reserved?.node === node ||
+        pairs.some((pair) => pair.node === node);
+      if (isQuarantined) this.#quarantined.add(node);
+      else this.#quarantined.delete(node);
+      const isClosed = isQuarantined || !this.isConnected(node.id);
+      const load = this.inFlight.usedBy(node);
+      const gain = this.nodes.update(node, load, isClosed, this.#reopened.delete(node));
+      const indexed = this.nodes.get(node);
+      if (indexed === undefined || isClosed) continue;
+      if (indexed.isReserved) this.reservations.nodeChanged(indexed);
+      else if (gain === 'nothing') continue;
+      const slotsBefore = gain === 'slots' && !indexed.isReserved ? freeSlots : -1;
+      this.classes.nodeOpened(indexed, slotsBefore);
+      opened.push({ indexed, slotsBefore });
+    }
+    return true;
+  }
+
+  #readClasses(): boolean {
+    let added = 0;
+    for (const schedulingClass of this.#changedClasses) {
+      if (added >= this.budget) return false;
+      this.#changedClasses.delete(schedulingClass);
+      if (this.classes.update(schedulingClass)) added++;
+    }
+    return true;
+  }
+
+  /** Tasks that must run alone come first, because others would fill the nodes. */
+  #planQuarantined(maxPairs: number, nowMs: ClusterTime, opened: Opening[]): Placement[] {
+    const { state, nodes } = this;
+    if (state.queues.quarantined.first === undefined && this.quarantine === EMPTY_PLAN) return [];
+    const max = Math.min(maxPairs, MAX_QUARANTINED_PAIRS);
+    this.quarantine = planQuarantined(state, max, this.inFlight, nowMs, (requirements, taken) => {
+      const accepts = (node: NodeEntry): boolean => !taken.has(node) && this.isConnected(node.id);
+      const query = { scope: nodes.scopeOf(requirements), requirements, since: 0, accepts };
+      return [
+        ...nodes.findFeasible(query, QUARANTINE_SAMPLE_SIZE).map(({ node }) => node),
+        ...[...this.#quarantined].filter((node) => nodes.get(node) !== undefined && accepts(node)),
+      ];
+    });
+    const { pairs, reserved } = this.quarantine;
+    for (const node of this.#quarantined) this.#changedNodes.add(node);
+    for (const { node } of pairs.concat(reserved ?? [])) this.#changedNodes.add(node);
+    this.#readNodes(nowMs, opened);
+    return pairs.map(({ task, node }) => ({ taskId: task.spec.id, nodeId: node.id }));
+  }
+}

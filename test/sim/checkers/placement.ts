@@ -1,0 +1,62 @@
+import { canColocate, canEverFit, canPlace, excludesNode } from '../../../src/cluster/state/fit.js';
+import { findHold } from '../../../src/cluster/state/holds.js';
+import type { Scheduler } from '../../../src/scheduler/scheduler.js';
+import { fail } from '../failure.js';
+
+/** Tries every task on every node, after a complete pass that has placed nothing. */
+export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.state.nowMs): void {
+  const { state, reservations, quarantine } = scheduler;
+  for (const { spec, indexed } of reservations.all) {
+    const holder = state.tasks.get(spec.id);
+    if (
+      holder?.state !== 'pending' ||
+      findHold(state, holder, nowMs) !== null ||
+      !canEverFit(indexed.node, spec)
+    )
+      fail('no capacity idles', `node ${indexed.node.id} is reserved in vain for ${spec.id}`);
+  }
+  for (const task of state.tasks.values()) {
+    // Time takes effect with the next tick.
+    if (task.state !== 'pending' || findHold(state, task, state.nowMs) !== null) continue;
+    for (const node of state.nodes.values()) {
+      if (
+        !scheduler.isConnected(node.id) ||
+        !canPlace(node, task.spec) ||
+        !canColocate(node, task, state.nowMs) ||
+        excludesNode(task, node) ||
+        quarantine.reserved?.node === node
+      )
+        continue;
+      const reservation = reservations.all.find(({ indexed }) => indexed.node === node);
+      if (
+        reservation === undefined ||
+        reservation.spec.id === task.spec.id ||
+        reservation.spec.priority < task.spec.priority ||
+        reservations.admits(reservation, task.spec, nowMs)
+      )
+        fail('no capacity idles', `task ${task.spec.id} stays parked, but fits on ${node.id}`);
+    }
+  }
+}
+
+/** Checks each such pass of a leader's scheduler from now on. */
+export function watchPasses(
+  scheduler: Scheduler,
+  stats: { fullScans: number; scansWithReservation: number },
+  onFailure: (error: unknown) => void,
+): void {
+  if (Object.hasOwn(scheduler, 'plan')) return;
+  const plan = scheduler.plan.bind(scheduler);
+  scheduler.plan = (maxPairs, nowMs, newTasks) => {
+    const pairs = plan(maxPairs, nowMs, newTasks);
+    if (pairs.length > 0 || scheduler.hasMore || !scheduler.inFlight.isEmpty) return pairs;
+    stats.fullScans++;
+    if (scheduler.reservations.all.length > 0) stats.scansWithReservation++;
+    try {
+      checkNothingCanStart(scheduler, nowMs);
+    } catch (error) {
+      onFailure(error);
+    }
+    return pairs;
+  };
+}

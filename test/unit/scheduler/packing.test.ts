@@ -1,0 +1,56 @@
+/** Which node a task gets. */
+import t from 'tap';
+import {
+  gpuNode,
+  loadBuild,
+  ReplayCluster,
+  type Request,
+} from '../../../bench/scheduler/cluster.js';
+import { fill } from '../../../bench/scheduler/replay.js';
+import type { NodeSpec } from '../../../src/model/model.js';
+import { packageRoot } from '../../package-root.js';
+
+const build = await loadBuild(packageRoot());
+const gpus = (gpu: number, cores = 0): Request => ({
+  devices: { gpu },
+  resources: { cpuMillis: cores * 1000 },
+});
+const A100: Request = { constraints: [{ label: 'model', operator: 'in', values: ['A100'] }] };
+const ofModel = (model: string, count: number) => ({ ...gpuNode(count), labels: { model } });
+
+/** The indexes of the nodes that the tasks get, in one plan. */
+function place(nodes: Partial<NodeSpec>[], ...tasks: Request[]): string {
+  const c = new ReplayCluster(build);
+  for (const [i, node] of nodes.entries()) c.register(`${i}`, node);
+  for (const [i, task] of tasks.entries()) c.submit(`t${i}`, task);
+  return c.place().reduce((text, { nodeId }) => text + nodeId, '');
+}
+
+t.test('tasks with a size are packed and others spread, unless they choose', async (t) => {
+  const twice = (task: Request): string => place([gpuNode(8), gpuNode(8)], task, task);
+  for (const task of [gpus(1), { resources: { cpuMillis: 1 } }, { resources: { memoryMiB: 1 } }])
+    t.same([twice(task), twice({ ...task, placement: 'spread' })], ['00', '01']);
+  t.same([twice({}), twice({ placement: 'pack' })], ['01', '00']);
+});
+
+t.test('scarce nodes are kept for the tasks that need them', async (t) => {
+  const nodes = [ofModel('A100', 2), ofModel('T4', 2)];
+  t.equal(place(nodes, gpus(1), { ...gpus(2), ...A100 }), '10');
+  const cpu = { resources: { cpuMillis: 1000 } };
+  t.equal(place([gpuNode(1, 4), gpuNode(0)], gpus(1), cpu), '01', 'a node with devices comes last');
+});
+
+t.test('free GPUs keep enough CPU to be used', async (t) => {
+  t.equal(place([gpuNode(4, 32), gpuNode(4, 64)], gpus(1, 8), gpus(1, 24)), '01');
+});
+
+t.test('a generated workload fills the cluster, and leaves half empty at half load', async (t) => {
+  const nodes = Array.from({ length: 120 }, (_, i) => ofModel(i % 4 === 0 ? 'A100' : 'T4', 8));
+  const tasks = [gpus(1, 4), gpus(1, 12), gpus(2, 16), gpus(8, 64), { ...gpus(2, 8), ...A100 }];
+  const packed = fill(new ReplayCluster(build), nodes, tasks, 1);
+  const spread = fill(new ReplayCluster(build, { placement: 'spread' }), nodes, tasks, 1);
+  t.ok(packed.allocatedAtFirstFailure > 98, `${packed.allocatedAtFirstFailure} %`);
+  t.ok((packed.allocated[100] as number) > 98);
+  t.ok((packed.onEmptyNodes[50] as number) > 48);
+  t.ok(spread.allocatedAtFirstFailure < 50);
+});

@@ -1,0 +1,182 @@
+/** Parked tasks cost nothing, and start as soon as they can. */
+import assert from 'node:assert/strict';
+import t from 'tap';
+import { gpuNode, loadBuild, ReplayCluster } from '../../../bench/scheduler/cluster.js';
+import { createBacklog, runUnrelated } from '../../../bench/scheduler/cost.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import type { Constraint } from '../../../src/model/model.js';
+import { InFlight } from '../../../src/scheduler/in-flight.js';
+import { getNewTasks } from '../../../src/scheduler/new-tasks.js';
+import { TaskOrder } from '../../../src/scheduler/order.js';
+import { Scheduler } from '../../../src/scheduler/scheduler.js';
+import { packageRoot } from '../../package-root.js';
+import { seededRandom } from '../../seeded-random.js';
+import { checkNothingCanStart } from '../../sim/checkers/placement.js';
+import { bare, item, register, submit } from '../cluster/helpers.js';
+
+const build = await loadBuild(packageRoot());
+const on = (label: string, ...values: string[]): Constraint[] => [
+  { label, operator: 'in', values },
+];
+
+/** How many nodes and subtrees the scheduler looks at. */
+function countSteps(cluster: ReplayCluster, run: () => void): number {
+  const { nodes } = cluster.scheduler as Scheduler;
+  const before = nodes.steps;
+  run();
+  return nodes.steps - before;
+}
+
+t.test('a pass costs neither the parked requests nor the nodes', async (t) => {
+  const c = new ReplayCluster(build);
+  createBacklog(c, 2000, 5000);
+  c.submit('urgent', { priority: 1 });
+  t.same([c.pass(), c.scheduler?.hasMore], [[], true], 'a pass has a budget');
+  t.match(c.place(), [{ taskId: 'urgent' }], 'and later ones continue');
+  runUnrelated(c);
+  const unrelated = countSteps(c, () => runUnrelated(c));
+  t.ok(unrelated < 40, `an unrelated task takes ${unrelated} steps`);
+  c.finish('busy1234');
+  const freed = countSteps(c, () => t.same(c.place(), [{ taskId: 'p0', nodeId: 'n1234' }]));
+  t.ok(freed < 1000, `a freed GPU takes ${freed} steps`);
+});
+
+t.test('a freed slot wakes only the tasks that could use its node', async (t) => {
+  const c = new ReplayCluster(build);
+  const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 1 };
+  for (let i = 0; i < 500; i++) {
+    c.register(`n${i}`, { capacity, labels: { host: `h${i}` } });
+    for (const id of ['a', 'b']) c.submit(`${id}${i}`, { constraints: on('host', `h${i}`) });
+    c.submit(`never${i}`, { secrets: [`S${i}`] });
+  }
+  t.equal(c.place().length, 500);
+  c.place();
+  c.finish('a7');
+  t.ok(countSteps(c, () => t.same(c.place(), [{ taskId: 'b7', nodeId: 'n7' }])) < 10);
+  c.register('new', { capacity, secrets: ['S9'] });
+  t.same(c.place(), [{ taskId: 'never9', nodeId: 'new' }]);
+});
+
+t.test('requests that lack either CPU or memory are ruled out without a scan', async (t) => {
+  const c = new ReplayCluster(build);
+  c.register('n', { capacity: { cpuMillis: 4000, memoryMiB: 4000, slots: 9 } });
+  for (const [id, n] of [['long', 2100] as const, ['short', 100] as const])
+    c.submit(id, { resources: { cpuMillis: n, memoryMiB: n } });
+  for (let i = 1; i < 4000; i++)
+    c.submit(`p${i}`, { resources: { cpuMillis: i, memoryMiB: 4000 - i } });
+  c.place();
+  c.finish('short');
+  const steps = countSteps(c, () => t.same(c.place(), []));
+  t.ok(steps < 200, `${steps} steps`);
+});
+
+function randomWorkload(seed: number) {
+  const random = seededRandom(seed);
+  const below = (n: number): number => random.uint32() % n;
+  const pick = <Item>(...items: Item[]): Item => items[below(items.length)] as Item;
+  const anyTask = (id: string, constraints: Constraint[] = []): Command =>
+    submit(id, {
+      queue: pick('a', 'a', 'b'),
+      group: pick('', '', 'x', 'y'),
+      priority: pick(0, 0, 0, 1, -1),
+      timeout: pick(0, 5, 50, 500, 500),
+      stopTimeout: 0,
+      backoff: { delay: pick(0, 5) },
+      resources: { cpuMillis: below(6) * 900, memoryMiB: below(4) * 2000, slots: pick(1, 1, 0, 3) },
+      devices: pick({}, {}, {}, { gpu: 1 }, { gpu: 2 }),
+      placement: pick('auto', 'auto', 'auto', 'spread'),
+      constraints,
+    });
+  return { below, pick, anyTask };
+}
+
+t.test('classes that are read lazily give the same order as all classes at once', async (t) => {
+  for (let seed = 1; seed <= 5; seed++) {
+    const { state, apply } = bare();
+    const { anyTask } = randomWorkload(seed);
+    const scheduler = new Scheduler(state).attach();
+    apply(register('n', gpuNode(500, 5000, 5000)));
+    apply(...Array.from({ length: 100 }, (_, i) => anyTask(`t${i}`)));
+    while (state.counts.pending > 0) {
+      const order = new TaskOrder(state, new InFlight(), state.nowMs);
+      for (const each of state.queues.active) order.add(each);
+      const pairs = scheduler.plan(20);
+      assert.equal(pairs.length, 20);
+      for (const pair of pairs) {
+        assert.equal(pair.taskId, order.peek()?.task.spec.id);
+        order.take();
+      }
+      apply({ type: 'assign', pairs });
+    }
+    t.equal(state.counts.assigned, 100);
+  }
+});
+
+t.test('after any changes, no task stays parked that a full scan would start', async (t) => {
+  let placed = 0;
+  let reserved = 0;
+  for (let seed = 1; seed <= Number(process.env['SEEDS'] ?? 12); seed++) {
+    const { state, apply } = bare();
+    const { below, pick, anyTask } = randomWorkload(seed);
+    const offline = new Set<string>();
+    const isConnected = (id: string): boolean => !offline.has(id);
+    const scheduler = new Scheduler(state, { isConnected, budget: pick(1, 1000) }).attach();
+    const { inFlight } = scheduler;
+    const size = pick(2, 5, 5, 40);
+    const anyNode = (id: string): Command =>
+      register(id, {
+        labels: { host: id, ...pick({}, { zone: 'a' }, { zone: 'b' }) },
+        capacity: { cpuMillis: pick(2000, 4000, 9000) },
+        devices: pick({}, { gpu: ['0', '1'] }),
+        incarnation: below(10) === 0 ? 'other' : 'first',
+      });
+    let count = 0;
+    const anyCommand = (): Command => {
+      const id = nodeId(`n${below(size)}`);
+      const node = state.nodes.get(id);
+      const task = pick(...(node?.assigned.values() ?? []));
+      const draw = below(100);
+      if (node === undefined || draw < 2) return anyNode(id);
+      if (draw < 3) return { type: 'removeNode', nodeId: id };
+      if (draw < 7) return { type: 'setDraining', nodeId: id, draining: draw === 3 };
+      if (draw < 11) return { type: draw === 7 ? 'pause' : 'resume', queue: 'a' };
+      if (draw < 20) return { type: 'cancel', taskId: taskId(`t${below(count + 1)}`), reason: '' };
+      if (draw < 60 && task !== undefined) {
+        const items = [item(task.spec.id, task.epoch, pick('succeeded', 'succeeded', 'failed'))];
+        return { type: 'report', nodeId: id, session: node.session, items };
+      }
+      const operator = pick('in', 'notIn', 'exists', 'notExists') as Constraint['operator'];
+      const constraint = { label: pick('zone', 'host'), operator, values: ['a', id] };
+      return anyTask(`t${count++}`, below(4) === 0 ? [constraint] : []);
+    };
+    for (let round = 0; round < 80; round++) {
+      const node = state.nodes.get(nodeId(`n${below(size)}`));
+      if (node !== undefined && offline.delete(node.id)) scheduler.reopen(node);
+      else if (node !== undefined && below(10) === 0) offline.add(node.id);
+      const batches = Array.from({ length: 1 + below(3) }, () => {
+        const commands = Array.from({ length: 1 + below(3) }, anyCommand);
+        inFlight.add(state, commands);
+        const newTasks = getNewTasks(commands, state.nowMs);
+        const pairs = scheduler.plan(pick(1, 100), state.nowMs, newTasks);
+        inFlight.complete(state, pairs, newTasks);
+        commands.push({ type: 'assign', pairs });
+        return commands;
+      });
+      for (const commands of batches) {
+        if (below(20) > 0) apply(...commands);
+        inFlight.remove(commands);
+      }
+      for (let passes = 0; ; passes++) {
+        assert.ok(passes < 500, `seed ${seed}: the passes come to an end`);
+        const pairs = scheduler.plan(100);
+        if (pairs.length > 0) apply({ type: 'assign', pairs });
+        else if (!scheduler.hasMore) break;
+      }
+      assert.doesNotThrow(() => checkNothingCanStart(scheduler), `seed ${seed}, round ${round}`);
+      reserved += scheduler.reservations.all.length;
+    }
+    placed += state.epoch;
+  }
+  t.ok(placed > 500 && reserved > 200, `${placed} starts, ${reserved} reservations`);
+});

@@ -1,0 +1,175 @@
+/** Large tasks do not starve, and cost the others as little as possible. */
+import t from 'tap';
+import { loadBuild, ReplayCluster, type Request } from '../../../bench/scheduler/cluster.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId } from '../../../src/model/ids.js';
+import { getNewTasks } from '../../../src/scheduler/new-tasks.js';
+import { plan } from '../../../src/scheduler/plan.js';
+import type { Scheduler } from '../../../src/scheduler/scheduler.js';
+import { packageRoot } from '../../package-root.js';
+import { submit } from '../cluster/helpers.js';
+
+const build = await loadBuild(packageRoot());
+const LARGE = { resources: { slots: 4 } };
+const on = (host: string): Request => ({
+  constraints: [{ label: 'host', operator: 'in', values: [host] }],
+});
+
+/** Nodes with four slots and cores. Node `n` runs the tasks `n0` to `n3`. */
+function busy(nodes = ['n'], request: Request = {}) {
+  const c = new ReplayCluster(build);
+  for (const host of nodes) {
+    c.register(host, { labels: { host }, capacity: { cpuMillis: 4000, memoryMiB: 0, slots: 4 } });
+    for (let i = 0; i < 4; i++) c.submit(`${host}${i}`, { ...on(host), ...request });
+  }
+  /** Finishes these tasks, and returns those that start. */
+  const after = (...ids: string[]): string[] => {
+    for (const id of ids) c.finish(id);
+    return c.place().map(({ taskId }) => taskId);
+  };
+  const reserved = () =>
+    c.scheduler?.reservations.all.map(({ spec, indexed }) => `${spec.id}:${indexed.node.id}`);
+  after();
+  return { c, after, reserved };
+}
+
+t.test('a large task starts next, before later small ones', async (t) => {
+  for (const priority of [1000, 0]) {
+    const { c, after } = busy();
+    c.submit('large', { ...LARGE, priority });
+    for (let i = 0; i < 160; i++) c.submit(`s${i}`, { priority: -priority });
+    t.same([after(), after('n0'), after('n1'), after('n2')].flat(), []);
+    t.same(plan(c.state, 10), [], 'a new leader reserves the node again');
+    t.same(after('n3'), ['large']);
+    t.same(after('large'), ['s0', 's1', 's2', 's3']);
+  }
+});
+
+t.test('a large task reserves before its submit is committed', async (t) => {
+  const { c, after } = busy();
+  const scheduler = c.scheduler as Scheduler;
+  after('n0');
+  for (const commands of [[submit('large', LARGE)], [submit('small')]]) {
+    scheduler.inFlight.add(c.state, commands);
+    t.same(scheduler.plan(10, c.nowMs, getNewTasks(commands, c.nowMs)), []);
+  }
+});
+
+t.test('a large task does not overtake older ones', async (t) => {
+  const { c, after, reserved } = busy();
+  c.submit('small');
+  after();
+  c.submit('large', LARGE);
+  t.same([after(), reserved()], [[], []]);
+  t.same([after('n0'), reserved()], [['small'], ['large:n']]);
+});
+
+t.test('a reservation survives the turns of queues, but not a higher priority', async (t) => {
+  const { c, after, reserved } = busy();
+  c.submit('large', LARGE);
+  after();
+  c.submit('mail', { queue: 'idle' });
+  c.submit('rival', { ...LARGE, queue: 'other' });
+  t.same([after('n0'), reserved()], [[], ['large:n']]);
+  c.submit('urgent', { priority: 1 });
+  t.same(after(), ['urgent']);
+  t.same(after('n1', 'n2', 'n3', 'urgent'), ['large']);
+
+  const other = busy();
+  other.c.submit('large', LARGE);
+  other.after();
+  other.c.submit('urgent', { ...LARGE, priority: 1 });
+  t.same([other.after(), other.reserved()], [[], ['urgent:n']]);
+});
+
+t.test('a task backfills only if its timeout ends before the holder can start', async (t) => {
+  const { c, after } = busy(['n'], { timeout: 60_000 });
+  c.submit('large', LARGE);
+  c.nowMs += 10_000;
+  c.submit('endless');
+  c.submit('long', { timeout: 50_001 });
+  c.submit('slowToStop', { timeout: 50_000, stopTimeout: 6000 });
+  c.submit('short', { timeout: 50_000 });
+  t.same(after('n0', 'n1'), ['short']);
+  c.submit('late', { timeout: 1 });
+  t.same(after('n2', 'n3', 'short'), ['large']);
+
+  const unknown = busy();
+  unknown.c.submit('large', LARGE);
+  unknown.c.submit('short', { timeout: 1 });
+  t.same(unknown.after('n0'), [], 'the running tasks have no timeouts to compare with');
+});
+
+t.test('others may use what the holder does not need', async (t) => {
+  const { c, after } = busy(['n'], { resources: { cpuMillis: 1000 } });
+  c.submit('large', { resources: { cpuMillis: 4000 } });
+  c.submit('cpu', { resources: { cpuMillis: 1000 } });
+  c.submit('slot');
+  t.same(after('n0'), ['slot']);
+});
+
+t.test('tasks of one size reserve nothing, so another queue gets the next slot', async (t) => {
+  for (const request of [{}, { resources: { cpuMillis: 1000 } }]) {
+    const { c, after, reserved } = busy(['n'], request);
+    for (let i = 0; i < 250; i++) c.submit(`transcode${i}`, request);
+    t.same([after('n0'), reserved()], [['transcode0'], []]);
+    c.submit('mail', { queue: 'mail' });
+    t.same(after('n1'), ['mail']);
+  }
+});
+
+t.test('tasks that compete for the same nodes have one reservation', async (t) => {
+  const { c, after, reserved } = busy(['a', 'b', 'c']);
+  c.submit('pinned', { ...LARGE, ...on('a') });
+  for (let i = 0; i < 5; i++) c.submit(`large${i}`, { resources: { slots: 4, cpuMillis: i } });
+  t.same([after(), reserved()], [[], ['pinned:a', 'large0:b']]);
+  c.submit('small');
+  t.same([after('c0'), reserved()], [[], ['pinned:a', 'large0:c']], 'on the node that lacks least');
+  t.same(after('b0'), ['small']);
+});
+
+t.test('a task that cannot start anyway reserves nothing, and hides no other', async (t) => {
+  const { c, after, reserved } = busy();
+  c.apply({ type: 'pause', queue: 'paused' });
+  c.submit('huge', { resources: { slots: 4, cpuMillis: 9000 } });
+  c.submit('elsewhere', { ...LARGE, ...on('moon') });
+  c.submit('paused', { ...LARGE, queue: 'paused' });
+  c.submit('later', { ...LARGE, delay: 1000 });
+  c.submit('small');
+  t.same([after('n0'), reserved()], [['small'], []]);
+  c.submit('large', LARGE);
+  t.same([after(), reserved()], [[], ['large:n']]);
+});
+
+t.test('a reservation ends when it serves nobody', async (t) => {
+  const commands: Command[] = [
+    { type: 'cancel', taskId: 'large' as never, reason: '' },
+    { type: 'pause', queue: 'large' },
+  ];
+  for (const command of commands) {
+    const { c, after, reserved } = busy();
+    c.submit('large', { ...LARGE, queue: 'large' });
+    c.submit('small');
+    t.same(after('n0'), []);
+    c.apply(command);
+    t.same([after(), reserved()], [['small'], []], command.type);
+  }
+  const { c, after, reserved } = busy(['a', 'b']);
+  c.submit('large', LARGE);
+  after();
+  c.apply({ type: 'setDraining', nodeId: nodeId('a'), draining: true });
+  t.same([after(), reserved()], [[], ['large:b']], 'a drain moves it');
+});
+
+t.test('a reservation leaves a node whose last task never ends', async (t) => {
+  const { c, after, reserved } = busy(['a', 'b']);
+  c.submit('large', LARGE);
+  for (let i = 0; i < 500; i++) c.submit(`s${i}`);
+  t.same([after('a1', 'a2', 'a3'), reserved()], [[], ['large:a']]);
+  const running = ['b0', 'b1', 'b2', 'b3'];
+  for (let i = 0; i < 100 && !running.includes('large'); i++) {
+    c.nowMs += 1000;
+    running.push(...after(running.shift() as string));
+  }
+  t.ok(running.includes('large'));
+});

@@ -10,6 +10,7 @@ export const E2E_FILES: readonly string[] = [
   'disk-cure',
   'disk-damage',
   'events',
+  'exact-data',
   'handler-faults',
   'logs',
   'lost-responses',

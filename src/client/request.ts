@@ -2,6 +2,7 @@ import { type Problem, problem } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
 import { type Route, type RouteName, routes } from '../protocol/routes.js';
 import { errorMessage } from './response.js';
+import { stringifyJson } from '../model/json-numbers.js';
 
 /** An encoded HTTP request. */
 export interface EncodedRequest {
@@ -23,7 +24,7 @@ export function encodeRequest<Name extends RouteName>(
   let body: string | null = null;
   if (input.body !== null) {
     try {
-      body = JSON.stringify(input.body) ?? null;
+      body = stringifyJson(input.body) ?? null;
     } catch (error) {
       return {
         kind: 'rejected',

@@ -19,6 +19,7 @@ import { toUnreachable, parseResponse, unreachable } from './response.js';
 import { LineQueue } from './lines.js';
 import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
 import { type EncodedRequest, encodeRequest } from './request.js';
+import { type NumberParser, parseDocument, toBigInt } from '../model/json-numbers.js';
 
 export interface HttpTransportOptions {
   /** The most connections to each manager for short calls (default 128). Further calls wait. */
@@ -34,6 +35,11 @@ export interface HttpTransportOptions {
   readonly token?: string;
   /** Which CAs to trust for https. Default: the one that the token names, else those of Node.js. */
   readonly trust?: Trust;
+  /**
+   * Converts a number in an input or result that a double would change, from its text. By default
+   * an integer becomes a bigint, and any other number is rounded.
+   */
+  readonly parseNumber?: NumberParser;
   /** Receives the `date` header of each response. */
   readonly onDate?: (date: string | undefined) => void;
 }
@@ -127,7 +133,7 @@ export class HttpTransport implements Transport {
     input: RequestInput<Name>,
     options: WatchOptions,
   ): Promise<StreamResult<Line>> {
-    const { clock, maxLineBytes = 64 << 20 } = this.#options;
+    const { clock, parseNumber = toBigInt, maxLineBytes = 64 << 20 } = this.#options;
     return this.#request<Name, StreamResult<Line>>(
       address,
       name,
@@ -135,7 +141,7 @@ export class HttpTransport implements Transport {
       { ...options, timeoutMs: options.silenceMs },
       (response) => ({
         kind: 'ok',
-        lines: readLines(response, clock, options.silenceMs, maxLineBytes),
+        lines: readLines(response, clock, options.silenceMs, maxLineBytes, parseNumber),
       }),
     );
   }
@@ -151,7 +157,7 @@ export class HttpTransport implements Transport {
     options: RequestOptions,
     stream: ((response: IncomingMessage) => Result) | null,
   ): Promise<Result | Failure> {
-    const { clock, onDate, maxResponseBytes = 256 << 20 } = this.#options;
+    const { clock, onDate, parseNumber = toBigInt, maxResponseBytes = 256 << 20 } = this.#options;
     const { signal, timeoutMs } = options;
     const outgoing = encodeRequest(name, input);
     if (outgoing.kind === 'rejected') return Promise.resolve(outgoing);
@@ -209,7 +215,7 @@ export class HttpTransport implements Transport {
           response.destroy();
         });
         response.on('end', () =>
-          resolve(parseResponse(label, statusCode, chunks, bytes) as Result | Failure),
+          resolve(parseResponse(label, statusCode, chunks, bytes, parseNumber) as Result | Failure),
         );
       };
       const start = (): void => {
@@ -270,6 +276,7 @@ function readLines<Line>(
   clock: Clock,
   silenceMs: number,
   maxLineBytes: number,
+  parseNumber: NumberParser,
 ): AsyncIterable<Line> {
   const splitter = new LineSplitter(maxLineBytes);
   const lines = new LineQueue<Line>({
@@ -291,7 +298,8 @@ function readLines<Line>(
   response.on('data', (chunk: Buffer) => {
     activeAt = clock.nowMs();
     try {
-      for (const { text } of splitter.push(chunk)) lines.push(JSON.parse(text ?? '') as Line);
+      for (const { text } of splitter.push(chunk))
+        lines.push(parseDocument(text ?? '', parseNumber) as Line);
     } catch {
       // At once, so that no buffered line follows the gap.
       lines.end();

@@ -1,6 +1,7 @@
 import type { Problem } from '../protocol/errors.js';
 import type { ResponseOf, BodyOf, ParamsOf, QueryOf } from '../protocol/http.js';
 import { type JsonRoute, routes } from '../protocol/routes.js';
+import { parseDocument, stringifyJson } from '../model/json-numbers.js';
 
 /** `code` is `unreachable` without a response, otherwise one from protocol/errors.ts. */
 export class ApiError extends Error {
@@ -44,7 +45,7 @@ export async function request(method: string, url: string, body?: unknown): Prom
   const json =
     body === undefined
       ? {}
-      : { headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
+      : { headers: { 'content-type': 'application/json' }, body: stringifyJson(body) };
   const response = await fetch(url, {
     method,
     ...json,
@@ -52,8 +53,11 @@ export async function request(method: string, url: string, body?: unknown): Prom
   }).catch((error: Error) => {
     throw new ApiError('unreachable', `no response: ${error.message}`);
   });
-  const data = await response.json().catch(() => null);
-  if (response.ok) return data;
+  const data = await response
+    .text()
+    .then(parseDocument)
+    .catch(() => null);
+  if (response.ok) return data as never;
   const { code = 'unreachable', detail = `status ${response.status}` } = (data ??
     {}) as Partial<Problem>;
   throw new ApiError(code, detail);

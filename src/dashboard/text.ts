@@ -1,5 +1,6 @@
 import { ROLES, type Role } from '../model/access.js';
 import type { EventView } from '../protocol/events.js';
+import { stringifyJson } from '../model/json-numbers.js';
 
 const NUMBER = new Intl.NumberFormat('en');
 export const count = (value: number): string => NUMBER.format(value);
@@ -63,7 +64,7 @@ export function formatRun(run: unknown): string {
         /^[\w@%+=:,./[\]-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`,
       )
       .join(' ');
-  return input === undefined || input === null ? name : `${name} ${JSON.stringify(input)}`;
+  return input === undefined || input === null ? name : `${name} ${stringifyJson(input)}`;
 }
 
 /** The roles of people. Each includes the ones before it. */

@@ -43,6 +43,7 @@ import { listenError } from './shared/listen-error.js';
 import { packageVersion } from '../package.js';
 import { backlogBytes } from '../cluster/state/usage.js';
 import { fitToMachine, warnOfSmallHeap } from './sizing.js';
+import { toRawNumber } from '../model/json-numbers.js';
 
 export interface RunningManager {
   /** Base URL of the API, with its actual port. */
@@ -214,6 +215,7 @@ export async function startManager(
 
     const call = createHttpTransport({
       clock,
+      parseNumber: toRawNumber,
       ...(keyring === null ? {} : { trust: keyring.trust }),
     });
     closers.push(() => call.close());

@@ -46,10 +46,10 @@ export class LineSplitter {
     const number = this.#number++;
     this.#parts = [];
     this.#bytes = 0;
-    // A stream may begin with a byte order mark (RFC 8259, section 8.1).
+    // A file may begin with a byte order mark (RFC 8259, section 8.1), and files may be joined.
     return text.trim() === ''
       ? []
-      : [{ text: number === 1 ? text.replace(/^\ufeff/, '') : text, number }];
+      : [{ text: text.startsWith('\ufeff') ? text.slice(1) : text, number }];
   }
 }
 

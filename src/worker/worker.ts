@@ -22,7 +22,7 @@ import {
 } from './executors/create-executors.js';
 import { WorkerEmitter, type WorkerEvents, type WorkerListener } from './events.js';
 import { installFaultHandlers } from './executors/handler/faults.js';
-import { findGpus } from './resources/gpus.js';
+import { findGpus, resolveGpuIds } from './resources/gpus.js';
 import {
   getDefaultDataDir,
   getDefaultNodeId,
@@ -316,6 +316,8 @@ export class Worker {
   /** Returns false, after a fatal error, if the secrets cannot be read. */
   async #findDevicesAndSecrets(): Promise<boolean> {
     const { devices, secrets, connection } = this.#options;
+    if (devices?.['gpu'] !== undefined && connection === undefined)
+      this.#devices.add('gpu', resolveGpuIds(devices['gpu'], process.env));
     if (devices?.['gpu'] === undefined && connection === undefined) {
       const gpus = await findGpus(this.#clock, this.#logger);
       if (gpus.length > 0) {

@@ -39,6 +39,8 @@ export const FAULTS = {
 };
 
 export default defineHandlers({
+  echo: (input: unknown) => input,
+
   /** Never ends by itself. */
   fault: ({ how }: { readonly how: keyof typeof FAULTS }, context) => {
     FAULTS[how](context);

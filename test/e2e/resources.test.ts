@@ -18,14 +18,18 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   writeFileSync(join(secrets, 'TOKEN'), 'hunter2\n', { mode: 0o600 });
   // The pid keeps the ids distinct from those of a concurrent run of this test.
   const [a, b] = [`GPU-a-${process.pid}`, `GPU-b-${process.pid}`];
-  // A fake nvidia-smi that reports two GPUs.
+  // A fake nvidia-smi that reports three GPUs, of which the worker may use two.
   const smi = join(folder, 'nvidia-smi');
   writeFileSync(
     smi,
-    `#!/bin/sh\necho "GPU 0: Some GPU (UUID: ${a})"\necho "GPU 1: Some GPU (UUID: ${b})"\n`,
+    `#!/bin/sh\necho "GPU 0: Some GPU (UUID: ${a})"\necho "GPU 1: Some GPU (UUID: GPU-hidden)"\necho "GPU 2: Some GPU (UUID: ${b})"\n`,
   );
   chmodSync(smi, 0o755);
-  const env = { PATH: `${folder}:${process.env['PATH']}`, QUORATE_DATA_DIR: join(folder, 'state') };
+  const env = {
+    CUDA_VISIBLE_DEVICES: '0,2',
+    PATH: `${folder}:${process.env['PATH']}`,
+    QUORATE_DATA_DIR: join(folder, 'state'),
+  };
   const startWorker = async (node = 'n') => {
     const worker = startCli(t, ['worker', '--node', node, '--secrets', secrets], { managers, env });
     await waitFor(

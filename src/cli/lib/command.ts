@@ -8,6 +8,7 @@ import { readDate } from './date.js';
 import { parseDurationFlag, parseManagerAddresses } from './parse.js';
 import { currentContext } from './contexts.js';
 import { baseUrlFor, type Credentials, tokenFileOption, readCredentials } from './token-file.js';
+import { toRawNumber } from '../../model/json-numbers.js';
 
 export const DEFAULT_MANAGERS = 'http://127.0.0.1:7101';
 
@@ -114,7 +115,11 @@ export async function withClient<T>(
 ): Promise<T> {
   const { managers, credentials } = resolveTarget(flags);
   const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
-  const transport = createHttpTransport({ ...credentials, onDate: readDate });
+  const transport = createHttpTransport({
+    ...credentials,
+    onDate: readDate,
+    parseNumber: toRawNumber,
+  });
   const client = new Client({ managers, requestTimeout: timeoutMs, transport });
   const notice = systemClock.after(SILENT_MS, () => {
     const status = client.withoutLeader;

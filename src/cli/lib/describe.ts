@@ -11,6 +11,7 @@ import {
 import type { WallTime } from '../../model/time.js';
 import { type Column, formatFields, formatTable } from './table.js';
 import { sanitize, shellQuote } from './text.js';
+import { stringifyJson } from '../../model/json-numbers.js';
 
 /** Formats tasks and nodes for people. */
 
@@ -36,7 +37,7 @@ export function formatRun(run: unknown): string {
       ].join(' '),
     );
   return sanitize(
-    `${view.name ?? '?'}${view.input === undefined || view.input === null ? '' : ` ${JSON.stringify(view.input)}`}`,
+    `${view.name ?? '?'}${view.input === undefined || view.input === null ? '' : ` ${stringifyJson(view.input)}`}`,
   );
 }
 
@@ -143,7 +144,7 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
     if (result.signal !== null) rows.push(['signal', result.signal]);
     if (result.error !== null)
       rows.push(['error', result.error.split(/\r?\n/).map(sanitize).join('\n')]);
-    if (result.value !== null) rows.push(['value', sanitize(JSON.stringify(result.value))]);
+    if (result.value !== null) rows.push(['value', sanitize(stringifyJson(result.value))]);
   }
   const parts = [formatFields(rows)];
   if (task.attempts.length > 0) parts.push(formatAttemptTable(task));

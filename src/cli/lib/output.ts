@@ -1,6 +1,7 @@
 import { styleText } from 'node:util';
 import { EXIT, formatErrorMessage } from './exit.js';
 import type { WallTime } from '../../model/time.js';
+import { stringifyJson } from '../../model/json-numbers.js';
 
 /** Writes to the terminal: results to stdout, messages to stderr. */
 
@@ -25,7 +26,7 @@ export function print(line: string): void {
 
 /** One JSON value on one line. */
 export function printJson(value: unknown): void {
-  print(JSON.stringify(value));
+  print(stringifyJson(value));
 }
 
 export function printStderr(line: string): void {

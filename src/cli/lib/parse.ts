@@ -9,6 +9,7 @@ import { parseDurationMs } from '../../protocol/durations.js';
 import { parseBytes } from '../../protocol/sizes.js';
 import type { TaskRequest } from '../../protocol/schemas.js';
 import { UsageError } from './exit.js';
+import { parsePayload } from '../../model/json-numbers.js';
 
 /** Parses the values of flags. Everything here is pure, and throws a UsageError with an example. */
 
@@ -157,7 +158,8 @@ export function parseSecretName(text: string): string {
 
 export function parseJson(text: string, flag: string): unknown {
   try {
-    return JSON.parse(text);
+    // trim() also removes the byte order mark of "$(cat input.json)".
+    return parsePayload(text.trim());
   } catch (error) {
     throw new UsageError(
       `${flag}: not JSON (${(error as Error).message}); quote it for the shell, such as '{"path":"/etc/hosts"}'`,

@@ -1,4 +1,5 @@
 import type { Json, StoredRun } from '../../model/model.js';
+import { RawNumber } from '../../model/json-numbers.js';
 
 /**
  * The deepest nesting that may enter the log. JSON.parse takes any depth, but JSON.stringify
@@ -57,7 +58,7 @@ export function sameJson(a: Json, b: Json): boolean {
     for (let i = 0; i < a.length; i++) if (!sameJson(a[i] as Json, b[i] as Json)) return false;
     return true;
   }
-  if (isArray(b)) return false;
+  if (isArray(b) || a instanceof RawNumber !== b instanceof RawNumber) return false;
   const keys = Object.keys(a);
   if (keys.length !== Object.keys(b).length) return false;
   for (const key of keys)

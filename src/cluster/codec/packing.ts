@@ -17,6 +17,7 @@ import {
   type TaskSpec,
   type TaskState,
 } from '../../model/model.js';
+import { stringifyJson } from '../../model/json-numbers.js';
 
 /**
  * The encoding of specs and results, which batches and records share: JSON values in a fixed order
@@ -88,7 +89,7 @@ export const tabbedInput = ({ run }: TaskSpec): string =>
 
 /** JSON, followed by texts that each begin with a tab. */
 export const jsonWithTexts = (value: unknown, texts: string): string =>
-  texts === '' ? JSON.stringify(value) : `${JSON.stringify(value)}${texts}\t`;
+  texts === '' ? stringifyJson(value) : `${stringifyJson(value)}${texts}\t`;
 
 /** Whether two tasks for handlers differ in nothing but their ids and inputs. */
 export const sameHandlerAndOptions = (a: TaskSpec, b: TaskSpec): boolean =>

@@ -28,6 +28,7 @@ import {
   type TaskSpecOptions,
   type TaskSpec,
 } from '../../model/model.js';
+import { parsePayload, stringifyJson } from '../../model/json-numbers.js';
 
 /** The same shape as TaskRequest in src/protocol, which this folder may not import. */
 export interface SpecRequest
@@ -122,12 +123,12 @@ function serializeInput(input: unknown): string {
   const problem = validateJson(input);
   if (problem !== null)
     throw new CodecError('unwritable', `An input cannot be written to the log: ${problem}`);
-  return JSON.stringify(input);
+  return stringifyJson(input);
 }
 
 /** Compares JSON by value: the order of keys does not matter. */
 const sameInput = (a: string, b: string): boolean =>
-  a === b || sameJson(JSON.parse(a) as Json, JSON.parse(b) as Json);
+  a === b || sameJson(parsePayload(a) as Json, parsePayload(b) as Json);
 
 /** Whether two submits are the same task. The sender and its context do not matter. */
 export function sameSpec(a: TaskSpec, requested: TaskSpec): boolean {

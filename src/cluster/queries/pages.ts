@@ -10,6 +10,7 @@ import type { TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import { FINISHED, type Task, type TaskState } from '../../model/model.js';
 import type { ClusterState } from '../state/state.js';
+import { stringifyJson } from '../../model/json-numbers.js';
 
 /** Selects the tasks of a list. A null field matches everything. */
 export interface TaskQuery {
@@ -70,7 +71,7 @@ function containsText({ spec, attempts, result }: Task, text: string): boolean {
     result !== null &&
     (has(result.error) ||
       has(result.output) ||
-      (result.value !== null && has(JSON.stringify(result.value))))
+      (result.value !== null && has(stringifyJson(result.value))))
   );
 }
 

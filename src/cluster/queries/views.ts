@@ -29,6 +29,7 @@ import {
 } from '../../model/model.js';
 import type { ClusterState, RecordLookup, NodeEntry } from '../state/state.js';
 import { isLargeRun } from '../codec/json.js';
+import { parsePayload } from '../../model/json-numbers.js';
 
 /**
  * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes
@@ -48,12 +49,12 @@ export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup):
 function runView(run: StoredRun): Run {
   if (run.type !== 'handler') return run;
   const { type, name, inputText } = run;
-  if (!isLargeRun(run)) return { type, name, input: JSON.parse(inputText) as Json };
+  if (!isLargeRun(run)) return { type, name, input: parsePayload(inputText) as Json };
   return {
     type,
     name,
     get input() {
-      return JSON.parse(inputText) as Json;
+      return parsePayload(inputText) as Json;
     },
   };
 }
@@ -70,7 +71,7 @@ export class LazyHandlerRun {
   }
 
   get input(): Json {
-    return JSON.parse(this.inputText) as Json;
+    return parsePayload(this.inputText) as Json;
   }
 
   toJSON(): Run {

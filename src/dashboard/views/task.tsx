@@ -19,6 +19,7 @@ import {
   formatRun,
 } from '../text.js';
 import { Scheduling } from './scheduling.js';
+import { stringifyJson } from '../../model/json-numbers.js';
 
 const POLL_MS = 5000;
 const SECONDS_BELOW_MS = 600_000;
@@ -173,7 +174,7 @@ function Result({ task: { result, progress, finishedAt } }: { readonly task: Tas
           <Section title="Result">
             {result.error !== null && <pre class="error">{result.error}</pre>}
             {result.value !== null && result.value !== undefined && (
-              <pre>{JSON.stringify(result.value, null, 2)}</pre>
+              <pre>{stringifyJson(result.value, 2)}</pre>
             )}
           </Section>
         )}

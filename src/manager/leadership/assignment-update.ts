@@ -2,6 +2,7 @@ import { LazyHandlerRun } from '../../cluster/queries/views.js';
 import { MAX_JSON_DEPTH } from '../../protocol/schemas.js';
 import type { Assignment, AssignmentUpdate } from '../../protocol/worker-schemas.js';
 import { measureJson } from '../shared/json-size.js';
+import { stringifyJson } from '../../model/json-numbers.js';
 
 /** JSON without a line feed. PERF: copies input texts instead of parsing and serializing them. */
 export function serializeUpdate(update: AssignmentUpdate): string {
@@ -39,6 +40,6 @@ function serializeAssignments(assignments: readonly Assignment[]): string {
 
 function serializeAssignment(assignment: Assignment): string {
   const { run, ...rest } = assignment;
-  if (!(run instanceof LazyHandlerRun)) return JSON.stringify(assignment);
+  if (!(run instanceof LazyHandlerRun)) return stringifyJson(assignment);
   return `{"run":{"type":"handler","name":${JSON.stringify(run.name)},"input":${run.inputText}},${JSON.stringify(rest).slice(1)}`;
 }

@@ -1,3 +1,5 @@
+import { RawNumber, stringifyJson } from '../../model/json-numbers.js';
+
 /** Returned by `measureJson` instead of a size. */
 export const TOO_DEEP = -1;
 export const NOT_A_NUMBER = -2;
@@ -21,6 +23,7 @@ export function measureJson(value: unknown, levels: number): number {
       return 5;
   }
   if (value === null) return 4;
+  if (value instanceof RawNumber) return CONTAINER_BYTES + value.text.length;
   if (levels === 0) return TOO_DEEP;
   let size = CONTAINER_BYTES;
   if (Array.isArray(value)) {
@@ -46,5 +49,5 @@ const encoder = new TextEncoder();
 export function largerThan(value: unknown, measured: number, max: number): boolean {
   // One character is at most six bytes (\u0000), and never less than one.
   if (measured * 6 <= max) return false;
-  return encoder.encode(JSON.stringify(value)).length > max;
+  return encoder.encode(stringifyJson(value)).length > max;
 }

@@ -1,10 +1,9 @@
 import { sliceSegments, type EncodedOutput, encodeOutput } from '../../client/output.js';
-import type { Clock } from '../../clock.js';
+import type { Clock, Timer } from '../../clock.js';
 import type { AttemptResult } from '../../model/model.js';
 import type { WallTime } from '../../model/time.js';
 import type { LogResponse } from '../../protocol/log-schemas.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
-import type { SecretMask, MaskedStream } from '../task/mask.js';
 import type { OutputStream } from './exec/launcher.js';
 
 /** How much output stays with the result: the last bytes of stdout and stderr together. */
@@ -13,6 +12,8 @@ export const OUTPUT_BYTES = 64 << 10;
 export const MAX_SEGMENTS = 4096;
 
 const INITIAL_BYTES = 1024;
+/** Short output stays in memory for this long, so that quick attempts do not touch the disk. */
+const PERSIST_DELAY_MS = 500;
 
 /** A part of what a program wrote, in the order in which it was read. */
 export interface OutputChunk {
@@ -144,6 +145,7 @@ export interface OutputStore {
   end(): void;
 }
 export interface OutputStoreFactory {
+  readonly clock: Clock;
   /** Replaces what an earlier process of the worker has stored for the attempt. */
   open(assignment: Assignment): OutputStore;
   /** Continues it instead. Returns null if there is nothing. */
@@ -153,6 +155,12 @@ export interface ReopenedStore {
   readonly store: OutputStore;
   /** The time of its last write. */
   readonly writtenAt: WallTime;
+}
+
+/** Rewrites a stream. `end` returns the bytes that `write` has held back. */
+interface StreamFilter {
+  write(chunk: Uint8Array): Uint8Array;
+  end(): Uint8Array;
 }
 
 /** The largest chunk of a log that one read returns. */
@@ -168,10 +176,11 @@ export class AttemptOutput {
   readonly #assignment: Assignment | null;
   readonly #logStore: OutputStoreFactory | null;
   #store: OutputStore | null = null;
+  #persistTimer: Timer | undefined;
   /** PERF: created with the first reader that waits. */
   #readers: Set<() => void> | null = null;
   #finished = false;
-  #masked: Readonly<Record<OutputStream, MaskedStream>> | null = null;
+  #masked: Readonly<Record<OutputStream, StreamFilter>> | null = null;
 
   /** Without a log store only the last part of the output is kept. */
   constructor(assignment: Assignment | null = null, logStore: OutputStoreFactory | null = null) {
@@ -203,7 +212,7 @@ export class AttemptOutput {
   }
 
   /** From now on, secrets in the output are replaced. */
-  mask(mask: SecretMask): void {
+  mask(mask: { readonly isEmpty: boolean; stream(): StreamFilter }): void {
     if (!mask.isEmpty) this.#masked = { stdout: mask.stream(), stderr: mask.stream() };
   }
 
@@ -221,19 +230,26 @@ export class AttemptOutput {
 
   #append(stream: OutputStream, chunk: Uint8Array): void {
     if (chunk.length === 0 || this.#finished) return;
-    const assignment = this.#assignment;
-    const logStore = this.#logStore;
-    const ring = this.#ring;
-    if (
-      this.#store === null &&
-      logStore !== null &&
-      assignment !== null &&
-      (assignment.logRetention > 0 || !ring.canHold(chunk.length))
-    )
-      this.#store = withOutputSoFar(logStore.open(assignment), ring.slice(ring.begin, ring.total));
+    if (this.#store === null) {
+      if ((this.#assignment?.logRetention ?? 0) > 0 || !this.#ring.canHold(chunk.length))
+        this.#openStore();
+      else
+        this.#persistTimer ??= this.#logStore?.clock.after(PERSIST_DELAY_MS, () => this.persist());
+    }
     this.#store?.append(stream, chunk);
-    ring.write(stream, chunk);
+    this.#ring.write(stream, chunk);
     this.#wake();
+  }
+
+  /** Stores the output so far and from now on, so that it survives this process. */
+  persist(): void {
+    if (this.total > 0 && !this.#finished) this.#openStore();
+  }
+
+  #openStore(): void {
+    if (this.#store !== null || this.#logStore === null || this.#assignment === null) return;
+    const soFar = this.#ring.slice(this.#ring.begin, this.#ring.total);
+    this.#store = withOutputSoFar(this.#logStore.open(this.#assignment), soFar);
   }
 
   /** The output for the result of the attempt. */
@@ -244,8 +260,10 @@ export class AttemptOutput {
   }
 
   /** The attempt has finished. Later writes are ignored. */
-  end(): void {
+  end(persist = false): void {
     this.#flush();
+    if (persist) this.persist();
+    this.#persistTimer?.cancel();
     this.#finished = true;
     this.#ring.shrink();
     this.#store?.end();
@@ -256,6 +274,8 @@ export class AttemptOutput {
   async read(from: number, waitMs: number, clock: Clock): Promise<NonNullable<LogResponse>> {
     if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.#finished)
       await this.#waitForOutput(waitMs, clock);
+    // What a reader has seen must not disappear.
+    this.persist();
     return toLogResponse(
       await this.#readChunk(from < 0 ? Math.max(0, this.total + from) : from),
       (to) => this.#finished && to >= this.total,

@@ -1,3 +1,5 @@
+import { toGpuVariables } from './gpus.js';
+
 /** The devices and secrets that an attempt has while it runs. */
 export interface AttemptResources {
   /** The ids of its devices, by kind. No other attempt uses them. */
@@ -13,10 +15,14 @@ export const deviceVariable = (kind: string): string =>
   `QUORATE_DEVICE_${kind.toUpperCase().replaceAll('-', '_')}`;
 
 /** Secrets under their names, devices as `QUORATE_DEVICE_GPU=0,1`, and GPUs also for CUDA. */
-export function toEnvironment({ devices, secrets }: AttemptResources): Record<string, string> {
+export function toEnvironment(
+  { devices, secrets }: AttemptResources,
+  inherited: NodeJS.ProcessEnv = {},
+): Record<string, string> {
   const variables: Record<string, string> = { ...secrets };
   for (const [kind, ids] of Object.entries(devices))
     variables[deviceVariable(kind)] = ids.join(',');
-  if (devices['gpu'] !== undefined) variables['CUDA_VISIBLE_DEVICES'] = devices['gpu'].join(',');
+  if (devices['gpu'] !== undefined)
+    Object.assign(variables, toGpuVariables(devices['gpu'], inherited));
   return variables;
 }

@@ -6,11 +6,15 @@ import type { Logger } from '../../logger.js';
 const TIMEOUT_MS = 20_000;
 
 /**
- * Returns the UUIDs of the GPUs that nvidia-smi lists, because CUDA may number them in another
+ * Returns the UUIDs of the visible GPUs of nvidia-smi, because CUDA may number them in another
  * order. A GPU that is divided into instances (MIG) is replaced by its instances. Returns none
  * without nvidia-smi, or if it does not respond.
  */
-export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[]> {
+export function findGpus(
+  clock: Clock,
+  logger: Logger,
+  environment: NodeJS.ProcessEnv = process.env,
+): Promise<readonly string[]> {
   return new Promise((resolve) => {
     const child = spawn('nvidia-smi', ['-L'], { stdio: ['ignore', 'pipe', 'ignore'] });
     let finished = false;
@@ -43,20 +47,102 @@ export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[
     );
     child.on('close', (code, signal) =>
       code === 0
-        ? end(parseGpuList(text))
+        ? end(parseGpuList(text, environment))
         : end([], `it ended with ${signal ?? `exit code ${code}`}`),
     );
   });
 }
 
-/** Parses lines like `GPU 0: A100 (UUID: GPU-...)` and, below, `MIG 1g.5gb ... (UUID: MIG-...)`. */
-export function parseGpuList(text: string): string[] {
-  const found: string[] = [];
-  let whole: string | null = null;
-  for (const [, id, kind] of text.matchAll(/\(UUID: ((GPU|MIG)-[^)\s]+)\)/g)) {
-    if (kind === 'MIG' && whole !== null) found.pop();
-    whole = kind === 'GPU' ? (id as string) : null;
-    found.push(id as string);
+interface Gpu {
+  readonly uuid: string;
+  /** The UUIDs of its MIG instances. */
+  readonly instances: string[];
+}
+
+/**
+ * Parses lines like `GPU 0: A100 (UUID: GPU-...)` and, below, `MIG 1g.5gb ... (UUID: MIG-...)`.
+ * Leaves out the GPUs that the environment hides, which nvidia-smi lists all the same.
+ */
+export function parseGpuList(text: string, environment: NodeJS.ProcessEnv = {}): string[] {
+  let gpus = new Map<number, Gpu>();
+  let instances: string[] = [];
+  for (const [, index, uuid = ''] of text.matchAll(/^(?:GPU (\d+):)?.*\(UUID: ([^)\s]+)\)/gm)) {
+    if (index === undefined) instances.push(uuid);
+    else {
+      instances = [];
+      gpus.set(Number(index), { uuid, instances });
+    }
   }
-  return found;
+  const { NVIDIA_VISIBLE_DEVICES: granted = '', CUDA_VISIBLE_DEVICES: visible } = environment;
+  if (granted === 'none') return [];
+  // NVIDIA's runtime has usually hidden the others and renumbered these, but not in a privileged
+  // container.
+  if (/^(\d|GPU-|MIG-)/.test(granted) && splitList(granted).length < gpus.size) {
+    const selected = selectGpus(gpus, granted);
+    if (selected.length > 0) gpus = new Map(selected.entries());
+  }
+  const selected = visible === undefined ? [...gpus.values()] : selectGpus(gpus, visible);
+  return [
+    ...new Set(selected.flatMap((gpu) => (gpu.instances.length > 0 ? gpu.instances : gpu.uuid))),
+  ];
+}
+
+/** As in CUDA, an entry is an index or the unique prefix of a UUID, and an invalid one is the end. */
+function selectGpus(gpus: ReadonlyMap<number, Gpu>, list: string): Gpu[] {
+  const all = [...gpus.values()].flatMap((gpu) => [
+    gpu,
+    ...gpu.instances.map((uuid) => ({ uuid, instances: [] })),
+  ]);
+  const selected: Gpu[] = [];
+  for (const entry of splitList(list)) {
+    const matches = all.filter(({ uuid }) => uuid.startsWith(entry));
+    const gpu = /^\d+$/.test(entry)
+      ? gpus.get(Number(entry))
+      : matches.find(({ uuid }) => matches.length === 1 || uuid === entry);
+    if (gpu === undefined) break;
+    selected.push(gpu);
+  }
+  return selected;
+}
+
+const splitList = (list: string): string[] => list.match(/[^,\s]+/g) ?? [];
+
+/** The variables that select GPUs of NVIDIA, AMD and Intel. */
+const SELECTORS = [
+  'ROCR_VISIBLE_DEVICES',
+  'HIP_VISIBLE_DEVICES',
+  'CUDA_VISIBLE_DEVICES',
+  'GPU_DEVICE_ORDINAL',
+  'ZE_AFFINITY_MASK',
+];
+/** Programs inherit these, so that they see no GPU that is hidden from their worker. */
+export const GPU_VARIABLES = [...SELECTORS, 'CUDA_DEVICE_ORDER'];
+
+/**
+ * Turns configured GPU ids into the machine's. Under CUDA_VISIBLE_DEVICES=2,3, both `2,3` and `0,1`
+ * mean those two. Other ids stay as they are.
+ */
+export function resolveGpuIds(
+  ids: readonly string[],
+  environment: NodeJS.ProcessEnv,
+): readonly string[] {
+  const visible = splitList(SELECTORS.map((name) => environment[name]).find(Boolean) ?? '');
+  if (visible.includes('-1') || ids.every((id) => visible.includes(id))) return ids;
+  const resolved = ids.flatMap((id) => visible[Number(id)] ?? []);
+  return resolved.length === ids.length ? resolved : ids;
+}
+
+/** The variables that show a program only these GPUs: CUDA's, and those that its worker has. */
+export function toGpuVariables(
+  ids: readonly string[],
+  inherited: NodeJS.ProcessEnv,
+): Record<string, string> {
+  const has = (name: string): boolean => inherited[name] !== undefined;
+  const variables = Object.fromEntries(
+    [...SELECTORS.filter(has), 'CUDA_VISIBLE_DEVICES'].map((name) => [name, ids.join()]),
+  );
+  if (!has('ROCR_VISIBLE_DEVICES')) return variables;
+  // ROCm's upper layers count within that selection. HIP reads CUDA's variable without its own.
+  const positions = [...ids.keys()].join();
+  return { ...variables, HIP_VISIBLE_DEVICES: positions, GPU_DEVICE_ORDINAL: positions };
 }

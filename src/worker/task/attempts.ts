@@ -252,13 +252,20 @@ export class Attempts {
   ): void {
     for (const { assignment, mask, reason } of this.#byEpoch.values()) {
       const { taskId, epoch, timeout } = assignment;
+      const output = this.#logs.end(assignment, false)?.result();
       if (reason === 'superseded') continue;
       if (epoch === owner.epoch && taskId === owner.taskId)
-        this.#report(assignment, createOutcome(state, { error: mask?.text(error) ?? error }));
+        this.#report(
+          assignment,
+          createOutcome(state, { ...output, error: mask?.text(error) ?? error }),
+        );
       else if (reason !== null)
         this.#report(
           assignment,
-          createOutcome(stoppedState(reason), { error: formatStopReason(reason, timeout) }),
+          createOutcome(stoppedState(reason), {
+            ...output,
+            error: formatStopReason(reason, timeout),
+          }),
         );
       else
         this.#report(
@@ -418,12 +425,9 @@ export class Attempts {
 
   #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {
     const { assignment } = attempt;
-    const outcome =
-      attempt.mask === null
-        ? unmasked
-        : { ...unmasked, result: attempt.mask.result(unmasked.result) };
+    const outcome = attempt.mask?.outcome(unmasked) ?? unmasked;
     attempt.timeout?.cancel();
-    this.#logs.end(assignment);
+    this.#logs.end(assignment, outcome.state === 'succeeded' && attempt.reason !== 'superseded');
     const leftover = attempt.run?.leftover?.() ?? null;
     if (leftover === null || attempt.abandoned) this.#end(attempt, outcome, leftover);
     else void this.#endWhenStopped(attempt, outcome, leftover);

@@ -18,6 +18,9 @@ interface Entry {
 
 /** How long a log is kept after the end of its attempt if its task did not ask for more. */
 const MIN_RETENTION_MS = 60_000;
+/** The same for an attempt that did not succeed, and the most such logs. */
+const UNSUCCESSFUL_RETENTION_MS = 86_400_000;
+const MAX_UNSUCCESSFUL_LOGS = 1000;
 const SWEEP_MS = 60_000;
 /** The largest share of the space that one such log can take. */
 const MAX_TEMPORARY_SHARE = 0.5;
@@ -31,18 +34,20 @@ const NAME = /^(\d+)-(\d+)-(.+)\.log$/;
 const isRetained = ({ retentionMs }: Entry): boolean => retentionMs > MIN_RETENTION_MS;
 
 /**
- * The logs on this worker's disk. Logs that do not fit in memory are kept until a minute after
- * their end, and others for as long as their task asked. When the space is used up, the oldest logs
+ * The logs on this worker's disk. A log is kept for as long as its task asked. By default that is a
+ * minute, or a day if its attempt did not succeed. When the space is used up, the oldest logs
  * of finished attempts are deleted. Logs that a task asked to keep are deleted last, and only for
  * another such log. A log that gets no more space keeps its beginning.
  */
 export class LogStore implements OutputStoreFactory {
   readonly #directory: string;
   readonly #maxBytes: number;
-  readonly #clock: Clock;
+  readonly clock: Clock;
   readonly #logger: Logger;
   /** By epoch, oldest first. */
   readonly #entries = new Map<number, Entry>();
+  /** The epochs of the logs that are kept for a day, oldest first. */
+  readonly #unsuccessful = new Set<number>();
   /** The size of all logs. */
   bytes = 0;
   #timer: Timer;
@@ -58,7 +63,7 @@ export class LogStore implements OutputStoreFactory {
     readonly logger: Logger;
   }) {
     this.#directory = options.directory;
-    this.#clock = options.clock;
+    this.clock = options.clock;
     this.#logger = options.logger;
     mkdirSync(this.#directory, { recursive: true, mode: 0o700 });
     this.#maxBytes = options.maxBytes ?? getDefaultMaxBytes(this.#directory);
@@ -71,17 +76,19 @@ export class LogStore implements OutputStoreFactory {
     for (const { epoch, retentionMs, taskId } of found.sort((a, b) => a.epoch - b.epoch)) {
       const path = this.#buildPath(epoch, retentionMs, taskId);
       const { size, mtimeMs } = statSync(dataPath(path));
-      const ageMs = Math.max(0, this.#clock.wallMs() - (mtimeMs as WallTime));
+      const ageMs = Math.max(0, this.clock.wallMs() - (mtimeMs as WallTime));
       this.#entries.set(epoch, {
         path,
         taskId,
         retentionMs,
         bytes: size,
-        finishedAt: this.#clock.nowMs() - ageMs,
+        finishedAt: this.clock.nowMs() - ageMs,
       });
       this.bytes += size;
+      // Its attempt may have been lost with that process.
+      if (retentionMs <= MIN_RETENTION_MS) this.#markUnsuccessful(epoch);
     }
-    this.#timer = this.#clock.after(0, () => this.#sweep());
+    this.#timer = this.clock.after(0, () => this.#sweep());
   }
 
   open({ taskId, epoch, logRetention }: Assignment): StoredLog {
@@ -93,7 +100,7 @@ export class LogStore implements OutputStoreFactory {
       bytes: 0,
       finishedAt: null,
     };
-    this.bytes -= this.#entries.get(epoch)?.bytes ?? 0;
+    this.#remove(epoch);
     this.#entries.set(epoch, entry);
     return this.#createLog(epoch, entry);
   }
@@ -105,6 +112,7 @@ export class LogStore implements OutputStoreFactory {
       const store = this.#createLog(epoch, entry);
       const writtenAt = store.resume();
       entry.finishedAt = null;
+      this.#unsuccessful.delete(epoch);
       return { store, writtenAt };
     } catch {
       return null;
@@ -134,9 +142,19 @@ export class LogStore implements OutputStoreFactory {
     );
   }
 
-  markFinished(epoch: number): void {
+  /** inResult and truncated: the attempt succeeded, and its result has all of the log, or its end. */
+  markFinished(epoch: number, how: 'inResult' | 'truncated' | 'unsuccessful'): void {
     const entry = this.#entries.get(epoch);
-    if (entry !== undefined) entry.finishedAt = this.#clock.nowMs();
+    if (entry === undefined) return;
+    entry.finishedAt = this.clock.nowMs();
+    if (isRetained(entry)) return;
+    if (how === 'inResult') this.#remove(epoch);
+    if (how === 'unsuccessful') this.#markUnsuccessful(epoch);
+  }
+
+  #markUnsuccessful(epoch: number): void {
+    const [oldest = epoch] = this.#unsuccessful.add(epoch);
+    if (this.#unsuccessful.size > MAX_UNSUCCESSFUL_LOGS) this.#remove(oldest);
   }
 
   /** Returns the path of the log for readStored(), or null if there is none. */
@@ -172,20 +190,29 @@ export class LogStore implements OutputStoreFactory {
 
   /** Deletes the logs whose time is over. */
   #sweep(): void {
-    const nowMs = this.#clock.nowMs();
-    for (const [epoch, { finishedAt, retentionMs }] of this.#entries)
-      if (finishedAt !== null && finishedAt + retentionMs <= nowMs) this.#remove(epoch);
-    this.#timer = this.#clock.after(SWEEP_MS, () => this.#sweep());
+    const nowMs = this.clock.nowMs();
+    for (const [epoch, { finishedAt, retentionMs }] of this.#entries) {
+      const keptMs = this.#unsuccessful.has(epoch) ? UNSUCCESSFUL_RETENTION_MS : retentionMs;
+      if (finishedAt !== null && finishedAt + keptMs <= nowMs) this.#remove(epoch);
+    }
+    this.#timer = this.clock.after(SWEEP_MS, () => this.#sweep());
   }
 
   #remove(epoch: number): void {
     const entry = this.#entries.get(epoch);
     if (entry === undefined) return;
     this.#entries.delete(epoch);
+    this.#unsuccessful.delete(epoch);
     this.bytes -= entry.bytes;
     // The data file last: if the process crashes in between, the next one finds the log by it.
-    for (const path of [segmentsPath(entry.path), dataPath(entry.path)])
-      rmSync(path, { force: true });
+    try {
+      for (const path of [segmentsPath(entry.path), dataPath(entry.path)])
+        rmSync(path, { force: true });
+    } catch (error) {
+      this.#logger.log('warn', 'the log of a task cannot be deleted', {
+        error: (error as Error).message,
+      });
+    }
   }
 }
 

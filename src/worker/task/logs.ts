@@ -56,15 +56,19 @@ export class TaskLogs {
     return output;
   }
 
-  end({ epoch, run }: Assignment): void {
+  /** Unless the attempt has succeeded, the cluster may not store its output, so the disk keeps it. */
+  end({ epoch, run }: Assignment, succeeded = true): AttemptOutput | null {
     const output = this.#running.get(epoch);
-    if (output === undefined) return;
+    if (output === undefined) return null;
     this.#running.delete(epoch);
-    output.end();
+    output.end(!succeeded);
     // PERF: there are many handlers without output. For a program, the empty output is kept: it
     // shows that nothing is missing.
-    if (output.total === 0 && run.type === 'handler') return;
-    this.#logStore?.markFinished(epoch);
+    if (output.total === 0 && run.type === 'handler') return output;
+    this.#logStore?.markFinished(
+      epoch,
+      !succeeded ? 'unsuccessful' : output.keptBytes < output.total ? 'truncated' : 'inResult',
+    );
     this.#finished.set(epoch, output);
     this.#finishedBytes += ENTRY_BYTES + output.keptBytes;
     for (const [oldest, { keptBytes }] of this.#finished) {
@@ -72,6 +76,7 @@ export class TaskLogs {
       this.#finished.delete(oldest);
       this.#finishedBytes -= ENTRY_BYTES + keptBytes;
     }
+    return output;
   }
 
   /** Returns null if this worker has no output of the attempt. Never rejects. */

@@ -1,24 +1,46 @@
-import type { AttemptResult, Json } from '../../model/model.js';
+import { codedFailure, type ExecutionOutcome } from '../executors/executor.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
+import { stringifyJson } from '../../model/json-numbers.js';
 
 /** Replaces a secret. */
 const MASK = '***';
 /** Shorter values are not masked: a secret like `1` or `yes` would garble the output. */
 const MIN_SECRET_LENGTH = 4;
+/** A value of this length is not in a result by chance, as `5432` or `postgres` can be. */
+const MIN_UNIQUE_LENGTH = 12;
+/** Messages are cut at this length or later, possibly within a secret. */
+const MIN_CUT_CHARS = 1024;
+/** Lines that only give a secret its structure: `},`, `"scopes": [`, `-----BEGIN KEY-----`. */
+const STRUCTURE_LINE = /^(?:[\s{}[\](),;]*|"[^"]*":\s*[{[]|-----[A-Z0-9 ]+-----)$/;
+/** The confidential fields of a JSON secret. Others, such as a project's name, are often public. */
+const CONFIDENTIAL_FIELD = /(?:pass|password|secret|token|key|auth)$/i;
 
 /**
- * Replaces secrets in the output and result of an attempt before they leave the worker. Finds a
- * value as a whole, and each of its lines. Does not find a value in another form, such as base64.
+ * Keeps the secrets of an attempt on the worker. Text for people is masked. Data for programs is
+ * never altered: the attempt fails instead. Does not find encoded values, such as base64.
  */
 export class SecretMask {
-  /** Longest first. */
+  /** The texts to mask, longest first. */
   readonly #values: readonly string[];
+  /** The texts that data must not contain, each with the name of its secret. */
+  readonly #forbidden = new Map<string, string>();
 
   constructor(secrets: AttemptResources['secrets']) {
-    const values = Object.values(secrets).flatMap((value) => [value, ...value.split(/\r?\n/)]);
-    this.#values = [...new Set(values)]
-      .filter((value) => value.length >= MIN_SECRET_LENGTH)
-      .sort((a, b) => b.length - a.length);
+    const values = new Set<string>();
+    for (const [name, value] of Object.entries(secrets)) {
+      const lines = value
+        .split('\n')
+        .map((line) => line.trim())
+        .filter((line) => !STRUCTURE_LINE.test(line));
+      const parts = [value.trim(), ...(findJsonParts(value) ?? lines)];
+      for (const part of [...parts, ...lines])
+        if (part.length >= MIN_SECRET_LENGTH) values.add(part).add(escapeJson(part));
+      for (const part of parts)
+        if (part.length >= MIN_UNIQUE_LENGTH)
+          for (const form of [part, escapeJson(part), escapeJson(escapeJson(part))])
+            this.#forbidden.set(form, name);
+    }
+    this.#values = [...values].sort((a, b) => b.length - a.length);
   }
 
   get isEmpty(): boolean {
@@ -26,36 +48,62 @@ export class SecretMask {
   }
 
   text(text: string): string {
-    let masked = text;
-    for (const value of this.#values) masked = masked.replaceAll(value, MASK);
-    return masked;
+    const stream = this.stream();
+    const mayBeCut = text.length >= MIN_CUT_CHARS;
+    const body = mayBeCut ? text.replace(/\.{3}$/, '') : text;
+    const head = stream.write(Buffer.from(body));
+    const rest = stream.end();
+    const tail = mayBeCut && rest.length >= MIN_SECRET_LENGTH ? Buffer.from(MASK) : rest;
+    return Buffer.concat([head, tail]).toString() + text.slice(body.length);
   }
 
-  json(value: Json): Json {
-    if (typeof value === 'string') return this.text(value);
-    if (typeof value === 'number')
-      return this.#values.some((secret) => String(value).includes(secret)) ? MASK : value;
-    if (typeof value !== 'object' || value === null) return value;
-    if (Array.isArray(value)) return value.map((item: Json) => this.json(item));
-    return Object.fromEntries(
-      Object.entries(value).map(([key, item]) => [this.text(key), this.json(item as Json)]),
-    );
+  /** Returns the outcome to report. Its output is masked already, as a stream. */
+  outcome(outcome: ExecutionOutcome): ExecutionOutcome {
+    const { result } = outcome;
+    const leaked = this.#findSecret(result.value);
+    if (leaked !== null)
+      return codedFailure(
+        'secretInResult',
+        `the result contains the secret ${leaked}, so it was not stored: remove the secret from what the handler returns`,
+        { ...result, value: null, nonRetryable: true },
+      );
+    // Programs compare the name and code of an error.
+    const errors = result.errors.map(({ name, message, code }) => ({
+      name: this.#findSecret(name) === null ? name : MASK,
+      message: this.text(message),
+      code: this.#findSecret(code) === null ? code : MASK,
+    }));
+    const error = result.error === null ? null : this.text(result.error);
+    return { ...outcome, result: { ...result, error, errors } };
   }
 
-  /** The output in the result is masked already, as a stream. */
-  result(result: AttemptResult): AttemptResult {
-    const { value, error, errors } = result;
-    return {
-      ...result,
-      value: this.json(value),
-      error: error === null ? null : this.text(error),
-      errors: this.json(errors as unknown as Json) as unknown as typeof errors,
-    };
+  /** Returns the name of a secret in this JSON value, or null. */
+  #findSecret(value: unknown): string | null {
+    const text = stringifyJson(value);
+    for (const [form, name] of this.#forbidden) if (text.includes(form)) return name;
+    return null;
   }
 
   /** For one stream of bytes. */
   stream(): MaskedStream {
     return new MaskedStream(this.#values.map((value) => Buffer.from(value).toString('latin1')));
+  }
+}
+
+const escapeJson = (text: string): string => JSON.stringify(text).slice(1, -1);
+
+/** The compact form and the confidential fields of a JSON object, or null for another secret. */
+function findJsonParts(secret: string): string[] | null {
+  if (!/^\s*[{[]/.test(secret)) return null;
+  const fields: string[] = [];
+  try {
+    const parsed: unknown = JSON.parse(secret, (key, value) => {
+      if (typeof value === 'string' && CONFIDENTIAL_FIELD.test(key)) fields.push(value.trim());
+      return value;
+    });
+    return [JSON.stringify(parsed), ...fields];
+  } catch {
+    return null;
   }
 }
 

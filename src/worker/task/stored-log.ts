@@ -7,6 +7,8 @@ import { type OutputChunk, type OutputStore, PAGE_BYTES } from '../executors/out
 /** The most switches between the streams in one chunk that is read. */
 const MAX_SWITCHES = 4096;
 const POSITION_BYTES = 8;
+/** For readers of the file alone. While the rest is in memory, positions show the gap exactly. */
+const CUT_NOTICE = Buffer.from('\n[quorate: output is missing here: no space for this log]\n');
 
 /** The output as it was written, so that people can read the file. */
 export const dataPath = (path: string): string => `${path}.log`;
@@ -41,10 +43,16 @@ export class StoredLog implements OutputStore {
 
   append(stream: OutputStream, chunk: Uint8Array): void {
     if (chunk.length === 0 || this.#full) return;
-    if (!this.#mayGrow(chunk.length + POSITION_BYTES)) {
-      this.#full = true;
+    if (this.#mayGrow(chunk.length + POSITION_BYTES)) {
+      this.#write(stream, chunk);
+      if (!this.#full) this.total += chunk.length;
       return;
     }
+    this.#full = true;
+    if (this.total > 0) this.#write('stderr', CUT_NOTICE);
+  }
+
+  #write(stream: OutputStream, chunk: Uint8Array): void {
     try {
       this.#files ??= {
         data: this.#open(dataPath(this.#path)),
@@ -57,7 +65,6 @@ export class StoredLog implements OutputStore {
         this.#stream = stream;
       }
       writeAll(this.#files.data, chunk);
-      this.total += chunk.length;
     } catch (error) {
       this.#full = true;
       this.#onError(error as Error);
@@ -65,7 +72,7 @@ export class StoredLog implements OutputStore {
   }
 
   read(from: number): Promise<OutputChunk> {
-    return readStored(this.#path, from);
+    return readStored(this.#path, from, this.total);
   }
 
   end(): void {
@@ -92,12 +99,13 @@ function writeAll(file: number, bytes: Uint8Array): void {
 export async function readStored(
   path: string,
   from: number,
+  maxSize = Number.POSITIVE_INFINITY,
 ): Promise<OutputChunk & { readonly size: number }> {
   const data = await open(dataPath(path));
   try {
     const segments = await open(segmentsPath(path));
     try {
-      const size = (await data.stat()).size;
+      const size = Math.min(maxSize, (await data.stat()).size);
       const begin = from < 0 ? Math.max(0, size + from) : Math.min(from, size);
       const switches = await readSwitches(segments, begin);
       const cut = switches.next[MAX_SWITCHES - 1] ?? Number.POSITIVE_INFINITY;

@@ -112,8 +112,9 @@ t.test(
       ),
       [
         { id: 'a', error: null },
-        { error: { code: 'invalidRequest', detail: /^line 2: not JSON/ } },
+        { id: 'b', error: null },
       ],
+      'files with a byte order mark can be joined',
     );
 
     sizes.length = 0;

@@ -63,6 +63,7 @@ t.test(
     const executor = exec(t, {
       PATH: process.env['PATH'],
       HOME: '/home/x',
+      CUDA_VISIBLE_DEVICES: '2',
       SECRET: 'do not pass on',
       LANG: 'C.UTF-8',
     });
@@ -101,6 +102,7 @@ t.test(
     );
     t.match(seen, {
       A: '1',
+      CUDA_VISIBLE_DEVICES: '2',
       HOME: '/home/x',
       LANG: 'C.UTF-8',
       QUORATE_TASK_ID: 'task-1',

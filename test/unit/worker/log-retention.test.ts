@@ -14,7 +14,7 @@ t.test('a log is kept for its retention time, even if the wall clock jumps', asy
       logger: silentLogger,
     });
     logs.open({ taskId: 'a', epoch: 1, logRetention: 600_000 } as never).end();
-    logs.markFinished(1);
+    logs.markFinished(1, 'inResult');
     clock.wallOffsetMs += byMs;
     await clock.advance(590_000);
     t.not(logs.find('a', 1), null);

@@ -204,3 +204,37 @@ t.test('logs on disk have a size limit, and the oldest are deleted first', async
   );
   logs.end(assignment(6, 'task-1'));
 });
+
+t.test('output that the cluster may not have survives the worker, within limits', async (t) => {
+  const clock = new ManualClock();
+  const directory = folder(t);
+  const open = (): TaskLogs => {
+    const logs = new TaskLogs(clock, silentLogger);
+    logs.storeIn(directory, 100_000);
+    t.teardown(() => logs.close());
+    return logs;
+  };
+  const logs = open();
+  const begin = (epoch: number): AttemptOutput => {
+    const output = logs.begin(assignment(epoch));
+    output.write('stdout', Buffer.from('begun'));
+    return output;
+  };
+  const [failed, running, succeeded, cut] = [1, 2, 3, 4];
+  for (const epoch of [failed, running, succeeded]) begin(epoch);
+  logs.end(assignment(failed), false);
+  begin(cut).write('stdout', Buffer.alloc(70_000));
+  await clock.advance(HOUR);
+  logs.end(assignment(succeeded), true);
+  const later = open();
+  const read = async (epoch: number) =>
+    (await later.read({ taskId: `t${epoch}`, epoch, from: 0, waitMs: 0 }))?.output;
+  t.same(await Promise.all([failed, running, succeeded].map(read)), ['begun', 'begun', undefined]);
+  t.match(await read(cut), /^begun\n\[quorate: output is missing here/);
+  later.close();
+  for (let epoch = 5; epoch < 1010; epoch++) begin(epoch);
+  for (let epoch = 2; epoch < 1010; epoch++) logs.end(assignment(epoch), false);
+  t.equal(readdirSync(directory).length, 2 * 1000);
+  await clock.advance(25 * HOUR);
+  t.same(readdirSync(directory), []);
+});

@@ -7,12 +7,18 @@ import { systemClock } from '../../../src/clock.js';
 import type { Logger } from '../../../src/logger.js';
 import { Devices } from '../../../src/worker/resources/devices.js';
 import { toEnvironment } from '../../../src/worker/resources/attempt-resources.js';
-import { findGpus, parseGpuList } from '../../../src/worker/resources/gpus.js';
+import {
+  findGpus,
+  parseGpuList,
+  resolveGpuIds,
+  toGpuVariables,
+} from '../../../src/worker/resources/gpus.js';
 import { SecretMask } from '../../../src/worker/task/mask.js';
 import { Secrets } from '../../../src/worker/resources/secrets.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';
 import { handler, started } from './helpers.js';
+import { createOutcome } from '../../../src/worker/executors/executor.js';
 
 const GPUS = { gpu: ['0', '1', '2', '3'] };
 
@@ -72,6 +78,35 @@ t.test('GPUs are identified by UUID, and partitioned ones by their instances', a
   t.same(parseGpuList('No devices were found\n'), []);
 });
 
+t.test('a worker uses only the GPUs that its environment shows', async (t) => {
+  const text = `${['aa', 'ab', 'cc', 'dd'].map((id, index) => `GPU ${index}: A (UUID: GPU-${id})\n`).join('')}  MIG (UUID: MIG-x)\n  MIG (UUID: MIG-y)\n`;
+  for (const [cuda, nvidia, expected] of [
+    ['2', undefined, 'GPU-cc'],
+    ['2, 0', 'all', 'GPU-cc,GPU-aa'],
+    ['GPU-c,MIG-y', 'void', 'GPU-cc,MIG-y'],
+    ['3', undefined, 'MIG-x,MIG-y'],
+    ['0,-1,1', undefined, 'GPU-aa'],
+    ['GPU-a', undefined, ''],
+    ['', undefined, ''],
+    ['NoDevFiles', undefined, ''],
+    [undefined, 'none', ''],
+    [undefined, '1,2', 'GPU-ab,GPU-cc'],
+    ['0', '2,3,4,5', 'GPU-aa'],
+  ])
+    t.equal(
+      parseGpuList(text, { CUDA_VISIBLE_DEVICES: cuda, NVIDIA_VISIBLE_DEVICES: nvidia }).join(),
+      expected,
+      `${cuda} of ${nvidia}`,
+    );
+  for (const [ids, expected] of Object.entries({ '0,1': '2,3', 3: '3', 7: '7' }))
+    t.equal(resolveGpuIds(ids.split(','), { CUDA_VISIBLE_DEVICES: '2,3' }).join(), expected);
+  t.has(toGpuVariables(['3'], { HIP_VISIBLE_DEVICES: '2,3' }), { HIP_VISIBLE_DEVICES: '3' });
+  t.has(toGpuVariables(['3'], { ROCR_VISIBLE_DEVICES: '2,3' }), {
+    ROCR_VISIBLE_DEVICES: '3',
+    HIP_VISIBLE_DEVICES: '0',
+  });
+});
+
 t.test('GPU discovery handles a missing, a broken and a working nvidia-smi', async (t) => {
   const logged: string[] = [];
   const logger: Logger = {
@@ -87,7 +122,7 @@ t.test('GPU discovery handles a missing, a broken and a working nvidia-smi', asy
     if (script !== null)
       writeFileSync(join(directory, 'nvidia-smi'), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
     process.env['PATH'] = directory;
-    const found = await findGpus(systemClock, logger);
+    const found = await findGpus(systemClock, logger, {});
     process.env['PATH'] = path;
     return found;
   };
@@ -187,7 +222,7 @@ t.test(
     const directory = folder(t);
     const put = (name: string, value: string | Uint8Array) =>
       writeFileSync(join(directory, name), value, { mode: 0o600 });
-    put('DB_PASSWORD', 'hunter2\n');
+    put('DB_PASSWORD', 'hunter2-hunter2\n');
     put('.hidden', 'x');
     put('BINARY', Uint8Array.of(0xff, 0xfe));
     mkdirSync(join(directory, 'folder'));
@@ -202,12 +237,12 @@ t.test(
       cluster.assign('n1', id, handler('hold'), { secrets });
     want('a', 'DB_PASSWORD');
     await settle();
-    t.same(gates[0]?.context.secrets, { DB_PASSWORD: 'hunter2' });
-    gates[0]?.context.progress(0.5, 'with hunter2');
-    gates[0]?.finish({ hunter2: ['say hunter2', 7], fine: true });
+    t.same(gates[0]?.context.secrets, { DB_PASSWORD: 'hunter2-hunter2' });
+    gates[0]?.context.progress(0.5, 'with hunter2-hunter2');
+    gates[0]?.finish(['say hunter2-hunter2']);
     await settle();
     t.match(cluster.ends('a'), [
-      { state: 'succeeded', result: { value: { '***': ['say ***', 7], fine: true } } },
+      { state: 'failed', result: { nonRetryable: true, error: /^secretInResult: .* DB_PASSWORD/ } },
     ]);
 
     put('DB_PASSWORD', 'changed');
@@ -317,3 +352,49 @@ t.test('a secret is redacted however the output is chunked', async (t) => {
     { seed: 1, numRuns: 2000 },
   );
 });
+
+t.test(
+  'data is never masked, and fails only for a secret that is not there by chance',
+  async (t) => {
+    const account = {
+      project: 'a-public-project',
+      nested: { list: [{ password: 'a "quoted" password' }] },
+    };
+    const mask = new SecretMask({
+      USER: 'postgres',
+      PORT: '5432',
+      WORD: 'code',
+      PIN: '123456789012',
+      ACCOUNT: JSON.stringify(account, null, 4),
+      PEM: '-----BEGIN KEY-----\r\nthe first line of it\r\n-----END KEY-----',
+    });
+    const value = {
+      orderId: 1543210,
+      postgresVersion: 16,
+      of: ['a-public-project', '-----BEGIN KEY-----'],
+    };
+    const harmless = createOutcome('succeeded', { value });
+    t.strictSame(mask.outcome(harmless), harmless);
+    for (const [value, name] of [
+      [123456789012, 'PIN'],
+      [{ 'pin 123456789012': true }, 'PIN'],
+      [account, 'ACCOUNT'],
+      [JSON.stringify(account.nested), 'ACCOUNT'],
+      ['the first line of it', 'PEM'],
+    ] as const)
+      t.match(mask.outcome(createOutcome('succeeded', { value, output: 'kept' })), {
+        state: 'failed',
+        result: { value: null, output: 'kept', nonRetryable: true, error: `the secret ${name},` },
+      });
+    const error = { name: 'postgresError', message: 'port 5432', code: 54321 };
+    const errors = [error, { ...error, code: '123456789012' }];
+    t.strictSame(mask.outcome(createOutcome('failed', { errors })).result.errors, [
+      { ...error, message: 'port ***' },
+      { ...error, message: 'port ***', code: '***' },
+    ]);
+    const other = JSON.stringify({ nested: { list: [{ a: 1 }] } }, null, 4);
+    t.equal(mask.text(other), other, 'the structure of a JSON secret is no secret');
+    t.equal(mask.text(`${JSON.stringify(account)} a "quoted" password`), '*** ***');
+    t.equal(mask.text('the first line'.padStart(1024)).trim(), '***', 'a message cut within one');
+  },
+);

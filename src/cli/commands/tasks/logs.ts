@@ -1,3 +1,4 @@
+import { isUtf8 } from 'node:buffer';
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import type { LogChunk } from '../../../client/logs.js';
@@ -56,7 +57,11 @@ export const command = (): Command =>
             : tail(client, task, lines, follow);
         if (flags.json === true)
           for await (const { bytes, ...chunk } of chunks)
-            printJson({ ...chunk, text: bytes.toString() });
+            printJson({
+              ...chunk,
+              text: bytes.toString(),
+              ...(isUtf8(bytes) ? {} : { base64: bytes.toString('base64') }),
+            });
         else if (!(await printLog(task, chunks)) && finishedAt !== null)
           printStderr(colorize(process.stderr, 'dim', `${task} has written nothing (${state})`));
       });

@@ -1,5 +1,4 @@
 import { createReadStream } from 'node:fs';
-import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import { TasksRejectedError } from '../../../client/errors.js';
@@ -34,6 +33,8 @@ import {
   buildTaskRequest,
 } from '../../lib/task-flags.js';
 import { ProgressBar } from '../../lib/progress.js';
+import { parseDocument } from '../../../model/json-numbers.js';
+import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
 
 interface Flags extends ClusterFlags, TaskFlags {
   file?: string;
@@ -212,6 +213,29 @@ interface Line {
   readonly task: IdentifiedRequest;
 }
 
+/** Not node:readline, which in some releases also ends a line at U+2028. */
+async function* readLines(path: string): AsyncGenerator<NdjsonLine> {
+  const splitter = new LineSplitter();
+  try {
+    for await (const text of decodeStream(path === '-' ? process.stdin : createReadStream(path)))
+      yield* splitter.push(Buffer.from(text));
+  } catch (error) {
+    throw new UsageError(`--file ${path}: ${(error as Error).message}`);
+  }
+  yield* splitter.end();
+}
+
+/** UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it. Throws at invalid bytes. */
+async function* decodeStream(source: AsyncIterable<Buffer>): AsyncGenerator<string> {
+  let decoder: InstanceType<typeof TextDecoder> | undefined;
+  for await (const chunk of source) {
+    const encoding = chunk[0] === 0xff ? 'utf-16le' : chunk[0] === 0xfe ? 'utf-16be' : 'utf-8';
+    decoder ??= new TextDecoder(encoding, { fatal: true });
+    yield decoder.decode(chunk, { stream: true });
+  }
+  yield decoder?.decode() ?? '';
+}
+
 /** Reads the file in batches, so it can be larger than memory. Rejects invalid lines by number. */
 async function* readBatches(
   path: string,
@@ -220,28 +244,13 @@ async function* readBatches(
   tally: Tally,
   rejectLine: (line: number, error: unknown) => void,
 ): AsyncGenerator<Line[]> {
-  const source = path === '-' ? process.stdin : createReadStream(path);
-  const opened = new Promise<never>((_, reject) => {
-    source.once('error', (error: Error) =>
-      reject(new UsageError(`--file ${path}: ${error.message}`)),
-    );
-  });
-  opened.catch(() => {});
   let batch: Line[] = [];
   let bytes = 0;
-  let number = 0;
-  const lines = createInterface({ input: source, crlfDelay: Number.POSITIVE_INFINITY })[
-    Symbol.asyncIterator
-  ]();
-  for (;;) {
-    const next = await Promise.race([lines.next(), opened]);
-    if (next.done === true) break;
-    number += 1;
-    if (next.value.trim() === '') continue;
+  for await (const { number, text } of readLines(path)) {
     tally.read += 1;
     try {
-      batch.push({ number, task: parseTaskLine(next.value, defaults, commandDefaults) });
-      bytes += next.value.length;
+      batch.push({ number, task: parseTaskLine(text ?? '', defaults, commandDefaults) });
+      bytes += text?.length ?? 0;
     } catch (error) {
       rejectLine(number, error);
     }
@@ -267,7 +276,7 @@ export function parseTaskLine(
 ): IdentifiedRequest {
   let value: unknown;
   try {
-    value = JSON.parse(text);
+    value = parseDocument(text);
   } catch (error) {
     throw new UsageError(`not JSON (${(error as Error).message})`, 'invalidRequest');
   }

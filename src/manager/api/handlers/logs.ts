@@ -168,7 +168,10 @@ async function readChunk(
   }
   if (response !== null && response.to > response.from) {
     const { from: offset, to, finished, ...written } = response;
-    return { written, from: offset, to: finished ? null : to, missing: null };
+    // A log on disk can be cut off before the part that the result has.
+    const hasMore =
+      !finished || (result !== null && to < result.outputOffset + decodeOutput(result).length);
+    return { written, from: offset, to: hasMore ? to : null, missing: null };
   }
   if (result !== null) return readStoredTail(result, from, null);
   if (response === null && outcome !== null && task.spec.run.type !== 'handler')

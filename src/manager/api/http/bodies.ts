@@ -1,10 +1,12 @@
 import type { FastifyInstance } from 'fastify';
+import { isUtf8 } from 'node:buffer';
 import type { IncomingHttpHeaders, ServerResponse } from 'node:http';
 import { QuorateError } from '../../../protocol/errors.js';
 import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import { getRouteName } from './replies.js';
 import { isWithinDepth, MAX_TEXT_DEPTH } from './validate.js';
 import { MIN_COUNTED_BYTES, ParseBudget } from './parse-budget.js';
+import { parseDocument } from '../../../model/json-numbers.js';
 
 const BYTE_ORDER_MARK = '\ufeff';
 /** Shorter texts are always parsed quickly: see isWithinDepth. */
@@ -29,6 +31,8 @@ export class JsonBody {
       // PERF: cheaper than stream.finished.
       response.once('close', () => budget.release(reserved));
     }
+    if (!isUtf8(this.#bytes))
+      throw new QuorateError('invalidRequest', 'body: not JSON: it is not valid UTF-8');
     const whole = this.#bytes.toString();
     // A byte order mark can be ignored (RFC 8259, section 8.1).
     const text = whole.startsWith(BYTE_ORDER_MARK) ? whole.slice(1) : whole;
@@ -36,7 +40,7 @@ export class JsonBody {
     if (text.length >= MIN_SCANNED_LENGTH && !isWithinDepth(text))
       throw new QuorateError('invalidRequest', `body: nests deeper than ${MAX_TEXT_DEPTH} levels`);
     try {
-      return JSON.parse(text);
+      return parseDocument(text);
     } catch (error) {
       throw new QuorateError('invalidRequest', `body: not JSON: ${(error as Error).message}`);
     }

@@ -5,6 +5,7 @@ import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
 import type { SubmitResult, TaskRequest } from '../../../protocol/schemas.js';
 import { type ParseBudget, parsedBytes } from './parse-budget.js';
 import type { Validator } from './validate.js';
+import { parseDocument } from '../../../model/json-numbers.js';
 
 const MAX_BATCH_TASKS = 1000;
 const MAX_BATCH_HEAP_BYTES = 4 << 20;
@@ -149,7 +150,7 @@ function readTask(
   if (line === null) return { code: 'bodyTooLarge', detail: `longer than ${maxLineBytes} bytes` };
   let task: unknown;
   try {
-    task = JSON.parse(line);
+    task = parseDocument(line);
   } catch (error) {
     return { code: 'invalidRequest', detail: `not JSON: ${(error as Error).message}` };
   }

@@ -21,6 +21,7 @@ import type { CallContext, ApiHandlers } from '../api.js';
 import { toProblem } from '../http/errors.js';
 import { compileValidator, type Validator } from '../http/validate.js';
 import type { WorkerRequests } from './requests.js';
+import { parseDocument } from '../../../model/json-numbers.js';
 
 export interface GatewayOptions {
   readonly handlers: ApiHandlers;
@@ -226,7 +227,7 @@ export class WorkerGateway {
     if (!this.#connections.has(connection)) return;
     let message: Partial<Record<string, unknown>>;
     try {
-      message = JSON.parse(text) as typeof message;
+      message = parseDocument(text) as typeof message;
       if (typeof message !== 'object' || message === null) throw new TypeError('not an object');
     } catch {
       this.#disconnect(connection, 'a message is not a JSON object');

@@ -72,6 +72,8 @@ export class ContainerAttempt implements RunningAttempt {
   #id: string | null;
   /** The container ended while the worker did not watch it, so perhaps not by itself. */
   #exitedUnobserved = false;
+  /** The container, if it was not seen to end after SIGKILL. */
+  #survivorId: string | null = null;
   #pulled = false;
   #exited = false;
   #finished = false;
@@ -116,13 +118,31 @@ export class ContainerAttempt implements RunningAttempt {
       this.#timer = this.#context.clock.after(KILL_WAIT_MS, () => {
         this.#context.logger.log(
           'error',
-          'a container could not be killed, or its engine does not respond: its attempt counts as ended',
+          'a container could not be killed, or its engine does not respond',
           this.#logFields(),
         );
+        if (!this.#exited) this.#survivorId = this.#id;
         this.#output.markGap('the container did not end in time');
         this.#finish(this.#stoppedOutcome());
       });
     });
+  }
+
+  leftover(): Promise<void> | null {
+    return this.#survivorId === null ? null : this.#killUntilGone(this.#survivorId);
+  }
+
+  async #killUntilGone(id: string): Promise<void> {
+    const { docker, waitForEngine } = this.#context;
+    for (;;) {
+      try {
+        docker.kill(id).catch(() => {});
+        return await docker.wait(id);
+      } catch (error) {
+        if (!(error instanceof DockerUnavailableError)) return;
+        await waitForEngine();
+      }
+    }
   }
 
   #logFields(): Record<string, unknown> {

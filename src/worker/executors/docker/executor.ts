@@ -2,7 +2,7 @@ import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
-import { NO_GPUS } from '../exec/exec.js';
+import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
 import { type Executor, type ExecutorHooks, failure, type RunningAttempt } from '../executor.js';
 import { type AttemptContext, ContainerAttempt } from './attempt.js';
 import { DockerClient, type ContainerSummary } from './client.js';
@@ -156,10 +156,13 @@ export class ContainerExecutor implements Executor {
     );
     const existingId = this.#recoveredIds.get(epoch) ?? null;
     this.#recoveredIds.delete(epoch);
+    const inherited = Object.fromEntries(
+      Object.entries(process.env).filter(([name]) => GPU_VARIABLES.includes(name)),
+    ) as Record<string, string>;
     const attempt = new ContainerAttempt(assignment, run, existingId, hooks, {
       ...this.#context,
-      defaults: this.#options.hasGpus() ? NO_GPUS : {},
-      variables: toEnvironment(resources),
+      defaults: { ...inherited, ...(this.#options.hasGpus() ? toGpuVariables([], inherited) : {}) },
+      variables: toEnvironment(resources, inherited),
     });
     void attempt.done.then(() => this.#sweepWithin(SWEEP_SOON_MS));
     return attempt;

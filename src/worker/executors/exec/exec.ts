@@ -39,6 +39,7 @@ import { explainStartError } from './start-error.js';
 import type { AttemptOutput } from '../output.js';
 import { ScratchDirectories } from './scratch.js';
 import { signalName, signalNumber } from '../signals.js';
+import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
 
 /** The only variables that programs inherit, so that the worker's secrets do not leak. */
 export const INHERITED_VARIABLES = [
@@ -52,9 +53,8 @@ export const INHERITED_VARIABLES = [
   'LC_ALL',
   'LC_CTYPE',
   'TZ',
+  ...GPU_VARIABLES,
 ] as const;
-
-export const NO_GPUS = { CUDA_VISIBLE_DEVICES: '' };
 
 /** How long to wait for a process after SIGKILL. It can be stuck in the kernel. */
 const KILL_WAIT_MS = 5000;
@@ -111,9 +111,9 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         return finishedAttempt(failure(`exec executor: cannot run a task of type ${run.type}`));
       const settings = { ...PROGRAM_OPTIONS, ...run };
       const variables = {
-        ...(options.hasGpus?.() === true ? NO_GPUS : null),
+        ...(options.hasGpus?.() === true ? toGpuVariables([], base) : null),
         ...run.env,
-        ...(allocated === NO_ATTEMPT_RESOURCES ? null : toEnvironment(allocated)),
+        ...(allocated === NO_ATTEMPT_RESOURCES ? null : toEnvironment(allocated, base)),
         ...toTraceVariables(assignment),
         QUORATE_TASK_ID: assignment.taskId,
         QUORATE_EPOCH: String(assignment.epoch),

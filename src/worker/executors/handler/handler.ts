@@ -32,6 +32,7 @@ import { abortAndWatch } from './abort.js';
 import { applyMiddleware, getMiddleware } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
 import { formatErrorChain, errorToOutcome } from '../errors.js';
+import { parsePayload, stringifyJson, toBigInt } from '../../../model/json-numbers.js';
 
 /**
  * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema
@@ -376,7 +377,7 @@ function valueToOutcome(value: unknown): ExecutionOutcome {
     return createOutcome('succeeded', { value });
   let text: string | undefined;
   try {
-    text = JSON.stringify(value);
+    text = stringifyJson(value);
   } catch (error) {
     return invalidResult(`the handler's result cannot be written as JSON: ${safeString(error)}`);
   }
@@ -388,7 +389,7 @@ function valueToOutcome(value: unknown): ExecutionOutcome {
       `the handler's result is ${bytes} bytes of JSON; at most ${MAX_VALUE_BYTES} are allowed: store it elsewhere and return where`,
     );
   // A copy, because the handler can still change its object.
-  const copy = JSON.parse(text) as Json;
+  const copy = parsePayload(text, toBigInt) as Json;
   if (nestsDeeper(copy, MAX_JSON_DEPTH))
     return invalidResult(
       `the handler's result nests deeper than ${MAX_JSON_DEPTH} levels: flatten it, or return it as a string`,

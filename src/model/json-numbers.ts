@@ -1,0 +1,132 @@
+/**
+ * JSON in which the numbers of inputs and results keep their value (docs/decisions/0050). The native
+ * functions do all the work, unless a text has a number that a double would change.
+ */
+
+/** How often a RawNumber has been serialized. Tells `stringifyJson` that a value has one. */
+let rawNumbersWritten = 0;
+
+/** A number that a double would change, such as 9007199254740993, as it was written. */
+export class RawNumber {
+  readonly text: string;
+
+  constructor(text: string) {
+    this.text = text;
+  }
+
+  /** Rounds. Use `stringifyJson` for the exact text. */
+  toJSON(): number {
+    rawNumbersWritten++;
+    return Number(this.text);
+  }
+}
+
+/** Converts the text of a number that a double would change. */
+export type NumberParser = (text: string) => unknown;
+/** For code that passes values on. */
+export const toRawNumber: NumberParser = (text) => new RawNumber(text);
+/** For applications: a bigint for an integer, otherwise the nearest double. */
+export const toBigInt: NumberParser = (text) => (INTEGER.test(text) ? BigInt(text) : Number(text));
+
+const INTEGER = /^-?\d+$/;
+/** PERF: V8 skips through a text much faster if the first eight characters are spelled out. */
+const MANY_DIGITS = /\d[\d.][\d.][\d.][\d.][\d.][\d.][\d.][\d.]{8}/;
+const TINY_EXPONENT = /[eE]-\d\d\d+(?![\w"-])/;
+/** Up to 15 digits always survive, unless the number is close to 0. May match within a string. */
+const hasLongNumber = (text: string): boolean => MANY_DIGITS.test(text) || TINY_EXPONENT.test(text);
+/** Deeper values are rejected by every caller. */
+const MAX_DEPTH = 256;
+
+/** Like JSON.parse, for an input or a result. */
+export const parsePayload = (text: string, parseNumber = toRawNumber): unknown =>
+  parse(text, parseNumber, true);
+
+/** Like JSON.parse, for a request, response or record. Exact within `input` and `value` fields. */
+export const parseDocument = (text: string, parseNumber = toRawNumber): unknown =>
+  parse(text, parseNumber, false);
+
+function parse(text: string, parseNumber: NumberParser, isPayload: boolean): unknown {
+  const rounded: unknown = JSON.parse(text);
+  if (!hasLongNumber(text)) return rounded;
+  const quoted = replaceNumbers(text, (number) => (wouldChange(number) ? `"${number}"` : null));
+  if (quoted === text) return rounded;
+  const merge = (value: unknown, twin: unknown, isExact: boolean, depth: number): unknown => {
+    if (typeof value === 'number')
+      return isExact && typeof twin === 'string' ? parseNumber(twin) : value;
+    if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return value;
+    const fields = value as Record<string, unknown>;
+    for (const key of Array.isArray(value) ? value.keys() : Object.keys(value)) {
+      // The `input` of a worker's call is a whole request.
+      const exact = isExact || key === 'value' || (key === 'input' && !('call' in fields));
+      fields[key] = merge(fields[key], (twin as typeof fields)[key], exact, depth + 1);
+    }
+    return value;
+  };
+  return merge(rounded, JSON.parse(quoted), isPayload, 0);
+}
+
+/** False for numbers beyond the range of a double, which validation rejects. */
+function wouldChange(text: string): boolean {
+  if (!hasLongNumber(text)) return false;
+  const number = Number(text);
+  if (!Number.isFinite(number)) return false;
+  const written = String(number);
+  return written !== text && (INTEGER.test(text) || toDigits(written) !== toDigits(text));
+}
+
+/** The significant digits. */
+const toDigits = (number: string): string =>
+  /[1-9](?:\d*[1-9])?/.exec(number.replace(/\.|[eE].*/g, ''))?.[0] ?? '';
+
+/** `text` must be valid JSON. `replace` returns null to keep a number. */
+function replaceNumbers(text: string, replace: (number: string) => string | null): string {
+  const outside = /"|-?\d[\d.eE+-]*/g;
+  let result = '';
+  let copied = 0;
+  for (let match = outside.exec(text); match !== null; match = outside.exec(text)) {
+    if (match[0] === '"') {
+      let end = outside.lastIndex;
+      while (text[end] !== '"') end += text[end] === '\\' ? 2 : 1;
+      outside.lastIndex = end + 1;
+      continue;
+    }
+    const replacement = replace(match[0]);
+    if (replacement === null) continue;
+    result += text.slice(copied, match.index) + replacement;
+    copied = outside.lastIndex;
+  }
+  return result + text.slice(copied);
+}
+
+const PLACEHOLDER = Number.MIN_VALUE;
+
+/**
+ * Like JSON.stringify, but writes a RawNumber exactly, and also a bigint beyond the safe integers.
+ * A smaller bigint throws as usual, because it would be read as a number.
+ */
+export function stringifyJson(value: unknown, indent?: number): string {
+  const before = rawNumbersWritten;
+  try {
+    const text = JSON.stringify(value, null, indent);
+    if (rawNumbersWritten === before) return text;
+  } catch {
+    // Perhaps a bigint. Any other error is thrown again below.
+  }
+  const texts: string[] = [];
+  function toPlaceholder(this: Record<string, unknown>, key: string, item: unknown): unknown {
+    const original = this[key];
+    if (original instanceof RawNumber) texts.push(original.text);
+    else if (item === PLACEHOLDER || isLargeBigInt(item)) texts.push(String(item));
+    else return item;
+    return PLACEHOLDER;
+  }
+  let index = 0;
+  return replaceNumbers(JSON.stringify(value, toPlaceholder, indent), (number) =>
+    Number(number) === PLACEHOLDER ? (texts[index++] ?? null) : null,
+  );
+}
+
+const isLargeBigInt = (value: unknown): boolean =>
+  typeof value === 'bigint' &&
+  Number.isFinite(Number(value)) &&
+  !Number.isSafeInteger(Number(value));

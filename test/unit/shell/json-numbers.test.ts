@@ -1,0 +1,52 @@
+import fc from 'fast-check';
+import t from 'tap';
+import {
+  parseDocument,
+  parsePayload,
+  RawNumber,
+  stringifyJson,
+  toBigInt,
+} from '../../../src/model/json-numbers.js';
+
+const LARGE = '9007199254740993';
+
+t.test('numbers in inputs and results keep their value', async (t) => {
+  for (const number of [
+    LARGE,
+    `-${LARGE}`,
+    '18446744073709551615',
+    '1152921504606846976',
+    `1${'0'.repeat(30)}`,
+    '0.1234567890123456789',
+    '1.00000000000000000001E+5',
+    '1e-400',
+  ])
+    for (const text of [
+      number,
+      `[5e-324,${number},"5e-324"]`,
+      `{"__proto__":${number},"\\":${number}\\\\":[",${number}",${number}]}`,
+    ])
+      t.equal(stringifyJson(parsePayload(text)), text);
+  t.strictSame(
+    parsePayload(
+      `[ ${LARGE},\n1.50000000000000000, 0.10000000000000001, 9007199254740991]`,
+      toBigInt,
+    ),
+    [BigInt(LARGE), 1.5, 0.1, 2 ** 53 - 1],
+  );
+  t.equal(stringifyJson({ id: BigInt(LARGE) }), `{"id":${LARGE}}`);
+  t.strictSame(
+    parseDocument(`{"call":"a","input":{"fraction":0.10000000000000001,"value":${LARGE}}}`),
+    { call: 'a', input: { fraction: 0.1, value: new RawNumber(LARGE) } },
+    'other fields remain doubles',
+  );
+  fc.assert(
+    fc.property(fc.json(), fc.bigInt(), (json, integer) => {
+      const text = `[${json},${integer},${json}]`;
+      return [undefined, toBigInt].every(
+        (parser) => stringifyJson(parsePayload(text, parser)) === text,
+      );
+    }),
+    { seed: 1, numRuns: 300 },
+  );
+});

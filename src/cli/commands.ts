@@ -82,6 +82,11 @@ export const COMMANDS: readonly CommandEntry[] = [
     load: () => import('./commands/tasks/delete.js'),
   },
   {
+    name: 'queues',
+    summary: 'list queues with their counts, or set their limits',
+    load: () => import('./commands/queues.js'),
+  },
+  {
     name: 'schedules',
     summary: 'run tasks at certain times: list, add, remove, pause or resume',
     load: () => import('./commands/schedules.js'),

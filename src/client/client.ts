@@ -23,6 +23,7 @@ import type {
 } from '../protocol/schemas.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
 import { RUN_ID_LENGTH } from '../model/schedule.js';
+import { type QueueOptions, type QueueView } from '../protocol/queue-schemas.js';
 import { type Random, systemRandom, randomString } from '../random.js';
 import { checkOptions } from './check-options.js';
 import { parseDurationOption } from './duration.js';
@@ -366,6 +367,50 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /** Activates the newest cluster version that all managers know. There is no downgrade then. */
   finishUpgrade(): Promise<ResponseOf<'finishUpgrade'>> {
     return this.#request('finishUpgrade', { params: {}, query: {}, body: null });
+  }
+
+  /** The queues that have settings, a pause or tasks, sorted by name. Reads all pages. */
+  async listQueues(): Promise<QueueView[]> {
+    const queues: QueueView[] = [];
+    for (let query: QueryOf<'listQueues'> = {}; ; ) {
+      const page = await this.#request('listQueues', { params: {}, query, body: null });
+      queues.push(...page.queues);
+      if (page.cursor === null) return queues;
+      query = { cursor: page.cursor };
+    }
+  }
+
+  /** The settings and counts of a queue. An unused one has default settings and counts of 0. */
+  getQueue(name: string): Promise<QueueView> {
+    return this.#request('getQueue', { params: { id: name }, query: {}, body: null });
+  }
+
+  /**
+   * Replaces the settings of a queue; omitted ones get their defaults. A pause and the used part of
+   * a rate limit stay, so a program can call this at each start. Needs the role operate.
+   *
+   * @throws QuorateError invalidRequest (with field and reason), tooManyQueues, stateFull.
+   */
+  async upsertQueue(name: string, options: QueueOptions): Promise<QueueView> {
+    return this.#request('upsertQueue', {
+      params: { id: name },
+      query: {},
+      body: checkFinite(options),
+    });
+  }
+
+  /** Like `upsertQueue`, but changes only the given settings. null restores a default. */
+  async updateQueue(name: string, changes: QueueOptions): Promise<QueueView> {
+    return this.#request('updateQueue', {
+      params: { id: name },
+      query: {},
+      body: checkFinite(changes),
+    });
+  }
+
+  /** Removes the settings of a queue. Its tasks and its pause stay. */
+  resetQueue(name: string): Promise<QueueView> {
+    return this.#request('resetQueue', { params: { id: name }, query: {}, body: null });
   }
 
   /** Stops starting this queue's tasks, or all. Running ones continue. Returns all pauses. */
@@ -712,3 +757,15 @@ const describeType = (value: unknown): string =>
   value === null ? 'null' : Array.isArray(value) ? 'an array' : typeof value;
 const toError = (problem: Problem): QuorateError =>
   new QuorateError(problem.code, problem.detail, problem.retryAfterMs ?? null);
+
+/** JSON would turn NaN and Infinity into null, which silently removes a setting. */
+function checkFinite<Value>(value: Value, path: readonly string[] = []): Value {
+  if (typeof value === 'number' && !Number.isFinite(value))
+    throw new QuorateError(
+      'invalidRequest',
+      `${path.join('.')} is ${value}: give a finite number, or null for the default`,
+    );
+  if (typeof value === 'object' && value !== null)
+    for (const [name, field] of Object.entries(value)) checkFinite(field, [...path, name]);
+  return value;
+}

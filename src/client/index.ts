@@ -15,6 +15,7 @@ export type {
 } from '../protocol/schemas.js';
 export { InvalidInputError } from '../protocol/handlers.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schedule-schemas.js';
+export type { QueueOptions, QueueView } from '../protocol/queue-schemas.js';
 export type { Random } from '../random.js';
 export type {
   GetTaskOptions,

@@ -6,6 +6,7 @@ import { callApi, type ApiError, request } from './api.js';
 import { follow } from './follow.js';
 import { useQuery, usePolling } from './hooks.js';
 import type { ViewProps } from './view-props.js';
+import { Queues } from './views/queues.js';
 import { duration, syncClock } from './text.js';
 import { Login } from './views/login.js';
 import { Failures } from './views/failures.js';
@@ -31,6 +32,7 @@ const VIEWS = [
   { name: 'Overview', path: [] },
   { name: 'Tasks', path: ['tasks'] },
   { name: 'Failures', path: ['failures'] },
+  { name: 'Queues', path: ['queues'] },
   { name: 'Schedules', path: ['schedules'] },
 ] as const;
 
@@ -109,8 +111,9 @@ export function App() {
         {view === 'tasks' && id === undefined && <Tasks {...props} query={route.query} />}
         {view === 'tasks' && id !== undefined && <Task {...props} id={id} key={id} />}
         {view === 'failures' && <Failures {...props} query={route.query} />}
+        {view === 'queues' && <Queues {...props} />}
         {view === 'schedules' && <Schedules {...props} />}
-        {!['', 'tasks', 'failures', 'schedules'].includes(view) && (
+        {!['', 'tasks', 'failures', 'queues', 'schedules'].includes(view) && (
           <p>
             There is no such view. <a href={linkTo([])}>Overview</a>
           </p>

@@ -81,6 +81,7 @@ const EVENT_TEXT: { readonly [type: string]: string } = {
   'node.removed': 'has left',
   'queue.paused': 'is paused',
   'queue.active': 'is active',
+  'queue.changed': 'was configured',
   'cluster.paused': 'is paused: nothing starts',
   'cluster.active': 'is active',
   'schedule.active': 'is active',

@@ -7,6 +7,7 @@ import type { Clock } from '../clock.js';
 import { longestWaitSinceMs } from '../cluster/state/walk.js';
 import { createHistogram, MetricsPage, type Sample } from '../metrics/page.js';
 import type { HttpStats } from './api/http/server.js';
+import { addQueueMetrics } from './queue-metrics.js';
 import type { BackupSchedule } from './backup/schedule.js';
 import type { DiskWatch } from './disk-watch.js';
 import type { TcpTransport } from './peers/peers.js';
@@ -80,6 +81,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
       return since === null ? 0 : Math.max(0, replica.clusterMs() - since) / 1000;
     },
   );
+  addQueueMetrics(page, replica);
   gauge('nodes', 'Nodes by state; none on a witness', ['state'], () => {
     if (replica.isWitness) return [];
     const counts = { ready: 0, draining: 0, lost: 0 };

@@ -201,15 +201,25 @@ export const TASK_OPTIONS = {
 export type RunOptions = Readonly<typeof RUN_OPTIONS>;
 export type TaskSpecOptions = Readonly<typeof TASK_OPTIONS>;
 
+/** The stored options of a task. The masks have a bit for each of DEFAULTABLE_OPTIONS (queue.ts). */
+export const STORED_OPTIONS = {
+  ...TASK_OPTIONS,
+  /** Options that the caller set to their built-in default, which a queue must not replace. */
+  explicitMask: 0,
+  /** Options that the task got from its queue. */
+  inheritedMask: 0,
+};
+export type StoredOptions = Readonly<typeof STORED_OPTIONS>;
+
 /** A submit with all defaults filled in. */
-export interface TaskSpec extends TaskSpecOptions {
+export interface TaskSpec extends StoredOptions {
   readonly id: TaskId;
   readonly run: StoredRun;
 }
 export const BLANK_SPEC: TaskSpec = {
   id: '' as TaskId,
   run: { type: 'handler', name: '', inputText: 'null' },
-  ...TASK_OPTIONS,
+  ...STORED_OPTIONS,
 };
 
 export type TaskState = 'pending' | 'assigned' | 'running' | 'succeeded' | 'failed' | 'cancelled';

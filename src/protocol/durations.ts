@@ -25,6 +25,7 @@ export const toMilliseconds = (duration: number | string): number =>
 export const MAX_DURATIONS = {
   'backoff.delay': '1d',
   'backoff.maxDelay': '60d',
+  'rateLimit.per': '31d',
   'run.childTimeout': '1h',
   'run.pullTimeout': '1d',
   'unique.ttl': '36500d',
@@ -33,6 +34,7 @@ export const MAX_DURATIONS = {
   logRetention: '36500d',
   olderThan: '36500d',
   startWithin: '365d',
+  retention: '36500d',
   stopTimeout: '1h',
   timeout: '365d',
   ttl: '36500d',

@@ -24,6 +24,8 @@ export const ERROR_STATUS = {
   taskNotPending: 409,
   uniqueConflict: 409,
   tooManyPauses: 409,
+  tooManyQueues: 409,
+  queueFull: 429,
   deadlineExceeded: 409,
   nodeNotFound: 404,
   sessionSuperseded: 409,
@@ -76,7 +78,7 @@ export interface Problem {
   readonly code: ErrorCode;
   /** What happened, to which thing, what to do. */
   readonly detail: string;
-  /** The pause before the next try, with `overloaded`, `stateFull` and `noLeader`. */
+  /** The pause before the next try, with `overloaded`, `stateFull`, `queueFull` and `noLeader`. */
   readonly retryAfterMs?: number;
   /** The position to begin again, with `compacted`. */
   readonly cursor?: string;
@@ -123,6 +125,8 @@ const TITLE: Record<ErrorCode, string> = {
   taskNotFinished: 'The task is not finished',
   taskNotPending: 'The task is not pending',
   uniqueConflict: 'Another task has the unique key',
+  tooManyQueues: 'The cluster has too many queues',
+  queueFull: 'The queue has too many pending tasks',
   tooManyPauses: 'Too many queues are paused',
   deadlineExceeded: 'The deadline of the task is over',
   nodeNotFound: 'There is no such node',

@@ -48,6 +48,7 @@ import {
   TokenViewSchema,
 } from './access-schemas.js';
 import { EventFilterFields, AuditResponseSchema } from './event-schemas.js';
+import { QueueOptionsSchema, QueuesResponseSchema, QueueViewSchema } from './queue-schemas.js';
 import { LogPageSchema, LogQuerySchema } from './log-schemas.js';
 import { FailuresResponseSchema, OverviewSchema } from './overview-schemas.js';
 import {
@@ -88,6 +89,8 @@ const TaskQuerySchema = Type.Object(
     state: Type.Optional(TaskStateSchema),
     nodeId: Type.Optional(Id),
     handler: Type.Optional(Id),
+    queue: Type.Optional(Id),
+    group: Type.Optional(Type.String({ minLength: 1, maxLength: 128 })),
     key: Type.Optional(Type.String({ minLength: 1, maxLength: 256, description: 'A unique key' })),
     label: Type.Optional(Type.String({ maxLength: 512, description: 'NAME=VALUE' })),
     /** Compared with the time at which a task finished, or was submitted if it is not finished. */
@@ -168,6 +171,16 @@ export const contracts = {
   purgeTasks: { params: none, query: none, body: PurgeBodySchema, response: PurgeResponseSchema },
   pause: { params: none, query: none, body: PauseBodySchema, response: PausesResponseSchema },
   resume: { params: none, query: none, body: PauseBodySchema, response: PausesResponseSchema },
+  listQueues: {
+    params: none,
+    query: Type.Object({ limit: Limit, cursor: Cursor }, closed),
+    body: null,
+    response: QueuesResponseSchema,
+  },
+  getQueue: { params: byId, query: none, body: null, response: QueueViewSchema },
+  upsertQueue: { params: byId, query: none, body: QueueOptionsSchema, response: QueueViewSchema },
+  updateQueue: { params: byId, query: none, body: QueueOptionsSchema, response: QueueViewSchema },
+  resetQueue: { params: byId, query: none, body: null, response: QueueViewSchema },
   listSchedules: {
     params: none,
     query: Type.Object({ limit: Limit, cursor: Cursor, consistency: Consistency }, closed),

@@ -10,7 +10,7 @@ import { newcomerTurn, ranksFirst, urgentFirst } from '../cluster/state/groups.j
 import { Heap, setHeapIndex } from '../cluster/state/heap.js';
 import { isPaused } from '../cluster/state/paused.js';
 import { fairSlots } from '../cluster/state/queue-table.js';
-import { countAllowed } from '../cluster/state/rate.js';
+import { countAllowed } from '../model/rate.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import { ungroupedTasks } from '../cluster/state/walk.js';
 import type { TaskId } from '../model/ids.js';

@@ -114,6 +114,16 @@ export const ERRORS: Record<CliCode, Entry> = {
     'Another task has the unique key',
     'Wait until it has finished, or choose another `onConflict`: [tasks.md](tasks.md#unique-keys)',
   ],
+  tooManyQueues: [
+    'api',
+    '10,000 queues have settings or unfinished tasks',
+    'Use groups for tenants, or `quorate queues reset` unused queues',
+  ],
+  queueFull: [
+    'api',
+    'The queue has `maxPending` pending tasks',
+    'Submit again later, or raise `maxPending`',
+  ],
   tooManyPauses: ['api', 'A thousand queues are paused', 'Resume some, or pause everything'],
   deadlineExceeded: [
     'api',

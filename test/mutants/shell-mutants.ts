@@ -155,7 +155,7 @@ const cluster: readonly Mutant[] = [
     'alike-but-for-the-options',
     'tasks with different options share one run of a pack, so all get the options of the first',
     'src/cluster/codec/packing.ts',
-    ' &&\n  sameFields<TaskSpecOptions>(TASK_OPTIONS, a, b);',
+    ' &&\n  sameFields<StoredOptions>(STORED_OPTIONS, a, b);',
     ';',
     unit('tasks that never ran share their common fields in a pack'),
   ),

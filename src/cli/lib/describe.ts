@@ -98,6 +98,10 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
     ['node', task.nodeId ?? '-'],
     ['attempt', `${task.attempt} of ${attemptLimit(task)}`],
     ['epoch', task.epoch === 0 ? '-' : String(task.epoch)],
+    [
+      'queue',
+      task.group === '' ? task.queue : `${task.queue}, group ${JSON.stringify(task.group)}`,
+    ],
     ['priority', String(task.priority)],
     ['takes', formatResources(task.resources)],
   ];

@@ -77,6 +77,7 @@ export function toExitCode(error: unknown): number {
     case 'deadlineExceeded':
     case 'uniqueConflict':
     case 'tooManyPauses':
+    case 'tooManyQueues':
     case 'sessionSuperseded':
     case 'nameConflict':
     case 'addressConflict':

@@ -12,6 +12,8 @@ export interface FilterFlags {
   state?: TaskView['state'];
   node?: string;
   handler?: string;
+  queue?: string;
+  group?: string;
   key?: string;
   label?: string;
   since?: string;
@@ -24,6 +26,8 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     .addOption(new Option('--state <state>', 'only tasks in this state').choices(states))
     .option('--node <id>', 'only tasks on this node')
     .option('--handler <name>', 'only tasks of this handler')
+    .option('--queue <name>', 'only tasks of this queue')
+    .option('--group <name>', 'only tasks of this group')
     .option('--key <key>', 'only tasks with this unique key')
     .option('--label <NAME=VALUE>', 'only tasks with this label')
     .option(
@@ -41,13 +45,15 @@ export function parseFilter(
   flags: FilterFlags,
   wallMs: WallTime,
 ): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
-  const { state, node, handler, key, label, since, until, text } = flags;
+  const { state, node, handler, queue, group, key, label, since, until, text } = flags;
   if (label !== undefined && label.indexOf('=') < 1)
     throw new UsageError(`--label ${label}: write it as NAME=VALUE`);
   return {
     ...(state === undefined ? {} : { state }),
     ...(node === undefined ? {} : { nodeId: parseId(node, '--node') }),
     ...(handler === undefined ? {} : { handler: parseId(handler, '--handler') }),
+    ...(queue === undefined ? {} : { queue: parseId(queue, '--queue') }),
+    ...(group === undefined ? {} : { group }),
     ...(key === undefined ? {} : { key }),
     ...(label === undefined ? {} : { label }),
     ...(since === undefined ? {} : { since: parseTime(since, '--since', wallMs) }),

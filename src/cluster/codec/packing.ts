@@ -12,8 +12,8 @@ import {
   PROGRAM_OPTIONS,
   type ProgramOptions,
   type StoredRun,
-  TASK_OPTIONS,
-  type TaskSpecOptions,
+  STORED_OPTIONS,
+  type StoredOptions,
   type TaskSpec,
   type TaskState,
 } from '../../model/model.js';
@@ -96,7 +96,7 @@ export const sameHandlerAndOptions = (a: TaskSpec, b: TaskSpec): boolean =>
   a.run.type === 'handler' &&
   b.run.type === 'handler' &&
   a.run.name === b.run.name &&
-  sameFields<TaskSpecOptions>(TASK_OPTIONS, a, b);
+  sameFields<StoredOptions>(STORED_OPTIONS, a, b);
 
 /** Whether an id can be written between tabs without escapes. Every id that the API accepts can. */
 export function isPrintableAscii(id: string): boolean {
@@ -123,7 +123,7 @@ export function* readSimilarSpecs(
 }
 
 export const packOptions = (spec: TaskSpec): PackedFields =>
-  packFields<TaskSpecOptions>(TASK_OPTIONS, spec);
+  packFields<StoredOptions>(STORED_OPTIONS, spec);
 
 /** Without a handler's input, which follows the JSON. */
 export function packRun(run: StoredRun): PackedRun {

@@ -4,7 +4,7 @@ import { sameFields } from '../codec/fields.js';
 import type { QueueEntry } from '../state/entries.js';
 import { setGroupBucket, touchGroup } from '../state/groups.js';
 import { checkQueueCount, getOrCreateQueue, markQueue } from '../state/queue-table.js';
-import { convertBucket } from '../state/rate.js';
+import { convertBucket } from '../../model/rate.js';
 import { QUEUE_BYTES } from '../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { checkSpace } from '../state/usage.js';

@@ -267,5 +267,6 @@ const sameSchedule = (a: Schedule, b: ScheduleSpec): boolean =>
   a.catchUp === b.catchUp &&
   a.startWithin === b.startWithin &&
   sameJson(a.trigger, b.trigger) &&
+  a.task.explicitMask === b.task.explicitMask &&
   sameSpec(a.task, b.task) &&
   sameJson(a.task.headers, b.task.headers);

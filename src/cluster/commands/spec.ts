@@ -2,6 +2,7 @@ import type { TaskId } from '../../model/ids.js';
 import { CodecError } from '../codec/bytes.js';
 import { assignFields, pickFields, nonDefaultFields, sameFields } from '../codec/fields.js';
 import { queueOf } from '../../model/queue.js';
+import { getExplicitMask } from './queue-defaults.js';
 import {
   validateJson,
   NO_STRINGS,
@@ -88,6 +89,7 @@ export function specFromRequest(
     spec.secrets = secrets.length === 0 ? NO_SECRETS : [...new Set(secrets)].sort();
   if (request.headers !== undefined && Object.keys(request.headers).length === 0)
     spec.headers = NO_HEADERS;
+  spec.explicitMask = getExplicitMask(request, spec);
   return spec;
 }
 

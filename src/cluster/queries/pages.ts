@@ -8,6 +8,7 @@ import {
 } from '../state/pack-header.js';
 import type { TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
+import { queueOf } from '../../model/queue.js';
 import { FINISHED, type Task, type TaskState } from '../../model/model.js';
 import type { ClusterState } from '../state/state.js';
 import { stringifyJson } from '../../model/json-numbers.js';
@@ -17,6 +18,8 @@ export interface TaskQuery {
   readonly state: TaskState | null;
   readonly nodeId: string | null;
   readonly handler: string | null;
+  readonly queue: string | null;
+  readonly group: string | null;
   /** A unique key. */
   readonly key: string | null;
   readonly label: { readonly name: string; readonly value: string } | null;
@@ -30,6 +33,8 @@ export const ANY_TASK: TaskQuery = {
   state: null,
   nodeId: null,
   handler: null,
+  queue: null,
+  group: null,
   key: null,
   label: null,
   sinceMs: 0,
@@ -46,6 +51,8 @@ export function matches(filter: TaskQuery, task: Task): boolean {
   if (state !== null && task.state !== state) return false;
   if (nodeId !== null && task.nodeId !== nodeId) return false;
   if (handler !== null && (run.type !== 'handler' || run.name !== handler)) return false;
+  if (filter.queue !== null && queueOf(task.spec) !== filter.queue) return false;
+  if (filter.group !== null && task.spec.group !== filter.group) return false;
   if (key !== null && unique?.key !== key) return false;
   if (label !== null && !(Object.hasOwn(labels, label.name) && labels[label.name] === label.value))
     return false;
@@ -126,6 +133,7 @@ export function listFromIndex(
       add(state.tasks.get(id as TaskId) as Task);
     return page;
   }
+  if (filter.queue !== null && !state.queues.byName.get(filter.queue)?.classes.size) return page;
   if (filter.handler !== null && !hasHandler(state, filter.handler)) return page;
   if (filter.nodeId === null && filter.state !== 'assigned' && filter.state !== 'running')
     return null;

@@ -6,7 +6,7 @@ import type { GroupEntry, QueueEntry } from './entries.js';
 import { findGroupLimit } from './groups.js';
 import { isPaused } from './paused.js';
 import { delayReason, dueAt } from './queue.js';
-import { rateOpensAt } from './rate.js';
+import { rateOpensAt } from '../../model/rate.js';
 import type { ClusterState } from './state.js';
 
 /** Why a pending task may not start on any node. */

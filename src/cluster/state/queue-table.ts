@@ -17,7 +17,7 @@ import {
   settleGroup,
   touchGroup,
 } from './groups.js';
-import { chargeStart, rateOpensAt } from './rate.js';
+import { chargeStart, rateOpensAt } from '../../model/rate.js';
 import { QUEUE_BYTES } from './sizes.js';
 import { WaitTimes } from './wait-times.js';
 

@@ -219,6 +219,8 @@ function Details({ task }: { readonly task: TaskView }) {
   const requested = Object.entries(devices).map(([kind, count]) => `${count} ${kind}`);
   if (requested.length > 0) rows.push(['Devices', requested.join(', ')]);
   if (secrets.length > 0) rows.push(['Secrets', secrets.join(', ')]);
+  rows.push(['Queue', task.queue]);
+  if (task.group !== '') rows.push(['Group', task.group]);
   if (priority !== 0) rows.push(['Priority', priority]);
   if (timeout > 0) rows.push(['Time limit', duration(timeout)]);
   if (unique !== null) rows.push(['Unique key', unique.key]);

@@ -18,10 +18,11 @@ export function Tasks({
   overview,
   query,
 }: ViewProps & { readonly query: { readonly [name: string]: string } }) {
-  const { state, handler, nodeId, text } = query;
+  const { state, handler, queue, nodeId, text } = query;
   const requested = {
     ...(state === undefined ? {} : { state }),
     ...(handler === undefined ? {} : { handler }),
+    ...(queue === undefined ? {} : { queue }),
     ...(nodeId === undefined ? {} : { nodeId }),
     ...(text === undefined ? {} : { text }),
   };
@@ -67,6 +68,10 @@ export function Tasks({
         <label>
           Handler
           <input name="handler" value={handler ?? ''} />
+        </label>
+        <label>
+          Queue
+          <input name="queue" value={queue ?? ''} />
         </label>
         <label>
           Node

@@ -12,6 +12,9 @@ import { HandlerHistory } from './handlers-seen.js';
 import type { HandoffCache } from './handoff-cache.js';
 import { Liveness, livenessOptions } from './liveness.js';
 import { nodeRetentionController, taskRetentionController } from './controllers/retention.js';
+import { rateLimitController } from './controllers/rate-limits.js';
+import { type QueueView } from '../../protocol/queue-schemas.js';
+import { queueView } from '../../cluster/queries/queues.js';
 import { timeoutController } from './controllers/timeouts.js';
 import { scheduleController } from './controllers/schedules.js';
 import { type Watch, Watches } from './watches.js';
@@ -39,6 +42,7 @@ const CONTROLLERS = [
   dateController,
   versionController,
   timerController,
+  rateLimitController,
   scheduleController,
   timeoutController,
   taskRetentionController,
@@ -220,6 +224,12 @@ export class Leadership implements ControllerContext {
   /** The node's worker is connected, and waits for its turn to register. */
   deferLease(nodeId: NodeId): void {
     this.liveness.deferLease(nodeId, this.host.clock.nowMs());
+  }
+
+  describeQueue(name: string): QueueView {
+    return queueView(this.host.state, name, this.time.nowMs(), (schedulingClass) =>
+      this.placement.scheduler.isFeasible(schedulingClass),
+    );
   }
 
   warnings(): string[] {

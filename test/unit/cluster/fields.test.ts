@@ -15,12 +15,14 @@ import {
   PLACEMENT_OPTIONS,
   RUN_OPTIONS,
   TASK_OPTIONS,
+  STORED_OPTIONS,
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
 } from '../../../src/model/model.js';
 
 for (const table of [
   TASK_OPTIONS,
+  STORED_OPTIONS,
   RUN_OPTIONS,
   NEW_TASK,
   NEW_ATTEMPT,
@@ -30,9 +32,10 @@ for (const table of [
   BLANK_TASK,
 ])
   Object.assign(table, { probe: 'usual' });
-for (const table of [PLACEMENT_OPTIONS, TASK_OPTIONS, BLANK_SPEC])
+for (const table of [PLACEMENT_OPTIONS, TASK_OPTIONS, STORED_OPTIONS, BLANK_SPEC])
   Object.assign(table, { rack: 'any' });
-for (const table of [TIME_OPTIONS, TASK_OPTIONS, BLANK_SPEC]) Object.assign(table, { remindAt: 0 });
+for (const table of [TIME_OPTIONS, TASK_OPTIONS, STORED_OPTIONS, BLANK_SPEC])
+  Object.assign(table, { remindAt: 0 });
 (TIME_OPTION_NAMES as string[]).push('remindAt');
 
 // Imported only now, because some modules copy the tables when they load.

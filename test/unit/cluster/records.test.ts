@@ -10,7 +10,7 @@ import {
 } from '../../../src/cluster/codec/records.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
-import { TASK_OPTIONS } from '../../../src/model/model.js';
+import { STORED_OPTIONS } from '../../../src/model/model.js';
 import { handlerHash } from '../../../src/cluster/state/pack-header.js';
 import { ANY_TASK, listFromIndex, type TaskQuery } from '../../../src/cluster/queries/pages.js';
 import { FinishedIndex } from '../../../src/cluster/state/finished-index.js';
@@ -313,7 +313,7 @@ t.test('a request gets its defaults, and its maps are sorted', async (t) => {
   t.same(specFromRequest({ run: { type: 'exec', argv: ['true'] } }, taskId('a')), {
     id: 'a',
     run: { type: 'exec', argv: ['true'], env: {}, cwd: null },
-    ...TASK_OPTIONS,
+    ...STORED_OPTIONS,
   });
   const env = JSON.parse('{"b":"2","__proto__":"x","a":"1"}') as Record<string, string>;
   const spec = specFromRequest(

@@ -62,6 +62,9 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   finishUpgrade: { input: {}, told: 'setVersion version.changed 1' },
   pause: { input: { body: { queue: 'work' } }, told: 'pause queue.paused work' },
   resume: { input: { body: { queue: 'work' } }, told: 'resume queue.active work' },
+  upsertQueue: { input: { ...named('q'), body: {} }, told: 'upsertQueue queue.changed q' },
+  updateQueue: { input: { ...named('q'), body: {} }, told: 'upsertQueue queue.changed q' },
+  resetQueue: { input: named('q'), told: 'resetQueue queue.changed q' },
   upsertSchedule: {
     input: { body: { id: 's', every: '1h', task: { run: work, delay: '1h' } } },
     told: 'upsertSchedule schedule.active s',

@@ -43,6 +43,8 @@ t.test(
         updateSettings: { maxStateBytes: 2 ** 28 },
         pause: { queue: 'resize' },
         resume: {},
+        upsertQueue: { concurrency: 2 },
+        updateQueue: { concurrency: null },
         registerNode: {
           id: 'n',
           capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },

@@ -3,6 +3,7 @@ import type { TaskId } from '../../../model/ids.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { GatedOption } from '../../../cluster/commands/versions.js';
+import { MAX_QUEUES } from '../../../model/queue.js';
 import type { ClusterVersion } from '../../../model/versions.js';
 import type { StateFull } from '../../../cluster/state/usage.js';
 import { formatMiB } from '../../shared/heap-capacity.js';
@@ -33,6 +34,24 @@ export const uniqueConflict = ({
   );
 export const nodeNotFound = (id: string): QuorateError =>
   new QuorateError('nodeNotFound', `there is no node ${id}: it never registered, or was removed`);
+
+export const QUEUE_FULL_RETRY_MS = 1000;
+
+/** `subject` names the rejected thing, such as `task a`. */
+export const queueError = (
+  subject: string,
+  outcome: Extract<Outcome, { code: 'queueFull' | 'tooManyQueues' }>,
+): QuorateError =>
+  outcome.code === 'queueFull'
+    ? new QuorateError(
+        'queueFull',
+        `${subject} was rejected: queue ${outcome.queue} has reached its maxPending of ${outcome.maxPending}. Try again later, or raise it with quorate queues set`,
+        QUEUE_FULL_RETRY_MS,
+      )
+    : new QuorateError(
+        'tooManyQueues',
+        `${subject} would create queue ${outcome.queue}, but ${MAX_QUEUES} queues have settings or unfinished tasks. Use groups for tenants, or quorate queues reset for unused queues`,
+      );
 
 export const STATE_FULL_RETRY_MS = 5000;
 

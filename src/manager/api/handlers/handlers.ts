@@ -11,6 +11,7 @@ import { eventHandlers } from './events.js';
 import { forward } from './forward.js';
 import { logHandlers } from './logs.js';
 import { managerHandlers } from './managers.js';
+import { queueHandlers } from './queues.js';
 import { nodeHandlers } from './nodes.js';
 import type { HandlersOptions } from './options.js';
 import { failureHandlers } from './overview/failures.js';
@@ -36,6 +37,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...overviewHandlers(options),
     ...failureHandlers(options),
     ...pauseHandlers(options),
+    ...queueHandlers(options),
     ...purgeHandlers(options),
     ...prometheusHandlers(options),
     ...tokenHandlers(options),

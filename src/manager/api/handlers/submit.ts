@@ -16,6 +16,8 @@ import {
   formatStateFull,
   formatTooEarly,
   uniqueConflict,
+  QUEUE_FULL_RETRY_MS,
+  queueError,
 } from './errors.js';
 import type { TaskIds } from './task-ids.js';
 import { parseTaskOptions, validateTaskOptions } from './task-options.js';
@@ -53,6 +55,8 @@ export async function submitOne(
   );
   const result = toResult(id, outcomes[0]);
   throwIfAllFull([result]);
+  if (result.error?.code === 'queueFull')
+    throw new QuorateError('queueFull', result.error.detail, QUEUE_FULL_RETRY_MS);
   if (result.error !== null)
     throw new QuorateError(result.error.code as ErrorCode, result.error.detail);
   return result;
@@ -294,6 +298,12 @@ export function toResult(id: TaskId, outcome: Outcome | undefined): SubmitResult
       });
     case 'uniqueConflict':
       return rejected(id, { code: outcome.code, detail: uniqueConflict(outcome).message });
+    case 'queueFull':
+    case 'tooManyQueues':
+      return rejected(id, {
+        code: outcome.code,
+        detail: queueError(`task ${id}`, outcome).message,
+      });
     case 'stateFull':
       return rejected(id, { code: outcome.code, detail: formatStateFull(`task ${id}`, outcome) });
     case 'deadlineExceeded':

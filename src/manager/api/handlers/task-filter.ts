@@ -7,13 +7,15 @@ import { timeMs } from './task-options.js';
 
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
 export function taskFilter(
-  { state, nodeId, handler, key, label, since, until, text }: QueryOf<'listTasks'>,
+  { state, nodeId, handler, queue, group, key, label, since, until, text }: QueryOf<'listTasks'>,
   clockSegments: readonly ClockSegment[],
 ): TaskQuery {
   return {
     state: state ?? null,
     nodeId: nodeId ?? null,
     handler: handler ?? null,
+    queue: queue ?? null,
+    group: group ?? null,
     key: key ?? null,
     label: label === undefined ? null : parseLabel(label),
     sinceMs:

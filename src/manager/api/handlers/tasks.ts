@@ -14,7 +14,13 @@ import { createListSource, readTaskPage } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE, requireTask } from './reads.js';
-import { deadlineExceeded, stateFullError, taskNotFound, uniqueConflict } from './errors.js';
+import {
+  deadlineExceeded,
+  stateFullError,
+  taskNotFound,
+  uniqueConflict,
+  queueError,
+} from './errors.js';
 import { collectRuns } from './past-runs.js';
 import { submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
@@ -142,6 +148,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           'taskFinished',
           `task ${params.id} has succeeded: to run it again, submit it under another id`,
         );
+      if (outcome.code === 'queueFull' || outcome.code === 'tooManyQueues')
+        throw queueError(`task ${params.id}`, outcome);
       if (outcome.code === 'uniqueConflict') throw uniqueConflict(outcome);
       if (outcome.code === 'deadlineExceeded') throw deadlineExceeded(outcome);
       if (outcome.code !== 'ok') throw unexpected(outcome);

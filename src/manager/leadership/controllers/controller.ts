@@ -65,6 +65,8 @@ export interface ControllerContext {
   readonly stats: LeadershipStats;
   /** The level that the disks of most managers have reached. Set by the disk controller. */
   diskLevel: DiskLevel;
+  /** Runs the controllers with the trigger `iteration` now. */
+  iterate(): void;
   releaseUnsent(nodeId: NodeId): Command[];
 }
 

@@ -1,5 +1,5 @@
-import type { RateBucket, RateLimit, StartLimits } from '../../model/queue.js';
-import type { ClusterTime } from '../../model/time.js';
+import type { RateBucket, RateLimit, StartLimits } from './queue.js';
+import type { ClusterTime } from './time.js';
 
 /** The arithmetic of limits. A null bucket has its whole burst left. */
 

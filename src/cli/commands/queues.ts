@@ -1,0 +1,186 @@
+import { type Command, Option } from 'commander';
+import type { Client } from '../../client/client.js';
+import type { QueueOptions, QueueView } from '../../protocol/queue-schemas.js';
+import { type ClusterFlags, createClusterCommand, mergeFlags, withClient } from '../lib/command.js';
+import { UsageError } from '../lib/exit.js';
+import {
+  formatCount,
+  formatDuration,
+  formatTime,
+  print,
+  printJson,
+  printStderr,
+} from '../lib/output.js';
+import { parseDurationFlag, parseId, parseInteger, parseJson } from '../lib/parse.js';
+import { formatFields, formatTable } from '../lib/table.js';
+
+type Parse = (text: string, flag: string) => unknown;
+const parseCount: Parse = (text, flag) => parseInteger(text, flag, 1, 1e9);
+
+function parseRateLimit(text: string, flag: string): unknown {
+  const [, max, per, burst = max] = /^(\d+)\/([^,]+)(?:,burst=(\d+))?$/.exec(text) ?? [];
+  if (per === undefined)
+    throw new UsageError(`${flag} ${text}: write it as 100/1m, or as 100/1m,burst=10`);
+  return {
+    max: Number(max),
+    per: parseDurationFlag(per.replace(/^(?=[a-z])/, '1'), flag),
+    burst: Number(burst),
+  };
+}
+
+/** The flag, description and parser of each setting. */
+const SETTING_FLAGS: Record<string, readonly [string, string, Parse]> = {
+  concurrency: ['--concurrency <n>', 'the most attempts at one time', parseCount],
+  rateLimit: [
+    '--rate-limit <rate>',
+    'starts per period: 100/1m or 100/1m,burst=10',
+    parseRateLimit,
+  ],
+  'perGroup.concurrency': ['--group-concurrency <n>', 'the concurrency of each group', parseCount],
+  'perGroup.rateLimit': ['--group-rate-limit <rate>', 'the rate of each group', parseRateLimit],
+  ordered: ['--ordered [boolean]', 'run the tasks of each group one by one, in order', parseJson],
+  maxPending: ['--max-pending <n>', 'reject submits at this many pending tasks', parseCount],
+  weight: ['--weight <number>', 'its share of the slots (default: 1)', parseJson],
+  ...Object.fromEntries(
+    ['succeeded', 'failed', 'cancelled'].map((outcome) => [
+      `retention.${outcome}`,
+      [
+        `--retention-${outcome} <duration>`,
+        `how long ${outcome} tasks are kept`,
+        parseDurationFlag,
+      ],
+    ]),
+  ),
+  defaults: ['--defaults <json>', `options of its tasks: '{"timeout":"30s"}'`, parseJson],
+};
+
+function parseSettings(flags: Record<string, unknown>): QueueOptions {
+  const settings: Record<string, unknown> = {};
+  for (const [path, [flag, , parse]] of Object.entries(SETTING_FLAGS)) {
+    const option = new Option(flag);
+    const text = flags[option.attributeName()];
+    if (text === undefined) continue;
+    const value = text === 'none' ? null : parse(String(text), option.long as string);
+    const [name = '', field] = path.split('.');
+    settings[name] =
+      field === undefined ? value : { ...(settings[name] as object), [field]: value };
+  }
+  if (Object.keys(settings).length === 0)
+    throw new UsageError('no setting to change: give one, such as --concurrency 10');
+  return settings;
+}
+
+export function command(): Command {
+  const set = subcommand(
+    'set',
+    'Change the given settings of a queue. The value "none" removes a setting.',
+    (client, name, flags) => client.updateQueue(name, parseSettings(flags)),
+  );
+  for (const [flag, description] of Object.values(SETTING_FLAGS)) set.option(flag, description);
+  const toggle = (action: 'pause' | 'resume', description: string): Command =>
+    subcommand(action, description, (client, name) =>
+      client[action](name).then(() => client.getQueue(name)),
+    );
+  return createClusterCommand('queues', 'List queues with their counts, show one, or change it.')
+    .argument('[name]', 'show this one, with its settings and the reasons of its pending tasks')
+    .action((name: string | undefined, flags: ClusterFlags) =>
+      withClient(flags, async (client) => {
+        if (name !== undefined) return show(await client.getQueue(parseId(name, 'queue')), flags);
+        const queues = await client.listQueues();
+        if (flags.json === true) for (const queue of queues) printJson(queue);
+        else if (queues.length === 0) printStderr('no queues yet; a submit creates its queue');
+        else print(formatTable(COLUMNS, queues.map(toRow)));
+      }),
+    )
+    .addCommand(set)
+    .addCommand(
+      subcommand(
+        'reset',
+        'Remove all settings of a queue. Its tasks and its pause stay.',
+        (client, name) => client.resetQueue(name),
+      ),
+    )
+    .addCommand(toggle('pause', 'Stop starting the tasks of a queue. Running tasks continue.'))
+    .addCommand(toggle('resume', 'Start the tasks of a paused or postponed queue again.'));
+}
+
+const subcommand = (
+  verb: string,
+  description: string,
+  act: (client: Client, name: string, flags: Record<string, unknown>) => Promise<QueueView>,
+): Command =>
+  createClusterCommand(verb, description)
+    .argument('<name>', 'the queue')
+    .action((name: string, own: Record<string, unknown>, self: Command) => {
+      const flags = mergeFlags(self);
+      return withClient(flags, async (client) =>
+        show(await act(client, parseId(name, 'queue'), own), flags),
+      );
+    });
+
+const COLUMNS = [
+  { title: 'QUEUE' },
+  { title: 'STATE' },
+  ...['RUNNING', 'BACKLOG', 'LATER', 'SUCCEEDED', 'FAILED', 'OLDEST'].map(
+    (title) => ({ title, align: 'right' }) as const,
+  ),
+];
+
+const formatState = ({ paused, postponedUntil }: QueueView): string =>
+  paused
+    ? 'paused'
+    : postponedUntil === null
+      ? 'active'
+      : `postponed until ${formatTime(postponedUntil)}`;
+const formatOldest = ({ backlog, oldestDueAgeMs }: QueueView): string =>
+  backlog === 0 ? '-' : formatDuration(oldestDueAgeMs);
+
+function toRow(queue: QueueView): string[] {
+  const { pending, assigned, running, succeeded, failed } = queue.counts;
+  const counts = [assigned + running, queue.backlog, pending - queue.backlog, succeeded, failed];
+  return [queue.name, formatState(queue), ...counts.map(formatCount), formatOldest(queue)];
+}
+
+/** `a 1, b 2`, without the fields that have the value `omitted`. */
+const formatEach = (
+  fields: Record<string, number | null>,
+  format = formatCount,
+  omitted: 0 | null = 0,
+): string =>
+  Object.entries(fields)
+    .flatMap(([name, value]) => (value === omitted ? [] : [`${name} ${format(value as number)}`]))
+    .join(', ') || '-';
+
+const formatLimits = ({
+  concurrency,
+  rateLimit: rate,
+}: QueueView['settings']['perGroup']): string =>
+  [
+    concurrency && `concurrency ${concurrency}`,
+    rate && `${rate.max} per ${formatDuration(rate.per)}, burst ${rate.burst}`,
+  ]
+    .filter(Boolean)
+    .join('; ') || '-';
+
+function show(queue: QueueView, { json }: ClusterFlags): void {
+  const { settings } = queue;
+  if (json === true) printJson(queue);
+  else
+    print(
+      formatFields([
+        ['queue', queue.name],
+        ['state', formatState(queue)],
+        ['tasks', formatEach(queue.counts)],
+        ['pending', formatEach(queue.pendingReasons)],
+        ['oldest due', formatOldest(queue)],
+        ['groups', formatCount(queue.groups)],
+        ['limits', formatLimits(settings)],
+        ['per group', formatLimits(settings.perGroup)],
+        ['ordered', settings.ordered ? 'yes' : 'no'],
+        ['max pending', String(settings.maxPending ?? '-')],
+        ['weight', String(settings.weight)],
+        ['retention', formatEach(settings.retention, formatDuration, null)],
+        ['defaults', JSON.stringify(settings.defaults)],
+      ]),
+    );
+}

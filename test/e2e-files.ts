@@ -19,6 +19,7 @@ export const E2E_FILES: readonly string[] = [
   'page-commands',
   'page-snippets',
   'planned-restart',
+  'queues',
   'restore-drill',
   'sizes',
   'startup-errors',

@@ -3,6 +3,8 @@ import { findGroupLimit } from '../src/cluster/state/groups.js';
 import { waitsSinceMs } from '../src/cluster/state/queue.js';
 import { groupBytes, LANE_BYTES, QUEUE_BYTES } from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
+import { findHold } from '../src/cluster/state/holds.js';
+import { queueView } from '../src/cluster/queries/queues.js';
 import { invariant } from '../src/model/invariant.js';
 import type { Task } from '../src/model/model.js';
 import { QUEUE_SETTINGS, queueOf } from '../src/model/queue.js';
@@ -21,6 +23,7 @@ export function checkNamedQueues(state: ClusterState): void {
   let bytes = 0;
   for (const queue of byName.values()) {
     checkQueue(state, queue, tasks.get(queue.name) as Task[]);
+    checkReasons(state, queue, tasks.get(queue.name) as Task[]);
     bytes += QUEUE_BYTES;
     for (const { name, lanes } of queue.groups.values())
       bytes += groupBytes(name) + lanes.size * LANE_BYTES;
@@ -75,6 +78,17 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
   same('every task with a group is in its list', grouped, 0);
   same('classes count the tasks that groups hold', held, 0);
   same('classes index only the lanes of groups', open, 0);
+}
+
+function checkReasons(state: ClusterState, { name }: QueueEntry, tasks: readonly Task[]): void {
+  const { queues, nowMs } = state;
+  // Thousands of timers that end together take several batches.
+  if (queues.hasDueBacklog || (queues.throttledGroups.first?.wakeAt ?? nowMs + 1) <= nowMs) return;
+  const counted = { ...queueView(state, name, nowMs, () => true).pendingReasons };
+  for (const task of tasks)
+    if (task.state === 'pending') counted[findHold(state, task, nowMs)?.reason ?? 'capacity']--;
+  for (const [reason, excess] of Object.entries(counted))
+    invariant(excess === 0, 'the counts by reason equal a scan', name, reason, excess);
 }
 
 /** Returns the number of its tasks. */

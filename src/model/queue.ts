@@ -20,6 +20,11 @@ export interface RateLimit {
   readonly burst: number;
 }
 
+/** A rate limit as a worker gets it. `key` is `QUEUE` or `QUEUE/GROUP`. */
+export interface KeyedRateLimit extends RateLimit {
+  readonly key: string;
+}
+
 /** Limits on the starts of a queue or a group. null means no limit. */
 export interface StartLimits {
   /** The most attempts that are on nodes at one time. */

@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
 import type { StopCause } from '../model/attempts.js';
 import type { ContainerRun, DeviceCounts, ExecRun, Resources, RunOptions } from '../model/model.js';
+import { type KeyedRateLimit } from '../model/queue.js';
 import {
   CapabilitiesSchema,
   AttemptResultSchema,
@@ -133,6 +134,8 @@ export interface Assignment extends RunOptions {
     | { readonly type: 'handler'; readonly name: string; readonly input: unknown };
   /** The limits for a program or container. Missing if the task asked for no memory or CPU. */
   readonly resources?: Resources;
+  /** The rate limits of its queue and group, if any (worker/task/rate-guard.ts). */
+  readonly rateLimits?: readonly KeyedRateLimit[];
   /** Missing if the task needs no devices. */
   readonly devices?: DeviceCounts;
   readonly secrets?: readonly string[];

@@ -173,6 +173,7 @@ t.test('every view of a busy cluster', async (t) => {
     ['tasks', 'film-100'],
     ['tasks/quarterly', '4 of 4'],
     ['failures', 'ECONNREFUSED'],
+    ['queues', 'Backlog'],
     ['schedules', 'nightly-report'],
   ] as const) {
     await page.goto(`${address}/#/${place}`);
@@ -181,6 +182,11 @@ t.test('every view of a busy cluster', async (t) => {
     t.ok(wide <= 320, `${place || 'overview'} fits a screen of 320 px: ${wide}`);
     await screenshot(page, `small-${place.replace('/', '-') || 'overview'}`);
   }
+  await page.goto(`${address}/#/queues`);
+  await page.getByText('Backlog').waitFor();
+  await page.getByRole('button', { name: 'Pause' }).first().click();
+  await page.getByRole('button', { name: 'Resume' }).click();
+  await page.getByRole('button', { name: 'Resume' }).waitFor({ state: 'detached' });
   // By keyboard alone.
   await page.goto(`${address}/#/failures`);
   const retry = page.getByRole('button', { name: 'Try all 6 again' });

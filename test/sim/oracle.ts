@@ -15,6 +15,7 @@ import type { TaskId } from '../../src/model/ids.js';
 import { checkInvariants } from '../invariants.js';
 import { type ClusterState, createState } from '../../src/cluster/state/state.js';
 import { findTask, taskView } from '../../src/cluster/queries/views.js';
+import { QueueChecker } from './checkers/queues.js';
 import type { Entry } from '../../raft/entry.js';
 import { revision } from '../../src/model/ids.js';
 import { checkReadable } from './builds.js';
@@ -40,6 +41,7 @@ export class Oracle {
   readonly asked = new TaskOptionsChecker(this.ledger);
   readonly reads = new ReadChecker();
   readonly schedules = new ScheduleChecker();
+  readonly queues = new QueueChecker();
   readonly events = new EventChecker();
   /** The records that a disk must hold, including those of finished tasks. */
   readonly records = new Map<string, Uint8Array>();
@@ -92,6 +94,7 @@ export class Oracle {
         );
       }
       this.ledger.block(block, outcomes, entry.index);
+      this.queues.batch(block, outcomes);
       this.schedules.block(block, outcomes, entry.index);
       this.asked.block(block, outcomes, entry.index);
       const touched = getTasks(block, outcomes);
@@ -99,6 +102,7 @@ export class Oracle {
         for (const change of this.#tail.next(1000)) {
           this.#all.add(...changeRecord(change));
           this.events.committed(change);
+          this.queues.event(change);
         }
       }
       const { changes, writeSeq: mark } = takeChanges(this.state);

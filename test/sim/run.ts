@@ -144,6 +144,7 @@ function getCounts(world: World, nemesis: Nemesis): Record<string, number> {
   take('network.', network.stats);
   take('raft.', raft.stats);
   take('tasks.', oracle.ledger.stats);
+  take('queues.', oracle.queues.stats);
   take('asked.', oracle.asked.stats);
   take('reads.', oracle.reads.stats);
   take('schedules.', oracle.schedules.stats);

@@ -4,6 +4,7 @@ import { ALL_TASKS } from '../../src/cluster/state/paused.js';
 import { getNewestVersion } from '../../src/model/versions.js';
 import { NEXT_BUILD } from './builds.js';
 import { checkState } from './checkers/states.js';
+import { LIMITED_QUEUES } from './queue-settings.js';
 import { fail } from './failure.js';
 import { incomplete } from './new-disks.js';
 import type { Workload } from './workload.js';
@@ -176,7 +177,7 @@ function lingeringFaults({
   return what;
 }
 
-/** Lifts all drains and pauses, once no earlier operator call can still arrive. */
+/** Lifts all drains, pauses and limits, once no earlier operator call can still arrive. */
 async function undrainAndResume(world: World, healthy: number): Promise<void> {
   await until(
     world,
@@ -191,6 +192,8 @@ async function undrainAndResume(world: World, healthy: number): Promise<void> {
   for (const queue of [...world.oracle.state.paused.keys()])
     await operate(world, (client) => client.resume(queue === ALL_TASKS ? undefined : queue), []);
   if (world.oracle.state.paused.size > 0) fail('liveness', 'tasks are still paused after a resume');
+  for (const queue of LIMITED_QUEUES)
+    await operate(world, (client) => client.resetQueue(queue), []);
   // Cancel tasks that were submitted with a date just before the clock was corrected by a year.
   const { nowMs } = world.oracle.state;
   for (const { spec } of [...world.oracle.state.tasks.values()])

@@ -8,6 +8,7 @@ import type { Transport } from '../../src/protocol/transport.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas.js';
 import { toWallTime } from '../../src/model/dates.js';
 import { canonical } from './checkers/ledger.js';
+import { drawQueueSettings, LIMITED_QUEUES } from './queue-settings.js';
 import { fail, SimFailure } from './failure.js';
 import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
@@ -126,6 +127,7 @@ export class Workload {
   /** Separate random streams, so that the other draws are unaffected. */
   readonly #deadly: SimRandom;
   readonly #schedules: SimRandom;
+  readonly #queues: SimRandom;
   readonly #newFeatureRandom: SimRandom;
   /** A separate random stream for task options. */
   readonly #optionsRandom: SimRandom;
@@ -151,6 +153,7 @@ export class Workload {
     this.#port = port;
     this.#random = random;
     this.#deadly = new SimRandom(world.plan.seed, `deadly tasks of ${name}`);
+    this.#queues = new SimRandom(world.plan.seed, `queues of ${name}`);
     this.#schedules = new SimRandom(world.plan.seed, `schedules of ${name}`);
     this.#newFeatureRandom = new SimRandom(world.plan.seed, `news of ${name}`);
     this.#optionsRandom = new SimRandom(world.plan.seed, `what tasks of ${name} ask for`);
@@ -158,6 +161,7 @@ export class Workload {
 
   start(): void {
     this.#keepSchedules();
+    this.#changeQueues(300);
     if (this.#world.plan.profile.name === 'upgrades') this.#tryNewFeature();
     this.process.at(this.#random.real(0, 500), 'client', () => this.#next());
   }
@@ -214,6 +218,29 @@ export class Workload {
       });
       this.#tryNewFeature();
     });
+  }
+
+  /** In the background, changes the limits of two queues until the cluster is healed. */
+  #changeQueues(meanMs: number): void {
+    const random = this.#queues;
+    const { haste } = this.#world.plan;
+    this.process.at(random.exponential(meanMs / haste), 'client', () => {
+      if (this.stopped || this.#world.healthySinceMs !== null) return;
+      this.#operation('schedule', async () => {
+        await this.client.upsertQueue(
+          random.pick(LIMITED_QUEUES),
+          drawQueueSettings(random, haste),
+        );
+      });
+      this.#changeQueues(8000);
+    });
+  }
+
+  /** Tasks with a unique key stay in one queue, so that their keys collide. */
+  #withQueue(options: Partial<TaskRequest>): Partial<TaskRequest> {
+    const random = this.#queues;
+    if (options.unique !== undefined || random.chance(0.5)) return options;
+    return { ...options, queue: random.pick(LIMITED_QUEUES), group: random.pick(['', 'x', 'y']) };
   }
 
   /** In the background, maintains one schedule and changes it occasionally. */
@@ -724,7 +751,7 @@ export class Workload {
         : {}),
       // Avoid a random draw, which would shift all later draws.
       ...(this.#tasks % 5 === 0 ? { devices: { gpu: 1 + (this.#tasks % 2) } } : {}),
-      ...this.#drawOptions(),
+      ...this.#withQueue(this.#drawOptions()),
       ...(random.chance(0.2)
         ? {
             constraints: [{ label: 'zone', operator: 'in' as const, values: [random.pick(zones)] }],

@@ -1,6 +1,7 @@
 import { LazyHandlerRun } from '../../cluster/queries/views.js';
 import { MAX_JSON_DEPTH } from '../../protocol/schemas.js';
 import type { Assignment, AssignmentUpdate } from '../../protocol/worker-schemas.js';
+import { type TaskEntry } from '../../cluster/state/entries.js';
 import { measureJson } from '../shared/json-size.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 
@@ -18,11 +19,27 @@ export function serializeUpdate(update: AssignmentUpdate): string {
   }
 }
 
+/** Adds the rate limits that apply to the task. */
+export function withRateLimits(
+  assignment: Assignment,
+  { schedulingClass, spec }: TaskEntry,
+): Assignment {
+  const { name, settings } = schedulingClass.queueEntry;
+  const groupLimit = spec.group === '' ? null : settings.perGroup.rateLimit;
+  if (settings.rateLimit === null && groupLimit === null) return assignment;
+  const rateLimits = [
+    settings.rateLimit && { key: name, ...settings.rateLimit },
+    groupLimit && { key: `${name}/${spec.group}`, ...groupLimit },
+  ].filter((limit) => limit !== null);
+  return { ...assignment, rateLimits };
+}
+
 /** The approximate size of an assignment as JSON. */
-export function assignmentBytes({ run, headers }: Assignment): number {
+export function assignmentBytes({ run, headers, rateLimits }: Assignment): number {
   return (
     OVERHEAD_BYTES +
     (headers === undefined ? 0 : measureJson(headers, MAX_JSON_DEPTH)) +
+    (rateLimits === undefined ? 0 : measureJson(rateLimits, MAX_JSON_DEPTH)) +
     (run instanceof LazyHandlerRun ? run.inputText.length : measureJson(run, MAX_JSON_DEPTH))
   );
 }

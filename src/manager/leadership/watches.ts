@@ -5,7 +5,7 @@ import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { toAssignment } from '../../cluster/queries/views.js';
 import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/worker-schemas.js';
-import { assignmentBytes } from './assignment-update.js';
+import { assignmentBytes, withRateLimits } from './assignment-update.js';
 
 export interface WatchSource {
   readonly term: number;
@@ -201,7 +201,7 @@ export class Watch
           task.state !== 'assigned'
         )
           continue;
-        const assignment = toAssignment(task);
+        const assignment = withRateLimits(toAssignment(task), task);
         bytes += assignmentBytes(assignment);
         start.push(assignment);
       }
@@ -230,7 +230,7 @@ export class Watch
       const reason = getStopCause(task);
       if (reason !== null) stop.push({ taskId: task.spec.id, epoch: task.epoch, reason });
       if (bytes < MAX_UPDATE_BYTES) {
-        const assignment = toAssignment(task);
+        const assignment = withRateLimits(toAssignment(task), task);
         bytes += assignmentBytes(assignment);
         assignments.push(assignment);
       } else {

@@ -21,6 +21,7 @@ import {
   safeString,
 } from '../executors/executor.js';
 import { NO_DEVICES } from '../../model/model.js';
+import { RateGuard } from './rate-guard.js';
 import type { Devices } from '../resources/devices.js';
 import type { WorkerEmitter } from '../events.js';
 import type { TaskLogs } from './logs.js';
@@ -109,6 +110,7 @@ export class Attempts {
   readonly #byEpoch = new TransientMap<number, Attempt>();
   /** The running attempt of each task. */
   readonly #byTask = new TransientMap<string, Attempt>();
+  readonly #rateGuard = new RateGuard();
   readonly #devices: Devices;
   readonly #secrets: () => Pick<Secrets, 'read'> | null;
   readonly #onDevicesChanged: () => void;
@@ -167,6 +169,12 @@ export class Attempts {
         assignment,
         createOutcome(stoppedState('shutdown'), { error: formatStopReason('shutdown', 0) }),
       );
+      return;
+    }
+    const { rateLimits } = assignment;
+    if (rateLimits && ranMs === 0 && !this.#rateGuard.admit(rateLimits, this.#clock.nowMs())) {
+      const error = 'it reached its worker late, and would have exceeded the rate limit';
+      this.#report(assignment, createOutcome('released', { error }));
       return;
     }
     const attempt: Attempt = {

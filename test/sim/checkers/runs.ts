@@ -69,6 +69,10 @@ export class RunChecker {
     for (const run of this.#running) if (run.nodeId === nodeId) this.#running.delete(run);
   }
 
+  get startTimes(): number[] {
+    return Array.from(this.#runs.values(), ({ startedAt }) => startedAt);
+  }
+
   get running(): readonly Run[] {
     return [...this.#running];
   }

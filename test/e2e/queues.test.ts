@@ -1,0 +1,131 @@
+/** Queues through the SDK, the API, the command line and Prometheus, on real managers with TLS. */
+import t from 'tap';
+import type { QueueOptions } from '../../src/client/index.js';
+import { Worker } from '../../src/worker/index.js';
+import { TestCluster, waitFor } from './cluster.js';
+
+t.setTimeout(300_000);
+const cluster = await TestCluster.start(t, { workers: [] });
+const { client, local } = cluster;
+
+t.test('invalid settings are rejected with their field, and change nothing', async (t) => {
+  const { settings } = await client.upsertQueue('mail', {
+    concurrency: 50,
+    rateLimit: { max: 100, per: '1s', burst: 10 },
+    perGroup: { concurrency: 2 },
+    retention: { succeeded: '1h', failed: '30d' },
+    defaults: { maxAttempts: 8, timeout: '30s' },
+  });
+  t.has(settings, {
+    rateLimit: { per: 1000 },
+    retention: { succeeded: 3_600_000 },
+    defaults: { timeout: 30_000 },
+  });
+  for (const [options, message] of [
+    [{ concurrency: 0 }, /concurrency.* from 1 to/],
+    [{ concurrency: Number.NaN }, /concurrency is NaN/],
+    [{ concurency: 1 }, /concurency/],
+    [{ weight: 0 }, /weight.* from 0.001/],
+    [{ rateLimit: { max: 1 } }, /rateLimit.*per/],
+    [{ rateLimit: { max: 1, per: 0 } }, /rateLimit.per is 0/],
+    [{ perGroup: { rateLimit: { max: 1, per: '1y' } } }, /perGroup.rateLimit.per is "1y"/],
+    [{ perGroup: { concurrency: 1.5 } }, /perGroup.concurrency.*integer/],
+    [{ retention: { failed: 'long' } }, /retention.failed is "long"/],
+    [{ retention: { failed: -1 } }, /retention.failed.* from 0/],
+    [{ defaults: { backoff: { delay: 'soon' } } }, /defaults.backoff.delay is "soon"/],
+    [{ defaults: { unique: 'k' } }, /defaults.*unique/],
+  ] as const)
+    await t.rejects(client.upsertQueue('mail', options as QueueOptions), {
+      code: 'invalidRequest',
+      message,
+    });
+  t.strictSame((await client.getQueue('mail')).settings, settings);
+});
+
+t.test('the command line sets, shows and filters; a full queue rejects', async (t) => {
+  const cli = async (line: string) => (await cluster.cli(...line.split(' '))).stdout;
+  t.match(
+    await cli(
+      'queues set mail --concurrency none --group-rate-limit 5/m,burst=2 --max-pending 2 --ordered',
+    ),
+    /limits +100 per 1.*, burst 10\nper group +concurrency 2; 5 per 1m.*, burst 2\nordered +yes/,
+  );
+  await cli('submit --id a --queue mail --group acme -- true');
+  await client.schedule('s', 'other', null, { every: '1s', queue: 'mail', group: 'cron' });
+  await waitFor('a skipped run', async () => (await client.getSchedule('s')).skipped > 0);
+  await client.removeSchedule('s');
+  await t.rejects(client.submit('mail', null), {
+    code: 'queueFull',
+    message: /queue mail .* maxPending of 2/,
+  });
+  t.has(JSON.parse(await cli('tasks --queue mail --group cron --json')), {
+    queue: 'mail',
+    maxAttempts: 8,
+  });
+  t.has(await client.getQueue('mail'), { pendingReasons: { noSuchNode: 2 }, groups: 2 });
+  await cli('queues pause mail');
+  t.match(await cli('queues'), /^mail +paused +0 +2 +0 /m);
+  t.has(await client.resetQueue('mail'), { paused: true, settings: { maxPending: null } });
+});
+
+t.test('lists have pages, and metrics have bounded labels', async (t) => {
+  await client.submitMany(
+    Array.from({ length: 120 }, (_, n) => ({
+      run: { type: 'handler', name: `h${n}` },
+      delay: '7d',
+    })),
+  );
+  t.equal((await client.listQueues()).length, 121);
+  const text = await waitFor("the leader's metrics", async () => {
+    const pages = await Promise.all(
+      local.addresses.map(async (address) => (await cluster.fetch(`${address}/metrics`)).text()),
+    );
+    return pages.find((page) => page.includes('quorate_queue_tasks{'));
+  });
+  t.match(text, 'quorate_queue_pending_tasks{queue="mail",reason="paused"} 2\n');
+  t.match(text, 'quorate_queue_tasks{queue="(others)",state="pending"} 21\n');
+  t.match(text, 'quorate_queue_oldest_due_age_seconds{queue="(others)"} 0\n');
+});
+
+t.test('limits and order hold across two workers and a failover', async (t) => {
+  const started: number[] = [];
+  let open = (): void => {};
+  const gate = new Promise<void>((resolve) => {
+    open = resolve;
+  });
+  const step = async (n: number) => {
+    started.push(n);
+    await gate;
+  };
+  for (const nodeId of ['w1', 'w2']) {
+    const worker = new Worker({
+      nodeId,
+      managers: local.addresses,
+      ...local.credentials,
+      dataDir: null,
+      handlers: { step },
+    });
+    t.teardown(() => worker.close());
+    await worker.start();
+  }
+  await client.upsertQueue('step', { concurrency: 2, ordered: true });
+  const inputs = Array.from({ length: 30 }, (_, n) => n);
+  await client.submitMany(
+    inputs.map((input) => ({
+      id: `s${input}`,
+      group: `g${input % 3}`,
+      run: { type: 'handler', name: 'step', input },
+    })),
+  );
+  await waitFor('two starts', () => started.length >= 2);
+  await cluster.killLeader();
+  t.has(await client.getQueue('step'), { pendingReasons: { limit: 28 } });
+  await client.updateQueue('step', { concurrency: 9 });
+  await waitFor('the third group', () => started.includes(2));
+  t.match((await client.explain('s3')).summary, /\bs0\b/, 'explain names the task ahead');
+  t.equal(new Set(started).size, 3);
+  open();
+  await waitFor('all tasks', async () => (await client.getQueue('step')).counts.succeeded === 30);
+  const byGroup = (list: number[]) => [...new Set(list)].sort((a, b) => (a % 3) - (b % 3));
+  t.same(byGroup(started), byGroup(inputs));
+});

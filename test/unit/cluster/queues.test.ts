@@ -1,0 +1,413 @@
+/** Settings, limits, order and counts of queues. Each step runs on three replicas; one restarts. */
+import assert from 'node:assert/strict';
+import t from 'tap';
+import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import { queueView } from '../../../src/cluster/queries/queues.js';
+import { findHold } from '../../../src/cluster/state/holds.js';
+import { stateBytes } from '../../../src/cluster/state/usage.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import { MAX_QUEUES, QUEUE_SETTINGS, type QueuePatch } from '../../../src/model/queue.js';
+import { nextDueMs } from '../../../src/scheduler/timers.js';
+import { bare, Cluster, submit } from './helpers.js';
+
+const HOUR = 3_600_000;
+const upsert = (settings: QueuePatch, name = 'work', merge = false): Command => ({
+  type: 'upsertQueue',
+  name,
+  settings,
+  merge,
+});
+const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
+const retry = (id: string): Command => ({ type: 'retry', taskId: taskId(id) });
+const ids = (prefix: string, count: number) => Array.from({ length: count }, (_, n) => prefix + n);
+const many = (prefix: string, count: number, request: Partial<SpecRequest> = { group: prefix }) =>
+  ids(prefix, count).map((id) => submit(id, request));
+const rate = (max: number, per: number, burst = max) => ({ rateLimit: { max, per, burst } });
+
+class Queues extends Cluster {
+  constructor(slots: number, ...commands: Command[]) {
+    super();
+    this.register('n', { capacity: { slots } });
+    this.apply(...commands);
+  }
+
+  /** Returns the tasks that the scheduler starts. */
+  start(): string[] {
+    if ((nextDueMs(this.state) ?? this.at) <= this.at && this.state.nowMs < this.at)
+      this.apply({ type: 'tick' });
+    return Object.keys(this.place());
+  }
+
+  /** The same for a node with free slots: `apply` must reject all other tasks too. */
+  startAll(): string[] {
+    const started = this.start();
+    const pairs = [...this.state.tasks.values()].map(({ spec }) => ({
+      taskId: spec.id,
+      nodeId: nodeId('n'),
+    }));
+    assert.ok(
+      this.one({ type: 'assign', pairs }, 'assigned').epochs.every((epoch) => epoch === 0),
+      'apply starts nothing beyond the plan',
+    );
+    return started;
+  }
+
+  /** Starts tasks and lets them succeed, `rounds` times. Returns the starts of each round. */
+  run(rounds: number): string[] {
+    return Array.from({ length: rounds }, () => {
+      const started = this.start();
+      for (const id of started) this.report(id, 'succeeded');
+      return started.join('+');
+    });
+  }
+
+  view(name = 'work') {
+    return queueView(this.state, name, this.at, ({ resources }) => resources.slots < 99);
+  }
+}
+
+const SCOPES = {
+  queue: (limits: QueuePatch) => upsert(limits),
+  group: (perGroup: QueuePatch) => upsert({ perGroup }),
+};
+for (const [scope, limit] of Object.entries(SCOPES)) {
+  t.test(`${scope}: a cancelled or timed out attempt counts until it has stopped`, async (t) => {
+    const c = new Queues(
+      9,
+      limit({ concurrency: 1 }),
+      ...many('a', 3, { group: 'a', timeout: 10, maxAttempts: 1 }),
+    );
+    t.same(c.startAll(), ['a0']);
+    c.apply(cancel('a0'));
+    t.same(c.startAll(), []);
+    c.report('a0', 'cancelled');
+    t.same(c.startAll(), ['a1']);
+    c.apply({ type: 'timeoutAttempt', taskId: taskId('a1'), epoch: c.task('a1').epoch });
+    t.same(c.startAll(), []);
+    c.apply({ type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: '' });
+    c.register('n');
+    t.same(c.startAll(), ['a2'], 'or until its node is lost');
+  });
+
+  t.test(`${scope}: retried tasks obey the concurrency, on any number of nodes`, async (t) => {
+    const c = new Queues(9, limit({ concurrency: 1 }), ...many('a', 4));
+    c.register('m');
+    t.same(c.startAll(), ['a0']);
+    const rest = ids('a', 4).slice(1);
+    c.apply(...rest.map(cancel), ...rest.map(retry));
+    t.same(c.startAll(), []);
+    c.report('a0', 'succeeded');
+    t.same(c.run(3), rest);
+  });
+
+  t.test(`${scope}: a changed concurrency takes effect in the next pass`, async (t) => {
+    const c = new Queues(9, limit({ concurrency: 1 }), ...many('a', 7));
+    c.start();
+    c.apply(limit({ concurrency: 5 }));
+    t.same(c.events, [{ type: 'placeable' }]);
+    t.equal(c.startAll().length, 4);
+    c.apply(limit({ concurrency: 2 }));
+    c.report('a0', 'succeeded');
+    t.same(c.startAll(), []);
+  });
+
+  t.test(`${scope}: starts and retries stay charged, and rejected starts are free`, async (t) => {
+    const c = new Queues(
+      9,
+      limit(rate(2, 2 * HOUR)),
+      submit('a', { group: 'g', backoff: { delay: 0 } }),
+    );
+    c.start();
+    c.report('a', 'failed');
+    t.same(c.start(), ['a']);
+    c.apply(cancel('a'));
+    c.report('a', 'cancelled');
+    c.apply({ type: 'purge', upTo: 1 });
+    c.apply(...many('g', 2));
+    t.same(c.startAll(), []);
+    t.equal(nextDueMs(c.state), c.at + HOUR);
+    t.same(c.wait(HOUR - 1).startAll(), []);
+    t.same(c.wait(1).startAll(), ['g0']);
+  });
+
+  t.test(`${scope}: a new rate applies at once, and the same rate grants nothing`, async (t) => {
+    const c = new Queues(99, limit(rate(12, HOUR)), ...many('a', 14));
+    t.equal(c.startAll().length, 12);
+    c.apply(limit(rate(12, HOUR)));
+    t.same(c.startAll(), []);
+    c.apply(limit(rate(10, 1000)));
+    t.same(c.startAll(), []);
+    t.same(c.wait(100).startAll(), ['a12']);
+  });
+
+  t.test(
+    `${scope}: no more than the burst starts after a pause or at a period's end`,
+    async (t) => {
+      const c = new Queues(99, limit(rate(4, 1000, 2)), submit('first', { group: 'a' }));
+      c.start();
+      c.wait(999).apply(...many('a', 8));
+      t.same(
+        [0, 2, 248].map((ms) => c.wait(ms).startAll().length),
+        [2, 0, 1],
+      );
+      c.apply({ type: 'pause', queue: 'work' }, limit(rate(4, 1000, 2)));
+      t.same(c.wait(3000).startAll(), [], 'an upsert does not resume');
+      c.apply({ type: 'resume', queue: 'work' });
+      t.equal(c.startAll().length, 2);
+    },
+  );
+}
+
+t.test('the limits of a queue and of its groups both hold', async (t) => {
+  const c = new Queues(
+    99,
+    upsert({ ...rate(5, HOUR), perGroup: rate(1, HOUR) }),
+    ...many('a', 3),
+    ...many('b', 3),
+    ...many('x', 5, {}),
+  );
+  t.same(c.startAll(), ['a0', 'b0', 'x0', 'x1', 'x2']);
+});
+
+t.test(
+  'a delayed task waits for its time, and is overtaken unless the queue is ordered',
+  async (t) => {
+    const tasks = [
+      submit('late', { group: 'a', delay: HOUR }),
+      ...many('a', 2, { group: 'a', priority: 5 }),
+    ];
+    const plain = new Queues(9, upsert({ perGroup: { concurrency: 1 } }), ...tasks);
+    t.same(plain.run(3), ['a0', 'a1', '']);
+    const c = new Queues(9, ...tasks, upsert({ ordered: true }));
+    t.same(c.startAll(), []);
+    t.match(findHold(c.state, c.task('a1'), c.at), { limit: 'ordered', ahead: 'late' });
+    t.same(c.wait(HOUR).startAll(), ['late']);
+    c.report('late', 'failed');
+    t.same(c.startAll(), [], 'the group waits for the backoff');
+    c.apply(cancel('late'));
+    t.ok(c.events.some(({ type }) => type === 'placeable'));
+    c.apply(retry('late'));
+    t.same(c.run(3), ['a0', 'a1', 'late'], 'a task that is retried on request goes last');
+  },
+);
+
+t.test('an ordered group runs in the order of the array, whatever its tasks need', async (t) => {
+  const tasks = ids('a', 20).map((id, n) =>
+    submit(id, {
+      group: 'a',
+      priority: n % 3,
+      resources: { memoryMiB: n % 4 },
+      run: { type: 'handler', name: 'work', input: n === 2 ? 'x'.repeat(70_000) : null },
+    }),
+  );
+  t.same(new Queues(9, upsert({ ordered: true }), ...tasks).run(20), ids('a', 20));
+});
+
+t.test('a group is dropped only when it has no task and its whole burst', async (t) => {
+  const c = new Queues(9, upsert({ perGroup: { concurrency: 1, ...rate(1, 1000) } }));
+  const emptyBytes = stateBytes(c.state);
+  c.submit('a', { group: 'ü/\ud800' });
+  c.start();
+  c.wait(100 * HOUR).apply({ type: 'tick' });
+  c.submit('b', { group: 'ü/\ud800' });
+  t.same(c.startAll(), []);
+  c.report('a', 'succeeded');
+  c.run(1);
+  c.wait(999).apply({ type: 'tick' });
+  t.equal(c.view().groups, 1);
+  c.wait(1).apply({ type: 'tick' });
+  t.equal(stateBytes(c.state), emptyBytes);
+  c.apply({ type: 'resetQueue', name: 'work' });
+  t.equal(stateBytes(c.state), 0);
+  t.same(
+    [...c.restarted.records.keys()].filter((key) => key.startsWith('q')),
+    [],
+  );
+});
+
+t.test('priority comes before groups and queues', async (t) => {
+  const tasks = [6, 7, 0, 4, 2, 3, 1, 8, 5].map((priority) =>
+    submit(`p${priority}`, {
+      priority,
+      group: `g${priority}`,
+      queue: priority % 3 ? 'work' : 'other',
+    }),
+  );
+  t.same(
+    new Queues(1, upsert({ perGroup: { concurrency: 1 } }), ...tasks).run(9),
+    ids('p', 9).reverse(),
+  );
+});
+
+t.test('groups take turns', async (t) => {
+  t.same(new Queues(1, submit('a', { group: 'a' }), ...many('b', 1), ...many('a', 7)).run(3), [
+    'a',
+    'b0',
+    'a0',
+  ]);
+  const sizes = ids('a', 60).map((id, n) =>
+    submit(id, { group: 'a', resources: { memoryMiB: n % 5 } }),
+  );
+  t.equal(
+    new Queues(1, ...sizes, ...many('b', 6)).run(12).at(-1),
+    'b5',
+    'more kinds of tasks earn no more turns',
+  );
+});
+
+t.test('one e-mail behind 250 transcodes gets the next free slot', async (t) => {
+  for (const slots of [1, 4]) {
+    const c = new Queues(slots, ...many('t', 250, {}));
+    c.start();
+    c.submit('mail', { run: { type: 'handler', name: 'mail' } });
+    c.report('t0', 'succeeded');
+    t.same(c.start(), ['mail']);
+  }
+});
+
+t.test('a stream of new queues or groups does not starve an old one', async (t) => {
+  for (const option of ['queue', 'group']) {
+    const c = new Queues(1, ...many('old', 9));
+    const started = ids('new', 9).flatMap((id) => {
+      c.submit(id, { [option]: id });
+      return c.run(1);
+    });
+    t.ok(started.includes('old2'), started.join());
+  }
+});
+
+t.test('queues share the slots by weight', async (t) => {
+  const c = new Queues(
+    16,
+    upsert({ weight: 3 }),
+    ...many('big', 9, { queue: 'big', resources: { slots: 2 } }),
+    ...many('w', 16, {}),
+  );
+  c.start();
+  t.same([c.view().counts.assigned, c.view('big').counts.assigned], [12, 2]);
+});
+
+t.test('maxPending rejects submits and retries, but not repeats or further attempts', async (t) => {
+  const c = new Queues(1, upsert({ maxPending: 2 }), submit('gone'), cancel('gone'));
+  t.same(
+    c.apply(...many('a', 3), ...many('a', 1), retry('gone')).map(({ code }) => code),
+    ['submitted', 'submitted', 'queueFull', 'existing', 'queueFull'],
+  );
+  c.start();
+  c.submit('b');
+  c.report('a0', 'failed');
+  t.equal(c.view().counts.pending, 3);
+});
+
+t.test('the number of queues is bounded, and finished tasks do not count', async (t) => {
+  const { apply } = bare();
+  apply(submit('a'), ...ids('q', MAX_QUEUES - 1).map((name) => upsert({}, name)));
+  const codes = () =>
+    apply(submit('b', { queue: 'new' }), upsert({}, 'new'), upsert({}, 'q0')).outcomes.map(
+      ({ code }) => code,
+    );
+  t.same(codes(), ['tooManyQueues', 'tooManyQueues', 'ok']);
+  apply(cancel('a'));
+  t.same(codes(), ['submitted', 'ok', 'ok']);
+});
+
+t.test(
+  'defaults fill only omitted options, and a repeated submit survives their change',
+  async (t) => {
+    const tasks = [
+      submit('open'),
+      submit('own', { maxAttempts: 5 }),
+      submit('builtIn', { maxAttempts: 3, timeout: 0 }),
+    ];
+    const c = new Queues(
+      1,
+      submit('before'),
+      upsert({ defaults: { maxAttempts: 8, timeout: 30 } }),
+      ...tasks,
+    );
+    t.same(
+      ['before', 'open', 'own', 'builtIn'].map(
+        (id) => `${c.task(id).spec.maxAttempts} ${c.task(id).spec.timeout}`,
+      ),
+      ['3 0', '8 30', '5 30', '3 0'],
+    );
+    c.apply(upsert({ defaults: { maxAttempts: 2, priority: 1 } }), cancel('open'));
+    for (const task of [...tasks, submit('before', { queue: 'work' })]) c.one(task, 'existing');
+    c.one(submit('own'), 'taskConflict');
+    c.one(submit('open', { maxAttempts: 3 }), 'taskConflict');
+  },
+);
+
+t.test('an update merges settings, and an upsert replaces them', async (t) => {
+  const c = new Queues(
+    1,
+    upsert({
+      weight: 2,
+      concurrency: 4,
+      retention: { failed: 5 },
+      defaults: { priority: 1, timeout: 2 },
+    }),
+  );
+  c.apply(
+    upsert(
+      { weight: null, retention: { succeeded: 0 }, defaults: { priority: null } },
+      'work',
+      true,
+    ),
+  );
+  t.strictSame(c.view().settings, {
+    ...QUEUE_SETTINGS,
+    concurrency: 4,
+    retention: { succeeded: 0, failed: 5, cancelled: null },
+    defaults: { timeout: 2 },
+  });
+  c.apply(upsert({ ordered: true }));
+  t.strictSame(c.view().settings, { ...QUEUE_SETTINGS, ordered: true });
+});
+
+t.test(
+  'each pending task is counted under one reason, and only due ones are backlog',
+  async (t) => {
+    const unique = { key: 'k', ttl: 0, onConflict: 'replace' } as const;
+    const c = new Queues(
+      3,
+      upsert({ perGroup: { concurrency: 1 } }),
+      submit('nextWeek', { delay: 168 * HOUR }),
+    );
+    c.wait(HOUR).apply(
+      ...many('a', 3),
+      submit('fails', { backoff: { delay: HOUR } }),
+      submit('holder', { unique }),
+    );
+    c.start();
+    c.report('fails', 'failed');
+    c.report('a0', 'running');
+    c.wait(2000).apply(
+      submit('successor', { unique }),
+      submit('huge', { resources: { slots: 99 } }),
+      submit('plain'),
+      submit('gone'),
+      cancel('gone'),
+    );
+    t.has(c.wait(500).view(), {
+      counts: { pending: 7, assigned: 1, running: 1, cancelled: 1 },
+      pendingReasons: {
+        scheduled: 1,
+        backoff: 1,
+        paused: 0,
+        limit: 2,
+        dependency: 1,
+        capacity: 1,
+        noSuchNode: 1,
+      },
+      backlog: 4,
+      oldestDueAgeMs: 2500,
+    });
+    c.apply({ type: 'pause', queue: 'work' }, cancel('a1'), cancel('a2'));
+    t.has(c.view(), {
+      pendingReasons: { scheduled: 1, paused: 2, capacity: 0 },
+      oldestDueAgeMs: 500,
+    });
+  },
+);

@@ -1,0 +1,166 @@
+/** Random workloads with queues and groups, against a naive order and against their own variants. */
+import assert from 'node:assert/strict';
+import t from 'tap';
+import type { TaskEntry } from '../../../src/cluster/state/entries.js';
+import { findHold } from '../../../src/cluster/state/holds.js';
+import type { ClusterState } from '../../../src/cluster/state/state.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, session, taskId } from '../../../src/model/ids.js';
+import { InFlight } from '../../../src/scheduler/in-flight.js';
+import { plan } from '../../../src/scheduler/plan.js';
+import { drawQueueSettings } from '../../sim/queue-settings.js';
+import { SimRandom } from '../../sim/random.js';
+import { bareAt, item, register, Replica, submit } from '../cluster/helpers.js';
+
+const NODE = nodeId('n');
+const SLOTS = 6;
+const assigned = (state: ClusterState) => [...(state.nodes.get(NODE)?.assigned.values() ?? [])];
+const assign = (id: string): Command => ({
+  type: 'assign',
+  pairs: [{ taskId: taskId(id), nodeId: NODE }],
+});
+const report = ({ spec, epoch }: TaskEntry, state: 'succeeded' | 'failed'): Command => ({
+  type: 'report',
+  nodeId: NODE,
+  session: session(1),
+  items: [item(spec.id, epoch, state)],
+});
+
+function drawCommand(random: SimRandom, state: ClusterState, id: string): Command {
+  const queue = random.pick(['a', 'b']);
+  const tasks = [...state.tasks.values()].sort((a, b) => a.queuedSeq - b.queuedSeq);
+  const type = random.weighted({
+    submit: 12,
+    report: 14,
+    cancel: 2,
+    upsertQueue: 1,
+    resetQueue: 0.2,
+    pause: 0.3,
+    resume: 1,
+  });
+  if (type === 'pause' || type === 'resume') return { type, queue };
+  if (type === 'resetQueue') return { type, name: queue };
+  if (type === 'upsertQueue')
+    return {
+      type,
+      name: queue,
+      merge: false,
+      settings: {
+        ...drawQueueSettings(random),
+        maxPending: 12,
+        defaults: { priority: random.between(0, 1) },
+      },
+    };
+  if (type === 'report' && assigned(state).length > 0)
+    return report(random.pick(assigned(state)), random.chance(0.2) ? 'failed' : 'succeeded');
+  if (type === 'cancel' && tasks.length > 0)
+    return { type, taskId: random.pick(tasks).spec.id, reason: '' };
+  return submit(id, {
+    queue,
+    group: random.pick(['', 'x', 'y', 'z']),
+    resources: { memoryMiB: random.between(0, 2) },
+    backoff: { delay: random.pick([0, 200]) },
+    delay: random.pick([0, 0, 0, 300]),
+    ...(random.chance(0.2) && { priority: random.between(-1, 1) }),
+  });
+}
+
+/** The documented order, by a scan of all tasks. */
+function findNext(state: ClusterState): string | undefined {
+  if (assigned(state).length === SLOTS) return undefined;
+  const queueOf = (task: TaskEntry) => task.schedulingClass.queueEntry;
+  const best = (tasks: TaskEntry[], ...keys: ((task: TaskEntry) => number)[]) =>
+    tasks
+      .sort(
+        (a, b) =>
+          keys.reduce((lead, key) => lead || key(a) - key(b), b.spec.priority - a.spec.priority) ||
+          a.queuedSeq - b.queuedSeq,
+      )
+      .slice(0, 1);
+  const free = ([...state.tasks.values()] as TaskEntry[]).filter(
+    (task) => task.state === 'pending' && findHold(state, task, state.nowMs) === null,
+  );
+  const heads = [...state.queues.byName.values()].flatMap((queue) =>
+    best(
+      free.filter((task) => queueOf(task) === queue),
+      (task) => task.lane?.group.turn ?? queue.ungroupedTurn,
+    ),
+  );
+  return best(
+    heads,
+    (task) => queueOf(task).slots / queueOf(task).settings.weight,
+    (task) => queueOf(task).turn,
+  )[0]?.spec.id;
+}
+
+t.test('a plan equals the naive order, whatever is batched, purged or restarted', async (t) => {
+  let starts = 0;
+  for (let seed = 1; seed <= Number(process.env.SEEDS ?? 8); seed++) {
+    const random = new SimRandom(seed, 'queues');
+    const [bulk, single, purged, restarted] = [
+      new Replica(),
+      new Replica(),
+      new Replica(),
+      new Replica(0),
+    ];
+    let at = 1_000_000;
+    const apply = (replica: Replica, ...commands: Command[]) =>
+      replica.apply({ at, commands }, replica.state.revision + 1).outcomes.map(({ code }) => code);
+    for (const replica of [bulk, single, purged, restarted])
+      apply(replica, register('n', { capacity: { slots: SLOTS } }));
+    for (let step = 0; step < 50; step++) {
+      const where = `seed ${seed}, step ${step}`;
+      at += random.pick([0, 10, 150]);
+      const commands = Array.from({ length: random.between(1, 8) }, (_, n) =>
+        drawCommand(random, bulk.state, `t${step}-${n}`),
+      );
+      const codes = apply(bulk, ...commands);
+      assert.deepEqual(
+        commands.flatMap((command) => apply(single, command)),
+        codes,
+        where,
+      );
+      apply(restarted, ...commands);
+      apply(purged, ...commands, { type: 'purge', upTo: 1e9 });
+      if (random.chance(0.3)) restarted.restart();
+
+      const pairs = plan(bulk.state, 100);
+      assert.deepEqual(plan(purged.state, 100), pairs, where);
+      const inFlight = new InFlight();
+      inFlight.add(bulk.state, [{ type: 'assign', pairs: pairs.slice(0, 2) }]);
+      assert.deepEqual(plan(bulk.state, 100, inFlight), pairs.slice(2), `in flight: ${where}`);
+      for (const { taskId: id } of pairs) {
+        assert.equal(id, findNext(single.state), where);
+        apply(single, assign(id));
+        starts++;
+      }
+      assert.equal(findNext(single.state), undefined, `no slot idles: ${where}`);
+      for (const replica of [bulk, purged, restarted]) apply(replica, { type: 'assign', pairs });
+    }
+    assert.equal(restarted.dump(), bulk.dump());
+  }
+  t.ok(starts > 300, `${starts} starts`);
+});
+
+t.test('a report in flight passes its place under a limit to the next task', async (t) => {
+  for (const settings of [{ concurrency: 1 }, { perGroup: { concurrency: 1 } }, { ordered: true }])
+    for (const outcome of ['succeeded', 'failed'] as const) {
+      const { state, apply } = bareAt();
+      apply(
+        1,
+        register('n', {}),
+        { type: 'upsertQueue', name: 'work', settings, merge: false },
+        ...['a', 'b', 'c'].map((id) => submit(id, { group: 'g' })),
+        assign('a'),
+      );
+      const inFlight = new InFlight();
+      inFlight.add(
+        state,
+        assigned(state).map((task) => report(task, outcome)),
+      );
+      t.same(
+        plan(state, 9, inFlight).map((pair) => pair.taskId),
+        'ordered' in settings && outcome === 'failed' ? [] : ['b'],
+      );
+    }
+});

@@ -131,6 +131,9 @@ bench-submit: build bench/peers/node_modules/.package-lock.json ## durable submi
 bench-lifecycle: build bench/peers/node_modules/.package-lock.json ## submit to accepted completion, against BullMQ
 	node dist/bench/lifecycle.js
 
+bench-queues: build bench/peers/node_modules/.package-lock.json ## the cost of groups and limits, and group concurrency against pg-boss
+	node dist/bench/queues.js
+
 bench-failover: build ## time from killing the leader to the next acknowledged submit, against etcd
 	node dist/bench/failover.js
 

@@ -14,6 +14,10 @@ export interface Fleet {
   readonly callers: number;
   readonly batch: number;
   readonly tag: string;
+  /** Deals the tasks out to this many groups. */
+  readonly groups?: number;
+  /** Starts no task before all are submitted. */
+  readonly backlog?: boolean;
   readonly token?: string;
 }
 
@@ -49,6 +53,7 @@ serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
   });
   await stand(fleet);
   const before = (await client.cluster()).tasks.succeeded;
+  if (fleet.backlog) await client.pause('noop');
   const started = performance.now();
   let next = 0;
   await Promise.all(
@@ -74,6 +79,10 @@ serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
             },
           };
         });
+        const { groups } = fleet;
+        if (groups !== undefined)
+          for (const [at, task] of tasks.entries())
+            Object.assign(task, { group: `g${(first + at) % groups}` });
         // Submit single tasks as an application does, letting the client batch concurrent calls.
         // The BullMQ side likewise uses add() and addBulk().
         if (tasks.length === 1) await client.submit(tasks[0] as (typeof tasks)[0]);
@@ -81,6 +90,7 @@ serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
       }
     }),
   );
+  if (fleet.backlog) await client.resume('noop');
   // Use the leader's count of accepted completions.
   let last = 0;
   await waitFor(

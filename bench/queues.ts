@@ -1,0 +1,175 @@
+/**
+ * What groups and limits cost, in lifecycles per second on three managers and 500 slots. The sides
+ * of each comparison alternate. `node dist/bench/queues.js [--only groups|pg-boss|held]
+ * [--rounds 3] [--warm 1] [--tasks 60000] [--groups 100000] [--held 1000000]`
+ */
+import { parseArgs } from 'node:util';
+import { type QueueOptions, QuorateClient } from '../src/client/index.js';
+import { cpuMs } from './support/cpu-time.js';
+import { peer } from './support/peers.js';
+import { startPostgres } from './support/postgres.js';
+import { Remote } from './support/processes.js';
+import { QuorateProcesses } from './support/quorate.js';
+import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
+import type { Fleet } from './support/worker-fleet.js';
+
+const { values } = parseArgs({
+  options: {
+    only: { type: 'string', default: '' },
+    rounds: { type: 'string', default: '3' },
+    warm: { type: 'string', default: '1' },
+    tasks: { type: 'string', default: '60000' },
+    groups: { type: 'string', default: '100000' },
+    held: { type: 'string', default: '1000000' },
+  },
+});
+const LOAD = { workers: 50, slots: 10, callers: 4, batch: 100, tasks: Number(values.tasks) };
+const GROUP_CONCURRENCY = 2;
+
+interface Timing {
+  readonly tasks: number;
+  readonly seconds: number;
+  /** Managers, workers and submitter together. */
+  readonly cpuMs?: number;
+}
+type Side = () => Promise<Timing>;
+
+let runs = 0;
+const cleanups: (() => Promise<unknown>)[] = [];
+
+async function startCluster() {
+  const cluster = await QuorateProcesses.start({ managers: 3 });
+  const managers = [...cluster.addresses];
+  const client = new QuorateClient({ managers, requestTimeout: '2m' });
+  const fleet = new Remote<Fleet, Timing>(process.execPath, [
+    `${import.meta.dirname}/support/worker-fleet.js`,
+  ]);
+  cleanups.push(() => Promise.all([client.close(), fleet.end()]).then(() => cluster.stop()));
+  const pids = [fleet.started.child.pid as number, ...[1, 2, 3].map((id) => cluster.pid(id))];
+  const usedMs = (): number => pids.reduce((sum, pid) => sum + cpuMs(pid), 0);
+  await client.upsertQueue('noop', { perGroup: { concurrency: GROUP_CONCURRENCY } });
+  const side =
+    (load: Partial<Fleet> = {}): Side =>
+    async () => {
+      const beforeMs = usedMs();
+      const timing = await fleet.ask({ ...LOAD, ...load, managers, tag: `r${runs++}` });
+      return { ...timing, cpuMs: usedMs() - beforeMs };
+    };
+  return { client, side };
+}
+
+const rate = ({ tasks, seconds }: Timing): number => tasks / seconds;
+const cpuRate = ({ tasks, cpuMs = Number.NaN }: Timing): number => tasks / cpuMs;
+
+async function compare(name: string, goal: number, measured: Side, reference: Side) {
+  const [ours, theirs]: [Timing[], Timing[]] = [[], []];
+  for (let round = 1 - Number(values.warm); round <= Number(values.rounds); round++) {
+    progress(`${name}: round ${round}/${values.rounds}`);
+    const [a, b] = [await measured(), await reference()];
+    if (round <= 0) continue;
+    ours.push(a);
+    theirs.push(b);
+  }
+  return {
+    name,
+    goal,
+    measured: series(ours.map(rate)),
+    reference: series(theirs.map(rate)),
+    ratio: ratios(ours.map(rate), theirs.map(rate)),
+    cpuRatio: ratios(ours.map(cpuRate), theirs.map(cpuRate)),
+  };
+}
+
+/** With `backlog` all tasks are submitted before the first one starts, so all groups coexist. */
+async function manyGroups(backlog: boolean) {
+  const groups = Number(values.groups);
+  const load = { tasks: Math.max(LOAD.tasks, groups), backlog };
+  const { side } = await startCluster();
+  return compare(
+    `${groups} groups / none, ${backlog ? 'as a backlog' : 'as a stream'}`,
+    0.7,
+    side({ ...load, groups }),
+    side(load),
+  );
+}
+
+async function againstPgBoss() {
+  const postgres = await startPostgres();
+  const boss = postgres && peer<object, Timing>('pg-boss.mjs');
+  cleanups.push(async () => {
+    await boss?.end();
+    await postgres?.stop();
+  });
+  if (postgres === null || boss === null) {
+    process.stderr.write("PostgreSQL or the peers' packages are missing: no pg-boss row\n");
+    return null;
+  }
+  const load = {
+    ...LOAD,
+    tasks: Math.ceil(LOAD.tasks / 3),
+    groups: 1000,
+    groupConcurrency: GROUP_CONCURRENCY,
+    port: postgres.port,
+  };
+  const run = (workers: number) =>
+    boss.ask({ ...load, workers, slots: (LOAD.workers * LOAD.slots) / workers, tag: `r${runs++}` });
+  // pg-boss gets the fastest split of the same slots into workers and batches.
+  let best = { workers: 0, rate: 0 };
+  for (const workers of [10, 5, 2, 1]) {
+    const tried = { workers, rate: rate(await run(workers)) };
+    progress(`pg-boss with ${workers} workers: ${Math.round(tried.rate)} a second`);
+    if (tried.rate > best.rate) best = tried;
+  }
+  const { side } = await startCluster();
+  return compare(`1000 groups / pg-boss (${best.workers} workers)`, 3, side({ groups: 1000 }), () =>
+    run(best.workers),
+  );
+}
+
+async function besideHeld(scope: 'queue' | 'group') {
+  const [full, empty] = [await startCluster(), await startCluster()];
+  const limit: QueueOptions = { rateLimit: { max: 1, per: '30d' } };
+  await full.client.upsertQueue('held', scope === 'queue' ? limit : { perGroup: limit });
+  const task = {
+    run: { type: 'handler', name: 'noop' },
+    queue: 'held',
+    group: scope === 'queue' ? '' : 'g',
+  } as const;
+  progress(`submitting ${values.held} tasks`);
+  for (let left = Number(values.held); left > 0; left -= 10_000)
+    await full.client.submitMany(Array.from({ length: Math.min(left, 10_000) }, () => task));
+  const row = await compare(
+    `beside ${values.held} tasks held by their ${scope} / alone`,
+    0.9,
+    full.side(),
+    empty.side(),
+  );
+  const held = (await full.client.getQueue('held')).pendingReasons.limit;
+  if (held !== Number(values.held) - 1) throw new Error(`${held} tasks were held`);
+  return row;
+}
+
+const SCENARIOS = {
+  'groups-stream': () => manyGroups(false),
+  'groups-backlog': () => manyGroups(true),
+  'pg-boss': againstPgBoss,
+  'held-by-queue': () => besideHeld('queue'),
+  'held-by-group': () => besideHeld('group'),
+};
+const rows = [];
+for (const [name, run] of Object.entries(SCENARIOS)) {
+  if (!name.startsWith(values.only)) continue;
+  const row = await run().finally(() => Promise.all(cleanups.splice(0).map((stop) => stop())));
+  if (row !== null) rows.push(row);
+}
+progress('');
+printTable(
+  `Lifecycles per second, median (lowest .. highest) of ${values.rounds} interleaved rounds`,
+  ['measured / reference', 'measured', 'reference', 'ratio', 'ratio by CPU time', 'goal'],
+  rows.map(({ name, measured, reference, ratio, cpuRatio, goal }) => [
+    name,
+    ...[measured, reference, ratio, cpuRatio].map(spread),
+    `${goal}: ${ratio.median >= goal ? 'met' : 'MISSED'}`,
+  ]),
+);
+if (values.only === '') writeResult('queues', { ...values, rows });

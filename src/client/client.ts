@@ -23,7 +23,7 @@ import type {
 } from '../protocol/schemas.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
 import { RUN_ID_LENGTH } from '../model/schedule.js';
-import { type QueueOptions, type QueueView } from '../protocol/queue-schemas.js';
+import type { QueueOptions, QueueView } from '../protocol/queue-schemas.js';
 import { type Random, systemRandom, randomString } from '../random.js';
 import { checkOptions } from './check-options.js';
 import { parseDurationOption } from './duration.js';

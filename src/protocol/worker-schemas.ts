@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import type { StopCause } from '../model/attempts.js';
 import type { ContainerRun, DeviceCounts, ExecRun, Resources, RunOptions } from '../model/model.js';
-import { type KeyedRateLimit } from '../model/queue.js';
+import type { KeyedRateLimit } from '../model/queue.js';
 import {
   CapabilitiesSchema,
   AttemptResultSchema,

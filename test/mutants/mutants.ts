@@ -3,6 +3,7 @@ import { DASHBOARD } from './dashboard-mutants.js';
 import { IDENTITY } from './identity-mutants.js';
 import { LEADERSHIP } from './leadership-mutants.js';
 import { MEMBERSHIP } from './membership-mutants.js';
+import { QUEUES } from './queue-mutants.js';
 import type { Mutant } from './mutant.js';
 import { RAFT } from './raft-mutants.js';
 import { SHELL } from './shell-mutants.js';
@@ -15,6 +16,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...LEADERSHIP,
   ...IDENTITY,
   ...ASKED,
+  ...QUEUES,
   ...DASHBOARD,
   ...UPGRADE,
 ];

@@ -15,6 +15,7 @@ import {
   type Unique,
 } from '../../model/model.js';
 import { checkQueueSpace } from '../state/queue-table.js';
+import { withDefaultsOf, withQueueDefaults } from './queue-defaults.js';
 import { queueOf } from '../../model/queue.js';
 import { sameSpec } from './spec.js';
 import { addTask, cancel } from './tasks.js';
@@ -24,8 +25,9 @@ import { checkSpace } from '../state/usage.js';
 import { pickFields } from '../codec/fields.js';
 import { digestSpec } from './purge.js';
 
-export function submit(context: ApplyContext, spec: TaskSpec): Outcome {
+export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
   const { state, index } = context;
+  const spec = withQueueDefaults(state.queues, requested);
   const hash = idHash(spec.id);
   const unfinished = state.tasks.get(spec.id, hash);
   const slot = unfinished === undefined ? findSlot(state.finished, spec.id, context.lookup) : null;
@@ -33,7 +35,7 @@ export function submit(context: ApplyContext, spec: TaskSpec): Outcome {
   if (existing !== undefined) {
     const isDeleted = slot?.isDeleted === true;
     const submitted = { ...existing.spec, ...existing.original };
-    const repeated = isDeleted ? digestSpec(spec) : spec;
+    const repeated = withDefaultsOf(submitted, isDeleted ? digestSpec(requested) : requested);
     if (!sameSpec(submitted, repeated) && !sameIgnoringDates(context, submitted, repeated))
       return { code: 'taskConflict', taskId: spec.id, ...(isDeleted ? { isDeleted } : null) };
     return {

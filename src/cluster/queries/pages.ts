@@ -85,11 +85,12 @@ function containsText({ spec, attempts, result }: Task, text: string): boolean {
 /** Whether a pack of finished tasks may have one that matches. `hashes` is filterHashes(filter). */
 export function packMayMatch(
   head: PackSummary,
-  { state, sinceMs, untilMs: until }: TaskQuery,
+  { state, queue, sinceMs, untilMs: until }: TaskQuery,
   hashes: readonly number[],
 ): boolean {
   if (head.untilMs < sinceMs || head.fromMs > until || (state !== null && !hasState(head, state)))
     return false;
+  if (queue !== null && !head.groups.some((group) => group.queue === queue)) return false;
   return hashes.every((hash) => hasHash(head, hash));
 }
 

@@ -1,7 +1,7 @@
 import { LazyHandlerRun } from '../../cluster/queries/views.js';
 import { MAX_JSON_DEPTH } from '../../protocol/schemas.js';
 import type { Assignment, AssignmentUpdate } from '../../protocol/worker-schemas.js';
-import { type TaskEntry } from '../../cluster/state/entries.js';
+import type { TaskEntry } from '../../cluster/state/entries.js';
 import { measureJson } from '../shared/json-size.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 

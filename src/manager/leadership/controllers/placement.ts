@@ -3,6 +3,7 @@ import { isAtLeast } from '../../shared/disk-space.js';
 import type { Command } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { MonotonicTime } from '../../../model/time.js';
+import { withQueueDefaults } from '../../../cluster/commands/queue-defaults.js';
 import { getNewTasks } from '../../../scheduler/new-tasks.js';
 import { hasPlaceable } from '../../../scheduler/plan.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
@@ -74,7 +75,9 @@ export class PlacementController implements Controller {
     const freesCapacity = this.scheduler.inFlight.add(state, commands);
     if (isAtLeast(diskLevel, 'out')) return null;
     const nowMs = time.nowMs();
-    const newTasks = getNewTasks(commands, nowMs);
+    const newTasks = getNewTasks(commands, nowMs).map((spec) =>
+      withQueueDefaults(state.queues, spec),
+    );
     if (newTasks.length === 0 && !(freesCapacity && hasPlaceable(state))) return null;
     const maxPairs = Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES));
     const pairs = this.#plan(maxPairs, nowMs, newTasks);

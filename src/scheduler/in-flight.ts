@@ -87,6 +87,8 @@ export class InFlight {
     let freesCapacity = false;
     for (const command of commands) {
       if (command.type === 'assign') this.#assign(state, effect, command.pairs);
+      // A rate limit may have opened.
+      else if (command.type === 'tick') freesCapacity = true;
       else if (command.type === 'report')
         freesCapacity = this.#report(state, effect, command) || freesCapacity;
     }

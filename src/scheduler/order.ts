@@ -1,10 +1,11 @@
-import type {
-  Lane,
-  QueueEntry,
-  Requirements,
-  SchedulingClass,
-  TaskEntry,
-  TurnRank,
+import {
+  type Lane,
+  type QueueEntry,
+  type Requirements,
+  type SchedulingClass,
+  type TaskEntry,
+  type TurnRank,
+  type GroupEntry,
 } from '../cluster/state/entries.js';
 import { newcomerTurn, ranksFirst, urgentFirst } from '../cluster/state/groups.js';
 import { Heap, setHeapIndex } from '../cluster/state/heap.js';
@@ -62,9 +63,10 @@ interface PassQueue extends Contender {
   readonly groups: Map<string, PassGroup>;
   readonly ready: Heap<PassGroup>;
   readonly cursors: Heap<LaneCursor>;
-  /** Closed lanes that reports in flight may open. */
-  readonly freed: ReadonlyMap<SchedulingClass, readonly Lane[]> | null;
 }
+
+/** Further groups whose rate limit has just opened wait until a batch has indexed them. */
+const MAX_EARLY_GROUPS = 64;
 
 const streamFirst = (a: Stream, b: Stream): boolean => urgentFirst(a.task, b.task);
 const cursorFirst = (a: LaneCursor, b: LaneCursor): boolean => ranksFirst(a.lane, b.lane);
@@ -89,6 +91,8 @@ export class TaskOrder {
   readonly #ready = new Heap<PassQueue>(queueFirst, setHeapIndex);
   /** The added classes, and whether each was skipped. */
   readonly #skipped = new Map<Requirements, boolean>();
+  /** Closed lanes that reports in flight, or the time since the last batch, may open. */
+  readonly #freed: ReadonlyMap<SchedulingClass, readonly Lane[]>;
   #turn: number;
 
   constructor(state: ClusterState, inFlight: InFlight, nowMs: ClusterTime) {
@@ -96,6 +100,7 @@ export class TaskOrder {
     this.#inFlight = inFlight;
     this.#changes = inFlight.queueChanges();
     this.#nowMs = nowMs;
+    this.#freed = this.#findFreed();
     this.#turn = this.#changes.reduce((turn, { starts }) => turn + starts, state.queues.turn);
   }
 
@@ -110,7 +115,7 @@ export class TaskOrder {
     if (queue.allowed <= 0 || this.#skipped.has(schedulingClass)) return false;
     this.#skipped.set(schedulingClass, false);
     const { priorityQueues, openLanes } = schedulingClass;
-    const freed = queue.freed?.get(schedulingClass) ?? [];
+    const freed = this.#freed.get(schedulingClass) ?? [];
     const hasUngrouped =
       priorityQueues.length > 0 &&
       this.#addStream(queue, ungroupedTasks(schedulingClass), schedulingClass, schedulingClass);
@@ -123,13 +128,9 @@ export class TaskOrder {
     return hasUngrouped || openLanes.first !== undefined || freed.length > 0;
   }
 
-  /** Adds the classes whose groups are opened by reports in flight. */
+  /** Adds the classes with a lane that is about to open. */
   addFreed(): void {
-    for (const { byQueue } of this.#changes)
-      for (const [name, { total }] of byQueue)
-        if (total.ends > 0)
-          for (const schedulingClass of this.#getQueue(name).freed?.keys() ?? [])
-            this.add(schedulingClass);
+    for (const schedulingClass of this.#freed.keys()) this.add(schedulingClass);
   }
 
   /** Whether a task of this rank would be the queue's next. Without a group, `turn` is ignored. */
@@ -281,19 +282,27 @@ export class TaskOrder {
       groups: new Map(),
       ready: new Heap<PassGroup>(ranksFirst, setHeapIndex),
       cursors: new Heap(cursorFirst),
-      freed: entry !== undefined && entry.groups.size > 0 ? this.#findFreed(entry) : null,
     };
     this.#queues.set(name, queue);
     return queue;
   }
 
-  #findFreed({ name, groups }: QueueEntry): PassQueue['freed'] {
+  #findFreed(): Map<SchedulingClass, Lane[]> {
+    const { byName, throttledGroups } = this.#state.queues;
     const lanes = new Set<Lane>();
+    const addClosed = (group: GroupEntry | undefined): void => {
+      for (const lane of group?.lanes.values() ?? [])
+        if (lane.heapIndex < 0 && lane.held > 0) lanes.add(lane);
+    };
     for (const { byQueue } of this.#changes)
-      for (const [group, { ends }] of byQueue.get(name)?.groups ?? [])
-        if (ends > 0)
-          for (const lane of groups.get(group)?.lanes.values() ?? [])
-            if (lane.heapIndex < 0 && lane.held > 0) lanes.add(lane);
+      for (const [queue, { groups }] of byQueue)
+        for (const [name, { ends }] of groups)
+          if (ends > 0) addClosed(byName.get(queue)?.groups.get(name));
+    let remaining = MAX_EARLY_GROUPS;
+    for (const group of throttledGroups.sorted()) {
+      if (group.wakeAt > this.#nowMs || remaining-- === 0) break;
+      addClosed(group);
+    }
     return groupBy(lanes, (lane) => lane.schedulingClass);
   }
 

@@ -1,7 +1,10 @@
 import { LazyHandlerRun } from '../../cluster/queries/views.js';
 import { MAX_JSON_DEPTH } from '../../protocol/schemas.js';
 import type { Assignment, AssignmentUpdate } from '../../protocol/worker-schemas.js';
-import type { TaskEntry } from '../../cluster/state/entries.js';
+import type { Queues } from '../../cluster/state/entries.js';
+import { type TaskSpec } from '../../model/model.js';
+import { getQueueSettings } from '../../cluster/state/queue-table.js';
+import { queueOf } from '../../model/queue.js';
 import { measureJson } from '../shared/json-size.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 
@@ -20,11 +23,9 @@ export function serializeUpdate(update: AssignmentUpdate): string {
 }
 
 /** Adds the rate limits that apply to the task. */
-export function withRateLimits(
-  assignment: Assignment,
-  { schedulingClass, spec }: TaskEntry,
-): Assignment {
-  const { name, settings } = schedulingClass.queueEntry;
+export function withRateLimits(assignment: Assignment, spec: TaskSpec, queues: Queues): Assignment {
+  const name = queueOf(spec);
+  const settings = getQueueSettings(queues, name);
   const groupLimit = spec.group === '' ? null : settings.perGroup.rateLimit;
   if (settings.rateLimit === null && groupLimit === null) return assignment;
   const rateLimits = [

@@ -201,7 +201,7 @@ export class Watch
           task.state !== 'assigned'
         )
           continue;
-        const assignment = withRateLimits(toAssignment(task), task);
+        const assignment = withRateLimits(toAssignment(task), task.spec, state.queues);
         bytes += assignmentBytes(assignment);
         start.push(assignment);
       }
@@ -230,7 +230,7 @@ export class Watch
       const reason = getStopCause(task);
       if (reason !== null) stop.push({ taskId: task.spec.id, epoch: task.epoch, reason });
       if (bytes < MAX_UPDATE_BYTES) {
-        const assignment = withRateLimits(toAssignment(task), task);
+        const assignment = withRateLimits(toAssignment(task), task.spec, this.#source.state.queues);
         bytes += assignmentBytes(assignment);
         assignments.push(assignment);
       } else {

@@ -35,6 +35,8 @@ const getRequests = (
   getTask: eachConsistency((query) => sim.call(manager, 'getTask', { params: { id: 'a' }, query })),
   getLog: eachConsistency((query) => sim.call(manager, 'getLog', { params: { id: 'a' }, query })),
   explainTask: [() => sim.call(manager, 'explainTask', { params: { id: 'a' } })],
+  listQueues: [() => sim.call(manager, 'listQueues', {})],
+  getQueue: [() => sim.call(manager, 'getQueue', { params: { id: 'work' } })],
   listSchedules: eachConsistency((query) => sim.call(manager, 'listSchedules', { query })),
   getSchedule: eachConsistency((query) =>
     sim.call(manager, 'getSchedule', { params: { id: 'never' }, query }),

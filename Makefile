@@ -152,6 +152,9 @@ bench-fleet: build ## thousands of workers at three managers: at rest, at work t
 bench-cold: build ## submits a second of managers that were just started, against warm ones
 	node dist/bench/cold.js
 
+bench-slow-disks: build ## submits and elections while strace delays the managers' syncs
+	node dist/bench/slow-disks.js
+
 bench-footprint: build ## the size of the managers' databases while 10 million tasks pass and 100,000 are kept (TASKS=1000000 for fewer)
 	node dist/bench/footprint.js $(if $(TASKS),--tasks $(TASKS))
 

@@ -1,13 +1,15 @@
 /**
  * SIGKILL the leader: how long until a client that knows every address gets its next write
  * acknowledged. Against etcd (gateway) under the same probe pattern.
- * `node dist/bench/failover.js [--kills 20]`
+ * `node dist/bench/failover.js [--kills 20] [--base CLONE]`, where CLONE holds another build.
  */
+import { resolve } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
-import { QuorateClient } from '../src/client/index.js';
+import { packageRoot } from '../test/package-root.js';
 import { EtcdProcesses } from './support/etcd.js';
-import { QuorateProcesses } from './support/quorate.js';
+import { waitFor } from './support/processes.js';
 import {
   printTable,
   progress,
@@ -18,7 +20,9 @@ import {
   writeResult,
 } from './support/report.js';
 
-const { values } = parseArgs({ options: { kills: { type: 'string', default: '20' } } });
+const { values } = parseArgs({
+  options: { kills: { type: 'string', default: '20' }, base: { type: 'string' } },
+});
 const kills = Number(values.kills);
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
@@ -35,19 +39,43 @@ async function gap(kill: () => Promise<unknown>, write: () => Promise<void>): Pr
   return took;
 }
 
+/** Starts managers and a client of the build in `root`. */
+async function startBuild(root: string) {
+  const load = (path: string) => import(pathToFileURL(resolve(root, 'dist', path)).href);
+  const { QuorateProcesses }: typeof import('./support/quorate.js') = await load(
+    'bench/support/quorate.js',
+  );
+  const { QuorateClient }: typeof import('../src/client/index.js') =
+    await load('src/client/index.js');
+  const cluster = await QuorateProcesses.start({ managers: 3 });
+  const client = new QuorateClient({ managers: [...cluster.addresses], requestTimeout: 30_000 });
+  const submit = async (): Promise<void> => {
+    await client.submit({ run: { type: 'handler', name: 'nobody', input: null } });
+  };
+  return {
+    async measure(): Promise<number> {
+      const { id, address } = await cluster.leader();
+      for (let warm = 0; warm < 20; warm += 1) await submit();
+      const ms = await gap(() => cluster.kill(id), submit);
+      cluster.startManager(id);
+      await waitFor(
+        'the restart',
+        async () => (await fetch(`${address}/readyz`).catch(() => null))?.ok || null,
+        60_000,
+      );
+      await pause(1000);
+      return ms;
+    },
+    stop: () => Promise.all([client.close(), cluster.stop()]),
+  };
+}
+
 const ours: number[] = [];
+const before: number[] = [];
 const theirs: number[] = [];
-const quorate = await QuorateProcesses.start({ managers: 3 });
+const quorate = await startBuild(packageRoot());
+const base = values.base === undefined ? null : await startBuild(values.base);
 const etcd = await EtcdProcesses.start();
-const client = new QuorateClient({ managers: [...quorate.addresses], requestTimeout: 30_000 });
-let written = 0;
-const submit = async (): Promise<void> => {
-  written += 1;
-  await client.submit({
-    id: `failover-${written}`,
-    run: { type: 'handler', name: 'nobody', input: null },
-  });
-};
 let turn = 0;
 const put = async (): Promise<void> => {
   const deadline = performance.now() + 30_000;
@@ -75,11 +103,8 @@ const put = async (): Promise<void> => {
 try {
   for (let round = 0; round < kills; round += 1) {
     progress(`failover ${round + 1}/${kills}: quorate`);
-    const leader = await quorate.leader();
-    for (let warm = 0; warm < 20; warm += 1) await submit();
-    ours.push(await gap(() => quorate.kill(leader.id), submit));
-    quorate.startManager(leader.id);
-    await quorate.leader();
+    ours.push(await quorate.measure());
+    if (base !== null) before.push(await base.measure());
     if (etcd !== null) {
       progress(`failover ${round + 1}/${kills}: etcd`);
       const first = await etcd.leader();
@@ -87,13 +112,12 @@ try {
       theirs.push(await gap(() => etcd.kill(first.at), put));
       etcd.restart(first.at);
       await etcd.leader();
+      await pause(1000);
     }
-    await pause(1000);
   }
 } finally {
   progress('');
-  await client.close();
-  await Promise.all([quorate.stop(), etcd?.stop()]);
+  await Promise.all([quorate.stop(), base?.stop(), etcd?.stop()]);
 }
 const of: Series = series(ours);
 const peers: Series | null = theirs.length === 0 ? null : series(theirs);
@@ -108,9 +132,16 @@ printTable(
     ],
   ],
 );
+if (base !== null)
+  printTable(
+    'The same for the other build',
+    ['base', 'Quorate / base'],
+    [[spread(series(before)), spread(ratios(ours, before))]],
+  );
 writeResult('failover', {
   kills,
   quorate: of,
+  base: base === null ? null : series(before),
   etcd: peers,
   ratio: peers === null ? null : ratios(ours, theirs),
 });

@@ -8,7 +8,7 @@ import type { PreVoteResponse, TimeoutNow, VoteResponse } from './message.js';
 import { takeLeadership } from './leader.js';
 import { ignored, OK } from './outcome.js';
 import { becomeCandidate, becomeFollower, becomePreCandidate, becomeSuccessor } from './roles.js';
-import { MAX_TERM_OR_INDEX, type RaftState } from './state.js';
+import { getVotes, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 
 /** Why this server may not campaign, or null if it may. */
 export function checkCanCampaign(state: RaftState): string | null {
@@ -58,11 +58,12 @@ export function onPreVoteResponse(state: RaftState, message: PreVoteResponse): S
 
 export function onVoteResponse(state: RaftState, message: VoteResponse): StepResult {
   const { role } = state;
-  if (role.name !== 'candidate') return ignored('there is no election');
-  addVote(message.granted ? role.yes : role.no, message.from);
-  if (isElectionLost(state.configuration, role.no)) {
-    becomeFollower(state, state.term, NO_SERVER);
-    return OK;
+  const votes = getVotes(role);
+  if (votes === null) return ignored('there is no election');
+  if (message.granted) addVote(votes, message.from);
+  else if (role.name === 'candidate') {
+    addVote(role.no, message.from);
+    if (isElectionLost(state.configuration, role.no)) becomeFollower(state, state.term, NO_SERVER);
   }
   return countVotes(state);
 }
@@ -72,9 +73,9 @@ export function onVoteResponse(state: RaftState, message: VoteResponse): StepRes
  * vote are durable (R3, trap A0).
  */
 export function countVotes(state: RaftState): StepResult {
-  const { role } = state;
-  if (role.name !== 'candidate' || !hardStateDurable(state.writes)) return OK;
-  if (isQuorum(state.configuration, [state.id, ...role.yes])) takeLeadership(state);
+  const votes = getVotes(state.role);
+  if (votes === null || !hardStateDurable(state.writes)) return OK;
+  if (isQuorum(state.configuration, [state.id, ...votes])) takeLeadership(state);
   return OK;
 }
 
@@ -82,7 +83,7 @@ function countPreVotes(state: RaftState): StepResult {
   const { role } = state;
   if (role.name !== 'preCandidate') return OK;
   if (isQuorum(state.configuration, [state.id, ...role.yes])) startElection(state);
-  else if (isElectionLost(state.configuration, role.no))
+  else if (role.votes === null && isElectionLost(state.configuration, role.no))
     becomeFollower(state, state.term, NO_SERVER);
   return OK;
 }

@@ -46,13 +46,20 @@ function setCommit(state: RaftState, index: LogIndex): void {
   endRepair(state);
 }
 
+/** Entries stay in memory until they are durable, so a disk may lag only by a limited size. */
+const mayApplyBeforeDurable = ({ options, role, log }: RaftState): boolean =>
+  options.applyBeforeDurable &&
+  role.name === 'leader' &&
+  log.bytes <= options.maxTailBytes + options.maxUncommittedBytes;
+
 /**
- * Gives the shell the next committed entries to apply: up to maxApplyBytes, but at least one. Only
- * entries that are durable here, so that the stored state is never ahead of the log (trap A13).
+ * Gives the shell the next committed entries to apply: up to maxApplyBytes, but at least one. By
+ * default they must be durable here, so that the stored state is never ahead of the log (trap A13).
  */
 export function deliverCommitted(state: RaftState, effects: Effects): void {
   if (state.installing !== null) return;
-  const to = minIndex(state.commit, state.writes.durableIndex);
+  const { commit, writes } = state;
+  const to = mayApplyBeforeDurable(state) ? commit : minIndex(commit, writes.durableIndex);
   if (state.delivered >= to) return;
   const from = plus(state.delivered, 1);
   let entries: readonly Entry[];

@@ -7,8 +7,11 @@ import type { Message } from './message.js';
  * send a burst of them (trap A50).
  */
 export type RaftEvent =
-  /** `stalled`: more time passed than ticks were sent (trap A50). Ends leases (trap A46). */
-  | { readonly type: 'tick'; readonly stalled?: boolean }
+  /**
+   * `stalled`: more time passed than ticks were sent (trap A50). Ends leases (trap A46).
+   * `graceTicks`: how much longer a follower waits for its leader, and a leader for a quorum.
+   */
+  | { readonly type: 'tick'; readonly stalled?: boolean; readonly graceTicks?: number }
   | { readonly type: 'message'; readonly message: Message }
   /** Appends one entry for each command. Only a leader accepts it. */
   | { readonly type: 'propose'; readonly commands: readonly Uint8Array[] }
@@ -39,6 +42,11 @@ export type RaftEvent =
   /** The shell has durably deleted the applied entries up to and including `meta.index`. */
   | { readonly type: 'compacted'; readonly meta: SnapshotMeta }
   | { readonly type: 'snapshotSent'; readonly to: ServerId; readonly ok: boolean }
+  /**
+   * A peer's process seems to have ended. If it is the leader, this server forgets it, and so grants
+   * pre-votes without waiting for the election timeout. A wrong report is safe.
+   */
+  | { readonly type: 'down'; readonly server: ServerId }
   /** The transport lost its connection to a peer, so messages may be lost. */
   | { readonly type: 'unreachable'; readonly server: ServerId };
 

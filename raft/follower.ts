@@ -161,6 +161,14 @@ export function onHeartbeat(state: RaftState, message: Heartbeat): StepResult {
   return OK;
 }
 
+/** Leases are not affected, because the report may be wrong: see `isBoundByLease`. */
+export function onDown(state: RaftState, server: ServerId): StepResult {
+  const { role } = state;
+  if (role.name !== 'follower' || role.leader !== server) return ignored('it is not the leader');
+  becomeFollower(state, state.term, NO_SERVER);
+  return OK;
+}
+
 /** A stale copy of a disk may lack the entry, or hold one that the leader has replaced. */
 function hasCommittedEntry(
   { log, commit: committed }: RaftState,

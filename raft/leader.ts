@@ -16,7 +16,7 @@ import { advanceLeaderCommit, heldByFullVoter } from './commit.js';
 import { getLastContact, sendHeartbeat, startRound } from './heartbeat.js';
 import { oldestWriteTicks } from './write-queue.js';
 import { areConsecutive, entryCost, NO_DATA, omitData } from './log.js';
-import { isVoter, reachedByQuorum } from './membership.js';
+import { isQuorum, isVoter, reachedByQuorum } from './membership.js';
 import type { AppendResponse, HeartbeatResponse, TailLost } from './message.js';
 import { BUSY, ignored, OK } from './outcome.js';
 import {
@@ -61,15 +61,29 @@ export function propose(state: RaftState, commands: readonly Uint8Array[]): Step
   return { code: 'proposed', first, term: state.term };
 }
 
-export function leaderTick(state: RaftState, leader: Leader, stalled: boolean): StepResult {
+/**
+ * A leader with a hung disk must not prevent an election by its heartbeats (trap A22). If the other
+ * disks are no further, an election would probably wait for them too, so it holds on for longer.
+ */
+function hasHungDisk(state: RaftState): boolean {
+  const { maxWriteTicks } = state.options;
+  const limit = state.commit > state.writes.durableIndex ? maxWriteTicks : 4 * maxWriteTicks;
+  return oldestWriteTicks(state) >= limit && !isQuorum(state.configuration, [state.id]);
+}
+
+export function leaderTick(
+  state: RaftState,
+  leader: Leader,
+  stalled: boolean,
+  graceTicks: number,
+): StepResult {
   const { options, tick } = state;
-  if (oldestWriteTicks(state) >= options.electionTicks) {
-    // With a stalled disk it could commit nothing, while its heartbeats would prevent an election
-    // (trap A22).
+  if (hasHungDisk(state)) {
     becomeFollower(state, state.term, NO_SERVER);
     return OK;
   }
-  if (tick - reachedByQuorum(state.configuration, state, getLastContact) >= options.electionTicks) {
+  const silentTicks = tick - reachedByQuorum(state.configuration, state, getLastContact);
+  if (silentTicks >= options.electionTicks + graceTicks) {
     becomeFollower(state, state.term, NO_SERVER);
     return OK;
   }

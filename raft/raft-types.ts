@@ -26,6 +26,17 @@ export interface RaftOptions {
    * sent at once, in a heartbeat of its own. It affects only how soon followers apply entries.
    */
   readonly commitWithTick: boolean;
+  /**
+   * Whether a leader applies committed entries that its own disk is still writing, so that one slow
+   * disk delays nothing. The shell must then never store its state before the write requests that
+   * it has received by then (trap A13).
+   */
+  readonly applyBeforeDurable: boolean;
+  /**
+   * A leader steps down if a write has been pending this long while the others have committed
+   * without it, or four times as long while they have not (trap A22). The only voter never does.
+   */
+  readonly maxWriteTicks: number;
   /** Limits of the appends in flight to one peer. */
   readonly maxInflightCount: number;
   readonly maxInflightBytes: number;
@@ -45,6 +56,8 @@ export const DEFAULT_OPTIONS: RaftOptions = {
   heartbeatTicks: 2,
   leaseTicks: 0,
   commitWithTick: false,
+  applyBeforeDurable: false,
+  maxWriteTicks: 100,
   maxInflightCount: 64,
   maxInflightBytes: 8 << 20,
   maxAppendBytes: 1 << 20,

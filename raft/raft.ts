@@ -10,7 +10,7 @@ import type { Effects } from './effects.js';
 import { changeMembership } from './change.js';
 import type { Configuration, Entry, SnapshotMeta } from './entry.js';
 import type { RaftEvent, StepResult } from './event.js';
-import { onAppendRequest, onHeartbeat, onInstallSnapshot } from './follower.js';
+import { onAppendRequest, onDown, onHeartbeat, onInstallSnapshot } from './follower.js';
 import { configurationAt, mayCampaign, rebaseConfigurations } from './history.js';
 import {
   minIndex,
@@ -21,7 +21,7 @@ import {
   type WriteSeq,
 } from './ids.js';
 import { invariant, unreachable } from './invariant.js';
-import { issueWrite, markPersisted, sendWhenDurable } from './write-queue.js';
+import { hardStateDurable, issueWrite, markPersisted, sendWhenDurable } from './write-queue.js';
 import {
   leaderTick,
   onAppendResponse,
@@ -46,7 +46,7 @@ import {
 } from './reads.js';
 import { onMembershipRequest, onRemoved, requestMembership } from './removal.js';
 import { onRepairRequest, onRepairResponse } from './repair.js';
-import { becomeFollower } from './roles.js';
+import { becomeFollower, restartTimer } from './roles.js';
 import { createState } from './start.js';
 import { validateMessage } from './shape.js';
 import { getLeader, MAX_TERM_OR_INDEX, findPeer, type RaftState } from './state.js';
@@ -138,6 +138,10 @@ export class Raft {
   get commit(): LogIndex {
     return this.#state.commit;
   }
+  /** The log is on this server's disk up to here. */
+  get durableIndex(): LogIndex {
+    return this.#state.writes.durableIndex;
+  }
   get lastIndex(): LogIndex {
     return this.#state.log.last;
   }
@@ -170,7 +174,7 @@ export class Raft {
 function handle(state: RaftState, event: RaftEvent): StepResult {
   switch (event.type) {
     case 'tick':
-      return onTick(state, event.stalled === true);
+      return onTick(state, event.stalled === true, event.graceTicks ?? 0);
     case 'message':
       return onMessage(state, event.message);
     case 'propose':
@@ -198,6 +202,8 @@ function handle(state: RaftState, event: RaftEvent): StepResult {
       return onCompacted(state, event.meta);
     case 'snapshotSent':
       return onSnapshotSent(state, event.to, event.ok);
+    case 'down':
+      return onDown(state, event.server);
     case 'unreachable':
       return onUnreachable(state, event.server);
     default:
@@ -205,15 +211,18 @@ function handle(state: RaftState, event: RaftEvent): StepResult {
   }
 }
 
-function onTick(state: RaftState, stalled: boolean): StepResult {
+function onTick(state: RaftState, stalled: boolean, graceTicks: number): StepResult {
   state.tick += 1;
   expireReads(state);
   if (state.role.name === 'leader') {
     expireTransfer(state, state.role);
     leaseTick(state, state.role, stalled);
-    return leaderTick(state, state.role, stalled);
+    return leaderTick(state, state.role, stalled, graceTicks);
   }
-  if (state.tick - state.timerAt < state.timerTicks) return OK;
+  // An election has not timed out while it waits for this server's own disk.
+  if (!hardStateDurable(state.writes)) restartTimer(state);
+  const timeout = state.timerTicks + (getLeader(state) === NO_SERVER ? 0 : graceTicks);
+  if (state.tick - state.timerAt < timeout) return OK;
   return state.witness || state.repair !== null || !mayCampaign(state)
     ? requestMembership(state)
     : campaign(state);
@@ -337,7 +346,7 @@ function onPersisted(state: RaftState, seq: WriteSeq): StepResult {
     state.delivered = index;
     state.applied = index;
   }
-  if (state.role.name === 'candidate') countVotes(state);
+  countVotes(state);
   if (state.role.name === 'leader') advanceLeaderCommit(state, state.role);
   return OK;
 }

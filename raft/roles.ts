@@ -14,6 +14,7 @@ import { entryCost } from './log.js';
 import { addPeers } from './peers.js';
 import { endReads } from './reads.js';
 import {
+  getVotes,
   randomElectionTimeout,
   type Leader,
   NO_ROUND,
@@ -36,7 +37,8 @@ export function becomeFollower(state: RaftState, term: Term, leader: ServerId): 
 export function becomePreCandidate(state: RaftState): void {
   invariant(state.role.name !== 'leader', 'a leader does not campaign: term', state.term);
   leaveRole(state);
-  (state as Mutable).role = { name: 'preCandidate', yes: [], no: [] };
+  const votes = getVotes(state.role);
+  (state as Mutable).role = { name: 'preCandidate', yes: [], no: [], votes };
   resetTimer(state);
 }
 
@@ -71,7 +73,7 @@ function raiseToCandidate(state: RaftState): void {
 
 /** The caller must have counted the votes of a quorum. */
 export function becomeLeader(state: RaftState): Leader {
-  invariant(state.role.name === 'candidate', 'only a candidate becomes leader: term', state.term);
+  invariant(getVotes(state.role) !== null, 'only a candidate becomes leader: term', state.term);
   invariant(
     state.vote === state.id && hardStateDurable(state.writes),
     'a leader has a durable vote for itself (trap A0): term, vote',

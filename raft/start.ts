@@ -128,7 +128,7 @@ function validateOptions(options: RaftOptions): string | null {
     const value = options[name];
     if (value === undefined)
       return `option ${name} is missing; DEFAULT_OPTIONS has a value for each`;
-    if (name === 'commitWithTick') {
+    if (typeof DEFAULT_OPTIONS[name] === 'boolean') {
       if (typeof value !== 'boolean')
         return `option ${name} must be true or false, got ${String(value)}`;
       continue;

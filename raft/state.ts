@@ -47,6 +47,11 @@ export interface PreCandidate {
   readonly name: 'preCandidate';
   readonly yes: ServerId[];
   readonly no: ServerId[];
+  /**
+   * The votes of its election in the current term, or null if it held none. That election has timed
+   * out, but slow disks may only have delayed the remaining votes.
+   */
+  readonly votes: ServerId[] | null;
 }
 /** `yes` has the votes of others. The server's own vote counts when it is durable (R3). */
 export interface Candidate {
@@ -175,6 +180,10 @@ export const getLeader = (state: RaftState): ServerId =>
     : state.role.name === 'follower'
       ? state.role.leader
       : NO_SERVER;
+
+/** The votes of others in an election that this server can still win, or null. */
+export const getVotes = (role: RoleState): ServerId[] | null =>
+  role.name === 'candidate' ? role.yes : role.name === 'preCandidate' ? role.votes : null;
 
 /** Requests the durable entries from <= index < to from storage. Returns the request id. */
 export function fetch(state: RaftState, from: LogIndex, to: LogIndex, maxBytes: number): number {

@@ -1,6 +1,6 @@
 import type { StepResult } from './event.js';
 import { type LogIndex, NO_SERVER, type Term } from './ids.js';
-import { sendWhenDurable } from './write-queue.js';
+import { hardStateDurable, sendWhenDurable } from './write-queue.js';
 import { isBoundByLease } from './lease.js';
 import type { PreVoteRequest, VoteRequest } from './message.js';
 import { ignored, OK } from './outcome.js';
@@ -26,10 +26,14 @@ export const hasRecentLeader = (state: RaftState): boolean =>
     state.role.leader !== NO_SERVER &&
     state.tick - state.timerAt < state.options.electionTicks);
 
-/** Changes no state. Responds with its term, so that a stale candidate catches up (trap A16). */
+/**
+ * Changes neither term nor vote. Responds with its term, so that a stale candidate catches up (trap
+ * A16). While term or vote are being written, an election is in progress and must not be overtaken.
+ */
 export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): StepResult {
   const granted =
     state.repair === null &&
+    hardStateDurable(state.writes) &&
     !hasRecentLeader(state) &&
     message.term > state.term &&
     isUpToDate(state, message.lastIndex, message.lastTerm);
@@ -40,6 +44,9 @@ export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): Ste
     term: state.term,
     granted,
   });
+  // If two pre-votes cross and both succeed, the vote is split, which costs syncs and a timeout.
+  if (granted && state.role.name === 'preCandidate' && state.role.votes === null)
+    becomeFollower(state, state.term, NO_SERVER);
   notifyIfRemoved(state, message.from);
   return OK;
 }

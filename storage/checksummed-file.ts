@@ -21,11 +21,15 @@ export function readChecksummed(path: string): unknown {
   return text === undefined || checksum !== computeChecksum(text) ? null : JSON.parse(text);
 }
 
+export function formatChecksummed(value: unknown): string {
+  const text = JSON.stringify(value);
+  return `${computeChecksum(text)} ${text}\n`;
+}
+
 /** Replaces the file atomically and durably. Throws the error of the file system. */
 export function writeChecksummed(path: string, value: unknown, mode = 0o666): void {
-  const text = JSON.stringify(value);
   const next = `${path}.next`;
-  fs.writeFileSync(next, `${computeChecksum(text)} ${text}\n`, { flush: true, mode });
+  fs.writeFileSync(next, formatChecksummed(value), { flush: true, mode });
   fs.renameSync(next, path);
   syncFolder(dirname(path));
 }

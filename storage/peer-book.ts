@@ -1,7 +1,9 @@
-import { join } from 'node:path';
+import { renameSync, writeFileSync } from 'node:fs';
+import { open } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
 import type { LogIndex, ServerId } from '../raft/ids.js';
 import { PEERS, START } from './directory.js';
-import { readChecksummed, writeChecksummed } from './checksummed-file.js';
+import { formatChecksummed, readChecksummed, writeChecksummed } from './checksummed-file.js';
 
 /** One boot of a disk, with the history that led to it (src/manager/peers/starts.ts). */
 export interface BootRecord {
@@ -37,11 +39,14 @@ export class PeerStore {
   readonly damage: string | null;
   readonly #path: string;
   #content: Content = { seen: {}, book: { index: 0 as LogIndex, text: '' } };
+  readonly #onError: (error: Error) => void;
+  #syncing = Promise.resolve();
 
-  /** The directory must exist. */
-  constructor(directory: string) {
+  /** The directory must exist. `onError` receives the errors of syncs that `save` has started. */
+  constructor(directory: string, onError: (error: Error) => void = () => {}) {
+    this.#onError = onError;
     this.#path = join(directory, PEERS);
-    const found = readChecksummed(this.#path);
+    const found = readChecksummed(`${this.#path}.next`) ?? readChecksummed(this.#path);
     if (found != null) this.#content = found as Content;
     this.damage =
       found === null
@@ -62,11 +67,34 @@ export class PeerStore {
     return this.#content.book;
   }
 
-  /** Durable when it returns. Throws the error of the file system. */
+  /**
+   * Survives a crash of the process when it returns, and a power cut after `flush`. It syncs in the
+   * background, or on a slow disk each restart of a peer would stop the leader's heartbeats. Throws
+   * the error of the file system.
+   */
   save(seen: ReadonlyMap<ServerId, BootRecord>): void {
-    this.#write({ ...this.#content, seen: Object.fromEntries(seen) });
+    const content = { ...this.#content, seen: Object.fromEntries(seen) };
+    const next = `${this.#path}.next`;
+    const isNewest = (): boolean => this.#content === content;
+    this.#content = content;
+    writeFileSync(next, formatChecksummed(content));
+    this.#syncing = this.#syncing
+      .then(async () => {
+        if (isNewest()) await sync(next);
+        if (!isNewest()) return;
+        renameSync(next, this.#path);
+        await sync(dirname(next));
+      })
+      .catch((error: Error) => {
+        if (isNewest()) this.#onError(error);
+      });
   }
 
+  flush(): Promise<void> {
+    return this.#syncing;
+  }
+
+  /** Durable when it returns, as are the methods below. Throws the error of the file system. */
   saveBook(book: Content['book']): void {
     this.#write({ ...this.#content, book });
   }
@@ -88,6 +116,11 @@ export class PeerStore {
     this.#content = content;
     writeChecksummed(this.#path, content);
   }
+}
+
+async function sync(path: string): Promise<void> {
+  const handle = await open(path, 'r');
+  await handle.sync().finally(() => handle.close());
 }
 
 /**

@@ -123,7 +123,10 @@ export async function startManager(
   };
 
   try {
-    const book = new PeerStore(config.directory);
+    const book = new PeerStore(config.directory, ({ message }) =>
+      logger.log('error', `the boots of the other managers could not be synced: ${message}`),
+    );
+    closers.push(() => book.flush());
     if (book.damage !== null) logger.log('error', book.damage);
     // Before the directory gets its identity, so that an interrupted first start can be repeated.
     if (first !== undefined) book.saveBook(first.known);

@@ -259,6 +259,7 @@ export class Hasher {
     else {
       this.#votes();
       this.#votes();
+      if (role === 4) this.#votes();
     }
     return role;
   }

@@ -76,7 +76,12 @@ function cloneRole(role: RoleState): RoleState {
         reads: role.reads.length === 0 ? [] : role.reads.map((read) => ({ ...read })),
       };
     case 'preCandidate':
-      return { name: 'preCandidate', yes: role.yes.slice(), no: role.no.slice() };
+      return {
+        name: 'preCandidate',
+        yes: role.yes.slice(),
+        no: role.no.slice(),
+        votes: role.votes?.slice() ?? null,
+      };
     case 'candidate':
       return { name: 'candidate', yes: role.yes.slice(), no: role.no.slice() };
     case 'leader':

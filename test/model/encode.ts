@@ -293,7 +293,8 @@ export function encodeMessageTo(message: Message, out: Numbers): void {
 }
 
 function encodeRole(role: RoleState, tick: number, out: Numbers): void {
-  // The role's number comes first: follower 0, pre-candidate 1, candidate 2, leader 3.
+  // The role's number comes first: follower 0, pre-candidate 1, candidate 2, leader 3,
+  // pre-candidate with an undecided election 4.
   switch (role.name) {
     case 'follower':
       out.put(0);
@@ -307,7 +308,7 @@ function encodeRole(role: RoleState, tick: number, out: Numbers): void {
       return;
     case 'preCandidate':
     case 'candidate':
-      out.put(role.name === 'candidate' ? 2 : 1);
+      out.put(role.name === 'candidate' ? 2 : role.votes === null ? 1 : 4);
       // Sets: the order in which the answers came does not matter.
       servers(
         [...role.yes].sort((a, b) => a - b),
@@ -317,6 +318,11 @@ function encodeRole(role: RoleState, tick: number, out: Numbers): void {
         [...role.no].sort((a, b) => a - b),
         out,
       );
+      if (role.name === 'preCandidate' && role.votes !== null)
+        servers(
+          [...role.votes].sort((a, b) => a - b),
+          out,
+        );
       return;
     case 'leader':
       leader(role, tick, out);

@@ -55,6 +55,7 @@ const NOTHING: Budget = {
   changes: 0,
   damages: 0,
   ticks: 0,
+  suspicions: 0,
 };
 const PLENTY: Budget = {
   elections: 99,
@@ -69,6 +70,7 @@ const PLENTY: Budget = {
   changes: 99,
   damages: 0,
   ticks: 99,
+  suspicions: 0,
 };
 
 /** Plays a family's opening one action at a time, letting the cluster settle after each. */
@@ -134,6 +136,7 @@ export const FAMILIES: readonly Family[] = [
     long: [
       { elections: 2, silences: 1, crashes: 1 },
       { elections: 3 },
+      { elections: 2, suspicions: 2 },
       { elections: 2, crashes: 2, duplicates: 1 },
     ],
     symmetric: true,
@@ -165,7 +168,7 @@ export const FAMILIES: readonly Family[] = [
   },
   {
     name: 'late-commit',
-    what: 'commits are announced on ticks, as in the managers; server 1 leads but has been silent for an election timeout; entries, ticks and another election',
+    what: 'commits are announced on ticks and a leader applies before its own sync, as in the managers; server 1 leads but has been silent for an election timeout; entries, ticks and another election',
     budget: { elections: 1, proposals: 1, ticks: 1, crashes: 1 },
     short: { elections: 1, proposals: 1, ticks: 1 },
     long: [
@@ -174,7 +177,7 @@ export const FAMILIES: readonly Family[] = [
     ],
     symmetric: true,
     promptDisk: false,
-    options: { commitWithTick: true },
+    options: { commitWithTick: true, applyBeforeDurable: true },
     start: leadsUnheard,
     sometimes: [
       'a commit was announced on a tick',
@@ -493,6 +496,7 @@ export const FAMILIES: readonly Family[] = [
       { ticks: 4, elections: 1, reads: 1, crashes: 1 },
       { ticks: 6, elections: 1, reads: 1 },
       { ticks: 2, transfers: 1, reads: 1 },
+      { ticks: 2, suspicions: 2, elections: 1, reads: 1 },
     ],
     symmetric: false,
     promptDisk: true,

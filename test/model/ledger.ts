@@ -22,6 +22,7 @@ export const CHOICES = [
   'changes',
   'damages',
   'ticks',
+  'suspicions',
 ] as const;
 export type Choice = (typeof CHOICES)[number];
 export type Budget = Readonly<Record<Choice, number>>;

@@ -11,7 +11,12 @@ import {
 } from './server.js';
 
 /** Checks the rules that concern a single server. `from` is null if it has just started. */
-export function localFault(from: Server | null, to: Server, witness: boolean): string | null {
+export function localFault(
+  from: Server | null,
+  to: Server,
+  witness: boolean,
+  applyBeforeDurable: boolean,
+): string | null {
   if (to.core.lastIndex !== to.log.length)
     return `write orders: the core's log ends at ${to.core.lastIndex}, its orders make ${to.log.length}`;
   const { hardState } = to.disk;
@@ -20,7 +25,8 @@ export function localFault(from: Server | null, to: Server, witness: boolean): s
   }
   if (to.commit > to.log.length)
     return `commit within the log: server ${to.id} has committed ${to.commit} of ${to.log.length}`;
-  if (to.machine.length > to.disk.keys.length)
+  const mayBeAhead = applyBeforeDurable && (to.leads || to.machine.length === from?.machine.length);
+  if (to.machine.length > to.disk.keys.length && !mayBeAhead)
     return `applied is durable: server ${to.id} applied ${to.machine.length}, its disk ends at ${to.disk.keys.length}`;
   const newest = newestConfiguration(to.log.slice(to.disk.base.index), to.disk.base.configuration);
   const inEffect = showConfiguration(to.core.status().configuration);

@@ -45,6 +45,8 @@ function actionLine(action: Action, world: World): string {
       return `server ${action.server} starts an election`;
     case 'silences':
       return `server ${action.server} receives nothing for an election timeout`;
+    case 'suspicions':
+      return `server ${action.server} is told that its leader is down`;
     case 'proposals':
       return `server ${action.server} is given command ${String.fromCharCode(97 + world.ledger.proposals)}`;
     case 'reads':

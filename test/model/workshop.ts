@@ -267,7 +267,14 @@ export class TransitionCache {
     const to = thrown === null ? this.#intern(draft) : number;
     const after = this.servers[to] as Server;
     const fault =
-      thrown ?? draft.fault ?? localFault(crashed ? null : from, after, this.isWitness(after.id));
+      thrown ??
+      draft.fault ??
+      localFault(
+        crashed ? null : from,
+        after,
+        this.isWitness(after.id),
+        this.#options.applyBeforeDurable,
+      );
     if (fault === null) this.#note(crashed ? null : from, after);
     const { server } = this;
     const changed = (column: Column): boolean => column.words[number] !== column.words[to];

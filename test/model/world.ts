@@ -80,6 +80,7 @@ const TRANSFERS = choice('transfers');
 const CHANGES = choice('changes');
 const DAMAGES = choice('damages');
 const TICKS = choice('ticks');
+const SUSPICIONS = choice('suspicions');
 const LEADER = ROLES.indexOf('leader');
 const CANDIDATE = ROLES.indexOf('candidate');
 const PRE_CANDIDATE = ROLES.indexOf('preCandidate');
@@ -244,6 +245,8 @@ export class Model {
         (left[base + SILENCES] as number) > 0
       )
         this.#way(CHOOSE + SILENCES, at, 0);
+      if (!leads && follows && (left[base + SUSPICIONS] as number) > 0)
+        this.#way(CHOOSE + SUSPICIONS, at, 0);
       if (leads && (left[base + PROPOSALS] as number) > 0) this.#way(CHOOSE + PROPOSALS, at, 0);
       if ((leads || follows) && (left[base + READS] as number) > 0)
         this.#way(CHOOSE + READS, at, 0);
@@ -396,6 +399,8 @@ export class Model {
       const chosen = way - CHOOSE;
       if (chosen === ELECTIONS) draft.event({ type: 'campaign' });
       else if (chosen === SILENCES) passElectionTimeout(draft);
+      else if (chosen === SUSPICIONS)
+        draft.event({ type: 'down', server: draft.core?.leader as ServerId });
       else if (chosen === PROPOSALS)
         draft.event({ type: 'propose', commands: [Uint8Array.of(this.#proposal())] });
       else if (chosen === READS)
@@ -657,16 +662,17 @@ export class Model {
     }
     const server = this.#servers[(packet.to.words[number] as number) - 1] as number;
     const role = column.role.words[server] as number;
+    const mayWin = role === CANDIDATE || role === PRE_CANDIDATE;
     const late =
       (packet.term.words[number] as number) - (column.durableTerm.words[server] as number);
     switch (type) {
       case PRE_VOTE_RESPONSE:
         return !campaigns && role !== PRE_CANDIDATE && late <= 0;
       case VOTE_RESPONSE:
-        return late < 0 || (late === 0 && role !== CANDIDATE);
+        return late < 0 || (late === 0 && !mayWin);
       case APPEND_RESPONSE:
       case HEARTBEAT_RESPONSE:
-        return late < 0 || (late === 0 && role !== CANDIDATE && role !== LEADER);
+        return late < 0 || (late === 0 && !mayWin && role !== LEADER);
       case READ_INDEX_RESPONSE:
       case TIMEOUT_NOW:
         return late < 0;

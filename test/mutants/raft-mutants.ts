@@ -11,8 +11,8 @@ const elections: readonly Mutant[] = [
     edits: [
       {
         file: 'raft/candidate.ts',
-        find: "if (role.name !== 'candidate' || !hardStateDurable(state.writes)) return OK;",
-        replace: "if (role.name !== 'candidate') return OK;",
+        find: "if (votes === null || !hardStateDurable(state.writes)) return OK;",
+        replace: "if (votes === null) return OK;",
       },
       {
         file: 'raft/candidate.ts',
@@ -141,18 +141,18 @@ const elections: readonly Mutant[] = [
   ),
   mutant(
     'leader-with-a-dead-disk',
-    'A22: heartbeats continue while a write has been pending for more than an election timeout',
+    'A22: heartbeats continue while a write has been pending for more than maxWriteTicks',
     'raft/leader.ts',
-    'if (oldestWriteTicks(state) >= options.electionTicks) {',
-    'if (oldestWriteTicks(state) < 0) {',
+    'if (hasHungDisk(state)) {',
+    'if (hasHungDisk(state) && tick < 0) {',
     unit('A22 '),
   ),
   mutant(
     'no-check-quorum',
     'thesis 6.2: a leader that gets no responses keeps leading',
     'raft/leader.ts',
-    'if (tick - reachedByQuorum(state.configuration, state, getLastContact) >= options.electionTicks) {',
-    'if (tick < 0) {',
+    'if (silentTicks >= options.electionTicks + graceTicks) {',
+    'if (silentTicks < -graceTicks) {',
     unit('thesis 6.2 '),
   ),
   mutant(
@@ -224,11 +224,19 @@ const log: readonly Mutant[] = [
     unit('A5 writes are identified by number'),
   ),
   mutant(
+    'late-votes-are-dropped',
+    'votes that slow disks delay beyond the election timeout do not count',
+    'raft/roles.ts',
+    'const votes = getVotes(state.role);',
+    'const votes = getVotes(state.role) && null;',
+    unit('slow disks: a leader is elected and stays'),
+  ),
+  mutant(
     'applied-before-durable-here',
     'A13: committed entries are applied before they are on the local disk',
     'raft/commit.ts',
-    'const to = minIndex(state.commit, state.writes.durableIndex);',
-    'const to = state.commit;',
+    'mayApplyBeforeDurable(state) ? commit',
+    'mayApplyBeforeDurable(state) || commit > 0 ? commit',
     unit('A13 '),
     model('replication', 'applied is durable'),
   ),

@@ -44,6 +44,8 @@ export interface SimManager {
   room: DiskSpace | null;
   /** Writes are slow until this time. */
   stalledUntilMs: number;
+  /** Added to every write. */
+  syncMs: number;
   /** The transports that this manager can connect to. */
   reaches: TransportTable;
   events: number;

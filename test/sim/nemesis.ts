@@ -160,6 +160,29 @@ export class Nemesis {
           world.scheduler.nowMs + ms / world.plan.haste;
         return;
       }
+      case 'slowDisks': {
+        const ms = random.pick([0, 100, 200, 700, 2000]) / world.plan.haste;
+        for (const box of random.pick([managers, managers, [leader], [manager]])) {
+          world.note(`each sync of ${box.endpoint} takes ${ms} ms more`);
+          box.syncMs = ms;
+        }
+        return;
+      }
+      case 'slowManagers': {
+        const { tickMs } = world.plan.timing;
+        const pauseMs = tickMs * random.pick([0, 1.5, 3]);
+        for (const box of random.pick([managers, [leader], [manager]])) {
+          world.note(`${box.endpoint} runs for ${tickMs / 2} ms, then waits for ${pauseMs} ms`);
+          box.process?.throttle(tickMs / 2, pauseMs);
+        }
+        return;
+      }
+      case 'refuseLink': {
+        // Always the same link, because a majority that is refused may rightly elect another.
+        const from = managers.find((box) => box !== leader);
+        from?.reaches.get(from.config.serverId)?.reportRefused(leader.config.serverId);
+        return;
+      }
       case 'failWrite':
         world.note(`the next write of ${manager.endpoint} fails`);
         manager.disk.failNextWrite();

@@ -36,6 +36,8 @@ export class Network {
   readonly scheduler: Scheduler;
   readonly random: SimRandom;
   faults: NetworkFaults = NO_FAULTS;
+  /** Whether the peers of a manager that ends find its port closed. */
+  reportsDeaths = false;
   /**
    * Up to this time messages between managers may still be held up by faults from before the heal.
    */

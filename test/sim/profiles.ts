@@ -13,6 +13,7 @@ export const PROFILE_NAMES = [
   'rot',
   'disks',
   'upgrades',
+  'slow',
 ] as const;
 export type ProfileName = (typeof PROFILE_NAMES)[number];
 
@@ -27,6 +28,9 @@ export type FaultName =
   | 'sleepingLeader'
   | 'jumpWall'
   | 'stallDisk'
+  | 'slowDisks'
+  | 'slowManagers'
+  | 'refuseLink'
   | 'failWrite'
   | 'fillDisk'
   | 'damageDisk'
@@ -154,6 +158,12 @@ export const PROFILES: Readonly<Record<ProfileName, Profile>> = {
     },
     everyMs: 1000,
   },
+  // Only the crashes may cause an election (checkers/leadership.ts).
+  slow: {
+    name: 'slow',
+    faults: { slowDisks: 6, slowManagers: 4, refuseLink: 2, crashLeader: 1 },
+    everyMs: 2000,
+  },
   storm: {
     name: 'storm',
     faults: {
@@ -237,7 +247,7 @@ export function getPlan(
     storm: 6,
   });
   // Separate random streams, so that the other draws are unaffected.
-  const apart = (['rot', 'disks', 'upgrades'] as const).find((each) =>
+  const apart = (['rot', 'disks', 'upgrades', 'slow'] as const).find((each) =>
     new SimRandom(seed, each).chance(each === 'rot' ? 0.1 : 0.07),
   );
   const name = forced ?? apart ?? drawn;
@@ -262,9 +272,9 @@ export function getPlan(
     tailBytes: random.pick([500, 4_000, 64_000]),
     maxFinishedTasks: random.pick([20, 100, 100_000]),
     maxPendingCommands: random.chance(0.15) ? 4 : 20_000,
-    unordered: random.chance(0.2),
+    unordered: random.chance(0.2) && name !== 'slow',
     clockDrift: random.pick([0, 0.001, 0.01]),
-    hurried: new SimRandom(seed, 'hurried').chance(0.07) ? 'm1' : null,
+    hurried: name !== 'slow' && new SimRandom(seed, 'hurried').chance(0.07) ? 'm1' : null,
   };
   return faultsMs < HASTY_BELOW_MS ? hasty(plan, new SimRandom(seed, 'haste')) : plan;
 }

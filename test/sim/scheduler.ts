@@ -199,6 +199,7 @@ export class Process {
   readonly #clockStartMs: number;
   readonly #wallStartMs: number;
   #wallJumpMs = 0;
+  #throttle: Timer | null = null;
   readonly #onEnd = new Set<() => void>();
 
   constructor(scheduler: Scheduler, name: string, options: ProcessOptions) {
@@ -228,6 +229,20 @@ export class Process {
 
   jumpWall(byMs: number): void {
     this.#wallJumpMs += byMs;
+  }
+
+  /** Lets it run and pause in turn, as a CPU quota does. A `pauseMs` of 0 ends that. */
+  throttle(runMs: number, pauseMs: number): void {
+    if (this.#throttle !== null) this.resume();
+    this.#throttle?.cancel();
+    this.#throttle = null;
+    if (pauseMs === 0) return;
+    this.#throttle = this.at(runMs, 'throttle', () => {
+      this.pause();
+      this.#throttle = this.#scheduler.at(pauseMs, null, 'unthrottle', () =>
+        this.throttle(runMs, pauseMs),
+      );
+    });
   }
 
   pause(): void {

@@ -115,6 +115,16 @@ export class SimTransport implements PeerTransport {
     this.events = events;
     this.#table.set(this.#id, this);
     this.#dial();
+    // A killed process closes its connections. A machine that loses power does not.
+    this.process.onEnd(() => {
+      if (!this.#network.reportsDeaths) return;
+      for (const other of this.#met.values())
+        if (!this.#network.isCut(this.endpoint, other.endpoint)) other.reportRefused(this.#id);
+    });
+  }
+
+  reportRefused(server: ServerId): void {
+    this.process.at(this.#briefings.real(1, 8), 'refused', () => this.events?.refused(server));
   }
 
   /** Connects to every peer in the address book, even with nothing to send. */

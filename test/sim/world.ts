@@ -25,6 +25,7 @@ import { checkedHandlers, simDial, simLines } from './sockets.js';
 import { type CallHooks, type ServerTable, SimCallPort } from './calls.js';
 import type { SimManager, Planted } from './box.js';
 import { watchPasses } from './checkers/placement.js';
+import { LeadershipChecker } from './checkers/leadership.js';
 import { RaftChecker } from './checkers/raft.js';
 import { checkDisk, checkState } from './checkers/states.js';
 import { newStats } from './stats.js';
@@ -73,6 +74,7 @@ export class World {
   readonly network: Network;
   readonly oracle = new Oracle();
   readonly raft: RaftChecker;
+  readonly leadership: LeadershipChecker = new LeadershipChecker(this);
   readonly runs = new RunChecker();
   readonly managers: SimManager[] = [];
   readonly workers: SimWorker[] = [];
@@ -127,6 +129,7 @@ export class World {
     this.planted = options.planted ?? {};
     this.network = new Network(this.scheduler, random.fork('network'));
     this.network.faults = this.calm;
+    this.network.reportsDeaths = new SimRandom(plan.seed, 'deaths').chance(0.6);
     this.#clusterId = plan.founds ? null : 'sim';
     this.isOpen = !plan.founds;
     this.raft = new RaftChecker(plan.founds ? 1 : plan.managers, plan.witness);
@@ -401,6 +404,7 @@ export class World {
         0.3 +
         random.exponential(0.7) +
         bytes / 200_000 +
+        box.syncMs +
         Math.max(0, box.stalledUntilMs - this.scheduler.nowMs),
     });
     const build =
@@ -426,6 +430,7 @@ export class World {
       stopping: false,
       room: null,
       stalledUntilMs: 0,
+      syncMs: 0,
       reaches: this.#transports,
       events: 0,
     };
@@ -688,6 +693,7 @@ export class World {
     if (process === null) return;
     this.note(`${box.endpoint} crashes${box.replica?.isLeader === true ? ' (leading)' : ''}`);
     this.stats.crashes++;
+    this.leadership.excuse();
     box.disk.crash();
     this.#gone(box, process);
   }
@@ -698,6 +704,7 @@ export class World {
     if (process === null || replica === null || process.paused) return;
     this.note(`${box.endpoint} is stopped`);
     this.stats.cleanStops++;
+    this.leadership.excuse();
     box.stopping = true;
     process.at(0, 'SIGTERM', () => {
       replica.stop().then(
@@ -742,6 +749,7 @@ export class World {
 
   observe(box: SimManager, replica: Replica): void {
     const status = replica.status();
+    this.leadership.observe();
     this.raft.observe(box.config.serverId, {
       role: status.role,
       term: status.term,
@@ -779,11 +787,15 @@ export class World {
   heal(): void {
     this.note('heal');
     this.network.heal();
-    for (const process of [...this.scheduler.processes]) process.resume();
+    for (const process of [...this.scheduler.processes]) {
+      process.throttle(0, 0);
+      process.resume();
+    }
     for (const each of [...this.managers]) {
       const box = each.fate === 'fine' || each === this.leaving ? each : this.newDisk(each);
       box.room = null;
       box.stalledUntilMs = 0;
+      box.syncMs = 0;
       box.disk.heal();
       this.#lastBuild(box);
       this.startManager(box);

@@ -130,6 +130,7 @@ export class PeerLink {
 
   #onClosed(reason: string, rejected: boolean): void {
     const { limits, log, clock, random, members } = this.#context;
+    const wasStable = this.#isConnected && clock.nowMs() - this.connectedAt > limits.minBackoffMs;
     const lost = this.#isConnected || this.#waiting.length > 0;
     if (this.#isConnected && !this.#closed)
       log.log(
@@ -147,6 +148,12 @@ export class PeerLink {
     this.#waitingBytes = 0;
     if (this.#closed) return;
     if (lost) this.#reportUnreachable();
+    if (reason === 'ECONNREFUSED') this.#context.events.refused(this.server);
+    if (wasStable) {
+      // Shows at once whether the peer's process has ended.
+      this.#redial = clock.after(0, () => this.dial());
+      return;
+    }
     const waitMs = jitter(
       random,
       rejected ? Math.max(this.#backoffMs, limits.rejectedBackoffMs) : this.#backoffMs,

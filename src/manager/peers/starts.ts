@@ -55,7 +55,7 @@ export type SeenBoots = ReadonlyMap<ServerId, BootRecord>;
 
 export interface BootStore {
   readonly seen: SeenBoots;
-  /** Must be durable when it returns. */
+  /** Must survive a crash of the process when it returns. */
   save(seen: SeenBoots): void;
 }
 

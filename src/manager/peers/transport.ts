@@ -41,6 +41,8 @@ export interface TransportEvents {
   message(message: Message): void;
   /** The connection broke or a message was dropped. The Raft core must probe `server` again. */
   unreachable(server: ServerId): void;
+  /** Nothing listens on the peer's port, so its process has probably ended. */
+  refused(server: ServerId): void;
   /** The sender was the leader, but may not be any more. */
   handoff(handoff: HandoffState): void;
   machineStatus(from: ServerId, status: MachineStatus): void;

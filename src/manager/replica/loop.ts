@@ -16,6 +16,8 @@ import type { ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
 import { EffectRunner } from './effect-runner.js';
 import type { MonotonicTime } from '../../model/time.js';
+import { Failover } from './failover.js';
+import { HeartbeatDelay } from './heartbeat-delay.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
 import { GroupCommit, type StateWrite } from './group-commit.js';
 import { LeaderRole } from './leader-role.js';
@@ -60,12 +62,12 @@ const MIN_BACKLOG_TASKS = 1000;
 const WITNESS_LOG_BYTES = 1 << 20;
 /** A longer gap between ticks does not count against the leases of nodes. */
 const STALL_MS = 500;
+/** Allows for syncs of 2 s: a write waits for the batch before it, then for its own. */
+const MAX_WRITE_MS = 5000;
 const REPAIRING =
   'the data directory may have lost acknowledged entries: this manager will not vote until the others have restored them';
 /** A read that nobody waits for: it sends heartbeats, and unlike a tick advances no timeout. */
 const HEARTBEAT_ROUND: RaftEvent = { type: 'read', context: 0 };
-const TICK: RaftEvent = { type: 'tick' };
-const STALLED_TICK: RaftEvent = { type: 'tick', stalled: true };
 
 /**
  * Drives the Raft core. Events are stepped into the core as they arrive. An *iteration*, scheduled
@@ -95,6 +97,8 @@ export class Loop {
   readonly #logger: Logger;
   readonly #onFatal: (error: Error) => void;
   readonly #raftOptions: RaftOptions;
+  readonly #failover: Failover;
+  readonly #heartbeatDelay: HeartbeatDelay;
   readonly #transfer: LeadershipTransfer;
   readonly monitor: MachineMonitor;
   readonly #effects: Effects = createEffects();
@@ -139,6 +143,9 @@ export class Loop {
       electionTicks,
       heartbeatTicks,
       commitWithTick: true,
+      // GroupCommit writes the state in one batch with all waiting entries.
+      applyBeforeDurable: true,
+      maxWriteTicks: Math.max(electionTicks, Math.ceil(MAX_WRITE_MS / timing.tickMs)),
       ...options.raft,
     };
     this.work = new WorkQueue(clock, {
@@ -165,6 +172,8 @@ export class Loop {
     this.ticker = new Ticker(clock, timing.tickMs, (ticks, nowMs, stalledMs) =>
       this.#tick(ticks, nowMs, stalledMs),
     );
+    this.#failover = new Failover(clock, (event) => this.step(event));
+    this.#heartbeatDelay = new HeartbeatDelay(timing);
     this.#transfer = new LeadershipTransfer(
       clock,
       logger,
@@ -300,6 +309,8 @@ export class Loop {
   get transportEvents(): TransportEvents {
     return {
       message: (message) => {
+        if (message.type === 'heartbeat' || message.type === 'heartbeatResponse')
+          this.#heartbeatDelay.record(message, this.#clock.nowMs());
         if (
           message.type === 'appendRequest' &&
           message.entries.length > 0 &&
@@ -312,6 +323,9 @@ export class Loop {
       },
       unreachable: (server) => {
         this.step({ type: 'unreachable', server });
+      },
+      refused: (server) => {
+        if (this.phase === 'running') this.#failover.onRefused(this.core, server);
       },
       handoff: (handoff) => this.role.receive(handoff),
       machineStatus: (from, status) =>
@@ -337,10 +351,10 @@ export class Loop {
     return this.#raft?.isRepairing === true;
   }
 
-  /** See MachineStatus. Only entries that are durable here are applied. */
+  /** See MachineStatus. */
   get readyIndex(): number {
     return this.phase === 'running' && !this.isRepairing && !this.monitor.isDiskAt('out')
-      ? this.machine.index
+      ? Math.min(this.machine.index, this.core.durableIndex)
       : 0;
   }
 
@@ -383,6 +397,7 @@ export class Loop {
   /** Rejects reads and queued commands. Commands already in the log may still commit. */
   stopAccepting(): void {
     this.phase = 'stopping';
+    this.#failover.stop();
     this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
     this.waiters.wakeAll();
     this.reads.rejectAll(stoppingError());
@@ -588,7 +603,9 @@ export class Loop {
       }
     }
     this.counters.ticks += ticks;
-    for (let count = 0; count < ticks; count += 1) this.step(stalledMs > 0 ? STALLED_TICK : TICK);
+    const graceTicks = this.#heartbeatDelay.getGraceTicks(nowMs);
+    for (let count = 0; count < ticks; count += 1)
+      this.step({ type: 'tick', stalled: stalledMs > 0, graceTicks });
     if (this.#raft !== null) this.#checkRole(this.#raft);
     this.monitor.tick(nowMs);
     this.role.tick(nowMs);

@@ -344,7 +344,8 @@ export class RaftChecker {
         `manager ${member.id} has applied entry ${now.applied}, but its commit index is only ${now.commit}`,
       );
     if (disk !== null) {
-      if (now.applied > disk.lastIndex)
+      // A leader does not wait for its own disk.
+      if (now.applied > disk.lastIndex && member.ledTerm !== now.term)
         fail(
           'apply',
           `manager ${member.id} applied ${now.applied}; its disk ends at ${disk.lastIndex}`,

@@ -430,10 +430,12 @@ t.test(
     const directory = await mkdtemp(join(tmpdir(), 'quorate-peers-'));
     t.teardown(() => rm(directory, { recursive: true, force: true }));
     const responses = async (...starts: [number, string][]): Promise<string[]> => {
-      const { transport } = await server({ bootStore: new PeerStore(directory) });
+      const bootStore = new PeerStore(directory);
+      const { transport } = await server({ bootStore });
       const list: string[] = [];
       for (const [number, nonce] of starts) list.push(await responseTo(transport, number, nonce));
       await transport.close();
+      await bootStore.flush();
       return list;
     };
     t.same(await responses([1, 'a'], [1, 'a'], [2, 'b'], [1, 'a'], [2, 'c'], [2, 'b']), [
@@ -460,6 +462,13 @@ t.test(
       'after the file was damaged, tracking starts over',
     );
     t.equal(new PeerStore(directory).damage, null);
+
+    const store = new PeerStore(directory, t.threw);
+    store.save(new Map([[B, startOf(4, 'e')]]));
+    t.equal(new PeerStore(directory).seen.get(B)?.number, 4, 'a boot counts before it is synced');
+    store.saveRejection({ code: 'diskCopied', text: 'a copy' });
+    await store.flush();
+    t.ok(new PeerStore(directory).rejection, 'a late sync does not undo a newer write');
   },
 );
 

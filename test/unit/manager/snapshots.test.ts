@@ -339,6 +339,7 @@ t.test(
     await receiver.start({
       message: () => {},
       unreachable: () => {},
+      refused: () => {},
       handoff: () => {},
       machineStatus: () => {},
       snapshot: async (_from, _term, _meta, chunks) => {
@@ -360,6 +361,7 @@ t.test(
     await sender.start({
       message: () => {},
       unreachable: () => {},
+      refused: () => {},
       handoff: () => {},
       machineStatus: () => {},
       snapshot: async () => false,

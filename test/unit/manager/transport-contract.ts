@@ -81,6 +81,12 @@ class Inbox implements TransportEvents {
     this.conditions.push([from, condition]);
   }
 
+  readonly refusedBy = new Set<ServerId>();
+
+  refused(server: ServerId): void {
+    this.refusedBy.add(server);
+  }
+
   unreachable(server: ServerId): void {
     this.reentered ||= this.sending;
     this.unreached.push(server);
@@ -307,6 +313,7 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
           inboxA.sending = false;
           return inboxA.unreached.includes(B) && inboxA.unreached.includes(C);
         }, 'and again for what is sent later, and for one that never was');
+        await net.until(() => inboxA.refusedBy.has(B), 'its closed port is reported');
         t.notOk(inboxA.reentered, 'send never emits events synchronously');
         await done();
       },

@@ -462,7 +462,8 @@ t.test(
   (t) => {
     const solo = Solo.leading();
     solo.step({ type: 'propose', commands: [text('a')] });
-    for (let at = 0; at < OPTIONS.electionTicks; at += 1) {
+    for (let at = 0; at < 4 * OPTIONS.maxWriteTicks; at += 1) {
+      if (solo.role !== 'leader') t.fail(`it stepped down after ${at} ticks`);
       solo.tick();
       for (const peer of [2, 3])
         solo.receive(peer, { type: 'heartbeatResponse', term: 1, round: 1 });

@@ -1,0 +1,43 @@
+import type { ServerId } from '../../../raft/ids.js';
+import type { Message } from '../../../raft/message.js';
+import type { Timing } from '../shared/config.js';
+
+/** The next pause of a busy process, such as a full garbage collection, may be this much longer. */
+const SAFETY_FACTOR = 8;
+const MAX_GRACE_TIMEOUTS = 3;
+const HALF_LIFE_MS = 30_000;
+
+/**
+ * Extends the election timeout while heartbeats arrive late, as TCP does with its retransmission
+ * timeout. An election would only add to the load that delays them (decision 0035).
+ */
+export class HeartbeatDelay {
+  readonly #timing: Timing;
+  readonly #receivedAt = new Map<ServerId, number>();
+  #term = 0;
+  #peakTicks = 0;
+  #peakAt = 0;
+
+  constructor(timing: Timing) {
+    this.#timing = timing;
+  }
+
+  record({ from, term }: Pick<Message, 'from' | 'term'>, nowMs: number): void {
+    const { tickMs, heartbeatTicks, electionTicks } = this.#timing;
+    if (term !== this.#term) this.#receivedAt.clear();
+    this.#term = term;
+    // Up to one tick is the usual jitter of timers.
+    const lateTicks = (nowMs - (this.#receivedAt.get(from) ?? nowMs)) / tickMs - heartbeatTicks - 1;
+    this.#receivedAt.set(from, nowMs);
+    const maxTicks = MAX_GRACE_TIMEOUTS * electionTicks;
+    const ticks = Math.min(SAFETY_FACTOR * lateTicks, maxTicks);
+    const wasOutage = lateTicks > maxTicks + electionTicks;
+    if (wasOutage || ticks <= this.getGraceTicks(nowMs)) return;
+    this.#peakTicks = ticks;
+    this.#peakAt = nowMs;
+  }
+
+  getGraceTicks(nowMs: number): number {
+    return Math.floor(this.#peakTicks * 2 ** ((this.#peakAt - nowMs) / HALF_LIFE_MS));
+  }
+}

@@ -1,0 +1,106 @@
+/** Elections and commits on slow disks, and reports of a dead leader (decision 0035). */
+import t from 'tap';
+import { Network, OPTIONS, sid, text } from './network.js';
+import { Solo } from './solo.js';
+
+/** Returns a function that ticks. Each disk writes one batch at a time, in `syncTicks`. */
+function withSlowDisks(net: Network, syncTicks: readonly number[]): () => void {
+  const batches = syncTicks.map(() => ({ count: 0, ticksLeft: 0 }));
+  return () => {
+    for (const [index, batch] of batches.entries()) {
+      const { id, up, orders } = net.at(index + 1);
+      if (!up) continue;
+      net.step(id, { type: 'tick' });
+      if (--batch.ticksLeft > 0) continue;
+      net.persist(id, batch.count);
+      batch.count = orders.length;
+      batch.ticksLeft = batch.count === 0 ? 0 : (syncTicks[index] as number);
+    }
+    while (net.wire.length > 0) net.deliver();
+  };
+}
+
+t.test('slow disks: a leader is elected and stays', async (t) => {
+  for (const syncTicks of [
+    [4, 4, 4],
+    [14, 14, 14],
+    [40, 40, 40],
+    [1, 40, 40],
+    [40, 1, 1],
+    [1, 14, 40, 40, 40],
+  ])
+    for (let seed = 1; seed <= 4; seed++) {
+      const net = new Network({ count: syncTicks.length, seed, lazyDisk: true });
+      if (seed % 2 === 0) net.crash(3);
+      const tick = withSlowDisks(net, syncTicks);
+      for (let count = 0; count < 250; count++) tick();
+      const raft = net.leader()?.raft;
+      const term = raft?.term;
+      for (let count = 0; count < 200 && raft !== undefined; count++) {
+        if (count % 10 === 0) net.propose(raft.id, 'a');
+        tick();
+      }
+      t.ok(raft?.isLeader && raft.term === term && raft.commit > 10, `${syncTicks}, seed ${seed}`);
+    }
+});
+
+t.test('the only voter leads however long its disk stalls', async (t) => {
+  const net = new Network({ count: 1, lazyDisk: true });
+  const { raft } = net.elect();
+  net.propose(1, 'a');
+  for (let count = 0; count < 5 * OPTIONS.maxWriteTicks; count++) net.step(1, { type: 'tick' });
+  t.ok(raft.isLeader);
+});
+
+t.test('a leader applies ahead of its disk only within a limited size', async (t) => {
+  const options = {
+    ...OPTIONS,
+    applyBeforeDurable: true,
+    maxTailBytes: 500,
+    maxUncommittedBytes: 500,
+  };
+  const solo = Solo.leading({ options });
+  for (let index = 2; index <= 6; index++) {
+    solo.step({ type: 'propose', commands: [text('a'.repeat(300))] });
+    for (const peer of [2, 3]) solo.accept(peer, index);
+  }
+  t.match(solo.raft.state, { commit: 6, delivered: 3 });
+  solo.persist();
+  t.equal(solo.raft.state.delivered, 6);
+});
+
+t.test('a report that the leader is down needs a majority, and does not end a lease', async (t) => {
+  for (const [reporters, leaseTicks, leader] of [
+    [[2], 0, 1],
+    [[2, 3], 0, 2],
+    [[2, 3], 5, 1],
+  ] as const) {
+    const net = new Network({ count: 3, options: { leaseTicks } });
+    for (const id of [1, 2, 3]) net.isolate(id);
+    net.tick(OPTIONS.electionTicks);
+    net.heal();
+    net.step(1, { type: 'campaign' });
+    net.settle();
+    for (const id of reporters) net.step(id, { type: 'down', server: sid(1) });
+    net.step(2, { type: 'campaign' });
+    net.settle();
+    t.equal(net.leader()?.id, leader, `reported by ${reporters}, lease of ${leaseTicks} ticks`);
+  }
+});
+
+t.test('pre-votes that cross do not split the vote', async (t) => {
+  const net = new Network({ count: 3 });
+  net.crash(3);
+  for (const id of [1, 2]) net.step(id, { type: 'campaign' });
+  net.settle();
+  t.same([net.at(1).raft.term, net.at(2).raft.term], [0, 0]);
+});
+
+t.test('a leader sends heartbeats with every tick that follows a stall', async (t) => {
+  const solo = Solo.leading();
+  solo.sent.length = 0;
+  for (let count = 0; count < 2; count++) {
+    solo.step({ type: 'tick', stalled: true });
+    t.equal(solo.take('heartbeat').length, 2);
+  }
+});

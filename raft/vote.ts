@@ -1,6 +1,6 @@
 import type { StepResult } from './event.js';
 import { type LogIndex, NO_SERVER, type Term } from './ids.js';
-import { hardStateDurable, sendWhenDurable } from './write-queue.js';
+import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.js';
 import { isBoundByLease } from './lease.js';
 import type { PreVoteRequest, VoteRequest } from './message.js';
 import { ignored, OK } from './outcome.js';
@@ -34,6 +34,8 @@ export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): Ste
   const granted =
     state.repair === null &&
     hardStateDurable(state.writes) &&
+    // A hung disk could not follow up with a vote.
+    oldestWriteTicks(state) < state.options.maxWriteTicks &&
     !hasRecentLeader(state) &&
     message.term > state.term &&
     isUpToDate(state, message.lastIndex, message.lastTerm);

@@ -41,6 +41,7 @@ transportContract('TCP', tcpWorld);
 const noEvents: TransportEvents = {
   message() {},
   unreachable() {},
+  refused() {},
   handoff() {},
   machineStatus() {},
   snapshot: async () => false,

@@ -72,6 +72,7 @@ async function tryConnect(
     await transport.start({
       message: (message) => void received.push(message),
       unreachable() {},
+      refused() {},
       handoff() {},
       machineStatus() {},
       snapshot: async () => false,

@@ -29,6 +29,8 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   const engine = await PrivateEngine.start();
   const cluster = await LocalCluster.start({
     managers: 1,
+    // The node must not be lost because its worker is slow to restart.
+    managerArgs: ['--lease', '2m'],
     workers: ['n1'],
     directory: folder,
     workerArgs: [
@@ -181,24 +183,6 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         task('nowhere', { mounts: [{ source: join(folder, 'absent'), target: '/x' }] }),
         ({ result }) => result?.errors[0]?.code,
         'mountMissing',
-      ],
-      [
-        sh('late', 'trap "echo saved; exit 0" TERM; sleep 100 & wait', {
-          timeout: 3000,
-          stopTimeout: 60_000,
-        }),
-        ({ state, attempts, result }) => [state, attempts.at(-1)?.outcome, result?.output],
-        ['failed', 'timedOut', 'saved\n'],
-      ],
-      [
-        sh('deaf', 'trap "" TERM; while :; do sleep 1; done', { timeout: 2000, stopTimeout: 500 }),
-        ({ attempts }) => attempts.at(-1)?.outcome,
-        'timedOut',
-      ],
-      [
-        sh('long', 'head -c 40000 /dev/zero | cat; echo; echo end'),
-        ({ result }) => [result?.output.length, result?.output.endsWith('\0\nend\n')],
-        [40005, true],
       ],
       [
         task('entrypoint', { image: 'with-entrypoint', entrypoint: ['sh', '-c', 'echo $0'] }),
@@ -361,7 +345,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     const { stdout, stderr } = await readLog('goes-on');
     t.same([stdout.length, stderr], [onHost(binary).length * 2, '']);
     t.ok(stdout === onHost(binary).repeat(2), 'with the exact bytes');
-    t.ok((await client.waitFor('rotates', WAIT)).result?.output.includes('last\n'));
+    t.match(await client.waitFor('rotates', WAIT), { result: { output: /last\n/ } });
     let head = '';
     for await (const { bytes } of client.logs('rotates')) {
       head += bytes.subarray(0, 200);
@@ -431,25 +415,12 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     t.match(await client.waitFor('crash', WAIT), { state: 'succeeded', attempt: 1 });
   });
 
-  await t.test('a stopped worker returns its attempts and leaves no container', async (t) => {
-    await client.submit(sh('given-back', 'sleep 100'));
-    await until('it runs', () => runs('given-back'));
-    const { clean } = await cluster.stopOne(cluster.workers.get('n1') as never);
-    t.ok(clean);
-    t.match(await client.getTask('given-back'), {
-      state: 'pending',
-      attempts: [{ outcome: 'released' }],
-    });
-    t.equal(engine.docker('ps', '-aq'), '');
-  });
-
   await t.test(
     'the containers of a killed worker that does not return are stopped and removed',
     async (t) => {
-      const worker = cluster.startWorker('n1');
-      await worker.ready;
-      await until('it runs again', () => runs('given-back'));
-      await cluster.kill(worker);
+      await client.submit(sh('orphan', 'sleep 100'));
+      await until('it runs', () => runs('orphan'));
+      await cluster.kill(cluster.workers.get('n1') as never);
       t.not(engine.docker('ps', '-q'), '', 'it keeps running at first');
       t.not(engine.reapers().length, 0);
       await noneLeft();

@@ -22,3 +22,11 @@ t.test('a submit with a read-only token reports which role programs need', async
   );
   t.notMatch(permissionDenied(reader, 'admin').message, /execute/);
 });
+
+t.test('the entry point, /dev/shm and the pull timeout of a container', async (t) => {
+  const toRun = (flags: object) => buildTaskRequest({ image: 'a', ...flags }, [], () => 'id').run;
+  t.has(toRun({ shmSize: '1GiB', pullTimeout: '1m' }), { shmSizeMiB: 1024, pullTimeout: 60_000 });
+  for (const [text, entrypoint] of Object.entries({ '': [], sh: ['sh'], '["a","b"]': ['a', 'b'] }))
+    t.same(toRun({ entrypoint: text }), { type: 'container', image: 'a', entrypoint });
+  t.throws(() => toRun({ image: undefined, entrypoint: 'sh' }), /is for containers/);
+});

@@ -20,6 +20,8 @@ import {
 } from '../../../src/worker/executors/docker/policy.js';
 import { ManualClock } from '../../manual-clock.js';
 import { until } from '../manager/process-helpers.js';
+import { ContainerOutput } from '../../../src/worker/executors/docker/container-output.js';
+import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
 t.test('image names are parsed as registries expect', async (t) => {
   const digest = `sha256:${'ab'.repeat(32)}`;
@@ -228,3 +230,20 @@ t.test(
     await t.rejects(engine.list('a=b', 10), /no response within 10 ms/);
   },
 );
+
+t.test('long output that arrives late is marked, because Docker may drop its end', async (t) => {
+  const isMarked = async (bytes: number, lagMs: number): Promise<boolean> => {
+    const frame = Buffer.alloc(8 + bytes);
+    frame.writeUInt32BE(bytes, 4);
+    const docker = { attach: async () => Readable.from([frame]) };
+    const [output, clock] = [new AttemptOutput(), new ManualClock()];
+    const copier = new ContainerOutput(docker as never, output, clock);
+    await (await copier.attach('id')).copied;
+    copier.checkEnd(clock.wallMs() - lagMs);
+    return output.result().output.includes('[quorate: output may be missing');
+  };
+  t.same(
+    [await isMarked(1e6, 2000), await isMarked(1e6, 0), await isMarked(9, 2000)],
+    [true, false, false],
+  );
+});

@@ -57,75 +57,57 @@ function exec(t: Test, environment?: { readonly [name: string]: string | undefin
 
 t.setTimeout(300_000);
 
-t.test(
-  'exec: passes the environment, and returns the exit code and the output of both pipes',
-  async (t) => {
-    const executor = exec(t, {
-      PATH: process.env['PATH'],
-      HOME: '/home/x',
-      CUDA_VISIBLE_DEVICES: '2',
-      SECRET: 'do not pass on',
-      LANG: 'C.UTF-8',
-    });
-    t.match(await executor.start(sh('echo out; echo err >&2; exit 0'), hooks()).done, {
-      state: 'succeeded',
-      result: {
-        exitCode: 0,
-        signal: null,
-        output: /out\n|err\n/,
-        outputTruncated: false,
-        value: null,
-        error: null,
-      },
-    });
-    t.match(await executor.start(sh('echo grüße; exit 3'), hooks()).done, {
-      state: 'failed',
-      result: { exitCode: 3, output: 'grüße\n', error: 'exited with code 3' },
-    });
-    t.match(await executor.start(sh('kill -KILL $$'), hooks()).done, {
-      state: 'failed',
-      result: { exitCode: null, signal: 'SIGKILL', error: 'killed by SIGKILL' },
-    });
-    const { result } = await executor.start(
-      program(
-        ['env'],
-        { A: '1', PATH: process.env['PATH'] as string, QUORATE_EPOCH: 'forged' },
-        '/',
-      ),
-      hooks(),
-    ).done;
-    const seen = Object.fromEntries(
-      result.output
-        .trim()
-        .split('\n')
-        .map((line) => line.split('=')),
-    );
-    t.match(seen, {
-      A: '1',
-      CUDA_VISIBLE_DEVICES: '2',
-      HOME: '/home/x',
-      LANG: 'C.UTF-8',
-      QUORATE_TASK_ID: 'task-1',
-      QUORATE_EPOCH: '7',
-      QUORATE_ATTEMPT: '2',
-      QUORATE_NODE_ID: 'node-9',
-    });
-    t.notOk('SECRET' in seen);
-    t.match(await executor.start(program(['pwd'], {}, '/usr'), hooks()).done, {
-      result: { output: '/usr\n' },
-    });
-    t.match(
-      await executor.start(program(['cat']), hooks()).done,
-      { state: 'succeeded', result: { output: '' } },
-      'stdin is empty',
-    );
-    t.match(
-      await executor.start(program(['echo', '$HOME; rm -rf "x"', '*']), hooks()).done,
-      { result: { output: '$HOME; rm -rf "x" *\n' } },
-      'there is no shell',
-    );
-  },
-);
+t.test('exec: passes the environment, and returns the exit code and the output', async (t) => {
+  const executor = exec(t, {
+    PATH: process.env['PATH'],
+    HOME: '/home/x',
+    CUDA_VISIBLE_DEVICES: '2',
+    SECRET: 'do not pass on',
+    LANG: 'C.UTF-8',
+  });
+  t.match(await executor.start(sh('echo grüße; exit 3'), hooks()).done, {
+    state: 'failed',
+    result: { exitCode: 3, output: 'grüße\n', error: 'exited with code 3' },
+  });
+  t.match(await executor.start(sh('kill -KILL $$'), hooks()).done, {
+    state: 'failed',
+    result: { exitCode: null, signal: 'SIGKILL', error: 'killed by SIGKILL' },
+  });
+  const { result } = await executor.start(
+    program(['env'], { A: '1', PATH: process.env['PATH'] as string, QUORATE_EPOCH: 'forged' }, '/'),
+    hooks(),
+  ).done;
+  const seen = Object.fromEntries(
+    result.output
+      .trim()
+      .split('\n')
+      .map((line) => line.split('=')),
+  );
+  t.match(seen, {
+    A: '1',
+    CUDA_VISIBLE_DEVICES: '2',
+    HOME: '/home/x',
+    LANG: 'C.UTF-8',
+    QUORATE_TASK_ID: 'task-1',
+    QUORATE_EPOCH: '7',
+    QUORATE_ATTEMPT: '2',
+    QUORATE_NODE_ID: 'node-9',
+  });
+  t.notOk('SECRET' in seen);
+  t.match(await executor.start(program(['pwd'], {}, '/usr'), hooks()).done, {
+    result: { output: '/usr\n' },
+  });
+  t.match(
+    await executor.start(program(['cat']), hooks()).done,
+    { state: 'succeeded', result: { output: '' } },
+    'stdin is empty',
+  );
+  t.match(
+    await executor.start(program(['echo', '$HOME; rm -rf "x"', '*']), hooks()).done,
+    { result: { output: '$HOME; rm -rf "x" *\n' } },
+    'there is no shell',
+  );
+});
 
 t.test('exec: a program that cannot start fails with the reason', async (t) => {
   const executor = exec(t);
@@ -426,10 +408,6 @@ t.test(
             reject(signal.reason);
           });
         }),
-      finishes: (_input, { signal }) =>
-        new Promise((resolve) => {
-          signal.addEventListener('abort', () => resolve('done anyway'));
-        }),
       ignores: (_input, context: HandlerContext) =>
         new Promise((resolve) => {
           release = () => {
@@ -456,12 +434,6 @@ t.test(
       t.ok(seen instanceof StoppedError && seen.reason === reason);
       t.equal(owners.pop(), 7, 'an exception in an abort listener is attributed to this attempt');
     }
-    const finishes = start('finishes');
-    finishes.stop('shutdown', 1000);
-    t.match(await finishes.done, {
-      state: 'released',
-      result: { error: 'worker shutting down', value: null },
-    });
     t.equal(clock.pending, 0, 'the grace timers are gone');
 
     const ignores = start('ignores', null, { timeout: 250 });

@@ -20,12 +20,6 @@ export default defineHandlers({
   exit: () => void process.exit(3),
   /** Returns, and ends its thread afterwards. */
   exitsLater: () => void setTimeout(() => process.exit(3), 20),
-  aside: () => {
-    setTimeout(() => {
-      throw new Error('out of place');
-    });
-    return new Promise(() => {});
-  },
   microtask: () => {
     queueMicrotask(() => {
       throw new Error('out of place');

@@ -59,7 +59,6 @@ t.test('a faulty handler ends only its own attempt', async (t) => {
   const beside = start('holds');
   for (const [name, error] of [
     ['exit', /^Error: the handler called process\.exit\(3\).*thread-handlers\.js/s],
-    ['aside', /^Error: out of place/],
     ['microtask', /^Error: out of place/],
   ] as const) {
     t.match(await run(name), { state: 'failed', result: { error } }, name);

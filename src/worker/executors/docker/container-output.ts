@@ -19,10 +19,12 @@ const LINE_OVERHEAD_BYTES = 32;
 const LINE_PART_BYTES = 16_384;
 const LINE_FEED = Buffer.from('\n');
 
-/** Docker buffers 1 MB for a reader, and drops what does not fit in 2 s after the exit. */
-const ENGINE_FLUSH_MS = 2000;
-const CHECKPOINT_BYTES = 100_000;
-const CHECKPOINTS = 9;
+/**
+ * Docker buffers 1 MB for the worker, and as much for its log. If either is still full 2 s after
+ * the exit, both lose the rest. These limits leave a margin.
+ */
+const MAX_BUFFERED_BYTES = 900_000;
+const MAX_LAG_MS = 1000;
 
 /**
  * Copies the output of a container to its attempt (docs/decisions/0049). An attached stream has the
@@ -40,8 +42,6 @@ export class ContainerOutput {
   #copiedUntil: WallTime | null = null;
   /** The time of the log's first line. It changes when the engine drops a file. */
   #logBeganAt: WallTime | null = null;
-  /** When each of the last CHECKPOINTS parts of the attached stream was read. */
-  #checkpoints: WallTime[] = [];
   /** Streams whose log ends with a long line so far. If more follows, that had a line feed. */
   readonly #lacksLineFeed = new Set<OutputFrame['stream']>();
   #isAtGap = false;
@@ -68,8 +68,9 @@ export class ContainerOutput {
 
   /** Marks a gap if the engine's buffer may have been full for too long after this exit. */
   checkEnd(exitedAt: WallTime): void {
-    if ((this.#checkpoints.at(-CHECKPOINTS) ?? 0) > exitedAt + ENGINE_FLUSH_MS)
-      this.markGap('the worker was blocked when the container exited');
+    const { stdout, stderr } = this.#copiedBytes;
+    if (stdout + stderr > MAX_BUFFERED_BYTES && (this.#copiedUntil ?? 0) > exitedAt + MAX_LAG_MS)
+      this.markGap('the worker or the engine was far behind when the container exited');
   }
 
   /** Writes a notice to stderr, so that it stays with the log and the result. */
@@ -174,13 +175,9 @@ export class ContainerOutput {
   }
 
   async #copyAttached(stream: AsyncIterable<Buffer>): Promise<void> {
-    let bytes = 0;
     for await (const frame of readFrames(stream)) {
       this.frames++;
-      const wallMs = this.#clock.wallMs();
-      this.#copy(frame, wallMs);
-      for (bytes += frame.bytes.length; bytes >= CHECKPOINT_BYTES; bytes -= CHECKPOINT_BYTES)
-        this.#checkpoints = [...this.#checkpoints, wallMs].slice(-CHECKPOINTS);
+      this.#copy(frame, this.#clock.wallMs());
     }
   }
 

@@ -5,7 +5,7 @@ NODE_MODULES := node_modules/.package-lock.json
 DIST := dist/.built
 DASHBOARD := dist/src/dashboard/index.html
 PERL_SOURCES := $(shell find src -name '*.pl')
-SOURCES := $(PERL_SOURCES) $(shell find raft storage src test bench examples -name '*.ts' -not -path 'bench/peers/*' -not -path 'src/dashboard/*' 2>/dev/null) tsconfig.json package.json
+SOURCES := $(PERL_SOURCES) $(shell find raft storage src test bench examples \( -name node_modules -o -name .out \) -prune -o -name '*.ts' -not -path 'src/dashboard/*' -print 2>/dev/null) tsconfig.json package.json
 DASHBOARD_SOURCES := $(shell find src/dashboard -type f 2>/dev/null) src/protocol/http.ts src/protocol/ndjson.ts src/protocol/routes.ts package.json
 
 SEEDS ?= 1..300
@@ -40,6 +40,7 @@ $(DIST): $(NODE_MODULES) $(SOURCES)
 	@# One checker and rarer garbage collection halve the CPU time of the compiler.
 	GOGC=400 npx --no-install tsc --checkers 1 --incremental --tsBuildInfoFile dist/.tsbuildinfo
 	@npm run --silent bundle
+	@npm run --silent library
 	@touch $@
 
 # The static files of the dashboard.
@@ -74,6 +75,13 @@ test-e2e: build ## run the tests that start many processes, which `make test` le
 
 test-long: build ## run the long checks: simulation, kills under load, deployments, installs (ONLY='name name' selects parts, LONG=1 runs them at full size)
 	LONG=$(LONG) node dist/test/long/main.js $(ONLY)
+
+test/stacks/tools/node_modules/.package-lock.json: test/stacks/tools/package-lock.json
+	cd test/stacks/tools && npm ci --no-audit --no-fund --loglevel=error
+	@touch $@
+
+test-stacks: build test/stacks/tools/node_modules/.package-lock.json ## use the packed SDK with bundlers, test runners, frameworks and other runtimes, and run the examples (ONLY='jest bun' selects)
+	node dist/test/stacks/main.js $(ONLY)
 
 test-systemd: build ## follow docs/deploy.md in a QEMU guest with systemd; needs root (GUEST_TREE=directory caches the guest's Debian)
 	GUEST_TREE=$(GUEST_TREE) node dist/test/deploy/systemd-guest.js

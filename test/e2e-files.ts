@@ -21,6 +21,7 @@ export const E2E_FILES: readonly string[] = [
   'planned-restart',
   'queues',
   'restore-drill',
+  'sdk',
   'sizes',
   'startup-errors',
   'tls',

@@ -52,6 +52,19 @@ const ARROWS: Record<string, readonly string[]> = {
   'src/dashboard': ['src/protocol', 'src/cluster', 'src/model'],
   // the shared ports: clock.ts, random.ts, logger.ts. The clock needs the time types.
   src: ['src/model'],
+  'src/testing': [
+    'src/manager',
+    'src/worker',
+    'src/client',
+    'src/scheduler',
+    'src/protocol',
+    'src/model',
+    'storage',
+    'raft',
+    'src',
+  ],
+  'src/opentelemetry': ['src/client', 'src/worker'],
+  'src/build': ['src/worker', 'src'],
   // What users import as `quorate`.
   'src/index.ts': ['src/client', 'src/worker', 'src/protocol'],
 };
@@ -156,7 +169,9 @@ function roomOf(path: string): string {
 
 const sources = ['raft', 'storage', 'src', 'examples']
   .flatMap((folder) => walk(join(root, folder)))
-  .map(readSource);
+  .map(readSource)
+  // The example applications use the package from outside.
+  .filter(({ path }) => !/^examples\/.+\//.test(path));
 
 /** Resolves a relative import to its file. Returns null for a package. */
 function target(source: Source, from: string): string | null {
@@ -312,6 +327,8 @@ t.test('every file is imported somewhere: unused files must be deleted', async (
     'src/client/index.ts',
     'src/worker/index.ts',
     'src/cli/main.ts',
+    'src/opentelemetry/index.ts',
+    'src/build/library.ts',
     'src/dashboard/main.tsx',
     'src/worker/executors/handler/handler-thread.ts',
     'src/worker/connection/connection-thread.ts',

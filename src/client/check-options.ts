@@ -1,5 +1,4 @@
 import { QuorateError } from '../protocol/errors.js';
-import { nearest } from '../protocol/nearest.js';
 
 /** The names of all options. The compiler keeps such a table complete. */
 export type OptionNames<Options> = { readonly [Name in keyof Options]-?: true };
@@ -21,8 +20,9 @@ export function checkOptions<Options extends object>(
 /** Throws `invalidRequest` unless `name` is a key of `known`. */
 export function checkName(owner: string, kind: string, name: string, known: object): void {
   if (Object.hasOwn(known, name)) return;
-  const names = Object.keys(known);
-  const similar = nearest(name, names);
-  const hint = similar === null ? `Use one of: ${names.join(', ')}` : `Did you mean '${similar}'?`;
-  throw new QuorateError('invalidRequest', `${owner}: unknown ${kind} '${name}'. ${hint}`);
+  const names = Object.keys(known).join(', ');
+  throw new QuorateError(
+    'invalidRequest',
+    `${owner}: unknown ${kind} '${name}'. Use one of: ${names}`,
+  );
 }

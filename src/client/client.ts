@@ -28,7 +28,7 @@ import { type Random, systemRandom, randomString } from '../random.js';
 import { checkOptions } from './check-options.js';
 import { parseDurationOption } from './duration.js';
 import { type EventOptions, follow } from './events.js';
-import type { AnyRun, ByHandler, TaskWithId, ScheduleOf } from './handler-types.js';
+import type { AnyRun, ByHandler, TaskWithId, ScheduleOf, WithDates } from './handler-types.js';
 import { estimateBytes, SubmitBatcher } from './submit-batcher.js';
 import { type LogOptions, type LogChunk, readLog } from './logs.js';
 import { Managers } from './managers.js';
@@ -307,13 +307,17 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Changes a pending task. `runAt` is `'now'`, milliseconds since 1970 or an ISO 8601 time, and
+   * Changes a pending task. `runAt` is `'now'`, a Date, milliseconds or an ISO 8601 time, and
    * also ends a delay or backoff. Pauses, limits and unique keys still apply.
    *
    * @throws QuorateError taskNotFound, taskNotPending, deadlineExceeded, stateFull.
    */
-  async updateTask(id: string, update: TaskUpdate): Promise<TaskView> {
-    const result = await this.#execute('updateTask', { params: { id }, query: {}, body: update });
+  async updateTask(id: string, update: WithDates<TaskUpdate>): Promise<TaskView> {
+    const result = await this.#execute('updateTask', {
+      params: { id },
+      query: {},
+      body: update as TaskUpdate,
+    });
     if (result.kind === 'ok') return result.response;
     if (result.ambiguous && result.problem.code === 'taskNotPending') {
       // The task may have started because of an earlier attempt of this call.
@@ -498,8 +502,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   runSchedule(
     id: string,
-    { runId = randomString(systemRandom, RUN_ID_LENGTH) } = {},
+    options: { readonly runId?: string | undefined } = {},
   ): Promise<{ taskId: string }> {
+    checkOptions('runSchedule', options, { runId: true });
+    const { runId = randomString(systemRandom, RUN_ID_LENGTH) } = options;
     return this.#request('triggerSchedule', { params: { id }, query: {}, body: { runId } });
   }
 

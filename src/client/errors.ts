@@ -36,7 +36,10 @@ export class TaskFailedError extends Error {
   constructor(task: TaskView) {
     const [first, ...causes] = task.result?.errors ?? [];
     const text = task.result?.error ?? `task ${task.id} ${task.state}`;
-    super(first?.message ?? text, causes.length === 0 ? undefined : { cause: toCause(causes) });
+    super(
+      first?.message ?? text,
+      causes.length === 0 ? undefined : { cause: deserializeError(causes) },
+    );
     this.name = 'TaskFailedError';
     this.code =
       first?.code ??
@@ -54,10 +57,13 @@ export class TaskFailedError extends Error {
   }
 }
 
-/** The causes get short stacks, because the stack of the TaskFailedError has all of them. */
-function toCause([first, ...causes]: readonly SerializedError[]): Error {
+/** Rebuilds an error with its causes. Their stacks are in the `error` text of the result. */
+export function deserializeError([first, ...causes]: readonly SerializedError[]): Error {
   const { name, message, code } = first as SerializedError;
-  const error = new Error(message, causes.length === 0 ? undefined : { cause: toCause(causes) });
+  const error = new Error(
+    message,
+    causes.length === 0 ? undefined : { cause: deserializeError(causes) },
+  );
   error.name = name;
   error.stack = `${name}: ${message}`;
   return code === null ? error : Object.assign(error, { code });

@@ -90,7 +90,7 @@ export class ConnectionPool {
   async #connect(): Promise<Socket> {
     const { trust, clock, connectTimeoutMs } = this.#options;
     // Commands that need no TLS do not load it.
-    const tls = this.url.protocol === 'https:' ? await import('node:tls') : null;
+    const tls = this.url.protocol === 'https:' ? process.getBuiltinModule('node:tls') : null;
     const trusted = tls === null ? {} : ((await trust(this.url.origin)) as ConnectionOptions);
     if (this.#closed) throw new Error('closed');
     const host = this.url.hostname.replace(/^\[|\]$/g, '');

@@ -245,12 +245,12 @@ export class HttpTransport implements Transport {
   ): ClientRequest {
     const { token } = this.#options;
     const authorization = options.authorization ?? (token === undefined ? null : bearer(token));
-    // PERF: Node.js writes an array of names and values without building a map first.
-    const headers = ['host', url.host];
-    if (method !== 'GET') headers.push('content-length', String(Buffer.byteLength(body ?? '')));
-    if (body !== null) headers.push('content-type', 'application/json');
-    if (authorization !== null) headers.push('authorization', authorization);
-    if (options.forwarded === true) headers.push(FORWARDED_HEADER, '1');
+    // Not the faster array of names and values: OpenTelemetry's HTTP instrumentation garbles that.
+    const headers: Record<string, string | number> = { host: url.host };
+    if (method !== 'GET') headers['content-length'] = Buffer.byteLength(body ?? '');
+    if (body !== null) headers['content-type'] = 'application/json';
+    if (authorization !== null) headers['authorization'] = authorization;
+    if (options.forwarded === true) headers[FORWARDED_HEADER] = '1';
     return httpRequest({ agent, method, path: target, headers }).end(body);
   }
 

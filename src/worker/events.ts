@@ -1,7 +1,10 @@
+import { checkName } from '../client/check-options.js';
 import type { Json } from '../model/model.js';
 import type { Logger } from '../logger.js';
 import type { Assignment } from '../protocol/worker-schemas.js';
 import type { ExecutionOutcome } from './executors/executor.js';
+import { resultToError } from './executors/errors.js';
+import type { OnDecided } from './task/reports.js';
 
 interface AttemptEvent {
   readonly taskId: string;
@@ -11,6 +14,8 @@ interface AttemptEvent {
   readonly maxAttempts: number;
   /** The name of the handler, or null for a program or container. */
   readonly handler: string | null;
+  /** The input of the handler, or null for a program or container. */
+  readonly input: unknown;
 }
 export interface SucceededEvent extends AttemptEvent {
   /** What the handler returned, or null for a program or container. */
@@ -18,16 +23,17 @@ export interface SucceededEvent extends AttemptEvent {
 }
 export interface FailedEvent extends AttemptEvent {
   readonly state: 'failed' | 'timedOut';
-  /** The task's error message, with the stack if a handler threw. */
-  readonly error: string | null;
+  /** What the handler threw. It is a copy if that was in a thread, or if secrets are masked. */
+  readonly error: Error;
   readonly exitCode: number | null;
   readonly signal: string | null;
 }
 
-/** Attempts that finished here. The cluster may have assigned the task elsewhere meanwhile. */
+/** Attempts that ended here, after the cluster has committed what follows from them. */
 export interface WorkerEvents {
+  /** The task has succeeded. */
   succeeded: SucceededEvent;
-  /** The last attempt of the task failed. */
+  /** The task has failed, and does not run again. */
   failed: FailedEvent;
   /** An attempt failed, and the task runs again, here or elsewhere. */
   retrying: FailedEvent;
@@ -47,6 +53,7 @@ export class WorkerEmitter {
   }
 
   on<Name extends keyof WorkerEvents>(name: Name, listener: WorkerListener<Name>): void {
+    checkName('Worker', 'event', name, this.#listeners);
     this.#listeners[name].add(listener);
   }
 
@@ -54,45 +61,36 @@ export class WorkerEmitter {
     this.#listeners[name].delete(listener);
   }
 
-  /** PERF: creates no event objects without listeners. */
-  emitOutcome(
+  /** Returns the function that emits the attempt's event. PERF: null without listeners. */
+  prepare(
     { taskId, epoch, attempt, maxAttempts, run }: Assignment,
     { state, result }: ExecutionOutcome,
-  ): void {
-    const common = (): AttemptEvent => ({
-      taskId,
-      epoch,
-      attempt,
-      maxAttempts,
-      handler: run.type === 'handler' ? run.name : null,
-    });
-    if (state === 'succeeded')
-      this.#emit('succeeded', () => ({ ...common(), value: result.value }));
-    else if (state === 'failed' || state === 'timedOut') {
-      const { error, exitCode, signal } = result;
-      this.#emit(attempt < maxAttempts ? 'retrying' : 'failed', () => ({
-        ...common(),
-        state,
-        error,
-        exitCode,
-        signal,
-      }));
-    }
+  ): OnDecided | null {
+    const { succeeded, failed, retrying } = this.#listeners;
+    if (succeeded.size + failed.size + retrying.size === 0) return null;
+    return (decision) => {
+      const { name: handler = null, input = null } = run.type === 'handler' ? run : {};
+      const common = { taskId, epoch, attempt, maxAttempts, handler, input };
+      const hasFailed = state === 'failed' || state === 'timedOut';
+      if (decision === 'succeeded') this.#emit('succeeded', { ...common, value: result.value });
+      else if (decision === 'failed' || (decision === 'pending' && hasFailed))
+        this.#emit(decision === 'failed' ? 'failed' : 'retrying', {
+          ...common,
+          state: hasFailed ? state : 'failed',
+          error: resultToError(result),
+          exitCode: result.exitCode,
+          signal: result.signal,
+        });
+    };
   }
 
-  #emit<Name extends keyof WorkerEvents>(name: Name, createEvent: () => WorkerEvents[Name]): void {
-    const listeners = this.#listeners[name];
-    if (listeners.size === 0) return;
-    const event = createEvent();
-    for (const listener of listeners) {
-      try {
-        listener(event);
-      } catch (error) {
+  #emit<Name extends keyof WorkerEvents>(name: Name, event: WorkerEvents[Name]): void {
+    for (const listener of this.#listeners[name])
+      (async () => listener(event))().catch((error) =>
         this.#logger.log('error', `a listener of '${name}' threw`, {
           taskId: event.taskId,
           error: error instanceof Error ? error.stack : String(error),
-        });
-      }
-    }
+        }),
+      );
   }
 }

@@ -5,8 +5,12 @@ import { packageRoot } from '../package-root.js';
 
 /** Fails if the page at `path` differs from `text`. With UPDATE_DOCS=1, rewrites it first. */
 export function checkPage(t: Test, path: string, text: string): void {
+  checkFile(t, path, `${text}\n\n<!-- Generated from test/docs/ by make docs. Do not edit. -->\n`);
+}
+
+/** Like checkPage, for a file of any format. */
+export function checkFile(t: Test, path: string, page: string): void {
   const file = join(packageRoot(), path);
-  const page = `${text}\n\n<!-- Generated from test/docs/ by make docs. Do not edit. -->\n`;
   if (process.env['UPDATE_DOCS'] === '1') writeFileSync(file, page);
   t.equal(readFileSync(file, 'utf8'), page, `${path} is up to date (if not, run make docs)`);
 }

@@ -6,6 +6,7 @@ import { MEMBERSHIP } from './membership-mutants.js';
 import { QUEUES } from './queue-mutants.js';
 import type { Mutant } from './mutant.js';
 import { RAFT } from './raft-mutants.js';
+import { SDK } from './sdk-mutants.js';
 import { SHELL } from './shell-mutants.js';
 import { UPGRADE } from './upgrade-mutants.js';
 
@@ -13,6 +14,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...RAFT,
   ...MEMBERSHIP,
   ...SHELL,
+  ...SDK,
   ...LEADERSHIP,
   ...IDENTITY,
   ...ASKED,

@@ -102,6 +102,12 @@ export class Schedules {
     yield* dueIn(this.#byDate, dateMs);
   }
 
+  /** Milliseconds until the next schedule is due, or Infinity. */
+  untilDueMs(at: ClusterTime, dateMs: WallTime): number {
+    const wakeAt = ({ first }: Heap<Entry>): number => first?.wakeAt ?? Number.POSITIVE_INFINITY;
+    return Math.min(wakeAt(this.#byTime) - at, wakeAt(this.#byDate) - dateMs);
+  }
+
   #getHeap({ trigger, exhaustedAt }: Schedule): Heap<Entry> {
     return trigger.type === 'every' || exhaustedAt !== null ? this.#byTime : this.#byDate;
   }

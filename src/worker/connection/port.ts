@@ -10,6 +10,8 @@ import type { RouteName } from '../../protocol/routes.js';
  * simulation has one with a faulty network. Addresses are base URLs such as http://127.0.0.1:7101.
  */
 export interface ConnectionPort extends Transport {
+  /** Overrides the shortest time between reports that carry only progress. */
+  readonly progressIntervalMs?: number;
   /** Resolves to the manager to register with, or to null on timeout or close. */
   findLeader(timeoutMs: number): Promise<string | null>;
   /** Records why a manager could not serve this worker, and the `leader` that it suggested. */

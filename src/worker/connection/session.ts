@@ -333,7 +333,8 @@ export class WorkerSession {
     const keptEpochs = new Set(response.keep.map((attempt) => attempt.epoch));
     let stopped = 0;
     for (const { epoch } of held) {
-      if (keptEpochs.has(epoch)) continue;
+      // The last leader may have accepted an outcome. Repeating its report gets the decision.
+      if (keptEpochs.has(epoch) || this.#outbox.awaitsDecision(epoch)) continue;
       stopped++;
       this.#attempts.stop(epoch, 'superseded');
       this.#outbox.drop(epoch);

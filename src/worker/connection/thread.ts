@@ -2,9 +2,10 @@ import {
   type MessagePort,
   MessageChannel,
   receiveMessageOnPort,
-  Worker as Thread,
+  type Worker as Thread,
 } from 'node:worker_threads';
 import { type Clock, systemClock, type Timer } from '../../clock.js';
+import { startThread } from '../assets.js';
 import type { WorkerCredentials } from './keys.js';
 import { ConnectionClient } from './client.js';
 import type { ConnectionPort } from './port.js';
@@ -121,7 +122,7 @@ function start(): SharedThread {
   const counts = new Int32Array(new SharedArrayBuffer(8));
   const { port1: port, port2: threadPort } = new MessageChannel();
   // Flags of the main program, such as --input-type, would break this file.
-  const thread = new Thread(new URL('./connection-thread.js', import.meta.url), {
+  const thread = startThread('connection/connection-thread.js', {
     workerData: { counts, port: threadPort } satisfies ThreadData,
     transferList: [threadPort],
     execArgv: [],

@@ -1,4 +1,6 @@
-import type { SerializedError } from '../../model/model.js';
+import { types } from 'node:util';
+import { deserializeError } from '../../client/errors.js';
+import type { AttemptResult, SerializedError } from '../../model/model.js';
 import { type ExecutionOutcome, createOutcome, safeString } from './executor.js';
 
 /**
@@ -27,15 +29,29 @@ export function errorToOutcome(error: unknown): ExecutionOutcome {
   });
 }
 
+/** Under Jest, the errors of Node.js itself are not instances of the global Error. */
+const isError = (value: unknown): value is Error =>
+  value instanceof Error || types.isNativeError(value);
+
+/** Thrown errors by their serialized form. Masking or a thread copies that, and so hides them. */
+const originals = new WeakMap<readonly SerializedError[], Error>();
+
+/** The error of a failed attempt: the thrown one if possible. */
+export function resultToError({ errors, error, exitCode, signal }: AttemptResult): Error {
+  if (errors.length === 0)
+    return new Error(error ?? (signal === null ? `exit code ${exitCode}` : `signal ${signal}`));
+  return originals.get(errors) ?? Object.assign(deserializeError(errors), { stack: error ?? '' });
+}
+
 /** Describes the error and its causes, with their stacks. */
 export function formatErrorChain(error: unknown): string {
   try {
-    if (!(error instanceof Error)) return `the handler threw ${safeString(error)}`;
+    if (!isError(error)) return `the handler threw ${safeString(error)}`;
     let text = formatStack(error);
     let { cause } = error;
     for (let depth = 1; cause !== undefined && depth < MAX_CHAIN_LENGTH; depth++) {
       text += `\ncaused by: ${formatCause(cause)}`;
-      cause = cause instanceof Error ? cause.cause : undefined;
+      cause = isError(cause) ? cause.cause : undefined;
     }
     return text;
   } catch {
@@ -51,7 +67,7 @@ function formatStack(error: Error): string {
 
 function formatCause(cause: unknown): string {
   try {
-    return cause instanceof Error ? formatStack(cause) : safeString(cause);
+    return isError(cause) ? formatStack(cause) : safeString(cause);
   } catch {
     return safeString(cause);
   }
@@ -61,11 +77,7 @@ function formatCause(cause: unknown): string {
 function toErrorChain(error: unknown): SerializedError[] {
   const chain: SerializedError[] = [];
   try {
-    for (
-      let next = error;
-      next instanceof Error && chain.length < MAX_CHAIN_LENGTH;
-      next = next.cause
-    ) {
+    for (let next = error; isError(next) && chain.length < MAX_CHAIN_LENGTH; next = next.cause) {
       const { name, message } = next;
       const { code } = next as { readonly code?: unknown };
       const known = typeof code === 'number' ? Number.isFinite(code) : typeof code === 'string';
@@ -82,14 +94,13 @@ function toErrorChain(error: unknown): SerializedError[] {
   } catch {
     // Keep the part of the chain that could be read.
   }
+  if (chain.length > 0) originals.set(chain, error as Error);
   return chain;
 }
 
 function isNonRetryable(error: unknown): boolean {
   try {
-    return (
-      error instanceof Error && (error as { readonly nonRetryable?: unknown }).nonRetryable === true
-    );
+    return isError(error) && (error as { readonly nonRetryable?: unknown }).nonRetryable === true;
   } catch {
     return false;
   }

@@ -490,7 +490,6 @@ export class Attempts {
   }
 
   #report(assignment: Assignment, outcome: ExecutionOutcome): void {
-    this.#events.emitOutcome(assignment, outcome);
     this.#outbox.end(
       {
         taskId: assignment.taskId,
@@ -499,6 +498,7 @@ export class Attempts {
         result: toReportedResult(outcome.result),
       },
       outcome.bytes,
+      this.#events.prepare(assignment, outcome),
     );
   }
 

@@ -101,12 +101,13 @@ export class ReportSender {
     return 'lost';
   }
 
-  #onResponse(items: readonly PendingReport[], { verdicts, revision }: ReportsResponse): void {
+  #onResponse(items: readonly PendingReport[], response: ReportsResponse): void {
+    const { verdicts, revision } = response;
     const { attempts, outbox, logger } = this.#options;
     this.#stats.reports++;
     this.#stats.items += items.length;
     this.#maxItems = Math.min(MAX_REPORT_ITEMS, this.#maxItems * 2);
-    outbox.acknowledge();
+    outbox.acknowledge(response);
     for (let index = 0; index < items.length; index++) {
       const { taskId, epoch, state } = items[index] as PendingReport;
       const verdict = verdicts[index];
@@ -198,8 +199,10 @@ export class ReportSender {
   /** Sends urgent items on the next iteration. PERF: only progress needs a timer. */
   #onItem(urgent: boolean): void {
     if (this.#endWait === null) return;
-    const { clock } = this.#options;
-    const waitMs = urgent ? 0 : this.#sentAt + PROGRESS_MS - clock.nowMs();
+    const { clock, connection } = this.#options;
+    const waitMs = urgent
+      ? 0
+      : this.#sentAt + (connection.progressIntervalMs ?? PROGRESS_MS) - clock.nowMs();
     if (waitMs <= 0) this.#wakeSoon();
     else this.#progressTimer ??= clock.after(waitMs, () => this.#wakeSoon());
   }

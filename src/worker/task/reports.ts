@@ -1,14 +1,18 @@
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { ReportedResult } from '../executors/executor.js';
-import type { ReportsBody } from '../../protocol/worker-schemas.js';
+import type { ReportsBody, ReportsResponse } from '../../protocol/worker-schemas.js';
 import type { Progress } from '../../model/model.js';
 
 export type PendingReport = ReportsBody['items'][number];
 export type OutcomeItem = Exclude<PendingReport, { readonly state: 'running' }>;
 
+/** Receives the state of the task after the cluster has accepted an outcome. */
+export type OnDecided = (state: 'succeeded' | 'pending' | 'failed' | 'cancelled') => void;
+
 interface Entry {
   readonly item: PendingReport;
   readonly bytes: number;
+  readonly onDecided?: OnDecided | null;
 }
 
 const isOutcome = (item: PendingReport): item is OutcomeItem => item.state !== 'running';
@@ -38,6 +42,10 @@ export class Outbox {
     return this.#outcomes.has(epoch);
   }
 
+  awaitsDecision(epoch: number): boolean {
+    return this.#outcomes.get(epoch)?.onDecided != null;
+  }
+
   /** Attempts that finished here and whose outcome the cluster has not acknowledged. */
   unacknowledged(): { taskId: string; epoch: number }[] {
     return [...this.#outcomes.values()].map(({ item }) => ({
@@ -65,8 +73,12 @@ export class Outbox {
   }
 
   /** Replaces any earlier item of this attempt. `bytes` is its approximate size as JSON. */
-  end(item: OutcomeItem, bytes: number): void {
-    const entry = { item, bytes };
+  end(
+    item: OutcomeItem,
+    bytes: number,
+    onDecided = this.#outcomes.get(item.epoch)?.onDecided ?? null,
+  ): void {
+    const entry = { item, bytes, onDecided };
     this.#pending.set(item.epoch, entry);
     this.#outcomes.set(item.epoch, entry);
     this.onItem(true);
@@ -94,8 +106,12 @@ export class Outbox {
   }
 
   /** The items in flight were acknowledged. Whatever the verdicts, they are not sent again. */
-  acknowledge(): void {
-    for (const { item } of this.#inFlight) if (isOutcome(item)) this.#outcomes.delete(item.epoch);
+  acknowledge({ verdicts, decisions = [] }: Pick<ReportsResponse, 'verdicts' | 'decisions'>): void {
+    this.#inFlight.forEach(({ item, onDecided }, index) => {
+      if (isOutcome(item)) this.#outcomes.delete(item.epoch);
+      if (verdicts[index] === 'accepted')
+        onDecided?.(decisions.find(({ epoch }) => epoch === item.epoch)?.state ?? 'succeeded');
+    });
     this.#inFlight = [];
     this.#wakeIfDrained();
   }

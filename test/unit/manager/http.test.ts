@@ -821,7 +821,7 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
         operation.responses,
         {
           '200': { content: Object },
-          '4XX': { content: { 'application/problem+json': { schema: Object } } },
+          '4XX': { $ref: '#/components/responses/Problem' },
         },
         operation.operationId,
       );
@@ -838,18 +838,15 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
   });
   t.match(page.paths['/v1/tasks/{id}/cancel']?.['post']?.requestBody, { required: false });
   t.notOk(page.paths['/v1/nodes/{id}/drain']?.['post']?.requestBody);
-  const bodies = JSON.stringify([
-    page.paths['/v1/tasks']?.['post']?.requestBody,
-    page.paths['/v1/nodes']?.['post']?.requestBody,
-  ]);
+  const bodies = JSON.stringify(page);
   t.match(
     bodies,
-    '"patternProperties":{"^[^=\\\\x00-\\\\x1f\\\\x7f]{1,256}$":',
+    '"propertyNames":{"pattern":"^[^=\\\\x00-\\\\x1f\\\\x7f]{1,256}$"',
     'the pattern of env names',
   );
   t.match(
     bodies,
-    '"patternProperties":{"^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$":',
+    '"propertyNames":{"pattern":"^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$"',
     'the pattern of label names',
   );
   const { ok, rejected, failed } = server.stats.responses['other'] as {

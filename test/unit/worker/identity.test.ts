@@ -1,9 +1,11 @@
+import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
 import { toLogger, silentLogger } from '../../../src/logger.js';
 import { systemRandom } from '../../../src/random.js';
+import { lockFolder } from '../../../src/worker/folder-lock.js';
 import { openIdentity } from '../../../src/worker/identity.js';
 
 const MANAGERS = ['http://b:1', 'http://a:1'];
@@ -38,6 +40,18 @@ t.test(
   },
 );
 
+t.test('of many contenders for the lock of a killed process, one wins', async (t) => {
+  const path = join(folder(t), 'long'.repeat(40), 'lock');
+  const program = `
+    const { lockFolder } = await import('${import.meta.resolve('../../../src/worker/folder-lock.js')}');
+    await lockFolder('${path}');
+    process.kill(process.pid, 'SIGKILL');`;
+  t.equal(spawnSync(process.execPath, ['--input-type=module', '-e', program]).signal, 'SIGKILL');
+  const locks = await Promise.all([1, 2, 3, 4].map(() => lockFolder(path)));
+  t.equal(locks.filter((lock) => lock !== null).length, 1);
+  for (const lock of locks) await lock?.release();
+});
+
 t.test('an unusable directory is reported', async (t) => {
   const file = join(folder(t), 'file');
   writeFileSync(file, '');
@@ -58,10 +72,8 @@ t.test(
       toLogger(to).child({ a: 1 }).log('warn', 'words', { b: 2 });
     log({ ...levels, log() {} } as never);
     log({ ...levels, child() {} } as never);
-    t.same(status, [
-      ['words', { a: 1, b: 2 }],
-      [{ a: 1, b: 2 }, 'words'],
-    ]);
+    log({ warn: levels.warn, error() {}, log() {} });
+    t.same(status, [['words', { a: 1, b: 2 }], [{ a: 1, b: 2 }, 'words'], ['words {"a":1,"b":2}']]);
     t.equal(toLogger(silentLogger), silentLogger);
   },
 );

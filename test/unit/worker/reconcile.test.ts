@@ -118,7 +118,7 @@ t.test(
     void outbox.drained().then(() => {
       drained = true;
     });
-    outbox.acknowledge();
+    outbox.acknowledge({ verdicts: [] });
     await settle();
     t.ok(drained);
     t.equal(outbox.size, 0);
@@ -127,7 +127,7 @@ t.test(
     outbox.drop(5);
     outbox.requeue();
     t.same(status(outbox.take(10, 1)), ['4 succeeded'], 'at least one, however large');
-    outbox.acknowledge();
+    outbox.acknowledge({ verdicts: [] });
     t.same(status(outbox.take(10, 1000)), ['6 succeeded']);
   },
 );

@@ -59,7 +59,6 @@ export function registerDashboard(
     app.route({
       method: ['GET', 'HEAD'],
       url,
-      schema: { hide: true } as object,
       config: { name: 'other', need: 'anybody' } as object,
       handler: async (request, reply) => {
         const { plain, zipped, etag } = loadAsset(file);

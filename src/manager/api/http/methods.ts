@@ -43,7 +43,6 @@ export function registerFallbacks(app: FastifyInstance, replies: Replies): void 
     app.route({
       method,
       url,
-      schema: { hide: true } as object,
       config: { name: 'other', need: 'anybody' } as object,
       onRequest: async (request, reply) => reject(request, reply),
       handler: reject,

@@ -22,7 +22,6 @@ export function registerOperations(
   count: (name: string, status: number) => void,
 ): void {
   const hidden = {
-    schema: { hide: true } as object,
     config: { name: 'other', need: 'anybody' } as object,
   };
   const addProbe = (url: string, failure: () => Promise<Problem | null>): void => {

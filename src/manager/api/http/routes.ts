@@ -43,7 +43,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
       method: route.method,
       url: route.path,
       config: { name },
-      schema: toRouteSchema(route.summary, contract),
+      schema: toRouteSchema(contract),
       validatorCompiler: ({ httpPart }) => createValidator(contract, httpPart),
       // PERF: if the reply were returned, fastify would watch it with `finished` (3 us of 45).
       handler: (request, reply) => {
@@ -172,11 +172,8 @@ const noBody = compileValidator(
   'body',
 );
 
-function toRouteSchema(
-  summary: string,
-  { params, query, body }: Contract,
-): Record<string, unknown> {
-  return { summary, params, querystring: query, ...(body === null ? {} : { body }) };
+function toRouteSchema({ params, query, body }: Contract): Record<string, unknown> {
+  return { params, querystring: query, ...(body === null ? {} : { body }) };
 }
 
 type ValidationResult = { readonly value: unknown } | { readonly error: Error };

@@ -140,7 +140,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   registerBodies(app);
   queueRequests(app, options.work);
   // Before the routes, which it collects.
-  await registerOpenApi(app, options, count);
+  registerOpenApi(app, options, count);
   registerRoutes(app, {
     handlers,
     replies,

@@ -50,7 +50,6 @@ export function registerSession(
   count: (name: string, status: number) => void,
 ): void {
   const open = {
-    schema: { hide: true } as object,
     config: { name: 'other', need: 'anybody' } as object,
   };
   const cookie = (value: string, lifetime: { readonly maxAge?: number } = {}): string =>

@@ -1,13 +1,11 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { fileURLToPath } from 'node:url';
 import type { Logger } from '../../../logger.js';
+import { readScript } from '../../assets.js';
 
 /** How long containers wait for their worker to restart. By then their tasks run elsewhere. */
 const RESTART_S = 10;
 /** The time between the stop signal and SIGKILL, as for the programs of a killed worker. */
 const GRACE_S = 5;
-
-const SCRIPT = fileURLToPath(new URL('./reaper.pl', import.meta.url));
 
 /** Removes the containers of a worker that was killed and does not restart. */
 export class ContainerReaper {
@@ -15,10 +13,22 @@ export class ContainerReaper {
 
   constructor(socket: string, start: string, logger: Logger) {
     // In its own session: Ctrl-C in the worker's terminal must not end it.
-    this.#child = spawn('perl', [SCRIPT, socket, start, String(RESTART_S), String(GRACE_S)], {
-      detached: true,
-      stdio: ['pipe', 'ignore', 'ignore'],
-    });
+    this.#child = spawn(
+      'perl',
+      [
+        '-e',
+        readScript('executors/docker/reaper.pl'),
+        '--',
+        socket,
+        start,
+        String(RESTART_S),
+        String(GRACE_S),
+      ],
+      {
+        detached: true,
+        stdio: ['pipe', 'ignore', 'ignore'],
+      },
+    );
     this.#child.on('error', ({ message }) =>
       logger.log(
         'warn',

@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { readFileSync } from 'node:fs';
 import type { Writable } from 'node:stream';
 import type { Clock } from '../../../clock.js';
+import { readScript } from '../../assets.js';
 import type {
   OutputStream,
   Program,
@@ -85,7 +85,7 @@ export class Supervisor implements ProcessLauncher {
     reject: (error: Error) => void,
   ) {
     const [command, ...args] = buildCommand(options) as [string, ...string[]];
-    script ??= readFileSync(new URL('./supervisor.pl', import.meta.url), 'utf8');
+    script ??= readScript('executors/exec/supervisor.pl');
     // In its own session: Ctrl-C in the worker's terminal must not reach programs.
     const child = spawn(command, args, {
       detached: true,

@@ -1,5 +1,6 @@
 import { fileURLToPath } from 'node:url';
 import { type Json, MAX_JSON_DEPTH, NO_HEADERS } from '../../../model/model.js';
+import { checkOptions } from '../../../client/check-options.js';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import {
@@ -59,6 +60,7 @@ const isHandler = (value: unknown): boolean =>
 /** Returns the handler as a function that checks its input. */
 function toFunction(name: string, handler: Handlers[string]): Handler {
   if (typeof handler === 'function') return handler;
+  checkOptions(`handler '${name}'`, handler, { input: true, run: true });
   const { input: schema, run } = handler;
   return (rawInput, context) => withInput(name, schema, rawInput, (input) => run(input, context));
 }

@@ -31,7 +31,7 @@ export interface MiddlewareChain<Context> {
   /** Like `defineHandlers`, for handlers that run inside this chain and get its context. */
   defineHandlers<Schemas, H>(
     handlers: H & { readonly [Name in keyof Schemas]: Definition<Schemas[Name], Context> },
-  ): { [Name in keyof H]: WithoutContext<H[Name]> };
+  ): NoInfer<{ [Name in keyof H]: WithoutContext<H[Name]> }>;
 }
 
 type Definition<Schema, Context> =

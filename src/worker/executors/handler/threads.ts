@@ -1,7 +1,8 @@
-import { Worker as Thread } from 'node:worker_threads';
+import type { Worker as Thread } from 'node:worker_threads';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger, LogLevel } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
+import { startThread } from '../../assets.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import {
   type ExecutionOutcome,
@@ -110,7 +111,7 @@ class HandlerThread {
 
   constructor(module: URL, logger: Logger, pool: { free(): void; gone(): void }) {
     this.#pool = pool;
-    this.#thread = new Thread(new URL('./handler-thread.js', import.meta.url), {
+    this.#thread = startThread('executors/handler/handler-thread.js', {
       workerData: module.href,
       name: 'quorate-handlers',
     });

@@ -1,0 +1,16 @@
+import { QuorateClient, Worker } from 'quorate';
+import { createApp, createHandlers, type MailHandlers } from './app.mjs';
+
+const managers = (process.env.QUORATE_MANAGERS ?? 'http://127.0.0.1:7101').split(',');
+const client = new QuorateClient<MailHandlers>({ managers, token: process.env.QUORATE_TOKEN });
+const handlers = createHandlers(async ({ to }) => console.log(`sent to ${to}`));
+const worker = new Worker({ managers, token: process.env.QUORATE_WORKER_TOKEN, handlers });
+await worker.start();
+
+const app = await createApp(client);
+app.addHook('onClose', async () => {
+  await worker.close({ timeout: '30s' });
+  await client.close();
+});
+for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => app.close());
+console.log(await app.listen({ host: '127.0.0.1', port: Number(process.env.PORT ?? 3000) }));

@@ -1,0 +1,81 @@
+/** Middleware that continues a trace from the submit to each attempt (docs/sdk.md). */
+import {
+  type Attributes,
+  context,
+  propagation,
+  ROOT_CONTEXT,
+  type Span,
+  SpanKind,
+  SpanStatusCode,
+  trace,
+} from '@opentelemetry/api';
+import type { ClientMiddleware } from '../client/quorate-client.js';
+import type { Middleware } from '../worker/executors/handler/middleware.js';
+
+/** Client middleware: a producer span for each task, whose context goes into its `headers`. */
+export function traceSubmits(): ClientMiddleware {
+  return (task, next) => {
+    const name = task.run.type === 'handler' ? task.run.name : task.run.type;
+    const options = { kind: SpanKind.PRODUCER, attributes: describe('send', name, task.id) };
+    // A task from an outbox brings the context of the request that wrote it.
+    const parent = propagation.extract(context.active(), task.headers ?? {});
+    return trace.getTracer('quorate').startActiveSpan(`send ${name}`, options, parent, (span) =>
+      record(span, async () => {
+        const headers = { ...task.headers };
+        propagation.inject(trace.setSpan(parent, span), headers);
+        const result = await next({ ...task, headers });
+        span.setAttributes({
+          'messaging.message.id': result.id,
+          'quorate.existing': result.existing,
+        });
+        return result;
+      }),
+    );
+  };
+}
+
+/**
+ * Handler middleware: a consumer span for each attempt, as `context.span`. Its parent is the
+ * submit. A task without a trace, such as the run of a schedule, begins a new one.
+ */
+export function traceAttempts(): Middleware<{ readonly span: Span }> {
+  return (_input, { handler, taskId, attempt, epoch, headers }, next) => {
+    const attributes = {
+      ...describe('process', handler, taskId),
+      'quorate.attempt': attempt,
+      'quorate.epoch': epoch,
+    };
+    return trace
+      .getTracer('quorate')
+      .startActiveSpan(
+        `process ${handler}`,
+        { kind: SpanKind.CONSUMER, attributes },
+        propagation.extract(ROOT_CONTEXT, headers),
+        (span) => record(span, () => next({ span })),
+      );
+  };
+}
+
+/** The semantic conventions for messaging are not stable, so their names are not imported. */
+const describe = (operation: 'send' | 'process', name: string, taskId: string): Attributes => ({
+  'messaging.system': 'quorate',
+  'messaging.operation.name': operation,
+  'messaging.operation.type': operation,
+  'messaging.destination.name': name,
+  'messaging.message.id': taskId,
+});
+
+async function record<Result>(span: Span, run: () => Promise<Result>): Promise<Result> {
+  try {
+    return await run();
+  } catch (error) {
+    const { name = '_OTHER', message = String(error) } = Object(error) as Partial<Error>;
+    // A postponed task has not failed.
+    if (name === 'PostponeError') throw error;
+    span.recordException(error instanceof Error ? error : message);
+    span.setAttribute('error.type', name).setStatus({ code: SpanStatusCode.ERROR, message });
+    throw error;
+  } finally {
+    span.end();
+  }
+}

@@ -1,0 +1,210 @@
+import type { TSchema } from 'typebox';
+import * as access from './access-schemas.js';
+import * as event from './event-schemas.js';
+import * as log from './log-schemas.js';
+import * as manager from './manager-schemas.js';
+import * as overview from './overview-schemas.js';
+import * as queue from './queue-schemas.js';
+import * as schedule from './schedule-schemas.js';
+import * as schemas from './schemas.js';
+import * as stream from './stream-schemas.js';
+import * as worker from './worker-schemas.js';
+import { problem } from './errors.js';
+import { type BodyOf, type Contract, contracts, type ResponseOf } from './http.js';
+import { type Route, type RouteName, routes } from './routes.js';
+
+/** Each export of these modules that ends in `Schema` becomes a named schema. */
+const EXPORTS = {
+  ...access,
+  ...event,
+  ...log,
+  ...manager,
+  ...overview,
+  ...queue,
+  ...schedule,
+  ...schemas,
+  ...stream,
+  ...worker,
+};
+
+/** The first tag whose pattern matches the path. */
+const TAGS: readonly [name: string, path: RegExp, description: string][] = [
+  ['tasks', /^tasks|^failures/, 'Submit, inspect and change tasks'],
+  ['queues', /^queues|^pause|^resume/, 'Limits, settings and pauses of queues'],
+  ['schedules', /^schedules|^calendar/, 'Tasks that run at certain times'],
+  ['nodes', /^nodes|^heartbeats/, 'Nodes, and the protocol of their workers (docs/http-api.md)'],
+  ['events', /^events|^audit/, 'What happened, and who did it'],
+  ['access', /^tokens|^login|^whoami|^ca|^certificates|^recovery/, 'Tokens and certificates'],
+  ['cluster', /^/, 'Managers, settings and backups'],
+];
+
+const run = { type: 'handler', name: 'resize', input: { path: 'a.jpg' } } as const;
+const EXAMPLES: { [Name in RouteName]?: { body: BodyOf<Name>; response?: ResponseOf<Name> } } = {
+  submitTasks: {
+    body: { id: 'resize-a', run, maxAttempts: 5, timeout: '30s' },
+    response: { id: 'resize-a', state: 'pending', existing: false, revision: 42, error: null },
+  },
+  cancelTask: { body: { reason: 'the order was withdrawn' } },
+  purgeTasks: { body: { olderThan: '7d' }, response: { purged: 1000, more: true } },
+  upsertQueue: { body: { concurrency: 5, rateLimit: { max: 10, per: '1s' } } },
+  pause: { body: { queue: 'mail' } },
+  resume: { body: { queue: 'mail' } },
+  upsertSchedule: {
+    body: { id: 'nightly', cron: '30 2 * * *', timeZone: 'Europe/Berlin', task: { run } },
+  },
+  registerNode: {
+    body: {
+      id: 'images-1',
+      incarnation: 'f81d4fae',
+      capabilities: { programs: false, handlers: ['resize'] },
+      capacity: { cpuMillis: 4000, memoryMiB: 8192, slots: 4 },
+      held: [],
+    },
+  },
+  reportNode: {
+    body: {
+      session: 1,
+      items: [{ taskId: 'resize-a', epoch: 7, state: 'succeeded', result: { value: 640 } }],
+    },
+    response: { verdicts: ['accepted'], revision: 44 },
+  },
+  leaveNode: { body: { session: 1 }, response: { revision: 45 } },
+  createToken: { body: { name: 'shop', role: 'submit', ttl: '90d' } },
+};
+
+/** The schema of each line, for requests and responses in NDJSON. */
+const LINES: { [Name in RouteName]?: { body?: TSchema; response: TSchema } } = {
+  submitTasks: { body: schemas.TaskRequestSchema, response: schemas.SubmitResultSchema },
+  watchAssignments: { response: stream.AssignmentUpdateSchema },
+  watchEvents: { response: stream.EventLineSchema },
+};
+
+type JsonObject = Record<string, unknown>;
+
+/** The OpenAPI 3.1 document of the API. */
+export function createOpenApi(version: string) {
+  const components = new Components();
+  const paths: Record<string, Record<string, ReturnType<typeof toOperation>>> = {};
+  for (const [name, { path, method }] of Object.entries(routes)) {
+    const key = path.replace(/:(\w+)/g, '{$1}');
+    paths[key] = {
+      ...paths[key],
+      [method.toLowerCase()]: toOperation(name as RouteName, components),
+    };
+  }
+  const error = {
+    schema: components.convert(schemas.ProblemSchema),
+    example: problem('taskNotFound', 'there is no task resize-a'),
+  };
+  return {
+    openapi: '3.1.0',
+    info: {
+      title: 'Quorate',
+      version,
+      description:
+        'A Raft-replicated, consistent cluster manager. The schema of an application/x-ndjson body describes each of its lines.',
+      license: { name: 'MIT', identifier: 'MIT' },
+    },
+    servers: [{ url: '/', description: 'Any manager' }],
+    tags: TAGS.map(([name, , description]) => ({ name, description })),
+    paths,
+    components: {
+      securitySchemes: {
+        token: {
+          type: 'http',
+          scheme: 'bearer',
+          description:
+            'From `quorate tokens create`, if the managers require tokens. With TLS, workers and managers use a client certificate instead',
+        },
+      },
+      responses: {
+        Problem: {
+          description: 'The reason, with a stable code (docs/errors.md)',
+          content: { 'application/problem+json': error },
+        },
+      },
+      schemas: components.named,
+    },
+  };
+}
+
+function toOperation(name: RouteName, components: Components) {
+  const { path, role, summary }: Route = routes[name];
+  const contract: Contract = contracts[name];
+  const content = (part: 'body' | 'response') => {
+    const [json, line] = [contract[part], LINES[name]?.[part]];
+    const title = [name, part].map((word) => word.replace(/^./, (c) => c.toUpperCase())).join('');
+    return {
+      ...(json && {
+        'application/json': {
+          schema: components.convert(json, title),
+          example: EXAMPLES[name]?.[part],
+        },
+      }),
+      ...(line && { 'application/x-ndjson': { schema: components.convert(line) } }),
+      ...(name === 'getBackup' && { 'application/gzip': {} }),
+    };
+  };
+  const parameters = (schema: TSchema, location: string) => {
+    const { properties, required = [] } = schema as { properties: object; required?: string[] };
+    return Object.entries(properties).map(([name, field]) => ({
+      name,
+      in: location,
+      required: required.includes(name),
+      schema: components.convert(field),
+    }));
+  };
+  const failure = { $ref: '#/components/responses/Problem' };
+  const { body } = contract;
+  return {
+    operationId: name,
+    tags: [TAGS.find(([, pattern]) => pattern.test(path.slice('/v1/'.length)))?.[0]],
+    summary,
+    security:
+      role === 'anybody'
+        ? []
+        : [{ token: role === 'known' || role === 'certificate' ? [] : [role] }],
+    parameters: [...parameters(contract.params, 'path'), ...parameters(contract.query, 'query')],
+    ...(body && {
+      requestBody: { required: 'anyOf' in body || 'required' in body, content: content('body') },
+    }),
+    responses: {
+      200: { description: 'Success', content: content('response') },
+      '4XX': failure,
+      '5XX': failure,
+    },
+  };
+}
+
+/** Replaces named schemas with references, and collects those that are used. */
+class Components {
+  readonly named: JsonObject = {};
+  readonly #names = new Map(
+    Object.entries(EXPORTS)
+      .filter(([name]) => name.endsWith('Schema'))
+      .map(([name, schema]) => [JSON.stringify(schema), name.slice(0, -'Schema'.length)]),
+  );
+
+  convert(schema: unknown, defaultName?: string): JsonObject {
+    const name = this.#names.get(JSON.stringify(schema)) ?? defaultName;
+    if (name === undefined) return this.#expand(schema as JsonObject);
+    this.named[name] ??= this.#expand(schema as JsonObject);
+    return { $ref: `#/components/schemas/${name}` };
+  }
+
+  /** Prefers the keywords that generators understand. */
+  #expand({ anyOf, items, properties, patternProperties = {}, ...result }: JsonObject): JsonObject {
+    if (Array.isArray(result['enum'])) result['type'] = typeof result['enum'][0];
+    if (Array.isArray(anyOf)) result['anyOf'] = anyOf.map((branch) => this.convert(branch));
+    if (items) result['items'] = this.convert(items);
+    if (properties)
+      result['properties'] = Object.fromEntries(
+        Object.entries(properties).map(([name, field]) => [name, this.convert(field)]),
+      );
+    for (const [pattern, value] of Object.entries(patternProperties as object)) {
+      result['propertyNames'] = { pattern };
+      result['additionalProperties'] = this.convert(value);
+    }
+    return result;
+  }
+}

@@ -1,0 +1,84 @@
+/** The lines of the NDJSON responses, for the OpenAPI document. */
+import { type TSchema, Type } from 'typebox';
+import { AuditEventSchema } from './event-schemas.js';
+import { Nullable, ResourcesSchema, RunSchema, TaskViewSchema } from './schemas.js';
+import type { Assignment } from './worker-schemas.js';
+
+const task = TaskViewSchema.properties;
+const [program, container, handler] = RunSchema.anyOf;
+
+/** Like the `run` of a request, but open for new fields. */
+export const AssignedRunSchema = Type.Union([
+  Type.Object({ ...program.properties, cwd: Nullable(Type.String()) }),
+  Type.Object(container.properties),
+  Type.Object(handler.properties),
+]);
+
+export const AssignmentSchema = Type.Object({
+  taskId: Type.String(),
+  epoch: Type.Integer({
+    description: 'Identifies the attempt in reports, and is its fencing token',
+  }),
+  attempt: Type.Integer(),
+  run: AssignedRunSchema,
+  timeout: Type.Integer({ description: 'Milliseconds, or 0 for no limit' }),
+  stopTimeout: task.stopTimeout,
+  maxAttempts: task.maxAttempts,
+  logRetention: task.logRetention,
+  resources: Type.Optional(ResourcesSchema),
+  rateLimits: Type.Optional(
+    Type.Array(
+      Type.Object({
+        key: Type.String(),
+        max: Type.Integer(),
+        per: Type.Integer(),
+        burst: Type.Integer(),
+      }),
+      {
+        description:
+          'Already enforced by the cluster. A worker that was blocked can check them again',
+      },
+    ),
+  ),
+  devices: Type.Optional(task.devices),
+  secrets: Type.Optional(task.secrets),
+  headers: Type.Optional(task.headers),
+} satisfies Record<keyof Assignment, TSchema>);
+
+export const StopRequestSchema = Type.Object({
+  taskId: Type.String(),
+  epoch: Type.Integer(),
+  reason: Type.String({ description: 'cancelled, timeout, deadline or superseded' }),
+});
+
+const version = { term: Type.Integer(), revision: Type.Integer() };
+const assignments = Type.Array(AssignmentSchema);
+const stop = Type.Array(StopRequestSchema);
+
+export const AssignmentUpdateSchema = Type.Union([
+  Type.Object({
+    type: Type.Literal('set'),
+    ...version,
+    assignments,
+    stop,
+    later: Type.Optional(Type.Array(Type.Integer())),
+  }),
+  Type.Object({ type: Type.Literal('change'), ...version, start: assignments, stop }),
+  Type.Object({ type: Type.Literal('heartbeat'), ...version }),
+  Type.Object({
+    type: Type.Literal('end'),
+    reason: Type.Enum(['leadershipMoved', 'sessionSuperseded', 'nodeRemoved', 'shuttingDown']),
+    leader: Nullable(Type.String()),
+  }),
+]);
+
+const cursor = Type.String();
+export const EventLineSchema = Type.Union([
+  Type.Object({ ...AuditEventSchema.properties, cursor }),
+  Type.Object({ type: Type.Literal('heartbeat'), cursor }),
+  Type.Object({
+    type: Type.Literal('end'),
+    reason: Type.Enum(['shuttingDown', 'slow', 'compacted', 'upToDate']),
+    cursor,
+  }),
+]);

@@ -1,0 +1,127 @@
+import type { TSchema } from 'typebox';
+import { encodeRequest } from '../client/request.js';
+import type { CallContext } from '../manager/api/api.js';
+import { compileValidator, type Validator } from '../manager/api/http/validate.js';
+import { serializeUpdate } from '../manager/leadership/assignment-update.js';
+import { parseDocument, stringifyJson, toBigInt, toRawNumber } from '../model/json-numbers.js';
+import { problem, QuorateError } from '../protocol/errors.js';
+import { contracts, type RequestInput } from '../protocol/http.js';
+import type { RouteName } from '../protocol/routes.js';
+import type { RequestResult } from '../protocol/transport.js';
+import type { ManagerRequest, Socket } from '../protocol/worker-messages.js';
+import type { ConnectionPort, HeartbeatConfig } from '../worker/connection/port.js';
+import { ADDRESS, type MemoryManager } from './memory-manager.js';
+
+export interface MemoryConnection extends ConnectionPort {
+  /** The node and session that a worker keeps alive, or null. */
+  heartbeat: HeartbeatConfig | null;
+}
+
+type Failure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
+const copy = <Value>(value: Value, parseNumber = toBigInt) =>
+  parseDocument(stringifyJson(value), parseNumber) as Value;
+
+/**
+ * Connects a client or worker to the manager's handlers. As over HTTP, values pass through JSON and
+ * are validated. `onCall` sees each call but long polls.
+ */
+export function connectInMemory(
+  { handlers, workerRequests }: MemoryManager,
+  onCall: (response: Promise<unknown>) => void,
+): MemoryConnection {
+  let socket: Socket | null = null;
+
+  async function request<Name extends RouteName, Result>(
+    route: Name,
+    input: RequestInput<Name>,
+    signal: AbortSignal | undefined,
+    toResult: (response: Awaited<ReturnType<(typeof handlers)[Name]>>) => Result,
+  ): Promise<Result | Failure> {
+    const encoded = encodeRequest(route, input);
+    if (encoded.kind === 'rejected') return encoded;
+    const sent = copy(input, toRawNumber);
+    const handle = handlers[route] as (input: unknown, context: CallContext) => Promise<never>;
+    try {
+      const { params, query, body } = contracts[route];
+      validate(params, 'path', sent.params);
+      validate(query, 'query', sent.query);
+      if (body !== null) validate(body, 'body', sent.body ?? {});
+      const pending = handle(sent, {
+        forwarded: false,
+        signal: signal ?? new AbortController().signal,
+      });
+      if (!('wait' in sent.query)) onCall(pending);
+      const response = await pending;
+      if (signal?.aborted !== true) return toResult(response);
+      return { kind: 'unreachable', sent: true, reason: 'aborted' };
+    } catch (error) {
+      if (!(error instanceof QuorateError)) throw error;
+      return {
+        kind: 'rejected',
+        problem: problem(error.code, error.message, error.retryAfterMs ?? undefined),
+      };
+    }
+  }
+
+  return {
+    heartbeat: null,
+    progressIntervalMs: 0,
+    call: (_, route, input, { signal }) =>
+      request(route, input, signal, (response) => ({
+        kind: 'ok',
+        response: copy(response) as never,
+      })),
+    watch: (_, input, { signal }) =>
+      request('watchAssignments', input, signal, (updates) => ({
+        kind: 'ok',
+        lines: flatMap(updates, (update) => [
+          parseDocument(serializeUpdate(update), toBigInt) as typeof update,
+        ]),
+      })),
+    follow: (_, input, { signal }) =>
+      request('watchEvents', input, signal, (batches) => ({
+        kind: 'ok',
+        lines: flatMap(batches, copy),
+      })),
+    setHeartbeat(config) {
+      this.heartbeat = config;
+      if (config !== null && socket !== null) workerRequests.opened(config.nodeId, socket);
+    },
+    onLog(readLog) {
+      socket = {
+        async send(text) {
+          const { requestId, log } = JSON.parse(text) as ManagerRequest;
+          workerRequests.onResponse(this, requestId, await readLog(log));
+        },
+        close() {},
+      };
+    },
+    findLeader: async () => ADDRESS,
+    markFailed() {},
+    addManagers() {},
+    summary: () => 'in memory',
+    permanentError: () => null,
+    async close() {},
+  };
+}
+
+async function* flatMap<From, To>(
+  items: AsyncIterable<From>,
+  map: (item: From) => readonly To[],
+): AsyncGenerator<To> {
+  for await (const item of items) yield* map(item);
+}
+
+/** Compiled at first use, so that a cluster starts quickly. */
+const validators = {
+  path: new Map<TSchema, Validator>(),
+  query: new Map<TSchema, Validator>(),
+  body: new Map<TSchema, Validator>(),
+};
+
+function validate(schema: TSchema, part: keyof typeof validators, value: unknown): void {
+  const validator = validators[part].get(schema) ?? compileValidator(schema, part);
+  validators[part].set(schema, validator);
+  const error = validator(value);
+  if (error !== null) throw new QuorateError('invalidRequest', error);
+}

@@ -1,0 +1,289 @@
+import { checkOptions } from '../client/check-options.js';
+import { parseDurationOption } from '../client/duration.js';
+import { QuorateClient, type QuorateClientOptions } from '../client/quorate-client.js';
+import { sleep, systemClock } from '../clock.js';
+import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../logger.js';
+import { nodeId, session } from '../model/ids.js';
+import { QuorateError } from '../protocol/errors.js';
+import type { Handlers, NameOf } from '../protocol/handlers.js';
+import { nextDueMs } from '../scheduler/timers.js';
+import { getCurrentOwner } from '../worker/executors/handler/code-owner.js';
+import { type Middleware, withMiddleware } from '../worker/executors/handler/middleware.js';
+import type { WorkerOptions } from '../worker/options.js';
+import { Worker } from '../worker/worker.js';
+import { connectInMemory, type MemoryConnection } from './memory-connection.js';
+import { ADDRESS, type MemoryManager, startMemoryManager } from './memory-manager.js';
+import { VirtualClock } from './virtual-clock.js';
+
+export interface TestClusterOptions<HandlerMap extends Handlers = Handlers> {
+  /** Starts a worker with these handlers, and gives `client` their types. */
+  readonly handlers?: HandlerMap;
+  /** The date at which the cluster's clock begins. Default: the current one. */
+  readonly now?: Date | number | string;
+  /**
+   * How long, in real time, `advance` waits for a running handler before the clock moves on without
+   * it. Default: `'1s'`.
+   */
+  readonly handlerWait?: number | string;
+  /** Receives the logs of the manager and the workers. Default: none. */
+  readonly logger?: Logger | ExternalLogger;
+}
+
+/** A real manager runs its controllers this often. */
+const TICK_MS = 50;
+/** With nothing known to be due, a step is this long, or a share of the time without a change. */
+const HOUSEKEEPING_MS = 5000;
+const STEP_SHARE = 0.05;
+/** The same on every machine. */
+const CAPACITY = { cpuMillis: 64_000, memoryMiB: 262_144 };
+
+/** Starts a cluster in this process: the real manager and workers, without ports or files. */
+export async function createTestCluster<HandlerMap extends Handlers = Handlers>(
+  options: TestClusterOptions<HandlerMap> = {},
+): Promise<TestCluster<HandlerMap>> {
+  checkOptions('createTestCluster', options, {
+    handlers: true,
+    now: true,
+    handlerWait: true,
+    logger: true,
+  });
+  const { handlers, now = systemClock.wallMs(), handlerWait = '1s' } = options;
+  const handlerWaitMs = parseDurationOption('handlerWait', handlerWait);
+  const date = new Date(now).getTime();
+  if (!(date >= 0)) throw new QuorateError('invalidRequest', `now: expected a date, got ${now}`);
+  const clock = new VirtualClock(date);
+  const logger = toLogger(options.logger ?? silentLogger);
+  const manager = await startMemoryManager(clock, logger);
+  await clock.idle();
+  const cluster = new TestCluster<HandlerMap>(manager, clock, logger, handlerWaitMs);
+  if (handlers !== undefined) await cluster.startWorker({ handlers });
+  return cluster;
+}
+
+/** A cluster for tests. Tasks that are due run by themselves; time passes only in `advance`. */
+export class TestCluster<HandlerMap extends Handlers = Handlers> {
+  /** A client of this cluster. */
+  readonly client: QuorateClient<HandlerMap>;
+  /** The workers, in the order of their start. */
+  readonly workers: Worker[] = [];
+  readonly #manager: MemoryManager;
+  readonly #clock: VirtualClock;
+  readonly #logger: Logger;
+  readonly #handlerWaitMs: number;
+  readonly #clients: { close(): Promise<void> }[] = [];
+  readonly #connections: MemoryConnection[] = [];
+  /** The handlers that the clock waits for, by epoch. */
+  readonly #busy = new Map<number, { readonly done: Promise<void>; resolve(): void }>();
+  /** The names of the handlers whose next success is lost. */
+  readonly #faults: string[] = [];
+  #lastChange = { revision: 0, at: 0 };
+  #closing: Promise<void> | null = null;
+
+  constructor(manager: MemoryManager, clock: VirtualClock, logger: Logger, handlerWaitMs: number) {
+    this.#manager = manager;
+    this.#clock = clock;
+    this.#logger = logger;
+    this.#handlerWaitMs = handlerWaitMs;
+    this.client = this.createClient();
+  }
+
+  /** The cluster's date, in milliseconds since 1970. */
+  now(): number {
+    return this.#clock.wallMs();
+  }
+
+  /** Another client, for example with middleware. `close` closes it. */
+  createClient(
+    options: Pick<QuorateClientOptions<HandlerMap>, 'handlers' | 'middleware'> = {},
+  ): QuorateClient<HandlerMap> {
+    const client = new QuorateClient({
+      ...options,
+      managers: [ADDRESS],
+      transport: this.#connect(),
+      clock: this.#clock,
+    });
+    this.#clients.push(client);
+    return client;
+  }
+
+  /** Starts another worker. It runs handlers only, and none in threads. `close` closes it. */
+  async startWorker(
+    options: Pick<WorkerOptions, 'nodeId' | 'labels' | 'capacity' | 'devices' | 'secrets'> & {
+      readonly handlers: Handlers;
+    },
+  ): Promise<Worker> {
+    if (options.handlers instanceof URL)
+      throw new QuorateError(
+        'invalidRequest',
+        'handlers: a test cluster has no threads. Import the module, and pass its handlers',
+      );
+    const worker: Worker = new Worker({
+      nodeId: `worker-${this.workers.length + 1}`,
+      ...options,
+      capacity: { ...CAPACITY, ...options.capacity },
+      handlers: withMiddleware(this.#supervise(() => worker)).defineHandlers(
+        options.handlers as never,
+      ),
+      managers: [ADDRESS],
+      connection: this.#connect(),
+      clock: this.#clock,
+      logger: this.#logger,
+    });
+    this.workers.push(worker);
+    await worker.start();
+    await this.#clock.idle();
+    return worker;
+  }
+
+  /**
+   * Moves the clock by `'1d'` or milliseconds, and runs everything that comes due on the way, in
+   * order: delays, backoffs, schedules, timeouts. `advance(0)` runs what is due already.
+   */
+  async advance(duration: number | string): Promise<void> {
+    const clock = this.#clock;
+    const end = clock.nowMs() + Math.ceil(parseDurationOption('duration', duration));
+    if (!Number.isFinite(end)) throw new QuorateError('invalidRequest', 'duration: must be finite');
+    if (this.#closing !== null)
+      throw new QuorateError('shuttingDown', 'the test cluster is closed');
+    await this.#settle();
+    while (clock.nowMs() < end) {
+      clock.move(Math.min(end - clock.nowMs(), this.#getStepMs()));
+      await this.#settle();
+    }
+  }
+
+  /** For a handler that should take some time: resolves when `advance` has moved that far. */
+  async sleep(duration: number | string): Promise<void> {
+    const epoch = getCurrentOwner()?.epoch;
+    const slept = sleep(this.#clock, parseDurationOption('duration', duration));
+    if (epoch !== undefined) this.#markIdle(epoch);
+    await slept;
+    if (epoch !== undefined) this.#markBusy(epoch);
+  }
+
+  /**
+   * Orders a fault: the next time that this handler returns, its worker is lost before it can
+   * report. The side effects have happened, and the task runs again. Each call orders one loss.
+   */
+  loseWorkerAfter(handler: NameOf<HandlerMap>): void {
+    this.#faults.push(handler);
+  }
+
+  /**
+   * Declares a worker (by default the first) lost now, as after a network partition. Its attempts
+   * do not count, their signals abort, and their tasks run again. The worker then reconnects.
+   */
+  async loseWorker(worker: Worker | undefined = this.workers[0]): Promise<void> {
+    const { replica } = this.#manager;
+    const node = worker && replica.state.nodes.get(nodeId(worker.nodeId));
+    if (node === undefined)
+      throw new QuorateError('nodeNotFound', 'there is no such worker to lose: start it first');
+    const reason = 'the test ordered it';
+    await replica.propose(
+      [{ type: 'loseNode', nodeId: node.id, session: node.session, reason }],
+      128,
+      'internal',
+    );
+    await this.#clock.idle();
+  }
+
+  /** Stops everything. Rejects if an ordered fault never happened, as the test then proves less. */
+  close(): Promise<void> {
+    this.#closing ??= this.#shutDown();
+    return this.#closing;
+  }
+
+  async #shutDown(): Promise<void> {
+    for (const client of this.#clients) await client.close();
+    for (const worker of this.workers) await this.#runUntil(worker.close({ stopTimeout: 0 }));
+    await this.#runUntil(this.#manager.replica.stop());
+    this.#clock.close();
+    if (this.#faults.length > 0)
+      throw new Error(
+        `loseWorkerAfter('${this.#faults[0]}') had no effect: that handler did not return`,
+      );
+  }
+
+  #connect(): MemoryConnection {
+    // The manager paces very large writes, which would wait forever on a clock that stands still.
+    const connection = connectInMemory(this.#manager, (response) => void this.#runUntil(response));
+    this.#connections.push(connection);
+    return connection;
+  }
+
+  /** Fires timers only if `promise` does not settle without them. */
+  async #runUntil(promise: Promise<unknown>): Promise<void> {
+    let settled = false;
+    void Promise.allSettled([promise]).then(() => {
+      settled = true;
+    });
+    for (await this.#clock.idle(); !settled; await this.#clock.idle())
+      this.#clock.move(Math.max(0, Math.min(this.#clock.untilDueMs, TICK_MS)));
+  }
+
+  #supervise(getWorker: () => Worker): Middleware {
+    return async (_input, { epoch, handler }, next) => {
+      this.#markBusy(epoch);
+      try {
+        const result = await next();
+        const fault = this.#faults.indexOf(handler);
+        if (fault >= 0) {
+          this.#faults.splice(fault, 1);
+          await this.loseWorker(getWorker());
+        }
+        return result;
+      } finally {
+        this.#markIdle(epoch);
+      }
+    };
+  }
+
+  #markBusy(epoch: number): void {
+    this.#markIdle(epoch);
+    let resolve = (): void => {};
+    const done = new Promise<void>((settle) => {
+      resolve = settle;
+    });
+    this.#busy.set(epoch, { done, resolve });
+  }
+
+  #markIdle(epoch: number): void {
+    this.#busy.get(epoch)?.resolve();
+    this.#busy.delete(epoch);
+  }
+
+  /** Runs the controllers and waits for the handlers, until nothing changes at this time. */
+  async #settle(): Promise<void> {
+    const { replica } = this.#manager;
+    const clock = this.#clock;
+    for (;;) {
+      for (const { heartbeat } of this.#connections)
+        if (heartbeat !== null)
+          replica.leadership?.recordHeartbeat(nodeId(heartbeat.nodeId), session(heartbeat.session));
+      replica.leadership?.tick(clock.nowMs());
+      replica.leadership?.iterate();
+      await clock.idle();
+      const busy = [...this.#busy];
+      const { revision } = replica.state;
+      if (busy.length === 0 && revision === this.#lastChange.revision) return;
+      this.#lastChange = { revision, at: clock.nowMs() };
+      if (busy.length > 0)
+        await clock.waitReally(Promise.all(busy.map(([, { done }]) => done)), this.#handlerWaitMs);
+      for (const [epoch] of busy) this.#markIdle(epoch);
+    }
+  }
+
+  /** The distance to the next known event. Housekeeping, such as retention, may be a little late. */
+  #getStepMs(): number {
+    const { replica } = this.#manager;
+    const { state } = replica;
+    const now = replica.clusterMs();
+    const distances = [
+      this.#clock.untilDueMs,
+      (nextDueMs(state) ?? now) - now,
+      state.schedules.untilDueMs(now, replica.dateMs()),
+      Math.max(HOUSEKEEPING_MS, STEP_SHARE * (this.#clock.nowMs() - this.#lastChange.at)),
+    ];
+    return Math.ceil(Math.min(...distances.filter((ms) => ms > 0)));
+  }
+}

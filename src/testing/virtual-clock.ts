@@ -1,0 +1,102 @@
+import { MessageChannel } from 'node:worker_threads';
+import type { Clock, Timer } from '../clock.js';
+
+/**
+ * A clock that stands still until it is moved. It uses only a message port and AbortSignal.timeout
+ * to wait, because test runners replace all other timers.
+ */
+export class VirtualClock implements Clock {
+  readonly #startDate: number;
+  readonly #timers = new Set<{ readonly at: number; readonly call: () => void }>();
+  readonly #channel = new MessageChannel();
+  #elapsedMs = 0;
+  readonly #queue: (() => void)[] = [];
+  readonly #idleWaiters: (() => void)[] = [];
+  #posted = false;
+  #holds = 0;
+  #closed = false;
+
+  constructor(startDate: number) {
+    this.#startDate = startDate;
+    this.#channel.port1.on('message', () => this.#iterate()).unref();
+  }
+
+  nowMs(): number {
+    return this.#elapsedMs;
+  }
+
+  wallMs(): number {
+    return this.#startDate + this.#elapsedMs;
+  }
+
+  after(ms: number, call: () => void): Timer {
+    const timer = { at: this.#elapsedMs + Math.ceil(ms), call };
+    this.#timers.add(timer);
+    if (ms <= 0) this.soon(() => this.move(0));
+    return { cancel: () => this.#timers.delete(timer) };
+  }
+
+  soon(call: () => void): void {
+    this.#queue.push(call);
+    this.#post();
+  }
+
+  /** Milliseconds until the next timer, or Infinity. */
+  get untilDueMs(): number {
+    let next = Number.POSITIVE_INFINITY;
+    for (const { at } of this.#timers) next = Math.min(next, at);
+    return next - this.#elapsedMs;
+  }
+
+  /** Moves the time, and fires the timers that are due then. */
+  move(ms: number): void {
+    this.#elapsedMs += ms;
+    for (const timer of [...this.#timers])
+      if (timer.at <= this.#elapsedMs && this.#timers.delete(timer)) timer.call();
+  }
+
+  /** Resolves when no promise callback and no call of `soon` is left. */
+  idle(): Promise<void> {
+    return new Promise((resolve) => {
+      this.#idleWaiters.push(resolve);
+      this.#post();
+    });
+  }
+
+  /** Waits for `promise`, but at most `ms` of real time. */
+  async waitReally(promise: Promise<unknown>, ms: number): Promise<void> {
+    const timeout = AbortSignal.timeout(Math.ceil(ms));
+    this.#hold(1);
+    await Promise.race([
+      promise,
+      new Promise((resolve) => timeout.addEventListener('abort', resolve)),
+    ]);
+    this.#hold(-1);
+  }
+
+  close(): void {
+    this.#closed = true;
+    this.#channel.port1.close();
+  }
+
+  #post(): void {
+    if (this.#posted) return;
+    this.#posted = true;
+    this.#hold(1);
+    if (this.#closed) void Promise.resolve().then(() => this.#iterate());
+    else this.#channel.port2.postMessage(null);
+  }
+
+  #iterate(): void {
+    this.#posted = false;
+    this.#hold(-1);
+    for (const call of (this.#queue.length > 0 ? this.#queue : this.#idleWaiters).splice(0)) call();
+    if (this.#idleWaiters.length > 0) this.#post();
+  }
+
+  /** Keeps the process running only while there is something to wait for. */
+  #hold(change: 1 | -1): void {
+    this.#holds += change;
+    this.#channel.port1[this.#holds > 0 ? 'ref' : 'unref']();
+  }
+}

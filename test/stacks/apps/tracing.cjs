@@ -1,0 +1,75 @@
+const assert = require('node:assert/strict');
+const { once } = require('node:events');
+const { SpanStatusCode } = require('@opentelemetry/api');
+const { HttpInstrumentation } = require('@opentelemetry/instrumentation-http');
+const { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } = require('@opentelemetry/sdk-trace-node');
+const { PostponeError, QuorateClient, Worker, withMiddleware } = require('quorate');
+const { traceAttempts, traceSubmits } = require('quorate/opentelemetry');
+const { createTestCluster } = require('quorate/testing');
+
+const exporter = new InMemorySpanExporter();
+const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
+provider.register();
+new HttpInstrumentation().setTracerProvider(provider);
+const spans = (name) => exporter.getFinishedSpans().filter((span) => span.name === name);
+const traces = (list) => new Set(list.map((span) => span.spanContext().traceId)).size;
+
+const handlers = withMiddleware(traceAttempts()).defineHandlers({
+  flaky(_, { attempt }) {
+    if (attempt === 1) throw new RangeError('not yet');
+  },
+  tick() {},
+  later() {
+    throw new PostponeError('1d');
+  },
+});
+const middleware = [traceSubmits()];
+
+async function main() {
+  const managers = [process.env.QUORATE_MANAGERS];
+  const worker = new Worker({ managers, token: process.env.QUORATE_WORKER_TOKEN, handlers, exec: true });
+  await worker.start();
+  const client = new QuorateClient({ managers, token: process.env.QUORATE_TOKEN, middleware });
+  const server = require('node:http').createServer(async (_, response) => {
+    await client.run('flaky', null, { id: 'traced', backoff: { delay: 0 } });
+    const { id } = await client.submit({ run: { type: 'exec', argv: ['printenv', 'TRACEPARENT'] } });
+    response.end((await client.waitFor(id)).result.output);
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const traceparent = await (await fetch(`http://127.0.0.1:${server.address().port}`, { method: 'PUT' })).text();
+  server.close();
+  await worker.close();
+
+  // One trace from the request to every attempt, whose parent is the submit.
+  const [[request], [send], attempts] = ['PUT', 'send flaky', 'process flaky'].map(spans);
+  assert.equal(traces([request, send, ...attempts]), 1);
+  for (const { parentSpanContext } of attempts) assert.equal(parentSpanContext.spanId, send.spanContext().spanId);
+  assert.equal(traceparent, `00-${request.spanContext().traceId}-${spans('send exec')[0].spanContext().spanId}-01\n`);
+
+  // Each attempt has a span, with its own status.
+  assert.deepEqual(attempts.map(({ status }) => status.code), [SpanStatusCode.ERROR, SpanStatusCode.UNSET]);
+  const { 'quorate.epoch': epoch, ...attributes } = attempts[0].attributes;
+  assert.ok(epoch > 0);
+  assert.deepEqual(attributes, {
+    'error.type': 'RangeError',
+    'messaging.system': 'quorate',
+    'messaging.operation.name': 'process',
+    'messaging.operation.type': 'process',
+    'messaging.destination.name': 'flaky',
+    'messaging.message.id': 'traced',
+    'quorate.attempt': 1,
+  });
+
+  // Five runs of a schedule are five traces, even if all is set up within one span.
+  await provider.getTracer('test').startActiveSpan('startup', async () => {
+    const cluster = await createTestCluster({ handlers });
+    await cluster.createClient({ middleware }).schedule('hourly', 'tick', null, { every: '1h' });
+    await cluster.client.submit('later');
+    await cluster.advance('5h');
+    await cluster.close();
+  });
+  assert.equal(traces(spans('process tick')), 5);
+  assert.equal(spans('process later')[0].status.code, SpanStatusCode.UNSET);
+  console.log('ok');
+}
+main();

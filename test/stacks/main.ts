@@ -1,0 +1,258 @@
+/**
+ * Installs the packed file, and uses it with the tools of real applications, unconfigured, against
+ * a cluster with TLS. Arguments select checks by name. The tools are locked in tools/.
+ */
+import assert from 'node:assert/strict';
+import { type ChildProcess, execFile } from 'node:child_process';
+import { generateKeyPairSync } from 'node:crypto';
+import { once } from 'node:events';
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { delimiter, join } from 'node:path';
+import type { Readable } from 'node:stream';
+import { promisify } from 'node:util';
+import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
+import { Worker } from '../../src/index.js';
+import { silentLogger } from '../../src/logger.js';
+import type { ResponseOf } from '../../src/protocol/http.js';
+import { fetchWith } from '../e2e/http.js';
+import { packageRoot } from '../package-root.js';
+
+const ROOT = packageRoot();
+const TOOLS = join(ROOT, 'test/stacks/tools');
+/** Below the tools, so that it finds them. */
+const PROJECT = join(TOOLS, '.out');
+/** Has no node_modules above it. */
+const OUTSIDE = mkdtempSync(join(tmpdir(), 'quorate-stacks-'));
+const TSC = 'tsc --strict --target es2022 --types node';
+const tools = JSON.parse(readFileSync(join(TOOLS, 'package.json'), 'utf8')).dependencies;
+
+const cluster = await LocalCluster.start({ managers: 1, workers: [], directory: OUTSIDE });
+const { client, addresses: managers, credentials } = cluster;
+const workerToken = readFileSync(cluster.tokenFile('worker'), 'utf8').trim();
+const env = {
+  ...process.env,
+  PATH: [
+    join(TOOLS, 'node_modules/.bin'),
+    join(ROOT, 'node_modules/.bin'),
+    process.env['PATH'],
+  ].join(delimiter),
+  NO_COLOR: '1',
+  NEXT_TELEMETRY_DISABLED: '1',
+  DENO_NO_UPDATE_CHECK: '1',
+  DO_NOT_TRACK: '1',
+  QUORATE_MANAGERS: managers[0],
+  QUORATE_TOKEN: credentials.token,
+  QUORATE_WORKER_TOKEN: workerToken,
+  QUORATE_DATA_DIR: OUTSIDE,
+  ROOT,
+  OUTSIDE,
+};
+const children: ChildProcess[] = [];
+
+/** Runs one command in the project. Rejects unless it exits with 0. */
+function run(command: string) {
+  const options = {
+    cwd: PROJECT,
+    env,
+    timeout: Number(process.env['STACK_TIMEOUT_MS'] ?? 300_000),
+    killSignal: 'SIGKILL',
+  } as const;
+  const running = promisify(execFile)('sh', ['-c', `exec env ${command}`], options);
+  children.push(running.child);
+  running.catch(() => {});
+  return running;
+}
+
+/** Runs the commands in order. The last must print `ok`, and no bundler may warn. */
+async function expectOk(...commands: string[]): Promise<void> {
+  for (const command of commands.slice(0, -1)) {
+    const { stdout, stderr } = await run(command);
+    assert.doesNotMatch(stdout + stderr, /WARNING|encountered \d+ warning/);
+  }
+  assert.equal((await run(commands.at(-1) as string)).stdout.trim(), 'ok');
+}
+
+const write = (name: string, text: string): void => writeFileSync(join(PROJECT, name), text);
+const nextOutput = async ({ stdout }: ChildProcess): Promise<string> =>
+  String(await once(stdout as Readable, 'data', { signal: AbortSignal.timeout(120_000) })).trim();
+const INSTALL = 'npm install --prefer-offline --no-audit --no-fund --loglevel=error';
+
+const CHECKS: Record<string, () => Promise<unknown>> = {
+  publint: () => run('publint run quorate.tgz --strict'),
+  attw: () => run('attw quorate.tgz'),
+  node: () => expectOk('node --no-addons app.mjs'),
+  async esbuild() {
+    const bundle = 'esbuild --bundle --platform=node';
+    await expectOk(
+      `${bundle} app.mjs --minify --outfile=$OUTSIDE/app.cjs`,
+      'BLOCK_MS=14000 node $OUTSIDE/app.cjs',
+    );
+    await expectOk(
+      `${bundle} app.mjs --format=esm --outfile=$OUTSIDE/app.mjs`,
+      'node $OUTSIDE/app.mjs',
+    );
+    await expectOk(`${bundle} assets.mjs --format=esm --outfile=bundled.mjs`, 'node bundled.mjs');
+  },
+  ncc: () =>
+    expectOk('ncc build app.mjs --no-cache -o $OUTSIDE/ncc', 'node $OUTSIDE/ncc/index.mjs'),
+  webpack() {
+    const options = {
+      mode: 'production',
+      target: 'node',
+      entry: './app.mjs',
+      output: { path: join(OUTSIDE, 'webpack') },
+    };
+    write(
+      'pack.cjs',
+      `require('webpack')(${JSON.stringify(options)}, (error, stats) => console.log(error ?? String(stats)))`,
+    );
+    return expectOk('node pack.cjs', 'node $OUTSIDE/webpack/main.js');
+  },
+  next: () => expectOk('next build next', 'cat next/.next/server/app/task.body'),
+  jest: () => run('jest jest.test.js --cacheDirectory $OUTSIDE/jest'),
+  vitest: () => run('vitest run vitest.test.mjs'),
+  async commonjs() {
+    for (const module of ['commonjs', 'node16'])
+      await expectOk(
+        `${TSC} --skipLibCheck --module ${module} commonjs.ts`,
+        'node --no-experimental-require-module commonjs.js',
+      );
+  },
+  bun: () => expectOk('bun app.mjs'),
+  deno: () => expectOk('DENO_DIR=$OUTSIDE/deno deno run -A app.mjs'),
+  pnpm() {
+    for (const name of ['app.mjs', 'quorate.tgz'])
+      cpSync(join(PROJECT, name), join(OUTSIDE, 'pnpm', name));
+    return expectOk(
+      'pnpm --dir $OUTSIDE/pnpm --store-dir $OUTSIDE/store add ./quorate.tgz',
+      'node $OUTSIDE/pnpm/app.mjs',
+    );
+  },
+  opentelemetry() {
+    // After Quorate, as in an application that adds tracing later: npm must find one common API.
+    const packages = ['sdk-trace-node', 'instrumentation-http'].map(
+      (name) => `@opentelemetry/${name}`,
+    );
+    return expectOk(
+      `${INSTALL} ${packages.map((name) => `${name}@${tools[name]}`).join(' ')}`,
+      'node tracing.cjs',
+    );
+  },
+  async openapi() {
+    write(
+      'openapi.json',
+      await (await fetchWith({ ...credentials }, `${managers[0]}/v1/openapi.json`)).text(),
+    );
+    const worker = new Worker({
+      nodeId: 'programs',
+      managers,
+      token: workerToken,
+      dataDir: null,
+      containers: false,
+      logger: silentLogger,
+    });
+    await worker.start();
+    await expectOk(
+      'validate-api openapi.json',
+      'openapi-typescript openapi.json -o api.ts',
+      `${TSC} --skipLibCheck --module nodenext generated.mts`,
+      'NODE_EXTRA_CA_CERTS=ca.pem node generated.mjs',
+    ).finally(() => worker.close());
+  },
+  async nestjs() {
+    await run(
+      `${TSC} --skipLibCheck --module commonjs --experimentalDecorators --emitDecoratorMetadata nestjs/main.ts`,
+    );
+    assert.match(
+      (await run('node nestjs/main.js')).stdout,
+      /LOG \[Quorate\] registered.*Hello, Ada/s,
+    );
+  },
+  async fastify() {
+    await run(`${TSC} --skipLibCheck --module nodenext fastify-mail/*.mts`);
+    await run('node fastify-mail/app.test.mjs');
+    const app = run('PORT=0 node fastify-mail/main.mjs');
+    const url = `${await nextOutput(app.child)}/signups`;
+    const sent = nextOutput(app.child);
+    await fetch(url, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: '{"email":"ada@example.com"}',
+    });
+    assert.equal(await sent, 'sent to ada@example.com');
+    app.child.kill();
+    await app;
+  },
+  async outbox() {
+    await run(`${TSC} --skipLibCheck --module nodenext outbox/*.mts`);
+    await run('node outbox/outbox.test.mjs');
+  },
+  async python() {
+    const keys = generateKeyPairSync('ec', { namedCurve: 'P-256' });
+    const publicKey = keys.publicKey.export({ type: 'spki', format: 'pem' });
+    const issued = await fetchWith({ token: workerToken }, `${managers[0]}/v1/certificates`, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: JSON.stringify({ kind: 'worker', name: 'python', publicKey }),
+    });
+    const { certificate, chain } = (await issued.json()) as ResponseOf<'issueCertificate'>;
+    write(
+      'python.pem',
+      [keys.privateKey.export({ type: 'pkcs8', format: 'pem' }), certificate, ...chain].join('\n'),
+    );
+    const worker = run(
+      'QUORATE_TOKEN= QUORATE_CA=ca.pem QUORATE_CERTIFICATE=python.pem python3 python-worker/worker.py python',
+    );
+    await Promise.race([worker, usePythonWorker()]);
+  },
+};
+
+async function usePythonWorker(): Promise<void> {
+  const { id } = await client.submit('sleep', 3600);
+  assert.equal(await client.run('add', [1, 2]), 3);
+  await assert.rejects(client.run('add', 'text', { maxAttempts: 1 }), /TypeError/);
+  await assert.rejects(client.run('sleep', 3600, { maxAttempts: 1, timeout: 50 }), {
+    code: 'timedOut',
+  });
+  // An attempt survives a new leader.
+  await cluster.kill(cluster.managers.get(1)!);
+  await cluster.startManager(1).ready;
+  assert.equal(await client.run('add', [3, 4]), 7);
+  await client.cancel(id);
+  assert.deepEqual(
+    (await client.waitFor(id)).attempts.map(({ outcome }) => outcome),
+    ['cancelled'],
+  );
+}
+
+try {
+  rmSync(PROJECT, { recursive: true, force: true });
+  mkdirSync(PROJECT);
+  write('package.json', '{"private":true}');
+  write('ca.pem', (await client.getCa()).certificates.join('\n'));
+  const { stdout: packed } = await run('npm pack --ignore-scripts --silent $ROOT');
+  await run(`mv ${packed.trim()} quorate.tgz`);
+  await run(`${INSTALL} --ignore-scripts ./quorate.tgz`);
+  for (const folder of [
+    join(ROOT, 'test/stacks/apps'),
+    join(PROJECT, 'node_modules/quorate/examples'),
+  ])
+    cpSync(folder, PROJECT, { recursive: true });
+  for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys(CHECKS)) {
+    try {
+      await (CHECKS[name] ?? assert.fail(`no such check; use one of: ${Object.keys(CHECKS)}`))();
+      console.log(`ok ${name}`);
+    } catch (error) {
+      const { message, stdout = '' } = error as Error & { stdout?: string };
+      console.log(`not ok ${name}\n${message}\n${stdout}`);
+      process.exitCode = 1;
+    }
+    for (const child of children.splice(0)) child.kill('SIGKILL');
+  }
+} finally {
+  await cluster.close();
+  rmSync(OUTSIDE, { recursive: true, force: true });
+  // After a failure the project stays, for a look at it.
+  if (!process.exitCode) rmSync(PROJECT, { recursive: true, force: true });
+}

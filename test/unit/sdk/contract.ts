@@ -1,0 +1,308 @@
+/** What the SDK promises, on `quorate/testing` (testing.test.ts) and a real cluster (e2e/sdk.test.ts). */
+import type { Test } from 'tap';
+import { z } from 'zod';
+import {
+  defineHandlers,
+  type Handlers,
+  NonRetryableError,
+  type QuorateClient,
+  type QuorateClientOptions,
+  type TasksRejectedError,
+  type Worker,
+  withMiddleware,
+} from '../../../src/index.js';
+
+export interface Subject {
+  createClient(options?: Pick<QuorateClientOptions, 'handlers' | 'middleware'>): QuorateClient;
+  startWorker(options: { handlers: Handlers }): Promise<Worker>;
+  /** Lets time pass until the promise has settled. */
+  wait<Value>(promise: Promise<Value>): Promise<Value>;
+}
+
+export function createGate() {
+  let open = (): void => {};
+  const opened = new Promise<void>((resolve) => {
+    open = resolve;
+  });
+  return { open, opened };
+}
+const aborted = (signal: AbortSignal) =>
+  new Promise((resolve) => signal.addEventListener('abort', resolve));
+const task = (name: string, input: unknown) => ({ run: { type: 'handler', name, input } }) as const;
+
+export async function sdkContract(
+  t: Test,
+  { createClient, startWorker, wait }: Subject,
+): Promise<void> {
+  const client = createClient();
+  const serve = (handlers: Handlers) => startWorker({ handlers });
+  await serve({ echo: (input) => input });
+
+  await t.test('the context is a plain object', async (t) => {
+    await serve({
+      spread(_, context) {
+        const { signal, taskId, log, headers } = { ...context };
+        log('a line');
+        return [signal.aborted, taskId, headers];
+      },
+    });
+    t.same(await client.run('spread', null, { id: 's', headers: { a: 'b' } }), [
+      false,
+      's',
+      { a: 'b' },
+    ]);
+    const lines: string[] = [];
+    for await (const { bytes } of client.logs('s')) lines.push(String(bytes));
+    t.same(lines, ['a line\n']);
+  });
+
+  await t.test(
+    'progress before the first await reaches the caller, and so does later progress',
+    async (t) => {
+      const gates = [createGate(), createGate()];
+      const seen: unknown[] = [];
+      await serve({
+        async steps(_, { progress }) {
+          for (const [index, { opened }] of gates.entries()) {
+            progress(index / 2, 'step');
+            await opened;
+          }
+        },
+      });
+      await client.run('steps', null, {
+        onProgress: ({ fraction }) => gates[seen.push(fraction) - 1]?.open(),
+      });
+      t.same(seen, [0, 0.5]);
+    },
+  );
+
+  await t.test('a result that cannot be stored fails once', async (t) => {
+    const circle: unknown[] = [];
+    circle.push(circle);
+    await serve({ circular: () => circle, large: () => 'x'.repeat(2 << 20) });
+    for (const name of ['circular', 'large']) {
+      const { id } = await client.submit(name, null, { backoff: { delay: 0 } });
+      t.match(await client.waitFor(id), { state: 'failed', attempt: 1 }, name);
+    }
+  });
+
+  await t.test('an input that JSON would change is rejected with its path', async (t) => {
+    const circle: unknown[] = [];
+    circle.push(circle);
+    const message = /input\.list\[0\].* is /;
+    for (const value of [
+      new Date(),
+      new Map(),
+      new Set(),
+      1n,
+      Number.NaN,
+      undefined,
+      Buffer.of(1),
+      circle,
+    ]) {
+      const input = { list: [value] };
+      await t.rejects(client.submit('echo', input), { code: 'invalidInput', message });
+      await t.rejects(client.submitMany([task('echo', input)]), { message });
+      await t.rejects(client.schedule('never', 'echo', input, { every: '1h' }), { message });
+    }
+    class Order {
+      id = 1;
+      note = undefined;
+    }
+    t.strictSame(await client.run('echo', new Order()), { id: 1 });
+  });
+
+  await t.test('submitMany checks each input against its schema', async (t) => {
+    const handlers = defineHandlers({ echo: { input: z.object({ to: z.string() }), run() {} } });
+    const results = await createClient({ handlers })
+      .submitMany([task('echo', { to: 1 }), task('echo', { to: 'a' })])
+      .catch((error: TasksRejectedError) => error.results);
+    t.match(results, [{ error: { detail: /'echo' is not valid: to:/ } }, { error: null }]);
+  });
+
+  await t.test('an unknown option is named', async (t) => {
+    const wrong = { timeuot: 1 } as object;
+    const worker = await serve({});
+    for (const call of [
+      () => createClient(wrong),
+      () => startWorker({ handlers: {}, ...wrong }),
+      () => serve({ odd: { input: z.null(), run() {}, ...wrong } }),
+      () => worker.close(wrong),
+      () => worker.on('timeuot' as never, () => {}),
+      () => client.run('echo', null, wrong),
+      () => client.schedule('never', 'echo', null, { every: '1h', ...wrong }),
+      () => client.waitFor('s', wrong),
+      () => client.getTask('s', wrong),
+      () => client.logs('s', wrong),
+      () => client.events(wrong).next(),
+      () => client.listTasks(wrong),
+    ])
+      await t.rejects(
+        async () => call(),
+        { code: 'invalidRequest', message: /timeuot/ },
+        `${call}`,
+      );
+  });
+
+  await t.test('computed delays and dates are accepted', async (t) => {
+    const runAt = new Date('2100-01-01');
+    for (const [options, stored] of [
+      [{ delay: 1.5 }, { delay: 2 }],
+      [{ delay: -5 }, { delay: 0 }],
+      [{ timeout: 0.2 }, { timeout: 1 }],
+      [{ runAt }, { runAt: runAt.getTime() }],
+      [{ backoff: { delay: '1m' } }, { backoff: { maxDelay: 3_600_000 } }],
+    ] as const)
+      t.hasStrict(await client.getTask((await client.submit('nobody', null, options)).id), stored);
+  });
+
+  await t.test(
+    'a repeated submit may have other headers, and a schedule takes new ones',
+    async (t) => {
+      for (const trace of ['a', 'b']) {
+        const headers = { trace };
+        t.match(await client.submit('nobody', 1, { id: 'twice', headers }), {
+          existing: trace === 'b',
+        });
+        t.match(await client.schedule('rare', 'nobody', 1, { every: '9d', headers }), {
+          task: { headers },
+        });
+      }
+    },
+  );
+
+  await t.test('pages are full, even if a search takes several requests', async (t) => {
+    await client.submitMany(
+      Array.from({ length: 4105 }, (_, i) => task('nobody', i < 4100 ? 0 : 'needle')),
+    );
+    const filter = { text: 'needle', limit: 2 };
+    t.same((await client.scanTasks(filter)).tasks, []);
+    t.equal((await client.listTasks(filter)).tasks.length, 2);
+    const ids: string[] = [];
+    for await (const { id } of client.listTasks(filter)) ids.push(id);
+    t.same([ids.length, new Set(ids).size], [5, 5]);
+  });
+
+  await t.test(
+    'middleware wraps submits and attempts, and keeps the order of submitMany',
+    async (t) => {
+      const seen: unknown[] = [];
+      await serve(
+        withMiddleware((_, { headers }, next) => next({ tenant: headers['tenant'] }))
+          .use((_, { tenant }, next) =>
+            next().catch((error) => {
+              seen.push(`${tenant} ${error.code}`);
+              throw error;
+            }),
+          )
+          .defineHandlers({
+            wrapped: { input: z.number(), run: (n, { tenant }) => seen.push(`${tenant} ${n}`) },
+          }),
+      );
+      let pauses = 9;
+      const tagging = createClient({
+        middleware: [
+          async (task, next) => {
+            pauses -= 3;
+            for (let left = pauses; left > 0; left--) await Promise.resolve();
+            return next({ ...task, headers: { tenant: 'a' } });
+          },
+        ],
+      });
+      for (const { id } of await tagging.submitMany([1, 2, 'x'].map((n) => task('wrapped', n))))
+        await client.waitFor(id);
+      t.same(seen, ['a 1', 'a 2', 'a invalidInput']);
+    },
+  );
+
+  await t.test(
+    'a handler that completes while its worker closes counts; one that gave up runs again',
+    async (t) => {
+      const [started, stopped] = [createGate(), createGate()];
+      const handlers = defineHandlers({
+        completes: () => stopped.opened,
+        checkedEarlier: (_, { signal }) => signal.aborted || stopped.opened,
+        polls: (_, { signal }) => stopped.opened.then(() => signal.aborted),
+        pollsLate: (_, context) => stopped.opened.then(() => context.signal.aborted),
+        throws: (_, { signal }) => stopped.opened.then(() => signal.throwIfAborted()),
+        derives: (_, { signal }) => aborted(AbortSignal.any([signal])),
+        listens(_, { signal }) {
+          started.open();
+          return aborted(signal).then(stopped.open);
+        },
+      });
+      const worker = await serve(handlers);
+      const ids = Object.keys(handlers);
+      for (const id of ids) await client.submit(id, null, { id });
+      await started.opened;
+      await wait(worker.close({ timeout: 10 }));
+      for (const [index, id] of ids.entries())
+        t.equal(
+          (await client.getTask(id)).attempts[0]?.outcome,
+          index < 2 ? 'succeeded' : 'released',
+          id,
+        );
+    },
+  );
+
+  await t.test("events follow the cluster's decision, with the input and the Error", async (t) => {
+    const errors = { soft: new RangeError('soft'), hard: new NonRetryableError('hard') };
+    const worker = await serve({
+      moody(kind: 'soft' | 'hard' | 'fine') {
+        if (kind !== 'fine') throw errors[kind];
+      },
+    });
+    const seen: unknown[] = [];
+    worker.on('succeeded', ({ input }) => seen.push(input));
+    for (const name of ['retrying', 'failed'] as const)
+      worker.on(name, ({ input, error }) =>
+        seen.push([name, input, error === errors[input as 'soft']]),
+      );
+    for (const kind of ['hard', 'soft', 'fine'])
+      await wait(
+        client.run('moody', kind, { maxAttempts: 2, backoff: { delay: 10 } }).catch(() => {}),
+      );
+    await wait(worker.close());
+    t.same(seen, [
+      ['failed', 'hard', true],
+      ['retrying', 'soft', true],
+      ['failed', 'soft', true],
+      'fine',
+    ]);
+  });
+
+  await t.test('timeouts, cancels, unique keys, schedules and the event stream', async (t) => {
+    const started = createGate();
+    await serve({
+      hang(_, { signal }) {
+        started.open();
+        return aborted(signal);
+      },
+    });
+    const { id } = await client.submit('hang', null, { unique: 'key' });
+    await started.opened;
+    await t.rejects(client.submit('hang', null, { unique: 'key' }), { code: 'uniqueConflict' });
+    await client.cancel(id);
+    t.match(await client.waitFor(id), { state: 'cancelled' });
+    await t.rejects(wait(client.run('hang', null, { timeout: 20, maxAttempts: 1 })), {
+      code: 'timedOut',
+    });
+
+    await serve({ tick() {} });
+    await client.schedule('often', 'tick', null, { every: '1s' });
+    const events = client.events({ since: 0, handler: 'tick', types: ['task.succeeded'] });
+    t.match(await wait(events.next()), { value: { id: /^often:/ } });
+    await events.return();
+    await client.removeSchedule('often');
+  });
+
+  await t.test('a rate limit spaces the starts', async (t) => {
+    await client.upsertQueue('slow', { rateLimit: { max: 1, per: 100 } });
+    const submitted = await client.submitMany(
+      [1, 2].map((n) => ({ ...task('echo', n), queue: 'slow' })),
+    );
+    const finished = await wait(Promise.all(submitted.map(({ id }) => client.waitFor(id))));
+    const [first = 0, second = 0] = finished.map(({ attempts }) => attempts[0]?.assignedAt);
+    t.ok(second - first >= 100, `${second - first} ms apart`);
+  });
+}

@@ -1,0 +1,94 @@
+import { readFile } from 'node:fs/promises';
+import t, { type Test } from 'tap';
+import type { Handlers } from '../../../src/index.js';
+import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
+import { sdkContract } from './contract.js';
+
+const START = Date.parse('2030-01-01T00:00:00Z');
+
+async function start(t: Test, handlers: Handlers, handlerWait = '1m'): Promise<TestCluster> {
+  const cluster = await createTestCluster({ handlers, now: START, handlerWait });
+  t.teardown(() => cluster.close());
+  return cluster;
+}
+
+t.test('the contract of the SDK holds on a test cluster', async (t) => {
+  const cluster = await start(t, {}, '5ms');
+  await sdkContract(t, {
+    createClient: (options) => cluster.createClient(options),
+    startWorker: (options) => cluster.startWorker(options),
+    wait: async (promise) => (await Promise.all([promise, cluster.advance('10s')]))[0],
+  });
+});
+
+t.test(
+  'advance runs delays, backoffs and schedules at their times, and waits for real I/O',
+  async (t) => {
+    const minutes: Record<string, number[]> = { delayed: [], failing: [], cron: [] };
+    const cluster: TestCluster = await start(t, {
+      async note(kind: string) {
+        await readFile(import.meta.filename);
+        minutes[kind]?.push((cluster.now() - START) / 60_000);
+        if (kind === 'failing') throw new Error('again');
+      },
+    });
+    const { client } = cluster;
+    await client.submit('note', 'delayed', { id: 'late', delay: '1d' });
+    await client.submit('note', 'failing', { maxAttempts: 4, backoff: { delay: '1m' } });
+    await client.schedule('s', 'note', 'cron', {
+      cron: '30 2,14 * * *',
+      timeZone: 'Europe/Berlin',
+    });
+    await cluster.advance(86_399_999);
+    t.same(minutes, { delayed: [], failing: [0, 1, 3, 7], cron: [90, 810] });
+    await cluster.advance(1);
+    t.match(await client.getTask('late'), { state: 'succeeded', finishedAt: START + 86_400_000 });
+    await cluster.advance('8d');
+    await t.rejects(client.getTask('late'), { code: 'taskNotFound' }, 'retention works, too');
+  },
+);
+
+t.test('handlers can take virtual time, under the limits of their queue', async (t) => {
+  const cluster: TestCluster = await start(t, { work: () => cluster.sleep('1h') });
+  await cluster.client.upsertQueue('work', { concurrency: 2 });
+  for (let count = 0; count < 5; count++) await cluster.client.submit('work', null);
+  await cluster.advance('90m');
+  t.match((await cluster.client.cluster()).tasks, { succeeded: 2, running: 2, pending: 1 });
+});
+
+t.test('a worker that is lost after the side effect makes the handler run again', async (t) => {
+  const epochs: number[] = [];
+  const cluster = await start(t, { charge: (_, { epoch }) => epochs.push(epoch) });
+  const values: unknown[] = [];
+  cluster.workers[0]?.on('succeeded', ({ value }) => values.push(value));
+  cluster.loseWorkerAfter('charge');
+  t.equal(await cluster.client.run('charge', null, { id: 'a' }), 2);
+  await cluster.advance(0);
+  t.match((await cluster.client.getTask('a')).attempts, [
+    { outcome: 'lost' },
+    { outcome: 'succeeded' },
+  ]);
+  t.same(values, [2], 'the lost attempt has no event');
+  for (let count = 0; count < 3; count++) cluster.loseWorkerAfter('charge');
+  await cluster.client.submit('charge', null, { id: 'b' });
+  await cluster.advance('1h');
+  t.match(await cluster.client.getTask('b'), { state: 'succeeded', attempt: 4 });
+});
+
+t.test('a worker can be lost in the middle of a handler', async (t) => {
+  const aborted: boolean[] = [];
+  const cluster: TestCluster = await start(t, {
+    async work(_, { attempt, signal }) {
+      if (attempt === 1) await cluster.loseWorker();
+      aborted.push(signal.aborted);
+    },
+  });
+  await cluster.client.run('work', null);
+  t.same(aborted, [true, false]);
+});
+
+t.test('close reports a fault that never happened', async (t) => {
+  const cluster = await createTestCluster();
+  cluster.loseWorkerAfter('typo');
+  await t.rejects(cluster.close(), /'typo'.*no effect/);
+});

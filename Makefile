@@ -154,8 +154,8 @@ bench-backlog: build ## a million pending tasks: memory, submit latency, restart
 bench-connections: build ## 5,000 worker connections to a manager: HTTP, WebSockets and raw frames (WORKERS=1000 for fewer)
 	node dist/bench/connections.js $(if $(WORKERS),--workers $(WORKERS))
 
-bench-fleet: build ## thousands of workers at three managers: at rest, at work through a million tasks, and after a leader's death (WORKERS=1000 TASKS=100000 IDLE=2000 for fewer)
-	node dist/bench/fleet.js $(if $(WORKERS),--workers $(WORKERS)) $(if $(TASKS),--tasks $(TASKS)) $(if $(IDLE),--idle $(IDLE))
+bench-fleet: build ## thousands of workers at three managers: at rest, at work through a million tasks, and after a leader's death (WORKERS=1000 TASKS=100000 IDLE=2000 for fewer; MANAGER_CPU=0.25 for slow managers)
+	node dist/bench/fleet.js $(if $(WORKERS),--workers $(WORKERS)) $(if $(TASKS),--tasks $(TASKS)) $(if $(IDLE),--idle $(IDLE)) $(if $(MANAGER_CPU),--only tasks --manager-cpu $(MANAGER_CPU))
 
 bench-cold: build ## submits a second of managers that were just started, against warm ones
 	node dist/bench/cold.js
@@ -189,6 +189,14 @@ bench-programs: build ## program starts per second on a worker, against BASE=rev
 	git archive '$(BASE_REVISION)' | tar -x -C .out/base
 	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
 	node dist/bench/programs.js --base .out/base
+	rm -rf .out/base
+
+bench-overload: build ## completed tasks against offered load, beside the baseline, with a plot (needs root for cgroups, or MANAGER_CPU=none)
+	@git rev-parse --verify --quiet "$$(cat bench/baseline)^{commit}" >/dev/null || { echo 'error: this clone lacks the revision in bench/baseline: run git fetch --unshallow first' >&2; exit 2; }
+	rm -rf .out/base && mkdir -p .out/base
+	git archive "$$(cat bench/baseline)" | tar -x -C .out/base
+	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
+	node dist/bench/overload.js --base .out/base $(if $(WORKERS),--workers $(WORKERS)) $(if $(MANAGER_CPU),--manager-cpu $(MANAGER_CPU))
 	rm -rf .out/base
 
 bench-cpu: build ## CPU microseconds per operation, by process (PROFILE_DIR=folder for V8 profiles)

@@ -4,6 +4,7 @@
  */
 import { systemClock } from '../../src/clock.js';
 import { silentLogger } from '../../src/logger.js';
+import type { Dial } from '../../src/protocol/worker-messages.js';
 import { systemRandom } from '../../src/random.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
 import { WorkerKeys } from '../../src/worker/connection/keys.js';
@@ -56,6 +57,24 @@ function inTurns<What>(take: (what: What) => void): (what: What) => void {
   };
 }
 
+const REFUSAL_TTL_MS = 2000;
+const refusedAt = new Map<string, number>();
+
+/** Thousands of refused connections cost a dead manager nothing, but this process much CPU time. */
+const shareRefusals =
+  (dial: Dial): Dial =>
+  (address, events, cluster) => {
+    if (Date.now() - (refusedAt.get(address) ?? 0) < REFUSAL_TTL_MS) {
+      systemClock.soon(() => events.onClosed('connection refused'));
+      return { send() {}, close() {} };
+    }
+    const onClosed: typeof events.onClosed = (reason, permanentError) => {
+      if (/refused/i.test(reason)) refusedAt.set(address, Date.now());
+      events.onClosed(reason, permanentError);
+    };
+    return dial(address, { ...events, onClosed }, cluster);
+  };
+
 function openConnections({ managers, token }: FleetCommand, nodeId: string): ConnectionPort {
   const keys = new WorkerKeys({ token, nodeId, file: null }, systemClock);
   const client: ConnectionClient = new ConnectionClient({
@@ -66,7 +85,7 @@ function openConnections({ managers, token }: FleetCommand, nodeId: string): Con
   });
   const tell = inTurns((word: ConnectionEvent) => client.onMessage(word));
   const connections = new ManagerConnections({
-    dial: createDialer(keys, token),
+    dial: shareRefusals(createDialer(keys, token)),
     clock: systemClock,
     random: systemRandom,
     blockedMs: () => 0,

@@ -56,6 +56,7 @@ export class Fleet {
     const starts: Promise<number>[] = [];
     for (let at = 0; at < processes; at += 1) {
       const load = new Remote<FleetCommand, number>(process.execPath, [
+        '--max-semi-space-size=64',
         `${import.meta.dirname}/fleet-load.js`,
       ]);
       this.#loads.push(load);
@@ -99,7 +100,7 @@ export class Fleet {
     const others = cluster.addresses.toSpliced(id - 1, 1);
     for (;;) {
       // Each scrape costs the managers some milliseconds.
-      await sleep(LOOK_MS);
+      await sleep(Math.max(LOOK_MS, (performance.now() - killedMs) / 10));
       const connected = await Promise.all(
         others.map(
           async (address) => (await this.#metrics(address))?.get('quorate_nodes_connected') ?? 0,

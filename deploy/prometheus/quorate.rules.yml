@@ -141,11 +141,11 @@ groups:
           summary: 'Cluster {{ $labels.cluster }} fails {{ humanizePercentage $value }} of all requests with a server error'
           runbook_url: docs/runbook.md#quoratehigherrorrate
       - alert: QuorateOverloaded
-        expr: sum by (cluster) (rate(quorate_proposals_rejected_total[5m])) > 0
+        expr: sum by (cluster) (rate(quorate_proposals_rejected_total[5m]) or rate(quorate_requests_shed_total[5m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'Cluster {{ $labels.cluster }} rejects work, because its queues are full'
+          summary: 'Cluster {{ $labels.cluster }} rejects requests, because it gets more than it can handle'
           runbook_url: docs/runbook.md#quorateoverloaded
 
   - name: quorate-tasks

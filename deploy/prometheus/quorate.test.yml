@@ -282,6 +282,19 @@ tests:
         eval_time: 40m
         exp_samples: []
 
+  - name: submits are shed
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_requests_shed_total{class="submit", cluster="c", component="manager", name="m1"}', values: '0x9 0+10x40 400x100' }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateOverloaded", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 40m
+        exp_samples: []
+
   - name: a task waits
     interval: 30s
     input_series:

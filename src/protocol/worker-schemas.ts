@@ -63,6 +63,7 @@ export type RegisterBody = Static<typeof RegisterBodySchema>;
 export const RegisterResponseSchema = Type.Object({
   cluster: ClusterRefSchema,
   id: Type.String(),
+  /** The same as in the request, if the registration changed nothing. */
   session: Type.Integer(),
   heartbeatMs: Type.Integer(),
   leaseMs: Type.Integer(),

@@ -48,8 +48,6 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
       const cluster = await TestCluster.start(t, {
         workers: [],
         env: SMALL_HEAP,
-        // On a busy machine one batch can take longer than the default election timeout.
-        managerArgs: ['--election-ticks', '40'],
         onLog: (name, line) => void (line.includes('heapTooSmall') && warned.add(name)),
       });
       const { local, client } = cluster;

@@ -5,6 +5,7 @@ import { LEADERSHIP } from './leadership-mutants.js';
 import { MEMBERSHIP } from './membership-mutants.js';
 import { QUEUES } from './queue-mutants.js';
 import type { Mutant } from './mutant.js';
+import { OVERLOAD } from './overload-mutants.js';
 import { RAFT } from './raft-mutants.js';
 import { SDK } from './sdk-mutants.js';
 import { SHELL } from './shell-mutants.js';
@@ -16,6 +17,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SHELL,
   ...SDK,
   ...LEADERSHIP,
+  ...OVERLOAD,
   ...IDENTITY,
   ...ASKED,
   ...QUEUES,

@@ -60,7 +60,9 @@ const MAX_ITERATION_MS = 2 * SLICE_MS;
 const MIN_BACKLOG_TASKS = 1000;
 /** A witness keeps little of its log, because it never leads and so never sends it to others. */
 const WITNESS_LOG_BYTES = 1 << 20;
-/** A longer gap between ticks does not count against the leases of nodes. */
+/** If a tick is later than this, the delay does not count against the leases of nodes. */
+const MAX_JITTER_MS = 25;
+/** A longer gap between ticks is logged, and does not count against timeouts of tasks either. */
 const STALL_MS = 500;
 /** Allows for syncs of 2 s: a write waits for the batch before it, then for its own. */
 const MAX_WRITE_MS = 5000;
@@ -106,6 +108,7 @@ export class Loop {
   #raft: Raft | null = null;
   #iterationScheduled = false;
   #iterating = false;
+  #tickedAt: MonotonicTime = Number.POSITIVE_INFINITY;
   #heartbeatRoundAt: MonotonicTime = 0;
   #compactionScheduled = false;
   #repairing = false;
@@ -602,6 +605,11 @@ export class Loop {
         });
       }
     }
+    // A leader that runs late is also slow to accept the connections of its workers.
+    const lateMs = nowMs - this.#tickedAt - this.#config.timing.tickMs;
+    this.#tickedAt = nowMs;
+    if (stalledMs <= STALL_MS && lateMs > MAX_JITTER_MS)
+      this.role.leadership?.liveness.onStall(lateMs, nowMs);
     this.counters.ticks += ticks;
     const graceTicks = this.#heartbeatDelay.getGraceTicks(nowMs);
     for (let count = 0; count < ticks; count += 1)

@@ -10,6 +10,8 @@ export type WorkClass = (typeof WORK_CLASSES)[number];
 /** No job starts later than this after the first one of an event loop iteration. */
 export const SLICE_MS = 10;
 const MAX_JOBS_PER_SLICE = 256;
+/** This many new connections may be accepted between two slices. */
+const MAX_SKIPPED_SLICES = 32;
 /** The share of the time that a class gets even while more important work waits. */
 const MIN_SHARE = 0.1;
 /** The period over which that share is averaged. */
@@ -58,7 +60,7 @@ export class WorkQueue {
   #charged: Lane | null = null;
   #chargedAt: MonotonicTime = 0;
   #hasAccepted = false;
-  #lastJobAt: MonotonicTime = 0;
+  #skippedSlices = 0;
 
   constructor(
     clock: Clock,
@@ -89,6 +91,15 @@ export class WorkQueue {
     return new Promise((run) =>
       this.#push(this.#lanes[workClass], { queuedAt: this.#clock.nowMs(), run, reject: null }),
     );
+  }
+
+  /** Like `yield`, for the rest of a job that has had its turn: it stays first in its class. */
+  resume(workClass: WorkClass): Promise<void> {
+    const { jobs } = this.#lanes[workClass];
+    const resumed = this.yield(workClass);
+    const { queuedAt } = jobs.peekFront() as Job;
+    jobs.unshift({ ...(jobs.pop() as Job), queuedAt });
+    return resumed;
   }
 
   /** For work that bypasses the queue: thousands of sockets can be readable at once. */
@@ -148,7 +159,8 @@ export class WorkQueue {
 
   readonly #beginSlice = (): void => {
     const nowMs = this.#clock.nowMs();
-    const isAccepting = this.#hasAccepted && nowMs - this.#lastJobAt < SLICE_MS;
+    const isAccepting = this.#hasAccepted && this.#skippedSlices < MAX_SKIPPED_SLICES;
+    this.#skippedSlices = isAccepting ? this.#skippedSlices + 1 : 0;
     this.#sliceEndsAt = isAccepting ? nowMs : nowMs + SLICE_MS;
   };
 
@@ -161,7 +173,6 @@ export class WorkQueue {
     const isShed = this.#mustShed(lane, nowMs);
     const { queuedAt, run, reject } = lane.jobs.shift() as Job;
     this.#size -= 1;
-    this.#lastJobAt = nowMs;
     this.serveConsensus();
     if (isShed) {
       lane.shed += 1;

@@ -375,7 +375,7 @@ export class WorkerSession {
     // The node spec changed after this registration was sent.
     else if (this.#specChanged || (this.#leaving && !this.#withoutCapacity)) end('changed');
     this.#leaderAddress = leader;
-    this.#sendHeartbeats(leader, registered, registered.leaseMs);
+    this.#sendHeartbeats(leader, registered);
     await Promise.all([
       this.#readAssignments(leader, registered, aborter.signal).then(end, crashed),
       this.#sender.run(leader, registered, aborter.signal).then(end, crashed),
@@ -416,8 +416,9 @@ export class WorkerSession {
       if (opened.kind === 'ok') {
         for await (const update of opened.lines) {
           if (signal.aborted) return 'lost';
-          if (update.type === 'set' && update.quiet === true)
-            this.#sendHeartbeats(leader, registered);
+          // Only an open stream with heartbeats makes silence a failure.
+          if (update.type === 'set')
+            this.#sendHeartbeats(leader, registered, update.quiet ? undefined : registered.leaseMs);
           const endReason = this.#onUpdate(leader, update);
           if (endReason !== null) return endReason;
         }

@@ -735,3 +735,14 @@ t.test(
     t.notMatch(asked.error?.message, /no response\b(?! that counts)/);
   },
 );
+
+t.test('the pauses after `overloaded` grow, and are never shorter than asked', async (t) => {
+  const { cluster, client, clock } = setUp();
+  const times: number[] = [];
+  cluster.intercept = ({ name }) =>
+    name === 'submitTasks' && times.push(clock.nowMs()) < 7 ? refusal('overloaded', '', 25) : null;
+  const submit = outcome(client.submit({ id: 'x', run }));
+  await clock.until(() => submit.done, 'the submit');
+  const pauses = times.slice(1).map((at, index) => at - (times[index] as number));
+  t.ok(Math.min(...pauses) >= 25 && (pauses[5] as number) >= 400, pauses.join());
+});

@@ -6,6 +6,7 @@ import { logIndex, serverId, term } from '../../../raft/ids.js';
 import { plainConfiguration } from '../../../raft/membership.js';
 import { createState } from '../../../src/cluster/state/state.js';
 import { StateWriter } from '../../../src/manager/replica/state-writer.js';
+import { VirtualCluster } from './helpers.js';
 import { ManualClock } from '../../manual-clock.js';
 import { seededRandom } from '../../seeded-random.js';
 
@@ -131,3 +132,33 @@ t.test(
       );
   },
 );
+
+t.test('a write that is encoded in slices includes the changes made in between', async (t) => {
+  const sim = await VirtualCluster.open({ timing: { flushIntervalMs: 60_000 } });
+  const { leader } = sim;
+  const { state } = leader.replica;
+  const ids = Array.from({ length: 500 }, (_, index) => `t${index}`);
+  await sim.wait(Promise.all(ids.map((id) => sim.submit(leader, { id }))));
+  let nowMs = 0;
+  const slowClock = { ...leader.process.clock, nowMs: () => (nowMs += 20) };
+  const base = {
+    index: logIndex(0),
+    term: term(0),
+    configuration: plainConfiguration([serverId(1)]),
+  };
+  const writer = new StateWriter(slowClock, seededRandom(1), 1, 8000, base);
+  writer.applied({ index: logIndex(1), term: term(1), kind: 'command', data: new Uint8Array() });
+  t.equal(writer.take(state, logIndex(1), term(1)), null, 'one slice is not enough');
+  for (const id of ids.slice(0, 40))
+    await sim.wait(sim.call(leader, 'cancelTask', { params: { id }, body: {} }));
+  while (writer.encodeSlice(state));
+  const { changes = [] } = writer.take(state, logIndex(1), term(1)) ?? {};
+  const expected = state.tasks.records();
+  const prefix = expected[0]?.key.slice(0, 2) as string;
+  const format = (records: typeof changes) =>
+    records
+      .filter(({ key, value }) => key.startsWith(prefix) && value !== null)
+      .map(({ key, value }) => `${key} ${value}`)
+      .sort();
+  t.same(format(changes), format(expected));
+});

@@ -384,3 +384,26 @@ t.test('a failed manager is retried, and an unresponsive connection is reopened'
     30_000,
   );
 });
+
+t.test('heartbeats follow a new leader before the worker has registered there', async (t) => {
+  const { clock, lines, wire, leads } = setUp();
+  await settle();
+  leads(A, { term: 1, address: A, ready: true });
+  const config = { address: A, nodeId: 'n', session: 7, intervalMs: 1000, silenceMs: 6000 };
+  lines.handle({ type: 'heartbeat', config });
+  leads(C, { term: 2, address: B, ready: false });
+  await clock.advance(1000);
+  t.match(wire(B).sent.at(-1), { heartbeat: { nodeId: 'n', session: 7 } });
+});
+
+t.test('a worker that was stalled reads its sockets before it closes them', async (t) => {
+  const { clock, lines, wire, leads } = setUp([A]);
+  await settle();
+  const socket = wire(A);
+  const config = { address: A, nodeId: 'n', session: 7, intervalMs: 1000, silenceMs: 6000 };
+  lines.handle({ type: 'heartbeat', config });
+  clock.jump(10_000);
+  leads(A, { term: 1, address: A, ready: true });
+  await settle();
+  t.equal(socket.closed, false);
+});

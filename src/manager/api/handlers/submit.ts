@@ -92,7 +92,7 @@ export async function submitMany(
     }
     if (commands.length >= MAX_BATCH_COMMANDS || (bytes > 0 && bytes + size > MAX_BATCH_BYTES)) {
       send();
-      await deps.replica.work.yield('submit');
+      await deps.replica.work.resume('submit');
     }
     indexes.push(index);
     commands.push({ type: 'submit', task: toTaskSpec(deps.replica, request, id, caller) });

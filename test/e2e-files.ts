@@ -22,6 +22,7 @@ export const E2E_FILES: readonly string[] = [
   'queues',
   'restore-drill',
   'sdk',
+  'scheduling',
   'sizes',
   'startup-errors',
   'tls',

@@ -2,7 +2,7 @@
  * Replays production traces over the real `apply` and scheduler, and measures what a pass costs.
  *
  *   node dist/bench/scheduler/main.js --traces FOLDER [--base CLONE] [--seeds 3]
- *                                     [--only fill,arrivals,cost]
+ *                                     [--only fill,arrivals,cost,processes]
  *
  * It compares with another build or, without --base, with `placement: 'spread'`. Only a full run
  * writes the result file and the chart.
@@ -15,6 +15,7 @@ import { number, printTable, progress, series, writeResult } from '../support/re
 import { drawChart, type Panel } from './chart.js';
 import { gpuNode, loadBuild, ReplayCluster } from './cluster.js';
 import { createBacklog, measureMs, runUnrelated } from './cost.js';
+import { measureSubmits } from './processes.js';
 import { fill, type FillResult, mean, replayArrivals } from './replay.js';
 import { findMissing, HOW_TO_GET_TRACES, readTraces } from './traces.js';
 
@@ -126,8 +127,25 @@ function benchCost(): void {
   ]);
 }
 
-const parts = { fill: benchFill, arrivals: benchArrivals, cost: benchCost };
-for (const [name, run] of Object.entries(parts)) if (values.only?.includes(name) ?? true) run();
+async function benchProcesses(): Promise<void> {
+  progress('processes');
+  const measure = async (root: string): Promise<string> =>
+    (await measureSubmits(resolve(root))).map((ms) => `${number(ms)} ms`).join('; ');
+  rows.push([
+    'A real manager, 300 workers: a submit with no backlog; with 10,000 different requests',
+    await measure(packageRoot()),
+    values.base === undefined ? '' : await measure(values.base),
+  ]);
+}
+
+const parts = {
+  fill: benchFill,
+  arrivals: benchArrivals,
+  cost: benchCost,
+  processes: benchProcesses,
+};
+for (const [name, run] of Object.entries(parts))
+  if (values.only?.includes(name) ?? true) await run();
 printTable('The scheduler on production traces', ['', ...names], rows);
 if (values.only === undefined) {
   writeResult('scheduler', { seeds: Number(values.seeds), columns: names, rows });

@@ -41,3 +41,15 @@ export const MAX_DURATIONS = {
   wait: '60s',
 };
 export type DurationField = keyof typeof MAX_DURATIONS;
+
+/** 0.24 s, 14 s, 3 min, 5 h, 12 d */
+export function formatDuration(ms: number): string {
+  if (!Number.isFinite(ms)) return '-';
+  const seconds = Math.max(0, ms) / 1000;
+  if (seconds < 1) return `${seconds.toFixed(2)} s`;
+  if (seconds < 10) return `${seconds.toFixed(1)} s`;
+  if (seconds < 120) return `${Math.round(seconds)} s`;
+  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
+  if (seconds < 172_800) return `${Math.round(seconds / 3600)} h`;
+  return `${Math.round(seconds / 86_400)} d`;
+}

@@ -5,7 +5,7 @@ import {
   Duration,
   Nullable,
   TaskRequestSchema,
-  TaskViewSchema,
+  TaskViewFields,
 } from './schemas.js';
 
 const closed = { additionalProperties: false } as const;
@@ -82,7 +82,7 @@ export const QueueViewSchema = Type.Object({
       maxPending: Nullable(Type.Integer()),
       weight: Type.Number(),
       retention: Type.Object(byName(OUTCOMES, () => Nullable(Type.Integer()))),
-      defaults: Type.Partial(Type.Object(pick(TaskViewSchema.properties, DEFAULTABLE_OPTIONS))),
+      defaults: Type.Partial(Type.Object(pick(TaskViewFields, DEFAULTABLE_OPTIONS))),
     },
     { description: 'Durations are milliseconds' },
   ),

@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { ID_PATTERN } from '../model/ids.js';
-import { Duration, TaskRequestSchema, TaskViewSchema, Time } from './schemas.js';
+import { Duration, TaskRequestSchema, TaskViewFields, Time } from './schemas.js';
 import { RUN_OUTCOMES } from '../model/schedule.js';
 import { omitTimeOptions } from '../model/model.js';
 
@@ -119,7 +119,7 @@ export const ScheduleViewSchema = Type.Object({
         typeof rest,
         Extract<keyof typeof rest, keyof typeof ScheduledTaskSchema.properties>
       >),
-    }))(TaskViewSchema.properties),
+    }))(TaskViewFields),
   ),
 });
 export type ScheduleView = Static<typeof ScheduleViewSchema>;

@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { PENDING_REASONS, type PendingReason } from '../model/queue.js';
 import {
   DEVICE_ID_PATTERN,
   DEVICE_KIND_PATTERN,
@@ -376,9 +377,18 @@ export const ProgressSchema = Type.Object({
   message: Nullable(Type.String({ maxLength: 1024 })),
 });
 
-export const TaskViewSchema = Type.Object({
+const PendingReasonSchema = Type.Unsafe<PendingReason | null>(
+  Nullable(
+    Type.Enum([...PENDING_REASONS], {
+      description: 'Why a pending task has not started. It changes without a new revision',
+    }),
+  ),
+);
+
+export const TaskViewFields = {
   id: Type.String(),
   state: TaskStateSchema,
+  pendingReason: PendingReasonSchema,
   run: Type.Unknown(),
   ...OptionViewSchemas,
   attempt: Type.Integer(),
@@ -404,8 +414,12 @@ export const TaskViewSchema = Type.Object({
   progress: Nullable(ProgressSchema),
   attempts: Type.Array(AttemptSchema),
   result: Nullable(AttemptResultSchema),
-});
-export type TaskView = Static<typeof TaskViewSchema>;
+};
+/** Spelled out, because TypeBox's own type for this many fields is too deep for the compiler. */
+export type TaskView = {
+  [Name in keyof typeof TaskViewFields]: Static<(typeof TaskViewFields)[Name]>;
+};
+export const TaskViewSchema = Type.Unsafe<TaskView>(Type.Object<Type.TProperties>(TaskViewFields));
 
 /** The types of tasks that a worker can run. */
 export const CapabilitiesSchema = Type.Object({
@@ -575,19 +589,39 @@ export const ExplanationSchema = Type.Object({
   summary: Type.String(),
   /** What would unblock the task, one sentence each. */
   unblock: Type.Array(Type.String()),
-  start: Nullable(
+  pendingReason: PendingReasonSchema,
+  facts: Type.Array(Type.String(), {
+    description: 'position, competing, reservation and recentWaits as sentences',
+  }),
+  position: Nullable(
+    Type.Integer({
+      description:
+        'From 1, among the due tasks of its queue and group that could use the same nodes. null unless it is due and has such nodes',
+    }),
+  ),
+  competing: Type.Array(
+    Type.Object({
+      queue: Nullable(Type.String({ description: 'null for the sum of all beyond the first ten' })),
+      running: Type.Integer(),
+      pending: Type.Integer(),
+      maxPriority: Nullable(Type.Integer({ description: 'The highest among the pending tasks' })),
+    }),
+    { description: 'The other tasks that use, or wait for, the nodes that could run it' },
+  ),
+  reservation: Nullable(
     Type.Object(
       {
-        text: Type.String({
-          description: 'A text such as `in 4 to 9 minutes`, or that there is no estimate yet',
-        }),
-        fromMs: Nullable(Type.Number()),
-        toMs: Nullable(Type.Number()),
+        nodeId: Type.String(),
+        taskId: Nullable(Type.String({ description: 'null if the caller may not see the task' })),
+        priority: Type.Integer(),
       },
-      {
-        description:
-          'When the task will probably start, in milliseconds from now. null if it does not wait for a free node',
-      },
+      { description: 'Its own reservation, or else one that keeps it off a node' },
+    ),
+  ),
+  recentWaits: Nullable(
+    Type.Object(
+      { count: Type.Integer(), medianMs: Type.Number(), maxMs: Type.Number() },
+      { description: 'How long the last tasks of its queue waited. A new leader counts from zero' },
     ),
   ),
   nodes: Type.Array(

@@ -1,10 +1,10 @@
 /** The lines of the NDJSON responses, for the OpenAPI document. */
 import { type TSchema, Type } from 'typebox';
 import { AuditEventSchema } from './event-schemas.js';
-import { Nullable, ResourcesSchema, RunSchema, TaskViewSchema } from './schemas.js';
+import { Nullable, ResourcesSchema, RunSchema, TaskViewFields } from './schemas.js';
 import type { Assignment } from './worker-schemas.js';
 
-const task = TaskViewSchema.properties;
+const task = TaskViewFields;
 const [program, container, handler] = RunSchema.anyOf;
 
 /** Like the `run` of a request, but open for new fields. */

@@ -32,6 +32,9 @@ export interface IndexedClass {
   readonly branches: [ClassBranch | null, ClassBranch | null];
   /** How many tasks waited when it was last read. */
   placeable: number;
+  /** Valid while NodeIndex.version is `checkedAt`. */
+  isFeasible: boolean;
+  checkedAt: number;
 }
 
 /** Z-order (Morton, 1966) keeps requests together that are similar in both CPU and memory. */
@@ -89,6 +92,8 @@ export class ClassIndex {
       scope: this.#nodes.scopeOf(schedulingClass),
       branches: [null, null],
       placeable: 0,
+      isFeasible: false,
+      checkedAt: -1,
     };
     this.#classes.set(schedulingClass, indexed);
     const arrived = placeable - indexed.placeable;

@@ -1,15 +1,18 @@
-import { Scheduler } from './scheduler.js';
+import { canEverFit } from '../cluster/state/fit.js';
+import { findHold, type Hold } from '../cluster/state/holds.js';
+import { findCompetition } from './competition.js';
+import { findPendingReason } from './pending-reason.js';
+import type { RecentWaits } from './recent-waits.js';
+import type { Scheduler } from './scheduler.js';
 import type { QueuePosition } from '../cluster/state/task-store.js';
 import { nextDeadline } from '../cluster/state/deadlines.js';
-import { ALL_TASKS, isPaused } from '../cluster/state/paused.js';
+import { ALL_TASKS } from '../cluster/state/paused.js';
 import { dueAt } from '../cluster/state/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import { NO_DEVICES, type Task } from '../model/model.js';
 import { queueOf } from '../model/queue.js';
 import type { Requirements } from '../cluster/state/entries.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
-import type { NodeId } from '../model/ids.js';
-import { MIN_STARTS, estimateStart, type RunSamples, formatEstimate } from './estimate.js';
 import {
   formatAmount,
   formatConstraint,
@@ -20,73 +23,121 @@ import {
   findObstacles,
   findQuarantineObstacle,
 } from './filters.js';
+import { formatDuration } from '../protocol/durations.js';
 import type { Explanation } from '../protocol/schemas.js';
 
 const MAX_LISTED_NODES = 100;
-const MAX_COUNTED_AHEAD = 1000;
+const MAX_PRIORITY = 1000;
 
 /** Explains a task's state and, if it is pending, why each node cannot run it. */
 export function explain(
   state: ClusterState,
   task: Task,
-  context: ExplainContext = DEFAULT_CONTEXT,
+  given: Partial<ExplainContext> = {},
 ): Explanation {
-  const { isConnected } = context;
+  const context = { ...DEFAULT_CONTEXT, nowMs: state.nowMs, ...given };
+  const { scheduler, nowMs } = context;
   const { id } = task.spec;
-  const position =
-    task.state === 'pending' ? state.tasks.getPosition(id, MAX_COUNTED_AHEAD) : undefined;
-  if (position === undefined)
-    return {
-      id,
-      state: task.state,
-      summary: stateSummary(task),
-      unblock: [],
-      start: null,
-      nodes: [],
-    };
+  const result: Explanation = {
+    id,
+    state: task.state,
+    pendingReason: findPendingReason(state, id, nowMs, null),
+    summary: stateSummary(task),
+    unblock: [],
+    facts: [],
+    position: null,
+    competing: [],
+    reservation: null,
+    recentWaits: null,
+    nodes: [],
+  };
+  const position = task.state === 'pending' ? state.tasks.getPosition(id) : undefined;
+  if (position === undefined) return result;
+  const { schedulingClass, queued } = position;
+  const reservations = findReservations(task, context);
   const verdicts: Verdict[] = [];
-  const scheduler = new Scheduler(state, { isConnected });
-  scheduler.plan(1);
-  const { reserved } = scheduler.quarantine;
   for (const node of state.nodes.values()) {
-    const reasons = findObstacles(node, position.schedulingClass);
-    if (node.state !== 'lost' && !isConnected(node.id)) reasons.unshift(NOT_CONNECTED);
-    const obstacle = findQuarantineObstacle(node, task, state.nowMs, reserved);
+    const reasons = findObstacles(node, schedulingClass);
+    if (node.state !== 'lost' && scheduler?.isConnected(node.id) === false)
+      reasons.unshift(NOT_CONNECTED);
+    const obstacle = findQuarantineObstacle(
+      node,
+      task,
+      nowMs,
+      scheduler?.quarantine.reserved ?? null,
+      context.canSee,
+    );
     if (obstacle !== null) reasons.push(obstacle);
+    const other = reservations.find(({ nodeId, taskId }) => nodeId === node.id && taskId !== id);
+    if (other !== undefined)
+      reasons.push({ code: 'nodeReserved', detail: `it is reserved for ${formatHolder(other)}` });
     verdicts.push({ node, reasons });
   }
   // Nodes with the fewest obstacles first.
   verdicts.sort((a, b) => a.reasons.length - b.reasons.length || (a.node.id < b.node.id ? -1 : 1));
+  const usable = [...state.nodes.values()].filter((node) => canEverFit(node, schedulingClass));
+  if (scheduler !== null && usable.length > 0 && queued !== 'delayed' && queued !== 'blocked')
+    Object.assign(result, findCompetition(scheduler, task, schedulingClass, usable, context));
+  result.reservation = reservations.find(({ taskId }) => taskId === id) ?? reservations[0] ?? null;
+  result.recentWaits = context.waits?.summarize(schedulingClass.queue) ?? null;
   return {
-    id,
-    state: task.state,
+    ...result,
     summary: pendingSummary(state, task, position, verdicts, context),
-    unblock: advice(state, task, position, verdicts, context),
-    start: startEstimate(state, task, position, verdicts, context),
+    unblock: [
+      ...advice(state, task, position, verdicts, context),
+      ...priorityAdvice(task, result, verdicts),
+    ],
+    facts: formatFacts(task, result),
     nodes: verdicts
       .slice(0, MAX_LISTED_NODES)
       .map(({ node, reasons }) => ({ nodeId: node.id, fits: reasons.length === 0, reasons })),
   };
 }
 
-/** What only a leader knows. */
+/** What the state does not tell. */
 export interface ExplainContext {
-  /** Whether the worker of the node is connected. */
-  isConnected(node: NodeId): boolean;
+  /** The leader's. Without it, connections, reservations and competing work are unknown. */
+  readonly scheduler: Scheduler | null;
+  readonly waits: RecentWaits | null;
+  /** Whether the caller may learn about the tasks of this queue. */
+  canSee(queue: string): boolean;
   /** Which workers had the handler last, as `3 had it until ...`; empty if none did. */
   describeFormerWorkers(name: string): string;
   /** Formats a cluster time. */
   time(at: ClusterTime): string;
-  readonly runs: RunSamples;
   readonly nowMs: ClusterTime;
 }
-const DEFAULT_CONTEXT: ExplainContext = {
-  isConnected: () => true,
+const DEFAULT_CONTEXT: Omit<ExplainContext, 'nowMs'> = {
+  scheduler: null,
+  waits: null,
+  canSee: () => true,
   describeFormerWorkers: () => '',
   time: String,
-  runs: new Map(),
-  nowMs: 0,
 };
+
+type ReservationView = NonNullable<Explanation['reservation']>;
+
+/** The task's own reservation, and those that keep it off a node that could run it. */
+function findReservations(
+  task: Task,
+  { scheduler, nowMs, canSee }: ExplainContext,
+): ReservationView[] {
+  return (scheduler?.reservations.all ?? [])
+    .filter(
+      (each) =>
+        each.spec.id === task.spec.id ||
+        (canEverFit(each.indexed.node, task.spec) &&
+          !scheduler?.reservations.admits(each, task.spec, nowMs)),
+    )
+    .map(({ spec, indexed }) => ({
+      nodeId: indexed.node.id,
+      taskId: canSee(queueOf(spec)) ? spec.id : null,
+      priority: spec.priority,
+    }));
+}
+
+const formatHolder = ({ taskId, priority }: ReservationView): string =>
+  `${taskId === null ? 'another task' : `task ${taskId}`} (priority ${priority})`;
 
 const NOT_CONNECTED: Reason = {
   code: 'nodeNotConnected',
@@ -163,7 +214,7 @@ function pendingSummary(
   task: Task,
   position: QueuePosition,
   verdicts: readonly Verdict[],
-  { describeFormerWorkers, time }: ExplainContext,
+  { describeFormerWorkers, time, nowMs }: ExplainContext,
 ): string {
   const sentences = [`Pending${formatAttempts(task)}.`];
   if (position.queued === 'delayed')
@@ -177,6 +228,8 @@ function pendingSummary(
     sentences.push(
       `${state.paused.has(ALL_TASKS) ? 'The whole cluster' : 'Its queue'} is paused since ${time(since)}: nothing is started.`,
     );
+  const hold = findHold(state, task, nowMs);
+  if (hold?.reason === 'limit') sentences.push(describeLimit(task, hold, time));
   const next = nextDeadline(task);
   if (next !== null)
     sentences.push(
@@ -207,12 +260,6 @@ function pendingSummary(
       `${count(busy, 'node')} of ${verdicts.length} could run it when other tasks end; none has free capacity now.`,
     );
   else sentences.push(`None of ${count(verdicts.length, 'node')} can run it.`);
-  if (
-    position.queued !== 'delayed' &&
-    position.queued !== 'quarantined' &&
-    position.queued !== 'blocked'
-  )
-    sentences.push(formatPosition(position, task.spec.priority));
   if (verdicts.length > MAX_LISTED_NODES)
     sentences.push(
       `${MAX_LISTED_NODES} of ${verdicts.length} nodes are listed, nearest to fitting first.`,
@@ -220,28 +267,16 @@ function pendingSummary(
   return sentences.join(' ');
 }
 
-function startEstimate(
-  state: ClusterState,
-  task: Task,
-  { queued, schedulingClass }: QueuePosition,
-  verdicts: readonly Verdict[],
-  { runs, nowMs }: ExplainContext,
-): Explanation['start'] {
-  if (
-    (queued !== 'listed' && queued !== 'requeued') ||
-    isPaused(state.paused, schedulingClass.queue)
-  )
-    return null;
-  if (!verdicts.some((verdict) => fitting(verdict) || onlyBusy(verdict))) return null;
-  if (verdicts.some(fitting)) return { text: 'in a moment', fromMs: 0, toMs: 0 };
-  const estimate = estimateStart(state, task, schedulingClass, runs, nowMs);
-  if (estimate === null)
-    return {
-      text: `not known yet: fewer than ${MIN_STARTS} similar tasks have started recently`,
-      fromMs: null,
-      toMs: null,
-    };
-  return { text: formatEstimate(estimate), ...estimate };
+function describeLimit(
+  { spec }: Task,
+  { limit, until, ahead }: Hold,
+  time: ExplainContext['time'],
+): string {
+  const end = until === null ? '' : ` until ${time(until)}`;
+  if (limit === 'postponed') return `A handler has postponed its queue${end}.`;
+  if (limit === 'ordered')
+    return `Its group ${spec.group} runs in order, and ${ahead === null ? 'another task' : `task ${ahead}`} must finish first.`;
+  return `The limit ${limit} of queue ${queueOf(spec)} holds it back${end}.`;
 }
 
 const count = (n: number, what: string): string => `${n} ${what}${n === 1 ? '' : 's'}`;
@@ -253,28 +288,55 @@ function formatAttempts({ attempt, attempts, spec }: Task): string {
     : ` after ${count(attempt, 'attempt')} of ${spec.maxAttempts}: the last outcome was ${last.outcome}${formatReason(last.reason)}`;
 }
 
-/** Counts only tasks with the same requirements and priority, up to MAX_COUNTED_AHEAD. */
-function formatPosition(
-  { schedulingClass, queued, ahead }: QueuePosition,
-  priority: number,
-): string {
-  const { placeable, priorityQueues } = schedulingClass;
-  if (placeable <= 1) return 'No other task waits with the same requirements.';
-  const all = `${count(placeable, 'task')} wait with the same requirements`;
-  const top = priorityQueues[0]?.priority ?? priority;
-  const above = top > priority ? `; those of higher priority, up to ${top}, go first` : '';
-  if (queued === 'requeued')
-    return `${all}; it was submitted before most of them, so it is near the front of its priority${above}.`;
-  return `${all}, ${ahead >= MAX_COUNTED_AHEAD ? `more than ${MAX_COUNTED_AHEAD}` : ahead} of its priority before it${above}.`;
+function formatFacts(
+  { spec }: Task,
+  { position, competing, reservation, recentWaits }: Explanation,
+): string[] {
+  const facts: string[] = [];
+  const group = spec.group === '' ? '' : `group ${spec.group} of `;
+  if (position !== null) facts.push(`It is number ${position} in ${group}queue ${queueOf(spec)}.`);
+  for (const { queue, running, pending, maxPriority } of competing)
+    facts.push(
+      `On the same nodes, ${queue === null ? 'further queues have' : `queue ${queue} has`} ${running} running and ${pending} ${queue === queueOf(spec) ? 'more ' : ''}pending${maxPriority === null ? '' : `, up to priority ${maxPriority}`}.`,
+    );
+  if (reservation !== null)
+    facts.push(
+      `Node ${reservation.nodeId} is reserved for ${reservation.taskId === spec.id ? 'it' : formatHolder(reservation)}.`,
+    );
+  if (recentWaits !== null)
+    facts.push(
+      `Waits of the last ${count(recentWaits.count, 'start')} in its queue: median ${formatDuration(recentWaits.medianMs)}, longest ${formatDuration(recentWaits.maxMs)}.`,
+    );
+  return facts;
+}
+
+/** Only if a higher priority would put the task before another that may now go first. */
+function priorityAdvice(
+  { spec }: Task,
+  { pendingReason, position, competing, reservation }: Explanation,
+  verdicts: readonly Verdict[],
+): string[] {
+  if (pendingReason !== 'capacity' || verdicts.some(fitting)) return [];
+  const isHolder = reservation?.taskId === spec.id;
+  const rivals = competing.flatMap(({ queue, maxPriority }) => {
+    const winsTie = isHolder || (queue === queueOf(spec) && position === 1 && spec.group === '');
+    return maxPriority === null || (maxPriority === spec.priority && winsTie) ? [] : maxPriority;
+  });
+  const needed =
+    Math.max(...rivals, ...(reservation === null || isHolder ? [] : [reservation.priority])) + 1;
+  return needed > spec.priority && needed <= MAX_PRIORITY
+    ? [`Put it before the other pending tasks: quorate update ${spec.id} --priority ${needed}.`]
+    : [];
 }
 
 function advice(
-  { paused }: ClusterState,
+  state: ClusterState,
   task: Task,
   position: QueuePosition,
   verdicts: readonly Verdict[],
-  { time }: ExplainContext,
+  { time, nowMs }: ExplainContext,
 ): string[] {
+  const { paused } = state;
   const help: string[] = [];
   const { constraints, devices } = position.schedulingClass;
   if (position.queued === 'delayed') help.push(`Wait until ${time(dueAt(task))}.`);
@@ -283,6 +345,12 @@ function advice(
   const queue = queueOf(task.spec);
   if (paused.has(queue))
     help.push(`Let tasks of ${queue} start again: quorate resume --queue ${queue}.`);
+  const hold = findHold(state, task, nowMs);
+  if (hold?.ahead) help.push(`Wait for task ${hold.ahead}, or cancel it.`);
+  else if (hold?.limit === 'postponed')
+    help.push(`Wait, or end that now: quorate queues resume ${queue}.`);
+  else if (hold?.limit)
+    help.push(`Wait, or change ${hold.limit} with quorate queues set ${queue}.`);
   if (run.type === 'handler' && verdicts.length > 0 && verdicts.every(has('handlerMissing'))) {
     help.push(`Start a worker that has the handler ${run.name}.`);
     return help;
@@ -315,17 +383,13 @@ function advice(
     return help;
   }
   if (verdicts.some(fitting)) {
-    if (help.length === 0 && position.queued !== 'blocked')
-      help.push(
-        'Nothing is needed: it is placed with the next plan, after tasks of higher priority and older ones.',
-      );
+    if (hold === null)
+      help.push('Nothing is needed: a node is free, and the task gets it unless others go first.');
     return help;
   }
   const busy = verdicts.find(onlyBusy);
   if (busy !== undefined)
-    help.push(
-      `Wait until tasks on node ${busy.node.id} or another busy node end, add a node, or raise the task's priority on a new submit.`,
-    );
+    help.push(`Wait until tasks on node ${busy.node.id} or another busy node end, or add a node.`);
   const disconnected = verdicts.find(only('nodeNotConnected'));
   if (disconnected !== undefined)
     help.push(

@@ -6,6 +6,7 @@ import {
   NODE_CHECKS,
   satisfies,
 } from '../cluster/state/fit.js';
+import { queueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import type { Constraint, DeviceCounts, Resources, Task } from '../model/model.js';
 import type { NodeEntry } from '../cluster/state/state.js';
@@ -172,7 +173,10 @@ export function findQuarantineObstacle(
   task: Task,
   nowMs: ClusterTime,
   reserved: QuarantinePlan['reserved'],
+  canSee: (queue: string) => boolean,
 ): Reason | null {
+  const name = ({ spec }: Task): string =>
+    canSee(queueOf(spec)) ? `task ${spec.id}` : 'another task';
   const tasks = node.assigned.size;
   if (task.quarantinedUntil > nowMs)
     return tasks === 0
@@ -185,11 +189,11 @@ export function findQuarantineObstacle(
   if (other !== null)
     return {
       code: 'nodeReserved',
-      detail: `task ${other.spec.id} runs there alone, because the worker process died while running it`,
+      detail: `${name(other)} runs there alone, because the worker process died while running it`,
     };
   if (reserved?.node !== node) return null;
   return {
     code: 'nodeReserved',
-    detail: `it gets nothing new, so that task ${reserved.task.spec.id} can run there alone: the worker process died while running it`,
+    detail: `it gets nothing new, so that ${name(reserved.task)} can run there alone: the worker process died while running it`,
   };
 }

@@ -83,6 +83,18 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.#changedNodes.add(node);
   }
 
+  /** Whether any node could run a task of the class once it is empty, as of the last pass. */
+  isFeasible(schedulingClass: SchedulingClass): boolean {
+    const { nodes } = this;
+    const known = this.classes.get(schedulingClass);
+    if (known === undefined)
+      return nodes.isFeasible(nodes.scopeOf(schedulingClass), schedulingClass);
+    if (known.checkedAt !== nodes.version)
+      known.isFeasible = nodes.isFeasible(known.scope, schedulingClass);
+    known.checkedAt = nodes.version;
+    return known.isFeasible;
+  }
+
   /** Tries parked tasks on the node again, although its load has not changed. */
   reopen(node: NodeEntry): void {
     this.#changedNodes.add(node);

@@ -145,7 +145,7 @@ t.test('every view of a busy cluster', async (t) => {
     await show('tasks?state=running', 'film-1');
     t.equal(await page.getByLabel('State').inputValue(), 'running', 'the URL reflects the view');
     await taken('tasks');
-    await show('tasks/film-100', 'It will probably start');
+    await show('tasks/film-100', 'On the same nodes');
     await page.getByText('What is missing').waitFor();
     await taken('scheduling');
     await show('tasks/quarterly', '4 of 4');

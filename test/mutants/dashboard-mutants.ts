@@ -26,20 +26,4 @@ export const DASHBOARD: readonly Mutant[] = [
     '      this.#last = head?.last ?? finishedSeq;\n      this.#first = this.#last + 1;',
     unit('finished tasks are counted per minute'),
   ),
-  mutant(
-    'start-by-the-whole-backlog',
-    'the start estimate assumes that a task is the last among similar tasks',
-    'src/scheduler/estimate.ts',
-    'countBefore(schedulingClass, spec.priority, queuedSeq) + 1',
-    'schedulingClass.placeable',
-    unit('four of five starts fall in the estimated range'),
-  ),
-  mutant(
-    'quiet-hours-slow-a-queue',
-    'the start estimate includes time in which no task was waiting',
-    'src/scheduler/estimate.ts',
-    'busyMs(counted, waitingSinceMs(similar), nowMs)',
-    'nowMs - (counted.at(-1) as RunSample).startedMs',
-    unit('idle time before a burst does not lower the estimated speed of the queue'),
-  ),
 ];

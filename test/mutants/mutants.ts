@@ -8,6 +8,7 @@ import type { Mutant } from './mutant.js';
 import { OVERLOAD } from './overload-mutants.js';
 import { RAFT } from './raft-mutants.js';
 import { SDK } from './sdk-mutants.js';
+import { SCHEDULER } from './scheduler-mutants.js';
 import { SHELL } from './shell-mutants.js';
 import { UPGRADE } from './upgrade-mutants.js';
 
@@ -16,6 +17,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MEMBERSHIP,
   ...SHELL,
   ...SDK,
+  ...SCHEDULER,
   ...LEADERSHIP,
   ...OVERLOAD,
   ...IDENTITY,

@@ -375,7 +375,7 @@ const manager: readonly Mutant[] = [
     'guess-kept-for-ever',
     'node capacity reserved for a block stays reserved after the block is applied',
     'src/manager/leadership/controllers/placement.ts',
-    'this.#inFlight.remove(commands);',
+    'this.scheduler.inFlight.remove(commands);',
     '',
     unit('when reports arrive faster than commits'),
   ),

@@ -105,6 +105,8 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
     ['priority', String(task.priority)],
     ['takes', formatResources(task.resources)],
   ];
+  if (task.pendingReason) rows.splice(2, 0, ['reason', task.pendingReason]);
+  if (task.placement !== 'auto') rows.push(['placement', task.placement]);
   const devices = Object.entries(task.devices).map(([kind, count]) => `${count} ${kind}`);
   if (devices.length > 0) rows.push(['devices', devices.join(', ')]);
   if (task.secrets.length > 0) rows.push(['secrets', task.secrets.join(', ')]);

@@ -3,7 +3,7 @@ import { attemptLimit } from '../../model/attempts.js';
 import { pickFields } from '../codec/fields.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
-import { queueOf } from '../../model/queue.js';
+import { type PendingReason, queueOf } from '../../model/queue.js';
 import {
   type DeviceCounts,
   type Json,
@@ -83,6 +83,8 @@ type StatusView = Omit<TaskStatus, 'finishedSeq' | 'original' | 'inheritsSeq'>;
 export interface TaskSnapshot extends TaskSpecOptions, StatusView {
   id: string;
   run: Run;
+  /** Set by the API, because it depends on more than the task. */
+  pendingReason: PendingReason | null;
   submittedAt: ClusterTime;
   revision: number;
   submittedRevision: number;
@@ -95,6 +97,7 @@ export function taskView(task: Task): TaskSnapshot {
   return {
     id: spec.id,
     run: runView(spec.run),
+    pendingReason: null,
     ...pickFields<TaskSpecOptions>(TASK_OPTIONS, spec),
     queue: queueOf(spec),
     ...pickFields<StatusView>(VIEW_FIELDS, task),

@@ -13,7 +13,6 @@ import { TASKS_PER_UNFINISHED_PACK, type Task } from '../../model/model.js';
 import {
   toTaskEntry,
   type PriorityQueue,
-  type QueueItem,
   type SchedulingClass,
   type TaskEntry,
   type TaskRange,
@@ -58,8 +57,6 @@ export interface PackRange extends TaskRange {
 export interface QueuePosition {
   readonly schedulingClass: SchedulingClass;
   readonly queued: TaskEntry['queued'];
-  /** How many tasks of its priority queue are before it. */
-  readonly ahead: number;
 }
 
 /**
@@ -119,23 +116,11 @@ export class TaskStore {
       yield* pack.dehydrated === null ? pack.tasks : decode(pack);
   }
 
-  /** Counts the tasks ahead up to about `max`. */
-  getPosition(id: TaskId, max: number): QueuePosition | undefined {
+  getPosition(id: TaskId): QueuePosition | undefined {
     const entry = this.#table.get(id);
-    if (entry === undefined) return undefined;
-    if (!isPack(entry))
-      return {
-        schedulingClass: entry.schedulingClass,
-        queued: entry.queued,
-        ahead: countAhead(entry, max),
-      };
-    const isWanted = ({ spec }: Task): boolean => spec.id === id;
-    const range = rangeAt(entry, decode(entry).findIndex(isWanted));
-    return {
-      schedulingClass: range.schedulingClass,
-      queued: 'listed',
-      ahead: range.tasks().findIndex(isWanted) + countAhead(range, max),
-    };
+    if (entry === undefined || !isPack(entry)) return entry;
+    const index = decode(entry).findIndex(({ spec }) => spec.id === id);
+    return { schedulingClass: rangeAt(entry, index).schedulingClass, queued: 'listed' };
   }
 
   /** Adds a task with a new id, and the highest queuedSeq or that of a deleted task. */
@@ -339,11 +324,4 @@ let cached: { readonly record: Uint8Array; readonly tasks: readonly Task[] } | u
 
 function tasksInRange(this: PackRange): Task[] {
   return decode(this.pack).filter((_, index) => (this.members & (1 << index)) !== 0);
-}
-
-function countAhead({ previous }: QueueItem, max: number): number {
-  let ahead = 0;
-  for (let other = previous; other !== null && ahead < max; other = other.previous)
-    ahead += other.queued === 'range' ? other.count : 1;
-  return ahead;
 }

@@ -3,7 +3,7 @@ import { Heap } from './heap.js';
 import type { ClusterTime } from '../../model/time.js';
 import { isPaused } from './paused.js';
 import type { Task } from '../../model/model.js';
-import { olderFirst, waitsSinceMs } from './queue.js';
+import { olderFirst } from './queue.js';
 
 /** Due tasks without a group, by priority and age; possibly copies. The state must not change. */
 export function* ungroupedTasks({
@@ -41,15 +41,6 @@ export function longestWaitSinceMs(
   return since === Number.POSITIVE_INFINITY ? null : since;
 }
 
-/** The same for one scheduling class, paused or not; Infinity if nothing is placeable. */
-export function waitingSinceMs({ priorityQueues }: SchedulingClass): ClusterTime {
-  let since = Number.POSITIVE_INFINITY;
-  for (const { first, requeued } of priorityQueues)
-    for (const task of [requeued.first, tasksInList(first).next().value])
-      if (task != null) since = Math.min(since, waitsSinceMs(task));
-  return since;
-}
-
 /** A due task at the front of a scheduling class, or null if their groups hold back all. */
 export const firstWaiting = (schedulingClass: SchedulingClass): Task | null =>
   firstUngrouped(schedulingClass) ?? schedulingClass.openLanes.first?.due.first ?? null;
@@ -81,7 +72,7 @@ export function* byAge(items: readonly TaskEntry[]): Generator<TaskEntry, void, 
   }
 }
 
-/** Counts the placeable tasks ahead. PERF: one step for each range, so up to 15 too few. */
+/** Counts the due tasks without a group that go first. PERF: one step for each range. */
 export function countBefore(
   { priorityQueues }: SchedulingClass,
   priority: number,
@@ -92,12 +83,11 @@ export function countBefore(
     if (queuePriority < priority) break;
     const all = queuePriority > priority;
     for (const task of requeued.items) if (all || task.queuedSeq < queuedSeq) before++;
-    for (
-      let queued = first;
-      queued !== null && (all || queued.queuedSeq < queuedSeq);
-      queued = queued.next
-    )
+    let queued = first;
+    for (; queued !== null && (all || queued.queuedSeq < queuedSeq); queued = queued.next)
       before += queued.queued === 'range' ? queued.count : 1;
+    if (queued?.queued === 'range')
+      before += queued.tasks().filter((task) => task.queuedSeq < queuedSeq).length;
   }
   return before;
 }

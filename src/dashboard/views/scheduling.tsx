@@ -2,21 +2,32 @@ import { useQuery } from '../hooks.js';
 import { ErrorMessage, Section } from '../components/common.js';
 
 const SHOWN = 20;
+const WAITS_FOR = {
+  scheduled: 'its start time',
+  backoff: 'the end of its backoff',
+  paused: 'the end of a pause',
+  limit: 'a limit of its queue',
+  dependency: 'another task',
+  capacity: 'free capacity',
+  noSuchNode: 'a node that can run it',
+};
 
 /** Explains why a task waits: what is before it, and what is missing on each node. */
 export function Scheduling({ id }: { readonly id: string }) {
   const { response, error } = useQuery('explainTask', { params: { id } }, 5000);
   if (response === null) return <ErrorMessage error={error} />;
-  const { summary, unblock, nodes, start } = response;
+  const { summary, unblock, nodes, facts, pendingReason } = response;
   return (
     <Section title="Scheduling">
-      {start !== null && (
-        <p class="start">
-          {start.fromMs === null ? 'When it starts: ' : 'It will probably start '}
-          <b>{start.text}</b>
+      {pendingReason !== null && (
+        <p>
+          It waits for <b>{WAITS_FOR[pendingReason]}</b>.
         </p>
       )}
       <p>{summary}</p>
+      {facts.map((each) => (
+        <p key={each}>{each}</p>
+      ))}
       {unblock.map((each) => (
         <p key={each} class="help">
           {each}

@@ -13,7 +13,6 @@ import type { HandoffCache } from './handoff-cache.js';
 import { Liveness, livenessOptions } from './liveness.js';
 import { nodeRetentionController, taskRetentionController } from './controllers/retention.js';
 import { rateLimitController } from './controllers/rate-limits.js';
-import { canEverFit } from '../../cluster/state/fit.js';
 import type { QueueView } from '../../protocol/queue-schemas.js';
 import { queueView } from '../../cluster/queries/queues.js';
 import { timeoutController } from './controllers/timeouts.js';
@@ -229,7 +228,7 @@ export class Leadership implements ControllerContext {
 
   describeQueue(name: string): QueueView {
     return queueView(this.host.state, name, this.time.nowMs(), (schedulingClass) =>
-      [...this.host.state.nodes.values()].some((node) => canEverFit(node, schedulingClass)),
+      this.placement.scheduler.isFeasible(schedulingClass),
     );
   }
 

@@ -154,10 +154,12 @@ export class ReadChecker {
 
 /**
  * Omits dates, because a clock correction changes them without changing the task. The state checker
- * compares the underlying times.
+ * compares the underlying times. The pending reason, too, changes without the task.
  */
 const getText = (view: TaskView): string =>
-  JSON.stringify(view, (name, value) => (DATES.has(name) ? undefined : value));
+  JSON.stringify(view, (name, value) =>
+    DATES.has(name) || name === 'pendingReason' ? undefined : value,
+  );
 const DATES: ReadonlySet<string> = new Set([
   'submittedAt',
   'retriedAt',

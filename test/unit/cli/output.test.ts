@@ -32,6 +32,7 @@ const NOW_MS = Date.UTC(2026, 0, 2, 3, 4, 5);
 
 function task(change: Partial<TaskView> = {}): TaskView {
   return {
+    pendingReason: null,
     id: 'job-1',
     state: 'running',
     run: { type: 'exec', argv: ['sha256sum', 'a file'], env: {}, cwd: null },
@@ -203,7 +204,7 @@ t.test("control sequences in a task's fields never reach the terminal", async (t
     state: 'pending',
     summary: clear,
     unblock: [clear],
-    start: { text: clear, fromMs: null, toMs: null },
+    facts: [clear],
     nodes: [{ nodeId: 'n', fits: false, reasons: [why] }],
   };
   t.notMatch(formatExplanation(explanation as unknown as Explanation), control);

@@ -29,7 +29,7 @@ const goesSilent = (c: Cluster, id = 'n') =>
     },
     'ok',
   );
-const why = (c: Cluster, id: string) => explain(c.state, c.task(id));
+const why = (c: Cluster, id: string) => explain(c.state, c.task(id), { scheduler: c.scheduler });
 
 t.test(
   'after a worker crash its tasks are retried one at a time, and one that crashes the worker alone fails',

@@ -16,6 +16,7 @@ import { type ClusterState, createState } from '../../../src/cluster/state/state
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
 import { findTask, taskView } from '../../../src/cluster/queries/views.js';
 import { explain } from '../../../src/scheduler/explain.js';
+import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { bare, handler, item, register, Replica, submit } from './helpers.js';
 
@@ -171,19 +172,14 @@ t.test('tasks loaded at startup are dehydrated at once, and retain no larger buf
 t.test('explain counts the tasks ahead of a dehydrated task', async (t) => {
   const { state, apply } = bare(0);
   apply(...many(0, 100));
-  const text = explain(state, state.tasks.get(taskId('t70')) as Task);
-  t.match(text.summary, '100 tasks wait with the same requirements, 70 of its priority before it.');
-  t.match(
-    explain(state, state.tasks.get(taskId('t99')) as Task).summary,
-    '99 of its priority before it',
-  );
-  apply(...many(100, 2000));
-  t.match(
-    explain(state, state.tasks.get(taskId('t1990')) as Task).summary,
-    'more than 1000 of its priority before it',
-  );
-  t.equal(dehydratedPacks(state), 125, 'nothing was hydrated');
-  checkInvariants(state);
+  apply(register('n', {}));
+  const scheduler = new Scheduler(state);
+  scheduler.plan(0);
+  for (const n of [0, 70, 99])
+    t.equal(
+      explain(state, state.tasks.get(taskId(`t${n}`)) as Task, { scheduler }).position,
+      n + 1,
+    );
 });
 
 t.test(

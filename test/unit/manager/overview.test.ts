@@ -12,18 +12,15 @@ import {
   normalizeError,
   groupErrors,
 } from '../../../src/manager/api/handlers/overview/error-groups.js';
-import { collectRuns } from '../../../src/manager/api/handlers/past-runs.js';
 import {
   utilizationPercent,
   findUnschedulable,
 } from '../../../src/manager/api/handlers/overview/overview.js';
 import { computeAlerts } from '../../../src/manager/api/handlers/overview/alerts.js';
-import type { TaskEntry } from '../../../src/cluster/state/state.js';
-import { nodeId, type Session, taskId } from '../../../src/model/ids.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
 import type { Overview } from '../../../src/protocol/overview-schemas.js';
 import { plan } from '../../../src/scheduler/plan.js';
-import { bareAt, Cluster, item, NOTHING, register, submit } from '../cluster/helpers.js';
+import { bareAt, Cluster, NOTHING, register, submit } from '../cluster/helpers.js';
 
 const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
 
@@ -250,61 +247,3 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
   apply(1, ...['gone', 'x', 'y', 'z'].map((queue) => ({ type: 'pause' as const, queue })));
   t.match(findUnschedulable(state), { listed: [large], more: 0 }, 'paused tasks are not stuck');
 });
-
-t.test(
-  'runs of similar tasks include running and finished ones, as far back as the history is complete',
-  async (t) => {
-    const { state, apply } = bareAt();
-    const resources = { slots: 1, cpuMillis: 0, memoryMiB: 0 };
-    const at: { [name: string]: number[] } = { work: [], rare: [] };
-    let atMs = 0;
-    const submitted = (id: string, name: string): TaskEntry => {
-      atMs += 1000;
-      apply(atMs, submit(id, { run: { type: 'handler', name, input: null }, resources }));
-      return state.tasks.get(taskId(id)) as TaskEntry;
-    };
-    const start = (id: string, name: string): void => {
-      submitted(id, name);
-      apply(atMs, { type: 'assign', pairs: plan(state, 10) });
-      at[name]?.unshift(atMs);
-    };
-    const end = (id: string): void => {
-      const { epoch } = state.tasks.get(taskId(id)) as TaskEntry;
-      apply(atMs, {
-        type: 'report',
-        nodeId: nodeId('n'),
-        session: state.nodes.get(nodeId('n'))?.session as Session,
-        items: [item(id, epoch, 'succeeded')],
-      });
-    };
-    apply(atMs, register('n', { capacity: { slots: 100, cpuMillis: 0, memoryMiB: 0 } }));
-    for (let of = 0; of < 25; of++) {
-      start(`rare-${of}`, 'rare');
-      end(`rare-${of}`);
-    }
-    start('long', 'work');
-    // More tasks than the overview reads.
-    for (let of = 0; of < 22 * 64; of++) {
-      start(`t${of}`, 'work');
-      end(`t${of}`);
-    }
-    end('long');
-    start('runs', 'rare');
-    const runs = collectRuns(state, () => undefined, submitted('waits', 'rare'));
-    t.equal(runs.size, 2);
-    for (const [like, known] of runs) {
-      t.ok(known.length > 20, `${known.length} are known`);
-      const startedAt = known.map((run) => run.startedMs);
-      t.same(
-        startedAt,
-        (like.endsWith('@rare') ? at['rare'] : at['work'])?.slice(0, known.length),
-        'the newest runs, without gaps',
-      );
-      t.same(known[1], {
-        waitedFromMs: startedAt[1],
-        startedMs: startedAt[1],
-        endedMs: startedAt[1],
-      });
-    }
-  },
-);

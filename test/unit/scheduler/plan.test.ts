@@ -542,20 +542,6 @@ t.test('explain says why a task waits, and what would help', async (t) => {
     nodes: [{ nodeId: 'n' }, { nodeId: 'small', reasons: [{ code: 'memoryInsufficient' }] }],
   });
   c.one({ type: 'removeNode', nodeId: nodeId('small') }, 'ok');
-  c.submit('b2');
-  t.match(
-    why('b2').summary,
-    /2 tasks wait with the same requirements, 1 of its priority before it\.$/,
-  );
-  c.submit('first', { priority: 7 });
-  t.match(
-    why('b2').summary,
-    /3 tasks wait with the same requirements, 1 of its priority before it; those of higher priority, up to 7, go first\.$/,
-  );
-  t.match(
-    why('first').summary,
-    /3 tasks wait with the same requirements, 0 of its priority before it\.$/,
-  );
   c.one({ type: 'cancel', taskId: taskId('b'), reason: 'typo' }, 'ok');
   t.match(why('b'), {
     state: 'cancelled',

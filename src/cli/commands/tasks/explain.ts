@@ -22,16 +22,16 @@ export const command = (): Command =>
 
 export function formatExplanation(explanation: Explanation): string {
   const parts = [
-    `${explanation.id}  ${colorizeState(explanation.state)}\n${sanitize(explanation.summary)}`,
+    `${explanation.id}  ${colorizeState(explanation.state)}${explanation.pendingReason ? ` (${explanation.pendingReason})` : ''}\n${sanitize(explanation.summary)}`,
   ];
-  if (explanation.start !== null)
-    parts.push(
-      `${colorize(process.stdout, 'bold', 'When it starts')}\n  ${sanitize(explanation.start.text)}`,
-    );
-  if (explanation.unblock.length > 0)
-    parts.push(
-      `${colorize(process.stdout, 'bold', 'What would unblock it')}\n${explanation.unblock.map((line) => `  - ${sanitize(line)}`).join('\n')}`,
-    );
+  for (const [title, lines] of [
+    ['Where it stands', explanation.facts],
+    ['What would unblock it', explanation.unblock],
+  ] as const)
+    if (lines.length > 0)
+      parts.push(
+        `${colorize(process.stdout, 'bold', title)}\n${lines.map((line) => `  - ${sanitize(line)}`).join('\n')}`,
+      );
   if (explanation.nodes.length > 0) {
     const rows = explanation.nodes.map(({ nodeId, fits, reasons }) => [
       nodeId,

@@ -21,7 +21,7 @@ import {
   uniqueConflict,
   queueError,
 } from './errors.js';
-import { collectRuns } from './past-runs.js';
+import { findPendingReason } from '../../../scheduler/pending-reason.js';
 import { submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
@@ -51,8 +51,16 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
   };
   const listSource = createListSource(replica, clock);
   const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
-  const toView = (caller: Caller | null | undefined, view: TaskSnapshot): TaskView =>
-    taskWithDates(redactFor(caller, view), replica.state.clockSegments) as TaskView;
+  const toView = (caller: Caller | null | undefined, snapshot: TaskSnapshot): TaskView => {
+    const { state, leadership } = replica;
+    const view = taskWithDates(redactFor(caller, snapshot), state.clockSegments) as TaskView;
+    const scheduler = leadership?.placement.scheduler ?? null;
+    // A listed task may have got its node since it was read.
+    if (view.state === 'pending')
+      view.pendingReason =
+        findPendingReason(state, toTaskId(view.id), replica.clusterMs(), scheduler) ?? 'capacity';
+    return view;
+  };
   return {
     submitTasks: async ({ body }, { caller = null }) =>
       Array.isArray(body)
@@ -198,9 +206,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const task = requireTask(replica, params.id);
       return explain(replica.state, task, {
         nowMs: replica.clusterMs(),
-        runs:
-          task.state === 'pending' ? collectRuns(replica.state, replica.finished, task) : new Map(),
-        isConnected: (node) => leadership === null || leadership.watches.get(node) !== undefined,
+        scheduler: leadership?.placement.scheduler ?? null,
+        waits: leadership?.placement.waits ?? null,
         describeFormerWorkers: (name) => {
           const last = leadership?.handlerHistory.last(name, leadership.time.nowMs()) ?? null;
           return last === null

@@ -6,6 +6,7 @@ import type { MonotonicTime } from '../../../model/time.js';
 import { withQueueDefaults } from '../../../cluster/commands/queue-defaults.js';
 import { getNewTasks } from '../../../scheduler/new-tasks.js';
 import { hasPlaceable } from '../../../scheduler/plan.js';
+import { RecentWaits } from '../../../scheduler/recent-waits.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
 
@@ -20,6 +21,7 @@ const SWEPT_NODES = 256;
 export class PlacementController implements Controller {
   readonly trigger = 'iteration';
   readonly scheduler: Scheduler;
+  readonly waits = new RecentWaits();
   readonly #context: ControllerContext;
   readonly #iterateSoon: () => void;
   #isWoken = true;
@@ -42,7 +44,11 @@ export class PlacementController implements Controller {
 
   onEvent(event: ClusterEvent): void {
     if (event.type === 'placeable') this.wake();
-    else if (event.type === 'nodeChanged') this.wake(event.nodeId);
+    else if (event.type === 'nodeChanged' || event.type === 'nodeRemoved') this.wake(event.nodeId);
+    else if (event.type === 'assigned') {
+      const task = this.scheduler.state.nodes.get(event.nodeId)?.assigned.get(event.taskId);
+      if (task !== undefined) this.waits.record(task.schedulingClass.queue, event.waitedMs);
+    }
   }
 
   *reconcile(state: ClusterState, now: Now): Iterable<Decision> {

@@ -1,5 +1,4 @@
-import type { Resources } from '../../../../model/model.js';
-import { countDevices, canPlace } from '../../../../cluster/state/fit.js';
+import { countDevices, canEverFit } from '../../../../cluster/state/fit.js';
 import { isPaused } from '../../../../cluster/state/paused.js';
 import { firstWaiting } from '../../../../cluster/state/walk.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
@@ -57,15 +56,13 @@ export function findUnschedulable(state: ClusterState): {
   readonly more: number;
 } {
   const { queues, nodes, paused } = state;
-  const empty = [...nodes.values()]
-    .filter(({ state }) => state === 'ready')
-    .map((node) => ({ ...node, used: NO_RESOURCES, usedDevices: NO_DEVICES_USED }));
+  const all = [...nodes.values()];
   const largest = [...queues.active]
     .filter(({ queue }) => !isPaused(paused, queue))
     .sort((a, b) => b.placeable - a.placeable);
   const stuck = largest
     .slice(0, MAX_CLASSES)
-    .filter((schedulingClass) => !empty.some((node) => canPlace(node, schedulingClass)));
+    .filter((schedulingClass) => !all.some((node) => canEverFit(node, schedulingClass)));
   const listed = stuck
     .slice(0, MAX_LISTED_GROUPS)
     .flatMap((schedulingClass): UnschedulableGroup[] => {
@@ -83,8 +80,6 @@ export function findUnschedulable(state: ClusterState): {
     });
   return { listed, more: stuck.length - listed.length };
 }
-const NO_RESOURCES: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
-const NO_DEVICES_USED: NodeEntry['usedDevices'] = new Map();
 
 function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
   const nodes = [...all].sort((a, b) => (a.id < b.id ? -1 : 1));

@@ -1,0 +1,73 @@
+/** The latency of an unrelated submit at a real manager, without and with a parked backlog. */
+import { join } from 'node:path';
+import { waitFor } from '../support/processes.js';
+import { series } from '../support/report.js';
+
+const NODES = 300;
+const PENDING = 10_000;
+
+/** Returns the two medians in milliseconds. Manager, client and workers are those of `root`. */
+export async function measureSubmits(root: string): Promise<[empty: number, full: number]> {
+  const { QuorateProcesses }: typeof import('../support/quorate.js') = await import(
+    join(root, 'dist/bench/support/quorate.js')
+  );
+  const { QuorateClient, Worker }: typeof import('../../src/index.js') = await import(
+    join(root, 'dist/src/index.js')
+  );
+  const cluster = await QuorateProcesses.start({ managers: 1 });
+  const managers = [...cluster.addresses];
+  const client = new QuorateClient({ managers, requestTimeout: '2m' });
+  let release = (): void => {};
+  const released = new Promise<null>((resolve) => {
+    release = () => resolve(null);
+  });
+  const workers = Array.from(
+    { length: NODES },
+    (_, i) =>
+      new Worker({
+        nodeId: `n${i}`,
+        managers,
+        capacity: { cpuMillis: 8000, memoryMiB: 65_536, slots: 10 },
+        devices: { gpu: [`bench-${process.pid}-${i}`] },
+        handlers: { train: () => released, mail: async () => null },
+        dataDir: null,
+      }),
+  );
+  const submitTraining = (length: number) =>
+    client.submitMany(
+      Array.from({ length }, (_, i) => ({
+        run: { type: 'handler', name: 'train' } as const,
+        devices: { gpu: 1 },
+        resources: { memoryMiB: 1 + i },
+      })),
+    );
+  const measure = async (): Promise<number> => {
+    const samples: number[] = [];
+    for (let i = 0; i < 21; i++) {
+      const startedAt = performance.now();
+      const { id } = await client.submit({ run: { type: 'handler', name: 'mail' } });
+      samples.push(performance.now() - startedAt);
+      await client.waitFor(id);
+    }
+    return series(samples).median;
+  };
+  try {
+    await Promise.all(workers.map((worker) => worker.start()));
+    await submitTraining(NODES);
+    await waitFor(
+      'all GPUs to be busy',
+      async () => (await client.cluster()).tasks.running === NODES || null,
+      120_000,
+    );
+    await measure();
+    const empty = await measure();
+    await submitTraining(PENDING);
+    return [empty, await measure()];
+  } finally {
+    await client.pause();
+    release();
+    await Promise.all(workers.map((worker) => worker.close()));
+    await client.close();
+    await cluster.stop();
+  }
+}

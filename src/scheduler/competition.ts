@@ -1,0 +1,98 @@
+import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
+import { urgentFirst } from '../cluster/state/groups.js';
+import { findQueueHold } from '../cluster/state/holds.js';
+import { countBefore, firstUngrouped } from '../cluster/state/walk.js';
+import type { Task } from '../model/model.js';
+import type { ClusterTime } from '../model/time.js';
+import type { Explanation } from '../protocol/schemas.js';
+import type { Scope } from './node-index.js';
+import type { Scheduler } from './scheduler.js';
+
+type Competitor = Explanation['competing'][number];
+const MAX_LISTED_QUEUES = 10;
+
+/**
+ * The other work on `nodes`, which are those that could run the due task.
+ * PERF: reads every class with due tasks, and the tasks ahead in steps of 16.
+ */
+export function findCompetition(
+  scheduler: Scheduler,
+  task: Task,
+  own: SchedulingClass,
+  nodes: readonly NodeEntry[],
+  { nowMs, canSee }: { readonly nowMs: ClusterTime; canSee(queue: string): boolean },
+): Pick<Explanation, 'position' | 'competing'> {
+  const { state } = scheduler;
+  const { priority, group } = task.spec;
+  const rows = new Map<string, Competitor>();
+  const rowOf = (queue: string): Competitor => {
+    if (!rows.has(queue)) rows.set(queue, createRow(queue));
+    return rows.get(queue) as Competitor;
+  };
+  for (const { assigned } of nodes)
+    for (const { schedulingClass } of assigned.values()) rowOf(schedulingClass.queue).running++;
+  const competes = createOverlapTest(scheduler, nodes);
+  const lanes = own.queueEntry.groups.get(group)?.lanes;
+  let position = 1;
+  for (const other of state.queues.active) {
+    const isSameQueue = other.queue === own.queue;
+    if (!isSameQueue && findQueueHold(state, other.queueEntry, nowMs) !== null) continue;
+    if (other !== own && !competes(other)) continue;
+    if (isSameQueue && group === '') position += countBefore(other, priority, task.queuedSeq);
+    for (const each of lanes?.get(other)?.due.items ?? []) if (urgentFirst(each, task)) position++;
+    const isCounted = other === own && isInOpenList(scheduler, task, own);
+    const pending = other.placeable - other.heldByGroup - Number(isCounted);
+    if (pending <= 0) continue;
+    const row = rowOf(other.queue);
+    row.pending += pending;
+    const top = [firstUngrouped(other)?.spec.priority, other.openLanes.first?.priority];
+    row.maxPriority = top.reduce(higher, row.maxPriority);
+  }
+  const visible = [...rows.values()].filter(({ queue }) => canSee(queue as string));
+  visible.sort((a, b) => b.pending + b.running - a.pending - a.running);
+  const rest = visible.splice(MAX_LISTED_QUEUES);
+  return { position, competing: rest.length > 0 ? [...visible, rest.reduce(addRows)] : visible };
+}
+
+/** Whether the task itself is among the due tasks that no group holds back. */
+function isInOpenList({ state }: Scheduler, { spec }: Task, own: SchedulingClass): boolean {
+  if (state.tasks.getPosition(spec.id)?.queued === 'quarantined') return false;
+  const lane = own.queueEntry.groups.get(spec.group)?.lanes.get(own);
+  if (lane === undefined || lane.held === 0) return true;
+  return lane.heapIndex >= 0 && lane.group.first?.spec.id === spec.id;
+}
+
+const createRow = (queue: string): Competitor => ({
+  queue,
+  running: 0,
+  pending: 0,
+  maxPriority: null,
+});
+
+const addRows = (a: Competitor, b: Competitor): Competitor => ({
+  queue: null,
+  running: a.running + b.running,
+  pending: a.pending + b.pending,
+  maxPriority: higher(a.maxPriority, b.maxPriority),
+});
+
+const higher = (a: number | null, b: number | null | undefined): number | null =>
+  a === null ? (b ?? null) : Math.max(a, b ?? a);
+
+/** Returns a test of whether some of the nodes are suitable for a class that can run at all. */
+function createOverlapTest(scheduler: Scheduler, nodes: readonly NodeEntry[]) {
+  const indexed = new Set(nodes.map((node) => scheduler.nodes.get(node)));
+  const groups = new Set(Array.from(indexed, (each) => each?.group));
+  const known = new Map<Scope, boolean>();
+  return (other: SchedulingClass): boolean => {
+    const scope = scheduler.classes.get(other)?.scope;
+    if (scope === undefined || !scheduler.isFeasible(other)) return false;
+    if (!known.has(scope))
+      known.set(
+        scope,
+        scope.groups.some((group) => groups.has(group)) ||
+          scope.pinned.some(({ item }) => indexed.has(item)),
+      );
+    return known.get(scope) === true;
+  };
+}

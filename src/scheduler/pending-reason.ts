@@ -1,0 +1,39 @@
+import type { SchedulingClass } from '../cluster/state/entries.js';
+import { canEverFit } from '../cluster/state/fit.js';
+import { findHold } from '../cluster/state/holds.js';
+import type { ClusterState } from '../cluster/state/state.js';
+import type { TaskId } from '../model/ids.js';
+import type { PendingReason } from '../model/queue.js';
+import type { ClusterTime } from '../model/time.js';
+import type { Scheduler } from './scheduler.js';
+
+/** Why the task has not started, or null unless it is pending. Only a leader has a scheduler. */
+export function findPendingReason(
+  state: ClusterState,
+  id: TaskId,
+  nowMs: ClusterTime,
+  scheduler: Scheduler | null,
+): PendingReason | null {
+  const task = state.tasks.get(id);
+  const schedulingClass = state.tasks.getPosition(id)?.schedulingClass;
+  if (task?.state !== 'pending' || schedulingClass === undefined) return null;
+  const hold = findHold(state, task, nowMs);
+  if (hold !== null) return hold.reason;
+  const isFeasible = scheduler?.isFeasible(schedulingClass) ?? scanNodes(state, schedulingClass);
+  return isFeasible ? 'capacity' : 'noSuchNode';
+}
+
+/** PERF: the tasks of a list often share their class. */
+const scans = new WeakMap<SchedulingClass, { revision: number; isFeasible: boolean }>();
+
+function scanNodes({ nodes, revision }: ClusterState, schedulingClass: SchedulingClass): boolean {
+  const last = scans.get(schedulingClass);
+  if (last?.revision === revision) return last.isFeasible;
+  let isFeasible = false;
+  for (const node of nodes.values()) {
+    isFeasible = canEverFit(node, schedulingClass);
+    if (isFeasible) break;
+  }
+  scans.set(schedulingClass, { revision, isFeasible });
+  return isFeasible;
+}

@@ -13,6 +13,8 @@ export const ROLES = [
   'manager',
 ] as const;
 export type Role = (typeof ROLES)[number];
+/** The other roles exist only for the whole cluster. */
+export const SCOPABLE_ROLES: readonly Role[] = ['read', 'submit', 'execute', 'operate', 'worker'];
 
 /** A token as the cluster stores it, with a hash instead of the secret. */
 export interface Token {
@@ -29,6 +31,8 @@ export interface Token {
   readonly logins?: readonly Login[];
   /** If present, nodes that join with this token have exactly these labels. */
   readonly labels?: { readonly [label: string]: string };
+  /** If present, it is limited to these queues (scope.ts). */
+  readonly queues?: readonly string[];
 }
 
 /** A browser's login. It has the rights of its token, and ends with it at the latest. */

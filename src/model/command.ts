@@ -16,8 +16,13 @@ import type { ClusterSettings } from './settings.js';
  * it. A submit has the caller in its task, and a report comes from the worker of its node.
  *
  * `handlersOnly` marks a caller that may not change programs, containers or their schedules.
+ * `scope` has the queues to which the caller is limited.
  */
-export type Command = CommandBody & { readonly actor?: string; readonly handlersOnly?: true };
+export type Command = CommandBody & {
+  readonly actor?: string;
+  readonly handlersOnly?: true;
+  readonly scope?: readonly string[];
+};
 
 type CommandBody =
   | { readonly type: 'submit'; readonly task: TaskSpec }
@@ -233,6 +238,8 @@ export type Outcome =
   | { readonly code: 'queueFull'; readonly queue: string; readonly maxPending: number }
   /** A `handlersOnly` command targets a task or schedule that runs a program or container. */
   | { readonly code: 'permissionDenied'; readonly kind: 'task' | 'schedule'; readonly id: string }
+  /** The command's `scope` does not cover `subject`, such as `queue mail`. */
+  | { readonly code: 'outOfScope'; readonly subject: string }
   /** The state would exceed its limit (state/usage.ts). */
   | {
       readonly code: 'stateFull';

@@ -20,6 +20,8 @@ export interface Event {
   readonly node: string | null;
   /** The handler that the task runs; null for a program, and for other entities. */
   readonly handler: string | null;
+  /** The queue itself, or that of the task or schedule; null for other entities. */
+  readonly queue: string | null;
   /** null while the entity does not exist. Both null if it is stateless or nothing changed. */
   readonly before: string | null;
   readonly after: string | null;

@@ -403,6 +403,8 @@ export type NodeSpec = typeof NODE_SPEC;
 
 export interface Node extends NodeSpec {
   readonly id: NodeId;
+  /** The scope of its join token, if that has one (scope.ts). */
+  queues?: readonly string[] | undefined;
   state: NodeState;
   /** Set by an operator. Stays set if the node is lost and returns. */
   draining: boolean;

@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
 import { ROLES } from '../model/access.js';
-import { Duration, Id, Labels } from './schemas.js';
+import { Duration, Id, Labels, QueuePatterns } from './schemas.js';
 
 const closed = { additionalProperties: false } as const;
 const RoleSchema = Type.Enum([...ROLES]);
@@ -17,6 +17,7 @@ export const TokenViewSchema = Type.Object({
   createdAt: Type.Number(),
   expiresAt: TimeOrNull,
   labels: Type.Optional(Labels),
+  queues: Type.Optional(QueuePatterns),
   reservedNodes: Type.Optional(
     Type.Array(Type.String(), {
       description: 'In lists: the node names that this token holds without a node',
@@ -40,6 +41,7 @@ export const CreateTokenBodySchema = Type.Object(
     ttl: Type.Optional(Duration('ttl', 'The lifetime, instead of expiresAt')),
     secret: Type.Optional(TokenSecret),
     labels: Type.Optional(Labels),
+    queues: Type.Optional(QueuePatterns),
   },
   closed,
 );
@@ -56,6 +58,7 @@ export type CreatedToken = Static<typeof CreatedTokenSchema>;
 export const CallerSchema = Type.Object({
   name: Type.String(),
   role: Type.Union([RoleSchema, Type.Null()]),
+  queues: Type.Optional(QueuePatterns),
 });
 
 const Pem = Type.String({ maxLength: 4096, pattern: '^-----BEGIN ' });

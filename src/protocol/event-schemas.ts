@@ -16,6 +16,7 @@ export const AuditEventSchema = Type.Object({
   id: Type.String(),
   node: TextOrNull,
   handler: TextOrNull,
+  queue: TextOrNull,
   before: TextOrNull,
   after: TextOrNull,
   reason: Type.Optional(
@@ -33,6 +34,7 @@ export const EventFilterFields = {
   task: Type.Optional(Id),
   node: Type.Optional(Id),
   handler: FilterText,
+  queue: Type.Optional(Id),
   /** Types or kinds, separated by commas. */
   type: FilterText,
 };

@@ -21,9 +21,15 @@ export interface Route {
    * has expired.
    */
   readonly role: RequiredRole;
+  /**
+   * How it treats a token that is limited to queues. deny: rejects it. filter: the handler shows and
+   * changes only what belongs to the caller. allow: the route has no data of any queue.
+   */
+  readonly scoped: ScopePolicy;
   readonly summary: string;
 }
 
+export type ScopePolicy = 'deny' | 'filter' | 'allow';
 export type RequiredRole = Role | 'anybody' | 'known' | 'certificate';
 
 export const routes = {
@@ -32,6 +38,7 @@ export const routes = {
     path: '/v1/tasks',
     where: 'leader',
     role: 'submit',
+    scoped: 'filter',
     summary: 'Submit one task, an array, or NDJSON; responds after the commit',
   },
   listTasks: {
@@ -39,6 +46,7 @@ export const routes = {
     path: '/v1/tasks',
     where: 'any',
     role: 'read',
+    scoped: 'filter',
     summary:
       'List tasks: unfinished ones in the order of submission, then finished ones, newest first; `order` is for both. A page has what was found within some milliseconds, at most limit; the last one has no cursor',
   },
@@ -47,6 +55,7 @@ export const routes = {
     path: '/v1/tasks/:id',
     where: 'any',
     role: 'read',
+    scoped: 'filter',
     summary: 'One task; `wait` holds the response until it is finished',
   },
   getLog: {
@@ -54,6 +63,7 @@ export const routes = {
     path: '/v1/tasks/:id/log',
     where: 'any',
     role: 'read',
+    scoped: 'filter',
     summary:
       'A chunk of the output of a task, while it runs and afterwards. `next` has the position of the next chunk. With `wait` the response waits for new output',
   },
@@ -62,6 +72,7 @@ export const routes = {
     path: '/v1/tasks/:id/cancel',
     where: 'leader',
     role: 'submit',
+    scoped: 'filter',
     summary:
       'Cancel a task; a running attempt is stopped by its worker. With `force` the task ends at once, even if its code still runs',
   },
@@ -70,6 +81,7 @@ export const routes = {
     path: '/v1/tasks/:id/retry',
     where: 'leader',
     role: 'submit',
+    scoped: 'filter',
     summary:
       'Run a failed or cancelled task again, with all its attempts. If it waits between two attempts, the next one starts at once',
   },
@@ -78,6 +90,7 @@ export const routes = {
     path: '/v1/tasks/:id/update',
     where: 'leader',
     role: 'submit',
+    scoped: 'filter',
     summary: 'Change the priority or the start time of a pending task',
   },
   deleteTask: {
@@ -85,6 +98,7 @@ export const routes = {
     path: '/v1/tasks/:id',
     where: 'leader',
     role: 'submit',
+    scoped: 'filter',
     summary: 'Delete a finished task, with its input and result',
   },
   explainTask: {
@@ -92,6 +106,7 @@ export const routes = {
     path: '/v1/tasks/:id/explain',
     where: 'leader',
     role: 'read',
+    scoped: 'filter',
     summary: 'Why a task does not run, with the reason for each node',
   },
   purgeTasks: {
@@ -99,6 +114,7 @@ export const routes = {
     path: '/v1/tasks/purge',
     where: 'leader',
     role: 'operate',
+    scoped: 'filter',
     summary:
       'Delete tasks that finished more than `olderThan` ago, with their results. If the response has `more`, call it again',
   },
@@ -107,6 +123,7 @@ export const routes = {
     path: '/v1/pause',
     where: 'leader',
     role: 'operate',
+    scoped: 'filter',
     summary: 'Stop starting tasks of a queue, or all tasks. Running tasks continue',
   },
   resume: {
@@ -114,6 +131,7 @@ export const routes = {
     path: '/v1/resume',
     where: 'leader',
     role: 'operate',
+    scoped: 'filter',
     summary: 'Start tasks again. A queue that was paused by name must be resumed by name',
   },
   listQueues: {
@@ -121,6 +139,7 @@ export const routes = {
     path: '/v1/queues',
     where: 'leader',
     role: 'read',
+    scoped: 'filter',
     summary: 'List the queues that have settings, a pause or tasks, with their counts',
   },
   getQueue: {
@@ -128,6 +147,7 @@ export const routes = {
     path: '/v1/queues/:id',
     where: 'leader',
     role: 'read',
+    scoped: 'filter',
     summary: 'The settings and counts of a queue. Every name is a queue, even an unused one',
   },
   upsertQueue: {
@@ -135,6 +155,7 @@ export const routes = {
     path: '/v1/queues/:id',
     where: 'leader',
     role: 'operate',
+    scoped: 'filter',
     summary: 'Replace the settings of a queue. Omitted ones get their defaults; a pause stays',
   },
   updateQueue: {
@@ -142,6 +163,7 @@ export const routes = {
     path: '/v1/queues/:id/update',
     where: 'leader',
     role: 'operate',
+    scoped: 'filter',
     summary: 'Change only the given settings of a queue. null restores a default',
   },
   resetQueue: {
@@ -149,6 +171,7 @@ export const routes = {
     path: '/v1/queues/:id/reset',
     where: 'leader',
     role: 'operate',
+    scoped: 'filter',
     summary: 'Remove the settings of a queue. Its tasks and its pause stay',
   },
   listSchedules: {
@@ -156,6 +179,7 @@ export const routes = {
     path: '/v1/schedules',
     where: 'any',
     role: 'read',
+    scoped: 'filter',
     summary: 'List schedules, sorted by id',
   },
   getSchedule: {
@@ -163,6 +187,7 @@ export const routes = {
     path: '/v1/schedules/:id',
     where: 'any',
     role: 'read',
+    scoped: 'filter',
     summary: 'One schedule, with its next due times',
   },
   upsertSchedule: {
@@ -170,6 +195,7 @@ export const routes = {
     path: '/v1/schedules',
     where: 'leader',
     role: 'submit',
+    scoped: 'filter',
     summary: 'Create a schedule, or change the one with this id. Idempotent',
   },
   removeSchedule: {
@@ -177,6 +203,7 @@ export const routes = {
     path: '/v1/schedules/:id',
     where: 'leader',
     role: 'submit',
+    scoped: 'filter',
     summary: 'Remove a schedule. Its tasks continue',
   },
   pauseSchedule: {
@@ -184,6 +211,7 @@ export const routes = {
     path: '/v1/schedules/:id/pause',
     where: 'leader',
     role: 'submit',
+    scoped: 'filter',
     summary: 'Pause a schedule: it submits no more tasks',
   },
   resumeSchedule: {
@@ -191,6 +219,7 @@ export const routes = {
     path: '/v1/schedules/:id/resume',
     where: 'leader',
     role: 'submit',
+    scoped: 'filter',
     summary: 'Resume a schedule with its next due time',
   },
   triggerSchedule: {
@@ -198,6 +227,7 @@ export const routes = {
     path: '/v1/schedules/:id/run',
     where: 'leader',
     role: 'submit',
+    scoped: 'filter',
     summary: 'Submit a task of the schedule now, even if it is paused',
   },
   getCalendar: {
@@ -205,6 +235,7 @@ export const routes = {
     path: '/v1/calendar',
     where: 'any',
     role: 'read',
+    scoped: 'filter',
     summary: 'How many tasks the schedules will submit in each hour of the next seven days',
   },
   listNodes: {
@@ -212,6 +243,7 @@ export const routes = {
     path: '/v1/nodes',
     where: 'leader',
     role: 'read',
+    scoped: 'deny',
     summary: 'List nodes',
   },
   getNode: {
@@ -219,6 +251,7 @@ export const routes = {
     path: '/v1/nodes/:id',
     where: 'leader',
     role: 'read',
+    scoped: 'deny',
     summary: 'One node',
   },
   registerNode: {
@@ -226,6 +259,7 @@ export const routes = {
     path: '/v1/nodes',
     where: 'leader',
     role: 'worker',
+    scoped: 'filter',
     summary: 'A worker registers its node',
   },
   drainNode: {
@@ -233,6 +267,7 @@ export const routes = {
     path: '/v1/nodes/:id/drain',
     where: 'leader',
     role: 'operate',
+    scoped: 'deny',
     summary: 'Assign no new tasks to the node',
   },
   undrainNode: {
@@ -240,6 +275,7 @@ export const routes = {
     path: '/v1/nodes/:id/undrain',
     where: 'leader',
     role: 'operate',
+    scoped: 'deny',
     summary: 'Assign tasks to the node again',
   },
   removeNode: {
@@ -247,6 +283,7 @@ export const routes = {
     path: '/v1/nodes/:id',
     where: 'leader',
     role: 'operate',
+    scoped: 'deny',
     summary:
       'Remove the node, revoke its certificate and free its name; its attempts are lost at once',
   },
@@ -255,6 +292,7 @@ export const routes = {
     path: '/v1/nodes/:id/reports',
     where: 'leader',
     role: 'worker',
+    scoped: 'filter',
     summary: 'A worker reports its attempts. Also counts as a heartbeat',
   },
   leaveNode: {
@@ -262,6 +300,7 @@ export const routes = {
     path: '/v1/nodes/:id/leave',
     where: 'leader',
     role: 'worker',
+    scoped: 'filter',
     summary:
       'A worker that stops removes its node from the registry. A draining node stays listed as lost, and is still draining when it comes back',
   },
@@ -270,6 +309,7 @@ export const routes = {
     path: '/v1/heartbeats',
     where: 'leader',
     role: 'worker',
+    scoped: 'filter',
     summary:
       'Heartbeats of many workers, which a manager forwards to the leader. Those of old sessions are ignored',
   },
@@ -278,6 +318,7 @@ export const routes = {
     path: '/v1/nodes/:id/assignments',
     where: 'leader',
     role: 'worker',
+    scoped: 'filter',
     summary: 'NDJSON stream of assignments, on the leader only',
   },
   getLeader: {
@@ -285,6 +326,7 @@ export const routes = {
     path: '/v1/leader',
     where: 'local',
     role: 'anybody',
+    scoped: 'allow',
     summary: 'The leader, as this manager knows it',
   },
   getManager: {
@@ -292,6 +334,7 @@ export const routes = {
     path: '/v1/manager',
     where: 'local',
     role: 'anybody',
+    scoped: 'allow',
     summary: 'The identity of this manager, and its cluster',
   },
   listManagers: {
@@ -299,6 +342,7 @@ export const routes = {
     path: '/v1/managers',
     where: 'leader',
     role: 'read',
+    scoped: 'allow',
     summary: 'The managers of the cluster, as its leader knows them',
   },
   joinCluster: {
@@ -306,6 +350,7 @@ export const routes = {
     path: '/v1/managers',
     where: 'leader',
     role: 'manager',
+    scoped: 'deny',
     summary: 'A new manager joins the cluster',
   },
   removeManager: {
@@ -313,6 +358,7 @@ export const routes = {
     path: '/v1/managers/:id',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary: 'Remove a manager from the cluster for good; its data stays on its disk',
   },
   promoteManager: {
@@ -320,6 +366,7 @@ export const routes = {
     path: '/v1/managers/:id/promote',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary: 'Make a learner a voter',
   },
   demoteManager: {
@@ -327,6 +374,7 @@ export const routes = {
     path: '/v1/managers/:id/demote',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary: 'Make a voter a learner, until it is promoted',
   },
   moveManager: {
@@ -334,6 +382,7 @@ export const routes = {
     path: '/v1/managers/:id/address',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary: 'Change the addresses of a manager',
   },
   transferLeadership: {
@@ -341,6 +390,7 @@ export const routes = {
     path: '/v1/managers/:id/transfer',
     where: 'leader',
     role: 'operate',
+    scoped: 'deny',
     summary: 'Hand leadership to this manager',
   },
   okToStopManager: {
@@ -348,6 +398,7 @@ export const routes = {
     path: '/v1/managers/:id/ok-to-stop',
     where: 'leader',
     role: 'read',
+    scoped: 'deny',
     summary: 'Whether the cluster keeps working if this manager stops now',
   },
   getSettings: {
@@ -355,6 +406,7 @@ export const routes = {
     path: '/v1/settings',
     where: 'leader',
     role: 'read',
+    scoped: 'deny',
     summary: 'The settings of the cluster, and the size of its state',
   },
   updateSettings: {
@@ -362,6 +414,7 @@ export const routes = {
     path: '/v1/settings',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary: 'Change the settings of the cluster. A lower limit deletes nothing',
   },
   finishUpgrade: {
@@ -369,6 +422,7 @@ export const routes = {
     path: '/v1/upgrade/finish',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary:
       'Let the newest cluster version that all managers know take effect now. The previous release cannot come back afterwards',
   },
@@ -377,6 +431,7 @@ export const routes = {
     path: '/v1/cluster',
     where: 'local',
     role: 'read',
+    scoped: 'filter',
     summary: 'The cluster as this manager sees it',
   },
   getOverview: {
@@ -384,6 +439,7 @@ export const routes = {
     path: '/v1/overview',
     where: 'leader',
     role: 'read',
+    scoped: 'filter',
     summary:
       'The first page of the dashboard: managers, nodes and their tasks, and how many tasks ended in the last hours. Up to a second old',
   },
@@ -392,6 +448,7 @@ export const routes = {
     path: '/v1/failures',
     where: 'any',
     role: 'read',
+    scoped: 'filter',
     summary:
       'Failed tasks, newest first, grouped by similar errors. The search for a page ends after some milliseconds, so groups must be summed over all pages',
   },
@@ -400,6 +457,7 @@ export const routes = {
     path: '/v1/prometheus/targets',
     where: 'leader',
     role: 'metrics',
+    scoped: 'deny',
     summary:
       'The targets for http_sd_configs of Prometheus. 503 while there is no leader, so that Prometheus keeps its targets',
   },
@@ -408,6 +466,7 @@ export const routes = {
     path: '/v1/backup',
     where: 'local',
     role: 'admin',
+    scoped: 'deny',
     summary:
       'A backup of the cluster as one compressed file with checksums. Any manager but a witness has it',
   },
@@ -416,6 +475,7 @@ export const routes = {
     path: '/v1/recovery-key',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary:
       'Set a new recovery key, for which backups encrypt the CA. The cluster gets only its public half',
   },
@@ -424,6 +484,7 @@ export const routes = {
     path: '/v1/audit',
     where: 'any',
     role: 'read',
+    scoped: 'filter',
     summary:
       'The event log: who did what to which task, node or other thing, newest first. Only admins see changes of tokens and CAs',
   },
@@ -432,6 +493,7 @@ export const routes = {
     path: '/v1/events',
     where: 'any',
     role: 'read',
+    scoped: 'filter',
     summary:
       'The stream of events, as NDJSON, or as server-sent events for `accept: text/event-stream`. Every manager can continue after a cursor',
   },
@@ -440,6 +502,7 @@ export const routes = {
     path: '/v1/login',
     where: 'leader',
     role: 'read',
+    scoped: 'allow',
     summary:
       "Exchange the request's token for a credential that expires after a day, for the dashboard's cookie",
   },
@@ -448,6 +511,7 @@ export const routes = {
     path: '/v1/login',
     where: 'leader',
     role: 'read',
+    scoped: 'allow',
     summary: 'End the login in the header `authorization: Login CREDENTIAL`',
   },
   whoAmI: {
@@ -455,6 +519,7 @@ export const routes = {
     path: '/v1/whoami',
     where: 'leader',
     role: 'known',
+    scoped: 'allow',
     summary: 'The name and role of the token of this request',
   },
   getCa: {
@@ -462,6 +527,7 @@ export const routes = {
     path: '/v1/ca',
     where: 'local',
     role: 'anybody',
+    scoped: 'allow',
     summary:
       'The certificates of the CAs of this cluster, newest last. Compare their fingerprints before you trust them',
   },
@@ -470,6 +536,7 @@ export const routes = {
     path: '/v1/certificates',
     where: 'leader',
     role: 'certificate',
+    scoped: 'filter',
     summary: 'Issue or renew the certificate of a worker or manager',
   },
   recordCertificate: {
@@ -477,6 +544,7 @@ export const routes = {
     path: '/v1/certificates/self-issued',
     where: 'leader',
     role: 'manager',
+    scoped: 'deny',
     summary: 'A manager reports a certificate that it issued to itself, for the audit log',
   },
   rotateCa: {
@@ -484,6 +552,7 @@ export const routes = {
     path: '/v1/ca',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary:
       'Create a new CA, which signs from now on. Earlier ones stay trusted until they are removed',
   },
@@ -492,6 +561,7 @@ export const routes = {
     path: '/v1/ca/previous',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary: 'Remove all CAs but the newest',
   },
   listTokens: {
@@ -499,6 +569,7 @@ export const routes = {
     path: '/v1/tokens',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary: 'The tokens of the cluster, without their secrets',
   },
   createToken: {
@@ -506,6 +577,7 @@ export const routes = {
     path: '/v1/tokens',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary: 'Make a token. Only this response has its secret text',
   },
   revokeToken: {
@@ -513,6 +585,7 @@ export const routes = {
     path: '/v1/tokens/:id',
     where: 'leader',
     role: 'admin',
+    scoped: 'deny',
     summary:
       'Revoke a token, and end its logins and open streams. Its schedules keep running, and the response lists them',
   },

@@ -14,9 +14,18 @@ import type {
 } from '../model/model.js';
 import { MAX_IMAGE_CHARS } from './image-name.js';
 import { type DurationField, MAX_DURATIONS, toMilliseconds } from './durations.js';
+import { MAX_SCOPE_PATTERNS, SCOPE_PATTERN } from '../model/scope.js';
 
 const closed = { additionalProperties: false } as const;
 export const Id = Type.String({ pattern: ID_PATTERN, maxLength: 128 });
+export const QueuePatterns = Type.Unsafe<readonly string[]>(
+  Type.Array(Type.String({ pattern: SCOPE_PATTERN }), {
+    minItems: 1,
+    maxItems: MAX_SCOPE_PATTERNS,
+    description:
+      'The queues and handlers to which it is limited: names, or prefixes like billing-*',
+  }),
+);
 const Label = Type.String({
   minLength: 1,
   maxLength: 128,
@@ -452,6 +461,7 @@ export const NodeViewSchema = Type.Object({
   busyMs: Nullable(Type.Integer()),
   /** The token that it joined with, even if expired. Null if it needed none, or it was revoked. */
   joinToken: Nullable(Type.Object({ id: Type.String(), name: Type.String() })),
+  queues: Type.Optional(QueuePatterns),
   incarnation: Type.String(),
   session: Type.Integer(),
   registeredAt: Type.Number(),

@@ -11,6 +11,7 @@ import type { ClusterTime } from '../model/time.js';
 import type { Constraint, DeviceCounts, Resources, Task } from '../model/model.js';
 import type { NodeEntry } from '../cluster/state/state.js';
 import type { QuarantinePlan } from './quarantine.js';
+import { findOutOfScope } from '../model/scope.js';
 
 /** `Busy` reasons end with other tasks; the rest last until the node or task changes. */
 export type ReasonCode =
@@ -19,6 +20,7 @@ export type ReasonCode =
   | 'nodeDraining'
   | 'noCapacity'
   | 'labelMismatch'
+  | 'outOfScope'
   | 'handlerMissing'
   | 'programsNotAllowed'
   | 'noContainers'
@@ -44,6 +46,10 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
     state === 'lost'
       ? { code: 'nodeLost', detail: 'the node is lost: its worker does not respond' }
       : { code: 'nodeDraining', detail: 'the node is draining: it gets no new tasks' },
+  outOfScope: ({ queues }, needed) => ({
+    code: 'outOfScope',
+    detail: `its join token does not cover ${findOutOfScope(queues, needed)}`,
+  }),
   capabilityMissing: (_, { run }) => missingCapability(run),
   labelMismatch: (node, { constraints }) =>
     constraints

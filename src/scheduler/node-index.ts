@@ -297,6 +297,7 @@ export class NodeIndex {
       if (this.#labels.has(label)) labels[label] = this.#labels.get(label) === 'value' ? value : '';
     const key = JSON.stringify({
       ...pickFields(NODE_SPEC, node),
+      queues: node.queues,
       labels,
       devices: Object.entries(node.devices).map(([kind, ids]) => [kind, ids.length]),
       capacity: null,

@@ -3,6 +3,14 @@ import { type Mutant, mutant, sim, unit } from './mutant.js';
 /** Bugs in task options, one for each rule in test/sim/checkers/task-options.ts. */
 export const ASKED: readonly Mutant[] = [
   mutant(
+    'scope-not-applied',
+    "a scoped token changes another team's tasks",
+    'src/cluster/commands/apply.ts',
+    ' || command.scope !== undefined',
+    '',
+    unit('a scope is checked when its command is applied'),
+  ),
+  mutant(
     'deleted-id-is-free',
     'a repeated submit runs a deleted task again',
     'src/cluster/commands/purge.ts',

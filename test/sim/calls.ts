@@ -17,6 +17,7 @@ import { SimFailure } from './failure.js';
 import type { Network } from './network.js';
 import type { Process } from './scheduler.js';
 import { responseViolation, requestViolation } from './validation.js';
+import { ANONYMOUS, type Caller } from '../../src/manager/api/access/roles.js';
 
 /**
  * The manager currently listening at an address. `handlers` is null while it starts and after it
@@ -40,6 +41,15 @@ export interface CallHooks {
   /** Called with every response of a manager. Returns the response to send. */
   answered(endpoint: string, route: RouteName, response: unknown): unknown;
 }
+
+/** The simulation has no tokens. A call with this `authorization` comes from a scoped caller. */
+export const TEAM: Caller = {
+  ...ANONYMOUS,
+  name: 'team',
+  role: 'operate',
+  queues: ['work'],
+  authorization: 'team',
+};
 
 type AnyHandler = (
   input: unknown,
@@ -78,6 +88,7 @@ export class SimCallPort implements Transport {
       readonly timeoutMs: number;
       readonly signal?: AbortSignal;
       readonly forwarded?: boolean;
+      readonly authorization?: string | null;
     },
   ): Promise<RequestResult<Name>> {
     return new Promise((resolve) => {
@@ -101,7 +112,9 @@ export class SimCallPort implements Transport {
         const handler = (server.handlers as unknown as Record<string, AnyHandler>)[
           route
         ] as AnyHandler;
-        run(() => handler(parsed, connection.context(options.forwarded ?? false)))
+        const context = connection.context(options.forwarded ?? false);
+        if (options.authorization === TEAM.authorization) Object.assign(context, { caller: TEAM });
+        run(() => handler(parsed, context))
           .then(
             (response) => {
               const complaint = responseViolation(route, response);

@@ -139,6 +139,8 @@ export const SOMETIMES: readonly {
   { what: 'an attempt timed out', counter: 'tasks.timeouts', slow: true },
   { what: 'a task was cancelled', counter: 'tasks.cancels' },
   { what: 'a finished task was forgotten', counter: 'tasks.forgotten' },
+  { what: 'a task was deleted', counter: 'tasks.deleted', slow: true },
+  { what: 'a pending task was changed', counter: 'tasks.updated', slow: true },
   { what: 'a task was submitted twice', counter: 'tasks.existing' },
   { what: 'a task id was refused', counter: 'tasks.conflicts' },
   { what: 'a task was delayed', counter: 'asked.waited' },

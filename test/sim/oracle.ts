@@ -101,6 +101,8 @@ export class Oracle {
       while (!this.#tail.atEnd) {
         for (const change of this.#tail.next(1000)) {
           this.#all.add(...changeRecord(change));
+          if (change.actor === 'team' && (change.queue ?? 'work') !== 'work')
+            throw new SimFailure('scopes', `a scoped caller has changed ${change.id}`);
           this.events.committed(change);
           this.queues.event(change);
         }

@@ -13,6 +13,7 @@ import { fail, SimFailure } from './failure.js';
 import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { World } from './world.js';
+import { TEAM } from './calls.js';
 
 /** The input of the `work` handler that every worker has. */
 export interface WorkInput {
@@ -41,7 +42,8 @@ type OperationName =
   | 'retry'
   | 'update'
   | 'delete'
-  | 'retention'
+  | 'purge'
+  | 'team'
   | 'explain'
   | 'nodes'
   | 'cluster'
@@ -63,7 +65,8 @@ const WEIGHTS: Record<OperationName, number> = {
   retry: 1.5,
   update: 1.5,
   delete: 1,
-  retention: 0.3,
+  purge: 0.2,
+  team: 1,
   explain: 1,
   nodes: 1,
   cluster: 1,
@@ -227,10 +230,10 @@ export class Workload {
     this.process.at(random.exponential(meanMs / haste), 'client', () => {
       if (this.stopped || this.#world.healthySinceMs !== null) return;
       this.#operation('schedule', async () => {
-        await this.client.upsertQueue(
-          random.pick(LIMITED_QUEUES),
-          drawQueueSettings(random, haste),
-        );
+        await this.client.upsertQueue(random.pick(LIMITED_QUEUES), {
+          ...drawQueueSettings(random, haste),
+          retention: { succeeded: random.pick([null, 0]), failed: random.pick([null, 5000]) },
+        });
       });
       this.#changeQueues(8000);
     });
@@ -421,6 +424,7 @@ export class Workload {
         } catch (error) {
           if (
             !isRejection(error, known.request) &&
+            !wasFinished(error, known.request) &&
             (!(error instanceof QuorateError) || error.code !== 'taskConflict')
           )
             throw error;
@@ -528,7 +532,11 @@ export class Workload {
         try {
           const recent = this.#known.at(-random.between(1, 5))?.request.id ?? id;
           const later = toWallTime(oracle.state.clockSegments, oracle.state.nowMs) + 500;
-          if (name === 'delete') await client.deleteTask(random.pick([id, recent]));
+          // The checkers must have seen the end of a task before its record is deleted.
+          if (name === 'delete')
+            await client.deleteTask(
+              [recent, id].find((each) => oracle.ledger.accounts.get(each)?.final) ?? 'none',
+            );
           else
             await client.updateTask(
               recent,
@@ -542,12 +550,30 @@ export class Workload {
           if (!/^(taskNot|deadlineExceeded)/.test((error as QuorateError).code)) throw error;
         }
         return;
-      case 'retention':
+      case 'purge':
         await client.purgeTasks(random.pick([0, 2000]), {
           queue: 'work',
           state: random.pick(['succeeded', 'failed', 'cancelled']),
         });
         return;
+      case 'team': {
+        const route = random.pick(['getTask', 'cancelTask', 'retryTask', 'listTasks'] as const);
+        const input = {
+          params: route === 'listTasks' ? {} : { id },
+          query: {},
+          body: route === 'cancelTask' ? {} : null,
+        };
+        const options = { timeoutMs: 5000, authorization: TEAM.authorization };
+        const result = await this.#port.call(
+          random.pick(this.#world.addresses),
+          route,
+          input as never,
+          options,
+        );
+        if (result.kind === 'ok' && /"queue":"(?!work")/.test(JSON.stringify(result.response)))
+          fail('scopes', `${who} got a task of another queue from ${route}`);
+        return;
+      }
       case 'explain':
         try {
           await client.explain(id);

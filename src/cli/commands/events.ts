@@ -15,6 +15,7 @@ interface Flags extends ClusterFlags {
   readonly task?: string;
   readonly node?: string;
   readonly handler?: string;
+  readonly queue?: string;
 }
 
 const SINCE = '10m';
@@ -34,6 +35,7 @@ export const command = (): Command =>
     .option('--task <id>', 'only events of this task')
     .option('--node <id>', 'only events of this node and its tasks')
     .option('--handler <name>', 'only tasks of this handler')
+    .option('--queue <name>', 'only this queue, with its tasks and schedules')
     .action(async (flags: Flags) => {
       const follow = flags.follow === true;
       const since = flags.since ?? (follow || flags.after !== undefined ? undefined : SINCE);
@@ -55,6 +57,7 @@ export const command = (): Command =>
           ...(flags.task === undefined ? {} : { task: parseId(flags.task, '--task') }),
           ...(flags.node === undefined ? {} : { node: parseId(flags.node, '--node') }),
           ...(flags.handler === undefined ? {} : { handler: flags.handler }),
+          ...(flags.queue === undefined ? {} : { queue: flags.queue }),
         });
         for await (const event of events) {
           if (flags.json === true) printJson(event);

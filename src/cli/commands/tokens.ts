@@ -23,6 +23,7 @@ import { formatTable } from '../lib/table.js';
 interface CreateFlags {
   readonly role: Role;
   readonly label?: string[];
+  readonly queue?: string[];
   readonly ttl?: string;
   readonly out?: string;
 }
@@ -47,6 +48,7 @@ export function command(): Command {
               { title: 'CREATED' },
               { title: 'EXPIRES' },
               { title: 'LABELS' },
+              { title: 'QUEUES' },
             ],
             found.map(toRow),
           ),
@@ -59,7 +61,7 @@ export function command(): Command {
   return tokens;
 }
 
-function toRow({ id, name, role, createdAt, expiresAt, labels = {} }: TokenView): string[] {
+function toRow({ id, name, role, createdAt, expiresAt, labels = {}, queues }: TokenView): string[] {
   const nowMs = clusterNowMs();
   const expires =
     expiresAt === null
@@ -74,6 +76,7 @@ function toRow({ id, name, role, createdAt, expiresAt, labels = {} }: TokenView)
     `${formatDuration(nowMs - createdAt)} ago`,
     expires,
     formatLabels(labels),
+    queues?.join(',') ?? 'all',
   ];
 }
 
@@ -91,16 +94,28 @@ const create = (): Command =>
       'nodes that join with this worker token have exactly these labels; may be repeated',
       collect,
     )
+    .option(
+      '--queue <pattern>',
+      "limit it to these queues and handlers: a name, or a prefix like 'billing-*'; may be repeated",
+      collect,
+    )
     .addOption(outOption())
-    .action(async (name: string, { role, ttl, label, out }: CreateFlags, self: Command) => {
+    .action(async (name: string, { role, ttl, label, queue, out }: CreateFlags, self: Command) => {
       const flags = mergeFlags(self);
       const expiresAt =
         ttl === undefined ? null : Math.round(clusterNowMs() + parseDurationFlag(ttl, '--ttl'));
       const fixed = label === undefined ? {} : { labels: parsePairs(label, '--label') };
-      await withPendingSecret([flags.managers, name, role, ttl, label], (secret) =>
+      await withPendingSecret([flags.managers, name, role, ttl, label, queue], (secret) =>
         withClient(flags, (client) =>
           show(flags.json === true, out, () =>
-            client.createToken({ name: parseId(name, 'token'), role, expiresAt, ...fixed, secret }),
+            client.createToken({
+              name: parseId(name, 'token'),
+              role,
+              expiresAt,
+              ...fixed,
+              ...(queue && { queues: queue }),
+              secret,
+            }),
           ),
         ),
       );

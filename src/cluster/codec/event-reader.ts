@@ -31,6 +31,7 @@ const STATES: readonly (string | null)[] = Object.entries(TASK_STATE_CODES).redu
 interface SubmittedTask {
   readonly id: string;
   readonly handler: string | null;
+  readonly queue: string | null;
 }
 
 /** Reads one pack of events (event-writer.ts). The pack may grow between two reads. */
@@ -59,7 +60,11 @@ export class EventReader {
     const opcode = this.#bytes[this.#offset++] as number;
     switch (opcode & 0xc0) {
       case SUBMITTED: {
-        const task = { id: this.#text(), handler: this.#internedString() };
+        const task = {
+          id: this.#text(),
+          handler: this.#internedString(),
+          queue: this.#internedString(),
+        };
         this.#submitted.push(task);
         this.#task(task, null, opcode);
         return;
@@ -71,7 +76,11 @@ export class EventReader {
         return;
       }
       case TASK_BY_ID: {
-        const task = { id: this.#text(), handler: this.#internedString() };
+        const task = {
+          id: this.#text(),
+          handler: this.#internedString(),
+          queue: this.#internedString(),
+        };
         this.#task(task, this.#internedString(), opcode);
         return;
       }
@@ -90,24 +99,28 @@ export class EventReader {
         id: this.#text(),
         node: null,
         handler: null,
+        queue: this.#internedString(),
         before: this.#internedString(),
         after: this.#internedString(),
       });
     } else throw damaged(this.#bytes);
   }
 
-  #task({ id, handler }: SubmittedTask, node: string | null, opcode: number): void {
+  #task({ id, handler, queue }: SubmittedTask, node: string | null, opcode: number): void {
     this.#add({
       kind: 'task',
       id,
       node,
       handler,
+      queue: queue ?? handler,
       before: STATES[(opcode >> 3) & 7] ?? null,
       after: STATES[opcode & 7] ?? null,
     });
   }
 
-  #add(subject: Pick<Event, 'kind' | 'id' | 'node' | 'handler' | 'before' | 'after'>): void {
+  #add(
+    subject: Pick<Event, 'kind' | 'id' | 'node' | 'handler' | 'queue' | 'before' | 'after'>,
+  ): void {
     const actor =
       this.#actor === WORKER_OF_NODE ? formatWorkerActor(subject.node ?? subject.id) : this.#actor;
     this.#events.push({

@@ -7,14 +7,15 @@ import type { TaskState } from '../../model/model.js';
  * index), and a list of operations. The first operation is a position. Numbers are LEB128 varints.
  * A text that repeats is interned: a pack holds it once, and refers to it by its number afterwards.
  * A task that was queued within the pack is named by its ordinal among those, any other by its id.
+ * Its queue is null if it has the name of the handler.
  *
  *   operation              lead byte                     then
- *   a task was queued      0 | before << 3 | after       id, handler
+ *   a task was queued      0 | before << 3 | after       id, handler, queue
  *   a task changed         0x40 | before << 3 | after    its ordinal, node
- *   the same, by its id    0x80 | before << 3 | after    id, handler, node
+ *   the same, by its id    0x80 | before << 3 | after    id, handler, queue, node
  *   a position 0xc0 revision and time since the last position, index
  *   who does what          0xc1                          actor, action
- *   another entity changed  0xc2                          kind, id, before, after
+ *   another entity changed  0xc2                          kind, id, queue, before, after
  */
 export const EVENTS_VERSION = 2;
 export const SUBMITTED = 0;
@@ -111,6 +112,7 @@ export class EventWriter {
     id: string,
     queuedSeq: number,
     handler: string | null,
+    queue: string,
     node: string | null,
     before: TaskState | null,
     after: TaskState,
@@ -123,6 +125,7 @@ export class EventWriter {
       this.#bytes[this.#offset++] = SUBMITTED | states;
       this.#text(id);
       this.#internedString(handler);
+      this.#internedString(queue === handler ? null : queue);
     } else if (queuedSeq >= this.#first && queuedSeq < this.#next) {
       this.#bytes[this.#offset++] = TASK_BY_ORDINAL | states;
       this.#varint(queuedSeq - this.#first);
@@ -131,16 +134,24 @@ export class EventWriter {
       this.#bytes[this.#offset++] = TASK_BY_ID | states;
       this.#text(id);
       this.#internedString(handler);
+      this.#internedString(queue === handler ? null : queue);
       this.#internedString(node);
     }
   }
 
-  other(kind: string, id: string, before: string | null, after: string | null): void {
+  other(
+    kind: string,
+    id: string,
+    queue: string | null,
+    before: string | null,
+    after: string | null,
+  ): void {
     this.#index++;
     this.#reserve(1);
     this.#bytes[this.#offset++] = OTHER;
     this.#internedString(kind);
     this.#text(id);
+    this.#internedString(queue);
     this.#internedString(before);
     this.#internedString(after);
   }

@@ -214,6 +214,7 @@ export function encodeNode(node: Node): Uint8Array {
   return encodeRecord({
     id,
     ...pickFields(NODE_SPEC, node),
+    queues: node.queues,
     state,
     draining,
     incarnation,

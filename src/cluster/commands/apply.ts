@@ -28,7 +28,7 @@ import {
 } from './schedules.js';
 import { retryTask } from './retry.js';
 import { pause } from './pause.js';
-import { rejectUnlessHandler } from './permissions.js';
+import { checkPermission } from './permissions.js';
 import type { ApplyResult, ClusterState, RecordLookup, ApplyContext } from '../state/state.js';
 import { submit } from './submit.js';
 import { assign, cancel, timeoutAttempt } from './tasks.js';
@@ -76,7 +76,10 @@ const MAX_EXPIRED_KEYS_PER_BATCH = 2000;
 
 function applyCommand(context: ApplyContext, command: Command): Outcome {
   const { state, index } = context;
-  const rejection = command.handlersOnly === true ? rejectUnlessHandler(context, command) : null;
+  const rejection =
+    command.handlersOnly === true || command.scope !== undefined
+      ? checkPermission(context, command)
+      : null;
   if (rejection !== null) return rejection;
   switch (command.type) {
     case 'submit':

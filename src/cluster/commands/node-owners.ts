@@ -4,6 +4,7 @@ import {
   MAX_NODE_OWNERS,
   type NodeOwner,
   type WorkerCredential,
+  type Token,
 } from '../../model/access.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { NodeId } from '../../model/ids.js';
@@ -56,17 +57,7 @@ function claimNode(
   const { tokens, nodeOwners } = state.access;
   if (!nodeOwners.has(nodeId) && nodeOwners.size >= MAX_NODE_OWNERS)
     evictOwner(state, claimant.tokenId);
-  const { id, name, role, createdAt, expiresAt, labels } = tokens.get(
-    claimant.tokenId,
-  ) as JoinToken;
-  const token = {
-    id,
-    name,
-    role,
-    createdAt,
-    expiresAt,
-    ...(labels === undefined ? {} : { labels }),
-  };
+  const { hash: _hash, logins: _logins, ...token } = tokens.get(claimant.tokenId) as Token;
   putOwner(state, {
     nodeId,
     key: claimant.key,

@@ -5,7 +5,7 @@ import { pickFields } from '../codec/fields.js';
 import { sameJson, sortedKeys, sortedStrings } from '../codec/json.js';
 import { createNodeEntry } from '../state/entries.js';
 import { addLabels, removeLabels } from '../state/labels.js';
-import { type Json, NODE_SPEC, type NodeSpec } from '../../model/model.js';
+import { type Json, NODE_SPEC, type NodeSpec, type Node } from '../../model/model.js';
 import type { ClusterState, NodeEntry, ApplyContext } from '../state/state.js';
 import { admitWorker, ownsNode, releaseName } from './node-owners.js';
 import { loseTasks, type LossCause } from './quarantine.js';
@@ -31,14 +31,14 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
     existing.incarnation !== command.incarnation
   )
     return { code: 'sessionSuperseded', nodeId: command.nodeId };
-  const spec = normalizeSpec(command);
+  const spec: NodeSpec & Pick<Node, 'queues'> = normalizeSpec(command);
   const existingBytes = existing === undefined ? 0 : nodeBytes(existing);
-  const applyFixedLabels = (): void => {
-    spec.labels = sortedStrings(
-      state.access.nodeOwners.get(command.nodeId)?.token.labels ?? command.labels,
-    );
+  const applyToken = (): void => {
+    const token = state.access.nodeOwners.get(command.nodeId)?.token;
+    spec.labels = sortedStrings(token?.labels ?? command.labels);
+    spec.queues = token?.queues;
   };
-  applyFixedLabels();
+  applyToken();
   const spaceError = checkNodeSpace(state, nodeBytes(spec) - existingBytes);
   if (spaceError !== null) return spaceError;
   const rejection =
@@ -47,7 +47,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
       : admitWorker(state, command.nodeId, command.credential);
   if (rejection !== null) return rejection;
   // The owner may have changed.
-  applyFixedLabels();
+  applyToken();
   state.usage.nodeBytes += nodeBytes(spec) - existingBytes;
   state.session = session(state.session + 1);
   const keep = existing === undefined ? [] : endMissingAttempts(context, existing, command);

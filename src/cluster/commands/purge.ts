@@ -41,7 +41,8 @@ export function deleteTask(
     return { code: 'taskNotFinished', taskId: id, state: unfinished.state };
   const slot = findSlot(state.finished, id, lookup);
   if (slot === null || slot.isDeleted) return { code: 'taskNotFound', taskId: id };
-  state.recorder.record('task', id, slot.pack.getTask(slot.offset).state, null);
+  const { state: outcome, queue } = getSlot(slot.pack.header, slot.offset);
+  state.recorder.record('task', id, outcome, null, queue);
   clearSlots(state, slot.pack, [slot.offset], retryWindowMs);
   return { code: 'ok', revision: index };
 }

@@ -20,6 +20,7 @@ import { toWallTime, toClusterTime } from '../../model/dates.js';
 import { appendOutcome } from '../state/schedules.js';
 import { scheduleBytes } from '../state/sizes.js';
 import { checkRunSpace, checkSpace } from '../state/usage.js';
+import { queueOf } from '../../model/queue.js';
 
 /** A single run that is later than this counts as missed. */
 const MISSED_AFTER_MS = 5000;
@@ -47,7 +48,7 @@ export function upsertSchedule(
   if (spaceError !== null) return spaceError;
   if (existing !== undefined && sameJson(existing.trigger, spec.trigger)) {
     state.schedules.put({ ...existing, ...spec, revision: index });
-    recordEvent(state, spec.id, existing, existing);
+    recordEvent(state, spec, existing, existing);
     return { code: 'ok', revision: index };
   }
   if (dueAt === null) return { code: 'stale', reason: `schedule ${spec.id} was removed meanwhile` };
@@ -66,7 +67,7 @@ export function upsertSchedule(
     exhaustedAt: null,
     revision: index,
   });
-  recordEvent(state, spec.id, existing, before);
+  recordEvent(state, spec, existing, before);
   skip(context, spec.id, 'changed', before.waitingRuns.length);
   return { code: 'ok', revision: index };
 }
@@ -79,7 +80,7 @@ export function removeSchedule(
   if (existing === undefined) return notFound(id);
   if (revision !== undefined && existing.revision !== revision) return changed(id);
   state.schedules.remove(id);
-  recordEvent(state, id, existing, undefined);
+  recordEvent(state, existing, existing, undefined);
   return { code: 'ok', revision: index };
 }
 
@@ -92,7 +93,7 @@ export function setSchedulePaused(
   if (existing === undefined) return notFound(id);
   if (existing.paused !== paused) {
     state.schedules.update(id, { paused, revision: index });
-    recordEvent(state, id, existing, { paused });
+    recordEvent(state, existing, existing, { paused });
   }
   return { code: 'ok', revision: index };
 }
@@ -240,7 +241,7 @@ function skip(
     recentOutcomes: appendOutcome(schedule, reason),
   });
   for (let recorded = 0; recorded < Math.min(count, MAX_CATCH_UP_RUNS); recorded++)
-    state.recorder.record('schedule', id, reason, 'skipped');
+    state.recorder.record('schedule', id, reason, 'skipped', queueOf(schedule.task));
   events.push({ type: 'runsSkipped', reason, count });
 }
 
@@ -249,10 +250,10 @@ type Pausable = Pick<Schedule, 'paused'> | undefined;
 /** Records an event; undefined means no schedule. Runs are recorded only as their tasks. */
 const recordEvent = (
   { recorder }: ClusterState,
-  id: ScheduleId,
+  { id, task }: ScheduleSpec,
   before: Pausable,
   after: Pausable,
-): void => recorder.record('schedule', id, getState(before), getState(after));
+): void => recorder.record('schedule', id, getState(before), getState(after), queueOf(task));
 const getState = (schedule: Pausable): string | null =>
   schedule === undefined ? null : schedule.paused ? 'paused' : 'active';
 

@@ -14,6 +14,7 @@ export interface EventLogFilter {
   /** Selects events of the node, and of tasks on it. */
   readonly node?: string | undefined;
   readonly handler?: string | undefined;
+  readonly queue?: string | undefined;
   /** Types (`task.succeeded`) or kinds (`task`), of which one must match. */
   readonly types?: readonly string[] | undefined;
 }
@@ -22,7 +23,7 @@ export const BY_MANAGERS = '-';
 
 export function matchesEvent(
   event: Event,
-  { actor, action, task, node, handler, types }: EventLogFilter,
+  { actor, action, task, node, handler, queue, types }: EventLogFilter,
 ): boolean {
   const { kind, id } = event;
   if (actor !== undefined && (event.actor ?? BY_MANAGERS) !== actor) return false;
@@ -30,18 +31,19 @@ export function matchesEvent(
   if (task !== undefined && (kind !== 'task' || id !== task)) return false;
   if (node !== undefined && event.node !== node && (kind !== 'node' || id !== node)) return false;
   if (handler !== undefined && event.handler !== handler) return false;
+  if (queue !== undefined && event.queue !== queue) return false;
   return types === undefined || types.includes(kind) || types.includes(getEventType(event));
 }
 
 /** False if no event in the pack can match. PERF: searches the bytes instead of decoding them. */
 export function packMayMatch(
   pack: Uint8Array,
-  { actor, action, task, node, handler }: EventLogFilter,
+  { actor, action, task, node, handler, queue }: EventLogFilter,
 ): boolean {
   const bytes = asBuffer(pack);
   const user =
     actor === undefined || actor === BY_MANAGERS || actor.includes(' ') ? undefined : actor;
-  for (const text of [user, action, task, node, handler])
+  for (const text of [user, action, task, node, handler, queue])
     if (text !== undefined && !bytes.includes(text)) return false;
   return true;
 }

@@ -12,9 +12,11 @@ import { queueOf } from '../../model/queue.js';
 import { FINISHED, type Task, type TaskState } from '../../model/model.js';
 import type { ClusterState } from '../state/state.js';
 import { stringifyJson } from '../../model/json-numbers.js';
+import { canSee, type Scope, inScope } from '../../model/scope.js';
 
 /** Selects the tasks of a list. A null field matches everything. */
 export interface TaskQuery {
+  readonly scope?: Scope;
   readonly state: TaskState | null;
   readonly nodeId: string | null;
   readonly handler: string | null;
@@ -48,6 +50,7 @@ export const getTaskTime = ({ finishedAt, submittedAt }: Task): ClusterTime =>
 export function matches(filter: TaskQuery, task: Task): boolean {
   const { state, nodeId, handler, key, label, text } = filter;
   const { run, unique, labels } = task.spec;
+  if (!canSee(filter.scope, task.spec)) return false;
   if (state !== null && task.state !== state) return false;
   if (nodeId !== null && task.nodeId !== nodeId) return false;
   if (handler !== null && (run.type !== 'handler' || run.name !== handler)) return false;
@@ -135,7 +138,7 @@ export function listFromIndex(
     return page;
   }
   if (filter.queue !== null && !state.queues.byName.get(filter.queue)?.classes.size) return page;
-  if (filter.handler !== null && !hasHandler(state, filter.handler)) return page;
+  if (filter.handler !== null && !hasHandler(state, filter)) return page;
   if (filter.nodeId === null && filter.state !== 'assigned' && filter.state !== 'running')
     return null;
   for (const node of state.nodes.values())
@@ -144,9 +147,9 @@ export function listFromIndex(
   return page;
 }
 
-function hasHandler({ queues }: ClusterState, name: string): boolean {
-  for (const { run } of queues.classes.values())
-    if (run.type === 'handler' && run.name === name) return true;
+function hasHandler({ queues }: ClusterState, { handler, scope }: TaskQuery): boolean {
+  for (const { run, queue } of queues.classes.values())
+    if (run.type === 'handler' && run.name === handler && inScope(scope, queue)) return true;
   return false;
 }
 

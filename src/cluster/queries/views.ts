@@ -119,7 +119,7 @@ export function scheduledTaskView(
   };
 }
 
-export interface NodeSnapshot extends Omit<Node, 'draining'> {
+export interface NodeSnapshot extends Omit<Node, 'queues' | 'draining'> {
   used: Resources;
   usedDevices: DeviceCounts;
   tasks: number;

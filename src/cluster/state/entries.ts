@@ -284,6 +284,7 @@ const BLANK_NODE: NodeEntry = {
   ...NODE_SPEC,
   id: '' as NodeId,
   state: 'ready',
+  queues: undefined,
   draining: false,
   incarnation: '',
   session: 0 as Session,

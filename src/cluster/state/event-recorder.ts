@@ -83,8 +83,9 @@ export class EventRecorder {
     const node = getNodeId(task, before);
     // The writer would take an inherited queuedSeq for the replaced task.
     const seq = task.inheritsSeq ? -1 : task.queuedSeq;
-    this.all.writer.task(spec.id, seq, handler, node, before, state);
-    if (this.#byUser) this.users.writer.task(spec.id, seq, handler, node, before, state);
+    this.all.writer.task(spec.id, seq, handler, schedulingClass.queue, node, before, state);
+    if (this.#byUser)
+      this.users.writer.task(spec.id, seq, handler, schedulingClass.queue, node, before, state);
   }
 
   recordNode(node: NodeEntry): void {
@@ -94,10 +95,16 @@ export class EventRecorder {
   }
 
   /** Records an event of any other entity, such as a token, a schedule or a manager. */
-  record(kind: string, id: string, before: string | null, after: string | null): void {
+  record(
+    kind: string,
+    id: string,
+    before: string | null,
+    after: string | null,
+    queue = kind === 'queue' ? id : null,
+  ): void {
     this.#begin();
-    this.all.writer.other(kind, id, before, after);
-    if (this.#byUser) this.users.writer.other(kind, id, before, after);
+    this.all.writer.other(kind, id, queue, before, after);
+    if (this.#byUser) this.users.writer.other(kind, id, queue, before, after);
   }
 
   /** The records to write. */

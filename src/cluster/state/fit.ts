@@ -7,6 +7,7 @@ import {
   NO_SECRETS,
   type Task,
 } from '../../model/model.js';
+import { findOutOfScope } from '../../model/scope.js';
 
 /** Whether labels satisfy a constraint. A missing label is in no set: `in` fails, `notIn` holds. */
 export function satisfies(
@@ -134,6 +135,11 @@ interface NodeCheck {
  */
 export const NODE_CHECKS = [
   { code: 'nodeNotReady', kind: 'state', fails: (node) => node.state !== 'ready' },
+  {
+    code: 'outOfScope',
+    kind: 'spec',
+    fails: ({ queues }, needed) => findOutOfScope(queues, needed) !== null,
+  },
   { code: 'capabilityMissing', kind: 'spec', fails: (node, { run }) => !hasCapability(node, run) },
   {
     code: 'labelMismatch',

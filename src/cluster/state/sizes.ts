@@ -5,6 +5,7 @@ import type {
   StoredRun,
   Task,
   TaskSpec,
+  Node,
 } from '../../model/model.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 
@@ -110,10 +111,18 @@ export const scheduleBytes = ({ id, trigger, task, catchUp }: ScheduleSpec): num
   valueBytes(trigger) +
   specBytes(task);
 
-export function nodeBytes({ labels, capabilities, devices, secrets, metrics }: NodeSpec): number {
+export function nodeBytes({
+  queues,
+  labels,
+  capabilities,
+  devices,
+  secrets,
+  metrics,
+}: NodeSpec & Pick<Node, 'queues'>): number {
   const indexed = Object.keys(labels).length + (capabilities?.handlers.length ?? 0);
   return (
     NODE_BYTES +
+    valueBytes(queues) +
     indexed * ENTRY_BYTES +
     valueBytes([labels, capabilities?.handlers, devices, secrets, metrics])
   );

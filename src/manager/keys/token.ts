@@ -23,7 +23,9 @@ export function newToken(
   secret = randomString(random, SECRET_LENGTH),
 ): NewToken {
   // A repeated request gets the same id, and so finds its token.
-  const digest = createHash('sha256').update(`${token.name} ${token.role} ${secret}`).digest();
+  const digest = createHash('sha256')
+    .update([token.name, token.role, secret, ...(token.queues ?? [])].join(' '))
+    .digest();
   const id = digest.readUIntBE(0, 5).toString(32).padStart(ID_LENGTH, '0');
   return {
     text: formatToken({

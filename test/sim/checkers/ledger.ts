@@ -259,6 +259,15 @@ export class Ledger {
         for (const [seq, account] of this.#finished) {
           if (seq > command.upTo && command.seqs?.includes(seq) !== true) continue;
           this.#finished.delete(seq);
+          if (
+            account.finishedSeq === seq &&
+            account.forgottenAt === null &&
+            command.actor === undefined
+          ) {
+            const { finishedAt } = JSON.parse(account.final as string) as { finishedAt: number };
+            if (finishedAt + (command.retryWindowMs ?? 0) > this.#atMs)
+              fail('retention', `block ${index} purges ${account.id} within the retry window`);
+          }
           // A retried task has, or will have, a different finishedSeq.
           if (account.finishedSeq === seq) this.#forget(account, command.retryWindowMs ?? 0, index);
         }

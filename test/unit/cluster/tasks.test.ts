@@ -912,6 +912,7 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'tooManyQueues'
       | 'taskNotFinished'
       | 'taskNotPending'
+      | 'outOfScope'
     >,
     true
   > = {

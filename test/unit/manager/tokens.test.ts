@@ -26,7 +26,7 @@ import {
   type RouteName,
   routes,
 } from '../../../src/protocol/routes.js';
-import { ALLOWED_ROLES } from './route-roles.js';
+import { ALLOWED_ROLES, SCOPED_ROUTES } from './route-roles.js';
 import { sendRequest } from './http-helpers.js';
 import { freePort, until } from './process-helpers.js';
 import { CALL_MS, EMPTY_INPUT, Trio } from './trio.js';
@@ -62,7 +62,11 @@ interface Fixture {
   readonly trio: Trio;
   readonly leader: string;
   readonly admin: string;
-  make(role: Role, name?: string): Promise<{ readonly id: string; readonly token: string }>;
+  make(
+    role: Role,
+    name?: string,
+    queues?: string[],
+  ): Promise<{ readonly id: string; readonly token: string }>;
 }
 
 async function open(t: Test, count = 1): Promise<Fixture> {
@@ -73,11 +77,11 @@ async function open(t: Test, count = 1): Promise<Fixture> {
   if (key === null) throw new Error('the manager left no key');
   const call = createHttpTransport({ token: key.token });
   t.teardown(() => call.close());
-  const make = async (role: Role, name = `a-${role}`) => {
+  const make = async (role: Role, name = `a-${role}`, queues?: string[]) => {
     const created = await call.call(
       key.address,
       'createToken',
-      { params: {}, query: {}, body: { name, role } },
+      { params: {}, query: {}, body: { name, role, ...(queues && { queues }) } },
       { timeoutMs: 20_000 },
     );
     if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
@@ -92,6 +96,10 @@ t.test(
     const { leader, admin, make } = await open(t);
     const tokens = new Map<Role, string>();
     for (const role of ROLES) tokens.set(role, (await make(role)).token);
+    const scoped = {
+      operate: (await make('operate', 'team', ['a'])).token,
+      worker: (await make('worker', 'team-workers', ['a'])).token,
+    };
     const revoked = await make('admin', 'revoked');
     t.equal(await tryConnect(leader, routes.listTasks, revoked.token), 'in');
     t.equal(
@@ -115,6 +123,12 @@ t.test(
         open ? 'in' : 'tokenInvalid',
         `${name} with a revoked token`,
       );
+      for (const role of ['operate', 'worker'] as const)
+        t.equal(
+          await tryConnect(leader, routes[name], scoped[role]),
+          open || (may.includes(role) && SCOPED_ROUTES.includes(name)) ? 'in' : 'permissionDenied',
+          `${name} as a scoped ${role}`,
+        );
       for (const [role, token] of tokens)
         t.equal(
           await tryConnect(leader, routes[name], token),
@@ -141,6 +155,10 @@ t.test(
     for (const path of ['/healthz', '/readyz', '/v1/openapi.json'])
       t.equal(await tryConnect(leader, { ...plain, path }, null), 'in', path);
     t.equal(await tryConnect(leader, { ...plain, path: '/metrics' }, null), 'tokenMissing');
+    t.equal(
+      await tryConnect(leader, { ...plain, path: '/metrics' }, scoped.operate),
+      'permissionDenied',
+    );
     t.equal(
       await tryConnect(leader, { ...plain, path: '/metrics' }, tokens.get('read') as string),
       'in',

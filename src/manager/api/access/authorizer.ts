@@ -14,6 +14,7 @@ import type { Replica } from '../../replica/replica.js';
 import { CertificateVerifier } from './client-certificate.js';
 import { allows, ANONYMOUS, type Caller, permissionDenied } from './roles.js';
 import { NO_INPUT, fromProblem } from '../../shared/calls.js';
+import type { NodeId } from '../../../model/ids.js';
 
 export interface AuthorizerOptions {
   readonly replica: Replica;
@@ -97,8 +98,8 @@ export class Authorizer {
       requiredRole === 'certificate',
     );
     if (certified instanceof Promise)
-      return certified.then((caller) => this.#requireRole(requiredRole, caller));
-    if (certified !== null) return this.#requireRole(requiredRole, certified);
+      return certified.then((caller) => this.#requireRole(requiredRole, this.#withScope(caller)));
+    if (certified !== null) return this.#requireRole(requiredRole, this.#withScope(certified));
     if (
       keyring === null &&
       requiredRole === 'manager' &&
@@ -115,6 +116,13 @@ export class Authorizer {
     return known !== null
       ? this.#requireRole(requiredRole, known)
       : this.#lookUpLatest(authorization).then((caller) => this.#requireRole(requiredRole, caller));
+  }
+
+  /** A worker's certificate has the scope of the token that obtained it. */
+  #withScope(caller: Caller): Caller {
+    const owner = this.#options.replica.state.access.nodeOwners.get(caller.boundTo as NodeId);
+    const queues = caller.role === 'worker' ? owner?.token.queues : undefined;
+    return queues === undefined ? caller : { ...caller, queues };
   }
 
   /** Bootstrapping managers have no tokens yet. The handler accepts only the expected names. */
@@ -183,7 +191,14 @@ export class Authorizer {
       Math.min(login.expiresAt, token.expiresAt ?? login.expiresAt) <= replica.dateMs()
     )
       return null;
-    return { ...ANONYMOUS, name: token.name, role: token.role, token: token.id, authorization };
+    return {
+      ...ANONYMOUS,
+      name: token.name,
+      role: token.role,
+      token: token.id,
+      queues: token.queues,
+      authorization,
+    };
   }
 
   #isValid({ token, deadline }: CacheEntry): boolean {
@@ -199,6 +214,7 @@ export class Authorizer {
       role: token.role,
       boundTo: null,
       token: token.id,
+      queues: token.queues,
       authorization,
     };
     const entry: CacheEntry = { caller, token, deadline };
@@ -261,14 +277,22 @@ export class Authorizer {
         200,
       );
     if (result.kind === 'rejected') throw fromProblem(result.problem);
-    const { name, role } = result.response;
+    const { name, role, queues } = result.response;
     const id = parseLogin(authorization)?.tokenId ?? this.#parse(authorization).id;
     if (role === null)
       throw new QuorateError(
         'tokenInvalid',
         `manager ${leader.name} leads, but does not check tokens: start all managers with --tokens`,
       );
-    const token: Token = { id, name, role, hash: '', createdAt: 0, expiresAt: null };
+    const token: Token = {
+      id,
+      name,
+      role,
+      hash: '',
+      createdAt: 0,
+      expiresAt: null,
+      ...(queues && { queues }),
+    };
     return this.#addToCache(authorization, token, clock.nowMs() + CACHE_TTL_MS) ?? ANONYMOUS;
   }
 }

@@ -3,6 +3,7 @@ import { HIDDEN, type Role } from '../../../model/access.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RequiredRole } from '../../../protocol/routes.js';
 import type { TaskRequest } from '../../../protocol/schemas.js';
+import { findOutOfScope, type Scope, inScope } from '../../../model/scope.js';
 
 export interface Caller {
   /** The name of the token, or the owner of the certificate. */
@@ -15,6 +16,8 @@ export interface Caller {
   readonly token: string;
   /** The fingerprint of the key in its certificate. Absent for a caller with a token. */
   readonly key?: string;
+  /** The queues of its token, if that is limited. */
+  readonly queues?: Scope;
   /** The header with which a follower forwards its call to the leader. */
   readonly authorization: string | null;
 }
@@ -42,11 +45,11 @@ export function allows(role: Role | null, requiredRole: RequiredRole): boolean {
 }
 
 /** Why the caller may not submit this, or null. Programs can do all that their worker can. */
-export function checkRunPermission(
-  run: { readonly type: TaskRequest['run']['type'] },
-  caller: Caller | null,
-): string | null {
-  if (caller === null || run.type === 'handler' || allows(caller.role, 'execute')) return null;
+export function checkRunPermission(request: TaskRequest, caller: Caller | null): string | null {
+  if (caller === null) return null;
+  const subject = findOutOfScope(caller.queues, request);
+  if (subject !== null) return outOfScope(caller, subject).message;
+  if (request.run.type === 'handler' || allows(caller.role, 'execute')) return null;
   return `token ${caller.name} has the role ${caller.role}, which submits tasks for handlers; programs and containers need execute`;
 }
 
@@ -67,6 +70,16 @@ export const permissionDenied = (
     'permissionDenied',
     `${name} has the role ${role}, and this needs ${requiredRole}${requiredRole === 'submit' ? ' (execute for programs and containers)' : ''}: ask for another token (quorate tokens create)`,
   );
+
+export const outOfScope = ({ name, queues }: Caller, subject: string): QuorateError =>
+  new QuorateError(
+    'permissionDenied',
+    `${name} is limited to ${queues?.join(', ')}, which does not cover ${subject}: ask for another token (quorate tokens create)`,
+  );
+
+export function requireQueueInScope(caller: Caller | null | undefined, queue: string): void {
+  if (caller != null && !inScope(caller.queues, queue)) throw outOfScope(caller, `queue ${queue}`);
+}
 
 /** Values of `env` are often secrets, so only the submitter and admins see them. */
 export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(

@@ -19,6 +19,7 @@ import type { ApiHandlers } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE } from './reads.js';
+import { inScope } from '../../../model/scope.js';
 
 /** A pack costs 1, as do 1,000 events. A rare filter gives short pages instead of slow ones. */
 const MAX_PAGE_COST = 64;
@@ -77,7 +78,11 @@ function readEventPage(
       const pack = log.pack(number, finished);
       if (pack === null) continue;
       if (cost >= MAX_PAGE_COST) return { events, next: formatPosition(position) };
-      const found = packMayMatch(pack, filter) ? new EventReader().read(pack) : [];
+      // For a scoped caller, a skipped pack would reveal through the cursor what the pack lacks.
+      const found =
+        caller?.queues !== undefined || packMayMatch(pack, filter)
+          ? new EventReader().read(pack)
+          : [];
       cost += 1 + found.length / 1000;
       for (let index = found.length - 1; index >= 0; index--) {
         const event = found[index] as Event;
@@ -98,7 +103,7 @@ function readEventPage(
 
 type FilterQuery = Pick<
   QueryOf<'listAuditEvents'>,
-  'actor' | 'action' | 'task' | 'node' | 'handler' | 'type'
+  'actor' | 'action' | 'task' | 'node' | 'handler' | 'queue' | 'type'
 >;
 
 /** Throws QuorateError invalidRequest for an unknown type or action. */
@@ -108,12 +113,13 @@ export function toEventFilter({
   task,
   node,
   handler,
+  queue,
   type,
 }: FilterQuery): EventLogFilter {
   const types = type?.split(',');
   for (const item of types ?? []) requireKnown('type', item, EVENT_TYPES);
   if (action !== undefined) requireKnown('action', action, EVENT_ACTIONS);
-  return { actor, action, task, node, handler, types };
+  return { actor, action, task, node, handler, queue, types };
 }
 
 function requireKnown(subject: 'type' | 'action', value: string, all: readonly string[]): void {
@@ -134,8 +140,10 @@ export const toEventView = ({ clockSegments }: ClusterState, event: Event): Audi
 });
 
 /** Only admins see events of tokens and CAs, as in their lists. */
-export const mayRead = (caller: Caller | null, { kind }: Event): boolean =>
-  caller === null || caller.role === 'admin' || !ADMIN_ONLY_KINDS.has(kind);
+export function mayRead(caller: Caller | null, { kind, queue }: Event): boolean {
+  if (caller?.queues !== undefined) return queue !== null && inScope(caller.queues, queue);
+  return caller === null || caller.role === 'admin' || !ADMIN_ONLY_KINDS.has(kind);
+}
 const ADMIN_ONLY_KINDS: ReadonlySet<string> = new Set([
   'token',
   'certificate',

@@ -5,6 +5,7 @@ import { TriggerError } from '../../cron/next-run.js';
 import type { ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent } from './reads.js';
+import { canSee } from '../../../model/scope.js';
 
 const HOURS = 7 * 24;
 /** The longest time without a pause for other work, and the limit for the whole count. */
@@ -17,9 +18,12 @@ export function calendarHandlers({
   clock,
 }: HandlersOptions): Pick<ApiHandlers, 'getCalendar'> {
   return {
-    getCalendar: async ({ query }) => {
+    getCalendar: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
-      const { schedules, clockSegments } = replica.state;
+      const { clockSegments } = replica.state;
+      const schedules = [...replica.state.schedules.values()].filter(({ task }) =>
+        canSee(caller?.queues, task),
+      );
       const startAt = Math.floor(replica.dateMs() / HOUR_MS) * HOUR_MS;
       const occurrences = Array.from({ length: HOURS }, () => 0);
       // Many schedules have the same pattern.
@@ -38,7 +42,7 @@ export function calendarHandlers({
       const startedAt = clock.nowMs();
       let sliceStartedAt = startedAt;
       let counted = 0;
-      for (const schedule of [...schedules.values()]) {
+      for (const schedule of schedules) {
         if (clock.nowMs() - startedAt > MAX_COUNT_MS) break;
         counted++;
         if (schedule.paused) continue;
@@ -53,7 +57,7 @@ export function calendarHandlers({
         await new Promise<void>((resolve) => clock.soon(resolve));
         sliceStartedAt = clock.nowMs();
       }
-      return { startAt, stepMs: HOUR_MS, occurrences, counted, schedules: schedules.size };
+      return { startAt, stepMs: HOUR_MS, occurrences, counted, schedules: schedules.length };
     },
   };
 }

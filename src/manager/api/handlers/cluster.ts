@@ -2,7 +2,7 @@ import { isWitness } from '../../../../raft/membership.js';
 import { describeTrouble } from '../../../cluster/queries/trouble.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { raiseVersion } from '../../../cluster/commands/versions.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
+import type { ClusterState, TaskCounts } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -19,6 +19,7 @@ import { getClusterRef, requireLeadership } from './reads.js';
 import { stateBytes } from '../../../cluster/state/usage.js';
 import { getStateLimit } from '../../../model/settings.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
+import { inScope, type Scope } from '../../../model/scope.js';
 
 /** How long a witness waits for the leader. Short: `quorate status` asks every manager. */
 const VIEW_TIMEOUT_MS = 2000;
@@ -41,7 +42,9 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
     },
 
     getCluster: async (input, context) =>
-      replica.isWitness ? witnessView(options, input, context) : clusterView(options),
+      replica.isWitness
+        ? witnessView(options, input, context)
+        : clusterView(options, context.caller?.queues),
 
     getSettings: async () => {
       await replica.read();
@@ -119,7 +122,7 @@ async function witnessView(
     context,
     VIEW_TIMEOUT_MS,
   );
-  const own = clusterView(options);
+  const own = clusterView(options, context.caller?.queues);
   return {
     ...own,
     tasks,
@@ -135,7 +138,10 @@ async function witnessView(
 const getRole = (replica: Replica, status: RaftStatus): string =>
   replica.repair !== null ? 'repairing' : replica.isWitness ? 'witness' : status.role;
 
-export function clusterView({ replica, config, version }: HandlersOptions): ClusterView {
+export function clusterView(
+  { replica, config, version }: HandlersOptions,
+  scope: Scope,
+): ClusterView {
   const status = replica.status();
   const { state } = replica;
   const nodes = { ready: 0, draining: 0, lost: 0 };
@@ -161,7 +167,9 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
       active: progress?.recentlyActive ?? (self ? true : null),
     };
   });
-  const warnings = replica.leadership === null ? [] : replica.leadership.warnings();
+  // The leader's warnings name tasks, handlers and schedules of all queues.
+  const warnings =
+    replica.leadership === null || scope !== undefined ? [] : replica.leadership.warnings();
   if (status.leader === 0)
     warnings.push(
       'This manager knows no leader. An election takes about a second. If it takes longer, a majority of the managers cannot be reached.',
@@ -180,17 +188,16 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
   for (const { server, recentlyActive } of status.progress)
     if (!recentlyActive)
       warnings.push(`Manager ${replica.members.getName(server)} does not respond to the leader.`);
-  const paused = listPauses(state);
+  const paused = listPauses(state, scope);
+  const tasks = countTasks(state, scope);
   for (const { queue } of paused)
     warnings.push(
       queue === null
         ? 'Everything is paused: no task is started before quorate resume.'
         : `Tasks of ${queue} are paused: quorate resume --queue ${queue}.`,
     );
-  if (state.counts.pending > 0 && nodes.ready === 0)
-    warnings.push(
-      `${state.counts.pending} tasks are pending, and no node is ready: start a worker.`,
-    );
+  if (tasks.pending > 0 && nodes.ready === 0)
+    warnings.push(`${tasks.pending} tasks are pending, and no node is ready: start a worker.`);
   return {
     clusterId: config.clusterId,
     serverId: config.serverId,
@@ -200,7 +207,7 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
     commit: status.commit,
     revision: state.revision,
     managers,
-    tasks: { ...state.counts },
+    tasks,
     nodes,
     paused,
     disk: replica.disk,
@@ -208,4 +215,16 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
     version,
     clusterVersion: versionView(state),
   };
+}
+
+function countTasks({ counts, queues, finished }: ClusterState, scope: Scope): TaskCounts {
+  if (scope === undefined) return { ...counts };
+  const sum = { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 };
+  const add = (queue: string, part: Partial<TaskCounts>): void => {
+    if (!inScope(scope, queue)) return;
+    for (const state of Object.keys(sum) as (keyof TaskCounts)[]) sum[state] += part[state] ?? 0;
+  };
+  for (const [name, queue] of queues.byName) add(name, queue.counts);
+  for (const [name, outcomes] of finished.byQueue) add(name, outcomes);
+  return sum;
 }

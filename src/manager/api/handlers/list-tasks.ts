@@ -26,6 +26,7 @@ import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
 import { MAX_PAGE_BYTES } from '../../shared/page-size.js';
 import { invalidCursor } from './cursors.js';
+import { inScope } from '../../../model/scope.js';
 
 export interface TaskPage {
   readonly tasks: TaskSnapshot[];
@@ -86,7 +87,9 @@ export async function readTaskPage(
   queuedSeq: number,
 ): Promise<TaskPage> {
   const page = new Page(source, options);
-  const { state } = options.filter;
+  const { state, scope, queue } = options.filter;
+  if (queue !== null && !inScope(scope, queue))
+    return { tasks: [], next: null, lastScannedAt: null };
   const position = parseListCursor(cursor, queuedSeq);
   let next: ListCursor | null = position;
   if (position.part === 'unfinished') {
@@ -104,7 +107,7 @@ export async function readTaskPage(
   return {
     tasks: page.tasks,
     next: next === null ? null : formatListCursor(next),
-    lastScannedAt: page.lastScannedAt,
+    lastScannedAt: options.filter.scope === undefined ? page.lastScannedAt : null,
   };
 }
 
@@ -240,8 +243,10 @@ async function scanFinished(
   const { storage, live } = source;
   const { filter, order } = page.options;
   const newest = order !== 'oldest';
-  const hashes = filterHashes(filter);
-  const texts = toSearchTerms(filter.text);
+  // Teams share packs. If a pack were skipped by its content, the cursor would reveal that content.
+  const { scope } = filter;
+  const hashes = scope === undefined ? filterHashes(filter) : [];
+  const texts = scope === undefined ? toSearchTerms(filter.text) : [];
   const lookup = (key: string): Uint8Array | undefined => storage.getState(key);
   let { seq } = position;
   for (;;) {
@@ -254,7 +259,10 @@ async function scanFinished(
     if (head === null || (newest ? head.untilMs < filter.sinceMs : head.fromMs > filter.untilMs))
       return null;
     const { first, last } = head;
-    if (packMayMatch(head, filter, hashes)) {
+    if (
+      packMayMatch(head, filter, hashes) &&
+      head.groups.some(({ queue }) => inScope(scope, queue))
+    ) {
       const pack = readPack(finished, first, lookup);
       const { ids, states } = pack.header;
       const tasks = texts.every((forms) => forms.some((text) => pack.lines.includes(text)))

@@ -11,6 +11,7 @@ import type { NoResponse } from '../workers/requests.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, requireTask } from './reads.js';
 import { requireDuration } from './task-options.js';
+import { canSee } from '../../../model/scope.js';
 
 /** Each reader can have 64 KiB in memory. */
 const MAX_READERS = 500;
@@ -38,12 +39,22 @@ export function logHandlers(options: HandlersOptions): Pick<ApiHandlers, 'getLog
   let readers = 0;
 
   /** Reads the local state, unless the reader has seen a later attempt on another manager. */
-  const loadTask = async (id: string, { epoch, from }: LogOffset): Promise<Task> => {
+  const loadTask = async (
+    id: string,
+    { epoch, from }: LogOffset,
+    { caller }: CallContext,
+  ): Promise<Task> => {
     if (replica.isStopping) throw stoppingError();
     const local = findTask(replica.state, taskId(id), replica.finished);
-    if (local !== null && !replica.isReplacing && (from <= 0 || epoch <= local.epoch)) return local;
+    if (
+      local !== null &&
+      canSee(caller?.queues, local.spec) &&
+      !replica.isReplacing &&
+      (from <= 0 || epoch <= local.epoch)
+    )
+      return local;
     await replica.read();
-    return requireTask(replica, id);
+    return requireTask(replica, id, caller);
   };
 
   const read = async (
@@ -57,7 +68,7 @@ export function logHandlers(options: HandlersOptions): Pick<ApiHandlers, 'getLog
       context.signal.aborted ? 0 : Math.max(0, deadline - clock.nowMs());
     let position = first;
     for (;;) {
-      const task = await loadTask(id, position);
+      const task = await loadTask(id, position, context);
       const attempt = task.attempts.find(({ epoch }) => epoch >= position.epoch);
       if (attempt === undefined) position = { epoch: position.epoch, from: 0 };
       if (attempt === undefined && FINISHED.has(task.state))
@@ -110,7 +121,7 @@ export function logHandlers(options: HandlersOptions): Pick<ApiHandlers, 'getLog
         await untilConsistent(replica, query.consistency);
         const { epoch, from = 0 } = query;
         const waitMs = requireDuration('wait', query.wait);
-        const latest = epoch ?? (await loadTask(id, { epoch: 0, from: 0 })).epoch;
+        const latest = epoch ?? (await loadTask(id, { epoch: 0, from: 0 }, context)).epoch;
         return await read(id, { epoch: latest, from }, waitMs, context);
       } finally {
         readers -= 1;
@@ -220,7 +231,13 @@ async function fetchOutput(
   { forwarded, caller, signal }: CallContext,
 ): Promise<LogResponse | NoResponse> {
   const deadline = clock.nowMs() + waitMs;
-  const response = await workerRequests.log(nodeId, { taskId: id, epoch, from, waitMs }, signal);
+  const ownerToken = replica.state.access.nodeOwners.get(nodeId)?.token.id;
+  const response = await workerRequests.log(
+    nodeId,
+    { taskId: id, epoch, from, waitMs },
+    signal,
+    ownerToken,
+  );
   if (response !== 'unconnected' || forwarded) return response;
   for (const manager of replica.members.book.managers) {
     if (manager.id === config.serverId || !hasJoined(manager) || signal.aborted) continue;

@@ -24,6 +24,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
     const token = replica.state.access.nodeOwners.get(node.id)?.token;
     return {
       ...nodeWithDates(nodeView(node), replica.state.clockSegments),
+      ...(node.queues && { queues: node.queues }),
       joinToken: token === undefined ? null : { id: token.id, name: token.name },
       busyMs:
         leadership === null ? null : leadership.busy.busyMs(node.id, node.session, clock.nowMs()),

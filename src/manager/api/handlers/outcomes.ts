@@ -2,13 +2,13 @@ import { ANONYMOUS_ACTOR } from '../../../model/event.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
-import type { Caller } from '../access/roles.js';
+import { type Caller, outOfScope } from '../access/roles.js';
 
 /** The name of the caller in the event log. */
 export const getActor = (caller: Caller | null | undefined): string =>
   caller?.name ?? ANONYMOUS_ACTOR;
 
-/** Proposes one command. Rejects if the caller's role does not cover the command's target. */
+/** Proposes one command. Rejects if the caller's role or scope does not cover its target. */
 export async function proposeOne(
   replica: Replica,
   command: Command,
@@ -17,10 +17,18 @@ export async function proposeOne(
 ): Promise<Outcome> {
   const restriction = caller?.role === 'submit' ? ({ handlersOnly: true } as const) : {};
   const [outcome] = await replica.propose(
-    [{ ...command, ...restriction, actor: getActor(caller) }],
+    [
+      {
+        ...command,
+        ...restriction,
+        ...(caller?.queues && { scope: caller.queues }),
+        actor: getActor(caller),
+      },
+    ],
     bytes,
   );
   if (outcome === undefined) throw unexpected(outcome);
+  if (outcome.code === 'outOfScope') throw outOfScope(caller as Caller, outcome.subject);
   if (outcome.code === 'permissionDenied')
     throw new QuorateError(
       'permissionDenied',

@@ -6,12 +6,18 @@ import type { PausesResponse } from '../../../protocol/schemas.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
+import { inScope, type Scope } from '../../../model/scope.js';
 
-export const listPauses = ({ paused, clockSegments }: ClusterState): PausesResponse['paused'] =>
-  [...paused].map(([name, sinceMs]) => ({
-    queue: name === ALL_TASKS ? null : name,
-    pausedAt: toWallTime(clockSegments, sinceMs),
-  }));
+export const listPauses = (
+  { paused, clockSegments }: ClusterState,
+  scope: Scope,
+): PausesResponse['paused'] =>
+  [...paused]
+    .filter(([name]) => name === ALL_TASKS || inScope(scope, name))
+    .map(([name, sinceMs]) => ({
+      queue: name === ALL_TASKS ? null : name,
+      pausedAt: toWallTime(clockSegments, sinceMs),
+    }));
 
 export function pauseHandlers({ replica }: HandlersOptions): Pick<ApiHandlers, 'pause' | 'resume'> {
   const change =
@@ -27,7 +33,7 @@ export function pauseHandlers({ replica }: HandlersOptions): Pick<ApiHandlers, '
           `queue ${queue}: too many queues are paused already; pause everything, or resume some`,
         );
       if (outcome.code !== 'ok') throw unexpected(outcome);
-      return { paused: listPauses(replica.state) };
+      return { paused: listPauses(replica.state, caller?.queues) };
     };
   return { pause: change('pause'), resume: change('resume') };
 }

@@ -9,6 +9,8 @@ import { requireLeadership } from './reads.js';
 import { taskNotFound } from './errors.js';
 import { taskId } from '../../../model/ids.js';
 import { QuorateError } from '../../../protocol/errors.js';
+import { inScope } from '../../../model/scope.js';
+import { requireQueueInScope } from '../access/roles.js';
 
 /** The longest call. The caller repeats it for the rest. */
 const MAX_CALL_MS = 1000;
@@ -22,11 +24,13 @@ export function purgeHandlers({
   return {
     purgeTasks: async ({ body }, { caller }) => {
       const minAgeMs = requireDuration('olderThan', body.olderThan);
+      if (body.queue !== undefined) requireQueueInScope(caller, body.queue);
       await replica.read();
       const now = requireLeadership(replica).time.nowMs();
       const deadline = clock.nowMs() + MAX_CALL_MS;
       const isDue = ({ queue, state, finishedAt }: SlotGroup): boolean =>
         holdsTask(state) &&
+        inScope(caller?.queues, queue) &&
         state === (body.state ?? state) &&
         queue === (body.queue ?? queue) &&
         isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);

@@ -15,6 +15,8 @@ import { proposeOne, unexpected } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership } from './reads.js';
 import { toTaskSpec } from './submit.js';
 import { validateTaskOptions } from './task-options.js';
+import { inScope } from '../../../model/scope.js';
+import { requireQueueInScope } from '../access/roles.js';
 
 type QueueHandlers = Pick<
   ApiHandlers,
@@ -40,12 +42,14 @@ export function queueHandlers({ replica }: HandlersOptions): QueueHandlers {
     async ({ params: { id: name }, body }, context) =>
       change({ type: 'upsertQueue', name, settings: toPatch(replica, body), merge }, context);
   return {
-    listQueues: async ({ query }) => {
+    listQueues: async ({ query }, { caller }) => {
       await replica.read();
       const position = parseCursor(replica, query.cursor) ?? CURSOR_PREFIX;
       if (!position.startsWith(CURSOR_PREFIX)) throw invalidCursor(position);
       const after = position.slice(CURSOR_PREFIX.length);
-      const names = listQueueNames(replica.state).filter((name) => name > after);
+      const names = listQueueNames(replica.state).filter(
+        (name) => name > after && inScope(caller?.queues, name),
+      );
       const page = names.slice(0, query.limit ?? DEFAULT_PAGE_SIZE);
       const next = page.length < names.length ? CURSOR_PREFIX + page.at(-1) : null;
       return {
@@ -54,7 +58,8 @@ export function queueHandlers({ replica }: HandlersOptions): QueueHandlers {
         revision: replica.state.revision,
       };
     },
-    getQueue: async ({ params }) => {
+    getQueue: async ({ params }, { caller }) => {
+      requireQueueInScope(caller, params.id);
       await replica.read();
       return getView(params.id);
     },

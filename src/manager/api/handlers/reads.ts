@@ -7,6 +7,8 @@ import type { Leadership } from '../../leadership/leadership.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import { nodeNotFound, taskNotFound } from './errors.js';
+import { canSee } from '../../../model/scope.js';
+import type { Caller } from '../access/roles.js';
 
 /** The default for `limit`. */
 export const DEFAULT_PAGE_SIZE = 100;
@@ -33,9 +35,10 @@ export function requireLeadership(replica: Replica): Leadership {
   return replica.leadership;
 }
 
-export function requireTask(replica: Replica, id: string): Task {
+/** A task outside the caller's scope does not exist for it. */
+export function requireTask(replica: Replica, id: string, caller: Caller | null | undefined): Task {
   const task = findTask(replica.state, toTaskId(id), replica.finished);
-  if (task === null) throw taskNotFound(id);
+  if (task === null || !canSee(caller?.queues, task.spec)) throw taskNotFound(id);
   return task;
 }
 

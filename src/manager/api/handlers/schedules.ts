@@ -27,6 +27,7 @@ import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
 import { scheduleNotFound, stateFullError } from './errors.js';
 import { validateTask, toResult, toTaskSpec } from './submit.js';
+import { canSee } from '../../../model/scope.js';
 
 type ScheduleHandlers = Pick<
   ApiHandlers,
@@ -47,9 +48,10 @@ const MIN_INTERVAL_MS = 1000;
 const MAX_TRIES = 5;
 
 export function scheduleHandlers({ replica, config, random }: HandlersOptions): ScheduleHandlers {
-  const requireSchedule = (id: string): Schedule => {
+  const requireSchedule = (id: string, caller: Caller | null | undefined): Schedule => {
     const schedule = replica.state.schedules.get(scheduleId(id));
-    if (schedule === undefined) throw scheduleNotFound(id);
+    if (schedule === undefined || !canSee(caller?.queues, schedule.task))
+      throw scheduleNotFound(id);
     return schedule;
   };
 
@@ -69,7 +71,7 @@ export function scheduleHandlers({ replica, config, random }: HandlersOptions): 
     }
   };
   const getView = (id: string, caller: Caller | null | undefined): ScheduleView =>
-    toView(replica.state.clockSegments, requireSchedule(id), UPCOMING_COUNT, caller);
+    toView(replica.state.clockSegments, requireSchedule(id, caller), UPCOMING_COUNT, caller);
   const COMMAND_BYTES = 256;
 
   return {
@@ -77,7 +79,7 @@ export function scheduleHandlers({ replica, config, random }: HandlersOptions): 
       await untilConsistent(replica, query.consistency);
       const limit = query.limit ?? DEFAULT_PAGE_SIZE;
       const found = firstAfter(
-        replica.state.schedules.values(),
+        [...replica.state.schedules.values()].filter(({ task }) => canSee(caller?.queues, task)),
         parseScheduleCursor(parseCursor(replica, query.cursor)),
         limit + 1,
       );

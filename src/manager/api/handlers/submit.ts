@@ -167,7 +167,7 @@ export function validateTask(
   id: TaskId,
   caller: Caller | null,
 ): number | Rejection {
-  const rejection = checkRunPermission(request.run, caller);
+  const rejection = checkRunPermission(request, caller);
   if (rejection !== null) return { code: 'permissionDenied', detail: `task ${id}: ${rejection}` };
   const { state, members } = deps.replica;
   const early = findGatedOption(request, state.version.number, members.versions.own);

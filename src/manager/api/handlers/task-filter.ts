@@ -4,13 +4,16 @@ import type { WallTime } from '../../../model/time.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { timeMs } from './task-options.js';
+import type { Scope } from '../../../model/scope.js';
 
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
 export function taskFilter(
   { state, nodeId, handler, queue, group, key, label, since, until, text }: QueryOf<'listTasks'>,
   clockSegments: readonly ClockSegment[],
+  scope: Scope,
 ): TaskQuery {
   return {
+    scope,
     state: state ?? null,
     nodeId: nodeId ?? null,
     handler: handler ?? null,

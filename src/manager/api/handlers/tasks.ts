@@ -73,7 +73,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       // A page's order comes from disk, so flush first. A stale list can miss the newest tasks.
       if (query.consistency !== 'stale') await replica.flush();
       const pageOptions = {
-        filter: taskFilter(query, replica.state.clockSegments),
+        filter: taskFilter(query, replica.state.clockSegments, caller?.queues),
         limit: query.limit ?? DEFAULT_PAGE_SIZE,
         order: query.order ?? null,
       };
@@ -94,7 +94,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
 
     getTask: async ({ params, query }, context) => {
       await untilConsistent(replica, query.consistency);
-      const task = requireTask(replica, params.id);
+      const task = requireTask(replica, params.id, context.caller);
       const waitMs = requireDuration('wait', query.wait);
       const { progressAfter } = query;
       const progressed =
@@ -111,7 +111,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       // There is no await between requireTask() and wait(), so no change is missed.
       await waiters.wait(toTaskId(params.id), waitMs, context.signal);
       if (replica.isReplacing) await replica.read();
-      return toView(context.caller, taskView(requireTask(replica, params.id)));
+      return toView(context.caller, taskView(requireTask(replica, params.id, context.caller)));
     },
 
     cancelTask: async ({ params, body }, { caller }) => {
@@ -137,12 +137,12 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
             `task ${params.id} is ${outcome.state} already: there is nothing to cancel`,
           );
       } else if (outcome.code !== 'ok') throw unexpected(outcome);
-      return toView(caller, taskView(requireTask(replica, params.id)));
+      return toView(caller, taskView(requireTask(replica, params.id, caller)));
     },
 
     retryTask: async ({ params }, { caller = null }) => {
       await replica.read();
-      const task = requireTask(replica, params.id);
+      const task = requireTask(replica, params.id, caller);
       const outcome = await proposeOne(
         replica,
         { type: 'retry', taskId: toTaskId(params.id) },
@@ -161,7 +161,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       if (outcome.code === 'uniqueConflict') throw uniqueConflict(outcome);
       if (outcome.code === 'deadlineExceeded') throw deadlineExceeded(outcome);
       if (outcome.code !== 'ok') throw unexpected(outcome);
-      return toView(caller, taskView(requireTask(replica, params.id)));
+      return toView(caller, taskView(requireTask(replica, params.id, caller)));
     },
 
     updateTask: async ({ params: { id }, body: { priority, runAt } }, { caller }) => {
@@ -196,14 +196,14 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           `task ${id} is ${outcome.state}, and only a pending task can be changed`,
         );
       if (outcome.code !== 'ok') throw unexpected(outcome);
-      return toView(caller, taskView(requireTask(replica, id)));
+      return toView(caller, taskView(requireTask(replica, id, caller)));
     },
 
-    explainTask: async ({ params }) => {
+    explainTask: async ({ params }, { caller }) => {
       await replica.read();
       // If leadership has moved meanwhile, the state is current but connections are unknown.
       const { leadership } = replica;
-      const task = requireTask(replica, params.id);
+      const task = requireTask(replica, params.id, caller);
       return explain(replica.state, task, {
         nowMs: replica.clusterMs(),
         scheduler: leadership?.placement.scheduler ?? null,

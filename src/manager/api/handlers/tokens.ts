@@ -1,5 +1,5 @@
 import { revocableTokens } from '../../../cluster/commands/node-owners.js';
-import type { JoinToken } from '../../../model/access.js';
+import { type JoinToken, SCOPABLE_ROLES } from '../../../model/access.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import type { TokenView } from '../../../protocol/access-schemas.js';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -52,6 +52,7 @@ export function tokenHandlers({
     whoAmI: async (_input, { caller }) => ({
       name: caller?.name ?? 'anybody',
       role: caller?.role ?? null,
+      ...(caller?.queues && { queues: caller.queues }),
     }),
 
     listTokens: async () => {
@@ -66,7 +67,7 @@ export function tokenHandlers({
     },
 
     createToken: async (
-      { body: { name, role, secret, expiresAt = null, ttl, labels } },
+      { body: { name, role, secret, expiresAt = null, ttl, labels, queues } },
       { caller },
     ) => {
       if (ttl !== undefined && expiresAt !== null)
@@ -76,6 +77,11 @@ export function tokenHandlers({
         throw new QuorateError(
           'invalidRequest',
           `body.labels: only a worker token can fix labels, not one with the role ${role}`,
+        );
+      if (queues !== undefined && !SCOPABLE_ROLES.includes(role))
+        throw new QuorateError(
+          'invalidRequest',
+          `body.queues: the role ${role} is for the whole cluster; only ${SCOPABLE_ROLES.join(', ')} can be limited to queues`,
         );
       const { text, token } = newToken(
         random,
@@ -89,6 +95,7 @@ export function tokenHandlers({
           createdAt,
           expiresAt: ttl === undefined ? expiresAt : createdAt + requireDuration('ttl', ttl),
           ...(labels === undefined ? {} : { labels }),
+          ...(queues && { queues }),
         },
         secret,
       );
@@ -110,13 +117,22 @@ export function tokenHandlers({
   };
 }
 
-const toView = ({ id, name, role, createdAt, expiresAt, labels }: JoinToken): TokenView => ({
+const toView = ({
+  id,
+  name,
+  role,
+  createdAt,
+  expiresAt,
+  labels,
+  queues,
+}: JoinToken): TokenView => ({
   id,
   name,
   role,
   createdAt,
   expiresAt,
   ...(labels === undefined ? {} : { labels }),
+  ...(queues && { queues }),
 });
 
 const LOGIN_TTL_MS = 86_400_000;

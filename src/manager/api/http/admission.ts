@@ -1,7 +1,13 @@
 import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
-import { type RequiredRole, type Route, type RouteName, routes } from '../../../protocol/routes.js';
+import {
+  type RequiredRole,
+  type Route,
+  type RouteName,
+  routes,
+  type ScopePolicy,
+} from '../../../protocol/routes.js';
 import type { Authorizer } from '../access/authorizer.js';
-import type { Caller } from '../access/roles.js';
+import { type Caller, outOfScope } from '../access/roles.js';
 import { readSession } from './session.js';
 
 type Admitted = FastifyRequest & {
@@ -39,7 +45,8 @@ export function admitRequests(app: FastifyInstance, authorizer: Authorizer | nul
 function admit(request: Admitted, done: HookHandlerDoneFunction): void {
   const accept = (caller: Caller | null): void => {
     request.caller = caller;
-    done();
+    if (caller?.queues === undefined || getScopePolicy(request) !== 'deny') done();
+    else done(outOfScope(caller, `${request.method} ${request.routeOptions.url}`));
   };
   try {
     const caller = request.authorize?.() ?? null;
@@ -59,4 +66,10 @@ function getRequiredRole({ is404, routeOptions }: FastifyRequest): RequiredRole 
   };
   const route: Route | undefined = routes[name as RouteName];
   return requiredRole ?? route?.role ?? 'admin';
+}
+
+/** Routes outside the table, such as /metrics, deny scoped tokens. */
+function getScopePolicy({ routeOptions }: FastifyRequest): ScopePolicy {
+  const { name } = routeOptions.config as { readonly name?: string };
+  return (routes[name as RouteName] as Route | undefined)?.scoped ?? 'deny';
 }

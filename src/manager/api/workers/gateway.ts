@@ -22,6 +22,7 @@ import { toProblem } from '../http/errors.js';
 import { compileValidator, type Validator } from '../http/validate.js';
 import type { WorkerRequests } from './requests.js';
 import { parseDocument } from '../../../model/json-numbers.js';
+import { toWorkerCredential } from '../access/node-owners.js';
 
 export interface GatewayOptions {
   readonly handlers: ApiHandlers;
@@ -171,7 +172,11 @@ export class WorkerGateway {
     this.#invited.delete(connection);
     this.#registering.delete(connection);
     if (connection.node !== null)
-      this.#options.workerRequests.closed(connection.node, connection.socket);
+      this.#options.workerRequests.closed(
+        connection.node,
+        connection.socket,
+        getJoinToken(connection),
+      );
     for (const stream of connection.streams.values()) stream.abort(ENDED);
     connection.streams.clear();
   }
@@ -282,9 +287,10 @@ export class WorkerGateway {
   #bindNode(connection: Connection, node: string): void {
     requireOwnNode(connection.peer.caller, node);
     const { workerRequests } = this.#options;
-    if (connection.node !== null) workerRequests.closed(connection.node, connection.socket);
+    if (connection.node !== null)
+      workerRequests.closed(connection.node, connection.socket, getJoinToken(connection));
     connection.node = node;
-    workerRequests.opened(node, connection.socket);
+    workerRequests.opened(node, connection.socket, getJoinToken(connection));
   }
 
   #onHeartbeat(connection: Connection, value: unknown, ack: unknown): void {
@@ -463,3 +469,6 @@ function inputValidator(contract: Contract): Validator {
     return params(parts.params ?? {}) ?? query(parts.query ?? {}) ?? body(parts.body);
   };
 }
+
+const getJoinToken = ({ peer }: Connection): string | undefined =>
+  toWorkerCredential(peer.caller)?.tokenId;

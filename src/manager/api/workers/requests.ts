@@ -20,6 +20,9 @@ interface PendingRequest {
 const RESPONSE_GRACE_MS = 2000;
 const validateResponse = compileValidator(LogResponseSchema, 'body');
 
+/** Without TLS a worker can name any node, so its claim counts only if its token owns that node. */
+const toKey = (nodeId: string, token = ''): string => `${token}/${nodeId}`;
+
 /** Requests to workers. Every manager is connected to each worker, so no leader is needed. */
 export class WorkerRequests {
   readonly #clock: Clock;
@@ -32,8 +35,13 @@ export class WorkerRequests {
   }
 
   /** Also resolves with `silent` when the signal aborts. Never rejects. */
-  log(nodeId: string, log: LogRequest, signal: AbortSignal): Promise<LogResponse | NoResponse> {
-    const socket = this.#sockets.get(nodeId);
+  log(
+    nodeId: string,
+    log: LogRequest,
+    signal: AbortSignal,
+    ownerToken?: string,
+  ): Promise<LogResponse | NoResponse> {
+    const socket = this.#sockets.get(toKey(nodeId, ownerToken)) ?? this.#sockets.get(toKey(nodeId));
     if (socket === undefined) return Promise.resolve('unconnected');
     return new Promise((resolve) => {
       const requestId = ++this.#lastId;
@@ -52,12 +60,13 @@ export class WorkerRequests {
   }
 
   /** The worker at the other end of this connection serves the node. */
-  opened(nodeId: string, socket: Socket): void {
-    this.#sockets.set(nodeId, socket);
+  opened(nodeId: string, socket: Socket, token?: string): void {
+    this.#sockets.set(toKey(nodeId, token), socket);
   }
 
-  closed(nodeId: string, socket: Socket): void {
-    if (this.#sockets.get(nodeId) === socket) this.#sockets.delete(nodeId);
+  closed(nodeId: string, socket: Socket, token?: string): void {
+    const key = toKey(nodeId, token);
+    if (this.#sockets.get(key) === socket) this.#sockets.delete(key);
     for (const pending of [...this.#pending.values()])
       if (pending.socket === socket) pending.settle('unconnected');
   }

@@ -17,12 +17,12 @@ export function failureHandlers({
 }: HandlersOptions): Pick<ApiHandlers, 'listFailures'> {
   const source = createListSource(replica, clock);
   return {
-    listFailures: async ({ query }) => {
+    listFailures: async ({ query }, { caller }) => {
       const { cursor, consistency, ...rest } = query;
       await untilConsistent(replica, consistency);
       const { queuedSeq, clockSegments } = replica.state;
       const listOptions = {
-        filter: taskFilter({ ...rest, state: 'failed' }, clockSegments),
+        filter: taskFilter({ ...rest, state: 'failed' }, clockSegments, caller?.queues),
         limit: LIMIT,
         order: 'newest',
       } as const;

@@ -5,6 +5,7 @@ import type { ClusterState, RecordLookup } from '../../../../cluster/state/state
 import { toWallTime, lastClockSegment } from '../../../../model/dates.js';
 import type { Overview } from '../../../../protocol/overview-schemas.js';
 import { holdsTask } from '../../../../cluster/codec/records.js';
+import { inScope, type Scope } from '../../../../model/scope.js';
 
 export const STEP_MS = 60_000;
 /** Six hours. */
@@ -29,6 +30,11 @@ export class FinishedCounts {
   #last = Number.POSITIVE_INFINITY;
   /** The wall clock offset with which they were counted. */
   #offsetMs = 0;
+  readonly #scope: Scope;
+
+  constructor(scope?: Scope) {
+    this.#scope = scope;
+  }
 
   read(state: ClusterState, lookup: RecordLookup, nowMs: WallTime): Overview['finished'] {
     const { finished, finishedSeq, clockSegments } = state;
@@ -46,10 +52,11 @@ export class FinishedCounts {
       this.#last = finishedSeq;
     }
     const count = ({ first, last }: PackSummary, from: number, to: number): void => {
-      const { states, finishedAt } = readPack(finished, first, lookup).header;
+      const { states, queues, finishedAt } = readPack(finished, first, lookup).header;
       for (let taskSeq = Math.max(first, from); taskSeq <= Math.min(last, to); taskSeq++) {
         const outcome = states[taskSeq - first];
-        if (!holdsTask(outcome)) continue;
+        if (!holdsTask(outcome) || !inScope(this.#scope, queues[taskSeq - first] as string))
+          continue;
         const minute = Math.floor(
           toWallTime(clockSegments, finishedAt[taskSeq - first] as ClusterTime) / STEP_MS,
         );

@@ -12,37 +12,52 @@ import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
 import { MAX_LISTED_GROUPS, type UnschedulableGroup, computeAlerts } from './alerts.js';
 import { NO_INPUT } from '../../../shared/calls.js';
+import { inScope, isWithin, type Scope } from '../../../../model/scope.js';
 
 /** The overview is computed at most this often, for any number of readers. */
 const CACHE_TTL_MS = 500;
+const MAX_CACHED_SCOPES = 100;
 
 export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'getOverview'> {
   const { replica, clock } = options;
   const { listManagers } = managerHandlers(options);
-  const finished = new FinishedCounts();
-  let latest: { readonly createdAt: number; readonly overview: Promise<Overview> } | null = null;
+  /** By scope, so that no caller gets the overview of another. */
+  const caches = new Map<
+    string,
+    { finished: FinishedCounts; createdAt: number; overview: Promise<Overview> }
+  >();
 
-  const compute = async (context: Parameters<ApiHandlers['getOverview']>[1]): Promise<Overview> => {
+  const compute = async (
+    context: Parameters<ApiHandlers['getOverview']>[1],
+    finished: FinishedCounts,
+  ): Promise<Overview> => {
+    const scope = context.caller?.queues;
     const managers = replica.isLeader ? (await listManagers(NO_INPUT, context)).managers : null;
     const { state } = replica;
     const at = replica.dateMs();
     const summary = {
       at,
-      cluster: clusterView(options),
+      cluster: clusterView(options, scope),
       managers,
-      nodes: nodeColumns(state.nodes.values()),
+      nodes: nodeColumns([...state.nodes.values()].filter((node) => isWithin(node.queues, scope))),
       finished: finished.read(state, replica.finished, at),
     };
-    return { ...summary, alerts: computeAlerts(summary, findUnschedulable(state)) };
+    return { ...summary, alerts: computeAlerts(summary, findUnschedulable(state, scope)) };
   };
 
   return {
     getOverview: async ({ query }, context) => {
       await untilConsistent(replica, query.consistency);
       const nowMs = clock.nowMs();
-      if (latest === null || nowMs - latest.createdAt >= CACHE_TTL_MS)
-        latest = { createdAt: nowMs, overview: compute(context) };
-      return latest.overview;
+      const scope = context.caller?.queues;
+      const key = scope?.join() ?? '';
+      const cache = caches.get(key);
+      if (cache !== undefined && nowMs - cache.createdAt < CACHE_TTL_MS) return cache.overview;
+      if (caches.size > MAX_CACHED_SCOPES) caches.clear();
+      const finished = cache?.finished ?? new FinishedCounts(scope);
+      const overview = compute(context, finished);
+      caches.set(key, { finished, createdAt: nowMs, overview });
+      return overview;
     },
   };
 }
@@ -51,14 +66,17 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
 const MAX_CLASSES = 100;
 
 /** Tasks that no node could run even if empty, largest groups first. `more` counts the rest. */
-export function findUnschedulable(state: ClusterState): {
+export function findUnschedulable(
+  state: ClusterState,
+  scope?: Scope,
+): {
   readonly listed: readonly UnschedulableGroup[];
   readonly more: number;
 } {
   const { queues, nodes, paused } = state;
   const all = [...nodes.values()];
   const largest = [...queues.active]
-    .filter(({ queue }) => !isPaused(paused, queue))
+    .filter(({ queue }) => inScope(scope, queue) && !isPaused(paused, queue))
     .sort((a, b) => b.placeable - a.placeable);
   const stuck = largest
     .slice(0, MAX_CLASSES)

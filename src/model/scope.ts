@@ -1,0 +1,34 @@
+import { queueOf } from './queue.js';
+
+/** The queues of a token: names, or prefixes followed by `*`. undefined means all queues. */
+export type Scope = readonly string[] | undefined;
+
+export const SCOPE_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}\\*?$';
+/** Limited, because one record holds all tokens. */
+export const MAX_SCOPE_PATTERNS = 32;
+
+type TaskLike = Parameters<typeof queueOf>[0];
+
+export const inScope = (scope: Scope, name: string): boolean =>
+  scope === undefined ||
+  scope.some((pattern) =>
+    pattern.endsWith('*') ? name.startsWith(pattern.slice(0, -1)) : name === pattern,
+  );
+
+/** Whether `outer` covers every queue that `inner` does. */
+export const isWithin = (inner: Scope, outer: Scope): boolean =>
+  (inner ?? ['*']).every((pattern) => inScope(outer, pattern));
+
+export const canSee = (scope: Scope, task: TaskLike): boolean =>
+  scope === undefined || inScope(scope, queueOf(task));
+
+/**
+ * What keeps a scope from submitting, changing or running a task, such as `queue mail`; or null.
+ * The handler counts too, or a team could run any handler through its own queue.
+ */
+export function findOutOfScope(scope: Scope, task: TaskLike): string | null {
+  if (scope === undefined) return null;
+  if (!canSee(scope, task)) return `queue ${queueOf(task)}`;
+  const { name } = task.run;
+  return name === undefined || inScope(scope, name) ? null : `handler ${name}`;
+}

@@ -1,0 +1,51 @@
+import t from 'tap';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import type { Command } from '../../../src/model/command.js';
+import { Cluster, register, submit } from './helpers.js';
+
+const scope = ['work', 'team-*'];
+
+t.test('a scope is checked when its command is applied', async (t) => {
+  const c = new Cluster();
+  const cancel = (id: string): Command => ({
+    type: 'cancel',
+    taskId: taskId(id),
+    reason: '',
+    scope,
+  });
+  const outcomes = c.apply(
+    submit('a', { queue: 'works' }),
+    cancel('a'),
+    submit('b', { queue: 'team-1' }),
+    cancel('b'),
+    { type: 'pruneCa', scope },
+  );
+  t.same(
+    outcomes.map(({ code }) => code),
+    ['submitted', 'taskNotFound', 'submitted', 'ok', 'outOfScope'],
+  );
+});
+
+t.test(
+  'a node keeps its scope after a restart and a revocation, and assign enforces it',
+  async (t) => {
+    const c = new Cluster();
+    const token = {
+      id: 'w',
+      name: 'w',
+      role: 'worker',
+      hash: '',
+      createdAt: 0,
+      expiresAt: null,
+      queues: scope,
+    } as const;
+    c.one({ type: 'putToken', token }, 'ok');
+    c.one(
+      { ...register('n', {}), credential: { tokenId: 'w', key: null } } as Command,
+      'registered',
+    );
+    c.apply({ type: 'removeToken', id: 'w' }, submit('a', { queue: 'other' }), submit('b'));
+    const pairs = ['a', 'b'].map((id) => ({ taskId: taskId(id), nodeId: nodeId('n') }));
+    t.same(c.one({ type: 'assign', pairs }, 'assigned').epochs, [0, 1]);
+  },
+);

@@ -1,0 +1,240 @@
+/** Scoped tokens, on a real leader, follower and witness with TLS. */
+import { once } from 'node:events';
+import { join } from 'node:path';
+import t from 'tap';
+import { QuorateClient } from '../../../src/client/index.js';
+import { liveRecords } from '../../../src/cluster/state/dirty-set.js';
+import { silentLogger } from '../../../src/logger.js';
+import { loginHeader } from '../../../src/manager/keys/login.js';
+import type { Role } from '../../../src/model/access.js';
+import { type JsonRoute, type RouteName, routes } from '../../../src/protocol/routes.js';
+import { Worker } from '../../../src/worker/index.js';
+import { until } from './process-helpers.js';
+import { ALLOWED_ROLES } from './route-roles.js';
+import { startTlsCluster } from './tls-cluster.js';
+import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
+import { systemClock } from '../../../src/clock.js';
+
+t.setTimeout(300_000);
+
+const { root, closing, admin, withToken, m1, managers } = await startTlsCluster(t);
+const createToken = async (name: string, role: Role, queues = ['billing-*']): Promise<string> =>
+  (await admin.createToken({ name, role, queues })).token;
+const token = await createToken('billing', 'operate');
+const team = closing(new QuorateClient({ managers: [m1.apiAddress], token }));
+const transport = withToken(token);
+const DENIED = { code: 'permissionDenied' };
+const handler = (name: string) => ({ type: 'handler', name }) as const;
+
+/** The id of the other team's queue, handler, schedule and pending task. */
+const FOREIGN = 'foreign';
+const FINISHED = 'foreign-failed';
+await admin.upsertQueue(FOREIGN, { concurrency: 7 });
+await admin.submit(FOREIGN, FOREIGN, { id: FOREIGN, unique: 'k' });
+await admin.schedule(FOREIGN, FOREIGN, FOREIGN, { every: '1h' });
+await admin.pause('foreign-paused');
+await admin.submit(FINISHED, FOREIGN, { id: FINISHED, maxAttempts: 1 });
+
+/** It offers the handlers of both teams. */
+async function startWorker(id: string, queues: string[]): Promise<Worker> {
+  const worker = closing(
+    new Worker({
+      nodeId: id,
+      managers: [m1.apiAddress],
+      token: await createToken(id, 'worker', queues),
+      dataDir: join(root, id),
+      logger: silentLogger,
+      handlers: {
+        'billing-echo': (input: unknown) => input,
+        'billing-log': (_input, { log, signal }) => {
+          log('live');
+          return once(signal, 'abort');
+        },
+        [FOREIGN]: () => null,
+        [FINISHED]: () => Promise.reject(new Error(FOREIGN)),
+      },
+    }),
+  );
+  await worker.start();
+  return worker;
+}
+// They differ in nothing but their tokens.
+await startWorker('n1', [FINISHED]);
+await startWorker('n2', ['billing-*']);
+await admin.waitFor(FINISHED);
+
+t.test('a worker gets only the work of its token', async (t) => {
+  const mixed = await admin.submit(FOREIGN, null, { queue: 'billing-mixed' });
+  for (const id of ['own-1', 'own-2']) {
+    t.equal(await team.run('billing-echo', 1, { id, unique: 'k' }), 1);
+    t.equal((await team.getTask(id)).nodeId, 'n2');
+  }
+  for (const id of [FOREIGN, mixed.id])
+    t.match(await admin.explain(id), {
+      state: 'pending',
+      nodes: [0, 1].map(() => ({ reasons: [{ code: 'outOfScope' }] })),
+    });
+  t.same((await admin.getNode('n2')).queues, ['billing-*']);
+  await t.rejects(team.updateTask(mixed.id, { runAt: 'now' }), DENIED);
+  await admin.cancel(mixed.id);
+  await admin.deleteTask(mixed.id);
+});
+
+t.test('a team works within its queues, and counts only them', async (t) => {
+  await team.upsertQueue('billing-echo', { retention: { succeeded: 0 } });
+  await team.schedule('own', 'billing-echo', 1, { every: '1h' });
+  await team.submit('billing-echo', 1, { id: 'later', delay: '1h' });
+  const tasks = { pending: 1, assigned: 0, running: 0, succeeded: 2, failed: 0, cancelled: 0 };
+  await admin.overview();
+  const overview = await team.overview();
+  t.same([overview.cluster.tasks, (await team.cluster()).tasks], [tasks, tasks]);
+  t.same([overview.nodes.ids, Math.max(...overview.finished.failed)], [['n2'], 0]);
+  t.same(
+    (await team.listTasks()).tasks.map(({ id }) => id),
+    ['later', 'own-2', 'own-1'],
+  );
+  await t.rejects(team.deleteTask('later'), { code: 'taskNotFinished' });
+  await t.rejects(team.updateTask('later', { runAt: 'soon' }), { code: 'invalidRequest' });
+  await team.updateTask('later', { runAt: 'now' });
+  t.equal((await team.waitFor('later')).result?.value, 1);
+  await team.deleteTask('later');
+  t.ok((await team.submit('billing-echo', 1, { id: 'later', delay: '1h' })).existing);
+  const seen = new Set<string>();
+  for await (const { kind, queue } of team.events({ since: 0, follow: false }))
+    seen.add(`${kind} ${queue}`);
+  t.same([...seen].sort(), [
+    'queue billing-echo',
+    'schedule billing-echo',
+    'task billing-echo',
+    'task billing-mixed',
+  ]);
+});
+
+t.test("no route shows or changes another team's work", async (t) => {
+  const dump = (): string[] =>
+    liveRecords(m1.replica.state)
+      .map(({ value }) => String(value))
+      .filter((text) => text.includes(FOREIGN));
+  const created = await transport.call(
+    m1.apiAddress,
+    'createLogin',
+    { params: {}, query: {}, body: null },
+    { timeoutMs: 60_000 },
+  );
+  const login = loginHeader(created.kind === 'ok' ? created.response.credential : '');
+  const before = dump();
+  const bodies = (id: string): Partial<Record<RouteName, object>> => ({
+    submitTasks: { id: 'new', run: handler(id) },
+    updateTask: { priority: 1 },
+    upsertSchedule: { id: 'new', every: '1h', task: { run: handler(id) } },
+    purgeTasks: { olderThan: 0 },
+    pause: { queue: id },
+    resume: { queue: `${id}-paused` },
+  });
+  const viaLogin = { apiAddress: managers[1]?.apiAddress as string, authorization: login };
+  for (const { apiAddress, ...credentials } of [
+    ...managers.map(({ apiAddress }) => ({ apiAddress })),
+    viaLogin,
+  ])
+    for (const name of Object.keys(routes) as RouteName[]) {
+      const roles = ALLOWED_ROLES[name];
+      // The stream of events is read above, and logins hold no data.
+      if (/^(watchEvents|(create|delete)Login)$/.test(name)) continue;
+      if (roles !== 'anybody' && !roles.includes('operate')) continue;
+      const { method, path, scoped } = routes[name];
+      const call = async (id: string): Promise<string> => {
+        const body = method === 'GET' || method === 'DELETE' ? null : (bodies(id)[name] ?? {});
+        const query = name === 'listAuditEvents' ? { limit: 1000 } : {};
+        const result = await transport.call(
+          apiAddress,
+          name as JsonRoute,
+          { params: { id }, query, body } as never,
+          { timeoutMs: 60_000, ...credentials },
+        );
+        // The admin has put that handler into a queue of this team.
+        return JSON.stringify(result)
+          .replaceAll('"foreign","queue":"billing-mixed"', '')
+          .replaceAll(id, 'ID');
+      };
+      const unused = await call('unused');
+      const problems = [
+        /foreign|invalidRequest|unreachable/.test(unused),
+        scoped === 'deny' && !unused.includes('is limited to'),
+      ];
+      if (path.includes(':id') || JSON.stringify(bodies(FOREIGN)[name] ?? '').includes(FOREIGN))
+        for (const id of [FOREIGN, FINISHED])
+          problems.push((await call(id)) !== unused || !/NotFound|permissionDenied/.test(unused));
+      t.notOk(problems.includes(true), name, { unused, problems });
+    }
+  t.same(dump(), before);
+  t.equal((await admin.getTask(FINISHED)).state, 'failed');
+  await t.rejects(team.getTask('own-1'), { code: 'taskNotFound' }, 'its own tasks were purged');
+});
+
+t.test('a scope cannot be left by another name, a bulk call or a new token', async (t) => {
+  const run = handler('billing-echo');
+  const { results } = await team
+    .submitMany([
+      { run },
+      { run, queue: FOREIGN },
+      { run: handler(FOREIGN), queue: 'billing-x' },
+      { run: { type: 'exec', argv: ['true'] } },
+      { run: handler('billing') },
+      { run, id: FINISHED },
+    ])
+    .catch((error) => error);
+  t.match(results, [
+    { error: null },
+    ...Array(4).fill({ error: DENIED }),
+    { state: null, error: { code: 'taskConflict' } },
+  ]);
+  await t.rejects(team.schedule(FOREIGN, 'billing-echo', 1, { every: '1h' }), DENIED);
+  await t.rejects(team.pause(), DENIED);
+  await t.rejects(team.resume(), DENIED);
+  for (const role of ['admin', 'manager', 'metrics'] as const)
+    await t.rejects(createToken('x', role), { code: 'invalidRequest' });
+  for (const queues of [[], [''], ['*'], ['a*b']])
+    await t.rejects(createToken('x', 'read', queues), { code: 'invalidRequest' });
+  const unlimited = { name: 'same', role: 'read', secret: 'a'.repeat(40) } as const;
+  await admin.createToken(unlimited);
+  await t.rejects(admin.createToken({ ...unlimited, queues: ['a'] }), { code: 'nameConflict' });
+});
+
+t.test('a caller that has joined a task gets its result, and never cancels it', async (t) => {
+  await team.pause('billing-echo');
+  const unique = { key: 'join', onConflict: 'ignore' } as const;
+  const coalesce = { key: 'newest', onConflict: 'coalesce' } as const;
+  const giveUp = (input: string, options: object) => {
+    const controller = new AbortController();
+    const result = team.run('billing-echo', input, { ...options, signal: controller.signal });
+    controller.abort();
+    return t.rejects(result, { name: 'AbortError' });
+  };
+  await team.submit('billing-echo', 'first', { id: 'shared', unique });
+  const results = Promise.all([
+    team.run('billing-echo', 'second', { unique }),
+    team.run('billing-echo', 'old', { id: 'old', unique: coalesce }),
+  ]);
+  await until(() => m1.replica.state.tasks.has('old' as never), 'the first input');
+  await giveUp('third', { unique });
+  await giveUp('first', { id: 'shared', unique });
+  await giveUp('new', { unique: coalesce });
+  await giveUp('mine', { id: 'mine' });
+  await team.resume('billing-echo');
+  t.same(await results, ['first', 'new']);
+  t.equal((await team.getTask('mine')).state, 'cancelled');
+});
+
+t.test('a live log comes only from a worker with the token that owns its node', async (t) => {
+  const { id } = await team.submit('billing-log');
+  for await (const { bytes } of team.logs(id, { follow: true })) {
+    if (bytes.length === 0) continue;
+    t.match(Buffer.from(bytes).toString(), 'live');
+    break;
+  }
+  await team.cancel(id);
+  const requests = new WorkerRequests(systemClock);
+  requests.opened('n', { send: () => t.fail('the impostor was asked') } as never, 'impostor');
+  const request = { taskId: id, epoch: 1, from: 0, waitMs: 0 };
+  t.equal(await requests.log('n', request, new AbortController().signal, 'owner'), 'unconnected');
+});

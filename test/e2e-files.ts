@@ -3,6 +3,7 @@
  * them and CI does, `make test` does not: it stays under 5 minutes of CPU (`make test-times`).
  */
 export const E2E_FILES: readonly string[] = [
+  'attempts',
   'backlog',
   'cli',
   'connections',

@@ -1,4 +1,5 @@
 import { scopedKey } from '../src/cluster/state/unique-keys.js';
+import { isFree } from '../src/model/attempts.js';
 import { ungroupedTasks } from '../src/cluster/state/walk.js';
 import {
   TASKS_PER_UNFINISHED_PACK,
@@ -274,7 +275,7 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
 function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>): void {
   const { id } = task.spec;
   const { attempts } = task;
-  const spent = attempts.reduce((sum, { outcome }) => sum + (outcome === 'released' ? 0 : 1), 0);
+  const spent = attempts.reduce((sum, { outcome }) => sum + (isFree(outcome) ? 0 : 1), 0);
   // A full state drops earlier attempts.
   const dropped = (attempts[0]?.attempt ?? 1) - 1;
   const existing = attempts.length <= MAX_RETAINED_ATTEMPTS && task.attempt === dropped + spent;
@@ -357,6 +358,16 @@ function checkNodes(state: ClusterState): void {
       node.state,
     );
     checkUsed(state, node);
+    for (const [name, count] of node.usedHandlers ?? [])
+      invariant(
+        count ===
+          [...node.assigned.values()].filter(
+            ({ spec: { run } }) => run.type === 'handler' && run.name === name,
+          ).length,
+        'a node counts the attempts of its handlers',
+        id,
+        name,
+      );
     for (const [label, value] of indexedPairs(node)) {
       labels++;
       invariant(

@@ -186,6 +186,20 @@ groups:
         annotations:
           summary: '{{ $value }} nodes of cluster {{ $labels.cluster }} are lost: their tasks run elsewhere'
           runbook_url: docs/runbook.md#quoratenodeslost
+      - alert: QuorateNodeDegraded
+        expr: max by (cluster, node) (quorate_node_degraded) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Node {{ $labels.node }} of cluster {{ $labels.cluster }} fails tasks that other nodes complete'
+          runbook_url: docs/runbook.md#quoratenodedegraded
+      - alert: QuorateTasksStuck
+        expr: max by (cluster) (quorate_tasks_stuck) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} tasks of cluster {{ $labels.cluster }} do not stop, and keep their slots and keys'
+          runbook_url: docs/runbook.md#quoratetasksstuck
       - alert: QuorateWorkerDown
         expr: up{component="worker"} == 0
         for: 5m

@@ -350,6 +350,32 @@ tests:
         eval_time: 17m
         exp_samples: []
 
+  - name: a node is degraded
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_node_degraded{cluster="c", component="manager", name="m1", node="w1"}', values: '1x10 stale' }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 4m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateNodeDegraded", alertstate="firing", severity="warning", cluster="c", node="w1"}', value: 1 }]
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 8m
+        exp_samples: []
+
+  - name: a task is stuck
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_tasks_stuck{cluster="c", component="manager", name="m1"}', values: '1x10 stale' }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 4m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateTasksStuck", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 8m
+        exp_samples: []
+
   - name: a worker does not answer
     interval: 30s
     input_series:

@@ -1,4 +1,5 @@
 import { type Clock, systemClock } from '../clock.js';
+import { type DrainOptions, waitUntilDrained } from './drain.js';
 import type { UnaryTransport } from '../protocol/transport.js';
 import type { AuditEvent } from '../protocol/event-schemas.js';
 import type { EventView } from '../protocol/events.js';
@@ -513,8 +514,16 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#request('getNode', { params: { id }, query: {}, body: null });
   }
 
-  drain(id: string): Promise<NodeView> {
-    return this.#request('drainNode', { params: { id }, query: {}, body: null });
+  /**
+   * Assigns no new tasks to the node. With `wait`, rejects with `drainIncomplete` if only stuck
+   * tasks are left after any deadline, or if the node is undrained.
+   */
+  async drain(id: string, options: DrainOptions = {}): Promise<NodeView> {
+    checkOptions('drain', options, { deadline: true, wait: true, onProgress: true });
+    const { deadline, wait } = options;
+    const query = deadline === undefined ? {} : { deadline };
+    const node = await this.#request('drainNode', { params: { id }, query, body: null });
+    return wait === true ? waitUntilDrained(this, this.#clock, node, options) : node;
   }
 
   undrain(id: string): Promise<NodeView> {

@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { findStuckTasks } from '../cluster/queries/trouble.js';
+import { findDegradedNodes, findStuckTasks } from '../cluster/queries/trouble.js';
 import { statfs } from 'node:fs/promises';
 import type { Histogram } from 'prom-client';
 import type { Storage } from '../../storage/storage.js';
@@ -90,6 +90,20 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   });
   gauge('tasks_stuck', 'Tasks whose code runs beyond its stop timeout; none on a witness', () =>
     replica.isWitness ? [] : findStuckTasks(replica.state).length,
+  );
+  gauge(
+    'node_degraded',
+    '1 for each node that fails what other nodes complete; at most 100 nodes',
+    ['node'],
+    () =>
+      toSamples(
+        'node',
+        Object.fromEntries(
+          findDegradedNodes(replica.state)
+            .slice(0, 100)
+            .map(({ id }) => [id, 1]),
+        ),
+      ),
   );
   gauge(
     'nodes_connected',

@@ -1,12 +1,18 @@
-import type { Task } from './model.js';
+import type { AttemptOutcome, Task } from './model.js';
 
 /** Why the cluster asks a worker to stop an attempt. The attempt counts until it is reported. */
-export type StopCause = 'cancelled' | 'deadline' | 'timeout';
+export type StopCause = 'cancelled' | 'deadline' | 'drain' | 'timeout';
 
 /** Why the current attempt must stop, or null if it may run on. */
-export function getStopCause({ cancelRequested, deadlineMissed, stuckAt }: Task): StopCause | null {
+export function getStopCause({
+  cancelRequested,
+  deadlineMissed,
+  evicted,
+  stuckAt,
+}: Task): StopCause | null {
   if (cancelRequested) return 'cancelled';
   if (deadlineMissed) return 'deadline';
+  if (evicted) return 'drain';
   return stuckAt > 0 ? 'timeout' : null;
 }
 
@@ -14,3 +20,23 @@ export function getStopCause({ cancelRequested, deadlineMissed, stuckAt }: Task)
 export const attemptLimit = (
   task: Task | { readonly maxAttempts: number; readonly lostAttempts: number },
 ): number => ('spec' in task ? task.spec : task).maxAttempts + task.lostAttempts;
+
+/** Whether an attempt with this outcome is not counted at all. */
+export const isFree = (outcome: AttemptOutcome | null): boolean =>
+  outcome === 'released' || outcome === 'postponed' || outcome === 'rejected';
+
+export const MAX_POSTPONE_MS = 365 * 86_400_000;
+
+/** What a worker can add to an outcome, about the next attempt. */
+export interface RetryHints {
+  /** With `failed`: none of the task's code ran, and another node may accept it. */
+  readonly rejected?: boolean;
+  /** With `released`: the task, or its whole queue, must wait for `delay` milliseconds. */
+  readonly postpone?: { readonly delay: number; readonly queue: boolean };
+}
+
+/** The hints alone, or null if there are none. */
+export function pickHints({ rejected, postpone }: RetryHints): RetryHints | null {
+  if (postpone !== undefined) return { postpone: { delay: postpone.delay, queue: postpone.queue } };
+  return rejected === true ? { rejected } : null;
+}

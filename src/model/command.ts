@@ -1,4 +1,5 @@
 import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
+import type { RetryHints } from './attempts.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type { ClusterTime } from './time.js';
 import type { AttemptResult, NodeSpec, Progress, TaskSpec, TaskState } from './model.js';
@@ -66,7 +67,13 @@ type CommandBody =
       readonly type: 'assign';
       readonly pairs: readonly { readonly taskId: TaskId; readonly nodeId: NodeId }[];
     }
-  | { readonly type: 'setDraining'; readonly nodeId: NodeId; readonly draining: boolean }
+  /** After `deadlineMs` from now, the node's remaining tasks are stopped. */
+  | {
+      readonly type: 'setDraining';
+      readonly nodeId: NodeId;
+      readonly draining: boolean;
+      readonly deadlineMs?: number;
+    }
   | {
       readonly type: 'loseNode';
       readonly nodeId: NodeId;
@@ -171,12 +178,12 @@ export type ReportItem =
       /** Set if the code runs beyond its stop timeout: the output so far. */
       readonly stuck?: AttemptResult;
     }
-  | {
+  | ({
       readonly taskId: TaskId;
       readonly epoch: Epoch;
       readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
       readonly result: AttemptResult;
-    };
+    } & RetryHints);
 
 /** superseded: the worker must stop the attempt. unknown: the node never had it. */
 export type ReportVerdict = 'accepted' | 'superseded' | 'unknown';

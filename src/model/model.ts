@@ -226,13 +226,18 @@ export type TaskState = 'pending' | 'assigned' | 'running' | 'succeeded' | 'fail
 export type FinishedState = 'succeeded' | 'failed' | 'cancelled';
 export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 'cancelled']);
 
-/** lost: its node was lost, removed or came back without it. released: its worker gave it up. */
+/**
+ * lost: its node was lost, removed or came back without it. released: its worker gave it up.
+ * postponed: its handler asked for a later run. rejected: this node could not run it; another may.
+ */
 export type AttemptOutcome =
   | 'succeeded'
   | 'failed'
   | 'timedOut'
   | 'cancelled'
   | 'released'
+  | 'postponed'
+  | 'rejected'
   | 'lost';
 
 /** An error as programs see it. */
@@ -273,7 +278,7 @@ export const ATTEMPT_TIMES = {
   finishedAt: null as ClusterTime | null,
 };
 
-/** One attempt of a task. The one after a `released` attempt has the same `attempt` number. */
+/** One attempt of a task. After a released, postponed or rejected one, the number repeats. */
 export const NEW_ATTEMPT = {
   attempt: 1,
   epoch: 0 as Epoch,
@@ -319,6 +324,10 @@ export const NEW_TASK = {
   cancelRequested: false,
   /** Its deadline passed during an attempt. It fails when that attempt has stopped. */
   deadlineMissed: false,
+  /** The drain deadline of its node has passed, so its attempt is being stopped. */
+  evicted: false,
+  /** The nodes that rejected it, with their variants if those may be the cause. */
+  rejections: [] as readonly { readonly nodeId: string; readonly variant: string | null }[],
   /** The task with the same unique key that cancelled it. */
   replacedBy: null as TaskId | null,
   /** It has the queuedSeq of the task that it replaced. */
@@ -380,6 +389,10 @@ export interface Capabilities {
   readonly containers?: boolean;
   /** Names of handlers, sorted. */
   readonly handlers: string[];
+  /** The most attempts at once, for the handlers that have a limit. */
+  readonly concurrency?: { readonly [handler: string]: number };
+  /** Workers with the same variant probably accept the same tasks. */
+  readonly variant?: string;
 }
 
 /** What a worker declares about its node when it registers. */
@@ -401,6 +414,28 @@ export const NODE_SPEC = {
 };
 export type NodeSpec = typeof NODE_SPEC;
 
+/** A node's failures at one kind of work since its last success at it (docs/decisions/0042). */
+export interface FailureStreak {
+  readonly work: string;
+  /** Only attempts from this epoch on belong to the streak. */
+  firstEpoch: Epoch;
+  readonly firstFailedAt: ClusterTime;
+  lastFailedAt: ClusterTime;
+  /** How many different tasks failed. */
+  tasks: number;
+  /** Those that succeeded elsewhere, minus those that failed elsewhere too. */
+  confirmed: number;
+  /** How often a success elsewhere was followed by a new attempt that failed here. */
+  rounds: number;
+  /** The cluster's epoch at the success that began the current round, or 0. */
+  roundEpoch: number;
+  /** 0 unless the node is degraded for this work. */
+  degradedAt: ClusterTime;
+  /** Which task may be the next probe. spare: one that survives a failure. */
+  probe: 'none' | 'spare' | 'any';
+  lastProbeAt: ClusterTime;
+}
+
 export interface Node extends NodeSpec {
   readonly id: NodeId;
   /** The scope of its join token, if that has one (scope.ts). */
@@ -408,6 +443,9 @@ export interface Node extends NodeSpec {
   state: NodeState;
   /** Set by an operator. Stays set if the node is lost and returns. */
   draining: boolean;
+  /** When the tasks of a draining node are stopped; 0 for never, and once that has happened. */
+  drainDeadline: ClusterTime;
+  streaks: readonly FailureStreak[];
   incarnation: string;
   session: Session;
   readonly registeredAt: ClusterTime;

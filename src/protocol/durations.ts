@@ -29,6 +29,7 @@ export const MAX_DURATIONS = {
   'run.childTimeout': '1h',
   'run.pullTimeout': '1d',
   'unique.ttl': '36500d',
+  deadline: '365d',
   delay: '36500d',
   every: '36500d',
   logRetention: '36500d',

@@ -55,14 +55,18 @@ type StandardResult<Output> =
 export type AnySchema = StandardSchema<any, any>;
 type TypesOf<Schema extends AnySchema> = NonNullable<Schema['~standard']['types']>;
 /** The type of an input after the schema has parsed it. */
-export type OutputOf<Schema> = Schema extends AnySchema ? TypesOf<Schema>['output'] : never;
+export type OutputOf<Schema> = Schema extends AnySchema
+  ? TypesOf<Schema>['output']
+  : Parameters<Handler>[0];
 
 /** A handler without a schema must check its input itself, because any client can send any JSON. */
 // biome-ignore lint/suspicious/noExplicitAny: the type of the input is the handler's own
 export type Handler = (input: any, context: HandlerContext) => unknown;
-/** A handler whose input the worker checks with a schema. */
+/** A handler with options: a schema with which the worker checks its input, or a limit. */
 export interface CheckedHandler<Schema extends AnySchema = AnySchema> {
-  readonly input: Schema;
+  readonly input?: Schema;
+  /** The most attempts of this handler that one worker runs at once. Default: its slots. */
+  readonly concurrency?: number;
   readonly run: (input: OutputOf<Schema>, context: HandlerContext) => unknown;
 }
 export type Handlers = { readonly [name: string]: Handler | CheckedHandler };
@@ -92,7 +96,9 @@ type HandlerInput<Entry> = Entry extends { readonly input: infer Schema extends 
   ? TypesOf<Schema>['input']
   : Entry extends (input: infer Input, context: HandlerContext) => unknown
     ? Input
-    : never;
+    : Entry extends { readonly run: infer Run }
+      ? HandlerInput<Run>
+      : never;
 /** The type of the result that a client gets from this handler. */
 export type ResultOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = HandlerResult<
   HandlerMap[Name]
@@ -131,7 +137,7 @@ export type AsJson<Value> = 0 extends 1 & Value
                   }
                 : never;
 
-/** A handler's schema rejected an input. The task fails at once, because no retry could help. */
+/** A handler's schema rejected an input. The task fails unless another worker accepts it. */
 export class InvalidInputError extends Error {
   readonly code = 'invalidInput';
   readonly nonRetryable = true;
@@ -145,23 +151,28 @@ export class InvalidInputError extends Error {
 
 /**
  * Parses the input with the schema, and calls `next` with the result. A schema can be asynchronous,
- * and then this returns a promise. Throws or rejects with InvalidInputError.
+ * and then this returns a promise. Throws or rejects with InvalidInputError, added to `thrown`.
  */
 export function withInput(
   name: string,
   schema: AnySchema,
   input: unknown,
   next: (checked: unknown) => unknown,
+  thrown?: WeakSet<object>,
 ): unknown {
   const result = schema['~standard'].validate(input);
   return 'then' in result
-    ? result.then((resolved) => next(unwrapResult(name, resolved)))
-    : next(unwrapResult(name, result));
+    ? result.then((resolved) => next(unwrapResult(name, resolved, thrown)))
+    : next(unwrapResult(name, result, thrown));
 }
 
 const MAX_SHOWN_ISSUES = 5;
 
-function unwrapResult(name: string, result: StandardResult<unknown>): unknown {
+function unwrapResult(
+  name: string,
+  result: StandardResult<unknown>,
+  thrown?: WeakSet<object>,
+): unknown {
   if (result.issues === undefined) return result.value;
   const { issues } = result;
   const shown = issues.slice(0, MAX_SHOWN_ISSUES).map(({ message, path = [] }) => {
@@ -170,5 +181,9 @@ function unwrapResult(name: string, result: StandardResult<unknown>): unknown {
   });
   const more =
     issues.length > MAX_SHOWN_ISSUES ? `, and ${issues.length - MAX_SHOWN_ISSUES} more` : '';
-  throw new InvalidInputError(`the input of '${name}' is not valid: ${shown.join('; ')}${more}`);
+  const error = new InvalidInputError(
+    `the input of '${name}' is not valid: ${shown.join('; ')}${more}`,
+  );
+  thrown?.add(error);
+  throw error;
 }

@@ -221,7 +221,19 @@ export const contracts = {
     body: RegisterBodySchema,
     response: RegisterResponseSchema,
   },
-  drainNode: { params: byId, query: none, body: null, response: NodeViewSchema },
+  drainNode: {
+    params: byId,
+    query: Type.Object(
+      {
+        deadline: Type.Optional(
+          Duration('deadline', 'After this time, remaining tasks are stopped and run elsewhere'),
+        ),
+      },
+      closed,
+    ),
+    body: null,
+    response: NodeViewSchema,
+  },
   undrainNode: { params: byId, query: none, body: null, response: NodeViewSchema },
   removeNode: { params: byId, query: none, body: null, response: RevisionSchema },
   reportNode: {

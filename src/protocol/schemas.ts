@@ -9,6 +9,7 @@ import {
 import type {
   Constraint,
   ContainerOptions,
+  Task,
   TaskSpecOptions,
   SerializedError,
 } from '../model/model.js';
@@ -352,7 +353,16 @@ export const AttemptSchema = Type.Object({
   startedAt: Nullable(Type.Number()),
   finishedAt: Nullable(Type.Number()),
   outcome: Nullable(
-    Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released', 'lost']),
+    Type.Enum([
+      'succeeded',
+      'failed',
+      'timedOut',
+      'cancelled',
+      'released',
+      'postponed',
+      'rejected',
+      'lost',
+    ]),
   ),
   reason: Nullable(Type.String()),
 });
@@ -406,6 +416,12 @@ export const TaskViewFields = {
   lostAttempts: Type.Integer({ description: 'Lost attempts that do not count for maxAttempts' }),
   cancelRequested: Type.Boolean(),
   deadlineMissed: Type.Boolean({ description: 'It is being stopped because of its deadline' }),
+  evicted: Type.Boolean({ description: 'It is being stopped because its node is drained' }),
+  rejections: Type.Unsafe<Task['rejections']>(
+    Type.Array(Type.Object({ nodeId: Type.String(), variant: Nullable(Type.String()) }), {
+      description: 'The nodes that could not run it',
+    }),
+  ),
   stuckAt: Type.Number({ description: 'Since when its code runs beyond its stop timeout, or 0' }),
   replacedBy: Nullable(
     Type.String({ description: 'The task with the same unique key that cancelled it' }),
@@ -435,6 +451,16 @@ export const CapabilitiesSchema = Type.Object({
   programs: Type.Boolean(),
   containers: Type.Optional(Type.Boolean()),
   handlers: Type.Array(Id, { maxItems: 10_000 }),
+  concurrency: Type.Optional(
+    Type.Record(Id, Type.Integer({ minimum: 1, maximum: 100_000 }), {
+      maxProperties: 10_000,
+      ...closed,
+      description: 'The most attempts at once, by handler',
+    }),
+  ),
+  variant: Type.Optional(
+    Type.String({ maxLength: 64, description: 'The same for workers that accept the same tasks' }),
+  ),
 });
 
 export const NodeViewSchema = Type.Object({
@@ -455,6 +481,11 @@ export const NodeViewSchema = Type.Object({
   }),
   /** HOST:PORT of the metrics of its worker, or null. */
   metrics: Nullable(Type.String()),
+  stuckTasks: Type.Integer({ description: 'How many of its tasks run beyond their stop timeout' }),
+  degraded: Type.Array(Type.String(), {
+    description: 'The kinds of work that it fails while other nodes complete them',
+  }),
+  drainDeadline: Type.Number({ description: 'When its remaining tasks will be stopped, or 0' }),
   stopping: Type.Boolean({ description: 'Whether its worker is shutting down' }),
   tasks: Type.Integer(),
   /** How long a handler has blocked the worker's main loop, or 0. Null in a follower's view. */

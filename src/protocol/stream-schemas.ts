@@ -48,7 +48,7 @@ export const AssignmentSchema = Type.Object({
 export const StopRequestSchema = Type.Object({
   taskId: Type.String(),
   epoch: Type.Integer(),
-  reason: Type.String({ description: 'cancelled, timeout, deadline or superseded' }),
+  reason: Type.String({ description: 'cancelled, timeout, deadline, drain or superseded' }),
 });
 
 const version = { term: Type.Integer(), revision: Type.Integer() };

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import type { StopCause } from '../model/attempts.js';
+import { MAX_POSTPONE_MS, type StopCause } from '../model/attempts.js';
 import type { ContainerRun, DeviceCounts, ExecRun, Resources, RunOptions } from '../model/model.js';
 import type { KeyedRateLimit } from '../model/queue.js';
 import {
@@ -92,6 +92,15 @@ export const ReportItemSchema = Type.Union([
     /** released: the worker gave up the attempt, as in a shutdown. It does not count. */
     state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released']),
     result: Type.Optional(ReportedResultSchema),
+    /** With `failed`: none of the task's code ran, and another node may accept it. */
+    rejected: Type.Optional(Type.Boolean()),
+    /** With `released`: the task, or its whole queue, must wait for `delay` milliseconds. */
+    postpone: Type.Optional(
+      Type.Object({
+        delay: Type.Integer({ minimum: 0, maximum: MAX_POSTPONE_MS }),
+        queue: Type.Boolean(),
+      }),
+    ),
   }),
 ]);
 export const ReportsBodySchema = Type.Object({

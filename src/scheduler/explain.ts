@@ -1,4 +1,6 @@
 import { canEverFit } from '../cluster/state/fit.js';
+import { excludesNode } from '../cluster/queries/avoid.js';
+import { attemptLimit, getStopCause, type StopCause } from '../model/attempts.js';
 import { findHold, type Hold } from '../cluster/state/holds.js';
 import { findCompetition } from './competition.js';
 import { findPendingReason } from './pending-reason.js';
@@ -68,6 +70,7 @@ export function explain(
       context.canSee,
     );
     if (obstacle !== null) reasons.push(obstacle);
+    if (excludesNode(state, task, node)) reasons.push(AVOIDED);
     const other = reservations.find(({ nodeId, taskId }) => nodeId === node.id && taskId !== id);
     if (other !== undefined)
       reasons.push({ code: 'nodeReserved', detail: `it is reserved for ${formatHolder(other)}` });
@@ -145,6 +148,18 @@ const NOT_CONNECTED: Reason = {
     'its worker is not connected: it comes back, or the node is lost when its lease has run out',
 };
 
+const AVOIDED: Reason = {
+  code: 'nodeAvoided',
+  detail: 'this node keeps failing, or one like it rejected the task, which waits for a better one',
+};
+
+const STOP_CAUSES: Record<StopCause, string> = {
+  cancelled: 'a cancel was requested',
+  deadline: 'its deadline has passed',
+  drain: 'its node is being drained',
+  timeout: 'it should have ended',
+};
+
 interface Verdict {
   readonly node: NodeEntry;
   readonly reasons: Reason[];
@@ -154,6 +169,7 @@ const BUSY: ReadonlySet<ReasonCode> = new Set([
   'cpuBusy',
   'memoryBusy',
   'slotsBusy',
+  'handlerBusy',
   'devicesBusy',
   'nodeNotEmpty',
   'nodeReserved',
@@ -175,17 +191,20 @@ const unknownSize = ({ node }: Verdict): boolean => node.state === 'lost' && has
 
 function stateSummary(task: Task): string {
   const last = task.attempts.at(-1);
-  const tries = `attempt ${task.attempt} of ${task.spec.maxAttempts}`;
-  const cancelNote = task.cancelRequested
-    ? '; a cancel was requested, its worker is stopping it'
-    : '';
+  const tries = `attempt ${task.attempt} of ${attemptLimit(task)}`;
+  const cause = getStopCause(task);
+  const progress =
+    task.stuckAt > 0
+      ? 'but its code is stuck: quorate cancel --force releases what it holds'
+      : 'its worker is stopping it';
+  const stopNote = cause === null ? '' : `; ${STOP_CAUSES[cause]}, ${progress}`;
   switch (task.state) {
     case 'pending':
       return 'The task is pending.';
     case 'assigned':
-      return `Assigned to node ${task.nodeId} (${tries}, epoch ${task.epoch}); the worker has not reported a start yet${cancelNote}.`;
+      return `Assigned to node ${task.nodeId} (${tries}, epoch ${task.epoch}); the worker has not reported a start yet${stopNote}.`;
     case 'running':
-      return `Running on node ${task.nodeId} (${tries}, epoch ${task.epoch})${cancelNote}.`;
+      return `Running on node ${task.nodeId} (${tries}, epoch ${task.epoch})${stopNote}.`;
     case 'succeeded':
       return `Succeeded on node ${task.nodeId} (${tries}).`;
     case 'failed':
@@ -281,11 +300,11 @@ function describeLimit(
 
 const count = (n: number, what: string): string => `${n} ${what}${n === 1 ? '' : 's'}`;
 
-function formatAttempts({ attempt, attempts, spec }: Task): string {
+function formatAttempts({ attempt, attempts, lostAttempts, spec }: Task): string {
   const last = attempts.at(-1);
   return last === undefined
     ? ''
-    : ` after ${count(attempt, 'attempt')} of ${spec.maxAttempts}: the last outcome was ${last.outcome}${formatReason(last.reason)}`;
+    : ` after ${count(attempt, 'attempt')} of ${spec.maxAttempts + lostAttempts}: the last outcome was ${last.outcome}${formatReason(last.reason)}`;
 }
 
 function formatFacts(
@@ -394,6 +413,11 @@ function advice(
   if (disconnected !== undefined)
     help.push(
       `Wait for the worker of node ${disconnected.node.id} to connect again: nothing else keeps the task from it.`,
+    );
+  const degraded = verdicts.find(only('nodeDegraded'));
+  if (degraded !== undefined)
+    help.push(
+      `Repair node ${degraded.node.id}: it gets such tasks again after a successful probe.`,
     );
   const draining = verdicts.find(only('nodeDraining'));
   if (draining !== undefined)

@@ -18,6 +18,9 @@ export type ReasonCode =
   | 'nodeLost'
   | 'nodeNotConnected'
   | 'nodeDraining'
+  | 'nodeDegraded'
+  | 'nodeAvoided'
+  | 'handlerBusy'
   | 'noCapacity'
   | 'labelMismatch'
   | 'outOfScope'
@@ -62,6 +65,15 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
     secrets
       .filter((name) => !node.secrets.includes(name))
       .map((name) => ({ code: 'secretMissing', detail: `its worker has no secret ${name}` })),
+  nodeDegraded: () => ({
+    code: 'nodeDegraded',
+    detail:
+      'the node is degraded: it fails such tasks while others complete them, and gets only probes',
+  }),
+  handlerBusy: () => ({
+    code: 'handlerBusy',
+    detail: 'the handler has reached its concurrency on this worker',
+  }),
   devicesBusy: (node, { devices }) =>
     Object.entries(devices).flatMap(([kind, count]) => describeDevices(node, kind, count)),
   cpuBusy: (node, { resources }) => describeResource(node, resources, 'cpuMillis'),

@@ -107,7 +107,7 @@ export class NodeIndex {
     if (!isReady) return 'nothing';
     const indexed = this.#nodes.get(node) ?? this.#add(node);
     const before = indexed.load;
-    const load = createLoad();
+    const load = createLoad(node);
     addLoad(load, node);
     if (inFlight !== null) addLoad(load, inFlight);
     let gain: ReturnType<NodeIndex['update']> = 'nothing';

@@ -1,5 +1,5 @@
 import type { NodeEntry, Requirements, SchedulingClass } from '../cluster/state/entries.js';
-import { avoidsNode, excludesNode } from '../cluster/state/fit.js';
+import { avoidsNode, excludesNode, isProbe } from '../cluster/queries/avoid.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId, TaskId } from '../model/ids.js';
 import type { Task, TaskSpec } from '../model/model.js';
@@ -26,11 +26,18 @@ export interface PassContext {
   readonly reservations: Reservations;
   /** The NodeIndex.clock at which a task excluded all nodes on which its class fitted. */
   readonly parkedTasks: WeakMap<WaitingTask, number>;
+  /** The classes of those tasks. What they exclude depends on all nodes. */
+  readonly excluding: Set<SchedulingClass>;
+  /** Tasks that were parked before this clock must be checked against all nodes again. */
+  readonly exclusionsChangedAt: number;
   readonly budget: number;
 }
 
 /** Only the first blocked classes of a pass try to reserve a node. */
 const MAX_RESERVING_CLASSES = 32;
+
+/** A class waits behind this many tasks that exclude all free nodes. That bounds a pass. */
+const MAX_SKIPPED_TASKS = 512;
 
 /** One pass: takes tasks in order, and places each or parks its class. */
 export class Pass {
@@ -43,6 +50,7 @@ export class Pass {
   readonly #waiting = new Set<Requirements>();
   /** Those of which no further task can start. */
   readonly #blocked = new Set<Requirements>();
+  readonly #skipped = new Map<Requirements, number>();
   #reserving = 0;
   /** A reservation has ended that may have kept earlier tasks of this pass from starting. */
   #isOutdated = false;
@@ -100,14 +108,16 @@ export class Pass {
 
   #decide(next: NextTask): void {
     const { task, requirements, schedulingClass } = next;
-    const { nodes, classes, reservations, parkedTasks } = this.#context;
+    const { state, nodes, classes, reservations, parkedTasks } = this.#context;
     const ofClass = this.#queryOf(requirements, schedulingClass);
     let query = ofClass;
     let found: IndexedNode | null = null;
     if (hasAttempts(task)) {
-      const accepts = (node: NodeEntry): boolean => !excludesNode(task, node);
+      const accepts = (node: NodeEntry): boolean => !excludesNode(state, task, node);
       const prefers = (node: NodeEntry): boolean => accepts(node) && !avoidsNode(task, node);
-      query = { ...ofClass, since: Math.max(ofClass.since, parkedTasks.get(task) ?? 0), accepts };
+      const parked = parkedTasks.get(task) ?? 0;
+      const since = parked < this.#context.exclusionsChangedAt ? 0 : parked;
+      query = { ...ofClass, since: Math.max(ofClass.since, since), accepts };
       found = this.#findNode(task.spec, { ...query, accepts: prefers });
     }
     found ??= this.#findNode(task.spec, query);
@@ -115,12 +125,16 @@ export class Pass {
       this.#place(next, found);
       return;
     }
+    if (query !== ofClass && schedulingClass !== null) this.#context.excluding.add(schedulingClass);
     if (!this.#waiting.has(requirements) && !this.#reserve(task.spec, query)) return;
     this.#waiting.add(requirements);
     if (query !== ofClass && nodes.findBest(ofClass) !== null) {
       if (!parkedTasks.has(task)) this.#feed.parked++;
       parkedTasks.set(task, nodes.clock);
-      this.#order.skipTask();
+      const skipped = (this.#skipped.get(requirements) ?? 0) + 1;
+      this.#skipped.set(requirements, skipped);
+      if (skipped < MAX_SKIPPED_TASKS) this.#order.skipTask();
+      else this.#order.skipClass();
       return;
     }
     for (const branch of (schedulingClass && classes.get(schedulingClass))?.branches ?? [])
@@ -149,6 +163,7 @@ export class Pass {
     const { node } = indexed;
     this.#pairs.push({ taskId: task.spec.id, nodeId: node.id });
     this.#order.take();
+    if (isProbe(this.#context.state, task, node)) indexed.isClosed = true;
     nodes.allocate(indexed, requirements);
     if (schedulingClass === null)
       nodes.packing.recordDemand(this.#queryOf(requirements, null).scope, requirements, 1);

@@ -1,5 +1,6 @@
 import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
-import { findQuarantinedTask, canEverFit, excludesNode } from '../cluster/state/fit.js';
+import { excludesNode } from '../cluster/queries/avoid.js';
+import { findQuarantinedTask, canEverFit } from '../cluster/state/fit.js';
 import { findHold } from '../cluster/state/holds.js';
 import { byAge } from '../cluster/state/walk.js';
 import type { ClusterTime } from '../model/time.js';
@@ -40,7 +41,7 @@ export function planQuarantined(
     )
       continue;
     const feasible = [...candidatesOf(schedulingClass, taken), ...taken].filter(
-      (node) => canEverFit(node, schedulingClass) && !excludesNode(task, node),
+      (node) => canEverFit(node, schedulingClass) && !excludesNode(state, task, node),
     );
     const empty = fewestTasks(
       feasible,

@@ -1,5 +1,6 @@
 import type { NodeEntry, Requirements } from '../cluster/state/entries.js';
-import { canPlace, excludesNode, NO_LOAD } from '../cluster/state/fit.js';
+import { excludesNode } from '../cluster/queries/avoid.js';
+import { canPlace, NO_LOAD } from '../cluster/state/fit.js';
 import { findHold } from '../cluster/state/holds.js';
 import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
@@ -220,7 +221,7 @@ export class Reservations {
       task.spec.priority === spec.priority &&
       sameRequirements(task.spec, spec) &&
       !this.#inFlight.assigns(task.queuedSeq) &&
-      !excludesNode(task, indexed.node) &&
+      !excludesNode(this.#state, task, indexed.node) &&
       findHold(this.#state, task, this.#nowMs) === null
     );
   }

@@ -37,6 +37,9 @@ export class Scheduler implements PlacementObserver, PassContext {
   readonly classes: ClassIndex;
   readonly reservations: Reservations;
   readonly parkedTasks = new WeakMap<WaitingTask, number>();
+  readonly excluding = new Set<SchedulingClass>();
+  exclusionsChangedAt = 0;
+  #exclusionsVersion = 0;
   readonly budget: number;
   readonly isConnected: (node: NodeId) => boolean;
   /** The last pass was cut short, so another one should follow without any event. */
@@ -157,10 +160,16 @@ export class Scheduler implements PlacementObserver, PassContext {
   }
 
   #readClasses(): boolean {
+    if (this.#exclusionsVersion !== this.nodes.version) {
+      this.#exclusionsVersion = this.nodes.version;
+      this.exclusionsChangedAt = ++this.nodes.clock;
+      for (const each of this.excluding) this.#changedClasses.add(each);
+    }
     let added = 0;
     for (const schedulingClass of this.#changedClasses) {
       if (added >= this.budget) return false;
       this.#changedClasses.delete(schedulingClass);
+      this.excluding.delete(schedulingClass);
       if (this.classes.update(schedulingClass)) added++;
     }
     return true;

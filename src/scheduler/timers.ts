@@ -4,12 +4,13 @@ import { nextLimitOpensAt } from '../cluster/state/queue-table.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
 /** When the next delay, backoff, rate limit or deadline ends and a `tick` is due, or null. */
-export function nextDueMs({ queues, deadlines }: ClusterState): ClusterTime | null {
+export function nextDueMs({ queues, deadlines, health }: ClusterState): ClusterTime | null {
   const delayed = queues.delayed.first;
   const at = Math.min(
     delayed === undefined ? Number.POSITIVE_INFINITY : dueAt(delayed),
     queues.quarantined.first?.quarantinedUntil ?? Number.POSITIVE_INFINITY,
     nextLimitOpensAt(queues),
+    health.dueAt,
     deadlines.first?.at ?? Number.POSITIVE_INFINITY,
   );
   return at === Number.POSITIVE_INFINITY ? null : at;

@@ -2,6 +2,8 @@
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 
 interface Closable {
+  /** Tells the cluster that a kill may follow, for which no task is to blame. */
+  announceShutdown(): void;
   close(options: { readonly timeout: number }): Promise<void>;
 }
 const DRAIN_MS = 10_000;
@@ -29,8 +31,10 @@ function onSignal(signal: NodeJS.Signals): void {
     removeListeners();
     process.kill(process.pid, signal);
   };
-  if (process.listenerCount(signal) > 1) removeListeners();
-  else if (draining) raise();
+  if (process.listenerCount(signal) > 1) {
+    removeListeners();
+    for (const worker of workers) worker.announceShutdown();
+  } else if (draining) raise();
   else {
     draining = true;
     void Promise.allSettled([...workers].map((worker) => worker.close({ timeout: DRAIN_MS }))).then(

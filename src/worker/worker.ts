@@ -1,4 +1,5 @@
 import { checkOptions } from '../client/check-options.js';
+import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
 import { checkAddresses } from '../client/managers.js';
 import { pause } from '../client/retry.js';
 import { type Clock, systemClock } from '../clock.js';
@@ -44,7 +45,7 @@ import { Outbox } from './task/reports.js';
 import { Secrets } from './resources/secrets.js';
 import { WorkerSession, type SessionStats } from './connection/session.js';
 import { closeOnSignals } from './signals.js';
-import type { Resources } from '../model/model.js';
+import type { Capabilities, Resources } from '../model/model.js';
 
 export type WorkerStats = Readonly<AttemptStats & SessionStats & { readonly running: number }>;
 
@@ -68,7 +69,7 @@ export class Worker {
   readonly execUser: ExecUser | null;
   /** The names of the handlers. Rejects if their module cannot be loaded, and so does start(). */
   readonly handlers: Promise<readonly string[]>;
-  #handlerNames: readonly string[] = [];
+  #handlerCapabilities: Omit<Capabilities, 'programs'> = { handlers: [] };
   #identity: WorkerIdentity;
   #connection: ConnectionPort | null;
   readonly #clock: Clock;
@@ -150,7 +151,11 @@ export class Worker {
       this.#containers === null ? others : { ...others, container: this.#containers };
     this.isolation = isolation;
     this.execUser = execUser;
-    this.handlers = handlers;
+    this.handlers = handlers.then((info) => {
+      this.#handlerCapabilities = toCapabilities(info, options);
+      return info.names;
+    });
+    this.handlers.catch(() => {});
     this.#closeExecutors = close;
     this.#events = new WorkerEmitter(this.#logger);
     this.#logs = new TaskLogs(this.#clock, this.#logger);
@@ -194,7 +199,7 @@ export class Worker {
         return {
           programs: executors.exec !== undefined,
           containers: worker.runsContainers,
-          handlers: [...worker.#handlerNames],
+          ...worker.#handlerCapabilities,
         };
       },
       // Each start is a new incarnation, so the cluster knows that the attempts of the previous one
@@ -245,7 +250,10 @@ export class Worker {
     const { connection, managers } = this.#options;
     if (connection === undefined) {
       const undo = [
-        closeOnSignals(this),
+        closeOnSignals({
+          close: (options) => this.close(options),
+          announceShutdown: () => this.#session.announceShutdown(),
+        }),
         installFaultHandlers({
           onProcessExit: (...exit) => this.#onProcessExit(...exit),
         }),
@@ -265,7 +273,7 @@ export class Worker {
       return;
     if (!(await this.#findDevicesAndSecrets())) return;
     try {
-      this.#handlerNames = await this.handlers;
+      await this.handlers;
     } catch (error) {
       this.#fatal(new Error(`the handler module ${(error as Error).message}`, { cause: error }));
       return;
@@ -490,4 +498,15 @@ export class Worker {
 function resolveCapacity(configured: Partial<Resources> | undefined, slots: number): Resources {
   const { cpuMillis, memoryMiB } = { ...ownLimits(), ...configured };
   return { cpuMillis, memoryMiB, slots: configured?.slots ?? slots };
+}
+
+function toCapabilities(
+  { names, concurrency, schemas }: HandlerInfo,
+  { containers, labels }: WorkerOptions,
+): Omit<Capabilities, 'programs'> {
+  return {
+    handlers: [...names],
+    variant: fingerprint([schemas, containers, labels?.['version']]),
+    ...(Object.keys(concurrency).length > 0 && { concurrency }),
+  };
 }

@@ -135,6 +135,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'A worker used a registration that has been replaced',
     'None needed: the worker registers again, or stops if another worker has its node',
   ],
+  drainIncomplete: [
+    'api',
+    'While a client waited for a drain, only stuck tasks were left, or the node was undrained',
+    'Stop the worker, or use `quorate cancel --force`',
+  ],
   nodeConflict: [
     'api',
     'The node belongs to another worker or join token',

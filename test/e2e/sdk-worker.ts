@@ -9,6 +9,9 @@ const handlers = defineHandlers({
     return { seen: file };
   },
 });
+// As an application whose own cleanup takes long.
+if (process.argv.includes('--own-listener')) process.on('SIGTERM', () => {});
+if (process.argv.includes('--exit')) process.on('SIGTERM', () => process.exit(143));
 await new Worker({
   nodeId: 'images-1',
   managers: (process.env['QUORATE_MANAGERS'] ?? '').split(','),

@@ -1,4 +1,5 @@
 import { ASKED } from './task-option-mutants.js';
+import { ATTEMPTS } from './attempt-mutants.js';
 import { DASHBOARD } from './dashboard-mutants.js';
 import { IDENTITY } from './identity-mutants.js';
 import { LEADERSHIP } from './leadership-mutants.js';
@@ -22,6 +23,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...OVERLOAD,
   ...IDENTITY,
   ...ASKED,
+  ...ATTEMPTS,
   ...QUEUES,
   ...DASHBOARD,
   ...UPGRADE,

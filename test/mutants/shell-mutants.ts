@@ -194,7 +194,7 @@ const cluster: readonly Mutant[] = [
     'returned-costs-a-try',
     'an attempt that its worker returned counts against the attempt limit',
     'src/cluster/commands/tasks.ts',
-    '    task.attempt--;\n    retry(context, task, 0);',
+    '    task.attempt--;\n    retry(context, task, delayMs);',
     '    retry(context, task, 0);',
     unit('an attempt that its worker returns does not count and causes no backoff'),
     unit('random histories keep every guarantee'),

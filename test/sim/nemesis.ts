@@ -468,7 +468,7 @@ export class Nemesis {
     this.#world.note(`an operator will ${act} ${nodeId}`);
     const done =
       act === 'drain'
-        ? client.drain(nodeId)
+        ? client.drain(nodeId, { deadline: nodeId === 'w1' ? undefined : 200 })
         : act === 'undrain'
           ? client.undrain(nodeId)
           : client.removeNode(nodeId);

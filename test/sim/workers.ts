@@ -1,4 +1,4 @@
-import { type HandlerContext, Worker } from '../../src/worker/index.js';
+import { type HandlerContext, PostponeError, Worker } from '../../src/worker/index.js';
 import type { Json } from '../../src/model/model.js';
 import { sleep } from '../../src/clock.js';
 import { type WorkerIdentity, createIdentity } from '../../src/worker/identity.js';
@@ -47,12 +47,22 @@ export class SimWorker {
         capacity: { cpuMillis: 4000, memoryMiB: 2048, slots: 6 },
         devices: { gpu: ['0', '1', '2'] },
         handlers: {
-          work: (input: unknown, context: HandlerContext) => {
-            if (world.planted.runTwice === true)
-              this.#work(process, input as WorkInput, context).catch((error: unknown) => {
-                if (error instanceof SimFailure) world.scheduler.breakWith(error);
-              });
-            return this.#work(process, input as WorkInput, context);
+          work: {
+            concurrency: this.nodeId === 'w2' ? 4 : 6,
+            input: {
+              '~standard': {
+                version: 1,
+                vendor: 'sim',
+                validate: (value) => this.#validate(value),
+              },
+            },
+            run: (input: unknown, context: HandlerContext) => {
+              if (world.planted.runTwice === true)
+                this.#work(process, input as WorkInput, context).catch((error: unknown) => {
+                  if (error instanceof SimFailure) world.scheduler.breakWith(error);
+                });
+              return this.#work(process, input as WorkInput, context);
+            },
           },
         },
         connection: world.lines(process, this.nodeId, this.#random.fork('lines')),
@@ -135,6 +145,18 @@ export class SimWorker {
     }
   }
 
+  /** Under a random workload, one of three or more workers is faulty until the world is healed. */
+  get #fault(): 'broken' | 'outdated' | null {
+    const { plan, healthySinceMs } = this.#world;
+    if (this.nodeId !== 'w3' || plan.clients === 0 || healthySinceMs !== null) return null;
+    return plan.seed % 3 === 0 ? 'outdated' : 'broken';
+  }
+
+  #validate(value: unknown) {
+    const isTooNew = this.#fault === 'outdated' && (value as WorkInput).ms === 50;
+    return isTooNew ? { issues: [{ message: 'too new' }] } : { value };
+  }
+
   async #work(process: Process, input: WorkInput, context: HandlerContext): Promise<Json> {
     const { runs, scheduler } = this.#world;
     let run: ReturnType<typeof runs.started>;
@@ -151,6 +173,9 @@ export class SimWorker {
       else context.signal.addEventListener('abort', () => resolve(), { once: true });
     });
     try {
+      if (this.#fault === 'broken') throw plainError('this node is broken');
+      if (this.#world.plan.clients > 0 && context.epoch % 23 === 0)
+        throw new PostponeError(100, { queue: context.epoch % 2 === 0 });
       if (input.ms > 500 / this.#world.plan.haste && this.#random.chance(0.5))
         context.progress(0.5, `half of ${context.taskId}`);
       if (input.fate === 'deadly') {

@@ -489,7 +489,10 @@ export class Workload {
         try {
           oracle.reads.saw(
             id,
-            await client.cancel(id, 'the client does not want it any more'),
+            await client.cancel(id, {
+              reason: 'the client does not want it any more',
+              force: committed % 3 === 0,
+            }),
             committed,
             raft.committed.length,
             who,

@@ -1,4 +1,6 @@
 import type { Command } from 'commander';
+import { waitUntilDrained } from '../../client/drain.js';
+import { systemClock } from '../../clock.js';
 import type { Client } from '../../client/client.js';
 import { clusterNowMs } from '../lib/date.js';
 import {
@@ -9,8 +11,8 @@ import {
   withClient,
 } from '../lib/command.js';
 import { formatNodeTable } from '../lib/describe.js';
-import { printStderr, continueOnOutputError, print, printJson } from '../lib/output.js';
-import { parseId } from '../lib/parse.js';
+import { printStderr, continueOnOutputError, pluralize, print, printJson } from '../lib/output.js';
+import { parseDurationFlag, parseId } from '../lib/parse.js';
 
 export function command(): Command {
   const nodes = createClusterCommand('nodes', 'List nodes, or change one.')
@@ -26,14 +28,7 @@ export function command(): Command {
         else print(formatNodeTable(found, clusterNowMs()));
       });
     });
-  nodes.addCommand(
-    change(
-      'drain',
-      'Assign no new tasks to the node. Running tasks continue.',
-      (client, nodeId) => client.drain(nodeId),
-      'gets no new tasks',
-    ),
-  );
+  nodes.addCommand(drain());
   nodes.addCommand(
     change(
       'undrain',
@@ -51,6 +46,41 @@ export function command(): Command {
     ),
   );
   return nodes;
+}
+
+function drain(): Command {
+  return createClusterCommand('drain', 'Assign no new tasks to the node. Running tasks continue.')
+    .argument('<id...>', 'the nodes')
+    .option(
+      '--deadline <duration>',
+      'after this time, stop the remaining tasks and run them elsewhere',
+    )
+    .option('--wait', 'return when the nodes are empty; fail if only stuck tasks are left')
+    .action(
+      async (nodeIds: string[], own: { deadline?: string; wait?: boolean }, self: Command) => {
+        const flags = mergeFlags(self);
+        continueOnOutputError('changes that were made stay, and the rest continues');
+        const deadline =
+          own.deadline === undefined ? undefined : parseDurationFlag(own.deadline, '--deadline');
+        const requested = nodeIds.map((each) => parseId(each, 'node'));
+        await withClient(flags, async (client) => {
+          // All nodes first, or tasks would move from one of them to the next.
+          await forEachId(requested, async (nodeId) => {
+            const node = await client.drain(nodeId, { deadline });
+            if (flags.json !== true) print(`${nodeId} gets no new tasks`);
+            else if (own.wait !== true) printJson(node);
+          });
+          if (own.wait !== true) return;
+          await forEachId(requested, async (nodeId) => {
+            const node = await waitUntilDrained(client, systemClock, await client.getNode(nodeId), {
+              onProgress: ({ tasks }) => printStderr(`${nodeId}: ${pluralize(tasks, 'task')} left`),
+            });
+            if (flags.json === true) printJson(node);
+            else print(`${nodeId} is empty`);
+          });
+        });
+      },
+    );
 }
 
 function change(

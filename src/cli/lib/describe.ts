@@ -215,7 +215,7 @@ export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): s
     ],
     nodes.map((node) => [
       node.id,
-      `${colorizeState(node.state)}${(node.busyMs ?? 0) > 0 ? `, busy for ${formatDuration(node.busyMs ?? 0)}` : ''}`,
+      `${colorizeState(node.state)}${node.degraded.length > 0 ? ', degraded' : ''}${(node.busyMs ?? 0) > 0 ? `, busy for ${formatDuration(node.busyMs ?? 0)}` : ''}`,
       String(node.tasks),
       `${node.used.slots}/${node.capacity.slots}`,
       `${node.used.cpuMillis / 1000}/${node.capacity.cpuMillis / 1000}`,

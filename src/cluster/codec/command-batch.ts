@@ -1,4 +1,5 @@
 import { CodecError, encodeVersioned, parseVersioned } from './bytes.js';
+import { pickHints, type RetryHints } from '../../model/attempts.js';
 import type { CommandBatch, Command, ReportItem } from '../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
 import { assertJson } from './fields.js';
@@ -136,7 +137,11 @@ function unpackCommand(packed: unknown, readInput: () => string): Command {
 function packItem(item: ReportItem): unknown[] {
   const { taskId, epoch } = item;
   const state = stateLetter(item.state);
-  if (item.state !== 'running') return [taskId, epoch, state, packResult(item.result)];
+  if (item.state !== 'running') {
+    const packed = [taskId, epoch, state, packResult(item.result)];
+    const hints = pickHints(item);
+    return hints === null ? packed : [...packed, hints];
+  }
   if (item.stuck !== undefined) return [taskId, epoch, state, packResult(item.stuck)];
   if (item.progress === null) return [taskId, epoch, state];
   assertJson(item.progress.fraction, 'fraction');
@@ -147,7 +152,10 @@ function unpackItem(packed: readonly unknown[]): ReportItem {
   const taskId = packed[0] as TaskId;
   const epoch = packed[1] as Epoch;
   const state = stateFromLetter(packed[2]) as ReportItem['state'];
-  if (state !== 'running') return { taskId, epoch, state, result: unpackResult(packed[3]) };
+  if (state !== 'running') {
+    const item = { taskId, epoch, state, result: unpackResult(packed[3]) };
+    return packed.length === 4 ? item : { ...item, ...(packed[4] as RetryHints) };
+  }
   if (packed.length === 4)
     return { taskId, epoch, state, progress: null, stuck: unpackResult(packed[3]) };
   return {

@@ -203,6 +203,8 @@ const LETTERS: { readonly [state in State]: string } = {
   timedOut: 't',
   released: 'b',
   lost: 'l',
+  postponed: 'w',
+  rejected: 'j',
 };
 const STATES: ReadonlyMap<string, State> = new Map(
   Object.entries(LETTERS).map(([state, letter]) => [letter, state as State]),

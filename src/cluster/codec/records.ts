@@ -217,6 +217,8 @@ export function encodeNode(node: Node): Uint8Array {
     queues: node.queues,
     state,
     draining,
+    drainDeadline: node.drainDeadline,
+    streaks: node.streaks,
     incarnation,
     session,
     registeredAt,

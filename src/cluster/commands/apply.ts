@@ -13,7 +13,7 @@ import { epoch, type Revision, session } from '../../model/ids.js';
 import { invariant, unreachable } from '../../model/invariant.js';
 import { setClock } from './clock.js';
 import { issueCertificate } from './node-owners.js';
-import { loseNode, registerNode, removeNode, setDraining } from './nodes.js';
+import { advanceNodes, loseNode, registerNode, removeNode, setDraining } from './nodes.js';
 import { anyPlaceable, releaseDue } from '../state/queue.js';
 import { report } from './reports.js';
 import { resetQueue, upsertQueue } from './queues.js';
@@ -57,6 +57,7 @@ export function applyBatch(
   const { recorder } = state;
   recorder.begin(index, state.nowMs, state.queuedSeq, lookup);
   failOverdueTasks(context);
+  advanceNodes(context);
   state.uniqueKeys.purgeExpired(state.nowMs, MAX_EXPIRED_KEYS_PER_BATCH);
   if (releaseDue(state.queues, state.nowMs)) context.placeable = true;
   const outcomes: Outcome[] = [];
@@ -102,7 +103,7 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
     case 'assign':
       return assign(context, command.pairs);
     case 'setDraining':
-      return setDraining(context, command.nodeId, command.draining);
+      return setDraining(context, command.nodeId, command.draining, command.deadlineMs);
     case 'loseNode':
       return loseNode(context, command.nodeId, command.session, command.reason);
     case 'removeNode':

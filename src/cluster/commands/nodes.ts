@@ -1,4 +1,7 @@
 import { markNode, markNodeRemoved } from '../state/dirty-set.js';
+import { recountHandlers } from '../state/fit.js';
+import { advanceStreaks, endStreaks } from './health.js';
+import { streakDueAt } from '../state/health.js';
 import type { Command, HeldAttempt, Outcome } from '../../model/command.js';
 import { type NodeId, type Session, session, parseWorkerId } from '../../model/ids.js';
 import { pickFields } from '../codec/fields.js';
@@ -9,7 +12,7 @@ import { type Json, NODE_SPEC, type NodeSpec, type Node } from '../../model/mode
 import type { ClusterState, NodeEntry, ApplyContext } from '../state/state.js';
 import { admitWorker, ownsNode, releaseName } from './node-owners.js';
 import { loseTasks, type LossCause } from './quarantine.js';
-import { endAttempt } from './tasks.js';
+import { endAttempt, requestStop } from './tasks.js';
 import { nodeBytes } from '../state/sizes.js';
 import { checkNodeSpace } from '../state/usage.js';
 
@@ -54,8 +57,11 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   const node = existing ?? addNode(context, command);
   removeLabels(state.labels, node);
   Object.assign(node, spec);
+  recountHandlers(node);
   addLabels(state.labels, node);
   node.state = node.draining ? 'draining' : 'ready';
+  // A restart may have repaired the worker.
+  if (node.incarnation !== command.incarnation) endStreaks(context, node, ...node.streaks);
   node.incarnation = command.incarnation;
   node.session = state.session;
   markChanged(context, node);
@@ -111,6 +117,8 @@ function addNode(
       id: nodeId,
       state: 'ready',
       draining: false,
+      drainDeadline: 0,
+      streaks: [],
       incarnation,
       session: state.session,
       registeredAt: state.nowMs,
@@ -154,16 +162,51 @@ function endMissingAttempts(
   return keep;
 }
 
-export function setDraining(context: ApplyContext, id: NodeId, draining: boolean): Outcome {
+/** A repeated drain can bring the deadline forward, but not move it back. */
+export function setDraining(
+  context: ApplyContext,
+  id: NodeId,
+  draining: boolean,
+  deadlineMs?: number,
+): Outcome {
   const node = context.state.nodes.get(id);
   if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
-  if (node.draining !== draining) {
+  const { nowMs, health } = context.state;
+  if (node.draining !== draining || deadlineMs !== undefined) {
+    node.drainDeadline =
+      draining && deadlineMs !== undefined
+        ? Math.min(nowMs + deadlineMs, node.drainDeadline || Number.POSITIVE_INFINITY)
+        : 0;
+    health.update(node);
     node.draining = draining;
     if (node.state !== 'lost') node.state = draining ? 'draining' : 'ready';
     markChanged(context, node);
     if (!draining) context.placeable = true;
   }
   return { code: 'ok', revision: context.index };
+}
+
+/** Applies the drain deadlines and probes that are due. */
+export function advanceNodes(context: ApplyContext): void {
+  const { nodes, health, nowMs } = context.state;
+  if (health.dueAt > nowMs) return;
+  const isDrainDue = ({ drainDeadline }: NodeEntry) => drainDeadline > 0 && drainDeadline <= nowMs;
+  const due = [...nodes.values()].filter(
+    (node) => isDrainDue(node) || node.streaks.some((streak) => streakDueAt(streak) <= nowMs),
+  );
+  // The order of the map differs after a restart.
+  for (const node of due.sort((a, b) => a.session - b.session)) {
+    advanceStreaks(context, node);
+    if (!isDrainDue(node)) continue;
+    node.drainDeadline = 0;
+    markChanged(context, node);
+    for (const task of node.assigned.values()) {
+      task.evicted = true;
+      requestStop(context, task);
+    }
+  }
+  health.dueAt = Number.POSITIVE_INFINITY;
+  for (const node of nodes.values()) health.update(node);
 }
 
 /** Marks a node as lost, unless it has registered again since the leader decided it. */
@@ -213,7 +256,9 @@ export function removeNode(
   for (const task of [...node.assigned.values()])
     endAttempt(context, task, 'lost', `node ${id} was removed`, null);
   removeLabels(state.labels, node);
+  endStreaks(context, node, ...node.streaks);
   state.nodes.delete(id);
+  state.health.candidates.clear();
   state.usage.nodeBytes -= nodeBytes(node);
   markNodeRemoved(state, node);
   context.events.push({ type: 'nodeRemoved', nodeId: id });
@@ -224,5 +269,6 @@ function markChanged({ state, index, events }: ApplyContext, node: NodeEntry): v
   node.updatedAt = state.nowMs;
   node.revision = index;
   markNode(state, node);
+  state.health.candidates.clear();
   events.push({ type: 'nodeChanged', nodeId: node.id, session: node.session });
 }

@@ -1,4 +1,9 @@
 import { markTask } from '../state/dirty-set.js';
+import { hasUntriedNode, variantOf } from '../queries/avoid.js';
+import { holdQueue } from '../state/queue-table.js';
+import { taskBytes } from '../state/sizes.js';
+import { getStopCause } from '../../model/attempts.js';
+import { recordFailure, recordSuccess } from './health.js';
 import type { Outcome, ReportDecision, ReportItem, ReportVerdict } from '../../model/command.js';
 import { findFinished } from '../state/finished.js';
 import type { NodeId, Session } from '../../model/ids.js';
@@ -12,6 +17,11 @@ import {
   type ApplyContext,
 } from '../state/state.js';
 import { endAttempt, lastAttempt, markStuck } from './tasks.js';
+
+type FinalItem = Exclude<ReportItem, { state: 'running' }>;
+
+/** How often a task moves to another node at no cost. */
+const MAX_REJECTIONS = 8;
 
 /** Rejects reports under an old session or from a lost node: the worker must register again. */
 export function report(
@@ -39,7 +49,7 @@ function reportItem(
 ): ReportVerdict {
   const task = node.assigned.get(item.taskId);
   if (task !== undefined && task.epoch === item.epoch) {
-    applyToCurrent(context, task, item);
+    applyToCurrent(context, node, task, item);
     addDecision(decisions, task, item);
     return 'accepted';
   }
@@ -59,31 +69,92 @@ function addDecision(decisions: ReportDecision[], task: Task, item: ReportItem):
     decisions.push({ epoch: item.epoch, state });
 }
 
-function applyToCurrent(context: ApplyContext, task: TaskEntry, item: ReportItem): void {
+function applyToCurrent(
+  context: ApplyContext,
+  node: NodeEntry,
+  task: TaskEntry,
+  item: ReportItem,
+): void {
   switch (item.state) {
     case 'running':
       markRunning(context, task, item.progress);
       if (item.stuck !== undefined) markStuck(context, task, { ...item.stuck, error: null });
       break;
     case 'succeeded':
+      recordSuccess(context, task, node);
       endAttempt(context, task, 'succeeded', null, item.result);
       break;
     case 'failed':
     case 'timedOut':
     case 'cancelled':
+      applyFailure(context, node, task, item);
+      break;
     case 'released':
-      endAttempt(
-        context,
-        task,
-        item.state,
-        formatReason(item.result),
-        item.result,
-        item.result.nonRetryable,
-      );
+      applyRelease(context, task, item);
       break;
     default:
       unreachable(item);
   }
+}
+
+function applyFailure(
+  context: ApplyContext,
+  node: NodeEntry,
+  task: TaskEntry,
+  { state, result, rejected }: FinalItem,
+): void {
+  const wasStopped = state === 'cancelled' || (getStopCause(task) ?? 'timeout') !== 'timeout';
+  const isFinal =
+    result.nonRetryable ||
+    (state === 'failed' && task.spec.nonRetryableExitCodes.includes(result.exitCode ?? 0));
+  const blamesNode = !wasStopped && !isFinal && recordFailure(context, task, node);
+  const moves =
+    !wasStopped &&
+    (rejected === true || (blamesNode && task.spec.maxAttempts > 1)) &&
+    addRejection(context, task, { nodeId: node.id, variant: rejected ? variantOf(node) : null });
+  endAttempt(context, task, moves ? 'rejected' : state, formatReason(result), result, isFinal);
+}
+
+/** Returns false, and changes nothing, if the task cannot move to another node. */
+function addRejection(
+  { state }: ApplyContext,
+  task: TaskEntry,
+  rejection: Task['rejections'][number],
+): boolean {
+  const rejections = [...task.rejections, rejection];
+  if (rejections.length > MAX_REJECTIONS || !hasUntriedNode(state, { ...task, rejections }))
+    return false;
+  state.usage.taskBytes -= taskBytes(task);
+  task.rejections = rejections;
+  state.usage.taskBytes += taskBytes(task);
+  return true;
+}
+
+function applyRelease(
+  context: ApplyContext,
+  task: TaskEntry,
+  { result, postpone }: FinalItem,
+): void {
+  const { queues, nowMs } = context.state;
+  if (postpone !== undefined) {
+    if (postpone.queue) holdQueue(queues, task.schedulingClass.queueEntry, nowMs + postpone.delay);
+    // The queue's hold covers the task, and `resume` ends it.
+    endAttempt(
+      context,
+      task,
+      'postponed',
+      formatReason(result),
+      result,
+      false,
+      postpone.queue ? 0 : postpone.delay,
+    );
+  } else if (task.evicted) {
+    const reason = `the drain deadline of node ${task.nodeId} passed`;
+    endAttempt(context, task, task.spec.maxAttempts > 1 ? 'released' : 'lost', reason, {
+      ...result,
+      error: null,
+    });
+  } else endAttempt(context, task, 'released', formatReason(result), result);
 }
 
 function markRunning(context: ApplyContext, task: TaskEntry, progress: Progress | null): void {
@@ -129,7 +200,10 @@ function checkLateReport(task: Task, nodeId: NodeId, item: ReportItem): ReportVe
   for (const attempt of task.attempts) {
     if (attempt.epoch !== item.epoch) continue;
     if (attempt.nodeId !== nodeId) return 'unknown';
-    return attempt.outcome === item.state ? 'accepted' : 'superseded';
+    const { outcome } = attempt;
+    const reported =
+      outcome === 'postponed' ? 'released' : outcome === 'rejected' ? 'failed' : outcome;
+    return reported === item.state ? 'accepted' : 'superseded';
   }
   const oldest = task.attempts[0];
   return oldest !== undefined &&

@@ -1,10 +1,12 @@
 import { markTask } from '../state/dirty-set.js';
-import { attemptLimit, getStopCause, type StopCause } from '../../model/attempts.js';
+import { excludesNode } from '../queries/avoid.js';
+import { recordStart } from './health.js';
+import { attemptLimit, getStopCause, isFree, type StopCause } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import { isOverdue } from '../state/deadlines.js';
 import { createTaskEntry, shareOptions } from '../state/entries.js';
 import { addFinished, findFinished } from '../state/finished.js';
-import { canColocate, canPlace, addUsage, excludesNode } from '../state/fit.js';
+import { canColocate, canPlace, addUsage } from '../state/fit.js';
 import { idHash } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';
@@ -121,7 +123,7 @@ export function assign(
       canPlace(node, task.schedulingClass);
     const mayStart =
       fits &&
-      !excludesNode(task, node) &&
+      !excludesNode(state, task, node) &&
       canColocate(node, task, state.nowMs) &&
       !isOverdue(task, state.nowMs);
     epochs.push(mayStart ? assignOne(context, task, node) : epoch(0));
@@ -131,6 +133,7 @@ export function assign(
 
 function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epoch {
   const { state } = context;
+  recordStart(context, task, node);
   const waitedMs = state.nowMs - waitsSinceMs(task);
   dequeue(state.queues, task);
   state.epoch = epoch(state.epoch + 1);
@@ -208,7 +211,7 @@ function setStuck(
 /**
  * Ends the current attempt, and decides what that costs the task (docs/decisions/0041). A success
  * counts even if a cancel was requested meanwhile, but not after the deadline. `last` forbids
- * another attempt.
+ * another attempt after one that counts, and `delayMs` follows one that does not.
  */
 export function endAttempt(
   context: ApplyContext,
@@ -217,9 +220,11 @@ export function endAttempt(
   reason: string | null,
   reported: AttemptResult | null,
   last = false,
+  delayMs = 0,
 ): void {
   const { state } = context;
   const result = reported ?? task.result;
+  task.evicted = false;
   if (task.stuckAt > 0) setStuck(context, task, 0, null);
   const attempt = lastAttempt(task);
   attempt.finishedAt = state.nowMs;
@@ -227,17 +232,17 @@ export function endAttempt(
   attempt.reason ??= reason;
   state.usage.taskBytes += attemptBytes(attempt);
   // The worker has survived the attempt, so the task leaves quarantine.
-  if (outcome !== 'lost' && outcome !== 'released') task.quarantinedUntil = 0;
+  if (outcome !== 'lost' && outcome !== 'released' && outcome !== 'rejected')
+    task.quarantinedUntil = 0;
   const why = attempt.reason ?? outcome;
   if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
   else if (task.cancelRequested) finishTask(context, task, 'cancelled', result, why);
   else if (task.deadlineMissed)
     finishTask(context, task, 'failed', result && { ...result, error: null, errors: [] }, why);
-  else if (outcome === 'released') {
+  else if (isFree(outcome)) {
     task.attempt--;
-    retry(context, task, 0);
-  } else if (last || !hasBudget(task, outcome) || hasNonRetryableExit(task.spec, outcome, result))
-    finishTask(context, task, 'failed', result, why);
+    retry(context, task, delayMs);
+  } else if (last || !hasBudget(task, outcome)) finishTask(context, task, 'failed', result, why);
   else if (outcome === 'lost') {
     task.lostAttempts++;
     // Without a wait, two workers that take one node from each other would use up the budget.
@@ -256,17 +261,6 @@ export function wasLostBefore({ attempts, retriedAt }: TaskEntry): boolean {
   const before = attempts.at(-2);
   return before?.outcome === 'lost' && before.assignedAt >= retriedAt;
 }
-
-const hasNonRetryableExit = (
-  { nonRetryableExitCodes }: TaskSpec,
-  outcome: AttemptOutcome,
-  result: AttemptResult | null,
-): boolean =>
-  nonRetryableExitCodes.length > 0 &&
-  outcome === 'failed' &&
-  result !== null &&
-  result.exitCode !== null &&
-  nonRetryableExitCodes.includes(result.exitCode);
 
 /** The delay in milliseconds before the next attempt. */
 function computeBackoff({ spec, idHash: hash, epoch: seed }: TaskEntry, attempt: number): number {

@@ -9,7 +9,7 @@ const timeFields = <View>(fields: Record<TimeField<View>, unknown>) =>
 
 const TASK_FIELDS = timeFields<TaskSnapshot>({ ...TIME_OPTIONS, ...TASK_TIMES, submittedAt: 0 });
 const ATTEMPT_FIELDS = timeFields<Attempt>(ATTEMPT_TIMES);
-const NODE_FIELDS = timeFields<NodeSnapshot>({ registeredAt: 0, updatedAt: 0 });
+const NODE_FIELDS = timeFields<NodeSnapshot>({ registeredAt: 0, updatedAt: 0, drainDeadline: 0 });
 
 /** Converts the times of a view to dates, in place, and returns it. */
 export function taskWithDates<View extends TaskSnapshot>(

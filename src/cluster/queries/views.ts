@@ -1,4 +1,5 @@
 import { findFinished } from '../state/finished.js';
+import { isDegraded } from '../state/health.js';
 import { attemptLimit } from '../../model/attempts.js';
 import { pickFields } from '../codec/fields.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -119,7 +120,9 @@ export function scheduledTaskView(
   };
 }
 
-export interface NodeSnapshot extends Omit<Node, 'queues' | 'draining'> {
+export interface NodeSnapshot extends Omit<Node, 'queues' | 'draining' | 'streaks'> {
+  degraded: string[];
+  stuckTasks: number;
   used: Resources;
   usedDevices: DeviceCounts;
   tasks: number;
@@ -146,6 +149,9 @@ export function nodeView(node: NodeEntry): NodeSnapshot {
     used: { ...used },
     usedDevices: Object.fromEntries(usedDevices),
     tasks: assigned.size,
+    stuckTasks: [...assigned.values()].filter(({ stuckAt }) => stuckAt > 0).length,
+    degraded: node.streaks.filter(isDegraded).map(({ work }) => work),
+    drainDeadline: node.drainDeadline,
     incarnation,
     session,
     registeredAt,

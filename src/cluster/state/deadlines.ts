@@ -74,7 +74,8 @@ export function nextDeadline(
 
 /** An attempt without startedAt may have begun: for a short one only the outcome is reported. */
 const hasBegun = ({ startedAt, outcome }: Attempt): boolean =>
-  startedAt !== null || (outcome !== null && outcome !== 'lost' && outcome !== 'released');
+  outcome !== 'rejected' &&
+  (startedAt !== null || (outcome !== null && outcome !== 'lost' && outcome !== 'released'));
 
 export const isOverdue = (task: Task, nowMs: ClusterTime): boolean =>
   (nextDeadline(task)?.at ?? Number.POSITIVE_INFINITY) <= nowMs;

@@ -80,11 +80,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection(codec.NODE_RANGE, codec.nodeKey, codec.encodeNode, {
     dirty: ({ dirty }) => dirty.nodes,
     entries: ({ nodes }) => nodes,
-    load({ nodes, labels, usage }, value) {
+    load({ nodes, labels, usage, health }, value) {
       const stored = codec.decodeNode(value);
       const node = createNodeEntry(stored, stored.state);
       nodes.set(node.id, node);
       addLabels(labels, node);
+      health.update(node, []);
       usage.nodeBytes += nodeBytes(node);
     },
   }),

@@ -43,6 +43,8 @@ export interface NodeLoad {
   readonly used: { -readonly [Name in keyof Resources]: number };
   /** Devices that those tasks use, by kind, without zeros. May exceed the node's spec, too. */
   readonly usedDevices: Map<string, number>;
+  /** How many of those tasks each handler has; null if the node limits no handler. */
+  usedHandlers: Map<string, number> | null;
 }
 
 export interface NodeEntry extends Node, NodeLoad {
@@ -278,6 +280,7 @@ export const createNodeEntry = (node: Node, recordedState: NodeState | null): No
   used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
   usedDevices: new Map(),
   assigned: new Map(),
+  usedHandlers: node.capabilities?.concurrency === undefined ? null : new Map(),
   recordedState,
 });
 const BLANK_NODE: NodeEntry = {
@@ -286,6 +289,9 @@ const BLANK_NODE: NodeEntry = {
   state: 'ready',
   queues: undefined,
   draining: false,
+  drainDeadline: 0,
+  streaks: [],
+  usedHandlers: null,
   incarnation: '',
   session: 0 as Session,
   registeredAt: 0,

@@ -1,4 +1,5 @@
 import type { RunKind, Requirements, NodeEntry, NodeLoad, TaskEntry } from './entries.js';
+import { findStreak, isDegraded } from './health.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
   type Constraint,
@@ -40,23 +41,34 @@ export function satisfiesAll(
 export const countDevices = ({ devices }: Pick<NodeEntry, 'devices'>, kind: string): number =>
   Object.hasOwn(devices, kind) ? (devices[kind] as readonly string[]).length : 0;
 
-export const createLoad = (): NodeLoad => ({
+/** PERF: for a given node, it counts handlers only if the node limits them. */
+export const createLoad = (node?: NodeEntry): NodeLoad => ({
   used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
   usedDevices: new Map(),
+  usedHandlers: node?.usedHandlers === null ? null : new Map(),
 });
 /** Never changed. */
 export const NO_LOAD = createLoad();
 
 /** Adds the requirements of a task to a load, or subtracts them. */
 export function addUsage(
-  { used, usedDevices }: NodeLoad,
-  { resources, devices }: Requirements,
+  { used, usedDevices, usedHandlers }: NodeLoad,
+  { resources, devices, run }: Requirements,
   sign: 1 | -1,
 ): void {
   used.cpuMillis += sign * resources.cpuMillis;
   used.memoryMiB += sign * resources.memoryMiB;
   used.slots += sign * resources.slots;
   if (devices !== NO_DEVICES) addDevices(usedDevices, devices, sign);
+  if (usedHandlers !== null && run.type === 'handler')
+    usedHandlers.set(run.name, (usedHandlers.get(run.name) ?? 0) + sign);
+}
+
+/** Called when the node's capabilities have changed. */
+export function recountHandlers(node: NodeEntry): void {
+  const load = createLoad();
+  for (const task of node.assigned.values()) addUsage(load, task.schedulingClass, 1);
+  node.usedHandlers = node.capabilities?.concurrency === undefined ? null : load.usedHandlers;
 }
 
 /** Adds `other` to `load`. */
@@ -65,16 +77,25 @@ export function addLoad(load: NodeLoad, other: NodeLoad): void {
   load.used.memoryMiB += other.used.memoryMiB;
   load.used.slots += other.used.slots;
   addCounts(load.usedDevices, other.usedDevices);
+  if (load.usedHandlers !== null && other.usedHandlers !== null)
+    addCounts(load.usedHandlers, other.usedHandlers);
 }
 
-export const isIdle = ({ used, usedDevices }: NodeLoad): boolean =>
-  used.cpuMillis === 0 && used.memoryMiB === 0 && used.slots === 0 && usedDevices.size === 0;
+export const isIdle = ({ used, usedDevices, usedHandlers }: NodeLoad): boolean =>
+  used.cpuMillis === 0 &&
+  used.memoryMiB === 0 &&
+  used.slots === 0 &&
+  usedDevices.size === 0 &&
+  [...(usedHandlers?.values() ?? [])].every((count) => count === 0);
 
 /** Whether anything other than slots was freed between two loads of a node. */
 export const hasReleased = (before: NodeLoad, after: NodeLoad): boolean =>
   after.used.cpuMillis < before.used.cpuMillis ||
   after.used.memoryMiB < before.used.memoryMiB ||
-  hasFewer(after.usedDevices, before.usedDevices);
+  hasFewer(after.usedDevices, before.usedDevices) ||
+  (after.usedHandlers !== null &&
+    before.usedHandlers !== null &&
+    hasFewer(after.usedHandlers, before.usedHandlers));
 
 function addCounts(counts: Map<string, number>, other: ReadonlyMap<string, number>): void {
   if (other.size > 0) for (const [key, n] of other) counts.set(key, (counts.get(key) ?? 0) + n);
@@ -115,6 +136,24 @@ function lacksDevices(node: NodeEntry, { devices }: Requirements, load: NodeLoad
   return false;
 }
 
+function awaitsProbe(node: NodeEntry, requirements: Requirements): boolean {
+  const streak = findStreak(node, requirements);
+  return isDegraded(streak) && streak?.probe === 'none';
+}
+
+function isHandlerBusy(
+  { capabilities }: NodeEntry,
+  { run }: Requirements,
+  load: NodeLoad,
+): boolean {
+  const max = run.type === 'handler' && capabilities?.concurrency?.[run.name];
+  return (
+    typeof max === 'number' &&
+    run.type === 'handler' &&
+    (load.usedHandlers?.get(run.name) ?? 0) >= max
+  );
+}
+
 /** A request of 0 fits even an overcommitted node. */
 const exceeds = (needed: number, free: number): boolean => needed > 0 && needed > free;
 
@@ -152,6 +191,8 @@ export const NODE_CHECKS = [
     fails: (node, { secrets }) =>
       secrets !== NO_SECRETS && secrets.some((name) => !node.secrets.includes(name)),
   },
+  { code: 'nodeDegraded', kind: 'state', fails: awaitsProbe },
+  { code: 'handlerBusy', kind: 'load', fails: isHandlerBusy },
   { code: 'devicesBusy', kind: 'load', fails: lacksDevices },
   {
     code: 'cpuBusy',
@@ -193,15 +234,6 @@ export const isSuitable = (node: NodeEntry, requirements: Requirements): boolean
   NODE_CHECKS.every(
     ({ kind, fails }: NodeCheck) => kind !== 'spec' || !fails(node, requirements, NO_LOAD),
   );
-
-/** Whether the task's earlier attempts make the node a last resort. */
-export const avoidsNode = ({ attempts }: Task, node: NodeEntry): boolean =>
-  attempts.some(
-    ({ nodeId, outcome }) => nodeId === node.id && (outcome === 'failed' || outcome === 'timedOut'),
-  );
-
-/** Whether the task's earlier attempts rule out the node. */
-export const excludesNode = (_task: Task, _node: NodeEntry): boolean => false;
 
 /** The task that must run alone on the node at this cluster time, or null. */
 export function findQuarantinedTask({ assigned }: NodeEntry, nowMs: ClusterTime): TaskEntry | null {

@@ -23,6 +23,7 @@ export const LANE_BYTES = 384;
 const GROUP_BYTES = 512;
 const SCHEDULE_BYTES = 1280;
 const WAITING_RUNS_BYTES = 1024;
+export const STREAK_BYTES = 512;
 const NODE_BYTES = 2048;
 /** An attempt, or an entry in an index such as that of the deadlines. */
 const ENTRY_BYTES = 320;
@@ -93,8 +94,9 @@ export const groupBytes = (name: string): number => GROUP_BYTES + textBytes(name
 export const attemptBytes = ({ outcome, nodeId, reason }: Attempt): number =>
   outcome === null ? 0 : ENTRY_BYTES + nodeId.length + valueBytes(reason);
 
-export function taskBytes({ spec, attempts, stuckAt, result }: Task): number {
+export function taskBytes({ spec, attempts, stuckAt, result, rejections }: Task): number {
   let bytes = specBytes(spec);
+  bytes += rejections.length * ENTRY_BYTES;
   if (stuckAt > 0) bytes += valueBytes(result);
   for (const attempt of attempts) bytes += attemptBytes(attempt);
   return bytes;
@@ -124,6 +126,7 @@ export function nodeBytes({
     NODE_BYTES +
     valueBytes(queues) +
     indexed * ENTRY_BYTES +
+    valueBytes(capabilities?.concurrency) +
     valueBytes([labels, capabilities?.handlers, devices, secrets, metrics])
   );
 }

@@ -1,4 +1,5 @@
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
+import { NodeHealth } from './health.js';
 import type { StopCause } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import type { Retention } from './event-log.js';
@@ -50,6 +51,7 @@ export interface ClusterState {
   readonly tasks: TaskStore;
   readonly nodes: Map<NodeId, NodeEntry>;
   readonly labels: LabelIndex;
+  readonly health: NodeHealth;
   readonly access: AccessState;
   /** Unfinished tasks, and finished ones that are not purged. */
   readonly counts: TaskCounts;
@@ -160,6 +162,7 @@ export function createState(hotTasks?: number, retention?: Retention): ClusterSt
     tasks: new TaskStore(() => state.queuedSeq, hotTasks),
     nodes: new Map(),
     labels: new Map(),
+    health: new NodeHealth(),
     access: { tokens: new Map(), nodeOwners: new Map(), cas: [], recoveryKey: null },
     counts: { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 },
     queues: createQueues(),

@@ -1,7 +1,7 @@
 import type { Outcome } from '../../model/command.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { getStateLimit } from '../../model/settings.js';
-import { SCHEDULING_CLASS_BYTES, specBytes, TASK_BYTES } from './sizes.js';
+import { SCHEDULING_CLASS_BYTES, specBytes, STREAK_BYTES, TASK_BYTES } from './sizes.js';
 import type { ClusterState } from './state.js';
 
 export type StateFull = Extract<Outcome, { code: 'stateFull' }>;
@@ -46,4 +46,9 @@ export const checkRunSpace = (state: ClusterState, { task }: ScheduleSpec): Stat
 
 /** Returns null if the nodes may grow by `bytes`. */
 export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | null =>
-  check('nodes', state.usage.nodeBytes, bytes, getNodeLimit(state));
+  check(
+    'nodes',
+    state.usage.nodeBytes + state.health.streaks * STREAK_BYTES,
+    bytes,
+    getNodeLimit(state),
+  );

@@ -89,6 +89,8 @@ export class WorkerSession {
   #cluster: ClusterRef | null = null;
   /** The worker wants no more assignments. */
   #leaving = false;
+  /** The process was told to end, even if the worker still takes tasks. */
+  #stopping = false;
   /** The worker has changed its node spec. */
   #specChanged = false;
   /** The current registration has no capacity. */
@@ -161,7 +163,7 @@ export class WorkerSession {
 
   /** Sends the reports that wait, for a process that ends now. Blocks: see task/last-report.ts. */
   reportSync(timeoutMs: number, isShutdown: boolean): void {
-    this.#leaving ||= isShutdown;
+    this.#stopping ||= isShutdown;
     if (this.#leaderAddress === null) return;
     this.#outbox.requeue();
     sendLastReport(
@@ -171,6 +173,11 @@ export class WorkerSession {
       this.#outbox,
       timeoutMs,
     );
+  }
+
+  announceShutdown(): void {
+    this.#stopping = true;
+    this.reregister();
   }
 
   /** Registers again, because the node spec has changed. Attempts keep running. */
@@ -274,7 +281,7 @@ export class WorkerSession {
       limits,
       incarnation,
       ...(metrics === null ? {} : { metrics }),
-      ...(this.#leaving ? { stopping: true } : {}),
+      ...(this.#leaving || this.#stopping ? { stopping: true } : {}),
       held: [...held.values()],
       ...(this.#session === null ? {} : { session: this.#session }),
     };

@@ -1,4 +1,5 @@
 import { availableParallelism } from 'node:os';
+import { describeHandlers, type HandlerInfo } from './handler/describe.js';
 import { isLoopback } from '../../client/loopback.js';
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
@@ -27,7 +28,7 @@ export interface ExecutorSet {
   /** The memory limit of all programs together, or null if there is none. */
   readonly maxMemoryMiB: number | null;
   readonly execUser: ExecUser | null;
-  readonly handlers: Promise<readonly string[]>;
+  readonly handlers: Promise<HandlerInfo>;
   readonly close: () => void;
 }
 
@@ -132,7 +133,7 @@ function createHandlers(
     );
   return {
     handler: createHandlerExecutor({ handlers, clock, logger, maxBlockMs }),
-    handlers: Promise.resolve(Object.keys(handlers)),
+    handlers: Promise.resolve(describeHandlers(handlers)),
     close: () => {},
   };
 }

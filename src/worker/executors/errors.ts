@@ -1,6 +1,8 @@
 import { types } from 'node:util';
 import { deserializeError } from '../../client/errors.js';
 import type { AttemptResult, SerializedError } from '../../model/model.js';
+import { parseDurationOption } from '../../client/duration.js';
+import { MAX_POSTPONE_MS } from '../../model/attempts.js';
 import { type ExecutionOutcome, createOutcome, safeString } from './executor.js';
 
 /**
@@ -15,6 +17,43 @@ export class NonRetryableError extends Error {
   }
 }
 
+/** Global, because the `quorate` command and a handler module each have a copy of this code. */
+const POSTPONE = Symbol.for('quorate.postpone');
+
+/**
+ * A handler throws this to run again after `delay` (`'30s'`, or milliseconds; at most a year),
+ * without using an attempt. With `queue: true`, no task of its queue starts until then. The
+ * constructor throws `invalidRequest` if `delay` is not a duration.
+ */
+export class PostponeError extends Error {
+  constructor(delay: number | string, options: ErrorOptions & { readonly queue?: boolean } = {}) {
+    const requestedMs = parseDurationOption(
+      'PostponeError',
+      typeof delay === 'number' ? Math.max(0, delay) : delay,
+    );
+    const postpone = {
+      delay: Math.min(Math.ceil(requestedMs), MAX_POSTPONE_MS),
+      queue: options.queue === true,
+    };
+    super(`the ${postpone.queue ? 'queue' : 'task'} is postponed by ${postpone.delay} ms`, options);
+    this.name = 'PostponeError';
+    Object.defineProperty(this, POSTPONE, { value: postpone });
+  }
+}
+
+/** The errors of input schemas. The same error from inside a handler is not a rejection. */
+export const schemaErrors = new WeakSet<object>();
+
+function toPostponement(error: unknown): ExecutionOutcome | null {
+  try {
+    const postpone = Reflect.get(Object(error), POSTPONE) as ExecutionOutcome['postpone'];
+    if (typeof postpone?.delay !== 'number') return null;
+    return { ...createOutcome('released', { error: (error as Error).message }), postpone };
+  } catch {
+    return null;
+  }
+}
+
 /** How many errors are reported: the thrown one and its causes. */
 const MAX_CHAIN_LENGTH = 5;
 const MAX_MESSAGE_CHARS = 4096;
@@ -22,11 +61,14 @@ const MAX_NAME_CHARS = 256;
 
 /** The outcome of an attempt whose handler threw `error`. */
 export function errorToOutcome(error: unknown): ExecutionOutcome {
-  return createOutcome('failed', {
-    error: formatErrorChain(error),
-    errors: toErrorChain(error),
-    nonRetryable: isNonRetryable(error),
-  });
+  const outcome =
+    toPostponement(error) ??
+    createOutcome('failed', {
+      error: formatErrorChain(error),
+      errors: toErrorChain(error),
+      nonRetryable: isNonRetryable(error),
+    });
+  return schemaErrors.has(error as object) ? { ...outcome, rejected: true } : outcome;
 }
 
 /** Under Jest, the errors of Node.js itself are not instances of the global Error. */

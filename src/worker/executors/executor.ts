@@ -1,4 +1,5 @@
 import type { Static } from 'typebox';
+import type { RetryHints } from '../../model/attempts.js';
 import { nonDefaultFields } from '../../cluster/codec/fields.js';
 import { type AttemptResult, NO_RESULT } from '../../model/model.js';
 import type { Assignment, ReportedResultSchema } from '../../protocol/worker-schemas.js';
@@ -12,7 +13,7 @@ export type ReportedResult = Static<typeof ReportedResultSchema>;
 export type StopReason = 'cancelled' | 'superseded' | 'timeout' | 'deadline' | 'shutdown';
 
 /** How an attempt finished. `bytes` is the approximate length of the result as JSON. */
-export interface ExecutionOutcome {
+export interface ExecutionOutcome extends RetryHints {
   readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
   readonly result: AttemptResult;
   readonly bytes: number;
@@ -51,17 +52,30 @@ export const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({
   done: Promise.resolve(outcome),
 });
 
+/** Failures before any code of the task ran, which another node may not have. */
+const REJECTION_CODES = new Set([
+  'imageNotFound',
+  'mountMissing',
+  'mountNotAllowed',
+  'networkMissing',
+  'networkNotAllowed',
+  'secretMissing',
+  'userNotAllowed',
+]);
+
 /** A failure with a code, which is also the beginning of the text. */
 export const codedFailure = (
   code: string,
   message: string,
   fields: Partial<AttemptResult> = {},
-): ExecutionOutcome =>
-  createOutcome('failed', {
+): ExecutionOutcome => ({
+  ...createOutcome('failed', {
     ...fields,
     error: `${code}: ${message}`,
     errors: [{ name: 'Error', message, code }],
-  });
+  }),
+  ...(REJECTION_CODES.has(code) && { rejected: true }),
+});
 
 /** Describes a thrown value. It can be anything, even a proxy that throws when it is converted. */
 export function safeString(thrown: unknown): string {

@@ -1,4 +1,5 @@
 import type { Histogram } from 'prom-client';
+import { pickHints } from '../../model/attempts.js';
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../clock.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
@@ -80,6 +81,10 @@ export interface AttemptsOptions {
   /** Called when the worker offers other devices than before. */
   readonly onDevicesChanged: () => void;
 }
+
+/** To the task's code, a drain is a shutdown. */
+const toStopReason = (cause: StopReason | 'drain'): StopReason =>
+  cause === 'drain' ? 'shutdown' : cause;
 
 /** Starts and stops this node's attempts, and queues their outcomes. No epoch starts twice. */
 export class Attempts {
@@ -200,7 +205,8 @@ export class Attempts {
     this.stop(earlier.assignment.epoch, 'superseded');
   }
 
-  stop(epoch: number, reason: StopReason): void {
+  stop(epoch: number, cause: StopReason | 'drain'): void {
+    const reason = toStopReason(cause);
     const attempt = this.#byEpoch.get(epoch);
     if (attempt === undefined) return;
     const { assignment, run } = attempt;
@@ -208,7 +214,7 @@ export class Attempts {
       attempt.reason = reason;
       this.#outbox.drop(epoch);
     } else attempt.reason ??= reason;
-    if (reason === 'superseded' || reason === 'shutdown') {
+    if (cause === 'superseded' || cause === 'shutdown') {
       attempt.abandoned = true;
       attempt.stopWaiting?.();
     }
@@ -232,7 +238,7 @@ export class Attempts {
 
   /** Reports an attempt that was stopped before it arrived, because the cluster waits for it. */
   neverStarted({ taskId, epoch, reason }: StopRequest): void {
-    const { state, result, bytes } = createOutcome(stoppedState(reason), {
+    const { state, result, bytes } = createOutcome(stoppedState(toStopReason(reason)), {
       error: `${reason === 'cancelled' ? reason : 'stopped'} before it was started`,
     });
     this.#outbox.end({ taskId, epoch, state, result: toReportedResult(result) }, bytes);
@@ -496,6 +502,7 @@ export class Attempts {
         epoch: assignment.epoch,
         state: outcome.state,
         result: toReportedResult(outcome.result),
+        ...pickHints(outcome),
       },
       outcome.bytes,
       this.#events.prepare(assignment, outcome),

@@ -58,6 +58,8 @@ export interface LedgerStats {
   completions: number;
   /** Attempts that their workers returned. */
   returned: number;
+  /** Attempts that moved to another node at no cost. */
+  rejected: number;
   superseded: number;
   unknown: number;
   repeatedEnds: number;
@@ -93,6 +95,7 @@ export class Ledger {
     assigned: 0,
     completions: 0,
     returned: 0,
+    rejected: 0,
     superseded: 0,
     unknown: 0,
     repeatedEnds: 0,
@@ -544,11 +547,18 @@ export class Ledger {
         'epochs only grow',
         `block ${index} gives ${id} epoch ${task.epoch} outside of an assignment`,
       );
-    // Only a returned attempt does not count.
-    const back = account.ends.get(account.epoch)?.state === 'released' ? 1 : 0;
+    const outcome = task.attempts.at(-1)?.outcome;
+    if (outcome === 'rejected' && account.state !== 'pending') this.stats.rejected++;
+    const back =
+      account.ends.get(account.epoch)?.state === 'released' || outcome === 'rejected' ? 1 : 0;
     if (task.attempt < account.attempt - back)
       fail('records', `block ${index} lowers the attempt count of ${id} to ${task.attempt}`);
-    if (back === 1 && task.state === 'pending' && task.backoffUntil > this.#atMs)
+    if (
+      back === 1 &&
+      outcome !== 'postponed' &&
+      task.state === 'pending' &&
+      task.backoffUntil > this.#atMs
+    )
       fail(
         'records',
         `block ${index} makes ${id} back off until ${task.backoffUntil}, although its worker returned the attempt`,

@@ -1,4 +1,5 @@
-import { canColocate, canEverFit, canPlace, excludesNode } from '../../../src/cluster/state/fit.js';
+import { canColocate, canEverFit, canPlace } from '../../../src/cluster/state/fit.js';
+import { excludesNode } from '../../../src/cluster/queries/avoid.js';
 import { findHold } from '../../../src/cluster/state/holds.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { fail } from '../failure.js';
@@ -23,7 +24,7 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
         !scheduler.isConnected(node.id) ||
         !canPlace(node, task.spec) ||
         !canColocate(node, task, state.nowMs) ||
-        excludesNode(task, node) ||
+        excludesNode(state, task, node) ||
         quarantine.reserved?.node === node
       )
         continue;

@@ -71,9 +71,14 @@ export class TaskOptionsChecker {
         return;
       case 'report':
         if (outcome.code !== 'reported') return;
-        command.items.forEach(({ taskId, state }, at) => {
+        command.items.forEach((item, at) => {
+          const { taskId, state } = item;
           const task = this.#tasks.get(taskId);
-          if (task !== undefined && outcome.verdicts[at] === 'accepted' && state !== 'released')
+          if (
+            task !== undefined &&
+            outcome.verdicts[at] === 'accepted' &&
+            (state !== 'released' || 'postpone' in item)
+          )
             task.begun = true;
         });
         return;
@@ -240,7 +245,7 @@ export class TaskOptionsChecker {
     const error = now.result?.error ?? '';
     if (error.startsWith('startDeadline: ')) {
       this.stats.startMissed++;
-      if (task.begun || atMs < startDeadline)
+      if ((task.begun && now.rejections.length === 0) || atMs < startDeadline)
         fail(
           'deadlines',
           `block ${index} fails ${id} at ${atMs} for missing its startDeadline of ${startDeadline}, although it ${task.begun ? 'had started' : 'still has time'}`,
@@ -259,7 +264,7 @@ export class TaskOptionsChecker {
         now.lostAttempts !== task.spec.maxLostAttempts
       )
         fail('retries', `block ${index} fails ${id} after only ${now.lostAttempts} lost attempts`);
-    } else if (now.attempt - now.lostAttempts !== maxAttempts)
+    } else if (now.attempt - now.lostAttempts !== maxAttempts && now.result?.nonRetryable !== true)
       fail('retries', `block ${index} fails ${id} after ${now.attempt} of ${maxAttempts} attempts`);
   }
 

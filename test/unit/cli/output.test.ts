@@ -48,6 +48,8 @@ function task(change: Partial<TaskView> = {}): TaskView {
     deadlineMissed: false,
     lostAttempts: 0,
     stuckAt: 0,
+    evicted: false,
+    rejections: [],
     replacedBy: null,
     backoff: { delay: 0, maxDelay: 0, jitter: 0 },
     stopTimeout: 1000,

@@ -94,3 +94,62 @@ t.test('a stuck task holds its key and slot, and keeps its output however it end
     c.submit('copy', { unique });
   }
 });
+
+t.test('a handler postpones its task, or its queue, without using an attempt', async (t) => {
+  for (const queue of [false, true]) {
+    const c = new Cluster();
+    c.register('n');
+    c.submit('a', { maxAttempts: 1 });
+    c.place();
+    const report = { ...item('a', 1, 'released'), postpone: { delay: 1000, queue } };
+    send(c, report);
+    t.match(c.task('a'), { state: 'pending', attempt: 0, attempts: [{ outcome: 'postponed' }] });
+    t.same(send(c.wait(999), report).verdicts, ['accepted'], 'a repeat does not extend the wait');
+    c.submit('b');
+    t.same(c.place(), queue ? {} : { b: 'n' });
+    c.wait(1).one({ type: 'tick' }, 'ok');
+    t.same(c.place(), queue ? { a: 'n', b: 'n' } : { a: 'n' });
+  }
+});
+
+t.test("a handler's concurrency holds on its worker, and leaves the slots to others", async (t) => {
+  const c = new Cluster();
+  const limit = (work: number) =>
+    c.register('n', {
+      capabilities: { programs: false, handlers: ['work', 'constructor'], concurrency: { work } },
+    });
+  c.register('n');
+  c.submit('a');
+  c.place();
+  limit(2);
+  for (const id of ['b', 'c', 'd']) c.submit(id);
+  c.submit('other', { run: { type: 'handler', name: 'constructor' } });
+  t.same(c.place(), { b: 'n', other: 'n' });
+  const pairs = [{ taskId: taskId('c'), nodeId: nodeId('n') }];
+  t.same(c.one({ type: 'assign', pairs }, 'assigned').epochs, [0]);
+  c.report('a', 'succeeded');
+  t.same(c.place(), { c: 'n' });
+  limit(3);
+  t.same(c.place(), { d: 'n' });
+});
+
+t.test('at a drain deadline, tasks are stopped and run elsewhere at no cost', async (t) => {
+  const c = new Cluster();
+  const drain = { type: 'setDraining', nodeId: nodeId('n'), draining: true } as const;
+  const stopsAfter = (ms: number) => {
+    c.wait(ms).one({ type: 'tick' }, 'ok');
+    return c.events.flatMap((event) => (event.type === 'stop' ? [event.reason] : []));
+  };
+  c.register('n');
+  c.apply(submit('a'), submit('once', { maxAttempts: 1 }), submit('done'));
+  c.place();
+  c.apply({ ...drain, deadlineMs: 100 }, { ...drain, draining: false });
+  t.same(stopsAfter(100), [], 'an undrain clears the deadline');
+  c.apply({ ...drain, deadlineMs: 100 }, drain, { ...drain, deadlineMs: 500 });
+  t.same(stopsAfter(99), []);
+  t.same(stopsAfter(1), ['drain', 'drain', 'drain']);
+  send(c, item('a', 1, 'released'), item('once', 2, 'released'), item('done', 3, 'succeeded'));
+  t.match(c.task('a'), { state: 'pending', attempt: 0, evicted: false });
+  t.match(c.task('once'), { state: 'failed', result: { error: /drain deadline/ } });
+  t.equal(c.stateOf('done'), 'succeeded');
+});

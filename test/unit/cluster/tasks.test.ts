@@ -62,6 +62,8 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
     deadlineMissed: false,
     lostAttempts: 0,
     stuckAt: 0,
+    evicted: false,
+    rejections: [],
     replacedBy: null,
     backoffUntil: 0,
     quarantinedUntil: 0,

@@ -1,4 +1,5 @@
 import { isId, nodeId as toNodeId } from '../../../model/ids.js';
+import { requireDuration } from './task-options.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import { nodeWithDates } from '../../../cluster/queries/dates.js';
 import { nodeView } from '../../../cluster/queries/views.js';
@@ -35,10 +36,16 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
     id: string,
     draining: boolean,
     caller: Caller | null | undefined,
+    deadline?: number | string,
   ): Promise<NodeView> => {
     const outcome = await proposeOne(
       replica,
-      { type: 'setDraining', nodeId: toNodeId(id), draining },
+      {
+        type: 'setDraining',
+        nodeId: toNodeId(id),
+        draining,
+        ...(deadline !== undefined && { deadlineMs: requireDuration('deadline', deadline) }),
+      },
       caller,
     );
     if (outcome.code === 'nodeNotFound') throw nodeNotFound(id);
@@ -69,7 +76,8 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
       return toView(requireNode(replica, params.id));
     },
 
-    drainNode: ({ params }, { caller }) => setDraining(params.id, true, caller),
+    drainNode: ({ params, query }, { caller }) =>
+      setDraining(params.id, true, caller, query.deadline),
     undrainNode: ({ params }, { caller }) => setDraining(params.id, false, caller),
 
     removeNode: async ({ params }, { caller }) => {

@@ -1,4 +1,5 @@
 import type { ReportItem } from '../../../model/command.js';
+import { pickHints } from '../../../model/attempts.js';
 import { epoch, taskId as toTaskId } from '../../../model/ids.js';
 import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
@@ -39,6 +40,8 @@ export function splitReport(
           ? NO_RESULT
           : allowed(normalizeResult(item.result, valueBytes, maxValueBytes));
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, result };
+      const hints = pickHints(item);
+      if (hints !== null) stored = { ...stored, ...hints };
       bytes +=
         result.output.length +
         (result.error?.length ?? 0) +

@@ -391,7 +391,8 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
         ...fields,
         error: formatStopReason(this.#stopReason, this.#assignment.timeout),
       });
-    if (this.#startError !== null) return createOutcome('failed', this.#startError);
+    if (this.#startError !== null)
+      return { ...createOutcome('failed', this.#startError), rejected: true };
     const cause =
       signal === null ? `exited with code ${code}` : `killed by ${name ?? `signal ${signal}`}`;
     // Checked before the exit code, because a pipeline exits with 0 if only its first part was

@@ -1,5 +1,6 @@
 /** The entry point of a handler thread (threads.ts). Runs one attempt at a time. */
 import { parentPort, workerData } from 'node:worker_threads';
+import { describeHandlers } from './describe.js';
 import { systemClock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
@@ -55,7 +56,7 @@ try {
       emit({ type: 'end', end: outcome });
     });
   });
-  emit({ type: 'ready', handlers: Object.keys(handlers) });
+  emit({ type: 'ready', handlers: describeHandlers(handlers) });
 } catch (error) {
   emit({ type: 'broken', error: (error as Error).message, epoch: null });
 }

@@ -32,7 +32,7 @@ import { SecretMask } from '../../task/mask.js';
 import { abortAndWatch } from './abort.js';
 import { applyMiddleware, getMiddleware } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
-import { formatErrorChain, errorToOutcome } from '../errors.js';
+import { formatErrorChain, errorToOutcome, schemaErrors } from '../errors.js';
 import { parsePayload, stringifyJson, toBigInt } from '../../../model/json-numbers.js';
 
 /**
@@ -47,7 +47,8 @@ export function defineHandlers<Schemas, H>(
 }
 /** The compiler infers the schema from `input`, and from that the type of the input of `run`. */
 interface HandlerWithSchema<Schema> {
-  readonly input: Schema & AnySchema;
+  readonly input?: Schema & AnySchema;
+  readonly concurrency?: number;
   readonly run: (input: OutputOf<Schema>, context: HandlerContext) => unknown;
 }
 
@@ -60,9 +61,11 @@ const isHandler = (value: unknown): boolean =>
 /** Returns the handler as a function that checks its input. */
 function toFunction(name: string, handler: Handlers[string]): Handler {
   if (typeof handler === 'function') return handler;
-  checkOptions(`handler '${name}'`, handler, { input: true, run: true });
+  checkOptions(`handler '${name}'`, handler, { input: true, run: true, concurrency: true });
   const { input: schema, run } = handler;
-  return (rawInput, context) => withInput(name, schema, rawInput, (input) => run(input, context));
+  if (schema === undefined) return run;
+  return (rawInput, context) =>
+    withInput(name, schema, rawInput, (input) => run(input, context), schemaErrors);
 }
 
 /** Loads a module's handlers. Callers prefix error messages with the module's name. */

@@ -37,7 +37,7 @@ export interface MiddlewareChain<Context> {
 type Definition<Schema, Context> =
   | ((input: Parameters<Handler>[0], context: Context) => unknown)
   | (Omit<CheckedHandler, 'input' | 'run'> & {
-      readonly input: Schema & AnySchema;
+      readonly input?: Schema & AnySchema;
       readonly run: (input: OutputOf<Schema>, context: Context) => unknown;
     });
 

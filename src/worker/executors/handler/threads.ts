@@ -1,4 +1,5 @@
 import type { Worker as Thread } from 'node:worker_threads';
+import type { HandlerInfo } from './describe.js';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger, LogLevel } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
@@ -27,7 +28,7 @@ export type ThreadCommand =
     }
   | { readonly type: 'stop'; readonly reason: StopReason };
 export type ThreadEvent =
-  | { readonly type: 'ready'; readonly handlers: readonly string[] }
+  | { readonly type: 'ready'; readonly handlers: HandlerInfo }
   | { readonly type: 'progress'; readonly fraction: number | null; readonly message: string | null }
   | { readonly type: 'output'; readonly stream: OutputStream; readonly chunk: Uint8Array }
   | {
@@ -41,8 +42,8 @@ export type ThreadEvent =
   | { readonly type: 'broken'; readonly error: string; readonly epoch: number | null };
 
 export interface HandlerThreads extends Executor {
-  /** The names of the module's handlers. Rejects if it cannot be loaded. */
-  readonly handlers: Promise<readonly string[]>;
+  /** The module's handlers. Rejects if it cannot be loaded. */
+  readonly handlers: Promise<HandlerInfo>;
   close(): void;
 }
 
@@ -102,7 +103,7 @@ export function createHandlerThreads(options: {
 }
 
 class HandlerThread {
-  readonly handlers: Promise<readonly string[]>;
+  readonly handlers: Promise<HandlerInfo>;
   readonly #thread: Thread;
   readonly #pool: { readonly free: () => void; readonly gone: () => void };
   #attempt: ThreadAttempt | null = null;

@@ -1,0 +1,50 @@
+import { type Clock, sleep } from '../clock.js';
+import { QuorateError } from '../protocol/errors.js';
+import type { NodeView, TaskView } from '../protocol/schemas.js';
+
+export interface DrainOptions {
+  /** After this time (`'10m'`, or milliseconds), remaining tasks are stopped and run elsewhere. */
+  readonly deadline?: number | string | undefined;
+  /** Resolves only when the node has no tasks. */
+  readonly wait?: boolean | undefined;
+  /** With `wait`: called whenever the number of remaining tasks has changed. */
+  readonly onProgress?: ((node: NodeView) => void) | undefined;
+}
+
+interface DrainSource {
+  getNode(id: string): Promise<NodeView>;
+  listTasks(filter: { nodeId: string; state: 'assigned' | 'running' }): AsyncIterable<TaskView>;
+}
+
+const POLL_MS = 250;
+
+/** Rejects with `drainIncomplete` if the node is undrained, or only stuck tasks are left. */
+export async function waitUntilDrained(
+  source: DrainSource,
+  clock: Clock,
+  first: NodeView,
+  { onProgress }: DrainOptions,
+): Promise<NodeView> {
+  let node = first;
+  for (let shown = 0; node.tasks > 0; ) {
+    if (node.state === 'ready')
+      throw new QuorateError('drainIncomplete', `node ${node.id} was undrained: drain it again`);
+    if (node.tasks !== shown) onProgress?.(node);
+    shown = node.tasks;
+    if (node.drainDeadline === 0 && node.stuckTasks === node.tasks) await rejectStuck(source, node);
+    await sleep(clock, POLL_MS);
+    node = await source.getNode(node.id);
+  }
+  return node;
+}
+
+async function rejectStuck(source: DrainSource, { id: nodeId }: NodeView): Promise<void> {
+  const ids: string[] = [];
+  for (const state of ['assigned', 'running'] as const)
+    for await (const { id } of source.listTasks({ nodeId, state })) ids.push(id);
+  if (ids.length > 0)
+    throw new QuorateError(
+      'drainIncomplete',
+      `tasks on node ${nodeId} are stuck: stop its worker, or run quorate cancel --force ${ids.join(' ')}`,
+    );
+}

@@ -1,0 +1,91 @@
+import { attemptLimit } from '../../model/attempts.js';
+import { type Attempt, PLACEMENT_OPTIONS, type Task, type TaskSpec } from '../../model/model.js';
+import { canEverFit, isSuitable } from '../state/fit.js';
+import { findStreak, isDegraded, isSuspect, MIN_CONFIRMED } from '../state/health.js';
+import { requirementsKey } from '../state/queue.js';
+import type { ClusterState, NodeEntry } from '../state/state.js';
+
+/*
+ * Where a task runs after it has failed or was rejected (docs/decisions/0042). It stays away from a
+ * node only while a better one exists, so no task is ever left without a node.
+ */
+
+/** What speaks against a node. Each outweighs all before it. */
+const SUSPECT = 1;
+const SAME_VARIANT = 2;
+const HAS_REJECTED = 4;
+const MAX_CACHED_REQUIREMENTS = 256;
+
+export const variantOf = (node: NodeEntry): string => node.capabilities?.variant ?? '';
+
+export const isFailure = ({ outcome }: Attempt): boolean =>
+  outcome === 'failed' || outcome === 'timedOut' || outcome === 'rejected';
+
+/** Whether the task takes this node only if no other one is free. */
+export const avoidsNode = ({ attempts }: Task, node: NodeEntry): boolean =>
+  attempts.some((attempt) => attempt.nodeId === node.id && isFailure(attempt));
+
+/** Whether the task waits for a better node, even if this one is free. */
+export function excludesNode(state: ClusterState, task: Task, node: NodeEntry): boolean {
+  if (!isRetry(task)) return false;
+  const streak = findStreak(node, task.spec);
+  const mayProbe =
+    streak?.probe === 'any' ||
+    (streak?.probe === 'spare' &&
+      (streak.confirmed >= MIN_CONFIRMED || task.attempt + 1 < attemptLimit(task)));
+  return hasNodeBelow(state, task, getPenalty(task, node) & (mayProbe ? ~SUSPECT : ~0));
+}
+
+/** Whether starting the task here uses up the node's probe. */
+export function isProbe(
+  state: ClusterState,
+  task: Task | Pick<Task, 'spec'>,
+  node: NodeEntry,
+): boolean {
+  const streak = findStreak(node, task.spec);
+  if (streak === undefined || streak.probe === 'none') return false;
+  return isDegraded(streak) || (isRetry(task) && hasNodeBelow(state, task, getPenalty(task, node)));
+}
+
+const isRetry = (task: Partial<Task>): task is Task =>
+  (task.attempt ?? 0) + (task.rejections?.length ?? 0) > 0;
+
+/** Whether a node could run the task that has not rejected it. */
+export const hasUntriedNode = (state: ClusterState, task: Task): boolean =>
+  hasNodeBelow(state, task, HAS_REJECTED);
+
+function getPenalty({ spec, rejections }: Task, node: NodeEntry): number {
+  let penalty = isSuspect(findStreak(node, spec)) ? SUSPECT : 0;
+  for (const { nodeId, variant } of rejections) {
+    if (variant === variantOf(node)) penalty |= SAME_VARIANT;
+    else if (variant !== null) continue;
+    if (nodeId === node.id) penalty |= HAS_REJECTED;
+  }
+  return penalty;
+}
+
+const hasNodeBelow = (state: ClusterState, task: Task, penalty: number): boolean =>
+  penalty > 0 &&
+  getCandidates(state, task.spec).some(
+    (nodes) =>
+      (getPenalty(task, nodes[0] as NodeEntry) & ~HAS_REJECTED) < penalty &&
+      nodes.some((node) => canEverFit(node, task.spec) && getPenalty(task, node) < penalty),
+  );
+
+/** Suitable nodes that are not degraded. PERF: grouped, so that equal nodes are ruled out at once. */
+function getCandidates({ nodes, health }: ClusterState, spec: TaskSpec) {
+  const key = requirementsKey({ ...spec, resources: PLACEMENT_OPTIONS.resources });
+  const cached = health.candidates.get(key);
+  if (cached !== undefined) return cached;
+  const groups = new Map<string, NodeEntry[]>();
+  for (const node of nodes.values()) {
+    const streak = findStreak(node, spec);
+    if (node.state !== 'ready' || isDegraded(streak) || !isSuitable(node, spec)) continue;
+    const group = `${isSuspect(streak)} ${variantOf(node)}`;
+    if (groups.get(group)?.push(node) === undefined) groups.set(group, [node]);
+  }
+  if (health.candidates.size >= MAX_CACHED_REQUIREMENTS) health.candidates.clear();
+  const candidates = [...groups.values()];
+  health.candidates.set(key, candidates);
+  return candidates;
+}

@@ -1,0 +1,59 @@
+import { createHash } from 'node:crypto';
+import type { Handlers } from '../../../protocol/handlers.js';
+
+/** What the cluster needs to know about a worker's handlers. */
+export interface HandlerInfo {
+  readonly names: readonly string[];
+  readonly concurrency: { readonly [name: string]: number };
+  /** A fingerprint of each input schema, by handler. */
+  readonly schemas: { readonly [name: string]: string };
+}
+
+const MAX_CONCURRENCY = 100_000;
+const MAX_VISITED_OBJECTS = 10_000;
+
+/** Throws a RangeError if a handler's `concurrency` is invalid. */
+export function describeHandlers(handlers: Handlers): HandlerInfo {
+  const concurrency: Record<string, number> = {};
+  const schemas: Record<string, string> = {};
+  for (const [name, handler] of Object.entries(handlers)) {
+    if (typeof handler === 'function') continue;
+    const { input, concurrency: max } = handler;
+    if (input !== undefined) schemas[name] = fingerprint(input);
+    if (max === undefined) continue;
+    if (!Number.isInteger(max) || max < 1 || max > MAX_CONCURRENCY)
+      throw new RangeError(
+        `concurrency of handler '${name}': expected a whole number from 1 to ${MAX_CONCURRENCY}, got ${max}`,
+      );
+    concurrency[name] = max;
+  }
+  return { names: Object.keys(handlers), concurrency, schemas };
+}
+
+/** A hash of a value's data and source code. It is only a hint: closures are invisible. */
+export function fingerprint(root: unknown): string {
+  const hash = createHash('sha256');
+  const objects = new Set<object>([{ root }]);
+  for (const object of objects) {
+    for (const [key, value] of readEntries(object)) {
+      const isObject = typeof value === 'object' && value !== null && !(value instanceof RegExp);
+      hash.update(`${key}=${isObject ? '' : String(value)};`);
+      if (Object(value) === value && objects.size < MAX_VISITED_OBJECTS)
+        objects.add(value as object);
+    }
+  }
+  return hash.digest('hex').slice(0, 12);
+}
+
+function readEntries(object: object): [string, unknown][] {
+  try {
+    if (object instanceof Set || object instanceof Map) return Object.entries([...object]);
+    // An arktype schema leads to all others, but describes itself.
+    if ('expression' in object) return [['expression', String(object.expression)]];
+    // zod keeps these behind getters that are not enumerable.
+    const { shape, _zod } = object as { shape?: unknown; _zod?: { def?: unknown } };
+    return Object.entries(_zod?.def ?? { ...object, shape });
+  } catch {
+    return [];
+  }
+}

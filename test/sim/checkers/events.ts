@@ -19,7 +19,7 @@ export class EventChecker {
 
   saw(reader: string, event: AuditEvent): void {
     const at = this.#read.get(reader) ?? 0;
-    const text = getText(event);
+    const text = getText({ ...event, before: event.reason ?? event.before });
     if (text !== this.#texts[at]) {
       const is = this.#texts.lastIndexOf(text);
       const what =

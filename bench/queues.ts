@@ -1,7 +1,7 @@
 /**
  * What groups and limits cost, in lifecycles per second on three managers and 500 slots. The sides
  * of each comparison alternate. `node dist/bench/queues.js [--only groups|pg-boss|held]
- * [--rounds 3] [--warm 1] [--tasks 60000] [--groups 100000] [--held 1000000]`
+ * [--rounds 3] [--warm 2] [--tasks 60000] [--groups 100000] [--held 1000000]`
  */
 import { parseArgs } from 'node:util';
 import { type QueueOptions, QuorateClient } from '../src/client/index.js';
@@ -17,7 +17,7 @@ const { values } = parseArgs({
   options: {
     only: { type: 'string', default: '' },
     rounds: { type: 'string', default: '3' },
-    warm: { type: 'string', default: '1' },
+    warm: { type: 'string', default: '2' },
     tasks: { type: 'string', default: '60000' },
     groups: { type: 'string', default: '100000' },
     held: { type: 'string', default: '1000000' },
@@ -29,10 +29,17 @@ const GROUP_CONCURRENCY = 2;
 interface Timing {
   readonly tasks: number;
   readonly seconds: number;
-  /** Managers, workers and submitter together. */
+  /** Servers, workers and submitter together. */
   readonly cpuMs?: number;
 }
 type Side = () => Promise<Timing>;
+
+const withCpu =
+  (usedMs: () => number, side: Side): Side =>
+  async () => {
+    const beforeMs = usedMs();
+    return { ...(await side()), cpuMs: usedMs() - beforeMs };
+  };
 
 let runs = 0;
 const cleanups: (() => Promise<unknown>)[] = [];
@@ -48,36 +55,39 @@ async function startCluster() {
   const pids = [fleet.started.child.pid as number, ...[1, 2, 3].map((id) => cluster.pid(id))];
   const usedMs = (): number => pids.reduce((sum, pid) => sum + cpuMs(pid), 0);
   await client.upsertQueue('noop', { perGroup: { concurrency: GROUP_CONCURRENCY } });
-  const side =
-    (load: Partial<Fleet> = {}): Side =>
-    async () => {
-      const beforeMs = usedMs();
-      const timing = await fleet.ask({ ...LOAD, ...load, managers, tag: `r${runs++}` });
-      return { ...timing, cpuMs: usedMs() - beforeMs };
-    };
+  const side = (load: Partial<Fleet> = {}): Side =>
+    withCpu(usedMs, () => fleet.ask({ ...LOAD, ...load, managers, tag: `r${runs++}` }));
   return { client, side };
 }
 
 const rate = ({ tasks, seconds }: Timing): number => tasks / seconds;
 const cpuRate = ({ tasks, cpuMs = Number.NaN }: Timing): number => tasks / cpuMs;
 
-async function compare(name: string, goal: number, measured: Side, reference: Side) {
-  const [ours, theirs]: [Timing[], Timing[]] = [[], []];
+/** Returns a row for each reference, under its name. */
+async function compare(
+  name: string,
+  goal: number,
+  measured: Side,
+  references: Record<string, Side>,
+) {
+  const sides = [measured, ...Object.values(references)];
+  const timings = sides.map((): Timing[] => []);
   for (let round = 1 - Number(values.warm); round <= Number(values.rounds); round++) {
     progress(`${name}: round ${round}/${values.rounds}`);
-    const [a, b] = [await measured(), await reference()];
-    if (round <= 0) continue;
-    ours.push(a);
-    theirs.push(b);
+    for (const [index, side] of sides.entries()) {
+      const timing = await side();
+      if (round > 0) timings[index]?.push(timing);
+    }
   }
-  return {
-    name,
+  const [ours = [], ...others] = timings;
+  return others.map((theirs, index) => ({
+    name: `${name} / ${Object.keys(references)[index]}`,
     goal,
     measured: series(ours.map(rate)),
     reference: series(theirs.map(rate)),
     ratio: ratios(ours.map(rate), theirs.map(rate)),
     cpuRatio: ratios(ours.map(cpuRate), theirs.map(cpuRate)),
-  };
+  }));
 }
 
 /** With `backlog` all tasks are submitted before the first one starts, so all groups coexist. */
@@ -86,10 +96,10 @@ async function manyGroups(backlog: boolean) {
   const load = { tasks: Math.max(LOAD.tasks, groups), backlog };
   const { side } = await startCluster();
   return compare(
-    `${groups} groups / none, ${backlog ? 'as a backlog' : 'as a stream'}`,
+    `${groups} groups ${backlog ? 'as a backlog' : 'as a stream'}`,
     0.7,
     side({ ...load, groups }),
-    side(load),
+    { none: side(load) },
   );
 }
 
@@ -102,7 +112,7 @@ async function againstPgBoss() {
   });
   if (postgres === null || boss === null) {
     process.stderr.write("PostgreSQL or the peers' packages are missing: no pg-boss row\n");
-    return null;
+    return [];
   }
   const load = {
     ...LOAD,
@@ -111,19 +121,17 @@ async function againstPgBoss() {
     groupConcurrency: GROUP_CONCURRENCY,
     port: postgres.port,
   };
-  const run = (workers: number) =>
-    boss.ask({ ...load, workers, slots: (LOAD.workers * LOAD.slots) / workers, tag: `r${runs++}` });
-  // pg-boss gets the fastest split of the same slots into workers and batches.
-  let best = { workers: 0, rate: 0 };
-  for (const workers of [10, 5, 2, 1]) {
-    const tried = { workers, rate: rate(await run(workers)) };
-    progress(`pg-boss with ${workers} workers: ${Math.round(tried.rate)} a second`);
-    if (tried.rate > best.rate) best = tried;
-  }
+  const usedMs = (): number => postgres.cpuMs() + cpuMs(boss.started.child.pid as number);
+  // The same 500 slots. pg-boss fetches no more for a worker before its whole batch has ended.
+  const references = [50, 5, 1].map((workers) => {
+    const slots = (LOAD.workers * LOAD.slots) / workers;
+    return [
+      `pg-boss, ${workers} x ${slots}`,
+      withCpu(usedMs, () => boss.ask({ ...load, workers, slots, tag: `r${runs++}` })),
+    ];
+  });
   const { side } = await startCluster();
-  return compare(`1000 groups / pg-boss (${best.workers} workers)`, 3, side({ groups: 1000 }), () =>
-    run(best.workers),
-  );
+  return compare('1000 groups', 3, side({ groups: 1000 }), Object.fromEntries(references));
 }
 
 async function besideHeld(scope: 'queue' | 'group') {
@@ -139,10 +147,10 @@ async function besideHeld(scope: 'queue' | 'group') {
   for (let left = Number(values.held); left > 0; left -= 10_000)
     await full.client.submitMany(Array.from({ length: Math.min(left, 10_000) }, () => task));
   const row = await compare(
-    `beside ${values.held} tasks held by their ${scope} / alone`,
+    `beside ${values.held} tasks held by their ${scope}`,
     0.9,
     full.side(),
-    empty.side(),
+    { alone: empty.side() },
   );
   const held = (await full.client.getQueue('held')).pendingReasons.limit;
   if (held !== Number(values.held) - 1) throw new Error(`${held} tasks were held`);
@@ -159,8 +167,8 @@ const SCENARIOS = {
 const rows = [];
 for (const [name, run] of Object.entries(SCENARIOS)) {
   if (!name.startsWith(values.only)) continue;
-  const row = await run().finally(() => Promise.all(cleanups.splice(0).map((stop) => stop())));
-  if (row !== null) rows.push(row);
+  const found = await run().finally(() => Promise.all(cleanups.splice(0).map((stop) => stop())));
+  rows.push(...found);
 }
 progress('');
 printTable(

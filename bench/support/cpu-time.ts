@@ -1,5 +1,5 @@
 /** CPU time of processes, from /proc (Linux, proc_pid_stat(5)). */
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 
 /** Milliseconds of CPU so far, all threads, user and system; in steps of 10. */
 export function cpuMs(pid: number): number {
@@ -7,4 +7,22 @@ export function cpuMs(pid: number): number {
   // Skip the process name, which may contain anything. utime and stime are in ticks of 10 ms.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
   return (Number(fields[11]) + Number(fields[12])) * 10;
+}
+
+/** The same for a process and its children, including those that have ended. */
+export function treeCpuMs(pid: number): number {
+  let ticks = 0;
+  for (const name of readdirSync('/proc').filter(Number))
+    try {
+      const stat = readFileSync(`/proc/${name}/stat`, 'utf8');
+      const fields = stat
+        .slice(stat.lastIndexOf(')') + 2)
+        .split(' ')
+        .map(Number);
+      if (Number(name) === pid || fields[1] === pid)
+        for (const each of fields.slice(11, 15)) ticks += each;
+    } catch {
+      // It has just ended.
+    }
+  return ticks * 10;
 }

@@ -2,6 +2,7 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
+import { treeCpuMs } from './cpu-time.js';
 import { end, freePorts, remove, start, temporary, waitFor } from './processes.js';
 
 const ROOT = '/usr/lib/postgresql';
@@ -9,6 +10,8 @@ const ROOT = '/usr/lib/postgresql';
 /** Resolves with null if it is not installed. */
 export async function startPostgres(): Promise<{
   readonly port: number;
+  /** The CPU time of all its processes so far. */
+  cpuMs(): number;
   stop(): Promise<void>;
 } | null> {
   const bin = (existsSync(ROOT) ? readdirSync(ROOT) : [])
@@ -54,6 +57,7 @@ export async function startPostgres(): Promise<{
   );
   return {
     port,
+    cpuMs: () => treeCpuMs(started.child.pid as number),
     async stop() {
       await end(started, 'SIGINT');
       remove(cwd);

@@ -8,6 +8,7 @@ import type {
 import { addUsage, createLoad, isIdle } from '../cluster/state/fit.js';
 import { TransientMap } from '../cluster/state/transient-map.js';
 import { QueueChanges } from './queue-changes.js';
+import { queueOf } from '../model/queue.js';
 import type { TaskSpec } from '../model/model.js';
 import type { TaskId } from '../model/ids.js';
 import type { ClusterState } from '../cluster/state/state.js';
@@ -68,6 +69,17 @@ export class InFlight {
   /** Resources that the batches will add to the node's usage (negative if freed), or null. */
   usedBy(node: NodeEntry): NodeLoad | null {
     return this.#used.get(node) ?? null;
+  }
+
+  /** Whether a batch before the last one may leave a new task of this queue pending. */
+  leavesPending(queue: string): boolean {
+    return this.#effects.slice(0, -1).some(({ commands, queues, tasks }) => {
+      const submits = commands.filter((command) => command.type === 'submit');
+      return (
+        submits.length > queues.starts - tasks.length &&
+        submits.some(({ task }) => queueOf(task) === queue)
+      );
+    });
   }
 
   /** What each batch changes for queues and groups, oldest first. */
@@ -147,7 +159,7 @@ export class InFlight {
       if (task === undefined || task.epoch !== epoch) continue;
       this.#use(node, task.schedulingClass, -1);
       effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
-      effect.queues.end(task.spec, end === 'succeeded');
+      effect.queues.end(task, end === 'succeeded');
       freesCapacity = true;
     }
     return freesCapacity;

@@ -60,6 +60,7 @@ interface PassQueue extends Contender {
   readonly entry: QueueEntry | undefined;
   readonly settings: QueueSettings;
   slots: number;
+  defersNew: boolean | null;
   readonly groups: Map<string, PassGroup>;
   readonly ready: Heap<PassGroup>;
   readonly cursors: Heap<LaneCursor>;
@@ -67,6 +68,9 @@ interface PassQueue extends Contender {
 
 /** Further groups whose rate limit has just opened wait until a batch has indexed them. */
 const MAX_EARLY_GROUPS = 64;
+
+const hasLimits = ({ concurrency, rateLimit, perGroup }: QueueSettings): boolean =>
+  (concurrency ?? rateLimit ?? perGroup.concurrency ?? perGroup.rateLimit) !== null;
 
 const streamFirst = (a: Stream, b: Stream): boolean => urgentFirst(a.task, b.task);
 const cursorFirst = (a: LaneCursor, b: LaneCursor): boolean => ranksFirst(a.lane, b.lane);
@@ -146,6 +150,9 @@ export class TaskOrder {
     for (const { requirements, tasks } of groupByRequirements(this.#state, specs)) {
       const queue = this.#getQueue(queueOf(requirements));
       if (queue.allowed <= 0) continue;
+      // Under a limit, they must not overtake tasks that the state does not have yet.
+      queue.defersNew ??= hasLimits(queue.settings) && this.#inFlight.leavesPending(queue.name);
+      if (queue.defersNew) continue;
       // Only the applied state knows which task of an ordered group is the first.
       for (const [group, members] of groupBy(tasks, ({ spec }) => spec.group))
         if (group === '' || !queue.settings.ordered)
@@ -249,7 +256,7 @@ export class TaskOrder {
   ): boolean {
     const task = this.#nextTask(rest);
     if (task === null) return false;
-    const group = this.#getGroup(queue, task.spec.group);
+    const group = this.#getGroup(queue, task.spec.group, (task as TaskEntry).lane?.group);
     group.streams.push({ task, requirements, schedulingClass, rest });
     rankGroup(queue, group);
     return true;
@@ -279,6 +286,7 @@ export class TaskOrder {
       entry,
       settings,
       slots: (entry?.slots ?? 0) + change.slots,
+      defersNew: null,
       groups: new Map(),
       ready: new Heap<PassGroup>(ranksFirst, setHeapIndex),
       cursors: new Heap(cursorFirst),
@@ -288,16 +296,13 @@ export class TaskOrder {
   }
 
   #findFreed(): Map<SchedulingClass, Lane[]> {
-    const { byName, throttledGroups } = this.#state.queues;
+    const { throttledGroups } = this.#state.queues;
     const lanes = new Set<Lane>();
-    const addClosed = (group: GroupEntry | undefined): void => {
-      for (const lane of group?.lanes.values() ?? [])
+    const addClosed = (group: GroupEntry): void => {
+      for (const lane of group.lanes.values())
         if (lane.heapIndex < 0 && lane.held > 0) lanes.add(lane);
     };
-    for (const { byQueue } of this.#changes)
-      for (const [queue, { groups }] of byQueue)
-        for (const [name, { ends }] of groups)
-          if (ends > 0) addClosed(byName.get(queue)?.groups.get(name));
+    for (const { endedGroups } of this.#changes) for (const group of endedGroups) addClosed(group);
     let remaining = MAX_EARLY_GROUPS;
     for (const group of throttledGroups.sorted()) {
       if (group.wakeAt > this.#nowMs || remaining-- === 0) break;
@@ -306,11 +311,11 @@ export class TaskOrder {
     return groupBy(lanes, (lane) => lane.schedulingClass);
   }
 
-  #getGroup(queue: PassQueue, name: string): PassGroup {
+  #getGroup(queue: PassQueue, name: string, known?: GroupEntry): PassGroup {
     let group = queue.groups.get(name);
     if (group !== undefined) return group;
     const { ordered, perGroup } = queue.settings;
-    const entry = queue.entry?.groups.get(name);
+    const entry = known ?? queue.entry?.groups.get(name);
     const change = sumChanges(this.#changes, queue.name, name);
     const limits = ordered ? { ...perGroup, concurrency: 1 } : perGroup;
     group = {

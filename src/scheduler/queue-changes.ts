@@ -1,6 +1,7 @@
 import { fairSlots } from '../cluster/state/queue-table.js';
 import type { TaskId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
+import { type GroupEntry, type TaskEntry } from '../cluster/state/entries.js';
 import { queueOf } from '../model/queue.js';
 
 /** The attempts of a queue or group that batches in flight start and end. */
@@ -25,6 +26,8 @@ const noChange = (): UsageChange => ({
 /** What one batch in flight will change for the limits and turns of queues and groups. */
 export class QueueChanges {
   starts = 0;
+  /** The groups in which attempts end. */
+  readonly endedGroups: GroupEntry[] = [];
   /** Tasks without a group are under the group ''. */
   readonly byQueue = new Map<string, { total: UsageChange; groups: Map<string, UsageChange> }>();
 
@@ -37,7 +40,8 @@ export class QueueChanges {
     }
   }
 
-  end(spec: TaskSpec, succeeded: boolean): void {
+  end({ spec, lane }: TaskEntry, succeeded: boolean): void {
+    if (lane !== null) this.endedGroups.push(lane.group);
     for (const change of this.#changesOf(spec)) {
       change.ends++;
       change.slots -= fairSlots(spec.resources);

@@ -11,6 +11,7 @@ export function nextDueMs({ queues, deadlines, health }: ClusterState): ClusterT
     queues.quarantined.first?.quarantinedUntil ?? Number.POSITIVE_INFINITY,
     nextLimitOpensAt(queues),
     health.dueAt,
+    queues.idleGroups.first?.wakeAt ?? Number.POSITIVE_INFINITY,
     deadlines.first?.at ?? Number.POSITIVE_INFINITY,
   );
   return at === Number.POSITIVE_INFINITY ? null : at;

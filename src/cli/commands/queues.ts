@@ -3,6 +3,7 @@ import type { Client } from '../../client/client.js';
 import type { QueueOptions, QueueView } from '../../protocol/queue-schemas.js';
 import { type ClusterFlags, createClusterCommand, mergeFlags, withClient } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
+import { parseDurationMs } from '../../protocol/durations.js';
 import {
   formatCount,
   formatDuration,
@@ -151,13 +152,19 @@ const formatEach = (
     .flatMap(([name, value]) => (value === omitted ? [] : [`${name} ${format(value as number)}`]))
     .join(', ') || '-';
 
+/** A duration as it can be typed, without rounding. */
+function formatExact(ms: number): string {
+  const unit = ['d', 'h', 'm', 's'].find((each) => ms % parseDurationMs(`1${each}`) === 0) ?? 'ms';
+  return `${ms / parseDurationMs(`1${unit}`)}${unit}`;
+}
+
 const formatLimits = ({
   concurrency,
   rateLimit: rate,
 }: QueueView['settings']['perGroup']): string =>
   [
     concurrency && `concurrency ${concurrency}`,
-    rate && `${rate.max} per ${formatDuration(rate.per)}, burst ${rate.burst}`,
+    rate && `${rate.max} per ${formatExact(rate.per)}, burst ${rate.burst}`,
   ]
     .filter(Boolean)
     .join('; ') || '-';
@@ -179,7 +186,7 @@ function show(queue: QueueView, { json }: ClusterFlags): void {
         ['ordered', settings.ordered ? 'yes' : 'no'],
         ['max pending', String(settings.maxPending ?? '-')],
         ['weight', String(settings.weight)],
-        ['retention', formatEach(settings.retention, formatDuration, null)],
+        ['retention', formatEach(settings.retention, formatExact, null)],
         ['defaults', JSON.stringify(settings.defaults)],
       ]),
     );

@@ -8,7 +8,8 @@ const same = (a: unknown, b: unknown): boolean =>
   a === b || (typeof a === 'object' && sameJson(a as Json, b as Json));
 
 type Comparison = (a: object, b: object) => boolean;
-const comparisons = new Map<object, Comparison>();
+type Finder = (a: object, b: object) => string[] | null;
+const finders = new Map<object, Finder>();
 
 /**
  * Returns a function that tells whether two objects hold the identical value in each field of the
@@ -21,27 +22,37 @@ export function compileComparison(table: object): Comparison {
   return new Function('a', 'b', `return ${tests.join(' && ')}`) as Comparison;
 }
 
-function identical<Table extends object>(table: Table, a: Table, b: Table): boolean {
-  let comparison = comparisons.get(table);
-  if (comparison === undefined) {
-    comparison = compileComparison(table);
-    comparisons.set(table, comparison);
+/** The names of the fields that are not identical, or null. Generated like `compileComparison`. */
+function findDifferent<Table extends object>(
+  table: Table,
+  a: Table,
+  b: Table,
+): Extract<keyof Table, string>[] | null {
+  let finder = finders.get(table);
+  if (finder === undefined) {
+    const tests = Object.keys(table).map(
+      (name) => `if (a.${name} !== b.${name}) (names ??= []).push('${name}');`,
+    );
+    finder = new Function('a', 'b', `let names = null; ${tests.join(' ')} return names`) as Finder;
+    finders.set(table, finder);
   }
-  return comparison(a, b);
+  return finder(a, b) as Extract<keyof Table, string>[] | null;
 }
 
 /** Whether a and b are equal by value in all fields of the table. */
 export function sameFields<Table extends object>(table: Table, a: Table, b: Table): boolean {
-  if (identical(table, a, b)) return true;
-  for (const name in table) if (!same(a[name], b[name])) return false;
+  const names = findDifferent(table, a, b);
+  if (names === null) return true;
+  for (const name of names) if (!same(a[name], b[name])) return false;
   return true;
 }
 
 /** The non-default fields, or 0 if none. Throws CodecError `unwritable` for a non-JSON value. */
 export function packFields<Table extends object>(table: Table, value: Table): PackedFields {
-  if (identical(table, value, table)) return 0;
+  const names = findDifferent(table, value, table);
+  if (names === null) return 0;
   let packed: Partial<Table> | 0 = 0;
-  for (const name in table) {
+  for (const name of names) {
     const field = value[name];
     if (field === undefined || same(field, table[name])) continue;
     assertJson(field, name);

@@ -2,7 +2,7 @@ import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import { type PendingReason, queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { GroupEntry, QueueEntry } from './entries.js';
+import { type GroupEntry, type QueueEntry, type TaskEntry } from './entries.js';
 import { findGroupLimit } from './groups.js';
 import { isPaused } from './paused.js';
 import { delayReason, dueAt } from './queue.js';
@@ -40,7 +40,8 @@ export function findHold(state: ClusterState, task: Task, nowMs: ClusterTime): H
   const queueHold = findQueueHold(state, queue, nowMs);
   if (queueHold !== null || spec.group === '') return queueHold;
   const { ordered, perGroup } = queue.settings;
-  const group = queue.groups.get(spec.group) as GroupEntry;
+  // PERF: only a copy of a task needs the lookup.
+  const group = (task as TaskEntry).lane?.group ?? (queue.groups.get(spec.group) as GroupEntry);
   const oldest = (group.first as Task).spec.id;
   if (ordered && oldest !== spec.id) return hold('limit', 'ordered', null, oldest);
   const limit = findGroupLimit(group, nowMs);

@@ -14,7 +14,7 @@ import type {
 import { PLACEMENT_OPTIONS, type PlacementOptions, type Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import { queueOf } from '../../model/queue.js';
-import { ranksFirst, touchGroup } from './groups.js';
+import { ranksFirst, touchGroup, newcomerTurn } from './groups.js';
 import { getOrCreateQueue } from './queue-table.js';
 import { Heap, setHeapIndex } from './heap.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
@@ -123,6 +123,10 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
       priorityQueues: [],
     };
     queues.classes.set(key, schedulingClass);
+    if (queueEntry.classes.size === 0) {
+      queueEntry.turn = newcomerTurn(queues);
+      queueEntry.ungroupedTurn = queueEntry.turn;
+    }
     queueEntry.classes.add(schedulingClass);
   }
   schedulingClass.tasks++;

@@ -37,6 +37,7 @@ function task(change: Partial<TaskView> = {}): TaskView {
     state: 'running',
     run: { type: 'exec', argv: ['sha256sum', 'a file'], env: {}, cwd: null },
     ...TASK_OPTIONS,
+    queue: 'batch',
     resources: { cpuMillis: 500, memoryMiB: 64, slots: 1 },
     constraints: [{ label: 'zone', operator: 'in', values: ['a', 'b'] }],
     attempt: 1,

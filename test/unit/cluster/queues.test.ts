@@ -216,6 +216,7 @@ t.test('a group is dropped only when it has no task and its whole burst', async 
   c.run(1);
   c.wait(999).apply({ type: 'tick' });
   t.equal(c.view().groups, 1);
+  t.equal(nextDueMs(c.state), c.at + 1);
   c.wait(1).apply({ type: 'tick' });
   t.equal(stateBytes(c.state), emptyBytes);
   c.apply({ type: 'resetQueue', name: 'work' });

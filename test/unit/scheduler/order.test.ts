@@ -6,6 +6,7 @@ import { findHold } from '../../../src/cluster/state/holds.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';
+import { getNewTasks } from '../../../src/scheduler/new-tasks.js';
 import { InFlight } from '../../../src/scheduler/in-flight.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { drawQueueSettings } from '../../sim/queue-settings.js';
@@ -163,4 +164,24 @@ t.test('a report in flight passes its place under a limit to the next task', asy
         'ordered' in settings && outcome === 'failed' ? [] : ['b'],
       );
     }
+});
+
+t.test('under a limit, a new task does not overtake one whose submit is in flight', async (t) => {
+  for (const earlier of [[], [submit('b')]]) {
+    const { state, apply } = bareAt();
+    apply(
+      1,
+      register('n', {}),
+      { type: 'upsertQueue', name: 'work', settings: { concurrency: 1 }, merge: false },
+      submit('a'),
+      assign('a'),
+    );
+    const inFlight = new InFlight();
+    const commands = [...assigned(state).map((task) => report(task, 'succeeded')), submit('c')];
+    for (const batch of [earlier, commands]) inFlight.add(state, batch);
+    t.equal(
+      plan(state, 9, inFlight, undefined, 1, getNewTasks(commands, 1)).length,
+      1 - earlier.length,
+    );
+  }
 });

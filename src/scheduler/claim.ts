@@ -58,6 +58,18 @@ export function computeClaim(
   return claim;
 }
 
+/** Whether the holder must collect a resource, as opposed to taking the place of one task. */
+export function mustCollect(
+  indexed: IndexedNode,
+  holder: Requirements,
+  claim: readonly number[],
+): boolean {
+  const free = freeAmounts(indexed, holder);
+  return amountsOf(holder, holder).some(
+    (needed, i) => needed > (free[i] as number) && (claim[i] as number) > 0,
+  );
+}
+
 /** Whether the claim stays free if the other task starts on the node. */
 export function leavesClaim(
   indexed: IndexedNode,

@@ -5,6 +5,7 @@ import { firstUngrouped } from '../cluster/state/walk.js';
 import { Branch, MaxTree, refresh } from './max-tree.js';
 import type { IndexedNode } from './node-group.js';
 import type { NodeIndex, Scope } from './node-index.js';
+import { takesOneSlot } from './packing.js';
 
 /** Negated, so that the maxima of a subtree give its smallest request and its earliest parking. */
 type ClassValues = [minusCpuMillis: number, minusMemoryMiB: number, minusParkedAt: number];
@@ -80,7 +81,7 @@ export class ClassIndex {
   }
 
   /** Reads a class again. Returns whether it is new. */
-  update(schedulingClass: SchedulingClass): boolean {
+  update(schedulingClass: SchedulingClass, hasReservations: boolean): boolean {
     const { placeable, openLanes } = schedulingClass;
     const known = this.#classes.get(schedulingClass);
     if (placeable === 0) {
@@ -111,7 +112,9 @@ export class ClassIndex {
       indexed.branches[i] = branch;
       branch.rank = rank;
       refresh(branch);
-      this.wake(branch.item.bucket);
+      // PERF: a backlog of plain tasks changes in every batch, which cannot help it.
+      const isStillParked = parkedAt(branch.values) === this.#nodes.clock && !hasReservations;
+      if (!isStillParked || !takesOneSlot(schedulingClass)) this.wake(branch.item.bucket);
     });
     return known === undefined;
   }

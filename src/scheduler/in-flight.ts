@@ -21,6 +21,7 @@ const NO_TASKS: ReadonlyMap<TaskId, TaskSpec> = new Map();
 /** What one batch will change for placement when it is applied. */
 interface BatchEffect {
   readonly number: number;
+  endsGroupedTask: boolean;
   readonly commands: readonly Command[];
   readonly queues: QueueChanges;
   /** The queuedSeqs of tasks that it assigns. */
@@ -49,6 +50,11 @@ export class InFlight {
 
   get isEmpty(): boolean {
     return this.#effects.length === 0;
+  }
+
+  /** Whether the last batch may let a group start another task. */
+  get opensGroups(): boolean {
+    return this.#effects.at(-1)?.endsGroupedTask === true;
   }
 
   /** Whether the batch with this number is still in flight. */
@@ -91,6 +97,7 @@ export class InFlight {
   add(state: ClusterState, commands: readonly Command[]): boolean {
     const effect: BatchEffect = {
       number: ++this.added,
+      endsGroupedTask: false,
       commands,
       queues: new QueueChanges(),
       tasks: [],
@@ -160,16 +167,18 @@ export class InFlight {
       this.#use(node, task.schedulingClass, -1);
       effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
       effect.queues.end(task, end === 'succeeded');
+      effect.endsGroupedTask ||= task.lane !== null;
       freesCapacity = true;
     }
     return freesCapacity;
   }
 
   #use(node: NodeEntry, requirements: Requirements, sign: 1 | -1): void {
-    const load = this.#used.get(node) ?? createLoad();
+    const known = this.#used.get(node);
+    const load = known ?? createLoad();
     addUsage(load, requirements, sign);
     this.observer?.nodeChanged(node);
     if (isIdle(load)) this.#used.delete(node);
-    else this.#used.set(node, load);
+    else if (known === undefined) this.#used.set(node, load);
   }
 }

@@ -28,6 +28,14 @@ export function groupByRequirements(
   { queuedSeq }: ClusterState,
   newTasks: readonly TaskSpec[],
 ): TaskGroup[] {
+  const [first] = newTasks;
+  if (first !== undefined && newTasks.every((spec) => sameRequirements(first, spec)))
+    return [
+      {
+        requirements: first,
+        tasks: newTasks.map((spec, i) => ({ spec, queuedSeq: queuedSeq + i + 1 })),
+      },
+    ];
   const groups = new Map<string, TaskGroup>();
   let latest: TaskGroup | null = null;
   let index = queuedSeq;

@@ -38,6 +38,8 @@ import { isPacked, Packing } from './packing.js';
 const MAX_GROUPING_VALUES = 32;
 /** If such a label selects at most this many nodes, they are checked one by one. */
 const MAX_PINNED_NODES = 256;
+/** A longer search for balanced CPU and memory gains little, and leaves fewer nodes empty. */
+const MAX_UNBALANCED_NODES = 4;
 const MAX_CACHED_SCOPES = 4096;
 
 /** Where to look for nodes, for all requirements that differ only in CPU and memory. */
@@ -89,6 +91,11 @@ export class NodeIndex {
 
   get(node: NodeEntry): IndexedNode | undefined {
     return this.#nodes.get(node);
+  }
+
+  get hasFreeSlots(): boolean {
+    for (const { free } of this.#groups.values()) if (free.slots > 0) return true;
+    return false;
   }
 
   /**
@@ -183,8 +190,8 @@ export class NodeIndex {
           : (pinned[i - groups.length] as NodeBranch);
       let found = this.#findFirst(root, query, false);
       if (found === null) continue;
-      if (packs && this.packing.strandsDevices(found.values, requirements))
-        found = this.#findFirst(root, query, true) ?? found;
+      if (packs && this.packing.strands(found, requirements))
+        found = this.#findUnstranded(root, query) ?? found;
       if (
         best === null ||
         (packs
@@ -221,6 +228,16 @@ export class NodeIndex {
   /** Whether any node could run such a task once it is empty. */
   isFeasible(scope: Scope, requirements: Requirements): boolean {
     return this.findFeasible({ scope, requirements, since: 0, accepts: null }, 1).length > 0;
+  }
+
+  #findUnstranded(root: NodeBranch | null, query: NodeQuery): IndexedNode | null {
+    const strands = (node: NodeEntry): boolean =>
+      this.packing.strands(this.#nodes.get(node) as IndexedNode, query.requirements);
+    let tried = 0;
+    const accepts = (node: NodeEntry): boolean =>
+      (query.accepts?.(node) ?? true) && (!strands(node) || ++tried >= MAX_UNBALANCED_NODES);
+    const found = this.#findFirst(root, { ...query, accepts }, true);
+    return tried < MAX_UNBALANCED_NODES ? found : null;
   }
 
   #findFirst(branch: NodeBranch | null, query: NodeQuery, guarded: boolean): IndexedNode | null {
@@ -300,7 +317,8 @@ export class NodeIndex {
       queues: node.queues,
       labels,
       devices: Object.entries(node.devices).map(([kind, ids]) => [kind, ids.length]),
-      capacity: null,
+      // Roughly the memory per core, so that packing has a choice.
+      capacity: Math.round(Math.log2(node.capacity.memoryMiB / node.capacity.cpuMillis)),
       metrics: null,
     });
     const group = this.#groups.get(key) ?? new NodeGroup(key, { ...node, labels });

@@ -11,8 +11,12 @@ import {
 } from './node-group.js';
 
 /** Whether the task declares CPU, memory or devices. */
-export const isSized = ({ resources, devices }: Requirements): boolean =>
+const isSized = ({ resources, devices }: Requirements): boolean =>
   resources.cpuMillis > 0 || resources.memoryMiB > 0 || devices !== NO_DEVICES;
+
+/** Such a task never reserves a node. */
+export const takesOneSlot = (requirements: Requirements): boolean =>
+  requirements.resources.slots === 1 && !isSized(requirements);
 
 export const isPacked = (requirements: Requirements): boolean =>
   requirements.placement === 'auto' ? isSized(requirements) : requirements.placement === 'pack';
@@ -23,6 +27,8 @@ const createAmounts = (): Amounts => ({ cpuMillis: 0, memoryMiB: 0, slots: 0, de
 
 /** A free device should keep this share of the CPU and memory that tasks ask for with one. */
 const GUARD_SHARE = 2 / 3;
+/** Free CPU and memory are in balance while one lasts for at most this many times more tasks. */
+const MAX_IMBALANCE = 1.5;
 /** Each task makes earlier ones count this much less: about the last 2,000 matter. */
 const DECAY = 0.9995;
 /** Scarcity is computed again after this many starts. */
@@ -36,6 +42,8 @@ export class Packing<Scope> {
   readonly #demand = new Map<Scope, Amounts>();
   /** The sums over started tasks with devices. */
   readonly #withDevices = createAmounts();
+  /** The mean request of started tasks with CPU or memory, but no devices. */
+  readonly #usual = { cpuMillis: 0, memoryMiB: 0, weight: 0 };
   #starts = 0;
   #version = -1;
 
@@ -56,9 +64,16 @@ export class Packing<Scope> {
 
   recordStart(requirements: Requirements): void {
     if (isPacked(requirements)) this.#starts++;
-    if (requirements.devices === NO_DEVICES) return;
-    scale(this.#withDevices, DECAY);
-    add(this.#withDevices, requirements, 1);
+    const { cpuMillis, memoryMiB } = requirements.resources;
+    if (requirements.devices !== NO_DEVICES) {
+      scale(this.#withDevices, DECAY);
+      add(this.#withDevices, requirements, 1);
+    } else if (cpuMillis > 0 || memoryMiB > 0) {
+      const usual = this.#usual;
+      usual.weight = usual.weight * DECAY + 1;
+      usual.cpuMillis += (cpuMillis - usual.cpuMillis) / usual.weight;
+      usual.memoryMiB += (memoryMiB - usual.memoryMiB) / usual.weight;
+    }
   }
 
   /** A group's scarcity is the sum, over all demand that it can serve, of demand per free supply. */
@@ -92,12 +107,27 @@ export class Packing<Scope> {
     );
   }
 
+  /** Whether the task would leave devices, CPU or memory that lack the rest to be used. */
+  strands({ values, group }: IndexedNode, requirements: Requirements): boolean {
+    if (group.kinds.length > 0) return this.strandsDevices(values, requirements);
+    const { cpuMillis, memoryMiB } = this.#usual;
+    if (cpuMillis < 1 || memoryMiB < 1) return false;
+    // All four are in units of the usual task.
+    const cpu = requirements.resources.cpuMillis / cpuMillis;
+    const memory = requirements.resources.memoryMiB / memoryMiB;
+    const cpuLeft = values[CPU] / cpuMillis - cpu;
+    const memoryLeft = values[MEMORY] / memoryMiB - memory;
+    const outlasts = (a: number, b: number): boolean => a > MAX_IMBALANCE * b + 0.5;
+    // A task of about the usual shape makes nothing worse.
+    if (Math.abs(cpu - memory) <= 0.05 * (cpu + memory)) return false;
+    return cpu > memory ? outlasts(memoryLeft, cpuLeft) : outlasts(cpuLeft, memoryLeft);
+  }
+
   /** Compares two nodes on which the task fits. The first difference decides. */
   isBetter(a: IndexedNode, b: IndexedNode, requirements: Requirements): boolean {
     const difference =
       a.group.kinds.length - b.group.kinds.length ||
-      Number(this.strandsDevices(a.values, requirements)) -
-        Number(this.strandsDevices(b.values, requirements)) ||
+      Number(this.strands(a, requirements)) - Number(this.strands(b, requirements)) ||
       scarcityOf(a) - scarcityOf(b);
     return difference === 0 ? isFuller(a.values, b.values) : difference < 0;
   }

@@ -10,7 +10,7 @@ import type { WaitingTask } from './new-tasks.js';
 import type { IndexedNode } from './node-group.js';
 import type { NodeIndex, NodeQuery } from './node-index.js';
 import type { NextTask, TaskOrder } from './order.js';
-import { isSized } from './packing.js';
+import { takesOneSlot } from './packing.js';
 import type { Reservations } from './reservations.js';
 
 export interface Placement {
@@ -68,7 +68,7 @@ export class Pass {
     const { classes } = this.#context;
     const order = this.#order;
     order.addFreed();
-    order.addNew(newTasks);
+    if (newTasks.length > 0) order.addNew(newTasks);
     for (const [queue, buckets] of classes.awake) this.#include(queue, buckets);
     const mayContinue = (): boolean => !this.#isOutdated && !this.#feed.isOverBudget;
     let next = order.peek();
@@ -181,7 +181,7 @@ export class Pass {
     const { reservations } = this.#context;
     const { requirements } = query;
     if (
-      (requirements.resources.slots <= 1 && !isSized(requirements)) ||
+      takesOneSlot(requirements) ||
       reservations.findOwn(spec, requirements) !== undefined ||
       !this.#context.nodes.isFeasible(query.scope, requirements) ||
       this.#reserving++ >= MAX_RESERVING_CLASSES

@@ -13,6 +13,7 @@ import {
   computeLack,
   latestEnd,
   leavesClaim,
+  mustCollect,
   startOf,
 } from './claim.js';
 import type { InFlight } from './in-flight.js';
@@ -39,6 +40,8 @@ export interface Reservation {
   readonly batch: number;
   indexed: IndexedNode;
   patienceMs: number;
+  /** If not, the holder only waits for the place of one task, and gets that in its turn. */
+  hasCollected: boolean;
   /** Computed when needed, and dropped when the node changes. */
   terms: { readonly claim: readonly number[]; readonly fitsAt: ClusterTime } | null;
 }
@@ -167,6 +170,7 @@ export class Reservations {
       batch: this.#inFlight.added,
       indexed,
       patienceMs: PATIENCE_MS,
+      hasCollected: mustCollect(indexed, requirements, this.#claimOn(indexed, requirements)),
       terms: null,
     });
     this.#nodes.setReserved(indexed, true);
@@ -181,10 +185,14 @@ export class Reservations {
   /** `fitsAt`: when timeouts will have made room for the holder; Infinity if they may never. */
   termsOf(reservation: Reservation): NonNullable<Reservation['terms']> {
     const { indexed, requirements } = reservation;
-    reservation.terms ??= {
-      claim: this.#claimOn(indexed, requirements),
-      fitsAt: computeFitTime(indexed, requirements, (task) => latestEnd(task.spec, startOf(task))),
-    };
+    if (reservation.terms !== null) return reservation.terms;
+    const claim = this.#claimOn(indexed, requirements);
+    const fitsAt = computeFitTime(indexed, requirements, (task) =>
+      latestEnd(task.spec, startOf(task)),
+    );
+    reservation.hasCollected ||= mustCollect(indexed, requirements, claim);
+    if (fitsAt === 0 && !reservation.hasCollected) claim.fill(0);
+    reservation.terms = { claim, fitsAt };
     return reservation.terms;
   }
 

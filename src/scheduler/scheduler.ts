@@ -10,6 +10,7 @@ import type { WaitingTask } from './new-tasks.js';
 import { SLOTS } from './node-group.js';
 import { NodeIndex } from './node-index.js';
 import { TaskOrder } from './order.js';
+import { takesOneSlot } from './packing.js';
 import { Pass, type PassContext, type Placement } from './pass.js';
 import { EMPTY_PLAN, planQuarantined, type QuarantinePlan } from './quarantine.js';
 import { type Opening, Reservations } from './reservations.js';
@@ -123,7 +124,10 @@ export class Scheduler implements PlacementObserver, PassContext {
     const pairs = this.#planQuarantined(maxPairs, nowMs, opened);
     reservations.beginPass(nowMs, opened);
     this.hasMore = !classes.wakeOpened(this.budget);
-    if (classes.awake.size === 0 && newTasks.length === 0 && this.inFlight.isEmpty) return pairs;
+    // PERF: most passes of a full cluster end here.
+    const mayStart =
+      newTasks.length > 0 && (this.nodes.hasFreeSlots || !newTasks.every(takesOneSlot));
+    if (classes.awake.size === 0 && !mayStart && !this.inFlight.opensGroups) return pairs;
     const order = new TaskOrder(state, this.inFlight, nowMs);
     if (!new Pass(this, order, pairs).run(maxPairs, newTasks)) this.hasMore = true;
     // The plan may be rejected.
@@ -170,7 +174,7 @@ export class Scheduler implements PlacementObserver, PassContext {
       if (added >= this.budget) return false;
       this.#changedClasses.delete(schedulingClass);
       this.excluding.delete(schedulingClass);
-      if (this.classes.update(schedulingClass)) added++;
+      if (this.classes.update(schedulingClass, this.reservations.all.length > 0)) added++;
     }
     return true;
   }

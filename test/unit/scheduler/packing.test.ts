@@ -44,6 +44,17 @@ t.test('free GPUs keep enough CPU to be used', async (t) => {
   t.equal(place([gpuNode(4, 32), gpuNode(4, 64)], gpus(1, 8), gpus(1, 24)), '01');
 });
 
+t.test('CPU and memory are used up together', async (t) => {
+  const nodes = Array.from({ length: 10 }, (_, i) =>
+    i < 5 ? gpuNode(0, 16, 128) : gpuNode(0, 32, 64),
+  );
+  const tasks = Array.from({ length: 150 }, (_, i) => ({
+    resources:
+      i % 2 === 0 ? { cpuMillis: 2000, memoryMiB: 4096 } : { cpuMillis: 1000, memoryMiB: 8192 },
+  }));
+  t.equal(place(nodes, ...tasks).length, 150, 'of at most 160');
+});
+
 t.test('a generated workload fills the cluster, and leaves half empty at half load', async (t) => {
   const nodes = Array.from({ length: 120 }, (_, i) => ofModel(i % 4 === 0 ? 'A100' : 'T4', 8));
   const tasks = [gpus(1, 4), gpus(1, 12), gpus(2, 16), gpus(8, 64), { ...gpus(2, 8), ...A100 }];

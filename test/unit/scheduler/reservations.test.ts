@@ -118,6 +118,17 @@ t.test('tasks of one size reserve nothing, so another queue gets the next slot',
   }
 });
 
+t.test(
+  'a task that only lacks one slot waits for its turn, whatever else it asks for',
+  async (t) => {
+    const { c, after } = busy(['n'], { resources: { cpuMillis: 100 } });
+    c.submit('transcode', { resources: { cpuMillis: 200 } });
+    after();
+    c.submit('mail', { queue: 'mail' });
+    t.same([after('n0'), after('mail')], [['mail'], ['transcode']]);
+  },
+);
+
 t.test('tasks that compete for the same nodes have one reservation', async (t) => {
   const { c, after, reserved } = busy(['a', 'b', 'c']);
   c.submit('pinned', { ...LARGE, ...on('a') });

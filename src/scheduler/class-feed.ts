@@ -24,6 +24,9 @@ interface Candidate {
   readonly rank: TurnRank;
 }
 
+/** Enough for one bucket in each of the most queues that a cluster may have. */
+const BUCKETS_PER_BUDGET = 10;
+
 const candidateFirst = (a: Candidate, b: Candidate): boolean => ranksFirst(a.rank, b.rank);
 
 /**
@@ -33,6 +36,8 @@ const candidateFirst = (a: Candidate, b: Candidate): boolean => ranksFirst(a.ran
 export class ClassFeed {
   /** How often something was parked. Unlike other work, a later pass need not repeat that. */
   parked = 0;
+  /** More buckets were awake than one pass takes. */
+  hasLeftOut = false;
   readonly #order: TaskOrder;
   readonly #nodes: NodeIndex;
   readonly #reservations: Reservations;
@@ -53,9 +58,11 @@ export class ClassFeed {
     return this.parked > this.#budget + this.#searches.size;
   }
 
-  /** Returns false if the pass has the bucket already. Call `fill` afterwards. */
+  /** Returns false if the pass has the bucket already, or is full. Call `fill` afterwards. */
   include(bucket: Bucket): boolean {
     if (this.#searches.has(bucket)) return false;
+    this.hasLeftOut = this.#searches.size >= BUCKETS_PER_BUDGET * this.#budget;
+    if (this.hasLeftOut) return false;
     const search: BucketSearch = { bucket, isBlocked: false, unread: 0, offered: [] };
     this.#searches.set(bucket, search);
     if (!this.#candidates.has(bucket.queue))

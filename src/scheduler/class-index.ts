@@ -61,6 +61,10 @@ export const parkedAt = (values: ClassValues): number => -values[PARKED_AT];
 export class ClassIndex {
   /** By queue. */
   readonly awake = new Map<string, Set<Bucket>>();
+  /** The same for queues that a limit or pause holds back. */
+  readonly #held = new Map<string, Set<Bucket>>();
+  /** At least the slots that any bucket takes. */
+  #maxSlots = 0;
   readonly #state: ClusterState;
   readonly #nodes: NodeIndex;
   readonly #classes = new Map<SchedulingClass, IndexedClass>();
@@ -126,7 +130,7 @@ export class ClassIndex {
 
   /** `slotsBefore`: the free slots that the node had if it gained nothing but slots, or else -1. */
   nodeOpened({ keys }: IndexedNode, slotsBefore: number): void {
-    if (this.#byWakeKey.size === 0) return;
+    if (this.#byWakeKey.size === 0 || slotsBefore >= this.#maxSlots) return;
     for (const key of keys) {
       const buckets = this.#byWakeKey.get(key);
       if (buckets !== undefined)
@@ -152,11 +156,23 @@ export class ClassIndex {
   }
 
   wake(bucket: Bucket): void {
-    if (!this.#unmatched.has(bucket)) addTo(this.awake, bucket.queue, bucket);
+    if (!this.#unmatched.has(bucket))
+      addTo(this.#held.has(bucket.queue) ? this.#held : this.awake, bucket.queue, bucket);
   }
 
   sleep(bucket: Bucket): void {
     deleteFrom(this.awake, bucket.queue, bucket);
+  }
+
+  /** Keeps the queue out of all passes until `unhold`. */
+  hold(queue: string): void {
+    move(this.awake, this.#held, queue);
+  }
+
+  unhold(queue: string | null): void {
+    if (this.#held.size === 0) return;
+    for (const name of queue === null ? this.#held.keys() : [queue])
+      move(this.#held, this.awake, name);
   }
 
   #match(bucket: Bucket): void {
@@ -182,6 +198,7 @@ export class ClassIndex {
         wakeKeys: selector?.values.map((value) => `${selector.label}=${value}`) ?? [''],
       };
       this.#buckets.set(key, bucket);
+      this.#maxSlots = Math.max(this.#maxSlots, resources.slots);
       this.#match(bucket);
     }
     const values: ClassValues = [-resources.cpuMillis, -resources.memoryMiB, -0];
@@ -199,7 +216,9 @@ export class ClassIndex {
       return;
     }
     this.sleep(bucket);
+    deleteFrom(this.#held, bucket.queue, bucket);
     this.#buckets.delete(bucket.key);
+    if (this.#buckets.size === 0) this.#maxSlots = 0;
     this.#unmatched.delete(bucket);
     for (const key of bucket.wakeKeys) deleteFrom(this.#byWakeKey, key, bucket);
   }
@@ -212,4 +231,10 @@ function addTo(sets: Map<string, Set<Bucket>>, key: string, bucket: Bucket): voi
 function deleteFrom(sets: Map<string, Set<Bucket>>, key: string, bucket: Bucket): void {
   const set = sets.get(key);
   if (set?.delete(bucket) === true && set.size === 0) sets.delete(key);
+}
+
+function move(from: Map<string, Set<Bucket>>, to: Map<string, Set<Bucket>>, key: string): void {
+  const buckets = from.get(key);
+  if (buckets !== undefined) to.set(key, buckets);
+  from.delete(key);
 }

@@ -167,6 +167,7 @@ export class InFlight {
       this.#use(node, task.schedulingClass, -1);
       effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
       effect.queues.end(task, end === 'succeeded');
+      this.observer?.queueOpened(task.schedulingClass.queue);
       effect.endsGroupedTask ||= task.lane !== null;
       freesCapacity = true;
     }

@@ -1,5 +1,11 @@
-import type { NodeEntry, Requirements, SchedulingClass } from '../cluster/state/entries.js';
 import { avoidsNode, excludesNode, isProbe } from '../cluster/queries/avoid.js';
+import type {
+  NodeEntry,
+  QueueEntry,
+  Requirements,
+  SchedulingClass,
+} from '../cluster/state/entries.js';
+import { findQueueHold } from '../cluster/state/holds.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId, TaskId } from '../model/ids.js';
 import type { Task, TaskSpec } from '../model/model.js';
@@ -65,11 +71,16 @@ export class Pass {
 
   /** Returns false if it stopped before it had looked at every task that could start. */
   run(maxPairs: number, newTasks: readonly TaskSpec[]): boolean {
-    const { classes } = this.#context;
+    const { state, classes } = this.#context;
     const order = this.#order;
     order.addFreed();
     if (newTasks.length > 0) order.addNew(newTasks);
-    for (const [queue, buckets] of classes.awake) this.#include(queue, buckets);
+    for (const [queue, buckets] of classes.awake) {
+      if (order.isOpen(queue)) this.#include(queue, buckets);
+      // Otherwise only a batch in flight closes it, which may yet be rejected.
+      else if (findQueueHold(state, state.queues.byName.get(queue) as QueueEntry, state.nowMs))
+        classes.hold(queue);
+    }
     const mayContinue = (): boolean => !this.#isOutdated && !this.#feed.isOverBudget;
     let next = order.peek();
     for (; next !== null && this.#pairs.length < maxPairs && mayContinue(); next = order.peek()) {
@@ -80,7 +91,7 @@ export class Pass {
     if (isComplete)
       for (const each of this.#waiting) if (order.isOpen(queueOf(each))) this.#blocked.add(each);
     for (const bucket of this.#feed.exhausted(this.#blocked)) classes.sleep(bucket);
-    return isComplete;
+    return isComplete && !this.#feed.hasLeftOut;
   }
 
   /** Returns whether any of the buckets is new to this pass. */

@@ -87,6 +87,10 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.#changedNodes.add(node);
   }
 
+  queueOpened(name: string | null): void {
+    this.classes.unhold(name);
+  }
+
   /** Whether any node could run a task of the class once it is empty, as of the last pass. */
   isFeasible(schedulingClass: SchedulingClass): boolean {
     const { nodes } = this;
@@ -124,6 +128,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     const pairs = this.#planQuarantined(maxPairs, nowMs, opened);
     reservations.beginPass(nowMs, opened);
     this.hasMore = !classes.wakeOpened(this.budget);
+    this.#openThrottled(nowMs);
     // PERF: most passes of a full cluster end here.
     const mayStart =
       newTasks.length > 0 && (this.nodes.hasFreeSlots || !newTasks.every(takesOneSlot));
@@ -133,6 +138,16 @@ export class Scheduler implements PlacementObserver, PassContext {
     // The plan may be rejected.
     for (const { node } of reservations.planned) this.#changedNodes.add(node);
     return pairs;
+  }
+
+  /** A rate limit opens at its time, which the state learns only with the next batch. */
+  #openThrottled(nowMs: ClusterTime): void {
+    const { throttled } = this.state.queues;
+    if (throttled.first === undefined || throttled.first.wakeAt > nowMs) return;
+    for (const { name, wakeAt } of throttled.sorted()) {
+      if (wakeAt > nowMs) break;
+      this.classes.unhold(name);
+    }
   }
 
   #readNodes(nowMs: ClusterTime, opened: Opening[]): boolean {

@@ -21,7 +21,10 @@ export function pause(context: ApplyContext, queue: string | null, shouldPause: 
   if (shouldPause && paused.size >= MAX_PAUSES) return { code: 'tooManyPauses' };
   if (shouldPause) paused.set(name, state.nowMs);
   else paused.delete(name);
-  if (!shouldPause) context.placeable = true;
+  if (!shouldPause) {
+    context.placeable = true;
+    state.queues.observer?.queueOpened(queue);
+  }
   state.dirty.paused = true;
   const [before, after] = shouldPause ? ['active', 'paused'] : ['paused', 'active'];
   state.recorder.record(queue === null ? 'cluster' : 'queue', queue ?? '', before, after);

@@ -102,6 +102,8 @@ export interface Queues {
 export interface PlacementObserver {
   classChanged(schedulingClass: SchedulingClass): void;
   nodeChanged(node: NodeEntry): void;
+  /** A limit or pause of the queue may have ended; null stands for all queues. */
+  queueOpened(name: string | null): void;
 }
 
 /** What queues and groups have in common. */

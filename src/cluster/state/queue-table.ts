@@ -135,6 +135,7 @@ export function addQueueUsage(
     if (lane === null) queue.ungroupedTurn = queues.turn;
     else lane.group.turn = queues.turn;
   } else if (queue.classes.size === 0) queues.touched.add(queue);
+  if (sign === -1) queues.observer?.queueOpened(queue.name);
   if (lane === null) return;
   lane.group.active += sign;
   touchGroup(queues, lane.group);
@@ -206,6 +207,7 @@ function settleQueue(queues: Queues, queue: QueueEntry, nowMs: ClusterTime): boo
     return false;
   }
   queues.throttled.delete(queue.heapIndex);
+  queues.observer?.queueOpened(queue.name);
   if (
     queue.settings === QUEUE_SETTINGS &&
     queue.classes.size + queue.groups.size + queue.active === 0

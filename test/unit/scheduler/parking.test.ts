@@ -116,7 +116,7 @@ t.test('classes that are read lazily give the same order as all classes at once'
 t.test('after any changes, no task stays parked that a full scan would start', async (t) => {
   let placed = 0;
   let reserved = 0;
-  for (let seed = 1; seed <= Number(process.env['SEEDS'] ?? 12); seed++) {
+  for (let seed = 1; seed <= Number(process.env['PARKING_SEEDS'] ?? 12); seed++) {
     const { state, apply } = bare();
     const { below, pick, anyTask } = randomWorkload(seed);
     const offline = new Set<string>();
@@ -140,7 +140,19 @@ t.test('after any changes, no task stays parked that a full scan would start', a
       if (node === undefined || draw < 2) return anyNode(id);
       if (draw < 3) return { type: 'removeNode', nodeId: id };
       if (draw < 7) return { type: 'setDraining', nodeId: id, draining: draw === 3 };
-      if (draw < 11) return { type: draw === 7 ? 'pause' : 'resume', queue: 'a' };
+      if (draw < 11) return { type: draw === 7 ? 'pause' : 'resume', queue: pick('a', 'a', null) };
+      if (draw < 13) {
+        const limits = {
+          concurrency: pick(null, 2),
+          rateLimit: pick(null, { max: 1, per: 9, burst: 1 }),
+        };
+        return {
+          type: 'upsertQueue',
+          name: 'b',
+          settings: pick<object>(limits, { perGroup: limits }, { ordered: true }),
+          merge: false,
+        };
+      }
       if (draw < 20) return { type: 'cancel', taskId: taskId(`t${below(count + 1)}`), reason: '' };
       if (draw < 60 && task !== undefined) {
         const items = [item(task.spec.id, task.epoch, pick('succeeded', 'succeeded', 'failed'))];
@@ -178,5 +190,5 @@ t.test('after any changes, no task stays parked that a full scan would start', a
     }
     placed += state.epoch;
   }
-  t.ok(placed > 500 && reserved > 200, `${placed} starts, ${reserved} reservations`);
+  t.ok(placed > 300 && reserved > 100, `${placed} starts, ${reserved} reservations`);
 });

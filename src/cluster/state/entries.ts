@@ -42,7 +42,7 @@ export interface NodeLoad {
   /** Resources of its tasks. May exceed the capacity after a registration with less. */
   readonly used: { -readonly [Name in keyof Resources]: number };
   /** Devices that those tasks use, by kind, without zeros. May exceed the node's spec, too. */
-  readonly usedDevices: Map<string, number>;
+  usedDevices: Map<string, number>;
   /** How many of those tasks each handler has; null if the node limits no handler. */
   usedHandlers: Map<string, number> | null;
 }

@@ -41,10 +41,13 @@ export function satisfiesAll(
 export const countDevices = ({ devices }: Pick<NodeEntry, 'devices'>, kind: string): number =>
   Object.hasOwn(devices, kind) ? (devices[kind] as readonly string[]).length : 0;
 
+/** PERF: shared by loads until they count a device. Never changed. */
+const NO_COUNTS = new Map<string, number>();
+
 /** PERF: for a given node, it counts handlers only if the node limits them. */
 export const createLoad = (node?: NodeEntry): NodeLoad => ({
   used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
-  usedDevices: new Map(),
+  usedDevices: NO_COUNTS,
   usedHandlers: node?.usedHandlers === null ? null : new Map(),
 });
 /** Never changed. */
@@ -52,14 +55,15 @@ export const NO_LOAD = createLoad();
 
 /** Adds the requirements of a task to a load, or subtracts them. */
 export function addUsage(
-  { used, usedDevices, usedHandlers }: NodeLoad,
+  load: NodeLoad,
   { resources, devices, run }: Requirements,
   sign: 1 | -1,
 ): void {
+  const { used, usedHandlers } = load;
   used.cpuMillis += sign * resources.cpuMillis;
   used.memoryMiB += sign * resources.memoryMiB;
   used.slots += sign * resources.slots;
-  if (devices !== NO_DEVICES) addDevices(usedDevices, devices, sign);
+  if (devices !== NO_DEVICES) addDevices(writableDevices(load), devices, sign);
   if (usedHandlers !== null && run.type === 'handler')
     usedHandlers.set(run.name, (usedHandlers.get(run.name) ?? 0) + sign);
 }
@@ -76,7 +80,7 @@ export function addLoad(load: NodeLoad, other: NodeLoad): void {
   load.used.cpuMillis += other.used.cpuMillis;
   load.used.memoryMiB += other.used.memoryMiB;
   load.used.slots += other.used.slots;
-  addCounts(load.usedDevices, other.usedDevices);
+  if (other.usedDevices.size > 0) addCounts(writableDevices(load), other.usedDevices);
   if (load.usedHandlers !== null && other.usedHandlers !== null)
     addCounts(load.usedHandlers, other.usedHandlers);
 }
@@ -86,7 +90,7 @@ export const isIdle = ({ used, usedDevices, usedHandlers }: NodeLoad): boolean =
   used.memoryMiB === 0 &&
   used.slots === 0 &&
   usedDevices.size === 0 &&
-  [...(usedHandlers?.values() ?? [])].every((count) => count === 0);
+  (usedHandlers === null || [...usedHandlers.values()].every((count) => count === 0));
 
 /** Whether anything other than slots was freed between two loads of a node. */
 export const hasReleased = (before: NodeLoad, after: NodeLoad): boolean =>
@@ -96,6 +100,11 @@ export const hasReleased = (before: NodeLoad, after: NodeLoad): boolean =>
   (after.usedHandlers !== null &&
     before.usedHandlers !== null &&
     hasFewer(after.usedHandlers, before.usedHandlers));
+
+function writableDevices(load: NodeLoad): Map<string, number> {
+  if (load.usedDevices === NO_COUNTS) load.usedDevices = new Map();
+  return load.usedDevices;
+}
 
 function addCounts(counts: Map<string, number>, other: ReadonlyMap<string, number>): void {
   if (other.size > 0) for (const [key, n] of other) counts.set(key, (counts.get(key) ?? 0) + n);

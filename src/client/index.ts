@@ -11,6 +11,8 @@ export type {
   NodeView,
   SubmitResult,
   TaskRequest,
+  TaskUpdate,
+  PurgeFilter,
   TaskView,
 } from '../protocol/schemas.js';
 export { InvalidInputError } from '../protocol/handlers.js';

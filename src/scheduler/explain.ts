@@ -419,6 +419,8 @@ function advice(
     help.push(
       `Repair node ${degraded.node.id}: it gets such tasks again after a successful probe.`,
     );
+  if (verdicts.some(only('outOfScope')) && !verdicts.some(onlyBusy))
+    help.push('Start a worker with a join token that covers its queue and its handler.');
   const draining = verdicts.find(only('nodeDraining'));
   if (draining !== undefined)
     help.push(`Undrain node ${draining.node.id}: nothing else keeps the task from it.`);

@@ -473,8 +473,8 @@ const manager: readonly Mutant[] = [
     'list-forgets-the-unwritten',
     'a finished task that is not yet in a record is missing from lists',
     'src/manager/api/handlers/list-tasks.ts',
-    'if (packMayMatch(',
-    'if (!finished.unflushed.has(first) && packMayMatch(',
+    'packMayMatch(head',
+    '!finished.unflushed.has(first) && packMayMatch(head',
     unit('a task that finishes during a listing appears exactly once'),
   ),
   mutant(

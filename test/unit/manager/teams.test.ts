@@ -36,10 +36,12 @@ await admin.pause('foreign-paused');
 await admin.submit(FINISHED, FOREIGN, { id: FINISHED, maxAttempts: 1 });
 
 /** It offers the handlers of both teams. */
-async function startWorker(id: string, queues: string[]): Promise<Worker> {
+async function startWorker(id: string, queues: string[], labels = {}): Promise<Worker> {
   const worker = closing(
     new Worker({
       nodeId: id,
+      labels,
+      capacity: { slots: 4 },
       managers: [m1.apiAddress],
       token: await createToken(id, 'worker', queues),
       dataDir: join(root, id),
@@ -237,4 +239,26 @@ t.test('a live log comes only from a worker with the token that owns its node', 
   requests.opened('n', { send: () => t.fail('the impostor was asked') } as never, 'impostor');
   const request = { taskId: id, epoch: 1, from: 0, waitMs: 0 };
   t.equal(await requests.log('n', request, new AbortController().signal, 'owner'), 'unconnected');
+});
+
+t.test("explain names no other team's work on a shared worker", async (t) => {
+  await startWorker('shared', ['billing-*', 'foreign-busy'], { shared: 'yes' });
+  const options = {
+    constraints: [{ label: 'shared', operator: 'exists' as const }],
+    resources: { slots: 4 },
+  };
+  await admin.submit('billing-log', null, {
+    ...options,
+    id: 'foreign-running',
+    queue: 'foreign-busy',
+  });
+  await until(
+    () => m1.replica.state.tasks.get('foreign-running' as never)?.state === 'running',
+    'a busy node',
+  );
+  const { id } = await team.submit('billing-echo', null, options);
+  t.match(JSON.stringify(await admin.explain(id)), FOREIGN);
+  t.notMatch(JSON.stringify(await team.explain(id)), FOREIGN);
+  await admin.cancel('foreign-running');
+  await team.waitFor(id);
 });

@@ -27,6 +27,7 @@ import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
 import { requireDuration, TIME_TEXT, timeMs } from './task-options.js';
+import { inScope } from '../../../model/scope.js';
 
 type TaskHandlers = Pick<
   ApiHandlers,
@@ -208,6 +209,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         nowMs: replica.clusterMs(),
         scheduler: leadership?.placement.scheduler ?? null,
         waits: leadership?.placement.waits ?? null,
+        canSee: (queue) => inScope(caller?.queues, queue),
         describeFormerWorkers: (name) => {
           const last = leadership?.handlerHistory.last(name, leadership.time.nowMs()) ?? null;
           return last === null

@@ -1,7 +1,12 @@
 /** What the tasks of contract.test.ts do, once as a shell script and once as a handler. */
 import { appendFileSync, existsSync } from 'node:fs';
 import { setTimeout as pause } from 'node:timers/promises';
-import { defineHandlers, type HandlerContext, NonRetryableError } from '../../src/worker/index.js';
+import {
+  defineHandlers,
+  type HandlerContext,
+  NonRetryableError,
+  PostponeError,
+} from '../../src/worker/index.js';
 
 export const NON_RETRYABLE_EXIT_CODE = 64;
 
@@ -28,6 +33,16 @@ const BEHAVIOURS = {
     run: () => new Promise(() => void Promise.reject(new Error('not handled'))),
   },
   exitsProcess: { script: 'begin; exit 3', run: () => process.exit(3) },
+  /** Only handlers can postpone a task, or return a value. */
+  postponesOnce: {
+    script: '',
+    run(path) {
+      if (existsSync(`${path}.go`)) return;
+      appendFileSync(`${path}.go`, '');
+      throw new PostponeError(1);
+    },
+  },
+  returnsSecret: { script: '', run: (_, { secrets }) => secrets },
   logsSecret: {
     script: 'begin; echo "$TOKEN"',
     run: (_, { log, secrets }) => log(`${secrets['TOKEN']}`),
@@ -63,6 +78,16 @@ export const toArgv = (name: BehaviourName, path: string): string[] => [
 ];
 
 export default defineHandlers({
+  rejectsInput: {
+    input: {
+      '~standard': {
+        version: 1,
+        vendor: 'test',
+        validate: () => ({ issues: [{ message: 'no' }] }),
+      },
+    } as const,
+    run() {},
+  },
   behave({ name, path }: { readonly name: BehaviourName; readonly path: string }, context) {
     context.log('begun');
     appendFileSync(path, '\n');

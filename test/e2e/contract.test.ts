@@ -35,7 +35,7 @@ class Subject {
     this.#folder = temporary(t);
     chmodSync(this.#folder, 0o777);
     const secrets = temporary(t);
-    writeFileSync(join(secrets, 'TOKEN'), 'a-value', { mode: 0o600 });
+    writeFileSync(join(secrets, 'TOKEN'), 'a-long-secret-value', { mode: 0o600 });
     this.#args = [
       ...args,
       ...['--handlers', join(import.meta.dirname, 'contract-behaviours.js')],
@@ -142,6 +142,24 @@ const ENDINGS: Record<string, (s: Subject, t: Test) => Promise<void>> = {
   },
   async 'it fails for good'(s) {
     await s.expect(await s.submit('failsForGood'), 'failed: failed', 'begun');
+  },
+  async 'its node cannot start it'(s) {
+    const runs: Record<string, TaskRequest['run']> = {
+      program: { type: 'exec', argv: ['/absent'] },
+      container: { type: 'container', image: IMAGE, mounts: [{ source: '/absent', target: '/a' }] },
+    };
+    const run = runs[s.executor] ?? { type: 'handler', name: 'rejectsInput' };
+    await s.expect(await s.submit('succeeds', { run, maxAttempts: 1 }), 'failed: failed', '');
+  },
+  async 'a handler postpones it, or returns a secret'(s) {
+    if (s.executor === 'program' || s.executor === 'container') return;
+    const options = { secrets: ['TOKEN'] };
+    await s.expect(
+      await s.submit('postponesOnce', { ...options, maxAttempts: 1 }),
+      'succeeded: postponed succeeded',
+      'begun begun',
+    );
+    await s.expect(await s.submit('returnsSecret', options), 'failed: failed', 'begun');
   },
   async 'it crashes'(s) {
     await s.expect(await s.submit('crashes', { maxAttempts: 1 }), 'failed: failed', 'begun');

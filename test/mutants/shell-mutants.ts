@@ -652,8 +652,8 @@ const logs: readonly Mutant[] = [
     'log-without-its-beginning',
     'output buffered in memory is not written when the log moves to disk',
     'src/worker/executors/output.ts',
-    'withOutputSoFar(logStore.open(assignment), ring.slice(ring.begin, ring.total))',
-    'withOutputSoFar(logStore.open(assignment), ring.slice(ring.total, ring.total))',
+    'soFar = this.#ring.slice(this.#ring.begin,',
+    'soFar = this.#ring.slice(this.#ring.total,',
     unit('output that exceeds the memory buffer is read from disk'),
   ),
   mutant(

@@ -1,11 +1,11 @@
-import {
-  type Lane,
-  type QueueEntry,
-  type Requirements,
-  type SchedulingClass,
-  type TaskEntry,
-  type TurnRank,
-  type GroupEntry,
+import type {
+  Lane,
+  QueueEntry,
+  Requirements,
+  SchedulingClass,
+  TaskEntry,
+  TurnRank,
+  GroupEntry,
 } from '../cluster/state/entries.js';
 import { newcomerTurn, ranksFirst, urgentFirst } from '../cluster/state/groups.js';
 import { Heap, setHeapIndex } from '../cluster/state/heap.js';

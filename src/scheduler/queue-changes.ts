@@ -1,7 +1,7 @@
 import { fairSlots } from '../cluster/state/queue-table.js';
 import type { TaskId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
-import { type GroupEntry, type TaskEntry } from '../cluster/state/entries.js';
+import type { GroupEntry, TaskEntry } from '../cluster/state/entries.js';
 import { queueOf } from '../model/queue.js';
 
 /** The attempts of a queue or group that batches in flight start and end. */

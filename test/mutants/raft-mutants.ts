@@ -11,8 +11,8 @@ const elections: readonly Mutant[] = [
     edits: [
       {
         file: 'raft/candidate.ts',
-        find: "if (votes === null || !hardStateDurable(state.writes)) return OK;",
-        replace: "if (votes === null) return OK;",
+        find: 'if (votes === null || !hardStateDurable(state.writes)) return OK;',
+        replace: 'if (votes === null) return OK;',
       },
       {
         file: 'raft/candidate.ts',

@@ -2,7 +2,7 @@ import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import { type PendingReason, queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
-import { type GroupEntry, type QueueEntry, type TaskEntry } from './entries.js';
+import type { GroupEntry, QueueEntry, TaskEntry } from './entries.js';
 import { findGroupLimit } from './groups.js';
 import { isPaused } from './paused.js';
 import { delayReason, dueAt } from './queue.js';

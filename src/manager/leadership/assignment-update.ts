@@ -2,7 +2,7 @@ import { LazyHandlerRun } from '../../cluster/queries/views.js';
 import { MAX_JSON_DEPTH } from '../../protocol/schemas.js';
 import type { Assignment, AssignmentUpdate } from '../../protocol/worker-schemas.js';
 import type { Queues } from '../../cluster/state/entries.js';
-import { type TaskSpec } from '../../model/model.js';
+import type { TaskSpec } from '../../model/model.js';
 import { getQueueSettings } from '../../cluster/state/queue-table.js';
 import { queueOf } from '../../model/queue.js';
 import { measureJson } from '../shared/json-size.js';

@@ -1,9 +1,9 @@
 import type { GroupEntry, QueueEntry, TaskEntry } from '../src/cluster/state/entries.js';
-import { findGroupLimit } from '../src/cluster/state/groups.js';
+import { findGroupLimit } from '../src/cluster/state/queues/groups.js';
 import { waitsSinceMs } from '../src/cluster/state/queue.js';
 import { groupBytes, LANE_BYTES, QUEUE_BYTES } from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
-import { findHold } from '../src/cluster/state/holds.js';
+import { findHold } from '../src/cluster/state/queues/holds.js';
 import { queueView } from '../src/cluster/queries/queues.js';
 import { invariant } from '../src/model/invariant.js';
 import type { Task } from '../src/model/model.js';

@@ -1,5 +1,5 @@
 import type { Requirements, SchedulingClass, TurnRank } from '../cluster/state/entries.js';
-import { ranksFirst } from '../cluster/state/groups.js';
+import { ranksFirst } from '../cluster/state/queues/groups.js';
 import { Heap } from '../cluster/state/heap.js';
 import { type Bucket, type ClassBranch, park, parkedAt } from './class-index.js';
 import { type NodeIndex, withResources } from './node-index.js';

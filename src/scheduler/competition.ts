@@ -1,6 +1,6 @@
 import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
-import { urgentFirst } from '../cluster/state/groups.js';
-import { findQueueHold } from '../cluster/state/holds.js';
+import { urgentFirst } from '../cluster/state/queues/groups.js';
+import { findQueueHold } from '../cluster/state/queues/holds.js';
 import { countBefore, firstUngrouped } from '../cluster/state/walk.js';
 import type { Task } from '../model/model.js';
 import type { ClusterTime } from '../model/time.js';

@@ -1,14 +1,14 @@
 import { canEverFit } from '../cluster/state/fit.js';
 import { excludesNode } from '../cluster/queries/avoid.js';
 import { attemptLimit, getStopCause, type StopCause } from '../model/attempts.js';
-import { findHold, type Hold } from '../cluster/state/holds.js';
+import { findHold, type Hold } from '../cluster/state/queues/holds.js';
 import { findCompetition } from './competition.js';
 import { findPendingReason } from './pending-reason.js';
 import type { RecentWaits } from './recent-waits.js';
 import type { Scheduler } from './scheduler.js';
 import type { QueuePosition } from '../cluster/state/task-store.js';
 import { nextDeadline } from '../cluster/state/deadlines.js';
-import { ALL_TASKS } from '../cluster/state/paused.js';
+import { ALL_TASKS } from '../cluster/state/queues/paused.js';
 import { dueAt } from '../cluster/state/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import { NO_DEVICES, type Task } from '../model/model.js';

@@ -7,10 +7,10 @@ import type {
   TurnRank,
   GroupEntry,
 } from '../cluster/state/entries.js';
-import { newcomerTurn, ranksFirst, urgentFirst } from '../cluster/state/groups.js';
+import { newcomerTurn, ranksFirst, urgentFirst } from '../cluster/state/queues/groups.js';
 import { Heap, setHeapIndex } from '../cluster/state/heap.js';
-import { isPaused } from '../cluster/state/paused.js';
-import { fairSlots } from '../cluster/state/queue-table.js';
+import { isPaused } from '../cluster/state/queues/paused.js';
+import { fairSlots } from '../cluster/state/queues/queue-table.js';
 import { countAllowed } from '../model/rate.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import { ungroupedTasks } from '../cluster/state/walk.js';

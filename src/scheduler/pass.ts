@@ -5,7 +5,7 @@ import type {
   Requirements,
   SchedulingClass,
 } from '../cluster/state/entries.js';
-import { findQueueHold } from '../cluster/state/holds.js';
+import { findQueueHold } from '../cluster/state/queues/holds.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId, TaskId } from '../model/ids.js';
 import type { Task, TaskSpec } from '../model/model.js';

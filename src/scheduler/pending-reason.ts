@@ -1,6 +1,6 @@
 import type { SchedulingClass } from '../cluster/state/entries.js';
 import { canEverFit } from '../cluster/state/fit.js';
-import { findHold } from '../cluster/state/holds.js';
+import { findHold } from '../cluster/state/queues/holds.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { TaskId } from '../model/ids.js';
 import type { PendingReason } from '../model/queue.js';

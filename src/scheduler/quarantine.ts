@@ -1,7 +1,7 @@
 import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
 import { excludesNode } from '../cluster/queries/avoid.js';
 import { findQuarantinedTask, canEverFit } from '../cluster/state/fit.js';
-import { findHold } from '../cluster/state/holds.js';
+import { findHold } from '../cluster/state/queues/holds.js';
 import { byAge } from '../cluster/state/walk.js';
 import type { ClusterTime } from '../model/time.js';
 import type { Task } from '../model/model.js';

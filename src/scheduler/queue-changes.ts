@@ -1,4 +1,4 @@
-import { fairSlots } from '../cluster/state/queue-table.js';
+import { fairSlots } from '../cluster/state/queues/queue-table.js';
 import type { TaskId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
 import type { GroupEntry, TaskEntry } from '../cluster/state/entries.js';

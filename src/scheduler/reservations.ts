@@ -1,7 +1,7 @@
 import type { NodeEntry, Requirements } from '../cluster/state/entries.js';
 import { excludesNode } from '../cluster/queries/avoid.js';
 import { canPlace, NO_LOAD } from '../cluster/state/fit.js';
-import { findHold } from '../cluster/state/holds.js';
+import { findHold } from '../cluster/state/queues/holds.js';
 import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId } from '../model/ids.js';

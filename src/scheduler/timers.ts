@@ -1,6 +1,6 @@
 import { dueAt } from '../cluster/state/queue.js';
 import type { ClusterTime } from '../model/time.js';
-import { nextLimitOpensAt } from '../cluster/state/queue-table.js';
+import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
 /** When the next delay, backoff, rate limit or deadline ends and a `tick` is due, or null. */

@@ -53,7 +53,7 @@ export const ASKED: readonly Mutant[] = [
   mutant(
     'paused-and-started',
     'tasks are placed as if no queue was paused',
-    'src/cluster/state/paused.ts',
+    'src/cluster/state/queues/paused.ts',
     ' || paused.has(queue)',
     '',
     sim('workers', 20, 'pauses'),

@@ -1,6 +1,6 @@
 import type { QuorateClient } from '../../src/client/index.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
-import { ALL_TASKS } from '../../src/cluster/state/paused.js';
+import { ALL_TASKS } from '../../src/cluster/state/queues/paused.js';
 import { getNewestVersion } from '../../src/model/versions.js';
 import { NEXT_BUILD } from './builds.js';
 import { checkState } from './checkers/states.js';

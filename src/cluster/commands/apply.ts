@@ -17,7 +17,7 @@ import { advanceNodes, loseNode, registerNode, removeNode, setDraining } from '.
 import { anyPlaceable, releaseDue } from '../state/queue.js';
 import { report } from './reports.js';
 import { resetQueue, upsertQueue } from './queues.js';
-import { settleQueues } from '../state/queue-table.js';
+import { settleQueues } from '../state/queues/queue-table.js';
 import {
   catchUpSchedule,
   setSchedulePaused,

@@ -1,6 +1,6 @@
-import { ALL_TASKS } from '../state/paused.js';
+import { ALL_TASKS } from '../state/queues/paused.js';
 import type { ApplyContext } from '../state/state.js';
-import { markQueue } from '../state/queue-table.js';
+import { markQueue } from '../state/queues/queue-table.js';
 import type { Outcome } from '../../model/command.js';
 
 /** Limited, because one record holds all pauses. */

@@ -9,7 +9,7 @@ import {
 import { compileComparison } from '../codec/fields.js';
 import { sameJson } from '../codec/json.js';
 import type { Queues } from '../state/entries.js';
-import { getQueueSettings } from '../state/queue-table.js';
+import { getQueueSettings } from '../state/queues/queue-table.js';
 
 const isBuiltIn = (spec: TaskSpec, name: DefaultableOption): boolean =>
   sameJson(spec[name] as Json, TASK_OPTIONS[name] as Json);

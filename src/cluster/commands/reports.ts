@@ -1,6 +1,6 @@
 import { markTask } from '../state/dirty-set.js';
 import { hasUntriedNode, variantOf } from '../queries/avoid.js';
-import { holdQueue } from '../state/queue-table.js';
+import { holdQueue } from '../state/queues/queue-table.js';
 import { taskBytes } from '../state/sizes.js';
 import { getStopCause } from '../../model/attempts.js';
 import { recordFailure, recordSuccess } from './health.js';
@@ -8,7 +8,7 @@ import type { Outcome, ReportDecision, ReportItem, ReportVerdict } from '../../m
 import { findFinished } from '../state/finished.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import { unreachable } from '../../model/invariant.js';
-import { setTaskState } from '../state/queue-table.js';
+import { setTaskState } from '../state/queues/queue-table.js';
 import type { AttemptResult, Progress, Task } from '../../model/model.js';
 import {
   MAX_RETAINED_ATTEMPTS,

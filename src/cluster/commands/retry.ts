@@ -6,7 +6,7 @@ import type { TaskEntry, ApplyContext } from '../state/state.js';
 import type { Deadline, Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
-import { checkQueueSpace } from '../state/queue-table.js';
+import { checkQueueSpace } from '../state/queues/queue-table.js';
 import type { Task } from '../../model/model.js';
 import { addTask } from './tasks.js';
 import { taskBytes } from '../state/sizes.js';

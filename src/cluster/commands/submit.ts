@@ -14,7 +14,7 @@ import {
   handlerOf,
   type Unique,
 } from '../../model/model.js';
-import { checkQueueSpace } from '../state/queue-table.js';
+import { checkQueueSpace } from '../state/queues/queue-table.js';
 import { withDefaultsOf, withQueueDefaults } from './queue-defaults.js';
 import { queueOf } from '../../model/queue.js';
 import { sameSpec } from './spec.js';

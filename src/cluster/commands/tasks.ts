@@ -10,7 +10,12 @@ import { canColocate, canPlace, addUsage } from '../state/fit.js';
 import { idHash } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';
-import { addQueueUsage, chargeRateLimits, joinQueue, setTaskState } from '../state/queue-table.js';
+import {
+  addQueueUsage,
+  chargeRateLimits,
+  joinQueue,
+  setTaskState,
+} from '../state/queues/queue-table.js';
 import { invariant } from '../../model/invariant.js';
 import {
   type Attempt,
@@ -21,7 +26,7 @@ import {
   type TaskSpec,
 } from '../../model/model.js';
 import { dequeue, joinClass, leaveClass, waitsSinceMs } from '../state/queue.js';
-import { findHold } from '../state/holds.js';
+import { findHold } from '../state/queues/holds.js';
 import { enqueueUnlessBlocked } from '../state/unique-keys.js';
 import {
   MAX_RETAINED_ATTEMPTS,

@@ -2,8 +2,8 @@ import { PENDING_REASONS, type PendingReason, QUEUE_SETTINGS } from '../../model
 import { toWallTime } from '../../model/dates.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { QueueEntry, SchedulingClass } from '../state/entries.js';
-import { findHold, findQueueHold } from '../state/holds.js';
-import { ALL_TASKS, isPaused } from '../state/paused.js';
+import { findHold, findQueueHold } from '../state/queues/holds.js';
+import { ALL_TASKS, isPaused } from '../state/queues/paused.js';
 import type { ClusterState } from '../state/state.js';
 
 /** Whether some ready node could run a task of the class once it is free. */

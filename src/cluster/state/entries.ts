@@ -13,7 +13,7 @@ import {
   type TaskSpec,
   type TaskState,
 } from '../../model/model.js';
-import type { WaitTimes } from './wait-times.js';
+import type { WaitTimes } from './queues/wait-times.js';
 import type { GroupRecord, QueueRecord, QueueSettings, RateBucket } from '../../model/queue.js';
 import { idHash } from './id-hash.js';
 import { assignFields, compileComparison } from '../codec/fields.js';

@@ -14,8 +14,8 @@ import type {
 import { PLACEMENT_OPTIONS, type PlacementOptions, type Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import { queueOf } from '../../model/queue.js';
-import { ranksFirst, touchGroup, newcomerTurn } from './groups.js';
-import { getOrCreateQueue } from './queue-table.js';
+import { ranksFirst, touchGroup, newcomerTurn } from './queues/groups.js';
+import { getOrCreateQueue } from './queues/queue-table.js';
 import { Heap, setHeapIndex } from './heap.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
 

@@ -1,6 +1,6 @@
 import { invariant } from '../../model/invariant.js';
 import { ENTITY_KINDS, type Loader } from './entities.js';
-import { settleQueues } from './queue-table.js';
+import { settleQueues } from './queues/queue-table.js';
 import { type ClusterState, createState } from './state.js';
 
 /** The records that a restart reads, in this order. */

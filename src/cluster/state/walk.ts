@@ -1,7 +1,7 @@
 import type { QueueItem, Queues, SchedulingClass, TaskEntry } from './entries.js';
 import { Heap } from './heap.js';
 import type { ClusterTime } from '../../model/time.js';
-import { isPaused } from './paused.js';
+import { isPaused } from './queues/paused.js';
 import type { Task } from '../../model/model.js';
 import { olderFirst } from './queue.js';
 

@@ -3,7 +3,7 @@ import { MAX_JSON_DEPTH } from '../../protocol/schemas.js';
 import type { Assignment, AssignmentUpdate } from '../../protocol/worker-schemas.js';
 import type { Queues } from '../../cluster/state/entries.js';
 import type { TaskSpec } from '../../model/model.js';
-import { getQueueSettings } from '../../cluster/state/queue-table.js';
+import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';
 import { queueOf } from '../../model/queue.js';
 import { measureJson } from '../shared/json-size.js';
 import { stringifyJson } from '../../model/json-numbers.js';

@@ -1,6 +1,6 @@
 import { canColocate, canEverFit, canPlace } from '../../../src/cluster/state/fit.js';
 import { excludesNode } from '../../../src/cluster/queries/avoid.js';
-import { findHold } from '../../../src/cluster/state/holds.js';
+import { findHold } from '../../../src/cluster/state/queues/holds.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { fail } from '../failure.js';
 

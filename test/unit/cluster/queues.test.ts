@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import t from 'tap';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { queueView } from '../../../src/cluster/queries/queues.js';
-import { findHold } from '../../../src/cluster/state/holds.js';
+import { findHold } from '../../../src/cluster/state/queues/holds.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import t from 'tap';
 import type { TaskEntry } from '../../../src/cluster/state/entries.js';
-import { findHold } from '../../../src/cluster/state/holds.js';
+import { findHold } from '../../../src/cluster/state/queues/holds.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';

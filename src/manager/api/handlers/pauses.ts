@@ -1,5 +1,5 @@
 import { toWallTime } from '../../../model/dates.js';
-import { ALL_TASKS } from '../../../cluster/state/paused.js';
+import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { PausesResponse } from '../../../protocol/schemas.js';

@@ -1,5 +1,5 @@
 import type { Timer } from '../../../clock.js';
-import { nextLimitOpensAt } from '../../../cluster/state/queue-table.js';
+import { nextLimitOpensAt } from '../../../cluster/state/queues/queue-table.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /**

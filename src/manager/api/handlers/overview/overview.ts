@@ -1,5 +1,5 @@
 import { countDevices, canEverFit } from '../../../../cluster/state/fit.js';
-import { isPaused } from '../../../../cluster/state/paused.js';
+import { isPaused } from '../../../../cluster/state/queues/paused.js';
 import { firstWaiting } from '../../../../cluster/state/walk.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import type { Overview } from '../../../../protocol/overview-schemas.js';

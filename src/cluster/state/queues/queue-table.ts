@@ -1,13 +1,13 @@
-import type { Outcome } from '../../model/command.js';
-import type { Resources, TaskState } from '../../model/model.js';
+import type { Outcome } from '../../../model/command.js';
+import type { Resources, TaskState } from '../../../model/model.js';
 import {
   MAX_QUEUES,
   QUEUE_SETTINGS,
   type QueueRecord,
   type QueueSettings,
-} from '../../model/queue.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { QueueEntry, Queues, TaskEntry } from './entries.js';
+} from '../../../model/queue.js';
+import type { ClusterTime } from '../../../model/time.js';
+import type { QueueEntry, Queues, TaskEntry } from '../entries.js';
 import {
   dropGroup,
   joinGroup,
@@ -17,8 +17,8 @@ import {
   settleGroup,
   touchGroup,
 } from './groups.js';
-import { chargeStart, rateOpensAt } from '../../model/rate.js';
-import { QUEUE_BYTES } from './sizes.js';
+import { chargeStart, rateOpensAt } from '../../../model/rate.js';
+import { QUEUE_BYTES } from '../sizes.js';
 import { WaitTimes } from './wait-times.js';
 
 /** The named queues: their lifetime, their counts, and the use of their limits. */

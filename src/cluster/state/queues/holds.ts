@@ -1,13 +1,13 @@
-import type { TaskId } from '../../model/ids.js';
-import type { Task } from '../../model/model.js';
-import { type PendingReason, queueOf } from '../../model/queue.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { GroupEntry, QueueEntry, TaskEntry } from './entries.js';
+import type { TaskId } from '../../../model/ids.js';
+import type { Task } from '../../../model/model.js';
+import { type PendingReason, queueOf } from '../../../model/queue.js';
+import type { ClusterTime } from '../../../model/time.js';
+import type { GroupEntry, QueueEntry, TaskEntry } from '../entries.js';
 import { findGroupLimit } from './groups.js';
 import { isPaused } from './paused.js';
-import { delayReason, dueAt } from './queue.js';
-import { rateOpensAt } from '../../model/rate.js';
-import type { ClusterState } from './state.js';
+import { delayReason, dueAt } from '../queue.js';
+import { rateOpensAt } from '../../../model/rate.js';
+import type { ClusterState } from '../state.js';
 
 /** Why a pending task may not start on any node. */
 export interface Hold {

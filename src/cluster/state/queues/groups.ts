@@ -1,11 +1,11 @@
-import type { Task } from '../../model/model.js';
-import type { RateBucket } from '../../model/queue.js';
-import type { ClusterTime } from '../../model/time.js';
-import { groupKey } from '../codec/records.js';
-import type { GroupEntry, Lane, QueueEntry, Queues, TaskEntry, TurnRank } from './entries.js';
-import { Heap, setHeapIndex } from './heap.js';
-import { rateOpensAt } from '../../model/rate.js';
-import { groupBytes, LANE_BYTES } from './sizes.js';
+import type { Task } from '../../../model/model.js';
+import type { RateBucket } from '../../../model/queue.js';
+import type { ClusterTime } from '../../../model/time.js';
+import { groupKey } from '../../codec/records.js';
+import type { GroupEntry, Lane, QueueEntry, Queues, TaskEntry, TurnRank } from '../entries.js';
+import { Heap, setHeapIndex } from '../heap.js';
+import { rateOpensAt } from '../../../model/rate.js';
+import { groupBytes, LANE_BYTES } from '../sizes.js';
 
 /** The groups of a queue, and the index of those that may start a task (docs/decisions/0044). */
 

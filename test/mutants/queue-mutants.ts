@@ -24,6 +24,6 @@ export const QUEUES: readonly Mutant[] = [
     'src/cluster/state/queues/holds.ts',
     'active >= settings.concurrency',
     'active > settings.concurrency',
-    unit('retried tasks obey the concurrency'),
+    unit('retried tasks obey the concurrency of their '),
   ),
 ];

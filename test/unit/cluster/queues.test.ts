@@ -90,7 +90,7 @@ for (const [scope, limit] of Object.entries(SCOPES)) {
     t.same(c.startAll(), ['a2'], 'or until its node is lost');
   });
 
-  t.test(`${scope}: retried tasks obey the concurrency, on any number of nodes`, async (t) => {
+  t.test(`retried tasks obey the concurrency of their ${scope}`, async (t) => {
     const c = new Queues(9, limit({ concurrency: 1 }), ...many('a', 4));
     c.register('m');
     t.same(c.startAll(), ['a0']);

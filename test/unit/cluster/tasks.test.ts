@@ -55,6 +55,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
     run: { type: 'handler', name: 'work', input: null },
     ...TASK_OPTIONS,
     queue: 'work',
+    pendingReason: null,
     attempt: 1,
     epoch: 1,
     nodeId: 'n',

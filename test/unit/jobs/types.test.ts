@@ -52,7 +52,7 @@ const reports: TypedTaskRequest<typeof jobs>[] = [1, 2].map((priority) => ({ pri
 await client.submitMany(reports);
 await client.pause('resize');
 await client.pause();
-await client.resume('resize');
+await client.resume('a queue need not be named after a handler');
 await client.listTasks({ handler: 'resize', state: 'failed' });
 client.events({ types: ['task', 'task.succeeded'], handler: 'resize' });
 client.audit({ action: 'submit', handler: 'resize' });
@@ -73,7 +73,6 @@ await client.submitMany([{ run: { type: 'handler', name: 'resise', input: { path
 await client.submitMany([{ run: { type: 'handler', name: 'resize', input: { path: 1 } } }]); // TS2322
 await client.submitMany([{ run: { type: 'handler', name: 'resize' } }]); // TS2322
 await client.upsertSchedule({ id: 'nightly', every: '1h', task: { run: { type: 'handler', name: 'resise' } } }); // TS2820
-await client.resume('resise'); // TS2345
 await client.listTasks({ handler: 'resise' }); // TS2820
 client.tasks({ handler: 'resise' }); // TS2820
 client.events({ handler: 'resise' }); // TS2820

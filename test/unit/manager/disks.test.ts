@@ -61,7 +61,8 @@ t.test(
     const schedule = {
       id: 'often',
       every: 1000,
-      task: { run: { type: 'handler', name: 'nobody' } },
+      // Too large for the node, so that its runs do not compete for the slot.
+      task: { run: { type: 'handler', name: 'large' }, resources: { slots: 2 } },
     };
     await sim.wait(sim.call(sim.leader, 'upsertSchedule', { body: schedule }));
     const scheduled = (): number =>

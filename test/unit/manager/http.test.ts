@@ -43,6 +43,8 @@ t.test(
         updateSettings: { maxStateBytes: 2 ** 28 },
         pause: { queue: 'resize' },
         resume: {},
+        updateTask: { priority: 1 },
+        triggerSchedule: {},
         upsertQueue: { concurrency: 2 },
         updateQueue: { concurrency: null },
         registerNode: {
@@ -414,7 +416,7 @@ t.test('a request rejected before its handler gets a problem with a precise deta
       'routeNotFound',
       /PROPFIND \/nope/,
     ],
-    ['other method', 'DELETE', '/v1/tasks/a', undefined, {}, 'methodNotAllowed', /use GET/],
+    ['other method', 'PUT', '/v1/tasks/a', undefined, {}, 'methodNotAllowed', /use GET/],
     [
       'unknown host',
       'GET',

@@ -443,6 +443,7 @@ t.test(
       t.equal(sim.leader.replica.state.nodes.get('n1' as never)?.state, 'ready');
     }
     const view = await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'a' } }));
-    t.match(view, { state: 'failed', attempts: [{ outcome: 'timedOut' }] });
+    t.match(view, { state: 'running', attempts: [{ outcome: null }] });
+    t.ok(Number(task()?.stuckAt) > 0, 'it is stuck: it holds its slot until its code has stopped');
   },
 );

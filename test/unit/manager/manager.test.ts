@@ -70,6 +70,7 @@ t.test(
       'alone it is not ready, and says so',
     );
     t.equal((await fetch(`${trio.at(last).apiAddress}/healthz`)).status, 200);
+    await until(() => !trio.at(last).replica.isLeader, 'alone it steps down');
     t.match(
       await trio.call.call(
         trio.at(last).apiAddress,

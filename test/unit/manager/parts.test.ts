@@ -157,7 +157,7 @@ t.test('thousands of watches are served in batches, and each gets its line once'
   let most = 0;
   for (let more = true; more; ) {
     const before = actual.length;
-    more = watches.flush(0);
+    more = watches.flush(0, 64);
     await tick();
     most = Math.max(most, actual.length - before);
   }

@@ -110,7 +110,7 @@ t.test('a validation error names the field, the expected value and the actual on
     ],
     [
       { ...TASK, prioritty: 5 },
-      /^body\.prioritty: unknown field; known: id, run, priority, resources, constraints, maxAttempts, /,
+      /^body\.prioritty: unknown field; known: id, run, queue, group, priority, resources, /,
     ],
     [
       { ...TASK, priority: 1001 },

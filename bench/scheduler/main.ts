@@ -36,7 +36,7 @@ function fail(text: string): never {
 const folder = values.traces ?? fail(`TRACES is not set.\n${HOW_TO_GET_TRACES}`);
 const missing = findMissing(folder);
 if (missing.length > 0) fail(`${folder} lacks ${missing.join(', ')}.\n${HOW_TO_GET_TRACES}`);
-if (values.base !== undefined && !existsSync(join(values.base, 'dist')))
+if (values.base !== undefined && !existsSync(join(values.base, 'dist/bin/quorate.js')))
   fail(`${values.base} holds no build: run make build there`);
 const traces = readTraces(folder);
 const ours = await loadBuild(packageRoot());

@@ -240,9 +240,10 @@ try {
   ])
     cpSync(folder, PROJECT, { recursive: true });
   for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys(CHECKS)) {
+    const startedAt = performance.now();
     try {
       await (CHECKS[name] ?? assert.fail(`no such check; use one of: ${Object.keys(CHECKS)}`))();
-      console.log(`ok ${name}`);
+      console.log(`ok ${name} (${((performance.now() - startedAt) / 1000).toFixed(1)} s)`);
     } catch (error) {
       const { message, stdout = '' } = error as Error & { stdout?: string };
       console.log(`not ok ${name}\n${message}\n${stdout}`);

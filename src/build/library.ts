@@ -17,6 +17,7 @@ const ENTRIES: Record<string, string> = {
   raft: 'raft/index.js',
 };
 
+const UNUSED = 'unused';
 const ABSENT = 'throw new Error("not part of this build");';
 /** Modules that an application's bundler would stumble over, and their replacements. */
 const REPLACED: Record<string, string> = {
@@ -96,7 +97,12 @@ function collectLicenses(): string {
 // esbuild can share chunks only between ES modules, so they are converted afterwards.
 const { outputFiles, metafile } = await build({
   ...COMMON,
-  entryPoints: Object.entries(ENTRIES).map(([out, path]) => ({ out, in: `./dist/${path}` })),
+  // PERF: `import` scans a CommonJS entry for its exports, which took 40 % of loading `testing`.
+  // A second entry for the same code moves that code into a chunk, which is not scanned.
+  entryPoints: Object.entries({ ...ENTRIES, [UNUSED]: ENTRIES['testing'] }).map(([out, path]) => ({
+    out,
+    in: `./dist/${path}`,
+  })),
   splitting: true,
   outdir: OUT,
   outExtension: { '.js': '.cjs' },
@@ -124,6 +130,7 @@ rmSync(OUT, { recursive: true, force: true });
 mkdirSync(OUT);
 const write = (name: string, text: string): void => writeFileSync(join(OUT, name), text);
 for (const { path, text } of outputFiles) {
+  if (basename(path, '.cjs') === UNUSED) continue;
   const { code, warnings } = await transform(text, {
     format: 'cjs',
     platform: 'node',

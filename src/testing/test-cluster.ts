@@ -33,7 +33,9 @@ export interface TestClusterOptions<HandlerMap extends Handlers = Handlers> {
 const TICK_MS = 50;
 /** With nothing known to be due, a step is this long, or a share of the time without a change. */
 const HOUSEKEEPING_MS = 5000;
-const STEP_SHARE = 0.05;
+const STEP_SHARE = 0.25;
+/** A client's timers from this length on only watch over its calls, which cannot get lost here. */
+const CLIENT_WATCH_MS = 500;
 /** The same on every machine. */
 const CAPACITY = { cpuMillis: 64_000, memoryMiB: 262_144 };
 
@@ -53,7 +55,7 @@ export async function createTestCluster<HandlerMap extends Handlers = Handlers>(
   if (!(date >= 0)) throw new QuorateError('invalidRequest', `now: expected a date, got ${now}`);
   const clock = new VirtualClock(date);
   const logger = toLogger(options.logger ?? silentLogger);
-  const manager = await startMemoryManager(clock, logger);
+  const manager = await startMemoryManager(clock.withLazyTimers(HOUSEKEEPING_MS), logger);
   await clock.idle();
   const cluster = new TestCluster<HandlerMap>(manager, clock, logger, handlerWaitMs);
   if (handlers !== undefined) await cluster.startWorker({ handlers });
@@ -100,7 +102,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       ...options,
       managers: [ADDRESS],
       transport: this.#connect(),
-      clock: this.#clock,
+      clock: this.#clock.withLazyTimers(CLIENT_WATCH_MS),
     });
     this.#clients.push(client);
     return client;

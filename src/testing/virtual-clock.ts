@@ -1,13 +1,20 @@
 import { MessageChannel } from 'node:worker_threads';
 import type { Clock, Timer } from '../clock.js';
 
+interface VirtualTimer {
+  readonly at: number;
+  readonly call: () => void;
+  /** `advance` does not stop for it, so it can fire late. */
+  readonly lazy: boolean;
+}
+
 /**
  * A clock that stands still until it is moved. It uses only a message port and AbortSignal.timeout
  * to wait, because test runners replace all other timers.
  */
 export class VirtualClock implements Clock {
   readonly #startDate: number;
-  readonly #timers = new Set<{ readonly at: number; readonly call: () => void }>();
+  readonly #timers = new Set<VirtualTimer>();
   readonly #channel = new MessageChannel();
   #elapsedMs = 0;
   readonly #queue: (() => void)[] = [];
@@ -29,8 +36,8 @@ export class VirtualClock implements Clock {
     return this.#startDate + this.#elapsedMs;
   }
 
-  after(ms: number, call: () => void): Timer {
-    const timer = { at: this.#elapsedMs + Math.ceil(ms), call };
+  after(ms: number, call: () => void, lazy = false): Timer {
+    const timer = { at: this.#elapsedMs + Math.ceil(ms), call, lazy };
     this.#timers.add(timer);
     if (ms <= 0) this.soon(() => this.move(0));
     return { cancel: () => this.#timers.delete(timer) };
@@ -41,10 +48,20 @@ export class VirtualClock implements Clock {
     this.#post();
   }
 
-  /** Milliseconds until the next timer, or Infinity. */
+  /** This clock, but timers of at least `minMs` are lazy. For polls and keep-alives. */
+  withLazyTimers(minMs: number): Clock {
+    return {
+      nowMs: () => this.nowMs(),
+      wallMs: () => this.wallMs(),
+      after: (ms, call) => this.after(ms, call, ms >= minMs),
+      soon: (call) => this.soon(call),
+    };
+  }
+
+  /** Milliseconds until the next timer that is not lazy, or Infinity. */
   get untilDueMs(): number {
     let next = Number.POSITIVE_INFINITY;
-    for (const { at } of this.#timers) next = Math.min(next, at);
+    for (const { at, lazy } of this.#timers) if (!lazy) next = Math.min(next, at);
     return next - this.#elapsedMs;
   }
 

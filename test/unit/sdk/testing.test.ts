@@ -2,6 +2,7 @@ import { readFile } from 'node:fs/promises';
 import t, { type Test } from 'tap';
 import type { Handlers } from '../../../src/index.js';
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
+import { VirtualClock } from '../../../src/testing/virtual-clock.js';
 import { sdkContract } from './contract.js';
 
 const START = Date.parse('2030-01-01T00:00:00Z');
@@ -47,6 +48,27 @@ t.test(
     await t.rejects(client.getTask('late'), { code: 'taskNotFound' }, 'retention works, too');
   },
 );
+
+t.test('callers that wait do not make advance stop at each of their polls', async (t) => {
+  const cluster = await start(t, { echo: (input) => input });
+  const { client } = cluster;
+  const steps = t.capture(VirtualClock.prototype, 'move', VirtualClock.prototype.move);
+  const { id } = await client.submit('echo', 1, { delay: '3h' });
+  const outcomes = Promise.all([
+    client.run('echo', 2, { delay: '2h' }),
+    client.waitFor(id, { timeout: '179m' }).catch(({ code }) => code),
+    client.waitFor(id, { timeout: '181m' }),
+    client.events({ since: 0, types: ['task.succeeded'] }).next(),
+  ]);
+  await cluster.advance('4h');
+  t.match(await outcomes, [
+    2,
+    'waitTimeout',
+    { finishedAt: START + 3 * 3_600_000 },
+    { value: { at: START + 2 * 3_600_000 } },
+  ]);
+  t.ok(steps.calls.length < 200, `${steps.calls.length} steps; a poll takes 20 s`);
+});
 
 t.test('handlers can take virtual time, under the limits of their queue', async (t) => {
   const cluster: TestCluster = await start(t, { work: () => cluster.sleep('1h') });

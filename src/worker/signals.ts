@@ -1,5 +1,10 @@
-/** Closes all workers on these signals, unless the application handles them itself. */
-const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
+/** These mean a shutdown even if the application handles them. */
+const SHUTDOWN_SIGNALS: readonly NodeJS.Signals[] = ['SIGTERM', 'SIGINT'];
+/**
+ * Closes all workers on these signals, unless the application handles them itself. A closed
+ * terminal sends SIGHUP, and nodemon restarts with SIGUSR2.
+ */
+const SIGNALS: readonly NodeJS.Signals[] = [...SHUTDOWN_SIGNALS, 'SIGHUP', 'SIGUSR2'];
 
 interface Closable {
   /** Tells the cluster that a kill may follow, for which no task is to blame. */
@@ -32,6 +37,9 @@ function onSignal(signal: NodeJS.Signals): void {
     process.kill(process.pid, signal);
   };
   if (process.listenerCount(signal) > 1) {
+    // Some libraries end the process only if no other listener is left.
+    process.off(signal, onSignal);
+    if (!SHUTDOWN_SIGNALS.includes(signal)) return;
     removeListeners();
     for (const worker of workers) worker.announceShutdown();
   } else if (draining) raise();

@@ -118,7 +118,15 @@ t.test('attempts on real processes', async (t) => {
   await t.test('restarts by a file watcher cost a task nothing', async (t) => {
     await client.submit('untilThere', { file: join(directory, 'never') }, { id: 'long' });
     const env = { ...process.env, ...environmentFor(local.addresses), QUORATE_DATA_DIR: directory };
-    for (const [restarts, flag] of ['', '--own-listener', '--exit', ''].entries()) {
+    const rounds = [
+      ['', 'SIGTERM'],
+      ['--own-listener', 'SIGTERM'],
+      ['--exit', 'SIGTERM'],
+      ['', 'SIGUSR2'],
+      ['', 'SIGHUP'],
+      ['', 'SIGINT'],
+    ] as const;
+    for (const [restarts, [flag, signal]] of rounds.entries()) {
       const child = spawn(process.execPath, [join(import.meta.dirname, 'sdk-worker.js'), flag], {
         env,
       });
@@ -129,7 +137,7 @@ t.test('attempts on real processes', async (t) => {
         async () => (await client.getTask('long')).attempts[restarts]?.startedAt,
       );
       t.match(await client.getTask('long'), { attempt: 1, quarantinedUntil: 0 });
-      child.kill('SIGTERM');
+      child.kill(signal);
       await waitFor('the shutdown', async () => (await client.getNode('images-1')).stopping);
       child.kill('SIGKILL');
       await exited;

@@ -62,7 +62,12 @@ t.test(
         await worker.close({ timeout: '1m' });
         console.log(result, Object.keys(require.cache).filter((path) => path.endsWith('.node')));
       });
-      process.kill(process.pid, 'SIGTERM');
+      // Its own use of another signal is no shutdown.
+      process.once('SIGHUP', async () => {
+        await new QuorateClient({ managers }).run('late');
+        process.kill(process.pid, 'SIGTERM');
+      });
+      process.kill(process.pid, 'SIGHUP');
     });`;
     const child = spawn(process.execPath, ['-e', program], {
       cwd: packageRoot(),

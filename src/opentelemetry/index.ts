@@ -10,6 +10,8 @@ import {
   trace,
 } from '@opentelemetry/api';
 import type { ClientMiddleware } from '../client/quorate-client.js';
+import { peekReason } from '../worker/executors/handler/abort.js';
+import type { StoppedError } from '../worker/executors/handler/handler.js';
 import type { Middleware } from '../worker/executors/handler/middleware.js';
 
 /** Client middleware: a producer span for each task, whose context goes into its `headers`. */
@@ -39,7 +41,7 @@ export function traceSubmits(): ClientMiddleware {
  * submit. A task without a trace, such as the run of a schedule, begins a new one.
  */
 export function traceAttempts(): Middleware<{ readonly span: Span }> {
-  return (_input, { handler, taskId, attempt, epoch, headers }, next) => {
+  return (_input, { handler, taskId, attempt, epoch, headers, signal }, next) => {
     const attributes = {
       ...describe('process', handler, taskId),
       'quorate.attempt': attempt,
@@ -51,7 +53,15 @@ export function traceAttempts(): Middleware<{ readonly span: Span }> {
         `process ${handler}`,
         { kind: SpanKind.CONSUMER, attributes },
         propagation.extract(ROOT_CONTEXT, headers),
-        (span) => record(span, () => next({ span })),
+        (span) =>
+          record(span, async () => {
+            const result = await next({ span });
+            // The attempt has failed, although its handler returned.
+            const stop = peekReason(signal) as StoppedError | undefined;
+            if (stop?.reason === 'timeout' || stop?.reason === 'deadline')
+              markFailed(span, stop.name, stop.message);
+            return result;
+          }),
       );
   };
 }
@@ -65,6 +75,9 @@ const describe = (operation: 'send' | 'process', name: string, taskId: string): 
   'messaging.message.id': taskId,
 });
 
+const markFailed = (span: Span, type: string, message: string): Span =>
+  span.setAttribute('error.type', type).setStatus({ code: SpanStatusCode.ERROR, message });
+
 async function record<Result>(span: Span, run: () => Promise<Result>): Promise<Result> {
   try {
     return await run();
@@ -73,7 +86,7 @@ async function record<Result>(span: Span, run: () => Promise<Result>): Promise<R
     // A postponed task has not failed.
     if (name === 'PostponeError') throw error;
     span.recordException(error instanceof Error ? error : message);
-    span.setAttribute('error.type', name).setStatus({ code: SpanStatusCode.ERROR, message });
+    markFailed(span, name, message);
     throw error;
   } finally {
     span.end();

@@ -19,6 +19,7 @@ const handlers = withMiddleware(traceAttempts()).defineHandlers({
     if (attempt === 1) throw new RangeError('not yet');
   },
   tick() {},
+  slow: (_, { signal }) => once(signal, 'abort'),
   later() {
     throw new PostponeError('1d');
   },
@@ -62,14 +63,17 @@ async function main() {
 
   // Five runs of a schedule are five traces, even if all is set up within one span.
   await provider.getTracer('test').startActiveSpan('startup', async () => {
-    const cluster = await createTestCluster({ handlers });
+    const cluster = await createTestCluster({ handlers, handlerWait: 10 });
     await cluster.createClient({ middleware }).schedule('hourly', 'tick', null, { every: '1h' });
     await cluster.client.submit('later');
+    await cluster.client.submit('slow', null, { timeout: '1m', maxAttempts: 1 });
     await cluster.advance('5h');
     await cluster.close();
   });
   assert.equal(traces(spans('process tick')), 5);
   assert.equal(spans('process later')[0].status.code, SpanStatusCode.UNSET);
+  // A handler that returns after its timeout has failed all the same.
+  assert.equal(spans('process slow')[0].status.code, SpanStatusCode.ERROR);
   console.log('ok');
 }
 main();

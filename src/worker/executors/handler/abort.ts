@@ -22,6 +22,10 @@ export function abortAndWatch(
     });
 }
 
+/** The reason of an abort, or undefined. Reading it this way does not count as noticing. */
+export const peekReason = (signal: AbortSignal): unknown =>
+  Reflect.get(AbortSignal.prototype, 'reason', signal);
+
 /** `AbortSignal.any` adds no listener. Node.js adds a field instead; other runtimes may not. */
 function mayHaveDependents(signal: AbortSignal): boolean {
   const probe = new AbortController().signal;

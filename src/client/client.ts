@@ -34,6 +34,7 @@ import { estimateBytes, SubmitBatcher } from './submit-batcher.js';
 import { type LogOptions, type LogChunk, readLog } from './logs.js';
 import { Managers } from './managers.js';
 import { toErrorCode, TasksRejectedError } from './errors.js';
+import { toQuery } from './request.js';
 import { type RetryContext, type RetryLimits, execute } from './retry.js';
 import { TaskWaiter, type WaitOptions } from './wait.js';
 import { getSuccessor } from './join.js';
@@ -214,7 +215,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   /** One step of a search: the matches that a manager finds in a few milliseconds, maybe none. */
   scanTasks(filter: TaskFilter<Name> = {}): Promise<TaskList> {
-    return this.#request('listTasks', { params: {}, query: filter, body: null });
+    return this.#request('listTasks', { params: {}, query: toQuery(filter), body: null });
   }
 
   /** Iterates over all matching tasks. `onProgress` gets the time of the last task scanned. */
@@ -240,7 +241,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * oldest one that works.
    */
   events(options: ByHandler<EventOptions, Name> = {}): AsyncGenerator<EventView, void, undefined> {
-    return follow(this.#context, options, this.timeoutMs);
+    return follow(this.#context, toQuery(options), this.timeoutMs);
   }
 
   /**
@@ -270,7 +271,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     do {
       const page: ResponseOf<'listAuditEvents'> = await this.#request('listAuditEvents', {
         params: {},
-        query: cursor === null ? filter : { ...filter, cursor },
+        query: toQuery(cursor === null ? filter : { ...filter, cursor }),
         body: null,
       });
       yield* page.events;

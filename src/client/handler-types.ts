@@ -17,9 +17,11 @@ export type RunOf<HandlerMap extends Handlers> =
       [Name in NameOf<HandlerMap>]: HandlerRun<Name, InputOf<HandlerMap, Name>>;
     }[NameOf<HandlerMap>];
 
-/** Allows a Date for each point in time. JSON turns it into the text that the API takes. */
+/** Allows a Date for each point in time. */
 export type WithDates<Options> = {
-  [Name in keyof Options]: Name extends TimeOption | 'at' ? Options[Name] | Date : Options[Name];
+  [Name in keyof Options]: Name extends TimeOption | 'at' | 'since' | 'until'
+    ? Options[Name] | Date
+    : Options[Name];
 };
 
 /** A task of which `run` has this type. */
@@ -33,6 +35,6 @@ export type ScheduleOf<Run> = WithDates<Omit<ScheduleBody, 'task'>> & {
 };
 
 /** A filter whose `handler` is one of these names. */
-export type ByHandler<Filter, Name extends string> = Omit<Filter, 'handler'> & {
+export type ByHandler<Filter, Name extends string> = WithDates<Omit<Filter, 'handler'>> & {
   readonly handler?: Name;
 };

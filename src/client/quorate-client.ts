@@ -94,6 +94,9 @@ export class QuorateClient<
 
   constructor(options: QuorateClientOptions<HandlerMap>) {
     checkOptions('QuorateClient', options, OPTION_NAMES);
+    const { middleware = [] } = options;
+    if (!Array.isArray(middleware) || middleware.some((each) => typeof each !== 'function'))
+      throw new QuorateError('invalidRequest', 'middleware: expected an array of functions');
     const ownTransport =
       options.transport === undefined
         ? createHttpTransport(options.token === undefined ? {} : { token: options.token })
@@ -103,7 +106,7 @@ export class QuorateClient<
     this.#clock = options.clock ?? systemClock;
     this.#random = options.random ?? systemRandom;
     this.#handlers = options.handlers ?? null;
-    this.#middleware = options.middleware ?? [];
+    this.#middleware = middleware;
   }
 
   /**
@@ -115,6 +118,7 @@ export class QuorateClient<
    * outcomeUnknown (submit again with the same id); InvalidInputError.
    */
   override submit(task: RequestOf<Run>): Promise<SubmitResult>;
+  /** The same for a handler: `submit('resize', { path }, { delay: '1m' })`. */
   override submit<Name extends NameOf<HandlerMap>>(
     name: Name,
     ...args: HandlerArgs<InputOf<HandlerMap, Name>, TaskOptions>
@@ -124,6 +128,7 @@ export class QuorateClient<
     input?: unknown,
     options?: TaskOptions,
   ): Promise<SubmitResult> {
+    if (typeof taskOrName !== 'string' && isOptions(input)) return rejectOptions('submit', input);
     return typeof taskOrName === 'string'
       ? this.#submitHandler(taskOrName, input, options)
       : this.#submit(this.#withId(taskOrName));
@@ -134,7 +139,12 @@ export class QuorateClient<
    * if some were rejected, or if the outcome of some is unknown. Then it is safe to submit them
    * again with the same ids, so give ids to tasks that must not get lost.
    */
-  override async submitMany(tasks: readonly RequestOf<Run>[]): Promise<SubmitResult[]> {
+  override submitMany(tasks: readonly RequestOf<Run>[]): Promise<SubmitResult[]>;
+  override async submitMany(
+    tasks: readonly RequestOf<Run>[],
+    options?: unknown,
+  ): Promise<SubmitResult[]> {
+    if (isOptions(options)) return rejectOptions('submitMany', options);
     if (!Array.isArray(tasks)) return super.submitMany(tasks as never);
     const all = tasks.map((task) => this.#withId(task));
     // PERF: no promise for each task, unless something can delay or reject one here.
@@ -275,6 +285,14 @@ export class QuorateClient<
     } else this.#idSeq++;
     return v7({ msecs: this.#lastIdAt, seq: this.#idSeq, random: uuidBytes(this.#random) });
   }
+}
+
+/** Not the index that `tasks.map(submit)` passes. */
+const isOptions = (value: unknown): value is object => typeof value === 'object' && value !== null;
+
+async function rejectOptions(method: string, options: object): Promise<never> {
+  const detail = `${method}: options (${Object.keys(options).join(', ')}) belong in the task, beside run`;
+  throw new QuorateError('invalidRequest', detail);
 }
 
 function hasJsonInput(task: TaskWithId): boolean {

@@ -1,3 +1,5 @@
+import { types } from 'node:util';
+import type { WithDates } from './handler-types.js';
 import { type Problem, problem } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
 import { type Route, type RouteName, routes } from '../protocol/routes.js';
@@ -48,6 +50,12 @@ export function encodeRequest<Name extends RouteName>(
     };
   }
 }
+
+/** Replaces each Date of a filter with its milliseconds. */
+export const toQuery = <Query extends object>(filter: WithDates<NoInfer<Query>>): Query =>
+  Object.fromEntries(
+    Object.entries(filter).map(([name, value]) => [name, types.isDate(value) ? +value : value]),
+  ) as Query;
 
 interface CompiledRoute {
   readonly method: Route['method'];

@@ -58,6 +58,7 @@ export class WorkerEmitter {
   }
 
   off<Name extends keyof WorkerEvents>(name: Name, listener: WorkerListener<Name>): void {
+    checkName('Worker', 'event', name, this.#listeners);
     this.#listeners[name].delete(listener);
   }
 

@@ -1,4 +1,5 @@
 import { types } from 'node:util';
+import { checkOptions } from '../../client/check-options.js';
 import { deserializeError } from '../../client/errors.js';
 import type { AttemptResult, SerializedError } from '../../model/model.js';
 import { parseDurationOption } from '../../client/duration.js';
@@ -27,6 +28,7 @@ const POSTPONE = Symbol.for('quorate.postpone');
  */
 export class PostponeError extends Error {
   constructor(delay: number | string, options: ErrorOptions & { readonly queue?: boolean } = {}) {
+    checkOptions('PostponeError', options, { cause: true, queue: true });
     const requestedMs = parseDurationOption(
       'PostponeError',
       typeof delay === 'number' ? Math.max(0, delay) : delay,

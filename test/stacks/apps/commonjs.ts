@@ -8,6 +8,7 @@ async function main(): Promise<void> {
   const result: number = await cluster.client.run('double', 21);
   // @ts-expect-error The types of options come from typebox, which is an ES module.
   await cluster.client.submit('double', 1, { priority: 'high' }).catch(() => {});
+  await cluster.client.listTasks({ since: new Date() });
   await cluster.close();
   if (result === 42 && cluster.client instanceof QuorateClient) console.log('ok');
 }

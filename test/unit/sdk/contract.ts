@@ -5,6 +5,7 @@ import {
   defineHandlers,
   type Handlers,
   NonRetryableError,
+  PostponeError,
   type QuorateClient,
   type QuorateClientOptions,
   type TasksRejectedError,
@@ -129,6 +130,10 @@ export async function sdkContract(
       () => serve({ odd: { input: z.null(), run() {}, ...wrong } }),
       () => worker.close(wrong),
       () => worker.on('timeuot' as never, () => {}),
+      () => worker.off('timeuot' as never, () => {}),
+      () => new PostponeError(1, wrong),
+      () => Reflect.apply(client.submit, client, [task('echo', 1), wrong]),
+      () => Reflect.apply(client.submitMany, client, [[task('echo', 1)], wrong]),
       () => client.run('echo', null, wrong),
       () => client.schedule('never', 'echo', null, { every: '1h', ...wrong }),
       () => client.waitFor('s', wrong),
@@ -142,6 +147,43 @@ export async function sdkContract(
         { code: 'invalidRequest', message: /timeuot/ },
         `${call}`,
       );
+  });
+
+  await t.test('handlers and middleware of the wrong shape are rejected at once', async (t) => {
+    class Service {
+      resize() {}
+    }
+    for (const [handlers, message] of [
+      [async () => {}, /^handlers: expected a plain object/],
+      ['./processor.js', /^handlers: expected a plain object/],
+      [new Service(), /^handlers: expected a plain object/],
+      [new Map([['resize', () => {}]]), /^handlers: expected a plain object/],
+      [{ resize: undefined }, /^handler 'resize': expected a function/],
+      [{ resize: { input: z.null() } }, /^handler 'resize': expected a function/],
+      [{ resize: { input: { type: 'null' }, run() {} } }, /^handler 'resize': input must be/],
+    ] as const)
+      await t.rejects(serve(handlers as never), { code: 'invalidRequest', message });
+    for (const middleware of [() => {}, [undefined]])
+      t.throws(() => createClient({ middleware } as never), /middleware: expected an array/);
+  });
+
+  await t.test('filters take dates', async (t) => {
+    const { id } = await client.submit('dated', null);
+    for (const [date, expected] of [
+      [new Date(0), [id]],
+      [new Date('2100-01-01'), []],
+    ] as const) {
+      const filter = { handler: 'dated', since: date };
+      for (const items of [
+        client.listTasks(filter),
+        client.audit(filter),
+        client.events({ ...filter, follow: false }),
+      ]) {
+        const ids = new Set<string>();
+        for await (const item of items) ids.add(item.id);
+        t.same([...ids], expected);
+      }
+    }
   });
 
   await t.test('computed delays and dates are accepted', async (t) => {

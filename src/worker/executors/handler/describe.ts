@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
-import type { Handlers } from '../../../protocol/handlers.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import type { CheckedHandler, Handlers } from '../../../protocol/handlers.js';
 
 /** What the cluster needs to know about a worker's handlers. */
 export interface HandlerInfo {
@@ -11,6 +12,34 @@ export interface HandlerInfo {
 
 const MAX_CONCURRENCY = 100_000;
 const MAX_VISITED_OBJECTS = 10_000;
+
+export const isHandler = (value: unknown): boolean =>
+  typeof value === 'function' ||
+  (typeof value === 'object' &&
+    value !== null &&
+    typeof (value as Partial<CheckedHandler>).run === 'function');
+
+/** Throws `invalidRequest` for handlers that would be missed, or would fail every task. */
+export function checkHandlers(handlers: Handlers): void {
+  const fail = (detail: string): never => {
+    throw new QuorateError('invalidRequest', detail);
+  };
+  if (typeof handlers !== 'object' || handlers === null || inheritsMethods(handlers))
+    fail('handlers: expected a plain object of functions by name, as in { resize(input) {} }');
+  for (const [name, handler] of Object.entries(handlers)) {
+    if (!isHandler(handler)) fail(`handler '${name}': expected a function, or { input, run }`);
+    const schema = typeof handler === 'function' ? undefined : handler.input;
+    if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
+      fail(`handler '${name}': input must be a Standard Schema, as of zod, valibot or arktype`);
+  }
+}
+
+/** True for a Map, an array or an instance of a class, whose methods Object.entries misses. */
+function inheritsMethods(object: object): boolean {
+  const prototype = Object.getPrototypeOf(object);
+  if (prototype === null || Object.getPrototypeOf(prototype) === null) return false;
+  return Object.getOwnPropertyNames(prototype).some((name) => name !== 'constructor');
+}
 
 /** Throws a RangeError if a handler's `concurrency` is invalid. */
 export function describeHandlers(handlers: Handlers): HandlerInfo {

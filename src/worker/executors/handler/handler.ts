@@ -5,7 +5,6 @@ import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import {
   type AnySchema,
-  type CheckedHandler,
   type Handler,
   type HandlerContext,
   type Handlers,
@@ -30,6 +29,7 @@ import {
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import { SecretMask } from '../../task/mask.js';
 import { abortAndWatch } from './abort.js';
+import { checkHandlers, isHandler } from './describe.js';
 import { applyMiddleware, getMiddleware } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
 import { formatErrorChain, errorToOutcome, schemaErrors } from '../errors.js';
@@ -51,12 +51,6 @@ interface HandlerWithSchema<Schema> {
   readonly concurrency?: number;
   readonly run: (input: OutputOf<Schema>, context: HandlerContext) => unknown;
 }
-
-const isHandler = (value: unknown): boolean =>
-  typeof value === 'function' ||
-  (typeof value === 'object' &&
-    value !== null &&
-    typeof (value as Partial<CheckedHandler>).run === 'function');
 
 /** Returns the handler as a function that checks its input. */
 function toFunction(name: string, handler: Handlers[string]): Handler {
@@ -120,6 +114,7 @@ export function createHandlerExecutor(options: {
   /** How long a handler without a timeout may block the main loop. */
   readonly maxBlockMs: number;
 }): Executor {
+  checkHandlers(options.handlers);
   const handlers = new Map(
     Object.entries(options.handlers).map(([name, handler]) => [
       name,

@@ -6,6 +6,7 @@ import type {
   Handlers,
   OutputOf,
 } from '../../../protocol/handlers.js';
+import { checkHandlers } from './describe.js';
 
 /** The handler's result. To the compiler, it also says what a middleware added to the context. */
 export interface MiddlewareResult<Added> {
@@ -67,10 +68,12 @@ function createChain<Context>(chain: readonly Middleware[]): MiddlewareChain<Con
       : { ...handler, [MIDDLEWARE]: [...chain, ...getMiddleware(handler)] };
   return {
     use: (middleware) => createChain([...chain, middleware as never]),
-    defineHandlers: (handlers) =>
-      Object.fromEntries(
+    defineHandlers(handlers) {
+      checkHandlers(handlers as Handlers);
+      return Object.fromEntries(
         Object.entries(handlers).map(([name, handler]) => [name, wrap(handler as never)]),
-      ) as never,
+      ) as never;
+    },
   };
 }
 

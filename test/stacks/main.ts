@@ -140,10 +140,10 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
     );
   },
   async openapi() {
-    write(
-      'openapi.json',
-      await (await fetchWith({ ...credentials }, `${managers[0]}/v1/openapi.json`)).text(),
-    );
+    const packed = readFileSync(join(PROJECT, 'node_modules/quorate/docs/openapi.json'), 'utf8');
+    const served = await fetchWith({ ...credentials }, `${managers[0]}/v1/openapi.json`);
+    assert.deepEqual(await served.json(), JSON.parse(packed));
+    write('openapi.json', packed);
     const worker = new Worker({
       nodeId: 'programs',
       managers,

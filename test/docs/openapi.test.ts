@@ -1,0 +1,9 @@
+import t from 'tap';
+import { packageVersion } from '../../src/package.js';
+import { createOpenApi } from '../../src/protocol/openapi.js';
+import { checkFile } from './generated.js';
+
+t.test('the committed OpenAPI document is the one that managers serve', async (t) => {
+  const text = JSON.stringify(createOpenApi(packageVersion()), null, 2);
+  checkFile(t, 'docs/openapi.json', `${text}\n`);
+});

@@ -1,0 +1,106 @@
+/** Renders docs/sdk-reference.md from the declaration files that applications compile against. */
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Node } from 'typescript/unstable/ast';
+import {
+  API,
+  type Checker,
+  type Project,
+  SymbolFlags,
+  type Symbol as TsSymbol,
+} from 'typescript/unstable/sync';
+import { createOpenApi } from '../../src/protocol/openapi.js';
+import { packageRoot } from '../package-root.js';
+
+const ROOT = packageRoot();
+const SCHEMAS = createOpenApi('').components.schemas;
+const ENTRIES = ['client', 'worker', 'opentelemetry', 'testing'];
+const INTRODUCTION = [
+  '# SDK reference',
+  'Every export of the package, from its type declarations. [worker.md](worker.md#typed-handlers), [sdk.md](sdk.md) and [testing.md](testing.md) explain how to use them. `quorate` exports everything of `quorate/client` and `quorate/worker`. `quorate/raft` has [its own page](../raft/README.md).',
+  "`ResponseOf<'pause'>` and `QueryOf<'pause'>` are the response and the query of that operation in [openapi.json](openapi.json). `WithDates` allows a `Date` for each point in time. [tasks.md](tasks.md) explains the options of a task, [queues.md](queues.md) those of a queue, and [schedules.md](schedules.md) those of a schedule.",
+];
+
+/** `directory` is for a temporary file. */
+export function renderSdkReference(directory: string): string {
+  const { exports } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'));
+  const files = ENTRIES.map((entry) => join(ROOT, exports[`./${entry}`].import.types));
+  const config = join(directory, 'tsconfig.json');
+  writeFileSync(config, JSON.stringify({ files, compilerOptions: { module: 'nodenext' } }));
+  const api = new API({ cwd: ROOT });
+  try {
+    const { program, checker } = api
+      .updateSnapshot({ openProjects: [config] })
+      .getProject(config) as Project;
+    const seen = new Set<TsSymbol>();
+    const sections = files.flatMap((file, index) => {
+      const module = checker.getSymbolAtLocation(program.getSourceFile(file) as Node) as TsSymbol;
+      const all = checker
+        .getExportsOfModule(module)
+        .map((each) => (each.flags & SymbolFlags.Alias ? checker.getAliasedSymbol(each) : each))
+        .sort((a, b) => Number(isValue(b)) - Number(isValue(a)) || (a.name < b.name ? -1 : 1));
+      const own = all.filter((symbol) => !seen.has(symbol));
+      for (const symbol of own) seen.add(symbol);
+      return [
+        `## quorate/${ENTRIES[index]}`,
+        all.map(({ name }) => `[${name}](#${name.toLowerCase()})`).join(', '),
+        ...own.flatMap((symbol) => renderExport(checker, symbol)),
+      ];
+    });
+    return [...INTRODUCTION, ...sections].join('\n\n');
+  } finally {
+    api.close();
+  }
+}
+
+const isValue = ({ flags }: TsSymbol): boolean => (flags & SymbolFlags.Value) !== 0;
+const declarationsOf = (symbol: TsSymbol): Node[] =>
+  symbol.declarations.flatMap((handle) => handle.resolve() ?? []);
+/** Leaves out what an error inherits from the standard library. */
+const isOurs = (node: Node): boolean => !node.getSourceFile().fileName.includes('/lib/lib.');
+
+function renderExport(checker: Checker, symbol: TsSymbol): string[] {
+  const [declaration] = declarationsOf(symbol) as [Node];
+  const text = declaration.getText();
+  const head = [`### ${symbol.name}`, commentOf(declaration)].filter(Boolean);
+  if (symbol.flags & (SymbolFlags.Function | SymbolFlags.Variable)) return [...head, toCode(text)];
+  const type = checker.getDeclaredTypeOfSymbol(symbol);
+  const hasFields = type.isObjectType() || type.isIntersectionType();
+  const members = hasFields ? checker.getPropertiesOfType(type) : [];
+  if (symbol.flags & SymbolFlags.TypeAlias) {
+    const fields = members
+      .map(({ name, flags }) => `\`${name}${flags & SymbolFlags.Optional ? '?' : ''}\``)
+      .sort();
+    return [
+      ...head,
+      symbol.name in SCHEMAS
+        ? `The schema \`${symbol.name}\` of [openapi.json](openapi.json).`
+        : toCode(text),
+      ...(fields.length === 0 ? [] : [`Fields: ${fields.join(', ')}.`]),
+    ];
+  }
+  const { members: own } = declaration as Node & { readonly members: readonly Node[] };
+  const nodes = new Set([...own, ...members.flatMap(declarationsOf).filter(isOurs)]);
+  const items = [...nodes]
+    .filter((node) => !/^(#private|private |protected )/.test(node.getText()))
+    .map((node) => `- ${[toCode(node.getText()), commentOf(node)].filter(Boolean).join('<br>')}`);
+  return [...head, toCode(text.slice(0, text.search(/ \{\n/))), items.join('\n')];
+}
+
+/** One line, without comments and modifiers. */
+const toCode = (text: string): string =>
+  `\`${text
+    .replace(/\/\*\*.*?\*\//gs, '')
+    .replace(/\b(export|declare|readonly(?= [\w$]+\??:)) |import\(.*?\)\./g, '')
+    .replace(/\s+/g, ' ')
+    .replace(/;( \}|$)/g, '$1')}\``;
+
+const commentOf = (node: Node): string =>
+  (
+    /\/\*\*((?:(?!\*\/).)*)\*\/\s*$/s.exec(node.getFullText().replace(node.getText(), ''))?.[1] ??
+    ''
+  )
+    .replace(/\s*\n\s*\*?/g, ' ')
+    .replace('@throws', '**Throws**')
+    .replace(/\s+/g, ' ')
+    .trim();

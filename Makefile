@@ -172,6 +172,9 @@ bench-raft-step: build ## the Raft core alone: microseconds per step, clone and 
 bench-apply: build ## the state machine and scheduler alone: microseconds per command, bytes per pending task
 	node --expose-gc dist/bench/apply.js 1000000
 
+bench-verify: build ## what quorate verify costs a manager with a million tasks
+	node --expose-gc dist/bench/verify.js
+
 bench-compare: build ## compare this build with BASE=revision or BASE=baseline (LOAD=submit, single, arrays, lifecycle or pickup)
 	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make bench-compare BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
 	rm -rf .out/base && mkdir -p .out/base

@@ -335,6 +335,13 @@ class Engine implements Storage {
         const encoded = device.get(key, view);
         return encoded === undefined ? undefined : decodeRecord(key, encoded);
       },
+      scan: ({ gte, lt }) =>
+        decodePages(
+          device.pages(
+            { ...range, gte: stateKey(head.generation, gte), lt: stateKey(head.generation, lt) },
+            view,
+          ),
+        ),
       close: () => {
         closed ??= view.close();
         return closed;

@@ -20,10 +20,18 @@ export interface DiskRejection {
   readonly text: string;
 }
 
+/** The finding that the state on this disk differs from that of a majority of the managers. */
+export interface Divergence {
+  readonly revision: number;
+  /** The kinds of records that differed: their keys up to the first slash. */
+  readonly kinds: readonly string[];
+}
+
 interface Content {
   readonly seen: { readonly [server: string]: BootRecord };
   readonly book: { readonly index: LogIndex; readonly text: string };
   readonly rejection?: DiskRejection;
+  readonly divergence?: Divergence;
 }
 
 /**
@@ -105,6 +113,14 @@ export class PeerStore {
 
   saveRejection(rejection: DiskRejection): void {
     this.#write({ ...this.#content, rejection });
+  }
+
+  get divergence(): Divergence | null {
+    return this.#content.divergence ?? null;
+  }
+
+  saveDivergence(divergence: Divergence): void {
+    this.#write({ ...this.#content, divergence });
   }
 
   /** Keeps only `book`: after a recovery this disk defines the cluster. */

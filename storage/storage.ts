@@ -77,6 +77,11 @@ export interface SnapshotOptions {
 export interface LocalSnapshot extends SnapshotReader {
   /** One record, not passed through `mapValue`; undefined if there is none. */
   get(key: string): Uint8Array | undefined;
+  /** The records with gte <= key < lt in order of key, not passed through `mapValue`. */
+  scan(range: {
+    readonly gte: string;
+    readonly lt: string;
+  }): AsyncIterable<readonly [string, Uint8Array]>;
 }
 
 /** Receives a snapshot beside the live state. A `write` that names it makes it live. */

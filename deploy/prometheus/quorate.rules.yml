@@ -65,6 +65,20 @@ groups:
         annotations:
           summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} cannot vote: its disk was damaged, and is not repaired yet'
           runbook_url: docs/runbook.md#quoratemanagerrepairing
+      - alert: QuorateStateDiverged
+        expr: quorate_state_diverged == 1
+        labels: { severity: critical }
+        annotations:
+          summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} is out of service: its state differs from that of the majority'
+          runbook_url: docs/runbook.md#quoratestatediverged
+      - alert: QuorateStateMismatch
+        # A third digest may still be on its way.
+        expr: max by (cluster) (quorate_state_mismatch) == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: 'The managers of cluster {{ $labels.cluster }} have different states, and no majority shows which is right'
+          runbook_url: docs/runbook.md#quoratestatemismatch
       - alert: QuorateBackupOverdue
         expr: >-
           time() - max by (cluster) (quorate_backup_last_success_timestamp_seconds) > 3 * max by (cluster) (quorate_backup_interval_seconds)

@@ -131,6 +131,31 @@ tests:
         eval_time: 25m
         exp_samples: []
 
+  - name: a manager diverges, and is replaced
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_state_mismatch{cluster="c", component="manager", name="m1"}', values: '0x7 1x1 0x40' }
+      - { series: 'quorate_state_diverged{cluster="c", component="manager", name="m2"}', values: '0x9 1x20 0x20' }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 4m30s, exp_samples: [] }
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 5m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateStateDiverged", alertstate="firing", severity="critical", cluster="c", component="manager", name="m2"}', value: 1 }]
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 17m, exp_samples: [] }
+
+  - name: the states differ without a majority
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_state_mismatch{cluster="c", component="manager", name="m1"}', values: '0x9 1x20 0x20' }
+      - { series: 'quorate_state_mismatch{cluster="c", component="manager", name="m2"}', values: '0x9 1x20 0x20' }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 8m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateStateMismatch", alertstate="firing", severity="critical", cluster="c"}', value: 1 }]
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 17m, exp_samples: [] }
+
   - name: leadership does not stay
     interval: 30s
     input_series:

@@ -117,6 +117,11 @@ export const COMMANDS: readonly CommandEntry[] = [
     load: () => import('./commands/managers.js'),
   },
   {
+    name: 'verify',
+    summary: 'check that all managers have the same state',
+    load: () => import('./commands/verify.js'),
+  },
+  {
     name: 'settings',
     summary: 'show or change the size limit of the cluster state',
     load: () => import('./commands/settings.js'),

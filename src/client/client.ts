@@ -1,12 +1,13 @@
 import { type Clock, systemClock } from '../clock.js';
 import { type DrainOptions, waitUntilDrained } from './drain.js';
+import { type VerifyOptions, verifyState } from './verify.js';
 import type { UnaryTransport } from '../protocol/transport.js';
 import type { AuditEvent } from '../protocol/event-schemas.js';
 import type { EventView } from '../protocol/events.js';
 import type { CreatedToken, CreateTokenBody } from '../protocol/access-schemas.js';
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { ResponseOf, RequestInput, QueryOf } from '../protocol/http.js';
-import type { ManagersResponse, ManagerView } from '../protocol/manager-schemas.js';
+import type { ManagersResponse, ManagerView, Verification } from '../protocol/manager-schemas.js';
 import type { Overview } from '../protocol/overview-schemas.js';
 import type { RouteName } from '../protocol/routes.js';
 import type { ScheduleBody, ScheduleView } from '../protocol/schedule-schemas.js';
@@ -368,6 +369,23 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     readonly maxStateBytes: number;
   }): Promise<ResponseOf<'updateSettings'>> {
     return this.#request('updateSettings', { params: {}, query: {}, body: settings });
+  }
+
+  /**
+   * Compares the state of all managers at one revision. Needs the role `operate`. Resolves also if
+   * they differ: check `outcome`. If `wait` ends first, `done` is false.
+   */
+  verify(options: VerifyOptions = {}): Promise<Verification> {
+    const input = { params: {}, query: {}, body: null };
+    return verifyState(
+      {
+        start: () => this.#request('startVerification', input),
+        get: (revision) =>
+          this.#request('getVerification', { ...input, params: { id: String(revision) } }),
+      },
+      this.#clock,
+      options,
+    );
   }
 
   /** Activates the newest cluster version that all managers know. There is no downgrade then. */

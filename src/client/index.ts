@@ -18,6 +18,8 @@ export type {
 export { InvalidInputError } from '../protocol/handlers.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schedule-schemas.js';
 export type { QueueOptions, QueueView } from '../protocol/queue-schemas.js';
+export type { Verification } from '../protocol/manager-schemas.js';
+export type { VerifyOptions } from './verify.js';
 export type { Random } from '../random.js';
 export type {
   GetTaskOptions,

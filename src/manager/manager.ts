@@ -208,6 +208,7 @@ export async function startManager(
       random,
       logger,
       disk: () => disk.space,
+      divergenceStore: book,
       onFatal: fail,
     });
     await replica.start().catch((error: unknown) => {

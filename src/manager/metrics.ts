@@ -62,13 +62,14 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   const toSamples = (label: string, values: { readonly [name: string]: number }): Sample[] =>
     Object.entries(values).map(([name, value]) => [{ [label]: name }, value]);
 
-  // A witness holds no state. No sample is right there; zero would be wrong.
+  // A witness holds no state, and a diverged manager a wrong one. Zero would be wrong there too.
+  const lacksState = (): boolean => !replica.hasValidState;
   gauge(
     'tasks',
     'Tasks by state; finished ones as long as they are kept; none on a witness',
     ['state'],
     () =>
-      replica.isWitness
+      lacksState()
         ? []
         : toSamples('state', replica.state.counts as unknown as { [state: string]: number }),
   );
@@ -76,20 +77,20 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     'tasks_longest_wait_seconds',
     'The longest time that a task which could run has waited; none on a witness',
     () => {
-      if (replica.isWitness) return [];
+      if (lacksState()) return [];
       const since = longestWaitSinceMs(replica.state.queues, replica.state.paused);
       return since === null ? 0 : Math.max(0, replica.clusterMs() - since) / 1000;
     },
   );
   addQueueMetrics(page, replica);
   gauge('nodes', 'Nodes by state; none on a witness', ['state'], () => {
-    if (replica.isWitness) return [];
+    if (lacksState()) return [];
     const counts = { ready: 0, draining: 0, lost: 0 };
     for (const node of replica.state.nodes.values()) counts[node.state] += 1;
     return toSamples('state', counts);
   });
   gauge('tasks_stuck', 'Tasks whose code runs beyond its stop timeout; none on a witness', () =>
-    replica.isWitness ? [] : findStuckTasks(replica.state).length,
+    lacksState() ? [] : findStuckTasks(replica.state).length,
   );
   gauge(
     'node_degraded',
@@ -99,7 +100,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
       toSamples(
         'node',
         Object.fromEntries(
-          findDegradedNodes(replica.state)
+          (lacksState() ? [] : findDegradedNodes(replica.state))
             .slice(0, 100)
             .map(({ id }) => [id, 1]),
         ),
@@ -115,7 +116,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     'The size of the state: tasks (unfinished ones, schedules and unique keys) and nodes; none on a witness',
     ['kind'],
     () =>
-      replica.isWitness
+      lacksState()
         ? []
         : toSamples('kind', {
             tasks: stateBytes(replica.state),
@@ -127,7 +128,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     'The size at which new tasks or nodes are rejected; none on a witness',
     ['kind'],
     () =>
-      replica.isWitness
+      lacksState()
         ? []
         : toSamples('kind', {
             tasks: getStateLimit(replica.state.settings),
@@ -135,7 +136,29 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
           }),
   );
   gauge('state_revision', 'The log index of the last applied command; none on a witness', () =>
-    replica.isWitness ? [] : replica.state.revision,
+    lacksState() ? [] : replica.state.revision,
+  );
+
+  const { verifier } = replica;
+  gauge(
+    'state_diverged',
+    '1 if this manager is out of service, because its state differed from that of the majority',
+    () => (verifier.divergence === null ? 0 : 1),
+  );
+  gauge(
+    'state_mismatch',
+    "1 while the managers' latest digests differ, and no majority shows which state is right",
+    () => (verifier.hasMismatch ? 1 : 0),
+  );
+  gauge(
+    'state_verified_timestamp_seconds',
+    "When other managers last confirmed this one's digest; 0 if none has since it started",
+    () => verifier.confirmedAt / 1000,
+  );
+  gauge(
+    'state_digest_duration_seconds',
+    'How long the last digest of the state took, with its pauses',
+    () => verifier.durationMs / 1000,
   );
 
   gauge(
@@ -278,6 +301,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     `1 for each schedule that no longer succeeds; those beyond ${MAX_NAMED_SCHEDULES} are counted as (others)`,
     ['schedule'],
     () => {
+      if (verifier.divergence !== null) return [];
       const { failing } = replica.state.schedules;
       const ids = Array.from(failing, ({ id }) => id).sort();
       const samples = ids

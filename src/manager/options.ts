@@ -90,6 +90,7 @@ const TIMING_BOUNDS: Record<keyof Timing, Bounds> = {
   writeTimeoutMs: [100, 600_000],
   flushIntervalMs: [0, 10_000],
   upgradeAfterMs: [0, 365 * DAY_MS],
+  verifyIntervalMs: [0, 365 * DAY_MS],
 };
 const LIMIT_BOUNDS: Record<keyof Limits, Bounds> = {
   maxTaskBytes: [1024, 16 * MIB],

@@ -156,6 +156,8 @@ type CommandBody =
   /** Makes a version take effect. A build that does not support it stops here. */
   | { readonly type: 'setVersion'; readonly number: number; readonly release: string }
   | { readonly type: 'updateSettings'; readonly settings: Partial<ClusterSettings> }
+  /** Changes nothing. Each manager hashes its state after this batch, and they compare. */
+  | { readonly type: 'verify' }
   /** Advances the cluster's time, so that backoffs and deadlines end. */
   | { readonly type: 'tick' };
 

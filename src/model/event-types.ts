@@ -81,6 +81,7 @@ const ACTIONS: Readonly<Record<EventAction, true>> = {
   beginTimeline: true,
   setVersion: true,
   updateSettings: true,
+  verify: true,
   joinCluster: true,
   removeManager: true,
   promoteManager: true,

@@ -34,6 +34,7 @@ import {
   ManagersResponseSchema,
   ManagerViewSchema,
   OkToStopResponseSchema,
+  VerificationSchema,
   MoveManagerBodySchema,
 } from './manager-schemas.js';
 import {
@@ -270,6 +271,8 @@ export const contracts = {
   },
   transferLeadership: { params: byId, query: none, body: null, response: ManagerViewSchema },
   okToStopManager: { params: byId, query: none, body: null, response: OkToStopResponseSchema },
+  startVerification: { params: none, query: none, body: null, response: VerificationSchema },
+  getVerification: { params: byId, query: none, body: null, response: VerificationSchema },
   getSettings: { params: none, query: none, body: null, response: SettingsViewSchema },
   updateSettings: {
     params: none,

@@ -82,3 +82,38 @@ export const OkToStopResponseSchema = Type.Object({
   code: Nullable(Type.String()),
   reason: Nullable(Type.String()),
 });
+
+/** A comparison of the managers' state at one revision (docs/verify.md). */
+export const VerificationSchema = Type.Object({
+  revision: Type.Integer(),
+  /** False while a manager is `pending`. The outcome can change until then. */
+  done: Type.Boolean(),
+  /** incomplete: no difference, but a digest is missing. notCompared: one manager holds state. */
+  outcome: Type.Enum(['consistent', 'mismatch', 'incomplete', 'notCompared']),
+  /** The kinds of records that differ, such as `t` for unfinished tasks (docs/state.md). */
+  differingKinds: Type.Array(Type.String()),
+  managers: Type.Array(
+    Type.Object({
+      name: Type.String(),
+      serverId: Type.Integer(),
+      /**
+       * diverged: it differs from a majority, now or earlier. disputed: digests differ, and none
+       * has a majority. unconfirmed: its digest is the only one. pending: it is catching up or
+       * hashing. skipped: it passed the revision without a digest, as after a snapshot.
+       */
+      status: Type.Enum([
+        'agrees',
+        'diverged',
+        'disputed',
+        'unconfirmed',
+        'pending',
+        'skipped',
+        'unreachable',
+        'witness',
+      ]),
+      /** 32 hex digits. */
+      digest: Nullable(Type.String()),
+    }),
+  ),
+});
+export type Verification = Static<typeof VerificationSchema>;

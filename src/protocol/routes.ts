@@ -401,6 +401,23 @@ export const routes = {
     scoped: 'deny',
     summary: 'Whether the cluster keeps working if this manager stops now',
   },
+  startVerification: {
+    method: 'POST',
+    path: '/v1/verifications',
+    where: 'leader',
+    role: 'operate',
+    scoped: 'deny',
+    summary:
+      'Let all managers hash their state at one revision, and compare. Responds at once: poll the verification until it is `done`',
+  },
+  getVerification: {
+    method: 'GET',
+    path: '/v1/verifications/:id',
+    where: 'leader',
+    role: 'read',
+    scoped: 'deny',
+    summary: 'The digests of a verification so far, and their outcome. Its id is its revision',
+  },
   getSettings: {
     method: 'GET',
     path: '/v1/settings',

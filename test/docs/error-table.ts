@@ -93,6 +93,11 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   tokenNotFound: ['api', 'There is no token with this id', '`quorate tokens` lists them'],
   managerNotFound: ['api', 'There is no manager with this name', '`quorate managers` lists them'],
+  verificationNotFound: [
+    'api',
+    'The leader knows no verification at this revision. It keeps the last 16 in memory',
+    'Start a new one: `quorate verify`',
+  ],
   taskConflict: ['api', 'A different task has this id', 'Choose another id, or omit it'],
   taskFinished: [
     'api',

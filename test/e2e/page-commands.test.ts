@@ -20,7 +20,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/deploy/containers.ts': /^docs\/deploy.md, (Containers|Kubernetes):/,
   'run by test/deploy/systemd-cases.ts': /^docs\/deploy.md, A worker without root:/,
   'run by test/e2e/runbook.long.ts':
-    /^docs\/runbook.md, Quorate(NoLeader|ManagerDown|DiskFull|HighQueueLatency):/,
+    /^docs\/runbook.md, Quorate(NoLeader|ManagerDown|StateDiverged|DiskFull|HighQueueLatency):/,
   'not run: they build and test this repository': /^README.md, Two commands:/,
   'not run: a global install changes the machine (test/install/ installs into a project)':
     /npm install --global/,

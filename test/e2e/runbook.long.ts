@@ -144,6 +144,72 @@ t.test('a machine is gone; then two are gone', async (t) => {
   );
 });
 
+/** A planted bug: this process reads a random value for one priority in the log. */
+const NONDETERMINISTIC = `data:text/javascript,const parse = JSON.parse; JSON.parse = (text, revive) => parse(String(text).replace('"priority":77', '"priority":' + Math.ceil(Math.random() * 50)), revive);`;
+
+t.test('a manager has diverged', async (t) => {
+  const cluster = await TestCluster.start(t, {
+    workers: [],
+    managerArgs: ['--replace-after', '1s'],
+  });
+  const { local, client } = cluster;
+  const [first, , third] = local.places as [LocalManager, LocalManager, LocalManager];
+  const [verify, join, command, verifyAgain] = getCommands(
+    'QuorateStateDiverged',
+    getNames(third, first),
+  ) as [string[], string[], string[], string[]];
+  const manager = command.map((word, at) =>
+    command[at - 1] === '--listen' ? third.address.replace('https://', '') : word,
+  );
+  const stop = async (call: CliCall | undefined): Promise<void> => {
+    call?.process.kill('SIGTERM');
+    t.equal((await call?.done)?.code, 0, 'it stops cleanly');
+  };
+  const untilConsistent = () =>
+    waitFor('three equal digests', async () => {
+      const { outcome, managers } = await client.verify();
+      return outcome === 'consistent' && managers.length === 3;
+    });
+  const getMetrics = async (): Promise<string> =>
+    (await cluster.fetch(`${third.address}/metrics`)).text();
+
+  await local.kill(local.managers.get(3) as NonNullable<ReturnType<typeof local.managers.get>>);
+  await client.submit({ id: 'before', run: { type: 'handler', name: 'digest' } });
+  const faulty = startCli(
+    t,
+    [...manager, '--listen-peer', `127.0.0.1:${third.peerPort}`, '--tls'],
+    {
+      env: { NODE_OPTIONS: `--import ${encodeURI(NONDETERMINISTIC)}` },
+    },
+  );
+  await untilConsistent();
+  await client.submit({ id: 'odd', priority: 77, run: { type: 'handler', name: 'digest' } });
+  const found = await cluster.cli(...verify);
+  t.equal(found.code, 1, found.stderr);
+  t.match(found.stdout, /state of m3 differs from that of the majority \(kinds of records: t\)/);
+  await waitFor('the metric', async () => /^quorate_state_diverged 1$/m.test(await getMetrics()));
+
+  await stop(faulty);
+  await type(t, cluster, third, [manager]);
+  t.match(await getMetrics(), /^quorate_state_diverged 1$/m, 'also after a restart');
+  t.equal((await cluster.fetch(`${third.address}/readyz`)).status, 503);
+  t.equal((await cluster.fetch(`${third.address}/v1/tasks/odd?consistency=stale`)).status, 503);
+  t.match((await cluster.cli('status')).stdout, /m3 .* diverged .*Replace it/s);
+  const viaDiverged = await startCli(t, ['tasks', 'odd', '--json'], {
+    managers: [third.address, first.address],
+  }).done;
+  t.match(viaDiverged.stdout, /"priority":77/, 'a client goes to another manager');
+
+  await stop(byHand.get(third.name));
+  const [joined] = await type(t, cluster, third, [join, manager]);
+  t.match(joined?.stdout, /its old data is in/, joined?.stderr);
+  await untilConsistent();
+  t.equal((await cluster.cli(...verifyAgain)).code, 0);
+  t.match(await getMetrics(), /^quorate_state_diverged 0$/m);
+  const repaired = await cluster.fetch(`${third.address}/v1/tasks/odd?consistency=stale`);
+  t.match(await repaired.json(), { priority: 77 });
+});
+
 t.test('a clock is wrong, a task does not run, and a disk needs room', async (t) => {
   const cluster = await TestCluster.start(t, { workers: ['w1'] });
   const { local, client } = cluster;

@@ -263,7 +263,12 @@ export function getPlan(
     faultsMs: Math.round(faultsMs * random.real(0.6, 1.4)),
     calmMs: 0,
     haste: 1,
-    timing: { ...DEFAULT_TIMING, upgradeAfterMs: 700 },
+    timing: {
+      ...DEFAULT_TIMING,
+      upgradeAfterMs: 700,
+      // Each verification writes the state, so some seeds must have few of them.
+      verifyIntervalMs: new SimRandom(seed, 'verify').pick([400, 2500, 9000]),
+    },
     clientTimeoutMs: 10_000,
     graceMs: 8000,
     healthyMs: 2000,
@@ -302,6 +307,7 @@ function hasty(plan: Plan, random: SimRandom): Plan {
       writeTimeoutMs: random.pick([1000, 4000]),
       flushIntervalMs: random.pick([50, 250, 1000]),
       upgradeAfterMs: 100,
+      verifyIntervalMs: plan.timing.verifyIntervalMs / HASTE,
     },
     clientTimeoutMs: 4000,
     graceMs: 1500,

@@ -2,6 +2,7 @@ import type { QuorateClient } from '../../src/client/index.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
 import { ALL_TASKS } from '../../src/cluster/state/queues/paused.js';
 import { getNewestVersion } from '../../src/model/versions.js';
+import type { Verification } from '../../src/protocol/manager-schemas.js';
 import { NEXT_BUILD } from './builds.js';
 import { checkState } from './checkers/states.js';
 import { LIMITED_QUEUES } from './queue-settings.js';
@@ -124,6 +125,7 @@ export async function settle(world: World): Promise<void> {
     () => world.leader?.replica?.leadershipConfirmed === true,
     () => 'no leader after the last restart',
   );
+  await verify(world);
   await until(
     world,
     'liveness',
@@ -133,6 +135,20 @@ export async function settle(world: World): Promise<void> {
   );
   await allRead(world);
   for (const box of world.managers) checkState(world, box, box.replica as Replica);
+}
+
+/** The equivalent of `quorate verify`, which must find nothing and miss nobody. */
+async function verify(world: World): Promise<void> {
+  const { client } = world.clients[0] as Workload;
+  const isSettled = ({ outcome }: Verification): boolean =>
+    outcome === 'consistent' || outcome === 'notCompared';
+  let result = await client.verify();
+  // A manager that has just started counts as unreachable until its first report.
+  if (result.outcome === 'incomplete') {
+    await world.scheduler.sleep(2000);
+    result = await client.verify();
+  }
+  if (!isSettled(result)) fail('replicas agree', `verify reports ${JSON.stringify(result)}`);
 }
 
 /** Waits until the event reader has received every change. */

@@ -32,6 +32,8 @@ export interface WorldStats {
   workersTakenOver: number;
   stateDigests: number;
   diskDigests: number;
+  /** Digests that the managers made of their own state, and that equal an earlier one. */
+  digestsConfirmed: number;
   /** Passes of the scheduler that were compared with a scan of all tasks and nodes. */
   fullScans: number;
   scansWithReservation: number;
@@ -62,6 +64,7 @@ export const newStats = (): WorldStats => ({
   workersTakenOver: 0,
   stateDigests: 0,
   diskDigests: 0,
+  digestsConfirmed: 0,
   fullScans: 0,
   scansWithReservation: 0,
   workload: { operations: 0, failed: 0, acknowledged: 0, unknown: 0, overloaded: 0, longestMs: 0 },

@@ -27,7 +27,7 @@ import type { SimManager, Planted } from './box.js';
 import { watchPasses } from './checkers/placement.js';
 import { LeadershipChecker } from './checkers/leadership.js';
 import { RaftChecker } from './checkers/raft.js';
-import { checkDisk, checkState } from './checkers/states.js';
+import { checkDisk, checkState, DigestChecker } from './checkers/states.js';
 import { newStats } from './stats.js';
 import { RunChecker } from './checkers/runs.js';
 import { SideFiles } from './beside.js';
@@ -76,6 +76,7 @@ export class World {
   readonly raft: RaftChecker;
   readonly leadership: LeadershipChecker = new LeadershipChecker(this);
   readonly runs = new RunChecker();
+  readonly digests = new DigestChecker();
   readonly managers: SimManager[] = [];
   readonly workers: SimWorker[] = [];
   readonly clients: Workload[] = [];
@@ -742,6 +743,7 @@ export class World {
     const box = this.#boxes.get(owner);
     if (box === undefined || box.replica === null || !owner.alive || box.fate !== 'fine') return;
     this.observe(box, box.replica);
+    this.digests.observe(this, box, box.replica);
     const placer = box.replica.leadership?.placement.scheduler;
     if (placer) watchPasses(placer, this.stats, (error) => this.scheduler.breakWith(error));
     if (++box.events % DIGEST_EVERY === 0) checkState(this, box, box.replica);

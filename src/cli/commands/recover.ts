@@ -23,7 +23,10 @@ export const command = (): Command =>
       '--data-dir <directory>',
       'the data directory of the surviving manager, which must be stopped',
     )
-    .option('--allow-stale-disk', 'use the directory even if it was rejected as an old copy')
+    .option(
+      '--allow-stale-disk',
+      'use the directory even if it was rejected as an old copy, or its state has diverged',
+    )
     .option('--yes', 'do not ask for confirmation')
     .addOption(jsonOption())
     .action(async ({ dataDir, allowStaleDisk, yes, json }: Flags) => {
@@ -35,6 +38,10 @@ export const command = (): Command =>
         if (survivor.rejection !== null && allowStaleDisk !== true)
           throw new ConfigError(
             `${dataDir} was rejected as an old copy (${survivor.rejection.code}): recover from the disk of another manager. If none is left, add --allow-stale-disk. Nothing was changed`,
+          );
+        if (survivor.divergence !== null && allowStaleDisk !== true)
+          throw new ConfigError(
+            `the state in ${dataDir} differed from that of the majority at revision ${survivor.divergence.revision}, and has not changed since: recover from the disk of another manager. If none is left, add --allow-stale-disk. Nothing was changed`,
           );
         if (yes !== true && !(await confirm('Start again from this data?'))) {
           printStderr('nothing was changed');

@@ -101,7 +101,14 @@ async function queryManagers(client: Client, known: readonly string[]): Promise<
 function bestView(statuses: readonly ManagerStatus[]): ClusterView | null {
   const isLeader = ({ role }: ClusterView): number => Number(role === 'leader');
   const views = statuses.flatMap(({ view }) => (view === null ? [] : [view]));
-  views.sort((a, b) => isLeader(b) - isLeader(a) || b.term - a.term || b.revision - a.revision);
+  const isSound = ({ role }: ClusterView): number => Number(role !== 'diverged');
+  views.sort(
+    (a, b) =>
+      isLeader(b) - isLeader(a) ||
+      isSound(b) - isSound(a) ||
+      b.term - a.term ||
+      b.revision - a.revision,
+  );
   return views[0] ?? null;
 }
 
@@ -155,10 +162,12 @@ function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): st
       rows,
     ),
   ];
-  // Only the manager itself knows that it is repairing its disk.
+  // The leader may not know that a manager is repairing its disk, or has diverged.
   const warnings = new Set([
     ...best.warnings,
-    ...statuses.flatMap(({ view }) => (view?.role === 'repairing' ? view.warnings : [])),
+    ...statuses.flatMap(({ view }) =>
+      view?.role === 'repairing' || view?.role === 'diverged' ? view.warnings : [],
+    ),
   ]);
   if (warnings.size > 0)
     parts.push(

@@ -68,6 +68,7 @@ export function toExitCode(error: unknown): number {
     case 'nodeNotFound':
     case 'tokenNotFound':
     case 'managerNotFound':
+    case 'verificationNotFound':
     case 'routeNotFound':
       return EXIT.notFound;
     case 'taskConflict':

@@ -107,6 +107,7 @@ const OBJECT_COMMANDS: ReadonlySet<unknown> = new Set<
   'planVersion',
   'setVersion',
   'updateSettings',
+  'verify',
   'tick',
 ]);
 

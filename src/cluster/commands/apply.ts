@@ -159,6 +159,7 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
     case 'note':
       state.recorder.record(command.kind, command.id, null, null);
       return { code: 'ok', revision: index };
+    case 'verify':
     case 'tick':
       return { code: 'ok', revision: index };
     default:

@@ -3,7 +3,7 @@ import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { DEFAULT_OPTIONS } from '../../../raft/raft-types.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
-import { type DiskRejection, PeerStore } from '../../../storage/peer-book.js';
+import { type DiskRejection, type Divergence, PeerStore } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import { createState } from '../../cluster/state/state.js';
 import { formatTimeline } from '../../protocol/timeline.js';
@@ -31,6 +31,8 @@ export interface Survivor {
   readonly others: readonly ManagerEntry[];
   /** Why another manager rejected this disk as an old copy, or null. */
   readonly rejection: DiskRejection | null;
+  /** Set if its state differed from that of a majority. */
+  readonly divergence: Divergence | null;
 }
 
 /** A survivor's data directory, open for `quorate recover`. The caller must close it. */
@@ -70,6 +72,7 @@ export class Recovery {
       const { configuration, book, self } = inspected;
       await requireNoQuorum(clusterId, configuration);
       const { tasks, nodes, counts } = await restoreState(storage, createState());
+      const { rejection, divergence } = new PeerStore(directory);
       return new Recovery(directory, storage, {
         clusterId,
         name: self.name,
@@ -80,7 +83,8 @@ export class Recovery {
         finished: counts.succeeded + counts.failed + counts.cancelled,
         nodes: nodes.size,
         others: book.managers.filter((entry) => entry !== self && hasJoined(entry)),
-        rejection: new PeerStore(directory).rejection,
+        rejection,
+        divergence,
       });
     } catch (error) {
       await storage.close();

@@ -51,7 +51,9 @@ export class Machines {
   ): { level: DiskLevel; writeRate: number } {
     const bestFirst = voters
       .flatMap((server) => this.getStatus(server, nowMs) ?? [])
-      .filter(({ snapshotTooLarge }) => !snapshotTooLarge)
+      .filter(
+        ({ snapshotTooLarge, verification }) => !snapshotTooLarge && !verification?.hasDiverged,
+      )
       .map(({ disk }) => ({
         level: disk === null ? 'ample' : getDiskLevel(disk),
         rate: safeWriteRate(disk),

@@ -2,7 +2,7 @@ import type { Term } from '../../../raft/ids.js';
 import type { Session } from '../../model/ids.js';
 import type { DiskSpace } from '../shared/disk-space.js';
 import { decodeJson, encodeJson } from './handshake.js';
-import type { HandoffState, MachineStatus } from './transport.js';
+import type { DigestReport, HandoffState, MachineStatus, StateDigest } from './transport.js';
 
 export const encodeHandoff = (handoff: HandoffState): Uint8Array => encodeJson(handoff);
 export const encodeMachineStatus = (status: MachineStatus): Uint8Array => encodeJson(status);
@@ -24,13 +24,32 @@ export function decodeHandoff(payload: Uint8Array): HandoffState | null {
   return { term: raw.term as Term, at: raw.at, silent: raw.silent as Session[] };
 }
 
+const isDigest = (digest: Partial<StateDigest> | null): boolean =>
+  isCount(digest?.revision) &&
+  typeof digest.hash === 'string' &&
+  typeof digest.kinds === 'object' &&
+  digest.kinds !== null;
+
+function isDigestReport(value: unknown): value is DigestReport {
+  const report = value as Partial<DigestReport> | null | undefined;
+  return (
+    isCount(report?.doneIndex) &&
+    typeof report.hasDiverged === 'boolean' &&
+    Array.isArray(report.digests) &&
+    report.digests.every(isDigest)
+  );
+}
+
 /** Returns null if the bytes are invalid. */
 export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
   const raw = decodeJson(payload);
   if (raw === null || !isCount(raw.wallMs) || !isCount(raw.readyIndex)) return null;
   const disk = raw.disk as Partial<DiskSpace> | null;
-  const heap = isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null;
-  if (disk === null) return { wallMs: raw.wallMs, readyIndex: raw.readyIndex, disk, ...heap };
+  const optional = {
+    ...(isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null),
+    ...(isDigestReport(raw.verification) ? { verification: raw.verification } : null),
+  };
+  if (disk === null) return { wallMs: raw.wallMs, readyIndex: raw.readyIndex, disk, ...optional };
   if (typeof disk !== 'object' || !isCount(disk.freeBytes) || !isCount(disk.sizeBytes)) return null;
   const { backlogBytes, compactionBytes, snapshotBytes } = disk;
   const needed =
@@ -45,6 +64,6 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
       ...(isCount(snapshotBytes) ? { snapshotBytes } : null),
     },
     ...(raw.snapshotTooLarge === true ? { snapshotTooLarge: true } : null),
-    ...heap,
+    ...optional,
   };
 }

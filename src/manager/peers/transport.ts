@@ -22,6 +22,24 @@ export interface HandoffState {
   readonly silent: readonly Session[];
 }
 
+/** The digest of a manager's logical state at one revision. Hashes are 32 hex digits. */
+export interface StateDigest {
+  readonly revision: number;
+  readonly hash: string;
+  /** By kind of record, to show where two states differ. */
+  readonly kinds: { readonly [kind: string]: string };
+}
+
+/** A manager's part in verifications. Complete, so a loss is harmless. */
+export interface DigestReport {
+  /** Its newest digests. */
+  readonly digests: readonly StateDigest[];
+  /** It will make no further digest of a revision up to this one. */
+  readonly doneIndex: number;
+  /** Whether it is out of service, because its state differed from that of a majority. */
+  readonly hasDiverged: boolean;
+}
+
 /** The machine status that each manager sends to the others once a second, outside of the log. */
 export interface MachineStatus {
   /** Its wall clock, in milliseconds since 1970. */
@@ -34,6 +52,7 @@ export interface MachineStatus {
   readonly snapshotTooLarge?: boolean;
   /** The size of state that its heap holds. Absent if it sets no limit, like a witness. */
   readonly heapCapacityBytes?: number;
+  readonly verification?: DigestReport;
 }
 
 /** Events from other managers. Never called from within `send`. */

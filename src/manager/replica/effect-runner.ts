@@ -17,6 +17,7 @@ import type { Reads } from './reads.js';
 import type { ReplicaCounters } from './replica-stats.js';
 import type { Snapshots } from './snapshots.js';
 import type { StateMachine } from './state-machine.js';
+import type { Verifier } from './verifier.js';
 import type { Waiters } from './waiters.js';
 import { ApplyPacer } from './write-pacer.js';
 
@@ -33,6 +34,7 @@ export interface EffectRunnerOptions {
   readonly reads: Reads;
   readonly snapshots: Snapshots;
   readonly waiters: Waiters;
+  readonly verifier: Verifier;
   readonly counters: ReplicaCounters;
   readonly role: LeaderRole;
   readonly isAlive: () => boolean;
@@ -103,10 +105,16 @@ export class EffectRunner {
     }, fail);
   }
 
-  /** Applies committed entries until `deadline`, and at least one. Returns whether it did. */
+  /** Applies committed entries until `deadline`, and at least one. Returns whether it did any work. */
   applyQueued(raft: Raft, deadline: MonotonicTime): boolean {
     const { machine, waiters, reads, role, clock, disk } = this.#options;
-    if (machine.queued.isEmpty() || machine.replacing !== null) return false;
+    if (machine.replacing !== null) return false;
+    const { writer } = machine;
+    if (writer.needsCheckpoint) {
+      writer.takeCheckpoint(machine.state, machine.index, machine.term);
+      return true;
+    }
+    if (machine.queued.isEmpty()) return false;
     // A leader paces its proposals instead.
     const isPaced = role.leadership === null;
     const { index } = machine;
@@ -115,7 +123,7 @@ export class EffectRunner {
       const backlog = backlogBytes(machine.state);
       this.#applyEntry(raft, machine.queued.shift() as Entry);
       if (isPaced) this.#pacer.add(backlog - backlogBytes(machine.state));
-    } while (!machine.queued.isEmpty() && clock.nowMs() < deadline);
+    } while (!machine.queued.isEmpty() && !writer.needsCheckpoint && clock.nowMs() < deadline);
     if (machine.index === index) return false;
     raft.step({ type: 'applied', index: machine.index });
     reads.applied(machine.index);
@@ -124,12 +132,13 @@ export class EffectRunner {
   }
 
   #applyEntry(raft: Raft, entry: Entry): void {
-    const { machine, members, proposals, waiters, role, isRunning } = this.#options;
+    const { machine, members, proposals, waiters, role, verifier, isRunning } = this.#options;
     if (entry.kind === 'configuration')
       members.learnCommitted(entry.index, decodeConfiguration(entry.data));
     const inFlight = proposals.take(entry.index, entry.term);
     // PERF: the leader applies the very objects it encoded; followers decode.
     const { outcomes, events } = machine.apply(entry, inFlight === null ? null : inFlight.batch);
+    if (machine.writer.needsCheckpoint) verifier.begin(entry.index);
     const { leadership } = role;
     if (inFlight !== null) {
       leadership?.placement.applied(inFlight.batch.commands);

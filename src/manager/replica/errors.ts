@@ -1,3 +1,4 @@
+import type { Divergence } from '../../../storage/peer-book.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { ManagerEntry } from '../members/address-book.js';
 
@@ -25,6 +26,13 @@ export const bootstrappingError = (minVoters: number): QuorateError =>
 
 export const stoppingError = (): QuorateError =>
   new QuorateError('shuttingDown', 'this manager is shutting down: ask another one');
+
+export const formatDivergence = ({ revision }: Divergence): string =>
+  `the state of this manager differed from that of the majority at revision ${revision}, so it is out of service until it is replaced (docs/runbook.md#quoratestatediverged)`;
+
+/** Has the code on which every client tries another manager. */
+export const divergedError = (divergence: Divergence): QuorateError =>
+  new QuorateError('noLeader', `${formatDivergence(divergence)}: ask another manager`, 200);
 
 export const nearlyFullError = (): QuorateError =>
   new QuorateError(

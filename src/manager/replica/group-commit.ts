@@ -7,6 +7,8 @@ import type { StateChange, Storage } from '../../../storage/storage.js';
 export interface StateWrite {
   readonly changes: readonly StateChange[];
   readonly applied: SnapshotMeta;
+  /** Whether `applied` is a `verify` entry, at which the stored state is hashed. */
+  readonly isCheckpoint?: true;
   /** Must be called when the changes are durable. */
   readonly durable: () => void;
 }

@@ -4,6 +4,7 @@ import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import { NO_SERVER, type ServerId, type WriteSeq } from '../../../raft/ids.js';
 import type { InstallSnapshot } from '../../../raft/message.js';
 import { DEFAULT_OPTIONS, createEffects, Raft, type RaftOptions } from '../../../raft/index.js';
+import type { Divergence } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
 import { encodeBatch } from '../../cluster/codec/command-batch.js';
@@ -21,20 +22,28 @@ import { HeartbeatDelay } from './heartbeat-delay.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
 import { GroupCommit, type StateWrite } from './group-commit.js';
 import { LeaderRole } from './leader-role.js';
-import { canStageSnapshot, type DiskSpace } from '../shared/disk-space.js';
+import { canStageSnapshot, type DiskSpace, isAtLeast } from '../shared/disk-space.js';
 import type { Leadership } from '../leadership/leadership.js';
 import { type AppendResult, Proposals, type ProposalClass } from './proposals.js';
 import { Membership } from './membership.js';
 import { Reads } from './reads.js';
-import { noLeaderError, stoppingError } from './errors.js';
+import { divergedError, formatDivergence, noLeaderError, stoppingError } from './errors.js';
 import { createCounters } from './replica-stats.js';
 import { Snapshots } from './snapshots.js';
 import { MachineMonitor } from './machine-monitor.js';
 import { StateMachine } from './state-machine.js';
 import { Ticker } from './ticker.js';
 import { SLICE_MS, WorkQueue } from '../shared/work-queue.js';
+import { Verifier } from './verifier.js';
 import { Waiters } from './waiters.js';
 import type { PeerTransport, TransportEvents } from '../peers/transport.js';
+
+/** Remembers that the state on this disk has diverged. */
+export interface DivergenceStore {
+  readonly divergence: Divergence | null;
+  /** Durable when it returns. Throws the error of the file system. */
+  saveDivergence(divergence: Divergence): void;
+}
 
 export interface ReplicaOptions {
   readonly config: ManagerConfig;
@@ -50,6 +59,8 @@ export interface ReplicaOptions {
   readonly raft?: Partial<RaftOptions>;
   /** The free space of the data directory's disk. Null or absent if unknown. */
   readonly disk?: () => DiskSpace | null;
+  /** Absent if a divergence need not survive a restart. */
+  readonly divergenceStore?: DivergenceStore;
   /** Passed to TaskStore. Set by tests. */
   readonly hotTasks?: number;
 }
@@ -78,7 +89,8 @@ const HEARTBEAT_ROUND: RaftEvent = { type: 'read', context: 0 };
  * ports.
  */
 export class Loop {
-  phase: 'new' | 'running' | 'stopping' | 'stopped' | 'failed' = 'new';
+  /** diverged: takes no part in Raft and writes nothing, but still reports its status. */
+  phase: 'new' | 'running' | 'diverged' | 'stopping' | 'stopped' | 'failed' = 'new';
   readonly role: LeaderRole;
   readonly machine: StateMachine;
   readonly groupCommit: GroupCommit;
@@ -91,6 +103,7 @@ export class Loop {
   readonly waiters: Waiters;
   readonly members: Members;
   readonly membership: Membership;
+  readonly verifier: Verifier;
   readonly #config: ManagerConfig;
   readonly #storage: Storage;
   readonly #transport: PeerTransport;
@@ -133,6 +146,7 @@ export class Loop {
       voters: () => this.core.status().configuration.voters,
       readyIndex: () => this.readyIndex,
       snapshotTooLarge: () => this.snapshots.tooLarge,
+      verification: () => this.verifier.report,
       broadcast: (status) => {
         for (const { id } of this.members.managers)
           if (id !== config.serverId) transport.sendMachineStatus(id, status);
@@ -232,7 +246,34 @@ export class Loop {
       step: (event) => this.step(event),
       silentMs: (server) => transport.silentMs(server),
       connectedMs: (server) => transport.connectedMs(server),
+      hasDiverged: (server) => this.verifier.hasDiverged(server),
     });
+    this.verifier = new Verifier(
+      {
+        config,
+        storage,
+        members: this.members,
+        clock,
+        logger,
+        configuration: () => this.core.status().configuration,
+        durableIndex: () => this.machine.writer.durable.index,
+        getReport: (server) =>
+          this.monitor.machines.getStatus(server, clock.nowMs())?.verification ?? null,
+        broadcast: () => this.monitor.broadcastSoon(),
+        diverged: (divergence) => {
+          this.#leaveService(divergence);
+          try {
+            options.divergenceStore?.saveDivergence(divergence);
+          } catch (error) {
+            logger.log('error', 'the divergence could not be saved: do not restart this manager', {
+              error: String(error),
+            });
+          }
+        },
+        diskFailed: (error) => this.#writeFailed(error),
+      },
+      options.divergenceStore?.divergence ?? null,
+    );
     this.role = new LeaderRole({
       config,
       clock,
@@ -261,6 +302,7 @@ export class Loop {
       reads: this.reads,
       snapshots: this.snapshots,
       waiters: this.waiters,
+      verifier: this.verifier,
       counters: this.counters,
       isAlive: () => this.alive,
       role: this.role,
@@ -306,6 +348,7 @@ export class Loop {
         },
       );
     }
+    if (this.verifier.divergence !== null) this.#leaveService(this.verifier.divergence);
     this.monitor.tick(this.#clock.nowMs());
   }
 
@@ -331,8 +374,10 @@ export class Loop {
         if (this.phase === 'running') this.#failover.onRefused(this.core, server);
       },
       handoff: (handoff) => this.role.receive(handoff),
-      machineStatus: (from, status) =>
-        this.monitor.machines.record(from, status, this.#clock.nowMs()),
+      machineStatus: (from, status) => {
+        this.monitor.machines.record(from, status, this.#clock.nowMs());
+        if (this.alive) this.verifier.receive(from, status.verification?.digests ?? []);
+      },
       snapshot: (from, term, meta, chunks) => this.snapshots.receive(from, term, meta, chunks),
     };
   }
@@ -378,9 +423,15 @@ export class Loop {
     return noLeaderError(this.leader);
   }
 
+  /** The error for requests in any phase but `running`. */
+  notRunning(): QuorateError {
+    const { divergence } = this.verifier;
+    return divergence === null ? stoppingError() : divergedError(divergence);
+  }
+
   /** Resolves with one outcome for each command, in order, when they are applied here. */
   propose(commands: readonly Command[], bytes: number, kind: ProposalClass): Promise<Outcome[]> {
-    if (this.phase !== 'running') return Promise.reject(stoppingError());
+    if (this.phase !== 'running') return Promise.reject(this.notRunning());
     if (!this.core.isLeader) return Promise.reject(this.noLeader());
     const outcome = this.proposals.add(commands, bytes, kind, this.#clock.nowMs());
     this.wake();
@@ -413,7 +464,7 @@ export class Loop {
     if (this.phase !== 'failed') this.phase = 'stopped';
     this.ticker.stop();
     this.#rejectAll();
-    await this.groupCommit.close();
+    await Promise.all([this.verifier.close(), this.groupCommit.close()]);
     await this.#transport.close();
     await this.snapshots.close();
   }
@@ -573,6 +624,7 @@ export class Loop {
   ): void {
     if (seq !== null) this.step({ type: 'persisted', seq });
     if (state !== null) this.machine.writer.written(state);
+    if (state?.isCheckpoint === true) this.verifier.hashStoredState(state.applied.index);
     // A snapshot that is being installed compacts the log further.
     if (compacted !== null && this.machine.replacing === null)
       this.step({ type: 'compacted', meta: compacted });
@@ -594,6 +646,10 @@ export class Loop {
   }
 
   #tick(ticks: number, nowMs: MonotonicTime, stalledMs: number): void {
+    if (this.phase === 'diverged') {
+      this.monitor.tick(nowMs);
+      this.membership.tick();
+    }
     if (!this.alive) return;
     if (stalledMs > 0) {
       this.counters.stalls += 1;
@@ -618,17 +674,44 @@ export class Loop {
     this.monitor.tick(nowMs);
     this.role.tick(nowMs);
     this.membership.tick();
+    this.#verifyIfDue(nowMs);
     this.proposals.expire(nowMs);
     this.reads.expire(nowMs);
     // Heartbeats must not wait for another pass over the sockets.
     this.#iterate();
   }
 
+  #verifyIfDue(nowMs: MonotonicTime): void {
+    // A snapshot that is being hashed keeps deleted records on disk.
+    if (this.role.leadership === null || isAtLeast(this.monitor.diskLevel, 'short')) return;
+    if (this.verifier.takeDue(nowMs))
+      this.propose([{ type: 'verify' }], 32, 'internal').catch(() => undefined);
+  }
+
+  /** To Raft this looks like a crash. The stored state stays as it is, as evidence. */
+  #leaveService(divergence: Divergence): void {
+    if (!this.alive) return;
+    this.phase = 'diverged';
+    this.#logger.log('error', formatDivergence(divergence), { ...divergence });
+    this.#failover.stop();
+    this.monitor.broadcastSoon();
+    this.#stopWork();
+  }
+
+  #stopWork(): void {
+    this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
+    this.role.leadership = null;
+    this.#rejectAll();
+    this.groupCommit.close().catch(() => undefined);
+    void this.verifier.close();
+  }
+
   #rejectAll(): void {
-    this.proposals.rejectAll(stoppingError());
-    this.reads.rejectAll(stoppingError());
+    const error = this.notRunning();
+    this.proposals.rejectAll(error);
+    this.reads.rejectAll(error);
     this.waiters.wakeAll();
-    this.machine.writer.rejectAll(stoppingError());
+    this.machine.writer.rejectAll(error);
   }
 
   /** Stops at once after a fatal error. Sends and writes nothing more. */
@@ -640,10 +723,7 @@ export class Loop {
     this.#logger.log('error', 'this manager stops because of a fatal error', {
       error: error.stack ?? error.message,
     });
-    this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
-    this.role.leadership = null;
-    this.#rejectAll();
-    this.groupCommit.close().catch(() => undefined);
+    this.#stopWork();
     this.#transport.close().catch(() => undefined);
     this.#onFatal(error);
   }

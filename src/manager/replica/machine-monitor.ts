@@ -4,7 +4,7 @@ import type { Logger } from '../../logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import { Machines, REPORT_TTL_MS } from '../leadership/machines.js';
 import { MAX_CLOCK_SKEW_MS } from '../leadership/wall-clocks.js';
-import type { MachineStatus } from '../peers/transport.js';
+import type { DigestReport, MachineStatus } from '../peers/transport.js';
 import {
   type DiskLevel,
   type DiskSpace,
@@ -24,6 +24,7 @@ export interface MachineMonitorOptions {
   readonly heapCapacityBytes?: number | undefined;
   readyIndex(): number;
   snapshotTooLarge(): boolean;
+  verification(): DigestReport;
   voters(): readonly ServerId[];
   broadcast(status: MachineStatus): void;
 }
@@ -58,6 +59,7 @@ export class MachineMonitor {
       disk: this.disk(),
       readyIndex: this.#options.readyIndex(),
       snapshotTooLarge: this.#options.snapshotTooLarge(),
+      verification: this.#options.verification(),
       ...(heapCapacityBytes === undefined ? null : { heapCapacityBytes }),
     };
     broadcast(status);
@@ -70,6 +72,11 @@ export class MachineMonitor {
     this.#firstTickAt ??= nowMs;
     // Right after a start, the others only seem to be down.
     this.#needsFullDisks = level === 'full' && nowMs - this.#firstTickAt > REPORT_TTL_MS;
+  }
+
+  /** Reports with the next tick. */
+  broadcastSoon(): void {
+    this.#nextBroadcastAt = 0;
   }
 
   /** Whether this manager's own disk has reached the level. */

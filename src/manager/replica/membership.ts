@@ -27,6 +27,8 @@ export interface MembershipHost {
   step(event: RaftEvent): StepResult;
   silentMs(server: ServerId): number;
   connectedMs(server: ServerId): number;
+  /** Such a manager is connected, but takes no part in Raft. */
+  hasDiverged(server: ServerId): boolean;
 }
 
 interface PendingRequest {
@@ -81,7 +83,7 @@ export class Membership {
       silentMs,
       connectedMs: (server) =>
         server === self ? clock.nowMs() - this.#startedAt : this.#host.connectedMs(server),
-      isReachable: (server) => silentMs(server) === 0,
+      isReachable: (server) => silentMs(server) === 0 && !this.#host.hasDiverged(server),
     };
   }
 

@@ -2,6 +2,7 @@ import type { ServerId } from '../../../raft/ids.js';
 import { type Clock, sleep } from '../../clock.js';
 import type { ProbedHealth } from '../members/requests.js';
 import { isAtLeast, getDiskLevel } from '../shared/disk-space.js';
+import { formatDivergence } from './errors.js';
 import type { Replica } from './replica.js';
 
 /**
@@ -34,7 +35,8 @@ export class Readiness {
   }
 
   #knownProblem(): string | null {
-    const { isStopping, repair, leaderId, members } = this.#replica;
+    const { isStopping, repair, leaderId, members, verifier } = this.#replica;
+    if (verifier.divergence !== null) return formatDivergence(verifier.divergence);
     if (isStopping) return 'this manager is shutting down';
     if (this.#replica.isStalledByDisk)
       return 'its disk has too little free space to follow the leader';

@@ -1,4 +1,4 @@
-import type { LogIndex, ServerId } from '../../../raft/ids.js';
+import { type LogIndex, NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import type { RaftStatus } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
 import { type Clock, sleep } from '../../clock.js';
@@ -16,9 +16,10 @@ import type { LeaderCounts } from '../leadership/leader-counts.js';
 import { Loop, type ReplicaOptions } from './loop.js';
 import type { ProposalClass } from './proposals.js';
 import type { Membership } from './membership.js';
-import { bootstrappingError, nearlyFullError, stoppingError } from './errors.js';
+import { bootstrappingError, nearlyFullError } from './errors.js';
 import { type ReplicaStats, collectStats } from './replica-stats.js';
 import type { PeerTransport } from '../peers/transport.js';
+import type { Verifier } from './verifier.js';
 import type { Waiters } from './waiters.js';
 import type { WorkClass, WorkQueue } from '../shared/work-queue.js';
 import { WritePacer } from './write-pacer.js';
@@ -157,9 +158,19 @@ export class Replica {
     return this.#loop.membership;
   }
 
+  get verifier(): Verifier {
+    return this.#loop.verifier;
+  }
+
+  /** False for a witness, and for a manager that has diverged. */
+  get hasValidState(): boolean {
+    return !this.isWitness && this.verifier.divergence === null;
+  }
+
+  /** Whether it has stopped serving for good, also because it has diverged. */
   get isStopping(): boolean {
     const { phase } = this.#loop;
-    return phase === 'stopping' || phase === 'stopped' || phase === 'failed';
+    return phase !== 'new' && phase !== 'running';
   }
 
   /** Whether it leads, has caught up, and has not stalled long enough for another election. */
@@ -177,7 +188,11 @@ export class Replica {
   }
 
   status(): RaftStatus {
-    return this.#loop.core.status();
+    const status = this.#loop.core.status();
+    // The core has stood still since then, in whatever role it had.
+    return this.verifier.divergence === null
+      ? status
+      : { ...status, role: 'follower', leader: NO_SERVER, progress: [] };
   }
 
   get stats(): ReplicaStats {
@@ -232,7 +247,7 @@ export class Replica {
   /** A linearizable read barrier: resolves when all earlier commits are applied here. */
   async read(workClass: WorkClass = 'request'): Promise<void> {
     do {
-      if (this.#loop.phase !== 'running') throw stoppingError();
+      if (this.#loop.phase !== 'running') throw this.#loop.notRunning();
       const granted = this.#loop.reads.add(this.#clock.nowMs());
       this.#loop.wake();
       await granted;
@@ -262,7 +277,7 @@ export class Replica {
 
   /** Resolves when everything applied so far is in the persisted state. */
   flush(): Promise<void> {
-    if (this.#loop.phase !== 'running') return Promise.reject(stoppingError());
+    if (this.#loop.phase !== 'running') return Promise.reject(this.#loop.notRunning());
     const loop = this.#loop;
     const written = loop.machine.writer.wait();
     loop.wake();

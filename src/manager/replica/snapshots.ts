@@ -174,7 +174,11 @@ export class Snapshots {
   /** If this manager's own state is damaged, it must stop. It is repaired at the next start. */
   async *#read(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     try {
-      yield* chunks;
+      for await (const chunk of chunks) {
+        // A leader that has diverged must not pass its state on.
+        if (!this.#host.now().alive) throw new AbandonedStreamError('this manager has stopped');
+        yield chunk;
+      }
     } catch (error) {
       if (error instanceof StorageError && error.code === 'storageDamaged')
         this.#host.diskFailed(error);

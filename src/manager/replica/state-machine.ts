@@ -91,6 +91,7 @@ export class StateMachine {
     const { version } = this.state;
     const applied = applyBatch(this.state, commands, revision(entry.index), this.finished);
     if (this.state.version !== version) requireSupportedVersion(this.state, this.#versions);
+    if (commands.commands.some(({ type }) => type === 'verify')) this.writer.requestCheckpoint();
     return applied;
   }
 

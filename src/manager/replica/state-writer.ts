@@ -55,6 +55,10 @@ export class StateWriter {
   #urgent = false;
   /** How many of the packs that were dirty when the write became due are left. Null before. */
   #packsToEncode: number | null = null;
+  /** Set from `requestCheckpoint` until its changes are taken. */
+  #needsCheckpoint = false;
+  /** Checkpoints that wait for the disk. They are written in order, before any later change. */
+  readonly #checkpoints: StateWrite[] = [];
   readonly #waiters: Waiter[] = [];
 
   constructor(
@@ -76,7 +80,7 @@ export class StateWriter {
   }
 
   get clean(): boolean {
-    return this.#firstUnwrittenAt === null;
+    return this.#firstUnwrittenAt === null && this.#checkpoints.length === 0;
   }
 
   applied(entry: Entry): void {
@@ -90,7 +94,9 @@ export class StateWriter {
 
   /** Returns the changes to write now, or null if no write is due. */
   take(state: ClusterState, index: LogIndex, term: Term): StateWrite | null {
-    if (this.#firstUnwrittenAt === null) return null;
+    const checkpoint = this.#checkpoints.shift();
+    if (checkpoint !== undefined) return checkpoint;
+    if (this.#firstUnwrittenAt === null || this.#needsCheckpoint) return null;
     const due =
       this.#urgent ||
       this.#clock.nowMs() - this.#firstUnwrittenAt >= this.#flushIntervalMs * this.#share ||
@@ -100,7 +106,31 @@ export class StateWriter {
       this.#packsToEncode = state.tasks.dirtyPacks;
       this.encodeSlice(state);
     }
-    if (this.#packsToEncode > 0) return null;
+    return this.#packsToEncode > 0 ? null : this.#takeChanges(state, index, term);
+  }
+
+  /** Asks for a write of the state exactly as it is now. Apply must wait for `takeCheckpoint`. */
+  requestCheckpoint(): void {
+    this.#needsCheckpoint = true;
+  }
+
+  /**
+   * Encodes a slice of a requested checkpoint. With the last one `needsCheckpoint` ends, which
+   * does not wait for the disk.
+   */
+  takeCheckpoint(state: ClusterState, index: LogIndex, term: Term): void {
+    this.#packsToEncode = state.tasks.dirtyPacks;
+    this.encodeSlice(state);
+    if (this.#packsToEncode > 0) return;
+    this.#needsCheckpoint = false;
+    this.#checkpoints.push({ ...this.#takeChanges(state, index, term), isCheckpoint: true });
+  }
+
+  get needsCheckpoint(): boolean {
+    return this.#needsCheckpoint;
+  }
+
+  #takeChanges(state: ClusterState, index: LogIndex, term: Term): StateWrite {
     this.#packsToEncode = null;
     const { changes, writeSeq } = takeChanges(state);
     this.#firstUnwrittenAt = null;
@@ -147,6 +177,8 @@ export class StateWriter {
     this.durable = meta;
     this.#configuration = meta.configuration;
     this.#changedIndex = meta.index;
+    this.#needsCheckpoint = false;
+    this.#checkpoints.length = 0;
     this.#packsToEncode = null;
     this.#firstUnwrittenAt = null;
     this.#logCompaction.begin(meta);

@@ -81,6 +81,8 @@ export interface Timing {
   readonly flushIntervalMs: number;
   /** The rollback window: how long all managers must support a version before it takes effect. */
   readonly upgradeAfterMs: number;
+  /** How often the managers compare digests of their state; 0 for only on request. */
+  readonly verifyIntervalMs: number;
 }
 
 export interface Limits {
@@ -112,6 +114,7 @@ export const DEFAULT_TIMING: Timing = {
   writeTimeoutMs: 10_000,
   flushIntervalMs: 1500,
   upgradeAfterMs: 86_400_000,
+  verifyIntervalMs: 3_600_000,
 };
 
 export const DEFAULT_LIMITS: Limits = {

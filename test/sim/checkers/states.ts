@@ -1,4 +1,5 @@
 import type { Replica } from '../../../src/manager/replica/replica.js';
+import type { StateDigest } from '../../../src/manager/peers/transport.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { SimManager } from '../box.js';
 import { getDifference } from '../difference.js';
@@ -53,4 +54,28 @@ export async function checkDisk(
       'disk',
       `${endpoint} after a restart holds the state ${digest.text} at applied index ${applied}; the committed log gives ${expected.all}`,
     );
+}
+
+/** Checks that the managers' own verification raises no false alarm. */
+export class DigestChecker {
+  readonly #first = new Map<number, StateDigest>();
+  readonly #seen = new WeakSet<StateDigest>();
+
+  /** Also compares digests that never reach another manager. */
+  observe({ stats }: World, { endpoint }: SimManager, { verifier }: Replica): void {
+    for (const digest of verifier.report.digests) {
+      if (this.#seen.has(digest)) continue;
+      this.#seen.add(digest);
+      const first = this.#first.get(digest.revision);
+      if (first === undefined) this.#first.set(digest.revision, digest);
+      else if (first.hash === digest.hash) stats.digestsConfirmed++;
+      else
+        fail(
+          'replicas agree',
+          `${endpoint} has the digest ${JSON.stringify(digest)}, another manager ${JSON.stringify(first)}`,
+        );
+    }
+    if (verifier.divergence !== null || verifier.hasMismatch)
+      fail('replicas agree', `${endpoint} reports: ${verifier.warnings().join(' ')}`);
+  }
 }

@@ -60,6 +60,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
     told: 'updateSettings settings.changed ',
   },
   finishUpgrade: { input: {}, told: 'setVersion version.changed 1' },
+  startVerification: { input: {}, told: 'verify cluster.changed ' },
   pause: { input: { body: { queue: 'work' } }, told: 'pause queue.paused work' },
   resume: { input: { body: { queue: 'work' } }, told: 'resume queue.active work' },
   upsertQueue: { input: { ...named('q'), body: {} }, told: 'upsertQueue queue.changed q' },

@@ -8,6 +8,7 @@ import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
 import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.js';
 import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
+import type { DivergenceStore } from '../../../src/manager/replica/loop.js';
 import { Replica } from '../../../src/manager/replica/replica.js';
 import type {
   HandoffState,
@@ -33,6 +34,7 @@ export interface VirtualManager {
   readonly id: number;
   readonly config: ManagerConfig;
   readonly disk: SimDisk;
+  readonly divergenceStore: DivergenceStore;
   process: Process;
   replica: Replica;
   handlers: ApiHandlers;
@@ -121,10 +123,15 @@ export class VirtualCluster {
       soon: (call: () => void) => manager.process.clock.soon(call),
     };
     const disk = new SimDisk({ clock, random, writeMs: () => this.#options.writeMs?.(id) ?? 1 });
+    const divergenceStore: DivergenceStore = {
+      divergence: null,
+      saveDivergence: (divergence) => void Object.assign(divergenceStore, { divergence }),
+    };
     const manager: VirtualManager = {
       id,
       config,
       disk,
+      divergenceStore,
       process,
       replica: null as never,
       handlers: null as never,
@@ -183,6 +190,7 @@ export class VirtualCluster {
       logger,
       ...(this.#options.raft === undefined ? {} : { raft: this.#options.raft }),
       disk: () => ({ freeBytes: manager.freeBytes, sizeBytes: 100e9 }),
+      divergenceStore: manager.divergenceStore,
       onFatal: (error) => {
         manager.fatal = error;
       },

@@ -81,6 +81,7 @@ const getRequests = (
   whoAmI: [() => sim.call(manager, 'whoAmI', {})],
   getCa: [() => sim.call(manager, 'getCa', {})],
   listTokens: [() => sim.call(manager, 'listTokens', {})],
+  getVerification: [() => sim.call(manager, 'getVerification', { params: { id: '0' } })],
   getSettings: [() => sim.call(manager, 'getSettings', {})],
   okToStopManager: [() => sim.call(manager, 'okToStopManager', { params: { id: 'm1' } })],
 });
@@ -104,6 +105,7 @@ async function readAll(
 ): Promise<void> {
   const expected: Partial<Record<ReadRoute, string>> = {
     getSchedule: 'scheduleNotFound',
+    getVerification: 'verificationNotFound',
     ...others,
   };
   for (const manager of sim.managers.filter(({ up }) => up)) {

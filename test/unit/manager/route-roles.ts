@@ -54,6 +54,8 @@ export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
   moveManager: ['admin'],
   transferLeadership: OPERATE,
   okToStopManager: SEE,
+  startVerification: OPERATE,
+  getVerification: SEE,
   getSettings: SEE,
   finishUpgrade: ['admin'],
   updateSettings: ['admin'],

@@ -598,6 +598,13 @@ function snapshots(check: Check): void {
       const whole = await chunksOf(reader);
       await from.write(batch({ state: [put('t/0001', 'later')], applied: meta(45, 4) }));
       const other = await from.openSnapshot();
+      const scan = async (snapshot: typeof other): Promise<string[]> => {
+        const records: string[] = [];
+        for await (const [key, value] of snapshot.scan({ gte: 't/0001', lt: 't/0002' }))
+          records.push(`${key} ${Buffer.from(value).toString() === 'later'}`);
+        return records;
+      };
+      t.same([await scan(reader), await scan(other)], [['t/0001 false'], ['t/0001 true']]);
       for (let at = whole.length; at >= 0; at -= 1) {
         for (const one of [reader, late]) {
           const rest: Uint8Array[] = [];

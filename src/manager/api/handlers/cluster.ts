@@ -7,6 +7,7 @@ import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
+import type { Verification } from '../../../protocol/manager-schemas.js';
 import type { ClusterVersionView, ClusterView, SettingsView } from '../../../protocol/schemas.js';
 import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
@@ -26,7 +27,13 @@ const VIEW_TIMEOUT_MS = 2000;
 
 type ClusterHandlers = Pick<
   ApiHandlers,
-  'getLeader' | 'getCluster' | 'finishUpgrade' | 'getSettings' | 'updateSettings'
+  | 'startVerification'
+  | 'getVerification'
+  | 'getLeader'
+  | 'getCluster'
+  | 'finishUpgrade'
+  | 'getSettings'
+  | 'updateSettings'
 >;
 
 export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
@@ -45,6 +52,17 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
       replica.isWitness
         ? witnessView(options, input, context)
         : clusterView(options, context.caller?.queues),
+
+    startVerification: async (_input, { caller }) => {
+      const outcome = await proposeOne(replica, { type: 'verify' }, caller);
+      if (outcome.code !== 'ok') throw unexpected(outcome);
+      return requireVerification(replica, String(outcome.revision));
+    },
+
+    getVerification: async ({ params }) => {
+      await replica.read();
+      return requireVerification(replica, params.id);
+    },
 
     getSettings: async () => {
       await replica.read();
@@ -94,6 +112,15 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
   };
 }
 
+function requireVerification({ verifier }: Replica, id: string): Verification {
+  const verification = verifier.describe(Number(id));
+  if (verification !== null) return verification;
+  throw new QuorateError(
+    'verificationNotFound',
+    `the leader knows no verification at revision ${id}: it keeps only the latest ones, and none across a restart. Start a new one`,
+  );
+}
+
 const settingsView = (state: ClusterState): SettingsView => ({
   maxStateBytes: state.settings.maxStateBytes,
   stateLimitBytes: getStateLimit(state.settings),
@@ -135,8 +162,10 @@ async function witnessView(
 }
 
 /** repairing: a follower that does not vote now. witness: a manager that never leads. */
-const getRole = (replica: Replica, status: RaftStatus): string =>
-  replica.repair !== null ? 'repairing' : replica.isWitness ? 'witness' : status.role;
+function getRole(replica: Replica, status: RaftStatus): string {
+  if (replica.verifier.divergence !== null) return 'diverged';
+  return replica.repair !== null ? 'repairing' : replica.isWitness ? 'witness' : status.role;
+}
 
 export function clusterView(
   { replica, config, version }: HandlersOptions,
@@ -170,6 +199,7 @@ export function clusterView(
   // The leader's warnings name tasks, handlers and schedules of all queues.
   const warnings =
     replica.leadership === null || scope !== undefined ? [] : replica.leadership.warnings();
+  warnings.push(...replica.verifier.warnings());
   if (status.leader === 0)
     warnings.push(
       'This manager knows no leader. An election takes about a second. If it takes longer, a majority of the managers cannot be reached.',
@@ -211,7 +241,8 @@ export function clusterView(
     nodes,
     paused,
     disk: replica.disk,
-    warnings,
+    // The other warnings of a diverged manager would come from a wrong state.
+    warnings: replica.verifier.divergence === null ? warnings : replica.verifier.warnings(),
     version,
     clusterVersion: versionView(state),
   };

@@ -4,7 +4,6 @@ import { toClusterTime } from '../../../model/dates.js';
 import type { EventLine, EventsEnd, EventView } from '../../../protocol/events.js';
 import { CompactedError, QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
-import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import type { ApiHandlers } from '../api.js';
@@ -89,7 +88,6 @@ export function eventHandlers({
 
   return {
     watchEvents: async ({ query }, { caller = null, signal }) => {
-      if (replica.isStopping) throw stoppingError();
       if (replica.isWitness)
         throw new QuorateError(
           'noLeader',

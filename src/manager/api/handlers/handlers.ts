@@ -1,5 +1,6 @@
 import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
 import { type JsonRoute, type Route, routes } from '../../../protocol/routes.js';
+import { divergedError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import { createBackup } from '../../backup/create.js';
@@ -72,14 +73,15 @@ function handleOrForward<Name extends JsonRoute>(
     context: CallContext,
   ) => Promise<ResponseOf<Name>>;
   const { where } = routes[name];
-  return (input: RequestInput<Name>, context: CallContext): Promise<ResponseOf<Name>> =>
-    isHandledLocally(
-      where,
-      (input.query as { readonly consistency?: string }).consistency === 'stale',
-      options.replica,
-    )
+  return (input: RequestInput<Name>, context: CallContext): Promise<ResponseOf<Name>> => {
+    const { replica } = options;
+    const { divergence } = replica.verifier;
+    if (divergence !== null && where !== 'local') return Promise.reject(divergedError(divergence));
+    const stale = (input.query as { readonly consistency?: string }).consistency === 'stale';
+    return isHandledLocally(where, stale, replica)
       ? handle(input, context)
       : forward(options, name, input, context);
+  };
 }
 
 function isHandledLocally(where: Route['where'], stale: boolean, replica: Replica): boolean {

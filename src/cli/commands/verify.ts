@@ -1,0 +1,50 @@
+import type { Command } from 'commander';
+import type { Verification } from '../../protocol/manager-schemas.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { EXIT, ExitError } from '../lib/exit.js';
+import { print, printJson } from '../lib/output.js';
+import { parseDurationFlag } from '../lib/parse.js';
+import { formatTable } from '../lib/table.js';
+
+export const command = (): Command =>
+  createClusterCommand(
+    'verify',
+    'Compare the state of all managers at one revision. Exits 1 if it differs, and 3 if a manager did not take part.',
+  )
+    .option('--wait <duration>', 'how long to wait for the digests', '10m')
+    .action(async (flags: ClusterFlags & { readonly wait: string }) => {
+      const wait = parseDurationFlag(flags.wait, '--wait');
+      await withClient(flags, async (client) => {
+        const result = await client.verify({ wait });
+        if (flags.json === true) printJson(result);
+        else print(`${formatManagers(result)}\n\n${formatOutcome(result)}`);
+        if (result.outcome === 'mismatch') throw new ExitError(EXIT.failed);
+        if (result.outcome === 'incomplete') throw new ExitError(EXIT.unreachable);
+      });
+    });
+
+const formatManagers = ({ managers }: Verification): string =>
+  formatTable(
+    [{ title: 'MANAGER' }, { title: 'STATUS' }, { title: 'DIGEST' }],
+    managers.map(({ name, status, digest }) => [name, status, digest ?? '-']),
+  );
+
+function formatOutcome({ outcome, revision, managers, differingKinds }: Verification): string {
+  const getNames = (...statuses: Verification['managers'][number]['status'][]): string =>
+    managers.flatMap(({ name, status }) => (statuses.includes(status) ? name : [])).join(', ');
+  switch (outcome) {
+    case 'consistent':
+      return `The managers have the same state at revision ${revision}.`;
+    case 'notCompared':
+      return 'Only one manager holds the state, so nothing was compared.';
+    case 'incomplete':
+      return `No difference was found at revision ${revision}, but there is no digest from ${getNames('pending', 'unreachable', 'skipped')}. Check quorate status, and try again.`;
+    case 'mismatch': {
+      const where =
+        differingKinds.length === 0 ? '' : ` (kinds of records: ${differingKinds.join(', ')})`;
+      return getNames('disputed') === ''
+        ? `The state of ${getNames('diverged')} differs from that of the majority${where}. Replace it: docs/runbook.md#quoratestatediverged`
+        : `The states differ at revision ${revision}${where}, and no majority shows which is right: docs/runbook.md#quoratestatemismatch`;
+    }
+  }
+}

@@ -1,0 +1,44 @@
+import { type Clock, sleep } from '../clock.js';
+import { QuorateError } from '../protocol/errors.js';
+import type { Verification } from '../protocol/manager-schemas.js';
+import { parseDurationOption } from './duration.js';
+
+export interface VerifyOptions {
+  /** How long to wait for the digests: `'10m'` (the default), or milliseconds. */
+  readonly wait?: number | string;
+}
+
+interface VerifyCalls {
+  start(): Promise<Verification>;
+  get(revision: number): Promise<Verification>;
+}
+
+const MIN_POLL_MS = 25;
+const MAX_POLL_MS = 1000;
+const MAX_ATTEMPTS = 3;
+
+/** Starts a verification and polls it. Starts again if a restart or a snapshot interrupted it. */
+export async function verifyState(
+  calls: VerifyCalls,
+  clock: Clock,
+  { wait = '10m' }: VerifyOptions,
+): Promise<Verification> {
+  const deadlineAt = clock.nowMs() + parseDurationOption('wait', wait);
+  const hasTime = (): boolean => clock.nowMs() < deadlineAt;
+  for (let attempt = 1; ; attempt++) {
+    try {
+      let result = await calls.start();
+      for (let ms = MIN_POLL_MS; !result.done && hasTime(); ms = Math.min(2 * ms, MAX_POLL_MS)) {
+        await sleep(clock, ms);
+        result = await calls.get(result.revision);
+      }
+      const wasInterrupted =
+        result.outcome === 'incomplete' &&
+        result.managers.some(({ status }) => status === 'skipped');
+      if (!wasInterrupted || attempt === MAX_ATTEMPTS || !hasTime()) return result;
+    } catch (error) {
+      const isLost = error instanceof QuorateError && error.code === 'verificationNotFound';
+      if (!isLost || attempt === MAX_ATTEMPTS) throw error;
+    }
+  }
+}

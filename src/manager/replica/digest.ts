@@ -1,0 +1,81 @@
+import { createHash, hash } from 'node:crypto';
+import type { LocalSnapshot } from '../../../storage/storage.js';
+import { pause } from '../../client/retry.js';
+import type { Clock } from '../../clock.js';
+import { decodeMeta, META_KEY } from '../../cluster/codec/records.js';
+import { COMPARED_RANGES, kindOfKey, readLogical } from '../../cluster/state/logical.js';
+import { FIRST_VERSION } from '../../model/versions.js';
+import type { StateDigest } from '../peers/transport.js';
+
+/** After this much work, hashing pauses. */
+const SLICE_MS = 4;
+/** The share of the event loop's time that hashing may take. */
+const MAX_SHARE = 0.25;
+/** A sum has this many words of 32 bits. */
+const WORDS = 4;
+
+/** For each kind of record, the sum of the SHA-256 of its entities: their order does not matter. */
+export class DigestBuilder {
+  readonly #clusterVersion: number;
+  readonly #sums = new Map<string, Uint32Array>();
+
+  constructor(clusterVersion: number) {
+    this.#clusterVersion = clusterVersion;
+  }
+
+  add(key: string, value: Uint8Array): void {
+    const kind = kindOfKey(key);
+    const entities = readLogical(key, value, this.#clusterVersion);
+    if (entities === null)
+      this.#addHash(kind, createHash('sha256').update(`${key}\0`).update(value).digest('hex'));
+    else for (const text of entities) this.#addHash(kind, hash('sha256', text));
+  }
+
+  finish(revision: number): StateDigest {
+    const kinds = Array.from(this.#sums, ([kind, sum]): [string, string] => [
+      kind,
+      Array.from(sum, (word) => word.toString(16).padStart(8, '0')).join(''),
+    ]).sort(([a], [b]) => (a < b ? -1 : 1));
+    return {
+      revision,
+      hash: hash('sha256', JSON.stringify([this.#clusterVersion, kinds])).slice(0, 8 * WORDS),
+      kinds: Object.fromEntries(kinds),
+    };
+  }
+
+  #addHash(kind: string, hex: string): void {
+    const sum = this.#sums.get(kind) ?? new Uint32Array(WORDS);
+    this.#sums.set(kind, sum);
+    for (let word = 0; word < WORDS; word++)
+      sum[word] = (sum[word] as number) + Number.parseInt(hex.slice(8 * word, 8 * word + 8), 16);
+  }
+}
+
+/**
+ * Hashes a snapshot in the background, with one page of records in memory. Rejects with the
+ * signal's reason, or with a StorageError.
+ */
+export async function computeDigest(
+  snapshot: LocalSnapshot,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<StateDigest> {
+  const meta = snapshot.get(META_KEY);
+  const { version = FIRST_VERSION } = meta === undefined ? {} : decodeMeta(meta);
+  const builder = new DigestBuilder(version.number);
+  let busyMs = 0;
+  for (const range of COMPARED_RANGES) {
+    for await (const [key, value] of snapshot.scan(range)) {
+      const startedAt = clock.nowMs();
+      builder.add(key, value);
+      busyMs += clock.nowMs() - startedAt;
+      if (busyMs >= SLICE_MS) {
+        // On a starved machine a slice seems longer than it was.
+        await pause(clock, Math.min(busyMs, 4 * SLICE_MS) * (1 / MAX_SHARE - 1), signal);
+        busyMs = 0;
+      }
+      signal.throwIfAborted();
+    }
+  }
+  return builder.finish(snapshot.meta.index);
+}

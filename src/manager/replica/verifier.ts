@@ -1,0 +1,274 @@
+import type { Configuration } from '../../../raft/entry.js';
+import type { LogIndex, ServerId } from '../../../raft/ids.js';
+import type { Divergence } from '../../../storage/peer-book.js';
+import { type LocalSnapshot, type Storage, StorageError } from '../../../storage/storage.js';
+import type { Clock } from '../../clock.js';
+import type { Logger } from '../../logger.js';
+import type { MonotonicTime, WallTime } from '../../model/time.js';
+import type { Verification } from '../../protocol/manager-schemas.js';
+import { hasJoined, type ManagerEntry } from '../members/address-book.js';
+import type { Members } from '../members/members.js';
+import type { DigestReport, StateDigest } from '../peers/transport.js';
+import type { ManagerConfig } from '../shared/config.js';
+import { computeDigest } from './digest.js';
+import { judgeDigests, type Verdict } from './verdict.js';
+
+/** The revisions whose digests are kept, for managers that reach them late. */
+const MAX_ROUNDS = 16;
+/** Snapshots that wait to be hashed; beyond that the oldest is skipped. As many are reported. */
+const MAX_WAITING = 4;
+
+export interface VerifierHost {
+  readonly config: ManagerConfig;
+  readonly storage: Storage;
+  readonly members: Members;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  configuration(): Configuration;
+  /** The log position of the stored state. */
+  durableIndex(): LogIndex;
+  /** The last report of another manager, or null if it counts as down. */
+  getReport(server: ServerId): DigestReport | null;
+  /** Sends this manager's report to the others soon. */
+  broadcast(): void;
+  /** Called once, when this manager finds that it differs from a majority. */
+  diverged(divergence: Divergence): void;
+  diskFailed(error: StorageError): void;
+}
+
+interface Scan {
+  readonly revision: number;
+  readonly snapshot: Promise<LocalSnapshot>;
+}
+
+type ManagerResult = Verification['managers'][number];
+
+/**
+ * Hashes the state at each `verify` entry, and compares the digest with those of the other
+ * managers. Each manager judges only itself, so none has to trust the leader
+ * (docs/decisions/0062-state-digest.md).
+ */
+export class Verifier {
+  /** Set for good once this manager's state differed from a majority's. */
+  divergence: Divergence | null;
+  /** When another manager last had the same digest; 0 if none has since the start. */
+  confirmedAt: WallTime = 0;
+  /** How long the last digest took, with its pauses. */
+  durationMs = 0;
+  readonly #host: VerifierHost;
+  /** The digests of all managers, by revision. */
+  readonly #rounds = new Map<number, Map<ServerId, StateDigest>>();
+  /** This manager's newest digests. */
+  #own: readonly StateDigest[] = [];
+  /** The first one is being hashed. */
+  readonly #scans: Scan[] = [];
+  readonly #abort = new AbortController();
+  #running: Promise<void> = Promise.resolve();
+  #begunAt: MonotonicTime;
+  /** The newest revision with two digests, and whether any of them differ. */
+  #compared = { revision: 0, differs: false };
+
+  constructor(host: VerifierHost, divergence: Divergence | null) {
+    this.#host = host;
+    this.divergence = divergence;
+    this.#begunAt = host.clock.nowMs();
+  }
+
+  get report(): DigestReport {
+    const hashing = this.#scans[0]?.revision ?? Number.POSITIVE_INFINITY;
+    return {
+      digests: this.#own,
+      doneIndex: Math.min(this.#host.durableIndex(), hashing - 1),
+      hasDiverged: this.divergence !== null,
+    };
+  }
+
+  /** Whether the newest digests that could be compared differ, and none has a majority. */
+  get hasMismatch(): boolean {
+    if (!this.#compared.differs || this.divergence !== null) return false;
+    // The removal of a manager may have settled it.
+    const { agreed, differingKinds } = this.#judge(this.#compared.revision);
+    return agreed === null && differingKinds.length > 0;
+  }
+
+  /** Whether a leader should propose the periodic `verify` now. True once for each interval. */
+  takeDue(nowMs: MonotonicTime): boolean {
+    const { verifyIntervalMs } = this.#host.config.timing;
+    if (verifyIntervalMs === 0 || nowMs - this.#begunAt < verifyIntervalMs) return false;
+    if (this.#scans.length > 0) return false;
+    this.#begunAt = nowMs;
+    return this.#managers.filter(({ witness }) => !witness).length > 1;
+  }
+
+  /** Called when a `verify` entry is applied. Followers keep the time too, for a failover. */
+  begin(revision: number): void {
+    this.#begunAt = this.#host.clock.nowMs();
+    this.#getRound(revision);
+  }
+
+  /** Must be called when the stored state is at that entry, before the next write begins. */
+  hashStoredState(revision: number): void {
+    const snapshot = this.#host.storage.openSnapshot();
+    snapshot.catch(() => undefined);
+    const count = this.#scans.push({ revision, snapshot });
+    if (count === 1) this.#running = this.#runScans();
+    else if (count > 1 + MAX_WAITING) void closeScan(this.#scans.splice(1, 1)[0] as Scan);
+  }
+
+  receive(from: ServerId, digests: readonly StateDigest[]): void {
+    for (const digest of digests) {
+      const round = this.#getRound(digest.revision);
+      if (round === undefined || round.has(from)) continue;
+      round.set(from, digest);
+      this.#compare(digest.revision);
+    }
+  }
+
+  hasDiverged(server: ServerId): boolean {
+    return this.#getReport(server)?.hasDiverged === true;
+  }
+
+  /** What this manager knows of the verification at a revision, or null if nothing. */
+  describe(revision: number): Verification | null {
+    if (!this.#rounds.has(revision)) return null;
+    const { digests, agreed, differingKinds } = this.#judge(revision);
+    const getStatus = ({ id, witness }: ManagerEntry): ManagerResult['status'] => {
+      if (witness) return 'witness';
+      const digest = digests.get(id);
+      const report = this.#getReport(id);
+      if (digest === undefined) {
+        if (report === null) return 'unreachable';
+        if (report.hasDiverged) return 'diverged';
+        return report.doneIndex < revision ? 'pending' : 'skipped';
+      }
+      if (agreed !== null) return digest.hash === agreed.hash ? 'agrees' : 'diverged';
+      if (differingKinds.length > 0) return 'disputed';
+      return digests.size > 1 ? 'agrees' : 'unconfirmed';
+    };
+    const managers = this.#managers.map((entry) => ({
+      name: entry.name,
+      serverId: entry.id,
+      status: getStatus(entry),
+      digest: digests.get(entry.id)?.hash ?? null,
+    }));
+    return {
+      revision,
+      done: managers.every(({ status }) => status !== 'pending'),
+      outcome: getOutcome(managers.map(({ status }) => status)),
+      differingKinds: [...differingKinds],
+      managers,
+    };
+  }
+
+  /** Current problems, as sentences for operators. */
+  warnings(): string[] {
+    const warnings = this.#managers
+      .filter(({ id }) => this.hasDiverged(id))
+      .map(
+        ({ name }) =>
+          `The state of manager ${name} differs from that of the majority, so it is out of service. Replace it: docs/runbook.md#quoratestatediverged`,
+      );
+    if (this.hasMismatch)
+      warnings.push(
+        `The managers' states differed at revision ${this.#compared.revision}, and no majority shows which is right: docs/runbook.md#quoratestatemismatch`,
+      );
+    return warnings;
+  }
+
+  /** Stops hashing. Resolves when all snapshots are closed. */
+  close(): Promise<void> {
+    this.#abort.abort();
+    return this.#running;
+  }
+
+  get #managers(): ManagerEntry[] {
+    return this.#host.members.managers.filter(hasJoined);
+  }
+
+  #getReport(server: ServerId): DigestReport | null {
+    return server === this.#host.config.serverId ? this.report : this.#host.getReport(server);
+  }
+
+  /** Returns undefined for a revision that is too old to be kept. */
+  #getRound(revision: number): Map<ServerId, StateDigest> | undefined {
+    const rounds = this.#rounds;
+    if (!rounds.has(revision)) rounds.set(revision, new Map());
+    if (rounds.size > MAX_ROUNDS) rounds.delete(Math.min(...rounds.keys()));
+    return rounds.get(revision);
+  }
+
+  async #runScans(): Promise<void> {
+    const { config, broadcast } = this.#host;
+    for (let scan = this.#scans[0]; scan !== undefined; scan = this.#scans[0]) {
+      const digest = await this.#hash(scan);
+      await closeScan(scan);
+      this.#scans.shift();
+      if (digest === null || this.#abort.signal.aborted) continue;
+      this.#own = [...this.#own, digest].slice(-MAX_WAITING);
+      this.receive(config.serverId, [digest]);
+      broadcast();
+    }
+  }
+
+  /** Returns null if there is no digest of that revision. */
+  async #hash({ revision, snapshot }: Scan): Promise<StateDigest | null> {
+    const { clock, logger, diskFailed } = this.#host;
+    const { signal } = this.#abort;
+    const startedAt = clock.nowMs();
+    try {
+      signal.throwIfAborted();
+      const digest = await computeDigest(await snapshot, clock, signal);
+      this.durationMs = clock.nowMs() - startedAt;
+      return digest;
+    } catch (error) {
+      if (signal.aborted) return null;
+      // The next start repairs the damage.
+      if (error instanceof StorageError && error.code === 'storageDamaged') diskFailed(error);
+      else logger.log('error', 'the state could not be hashed', { revision, error: String(error) });
+      return null;
+    }
+  }
+
+  /** Only current members count. */
+  #judge(revision: number): Verdict & { readonly digests: ReadonlyMap<ServerId, StateDigest> } {
+    const { members, configuration } = this.#host;
+    const { voters, witnesses } = configuration();
+    const digests = new Map(
+      [...(this.#rounds.get(revision) ?? [])].filter(([server]) => members.entry(server) !== null),
+    );
+    const fullVoters = voters.filter((server) => !witnesses.includes(server));
+    return { digests, ...judgeDigests(digests, fullVoters) };
+  }
+
+  #compare(revision: number): void {
+    const { config, clock, logger, members, diverged } = this.#host;
+    const { digests, agreed, differingKinds } = this.#judge(revision);
+    if (this.divergence !== null || digests.size < 2) return;
+    const own = digests.get(config.serverId);
+    if (differingKinds.length > 0)
+      logger.log('error', 'the states of the managers differ', {
+        revision,
+        kinds: differingKinds,
+        digests: Object.fromEntries(
+          Array.from(digests, ([server, { hash }]) => [members.getName(server), hash]),
+        ),
+      });
+    if (revision >= this.#compared.revision)
+      this.#compared = { revision, differs: differingKinds.length > 0 };
+    if (own === undefined) return;
+    if (agreed !== null && agreed.hash !== own.hash) {
+      this.divergence = { revision, kinds: differingKinds };
+      diverged(this.divergence);
+    } else if (agreed !== null || differingKinds.length === 0) this.confirmedAt = clock.wallMs();
+  }
+}
+
+const closeScan = ({ snapshot }: Scan): Promise<void> =>
+  snapshot.then((opened) => opened.close()).catch(() => undefined);
+
+function getOutcome(statuses: readonly ManagerResult['status'][]): Verification['outcome'] {
+  const full = statuses.filter((status) => status !== 'witness');
+  if (full.includes('diverged') || full.includes('disputed')) return 'mismatch';
+  if (full.length === 1) return 'notCompared';
+  return full.every((status) => status === 'agrees') ? 'consistent' : 'incomplete';
+}

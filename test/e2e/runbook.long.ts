@@ -202,7 +202,7 @@ t.test('a manager has diverged', async (t) => {
 
   await stop(byHand.get(third.name));
   const [joined] = await type(t, cluster, third, [join, manager]);
-  t.match(joined?.stdout, /its old data is in/, joined?.stderr);
+  t.match(joined?.stdout, /its old data is in/, joined?.stderr ?? '');
   await untilConsistent();
   t.equal((await cluster.cli(...verifyAgain)).code, 0);
   t.match(await getMetrics(), /^quorate_state_diverged 0$/m);

@@ -49,13 +49,13 @@ t.test('the digest does not depend on when and how a replica writes', async (t) 
   ];
   const replicas = [1, 7, commands.length].map((writeEvery) => {
     const replica = new Replica(writeEvery === 7 ? 0 : undefined);
-    commands.forEach((command, n) => {
+    for (const [n, command] of commands.entries()) {
       replica.apply({ at: 1000 + n, commands: [command] }, n + 1);
-      if (n % writeEvery !== 0) return;
-      if (writeEvery === 7) return replica.restart();
+      if (n % writeEvery !== 0) continue;
       replica.take();
       replica.durable();
-    });
+      if (writeEvery === 7) replica.restart();
+    }
     replica.restart();
     return replica.records;
   });
@@ -146,7 +146,7 @@ t.test(
       ['p', json([['mail', 7]])],
       ['x/1', Uint8Array.of(1, 2, 3)],
     ];
-    t.equal(digestOf(records), 'GOLDEN');
+    t.equal(digestOf(records), '4c47de9b0a52ac3a9baa878f340541d5');
     t.not(digestOf(records, 2), digestOf(records));
   },
 );

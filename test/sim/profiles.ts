@@ -267,7 +267,7 @@ export function getPlan(
       ...DEFAULT_TIMING,
       upgradeAfterMs: 700,
       // Each verification writes the state, so some seeds must have few of them.
-      verifyIntervalMs: new SimRandom(seed, 'verify').pick([400, 2500, 9000]),
+      verifyIntervalMs: new SimRandom(seed, 'verify').pick([1500, 5000, 12_000]),
     },
     clientTimeoutMs: 10_000,
     graceMs: 8000,

@@ -12,6 +12,7 @@ export const E2E_FILES: readonly string[] = [
   'disk-cure',
   'disk-damage',
   'events',
+  'exclusive',
   'handler-faults',
   'logs',
   'lost-responses',

@@ -33,10 +33,16 @@ export interface RetryHints {
   readonly rejected?: boolean;
   /** With `released`: the task, or its whole queue, must wait for `delay` milliseconds. */
   readonly postpone?: { readonly delay: number; readonly queue: boolean };
+  /**
+   * For an exclusive attempt that has not succeeded. expired: it was stopped because its lease
+   * could not be renewed, and counts as lost. held: its code may run until its lease ends.
+   */
+  readonly lease?: 'expired' | 'held';
 }
 
 /** The hints alone, or null if there are none. */
-export function pickHints({ rejected, postpone }: RetryHints): RetryHints | null {
+export function pickHints({ rejected, postpone, lease }: RetryHints): RetryHints | null {
+  if (lease !== undefined) return { lease };
   if (postpone !== undefined) return { postpone: { delay: postpone.delay, queue: postpone.queue } };
   return rejected === true ? { rejected } : null;
 }

@@ -27,7 +27,7 @@ export type Command = CommandBody & {
 
 type CommandBody =
   | { readonly type: 'submit'; readonly task: TaskSpec }
-  /** With `force`, the task ends at once, even if its code still runs. */
+  /** With `force`, the task ends at once, even if its code still runs, unless it is exclusive. */
   | {
       readonly type: 'cancel';
       readonly taskId: TaskId;
@@ -84,6 +84,10 @@ type CommandBody =
   | { readonly type: 'removeNode'; readonly nodeId: NodeId; readonly session?: Session }
   /** Marks an attempt as stuck: it should have stopped, and its worker has not reported that. */
   | { readonly type: 'timeoutAttempt'; readonly taskId: TaskId; readonly epoch: Epoch }
+  /** Ends an exclusive attempt whose lease was revoked, and has run out since. */
+  | { readonly type: 'expireLease'; readonly taskId: TaskId; readonly epoch: Epoch }
+  /** Notes that every lease from an earlier timeline has run out. */
+  | { readonly type: 'expireOldLeases' }
   /**
    * Deletes the finished tasks up to finishedSeq `upTo`, and those in the ascending `seqs`. Their
    * ids are remembered until `retryWindowMs` after their submit.

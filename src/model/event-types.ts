@@ -41,7 +41,7 @@ export type ManagerAction =
   | 'transferLeadership';
 /** The type of a command that can change something, a ManagerAction, or `deadline`. */
 export type EventAction =
-  | Exclude<Command['type'], 'note' | 'setClock' | 'planVersion' | 'tick'>
+  | Exclude<Command['type'], 'note' | 'setClock' | 'planVersion' | 'expireOldLeases' | 'tick'>
   | ManagerAction
   | 'deadline';
 
@@ -60,6 +60,7 @@ const ACTIONS: Readonly<Record<EventAction, true>> = {
   loseNode: true,
   removeNode: true,
   timeoutAttempt: true,
+  expireLease: true,
   purge: true,
   deleteTask: true,
   updateTask: true,

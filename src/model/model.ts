@@ -188,6 +188,10 @@ export const TASK_OPTIONS = {
   /** The task does not start for this many milliseconds after the submit. */
   delay: 0,
   unique: null as Unique | null,
+  /** Its attempts never overlap (lease.ts). Only for programs and containers. */
+  exclusive: false,
+  /** How many milliseconds an exclusive attempt may run after its last contact with a quorum. */
+  leaseDuration: 10_000,
   /** For people: lists can be filtered by them. */
   labels: {} as { readonly [label: string]: string },
   /** The submitter's context, such as its trace. Repeated submits may differ in it. */
@@ -295,6 +299,13 @@ export interface Progress {
   readonly message: string | null;
 }
 
+/** How an exclusive attempt will end once its lease has run out. */
+export interface Revocation {
+  readonly outcome: AttemptOutcome;
+  readonly reason: string | null;
+  readonly nonRetryable: boolean;
+}
+
 /** Shared by all tasks without attempts. Must not be modified. */
 export const NO_ATTEMPTS: Attempt[] = [];
 
@@ -326,6 +337,8 @@ export const NEW_TASK = {
   deadlineMissed: false,
   /** The drain deadline of its node has passed, so its attempt is being stopped. */
   evicted: false,
+  /** Set while its exclusive attempt has left its node, but may still run. */
+  revocation: null as Revocation | null,
   /** The nodes that rejected it, with their variants if those may be the cause. */
   rejections: [] as readonly { readonly nodeId: string; readonly variant: string | null }[],
   /** The task with the same unique key that cancelled it. */

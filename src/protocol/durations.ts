@@ -1,3 +1,5 @@
+import { MAX_LEASE_DURATION_MS } from '../model/lease.js';
+
 const UNIT_MS: Readonly<Record<string, number>> = {
   ms: 1,
   s: 1000,
@@ -32,6 +34,7 @@ export const MAX_DURATIONS = {
   deadline: '365d',
   delay: '36500d',
   every: '36500d',
+  leaseDuration: `${MAX_LEASE_DURATION_MS / 60_000}m`,
   logRetention: '36500d',
   olderThan: '36500d',
   startWithin: '365d',

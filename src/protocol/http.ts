@@ -25,6 +25,8 @@ import {
   RegisterResponseSchema,
   RegisterBodySchema,
   ReportsResponseSchema,
+  RenewLeasesBodySchema,
+  RenewLeasesResponseSchema,
   ReportsBodySchema,
 } from './worker-schemas.js';
 import {
@@ -242,6 +244,12 @@ export const contracts = {
     query: none,
     body: ReportsBodySchema,
     response: ReportsResponseSchema,
+  },
+  renewLeases: {
+    params: byId,
+    query: none,
+    body: RenewLeasesBodySchema,
+    response: RenewLeasesResponseSchema,
   },
   leaveNode: { params: byId, query: none, body: bySession, response: RevisionSchema },
   heartbeatNodes: {

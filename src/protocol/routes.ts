@@ -295,6 +295,14 @@ export const routes = {
     scoped: 'filter',
     summary: 'A worker reports its attempts. Also counts as a heartbeat',
   },
+  renewLeases: {
+    method: 'POST',
+    path: '/v1/nodes/:id/leases',
+    where: 'leader',
+    role: 'worker',
+    scoped: 'filter',
+    summary: 'A worker gets or renews the leases of its exclusive attempts',
+  },
   leaveNode: {
     method: 'POST',
     path: '/v1/nodes/:id/leave',

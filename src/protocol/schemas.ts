@@ -251,6 +251,13 @@ const OptionSchemas = {
     ],
     { description: 'At most one task of the queue with this key runs at a time' },
   ),
+  exclusive: Type.Boolean({
+    description: 'Its attempts never overlap, even in a partition. For programs and containers',
+  }),
+  leaseDuration: Duration(
+    'leaseDuration',
+    'How long an exclusive attempt may run without reaching a quorum (at least 1s)',
+  ),
   labels: Labels,
   headers: Type.Record(Label, Type.String({ maxLength: 8192, pattern: '^[^\\x00]*$' }), {
     maxProperties: 32,
@@ -284,6 +291,7 @@ const OptionViewSchemas = {
   timeout: Type.Integer(),
   stopTimeout: Type.Integer(),
   logRetention: Type.Integer(),
+  leaseDuration: Type.Integer(),
   unique: Type.Union([
     Type.Object({ key: Type.String(), ttl: Type.Integer(), onConflict: OnConflict }),
     Type.Null(),
@@ -345,15 +353,7 @@ export const SubmitResponseSchema = Type.Union([
 
 export const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 
-export const AttemptSchema = Type.Object({
-  attempt: Type.Integer(),
-  epoch: Type.Integer(),
-  nodeId: Type.String(),
-  assignedAt: Type.Number(),
-  startedAt: Nullable(Type.Number()),
-  finishedAt: Nullable(Type.Number()),
-  outcome: Nullable(
-    Type.Enum([
+const AttemptOutcomeSchema = Type.Enum([
       'succeeded',
       'failed',
       'timedOut',
@@ -362,8 +362,16 @@ export const AttemptSchema = Type.Object({
       'postponed',
       'rejected',
       'lost',
-    ]),
-  ),
+    ]);
+
+export const AttemptSchema = Type.Object({
+  attempt: Type.Integer(),
+  epoch: Type.Integer(),
+  nodeId: Type.String(),
+  assignedAt: Type.Number(),
+  startedAt: Nullable(Type.Number()),
+  finishedAt: Nullable(Type.Number()),
+  outcome: Nullable(AttemptOutcomeSchema),
   reason: Nullable(Type.String()),
 });
 
@@ -417,6 +425,12 @@ export const TaskViewFields = {
   cancelRequested: Type.Boolean(),
   deadlineMissed: Type.Boolean({ description: 'It is being stopped because of its deadline' }),
   evicted: Type.Boolean({ description: 'It is being stopped because its node is drained' }),
+  revocation: Nullable(
+    Type.Object(
+      { outcome: AttemptOutcomeSchema, reason: Nullable(Type.String()), nonRetryable: Type.Boolean() },
+      { description: 'How its exclusive attempt will end, once its lease has run out' },
+    ),
+  ),
   rejections: Type.Unsafe<Task['rejections']>(
     Type.Array(Type.Object({ nodeId: Type.String(), variant: Nullable(Type.String()) }), {
       description: 'The nodes that could not run it',

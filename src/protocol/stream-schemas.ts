@@ -43,6 +43,11 @@ export const AssignmentSchema = Type.Object({
   devices: Type.Optional(task.devices),
   secrets: Type.Optional(task.secrets),
   headers: Type.Optional(task.headers),
+  leaseDuration: Type.Optional(
+    Type.Integer({
+      description: 'Set if it is exclusive: it may run only under a lease of this many milliseconds',
+    }),
+  ),
 } satisfies Record<keyof Assignment, TSchema>);
 
 export const StopRequestSchema = Type.Object({

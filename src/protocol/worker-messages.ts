@@ -14,6 +14,7 @@ export const WORKER_CONNECT_PATH = '/v1/workers/connect';
 export const WORKER_ROUTES = [
   'registerNode',
   'reportNode',
+  'renewLeases',
   'getNode',
   'leaveNode',
   'watchAssignments',

@@ -94,6 +94,8 @@ export const ReportItemSchema = Type.Union([
     result: Type.Optional(ReportedResultSchema),
     /** With `failed`: none of the task's code ran, and another node may accept it. */
     rejected: Type.Optional(Type.Boolean()),
+    /** For an exclusive attempt. expired: stopped for want of a lease. held: it may still run. */
+    lease: Type.Optional(Type.Enum(['expired', 'held'])),
     /** With `released`: the task, or its whole queue, must wait for `delay` milliseconds. */
     postpone: Type.Optional(
       Type.Object({
@@ -120,6 +122,12 @@ export const ReportsResponseSchema = Type.Object({
   revision: Type.Integer(),
 });
 export type ReportsResponse = Static<typeof ReportsResponseSchema>;
+
+export const RenewLeasesBodySchema = Type.Object({
+  attempts: Type.Array(HeldAttemptSchema, { maxItems: 100_000 }),
+});
+/** The epochs that may run for their `leaseDuration`, counted from before the request was sent. */
+export const RenewLeasesResponseSchema = Type.Object({ renewed: Type.Array(Type.Integer()) });
 
 /** `blockedMs` is how long a handler has blocked the worker's main loop, or 0. */
 export const HeartbeatsBodySchema = Type.Object({
@@ -150,6 +158,8 @@ export interface Assignment extends RunOptions {
   readonly devices?: DeviceCounts;
   readonly secrets?: readonly string[];
   readonly headers?: { readonly [name: string]: string };
+  /** Set for an exclusive attempt, which may run only under a lease of this many milliseconds. */
+  readonly leaseDuration?: number;
 }
 /**
  * A line of GET /v1/nodes/{id}/assignments (NDJSON). A worker ignores a line whose (term, revision)

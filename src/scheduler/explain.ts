@@ -192,6 +192,8 @@ const unknownSize = ({ node }: Verdict): boolean => node.state === 'lost' && has
 function stateSummary(task: Task): string {
   const last = task.attempts.at(-1);
   const tries = `attempt ${task.attempt} of ${attemptLimit(task)}`;
+  if (task.revocation !== null)
+    return `The exclusive ${tries} was given up on node ${task.nodeId}${formatReason(task.revocation.reason ?? last?.reason)}. It ends when its lease has run out.`;
   const cause = getStopCause(task);
   const progress =
     task.stuckAt > 0

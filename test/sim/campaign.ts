@@ -166,6 +166,7 @@ export const SOMETIMES: readonly {
   { what: 'a message was dropped by a partition', counter: 'network.cut' },
   { what: 'a connection was reset', counter: 'network.resets' },
   { what: 'a snapshot chunk was damaged', counter: 'network.damaged' },
+  { what: 'a watchdog killed an exclusive attempt', counter: 'exclusive.killed', slow: true },
   { what: 'two attempts of a task ran at once', counter: 'runs.overlaps' },
 ];
 

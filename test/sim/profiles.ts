@@ -2,6 +2,7 @@ import { DEFAULT_TIMING, type Timing } from '../../src/manager/shared/config.js'
 import { SimRandom } from './random.js';
 
 export const PROFILE_NAMES = [
+  'exclusive',
   'quiet',
   'crashes',
   'partitions',
@@ -164,6 +165,12 @@ export const PROFILES: Readonly<Record<ProfileName, Profile>> = {
     faults: { slowDisks: 6, slowManagers: 4, refuseLink: 2, crashLeader: 1 },
     everyMs: 2000,
   },
+  // What can take a lease from an attempt that still runs (checkers/exclusive.ts).
+  exclusive: {
+    name: 'exclusive',
+    faults: { ...CUTS, ...PAUSES, ...WORKERS, crashLeader: 3, crashAll: 1, slowLink: 3 },
+    everyMs: 1500,
+  },
   storm: {
     name: 'storm',
     faults: {
@@ -220,6 +227,8 @@ export interface Plan {
   readonly clockDrift: number;
   /** The manager whose monotonic clock runs at twice the normal rate, or null. */
   readonly hurried: string | null;
+  /** Workers run programs, and clients submit exclusive ones. */
+  readonly exclusive: boolean;
 }
 
 /**
@@ -247,11 +256,12 @@ export function getPlan(
     storm: 6,
   });
   // Separate random streams, so that the other draws are unaffected.
-  const apart = (['rot', 'disks', 'upgrades', 'slow'] as const).find((each) =>
+  const apart = (['rot', 'disks', 'upgrades', 'slow', 'exclusive'] as const).find((each) =>
     new SimRandom(seed, each).chance(each === 'rot' ? 0.1 : 0.07),
   );
   const name = forced ?? apart ?? drawn;
   const managers = random.weighted<'1' | '3' | '5'>({ 1: 1, 3: 8, 5: 3 });
+  const exclusive = name === 'exclusive';
   const plan: Plan = {
     seed,
     profile: PROFILES[name],
@@ -278,8 +288,10 @@ export function getPlan(
     maxFinishedTasks: random.pick([20, 100, 100_000]),
     maxPendingCommands: random.chance(0.15) ? 4 : 20_000,
     unordered: random.chance(0.2) && name !== 'slow',
-    clockDrift: random.pick([0, 0.001, 0.01]),
-    hurried: name !== 'slow' && new SimRandom(seed, 'hurried').chance(0.07) ? 'm1' : null,
+    // Leases allow for clocks that differ by a tenth.
+    clockDrift: random.pick([0, 0.001, exclusive ? 0.04 : 0.01]),
+    exclusive,
+    hurried: name !== 'slow' && !exclusive && new SimRandom(seed, 'hurried').chance(0.07) ? 'm1' : null,
   };
   return faultsMs < HASTY_BELOW_MS ? hasty(plan, new SimRandom(seed, 'haste')) : plan;
 }

@@ -150,6 +150,7 @@ function getCounts(world: World, nemesis: Nemesis): Record<string, number> {
   take('schedules.', oracle.schedules.stats);
   take('events.', oracle.events.stats);
   take('runs.', runs.stats);
+  take('exclusive.', world.exclusive.stats);
   take('refused.', world.refusals);
   for (const [fault, count] of nemesis.counts) counts[`fault.${fault}`] = count;
   return counts;

@@ -1,5 +1,5 @@
 import type { Task } from '../../src/model/model.js';
-import type { SimManager } from './box.js';
+import type { Planted, SimManager } from './box.js';
 import { type Plan, getPlan } from './profiles.js';
 import { SimRandom } from './random.js';
 import type { WorkInput } from './workload.js';
@@ -15,12 +15,13 @@ export class Scenario {
   readonly world: World;
   readonly random: SimRandom;
 
-  constructor(name: string, seed: number, plan: Partial<Plan>) {
+  constructor(name: string, seed: number, plan: Partial<Plan>, planted: Planted = {}) {
     this.random = new SimRandom(seed, name);
     const drawn = getPlan(seed, this.random.fork('plan'), 'quiet', 5000);
     this.world = new World(
       { ...drawn, witness: 0, clients: 0, unordered: false, ...plan },
       this.random.fork('world'),
+      { planted },
     );
   }
 

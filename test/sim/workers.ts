@@ -1,7 +1,9 @@
-import { type HandlerContext, PostponeError, Worker } from '../../src/worker/index.js';
+import { type HandlerContext, type Handlers, PostponeError, Worker } from '../../src/worker/index.js';
 import type { Json } from '../../src/model/model.js';
 import { sleep } from '../../src/clock.js';
 import { type WorkerIdentity, createIdentity } from '../../src/worker/identity.js';
+import { createHandlerExecutor } from '../../src/worker/executors/handler/handler.js';
+import { simulatePrograms } from './programs.js';
 import { SimFailure } from './failure.js';
 import type { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
@@ -40,13 +42,7 @@ export class SimWorker {
     const process = world.newProcess(this.nodeId);
     this.process = process;
     process.at(0, 'worker', () => {
-      const worker = new Worker({
-        nodeId: this.nodeId,
-        managers: world.addresses,
-        labels: { zone: this.#zone },
-        capacity: { cpuMillis: 4000, memoryMiB: 2048, slots: 6 },
-        devices: { gpu: ['0', '1', '2'] },
-        handlers: {
+const handlers: Handlers = {
           work: {
             concurrency: this.nodeId === 'w2' ? 4 : 6,
             input: {
@@ -64,7 +60,20 @@ export class SimWorker {
               return this.#work(process, input as WorkInput, context);
             },
           },
-        },
+        };
+      const worker = new Worker({
+        nodeId: this.nodeId,
+        managers: world.addresses,
+        labels: { zone: this.#zone },
+        capacity: { cpuMillis: 4000, memoryMiB: 2048, slots: 6 },
+        devices: { gpu: ['0', '1', '2'] },
+        handlers,
+        ...(world.plan.exclusive && {
+          executors: {
+            handler: createHandlerExecutor({ handlers, clock: process.clock, logger: world.logger(process), maxBlockMs: 300_000 }),
+            exec: simulatePrograms(world, process, this.nodeId, this.#random.fork('programs')),
+          },
+        }),
         connection: world.lines(process, this.nodeId, this.#random.fork('lines')),
         identity: this.#identity,
         clock: process.clock,

@@ -6,10 +6,12 @@ import {
 } from '../../src/client/index.js';
 import type { Transport } from '../../src/protocol/transport.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas.js';
+import { sleep } from '../../src/clock.js';
 import { toWallTime } from '../../src/model/dates.js';
 import { canonical } from './checkers/ledger.js';
 import { drawQueueSettings, LIMITED_QUEUES } from './queue-settings.js';
 import { fail, SimFailure } from './failure.js';
+import { exclusiveProgram } from './programs.js';
 import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { World } from './world.js';
@@ -166,6 +168,7 @@ export class Workload {
     this.#keepSchedules();
     this.#changeQueues(300);
     if (this.#world.plan.profile.name === 'upgrades') this.#tryNewFeature();
+    if (this.#world.plan.exclusive) this.#submitExclusive(new SimRandom(this.#world.plan.seed, `exclusive tasks of ${this.name}`));
     this.process.at(this.#random.real(0, 500), 'client', () => this.#next());
   }
 
@@ -220,6 +223,36 @@ export class Workload {
           stats.newsRefused++;
       });
       this.#tryNewFeature();
+    });
+  }
+
+  /** In the background, submits exclusive programs, and cancels some by force to retry them. */
+  #submitExclusive(random: SimRandom): void {
+    const { haste } = this.#world.plan;
+    this.process.at(random.exponential(1500 / haste), 'client', () => {
+      if (this.stopped || this.#world.healthySinceMs !== null) return;
+      const id = `${this.name}-${this.#tasks++}`;
+      const key = random.pick([id, 'exclusive 1', 'exclusive 2']);
+      const request: TaskRequest = {
+        id,
+        ...exclusiveProgram(key, random.pick([200, 8000, 20_000]), random.pick([1000, 3000, 10_000])),
+        unique: { key, onConflict: random.pick(['replace', 'coalesce']) },
+        maxAttempts: random.pick([1, 3]),
+        stopTimeout: random.pick([50, 15_000]),
+      };
+      this.#operation('submit', async () => {
+        try {
+          await this.client.submit(request);
+          if (random.chance(0.7)) return;
+          await sleep(this.process.clock, 500);
+          await this.client.cancel(id, { force: true });
+          await this.client.retry(id);
+        } catch (error) {
+          const { code } = error as QuorateError;
+          if (!['taskFinished', 'taskNotFound', 'uniqueConflict'].includes(code)) throw error;
+        }
+      });
+      this.#submitExclusive(random);
     });
   }
 

@@ -29,6 +29,7 @@ import { LeadershipChecker } from './checkers/leadership.js';
 import { RaftChecker } from './checkers/raft.js';
 import { checkDisk, checkState, DigestChecker } from './checkers/states.js';
 import { newStats } from './stats.js';
+import { ExclusiveChecker } from './checkers/exclusive.js';
 import { RunChecker } from './checkers/runs.js';
 import { SideFiles } from './beside.js';
 import { NEXT_BUILD, THIS_BUILD, withoutNewFields } from './builds.js';
@@ -86,6 +87,7 @@ export class World {
   readonly refusals: Record<string, number> = {};
   readonly log: string[] = [];
   readonly verbose: boolean;
+  readonly exclusive = new ExclusiveChecker();
   readonly planted: Planted;
   readonly addresses: readonly string[];
   readonly callHooks: CallHooks;

@@ -67,6 +67,7 @@ export function formatTaskTable(tasks: readonly TaskView[], wallMs: WallTime): s
 }
 
 function formatStopNote(task: TaskView): string {
+  if (task.revocation) return ' (lease revoked)';
   if (task.stuckAt > 0) return ' (stuck)';
   if (task.cancelRequested && task.finishedAt === null) return ' (cancel requested)';
   return task.deadlineMissed ? ' (deadline missed)' : '';
@@ -121,6 +122,7 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
       `${formatTime(task.submittedAt)} (${formatDuration(wallMs - task.submittedAt)} ago)${task.submittedBy === '' ? '' : ` by ${task.submittedBy}`}`,
     ],
   );
+  if (task.exclusive) rows.push(['exclusive', `lease of ${formatDuration(task.leaseDuration)}`]);
   if (task.runAt > 0) rows.push(['run at', formatTime(task.runAt)]);
   if (task.delay > 0) rows.push(['delay', formatDuration(task.delay)]);
   if (task.logRetention > 0)

@@ -115,6 +115,11 @@ const OPTION_FLAGS = {
     description: 'the time between SIGTERM and SIGKILL when it is stopped (default: 5s)',
     parse: parseDurationFlag,
   },
+  leaseDuration: {
+    flag: '--lease-duration <duration>',
+    description: 'how long an --exclusive attempt may run without reaching a quorum (default: 10s)',
+    parse: parseDurationFlag,
+  },
   logRetention: {
     flag: '--log-retention <duration>',
     description:
@@ -128,6 +133,7 @@ const OPTION_FLAGS = {
     | 'resources'
     | 'constraints'
     | 'unique'
+    | 'exclusive'
     | 'labels'
     | 'headers'
     | 'devices'
@@ -220,6 +226,7 @@ export function addTaskOptions(command: Command): Command {
         'what happens while the key is taken: reject this task (default), ignore it (the response names the other one), replace the other one, or coalesce (one runs, and the newest one waits)',
       ).choices(['reject', 'ignore', 'replace', 'coalesce']),
     )
+    .option('--exclusive', 'its attempts never overlap, even in a partition; not for handlers')
     .option('--label <NAME=VALUE>', 'a label, to find the task in lists; may be repeated', collect)
     .option(
       '--header <NAME=VALUE>',
@@ -272,6 +279,7 @@ export interface TaskFlags extends OptionValues {
   unique?: string;
   uniqueTtl?: string;
   onConflict?: NonNullable<TaskSpecOptions['unique']>['onConflict'];
+  exclusive?: boolean;
   label?: string[];
   header?: string[];
   env?: string[];
@@ -303,6 +311,7 @@ export function taskDefaults(flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> 
     throw new UsageError('--on-conflict goes with --unique KEY');
   return {
     ...parseOptions(flags),
+    ...(flags.exclusive === true ? { exclusive: true } : {}),
     ...(flags.unique === undefined
       ? {}
       : {

@@ -83,6 +83,8 @@ const OBJECT_COMMANDS: ReadonlySet<unknown> = new Set<
   'loseNode',
   'removeNode',
   'timeoutAttempt',
+  'expireLease',
+  'expireOldLeases',
   'purge',
   'deleteTask',
   'updateTask',

@@ -249,6 +249,8 @@ export interface Meta {
   readonly version?: ClusterVersion;
   /** Absent while all settings have their defaults. */
   readonly settings?: ClusterSettings;
+  /** Absent if false. */
+  readonly hasOldLeases?: boolean;
 }
 
 export function encodeMeta(meta: Meta): Uint8Array {
@@ -277,6 +279,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
     counts,
     ...later,
     ...changed,
+    ...(meta.hasOldLeases === true && { hasOldLeases: true }),
   } satisfies Meta);
 }
 

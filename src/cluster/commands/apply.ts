@@ -31,7 +31,7 @@ import { pause } from './pause.js';
 import { checkPermission } from './permissions.js';
 import type { ApplyResult, ClusterState, RecordLookup, ApplyContext } from '../state/state.js';
 import { submit } from './submit.js';
-import { assign, cancel, timeoutAttempt } from './tasks.js';
+import { assign, cancel, expireLease, timeoutAttempt } from './tasks.js';
 import { planVersion, setVersion } from './versions.js';
 import { deleteTask, purgeTasks } from './purge.js';
 import { updateTask } from './update-task.js';
@@ -110,6 +110,11 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
       return removeNode(context, command.nodeId, command.session ?? null);
     case 'timeoutAttempt':
       return timeoutAttempt(context, command.taskId, command.epoch);
+    case 'expireLease':
+      return expireLease(context, command.taskId, command.epoch);
+    case 'expireOldLeases':
+      state.hasOldLeases = false;
+      return { code: 'ok', revision: index };
     case 'purge':
       return purgeTasks(context, command);
     case 'deleteTask':
@@ -173,6 +178,7 @@ const TIMELINE_STEP = 2 ** 40;
 function beginTimeline({ state, index }: ApplyContext): Outcome {
   state.epoch = epoch(state.epoch + TIMELINE_STEP);
   state.session = session(state.session + TIMELINE_STEP);
+  state.hasOldLeases = true;
   state.recorder.timelineStart = index;
   return { code: 'ok', revision: index };
 }

@@ -12,7 +12,7 @@ import { type Json, NODE_SPEC, type NodeSpec, type Node } from '../../model/mode
 import type { ClusterState, NodeEntry, ApplyContext } from '../state/state.js';
 import { admitWorker, ownsNode, releaseName } from './node-owners.js';
 import { loseTasks, type LossCause } from './quarantine.js';
-import { endAttempt, requestStop } from './tasks.js';
+import { abandonAttempt, requestStop } from './tasks.js';
 import { nodeBytes } from '../state/sizes.js';
 import { checkNodeSpace } from '../state/usage.js';
 
@@ -158,7 +158,7 @@ function endMissingAttempts(
     loseTasks(context, lost, node.stopping ? 'stopping' : cause, 'the worker was restarted');
   else
     for (const task of lost)
-      endAttempt(context, task, 'lost', 'the worker does not have it any more', null);
+      abandonAttempt(context, task, 'lost', 'the worker does not have it any more');
   return keep;
 }
 
@@ -254,7 +254,7 @@ export function removeNode(
       reason: `node ${id} is not lost under session ${lostSession} any more`,
     };
   for (const task of [...node.assigned.values()])
-    endAttempt(context, task, 'lost', `node ${id} was removed`, null);
+    abandonAttempt(context, task, 'lost', `node ${id} was removed`);
   removeLabels(state.labels, node);
   endStreaks(context, node, ...node.streaks);
   state.nodes.delete(id);

@@ -1,5 +1,5 @@
 import type { TaskEntry, ApplyContext } from '../state/state.js';
-import { endAttempt, lastAttempt, wasLostBefore } from './tasks.js';
+import { abandonAttempt, lastAttempt, wasLostBefore } from './tasks.js';
 
 /** A quarantine lasts this plus twice the tasks' run time, so that each can get as far again. */
 const MIN_QUARANTINE_MS = 60_000;
@@ -31,12 +31,11 @@ export function loseTasks(
 ): void {
   if (cause === 'stopping') {
     for (const task of tasks)
-      endAttempt(
+      abandonAttempt(
         context,
         task,
         task.spec.maxAttempts > 1 ? 'released' : 'lost',
         `${reason} (during its shutdown)`,
-        null,
       );
     return;
   }
@@ -48,6 +47,6 @@ export function loseTasks(
     const isPoison = cause === 'restarted' && task.quarantinedUntil > nowMs;
     if (suspects.has(task))
       task.quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
-    endAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, null, isPoison);
+    abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, isPoison);
   }
 }

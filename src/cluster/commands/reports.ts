@@ -16,12 +16,14 @@ import {
   type TaskEntry,
   type ApplyContext,
 } from '../state/state.js';
-import { endAttempt, lastAttempt, markStuck } from './tasks.js';
+import { abandonAttempt, endAttempt, lastAttempt, markStuck } from './tasks.js';
 
 type FinalItem = Exclude<ReportItem, { state: 'running' }>;
 
 /** How often a task moves to another node at no cost. */
 const MAX_REJECTIONS = 8;
+/** A revocation does not count towards the size of the state, so its reason is short. */
+const MAX_REVOCATION_CHARS = 200;
 
 /** Rejects reports under an old session or from a lost node: the worker must register again. */
 export function report(
@@ -75,6 +77,12 @@ function applyToCurrent(
   task: TaskEntry,
   item: ReportItem,
 ): void {
+  if (item.state !== 'running' && item.state !== 'succeeded' && item.lease !== undefined) {
+    const reason = formatReason(item.result);
+    if (item.lease === 'expired') endAttempt(context, task, 'lost', reason, item.result);
+    else abandonAttempt(context, task, item.state, reason?.slice(0, MAX_REVOCATION_CHARS) ?? null);
+    return;
+  }
   switch (item.state) {
     case 'running':
       markRunning(context, task, item.progress);

@@ -86,7 +86,7 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
     task.cancelRequested = true;
     lastAttempt(task).reason = reason === '' ? 'cancelled by force' : reason;
     sendStop(context, task, 'superseded');
-    endAttempt(context, task, 'cancelled', null, null);
+    abandonAttempt(context, task, 'cancelled', null);
   } else if (!task.cancelRequested) {
     task.cancelRequested = true;
     lastAttempt(task).reason = reason === '' ? 'cancellation was requested' : reason;
@@ -104,9 +104,10 @@ export function requestStop(context: ApplyContext, task: TaskEntry): void {
 
 function sendStop(
   { events }: ApplyContext,
-  { nodeId, spec, epoch }: TaskEntry,
+  { nodeId, spec, epoch, revocation }: TaskEntry,
   reason: StopCause | 'superseded',
 ): void {
+  if (revocation !== null) return;
   events.push({ type: 'stop', nodeId: nodeId as NodeId, taskId: spec.id, epoch, reason });
 }
 
@@ -183,6 +184,7 @@ export function timeoutAttempt(context: ApplyContext, id: TaskId, expectedEpoch:
   const task = state.tasks.getForUpdate(id);
   if (task === undefined || task.epoch !== expectedEpoch || task.state === 'pending')
     return { code: 'stale', reason: `task ${id} is not under epoch ${expectedEpoch} any more` };
+  if (task.revocation !== null) return { code: 'stale', reason: `task ${id} has left its node` };
   if (task.spec.timeout === 0 && getStopCause(task) === null)
     return { code: 'stale', reason: `task ${id} has no timeout` };
   markStuck(context, task, null);
@@ -211,6 +213,39 @@ function setStuck(
   task.stuckAt = stuckAt;
   task.result = output;
   state.usage.taskBytes += taskBytes(task);
+}
+
+/**
+ * Ends an attempt whose code may still run. An exclusive one only leaves its node, so that its lease
+ * is not renewed: its task keeps its key and its place in limits until `expireLease`.
+ */
+export function abandonAttempt(
+  context: ApplyContext,
+  task: TaskEntry,
+  outcome: AttemptOutcome,
+  reason: string | null,
+  nonRetryable = false,
+): void {
+  if (!task.spec.exclusive) {
+    endAttempt(context, task, outcome, reason, null, nonRetryable);
+    return;
+  }
+  if (task.revocation === null) {
+    leaveNode(context, task);
+    task.revocation = { outcome, reason, nonRetryable };
+    context.state.revoked.add(task);
+  }
+  task.revision = context.index;
+  markTask(context.state, task);
+}
+
+export function expireLease(context: ApplyContext, id: TaskId, expectedEpoch: Epoch): Outcome {
+  const task = context.state.tasks.getForUpdate(id);
+  if (task?.revocation == null || task.epoch !== expectedEpoch)
+    return { code: 'stale', reason: `task ${id} has no revoked attempt ${expectedEpoch}` };
+  const { outcome, reason, nonRetryable } = task.revocation;
+  endAttempt(context, task, outcome, reason, null, nonRetryable);
+  return { code: 'ok', revision: context.index };
 }
 
 /**
@@ -297,7 +332,7 @@ function shortenAttempts({ state }: ApplyContext, task: TaskEntry): void {
 function retry(context: ApplyContext, task: TaskEntry, waitMs: number): void {
   const { state } = context;
   if (checkSpace(state, 1) !== null) shortenAttempts(context, task);
-  leaveNode(context, task);
+  releaseUsage(context, task);
   setTaskState(state, task, 'pending');
   task.nodeId = null;
   task.backoffUntil = waitMs === 0 ? 0 : state.nowMs + waitMs;
@@ -324,7 +359,7 @@ export function finishTask(
       : runDuration(task.attempts[task.attempts.length - 1] as Attempt, state.nowMs);
   invariant(task.finishedSeq === 0, 'a task finishes once', task.spec.id, task.state, finalState);
   if (task.state === 'pending') dequeue(state.queues, task);
-  else leaveNode(context, task);
+  else releaseUsage(context, task);
   leaveClass(state.queues, task.schedulingClass);
   state.usage.taskBytes -= taskBytes(task);
   setTaskState(state, task, finalState);
@@ -358,6 +393,16 @@ export function finishTask(
 const runDuration = ({ startedAt, assignedAt }: Attempt, until: ClusterTime): number =>
   until - (startedAt ?? assignedAt);
 
+function releaseUsage(context: ApplyContext, task: TaskEntry): void {
+  if (task.revocation === null) leaveNode(context, task);
+  else {
+    task.revocation = null;
+    context.state.revoked.delete(task);
+    context.placeable = true;
+  }
+  addQueueUsage(context.state.queues, task, -1);
+}
+
 function leaveNode(context: ApplyContext, task: TaskEntry): void {
   const node = context.state.nodes.get(task.nodeId as NodeId);
   invariant(
@@ -367,7 +412,6 @@ function leaveNode(context: ApplyContext, task: TaskEntry): void {
     task.nodeId,
   );
   addUsage(node, task.schedulingClass, -1);
-  addQueueUsage(context.state.queues, task, -1);
   context.state.queues.observer?.nodeChanged(node);
   context.placeable = true;
 }

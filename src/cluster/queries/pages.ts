@@ -144,6 +144,7 @@ export function listFromIndex(
   for (const node of state.nodes.values())
     if (filter.nodeId === null || node.id === filter.nodeId)
       for (const task of node.assigned.values()) add(task);
+  for (const task of state.revoked) add(task);
   return page;
 }
 

@@ -169,6 +169,7 @@ export interface AssignmentView extends RunOptions {
   readonly devices?: DeviceCounts;
   readonly secrets?: readonly string[];
   readonly headers?: TaskHeaders;
+  readonly leaseDuration?: number;
 }
 
 /** What a worker needs to run the current attempt. The task must be assigned or running. */
@@ -184,12 +185,12 @@ export function toAssignment(task: Task): AssignmentView {
     ...pickFields<RunOptions>(RUN_OPTIONS, spec),
   };
   assignment.maxAttempts = attemptLimit(task);
-  const { resources, devices, secrets, headers } = spec;
+  const { resources, devices, secrets, headers, exclusive, leaseDuration } = spec;
   // Handlers share one process, so they cannot be limited separately.
   const limited =
     spec.run.type !== 'handler' && (resources.cpuMillis > 0 || resources.memoryMiB > 0);
   // PERF: most assignments have none of these fields.
-  if (!limited && devices === NO_DEVICES && secrets === NO_SECRETS && headers === NO_HEADERS)
+  if (!limited && !exclusive && devices === NO_DEVICES && secrets === NO_SECRETS && headers === NO_HEADERS)
     return assignment;
   return {
     ...assignment,
@@ -197,5 +198,6 @@ export function toAssignment(task: Task): AssignmentView {
     ...(devices === NO_DEVICES ? null : { devices }),
     ...(secrets === NO_SECRETS ? null : { secrets }),
     ...(headers === NO_HEADERS ? null : { headers }),
+    ...(exclusive ? { leaseDuration } : null),
   };
 }

@@ -253,6 +253,11 @@ function loadTask(state: ClusterState, stored: Task): TaskEntry {
 }
 
 function attachToNode(state: ClusterState, task: TaskEntry): void {
+  addQueueUsage(state.queues, task, 1);
+  if (task.revocation !== null) {
+    state.revoked.add(task);
+    return;
+  }
   const node = task.nodeId === null ? undefined : state.nodes.get(task.nodeId);
   invariant(
     node !== undefined,
@@ -263,5 +268,4 @@ function attachToNode(state: ClusterState, task: TaskEntry): void {
   task.nodeId = node.id;
   node.assigned.set(task.spec.id, task);
   addUsage(node, task.schedulingClass, 1);
-  addQueueUsage(state.queues, task, 1);
 }

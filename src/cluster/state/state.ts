@@ -49,6 +49,10 @@ export interface ClusterState {
   queuedSeq: number;
   finishedSeq: number;
   readonly tasks: TaskStore;
+  /** The tasks with a `revocation`. They are assigned or running, but not in a node's list. */
+  readonly revoked: Set<TaskEntry>;
+  /** Attempts of an earlier timeline, which this state may not know, can still have a lease. */
+  hasOldLeases: boolean;
   readonly nodes: Map<NodeId, NodeEntry>;
   readonly labels: LabelIndex;
   readonly health: NodeHealth;
@@ -160,6 +164,8 @@ export function createState(hotTasks?: number, retention?: Retention): ClusterSt
     queuedSeq: 0,
     finishedSeq: 0,
     tasks: new TaskStore(() => state.queuedSeq, hotTasks),
+    revoked: new Set(),
+    hasOldLeases: false,
     nodes: new Map(),
     labels: new Map(),
     health: new NodeHealth(),

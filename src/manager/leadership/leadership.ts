@@ -1,6 +1,7 @@
 import type { Term } from '../../../raft/ids.js';
 import type { Command, ReportItem } from '../../model/command.js';
-import { NO_RESULT } from '../../model/model.js';
+import { leaseWaitMs } from '../../model/lease.js';
+import { NO_RESULT, type Task } from '../../model/model.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import type { ClusterEvent } from '../../cluster/state/state.js';
 import type { AssignmentUpdate } from '../../protocol/worker-schemas.js';
@@ -19,6 +20,7 @@ import { timeoutController } from './controllers/timeouts.js';
 import { scheduleController } from './controllers/schedules.js';
 import { type Watch, Watches } from './watches.js';
 import { handoffController, leaseController } from './controllers/leases.js';
+import { revocationController } from './controllers/exclusive.js';
 import { diskController } from './controllers/disks.js';
 import { dateController, timerController } from './controllers/clocks.js';
 import { versionController } from './controllers/version.js';
@@ -45,6 +47,7 @@ const CONTROLLERS = [
   rateLimitController,
   scheduleController,
   timeoutController,
+  revocationController,
   taskRetentionController,
   nodeRetentionController,
   stateLimitController,
@@ -58,6 +61,7 @@ const CONTROLLERS = [
  */
 export class Leadership implements ControllerContext {
   readonly term: Term;
+  readonly startedAt: MonotonicTime;
   readonly liveness: Liveness;
   readonly watches: Watches;
   readonly busy = new BusyNodes();
@@ -78,6 +82,7 @@ export class Leadership implements ControllerContext {
     this.term = term;
     const { config, clock, state } = host;
     const nowMs = clock.nowMs();
+    this.startedAt = nowMs;
     this.time = new ClusterClock(clock, state.nowMs, handoffCache.clusterMs(nowMs));
     this.liveness = new Liveness(livenessOptions(config.timing.leaseMs));
     this.watches = new Watches(
@@ -210,10 +215,21 @@ export class Leadership implements ControllerContext {
     const items: ReportItem[] = [];
     for (const [epoch, taskId] of this.watches.getUnconfirmed(nodeId)) {
       const task = node.assigned.get(taskId);
-      if (task?.epoch === epoch && task.state === 'assigned')
-        items.push({ taskId, epoch, state: 'released', result: NEVER_SENT });
+      if (task?.epoch !== epoch || task.state !== 'assigned') continue;
+      const item = { taskId, epoch, state: 'released', result: NEVER_SENT } as const;
+      // It may be only the confirmation that is missing.
+      items.push(task.spec.exclusive ? { ...item, lease: 'held' } : item);
     }
     return items.length === 0 ? [] : [{ type: 'report', nodeId, session: node.session, items }];
+  }
+
+  /** In a new timeline, an attempt starts only after any predecessor from the old one is dead. */
+  mayGrantLease({ state, spec }: Task): boolean {
+    return (
+      !this.host.state.hasOldLeases ||
+      state === 'running' ||
+      this.host.clock.nowMs() - this.startedAt >= leaseWaitMs(spec.leaseDuration)
+    );
   }
 
   /** Called for each request of the node's worker. */

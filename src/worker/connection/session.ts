@@ -386,6 +386,9 @@ export class WorkerSession {
     await Promise.all([
       this.#readAssignments(leader, registered, aborter.signal).then(end, crashed),
       this.#sender.run(leader, registered, aborter.signal).then(end, crashed),
+      this.#attempts.leases
+        .renew(this.#connection, leader, this.#options.nodeId, aborter.signal)
+        .catch(crashed),
     ]);
     // The session outlives its leader, and must not expire while the worker waits to resume it.
     if (endReason === 'lost' || endReason === 'changed') this.#sendHeartbeats(leader, registered);

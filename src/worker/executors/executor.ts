@@ -54,6 +54,7 @@ export const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({
 
 /** Failures before any code of the task ran, which another node may not have. */
 const REJECTION_CODES = new Set([
+  'exclusiveUnsupported',
   'imageNotFound',
   'mountMissing',
   'mountNotAllowed',

@@ -1,4 +1,12 @@
+import type { MonotonicTime } from '../../model/time.js';
 import { toGpuVariables } from './gpus.js';
+
+/** The executor must see to it that nothing of the attempt runs after `expiresAt`. */
+export interface AttemptLease {
+  readonly expiresAt: MonotonicTime;
+  /** Set by the executor. Called when `expiresAt` has moved. */
+  onRenewed: () => void;
+}
 
 /** The devices and secrets that an attempt has while it runs. */
 export interface AttemptResources {
@@ -6,6 +14,8 @@ export interface AttemptResources {
   readonly devices: { readonly [kind: string]: readonly string[] };
   /** The values by name. Only the attempt gets them. */
   readonly secrets: { readonly [name: string]: string };
+  /** Only for an exclusive attempt. */
+  readonly lease?: AttemptLease;
 }
 
 export const NO_ATTEMPT_RESOURCES: AttemptResources = { devices: {}, secrets: {} };

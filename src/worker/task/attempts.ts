@@ -22,6 +22,7 @@ import {
   safeString,
 } from '../executors/executor.js';
 import { NO_DEVICES } from '../../model/model.js';
+import { Lease, Leases } from './leases.js';
 import { RateGuard } from './rate-guard.js';
 import type { Devices } from '../resources/devices.js';
 import type { WorkerEmitter } from '../events.js';
@@ -39,9 +40,13 @@ export interface Executors {
 
 interface Attempt {
   readonly assignment: Assignment;
-  /** null while it waits for devices, or for an older attempt of the same task. */
+  /** null while it waits for its lease, for devices, or for an older attempt of the same task. */
   run: RunningAttempt | null;
   resources: AttemptResources;
+  /** Set for an exclusive attempt, once it no longer waits for an older one. */
+  lease: Lease | null;
+  /** It was told to stop only because its lease is running out. */
+  isLeaseLost: boolean;
   /** Hides the secrets in its output. null if it has none. */
   mask: SecretMask | null;
   /** Why it was told to stop, or null. A superseded attempt is not reported. */
@@ -82,6 +87,8 @@ export interface AttemptsOptions {
   readonly onDevicesChanged: () => void;
 }
 
+const LEASE_EXPIRED = 'its lease could not be renewed: the worker did not reach a quorum in time';
+
 /** To the task's code, a drain is a shutdown. */
 const toStopReason = (cause: StopReason | 'drain'): StopReason =>
   cause === 'drain' ? 'shutdown' : cause;
@@ -106,6 +113,7 @@ export class Attempts {
   });
   /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
   runSeconds: Histogram | null = null;
+  readonly leases: Leases;
   readonly #executors: Executors;
   readonly #outbox: Outbox;
   readonly #logs: TaskLogs;
@@ -126,6 +134,7 @@ export class Attempts {
   #closed = false;
 
   constructor(options: AttemptsOptions) {
+    this.leases = new Leases(options.clock);
     this.#executors = options.executors;
     this.#outbox = options.outbox;
     this.#logs = options.logs;
@@ -186,6 +195,8 @@ export class Attempts {
       assignment,
       run: null,
       resources: NO_ATTEMPT_RESOURCES,
+      lease: null,
+      isLeaseLost: false,
       mask: null,
       reason: null,
       startedAt: -ranMs,
@@ -222,14 +233,16 @@ export class Attempts {
       run.stop(reason, Math.min(assignment.stopTimeout, this.#maxGraceMs));
       return;
     }
-    this.#byEpoch.delete(epoch);
+    this.#remove(attempt);
     const before = this.#byTask.get(assignment.taskId);
     if (before?.next === attempt) before.next = null;
     if (reason !== 'superseded')
       this.#report(
         assignment,
         createOutcome(stoppedState(reason), {
-          error: `${formatStopReason(reason, assignment.timeout)} before it was started`,
+          error: attempt.isLeaseLost
+            ? LEASE_EXPIRED
+            : `${formatStopReason(reason, assignment.timeout)} before it was started`,
         }),
       );
     if (before === attempt) this.#leaveDeviceQueue(attempt);
@@ -264,7 +277,7 @@ export class Attempts {
     state: 'failed' | 'timedOut',
     error: string,
   ): void {
-    for (const { assignment, mask, reason } of this.#byEpoch.values()) {
+    for (const { assignment, mask, reason, lease } of this.#byEpoch.values()) {
       const { taskId, epoch, timeout } = assignment;
       const output = this.#logs.end(assignment, false)?.result();
       if (reason === 'superseded') continue;
@@ -280,11 +293,13 @@ export class Attempts {
             ...output,
             error: formatStopReason(reason, timeout),
           }),
+          lease !== null,
         );
       else
         this.#report(
           assignment,
           createOutcome('released', { error: `task ${owner.taskId} ended the worker` }),
+          lease !== null,
         );
     }
   }
@@ -297,10 +312,44 @@ export class Attempts {
   }
 
   #begin(attempt: Attempt): void {
-    const { devices, taskId } = attempt.assignment;
-    this.#byTask.set(taskId, attempt);
+    const { assignment } = attempt;
+    this.#byTask.set(assignment.taskId, attempt);
+    if (assignment.leaseDuration === undefined) {
+      this.#launchWithDevices(attempt);
+      return;
+    }
+    const lease = new Lease(assignment, assignment.leaseDuration, this.#clock, {
+      onAcquired: () => this.#launchWithDevices(attempt),
+      onExpiring: (graceMs) => this.#onLeaseExpiring(attempt, graceMs),
+    });
+    attempt.lease = lease;
+    attempt.resources = { ...NO_ATTEMPT_RESOURCES, lease };
+    this.leases.add(lease);
+  }
+
+  /** To the task's code this is a shutdown, so work that it completes meanwhile counts. */
+  #onLeaseExpiring(attempt: Attempt, graceMs: number): void {
+    const { taskId, epoch } = attempt.assignment;
+    this.#logger.log('warn', 'an exclusive attempt is stopped: its lease was not renewed', {
+      taskId,
+      epoch,
+    });
+    attempt.isLeaseLost = attempt.reason === null;
+    if (attempt.run === null) this.stop(epoch, 'drain');
+    else {
+      attempt.reason ??= 'shutdown';
+      attempt.run.stop(attempt.reason, graceMs);
+    }
+  }
+
+  #remove({ assignment, lease }: Attempt): void {
+    this.#byEpoch.delete(assignment.epoch);
+    if (lease !== null) this.leases.remove(lease);
+  }
+
+  #launchWithDevices(attempt: Attempt): void {
     // PERF: most tasks need no devices.
-    if (devices === undefined) {
+    if (attempt.assignment.devices === undefined) {
       this.#launch(attempt);
       return;
     }
@@ -322,11 +371,11 @@ export class Attempts {
       if (devices === null && this.#devices.canSatisfy(requested)) return;
       this.#deviceQueue.shift();
       if (devices !== null) {
-        attempt.resources = { ...NO_ATTEMPT_RESOURCES, devices };
+        attempt.resources = { ...attempt.resources, devices };
         this.#launch(attempt);
         continue;
       }
-      this.#byEpoch.delete(assignment.epoch);
+      this.#remove(attempt);
       this.#byTask.delete(assignment.taskId);
       this.#report(
         assignment,
@@ -360,7 +409,7 @@ export class Attempts {
     });
   }
 
-  /** The attempt was stopped while it waited for devices. */
+  /** The attempt was stopped while it waited for its lease or for devices. */
   #leaveDeviceQueue(attempt: Attempt): void {
     this.#byTask.delete(attempt.assignment.taskId);
     this.#deviceQueue = this.#deviceQueue.filter((item) => item !== attempt);
@@ -439,7 +488,8 @@ export class Attempts {
 
   #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {
     const { assignment } = attempt;
-    const outcome = attempt.mask?.outcome(unmasked) ?? unmasked;
+    const masked = attempt.mask?.outcome(unmasked) ?? unmasked;
+    const outcome = attempt.lease === null ? masked : blameLease(attempt, masked);
     attempt.timeout?.cancel();
     this.#logs.end(assignment, outcome.state === 'succeeded' && attempt.reason !== 'superseded');
     const leftover = attempt.run?.leftover?.() ?? null;
@@ -465,7 +515,7 @@ export class Attempts {
   #end(attempt: Attempt, outcome: ExecutionOutcome, leftover: Promise<void> | null): void {
     const { assignment, next } = attempt;
     if (assignment.devices !== undefined) this.#releaseDevices(attempt, leftover);
-    this.#byEpoch.delete(assignment.epoch);
+    this.#remove(attempt);
     this.#byTask.delete(assignment.taskId);
     if (attempt.reason === 'superseded') {
       this.stats.superseded++;
@@ -488,21 +538,22 @@ export class Attempts {
           handler: assignment.run.name,
           error: outcome.result.error,
         });
-      this.#report(assignment, outcome);
+      this.#report(assignment, outcome, attempt.lease !== null && leftover !== null);
     }
     if (next !== null) this.#begin(next);
     if (this.#deviceQueue.length > 0) this.#serveDeviceQueue();
     this.#wakeIfIdle();
   }
 
-  #report(assignment: Assignment, outcome: ExecutionOutcome): void {
+  /** `holdsLease`: the attempt is exclusive, and its code may still run. */
+  #report(assignment: Assignment, outcome: ExecutionOutcome, holdsLease = false): void {
     this.#outbox.end(
       {
         taskId: assignment.taskId,
         epoch: assignment.epoch,
         state: outcome.state,
         result: toReportedResult(outcome.result),
-        ...pickHints(outcome),
+        ...pickHints(holdsLease ? { lease: 'held' } : outcome),
       },
       outcome.bytes,
       this.#events.prepare(assignment, outcome),
@@ -513,4 +564,14 @@ export class Attempts {
     if (this.#byEpoch.size === 0 && this.#idleWaiters.length > 0)
       for (const resolve of this.#idleWaiters.splice(0)) resolve();
   }
+}
+
+/** Marks an attempt that its lease has ended. Under a frozen worker it was just seen to die. */
+function blameLease({ lease, isLeaseLost, reason }: Attempt, outcome: ExecutionOutcome): ExecutionOutcome {
+  const wasKilled = isLeaseLost
+    ? outcome.state === 'released' || lease?.isExpired
+    : reason === null && lease?.isExpired;
+  if (!wasKilled || outcome.state === 'succeeded') return outcome;
+  const result = { ...outcome.result, error: LEASE_EXPIRED, errors: [], nonRetryable: false };
+  return { state: 'released', result, bytes: outcome.bytes, lease: 'expired' };
 }

@@ -46,6 +46,9 @@ export interface Account {
   /** The time of the latest retry in the task's record. */
   retriedAt: number;
   readonly atMostOnce: boolean;
+  readonly exclusive: boolean;
+  /** Its exclusive attempt was given up, and its lease has not been declared over yet. */
+  revoked: boolean;
   /** The index of the block that removed the task when its retention expired. */
   forgottenAt: number | null;
 }
@@ -180,7 +183,7 @@ export class Ledger {
               'one completion',
               `block ${index} assigns ${pair.taskId}, which is ${account.state}`,
             );
-          if (account.open)
+          if (account.open || account.revoked)
             fail(
               'assignment',
               `block ${index} assigns ${pair.taskId} while its attempt with epoch ${account.epoch} is still open`,
@@ -308,6 +311,11 @@ export class Ledger {
         if (outcome.code === 'ok' && command.force === true)
           this.#close(({ id }) => id === command.taskId, 'cancelled', NEVER);
         return;
+      case 'expireLease': {
+        const account = this.accounts.get(command.taskId);
+        if (outcome.code === 'ok' && account !== undefined) account.revoked = false;
+        return;
+      }
       case 'setClock':
         this.#corrected = true;
         return;
@@ -356,6 +364,7 @@ export class Ledger {
         result: '',
         nodeId: account.nodeId,
       });
+      account.revoked = account.exclusive;
       if (state === 'lost') this.stats.losses++;
       if (account.lostInARow < suspectAfter) continue;
       account.died = true;
@@ -409,6 +418,8 @@ export class Ledger {
         finishedSeq: 0,
         retriedAt: 0,
         atMostOnce: command.task.maxAttempts === 1,
+        exclusive: command.task.exclusive,
+        revoked: false,
         forgottenAt: null,
       });
     } else if (outcome.code === 'existing') {
@@ -488,7 +499,9 @@ export class Ledger {
       if (account.state === 'assigned') account.state = 'running';
       return;
     }
-    this.#end(account, { state: item.state, result: canonical(item.result), nodeId });
+    const state = item.lease === 'expired' ? 'lost' : item.state;
+    this.#end(account, { state, result: canonical(item.result), nodeId });
+    account.revoked = item.lease === 'held';
     this.stats.completions++;
     if (item.state === 'released') this.stats.returned++;
   }
@@ -569,7 +582,9 @@ export class Ledger {
         `block ${index} gives ${id} attempt ${task.attempt} of ${task.spec.maxAttempts}`,
       );
     const held = task.state === 'assigned' || task.state === 'running';
-    if (held && !account.open)
+    if (account.revoked && !held)
+      fail('exclusive attempts never overlap', `block ${index} ends ${id} before its lease`);
+    if (held && !account.open && !account.revoked)
       fail(
         'records',
         `block ${index} leaves ${id} ${task.state} under epoch ${task.epoch}, which has already ended`,

@@ -15,6 +15,7 @@ import { type VirtualManager, VirtualCluster } from './helpers.js';
 type Machine =
   | 'registerNode'
   | 'reportNode'
+  | 'renewLeases'
   | 'leaveNode'
   | 'heartbeatNodes'
   | 'joinCluster'

@@ -5,6 +5,7 @@ import {
   TIME_OPTIONS,
   type Unique,
 } from '../../../model/model.js';
+import { MIN_LEASE_DURATION_MS } from '../../../model/lease.js';
 import type { WallTime } from '../../../model/time.js';
 import { type DurationField, MAX_DURATIONS, toMilliseconds } from '../../../protocol/durations.js';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -24,7 +25,7 @@ export function parseTaskOptions(
   request: TaskRequest,
   clockSegments: readonly ClockSegment[] = [],
 ): Partial<ParsedOptions> | null {
-  const { run, backoff, delay, logRetention, timeout, stopTimeout, unique } = request;
+  const { run, backoff, delay, leaseDuration, logRetention, timeout, stopTimeout, unique } = request;
   const childTimeout = run.type === 'exec' ? run.childTimeout : undefined;
   const pullTimeout = run.type === 'container' ? run.pullTimeout : undefined;
   // PERF: called for each submitted task.
@@ -35,6 +36,7 @@ export function parseTaskOptions(
     pullTimeout === undefined &&
     backoff === undefined &&
     delay === undefined &&
+    leaseDuration === undefined &&
     logRetention === undefined &&
     unique === undefined &&
     hasSameTimes(request, NO_TIMES)
@@ -48,6 +50,7 @@ export function parseTaskOptions(
     value[name] = dateMs === 0 ? 0 : toClusterTime(clockSegments, dateMs);
   }
   if (delay !== undefined) value.delay = toMilliseconds(delay);
+  if (leaseDuration !== undefined) value.leaseDuration = toMilliseconds(leaseDuration);
   if (logRetention !== undefined) value.logRetention = toMilliseconds(logRetention);
   if (timeout !== undefined) value.timeout = toMilliseconds(timeout);
   if (stopTimeout !== undefined) value.stopTimeout = toMilliseconds(stopTimeout);
@@ -62,8 +65,15 @@ export function parseTaskOptions(
 
 /** Returns what is wrong with the first invalid option, or null. */
 export function validateTaskOptions(request: TaskRequest): string | null {
+  if (request.exclusive === true && request.run.type === 'handler')
+    return 'only programs and containers can be exclusive, because a handler cannot be killed: fence its writes with its epoch';
   const value = parseTaskOptions(request);
   if (value === null) return null;
+  const { leaseDuration = TASK_OPTIONS.leaseDuration } = value;
+  if (leaseDuration !== TASK_OPTIONS.leaseDuration && request.exclusive !== true)
+    return 'leaseDuration is for exclusive tasks: set exclusive too';
+  if (leaseDuration < MIN_LEASE_DURATION_MS)
+    return `leaseDuration is ${JSON.stringify(request.leaseDuration)}: give at least ${MIN_LEASE_DURATION_MS} milliseconds`;
   for (const name of TIME_OPTION_NAMES)
     if (Number.isNaN(value[name]))
       return `${name} is ${JSON.stringify(request[name])}: ${TIME_TEXT}`;
@@ -77,6 +87,7 @@ export function validateTaskOptions(request: TaskRequest): string | null {
     validateDuration('delay', request.delay) ??
     validateDuration('timeout', request.timeout) ??
     validateDuration('stopTimeout', request.stopTimeout) ??
+    validateDuration('leaseDuration', request.leaseDuration) ??
     validateDuration('logRetention', request.logRetention) ??
     validateDuration('backoff.delay', backoff?.delay) ??
     validateDuration('backoff.maxDelay', backoff?.maxDelay) ??

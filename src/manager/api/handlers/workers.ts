@@ -32,7 +32,7 @@ import { splitReport } from './reports.js';
 
 type WorkerHandlers = Pick<
   ApiHandlers,
-  'registerNode' | 'reportNode' | 'leaveNode' | 'heartbeatNodes' | 'watchAssignments'
+  'registerNode' | 'reportNode' | 'renewLeases' | 'leaveNode' | 'heartbeatNodes' | 'watchAssignments'
 >;
 
 /** The routes for workers. The leader handles them. */
@@ -143,6 +143,19 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       return decisions.length === 0 ? { verdicts, revision } : { verdicts, decisions, revision };
     },
 
+    renewLeases: async ({ params, body }, { caller }) => {
+      requireOwnNode(caller, params.id);
+      // Only a read after the request has arrived proves that nothing was revoked before it was sent.
+      await replica.read('worker');
+      const leadership = requireLeadership(replica);
+      const node = requireOwnedNode(replica, params.id, caller);
+      const renewable = body.attempts.filter((attempt) => {
+        const task = node.assigned.get(toTaskId(attempt.taskId));
+        return task?.epoch === attempt.epoch && leadership.mayGrantLease(task);
+      });
+      return { renewed: renewable.map((attempt) => attempt.epoch) };
+    },
+
     leaveNode: async ({ params, body }, { caller }) => {
       requireOwnNode(caller, params.id);
       const {
@@ -219,11 +232,16 @@ function requireSession(
   session: number,
   caller: Caller | null | undefined,
 ): NodeEntry {
+  const node = requireOwnedNode(replica, id, caller);
+  if (node.session !== session || node.state === 'lost') throw superseded(id, session, node);
+  return node;
+}
+
+function requireOwnedNode(replica: Replica, id: string, caller: Caller | null | undefined): NodeEntry {
   const node = requireNode(replica, id);
   const credential = toWorkerCredential(caller);
   if (credential !== null && !ownsNode(replica.state, node.id, credential))
     throw ownershipError(replica, { code: 'nodeOwned', nodeId: node.id, reason: 'otherToken' });
-  if (node.session !== session || node.state === 'lost') throw superseded(id, session, node);
   return node;
 }
 

@@ -59,6 +59,7 @@ export interface Decision {
 export interface ControllerContext {
   readonly host: LeadershipHost;
   readonly term: Term;
+  readonly startedAt: MonotonicTime;
   readonly time: ClusterClock;
   readonly liveness: Liveness;
   readonly watches: Watches;

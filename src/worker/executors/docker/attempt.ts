@@ -17,6 +17,7 @@ import {
   formatStopReason,
 } from '../executor.js';
 import { toTraceVariables } from '../trace-variables.js';
+import { exclusiveUnsupported, LEASE_VARIABLE, type Watchdog } from '../watchdog.js';
 import {
   type ContainerState,
   type DockerClient,
@@ -44,6 +45,8 @@ export interface AttemptContext {
   readonly limits: { readonly maxMemoryMiB: number; readonly maxProcesses: number };
   /** Environment variables for its devices and secrets. */
   readonly variables: { readonly [name: string]: string };
+  /** null unless the attempt is exclusive. */
+  readonly watchdog: Watchdog | null;
   /** Resolves when the engine responds again. */
   waitForEngine(): Promise<void>;
 }
@@ -75,6 +78,7 @@ export class ContainerAttempt implements RunningAttempt {
   /** The container, if it was not seen to end after SIGKILL. */
   #survivorId: string | null = null;
   #pulled = false;
+  #isGuarded = false;
   #exited = false;
   #finished = false;
   #stopReason: StopReason | null = null;
@@ -100,7 +104,12 @@ export class ContainerAttempt implements RunningAttempt {
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
-    void this.#runToEnd().then((outcome) => this.#finish(outcome));
+    void this.#runToEnd().then(async (outcome) => {
+      // After an error of the engine, the container may still run.
+      if (this.#exited) context.watchdog?.close();
+      else await context.watchdog?.kill();
+      this.#finish(outcome);
+    });
   }
 
   stop(reason: StopReason, graceMs: number): void {
@@ -216,6 +225,8 @@ export class ContainerAttempt implements RunningAttempt {
     const { copied } =
       state === 'created' ? await this.#output.attach(id) : { copied: this.#output.resume(id) };
     if (state === 'created') {
+      const error = await this.#guard(id);
+      if (error !== null) return exclusiveUnsupported(error);
       if (this.#stopReason !== null) return this.#stoppedOutcome();
       await docker.start(id);
     }
@@ -226,6 +237,14 @@ export class ContainerAttempt implements RunningAttempt {
     const { State } = await docker.inspect(id);
     this.#output.checkEnd(Date.parse(State.FinishedAt));
     return this.#outcome(State);
+  }
+
+  /** Starts the watchdog once, if there is one. Returns why that failed, or null. */
+  async #guard(id: string): Promise<string | null> {
+    const { watchdog, docker } = this.#context;
+    if (watchdog === null || this.#isGuarded) return null;
+    this.#isGuarded = true;
+    return watchdog.start(['container', id, docker.socket]);
   }
 
   /** Waits for the rest of the output for as long as some arrives. */
@@ -291,6 +310,7 @@ export class ContainerAttempt implements RunningAttempt {
       QUORATE_EPOCH: epoch,
       QUORATE_ATTEMPT: attempt,
       QUORATE_NODE_ID: this.#context.nodeId(),
+      ...(this.#context.watchdog && { [LEASE_VARIABLE]: this.#context.watchdog.marker }),
     };
     const { memoryMiB = 0, cpuMillis = 0 } = resources ?? {};
     const memory =

@@ -4,6 +4,7 @@ import type { ClusterRef } from '../../../protocol/timeline.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
 import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
 import { type Executor, type ExecutorHooks, failure, type RunningAttempt } from '../executor.js';
+import { Watchdog } from '../watchdog.js';
 import { type AttemptContext, ContainerAttempt } from './attempt.js';
 import { DockerClient, type ContainerSummary } from './client.js';
 import {
@@ -64,7 +65,7 @@ const LAST_SWEEP_MS = 10_000;
 export class ContainerExecutor implements Executor {
   readonly #options: ContainerExecutorOptions;
   readonly #docker: DockerClient;
-  readonly #context: Omit<AttemptContext, 'defaults' | 'variables'>;
+  readonly #context: Omit<AttemptContext, 'defaults' | 'variables' | 'watchdog'>;
   /** Containers of an earlier process of this worker, by epoch. */
   readonly #recoveredIds = new Map<number, string>();
   /** null until the first container is started. */
@@ -159,10 +160,12 @@ export class ContainerExecutor implements Executor {
     const inherited = Object.fromEntries(
       Object.entries(process.env).filter(([name]) => GPU_VARIABLES.includes(name)),
     ) as Record<string, string>;
+    const { lease } = resources;
     const attempt = new ContainerAttempt(assignment, run, existingId, hooks, {
       ...this.#context,
       defaults: { ...inherited, ...(this.#options.hasGpus() ? toGpuVariables([], inherited) : {}) },
       variables: toEnvironment(resources, inherited),
+      watchdog: lease === undefined ? null : new Watchdog(assignment, lease, this.#options.clock),
     });
     void attempt.done.then(() => this.#sweepWithin(SWEEP_SOON_MS));
     return attempt;
@@ -248,6 +251,8 @@ export class ContainerExecutor implements Executor {
       // This process does not know which devices the container uses. They are free when it is
       // removed.
       if (assignment.devices !== undefined) return null;
+      // Its watchdog belongs to the earlier process, and will kill it.
+      if (assignment.leaseDuration !== undefined) return null;
       this.#recoveredIds.set(assignment.epoch, Id);
       return { assignment, ranMs: Math.max(0, this.#options.clock.wallMs() - Created * 1000) };
     } catch {

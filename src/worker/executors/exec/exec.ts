@@ -17,6 +17,7 @@ import {
   formatStopReason,
 } from '../executor.js';
 import { toTraceVariables } from '../trace-variables.js';
+import { exclusiveUnsupported, LEASE_VARIABLE, Watchdog } from '../watchdog.js';
 import {
   type AttemptResources,
   NO_ATTEMPT_RESOURCES,
@@ -32,7 +33,7 @@ import type {
 } from './launcher.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import type { ExecUser } from './exec-user.js';
-import { getInitialFileLimit } from './processes.js';
+import { getInitialFileLimit, readProcessKey } from './processes.js';
 import { LauncherPool } from './launchers.js';
 import type { AttemptCgroup, CgroupLimits } from './limits.js';
 import { explainStartError } from './start-error.js';
@@ -110,6 +111,8 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       if (run.type !== 'exec')
         return finishedAttempt(failure(`exec executor: cannot run a task of type ${run.type}`));
       const settings = { ...PROGRAM_OPTIONS, ...run };
+      const { lease } = allocated;
+      const watchdog = lease === undefined ? null : new Watchdog(assignment, lease, options.clock);
       const variables = {
         ...(options.hasGpus?.() === true ? toGpuVariables([], base) : null),
         ...run.env,
@@ -119,6 +122,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         QUORATE_EPOCH: String(assignment.epoch),
         QUORATE_ATTEMPT: String(assignment.attempt),
         QUORATE_NODE_ID: options.nodeId,
+        ...(watchdog && { [LEASE_VARIABLE]: watchdog.marker }),
       };
       if (
         [...run.argv, ...Object.entries(variables).flat(), run.cwd ?? ''].some((text) =>
@@ -169,7 +173,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         assignment,
         program,
         settings,
-        { output, group },
+        { output, group, watchdog },
         options,
         launchers,
         () => {
@@ -215,6 +219,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   readonly #onFinished: () => void;
   readonly #group: AttemptCgroup | null;
   readonly #output: AttemptOutput;
+  readonly #watchdog: Watchdog | null;
   #resolve!: (outcome: ExecutionOutcome) => void;
   /** null before the start and after the end. */
   #launcher: ProcessLauncher | null = null;
@@ -236,7 +241,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     assignment: Assignment,
     program: Program,
     settings: ProgramOptions,
-    { output, group }: { readonly output: AttemptOutput; readonly group: AttemptCgroup | null },
+    { output, group, watchdog }: { readonly output: AttemptOutput; readonly group: AttemptCgroup | null; readonly watchdog: Watchdog | null },
     options: ExecOptions,
     launchers: LauncherPool,
     onFinished: () => void,
@@ -250,11 +255,12 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.#launchers = launchers;
     this.#onFinished = onFinished;
     this.#group = group;
+    this.#watchdog = watchdog;
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
     launchers.acquire().then(
-      (launcher) => this.#begin(launcher),
+      (launcher) => (watchdog === null ? this.#begin(launcher) : this.#guard(launcher, watchdog)),
       (error: Error) => this.#end(failure(`cannot start ${program.argv[0]}: ${error.message}`)),
     );
   }
@@ -307,11 +313,18 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   onEmpty(): void {
     this.#onGone?.();
     const launcher = this.#launcher;
-    if (launcher !== null) this.#launchers.release(launcher);
+    this.#watchdog?.close();
+    if (launcher !== null) this.#release(launcher);
     this.#finish();
   }
 
   onLost(reason: string): void {
+    // Without a namespace, the program can have outlived its supervisor.
+    if (this.#watchdog === null) this.#endWithoutLauncher(reason);
+    else void this.#watchdog.kill().then(() => this.#endWithoutLauncher(reason));
+  }
+
+  #endWithoutLauncher(reason: string): void {
     this.#onGone?.();
     if (!this.#killed)
       this.#logger.log(
@@ -322,9 +335,24 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.#finish();
   }
 
+  async #guard(launcher: ProcessLauncher, watchdog: Watchdog): Promise<void> {
+    const processKey = launcher.pid === undefined ? '' : readProcessKey(launcher.pid);
+    const error =
+      processKey === '' ? 'there is no supervisor' : await watchdog.start(['program', processKey]);
+    if (error !== null) this.#end(exclusiveUnsupported(error));
+    if (this.#finished) watchdog.close();
+    this.#begin(launcher);
+  }
+
+  /** A watchdog may be about to kill its supervisor, which must then run no other program. */
+  #release(launcher: ProcessLauncher): void {
+    if (this.#watchdog === null) this.#launchers.release(launcher);
+    else launcher.close();
+  }
+
   #begin(launcher: ProcessLauncher): void {
     if (this.#finished) {
-      this.#launchers.release(launcher);
+      this.#release(launcher);
       return;
     }
     this.#launcher = launcher;

@@ -58,6 +58,8 @@ export interface ProcessLauncher {
   close(): void;
   /** Whether it can run another program after `onEmpty`. */
   readonly reusable: boolean;
+  /** The ancestor of all processes of its programs, if there is one. */
+  readonly pid?: number | undefined;
 }
 
 /**

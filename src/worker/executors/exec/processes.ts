@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 /** Tags this worker's supervisors and cgroups: pid and start time, as pids recur. Needs /proc. */
 export const OWN_PROCESS_KEY = readProcessKey(process.pid);
 
-function readProcessKey(pid: number | string): string {
+export function readProcessKey(pid: number | string): string {
   try {
     // proc_pid_stat(5): the state is field 3, the start time field 22. Field 2 is in brackets and
     // can hold any character.

@@ -128,6 +128,10 @@ export class Supervisor implements ProcessLauncher {
     };
   }
 
+  get pid(): number | undefined {
+    return this.#child.pid;
+  }
+
   get reusable(): boolean {
     return !this.#finished;
   }

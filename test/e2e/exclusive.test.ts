@@ -1,0 +1,249 @@
+/** Exclusive tasks on real processes. Every attempt appends its epoch to a file until it is killed. */
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { chmodSync, cpSync, existsSync, readFileSync, rmSync } from 'node:fs';
+import { connect, createServer } from 'node:net';
+import { join } from 'node:path';
+import { pipeline } from 'node:stream';
+import t, { type Test } from 'tap';
+import type { Child } from '../../src/cli/lib/local/children.js';
+import type { TaskRequest } from '../../src/protocol/schemas.js';
+import { Links } from '../chaos/links.js';
+import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
+import { CLI, temporary, TestCluster, waitFor } from './cluster.js';
+
+t.setTimeout(0);
+
+const NO_NAMESPACES = spawnSync('unshare', ['--net', 'true']).status !== 0 && 'needs root';
+/** Shorter than that of the tasks, so that plain tasks would overlap. */
+const NODE_LEASE = ['--lease', '3s', '--worker-heartbeat', '500ms'];
+/** It ignores the stop signal. Its output fills the pipes to a frozen worker. */
+const APPEND = `trap '' TERM; (while :; do echo $QUORATE_EPOCH >> $0; sleep 0.1; done) &
+  while :; do seq 5000; sleep 0.2; done`;
+
+/** The file that the attempts of one task append to. */
+class Journal {
+  readonly folder: string;
+  readonly #path: string;
+
+  constructor(t: Test) {
+    this.folder = temporary(t);
+    this.#path = join(this.folder, 'epochs');
+    chmodSync(this.folder, 0o777);
+  }
+
+  get argv(): string[] {
+    return ['sh', '-c', APPEND, this.#path];
+  }
+
+  get epochs(): number[] {
+    return existsSync(this.#path)
+      ? readFileSync(this.#path, 'utf8').split('\n').slice(0, -1).map(Number)
+      : [];
+  }
+
+  /** Waits until an attempt that is newer than all before has written for a while. */
+  async untilNextAttempt(): Promise<void> {
+    const newest = Math.max(0, ...this.epochs);
+    await waitFor('another attempt', () => this.epochs.filter((each) => each > newest).length >= 8);
+  }
+
+  get overlaps(): number {
+    return this.epochs.filter((epoch, line, all) => epoch < (all[line - 1] ?? 0)).length;
+  }
+}
+
+const toRequest = (id: string, run: TaskRequest['run']): TaskRequest => ({
+  id,
+  run,
+  exclusive: true,
+  leaseDuration: '5s',
+  stopTimeout: '1h',
+  constraints: [{ label: id, operator: 'exists' }],
+});
+
+/** Starts a worker in a network of its own. Returns the pid of its only link to the managers. */
+async function startBehindRelay(t: Test, { local }: TestCluster, node: string): Promise<number> {
+  const folder = temporary(t);
+  const ports = local.addresses.map((address) => new URL(address).port);
+  for (const port of ports) {
+    const server = createServer((near) =>
+      pipeline(near, connect(Number(port), '127.0.0.1'), near, () => {}),
+    ).listen(join(folder, port));
+    t.teardown(() => void server.close());
+  }
+  const command = [process.execPath, join(import.meta.dirname, 'relay.js'), folder, ...ports];
+  const relay = spawn('unshare', ['--net', 'sh', '-c', 'ip link set lo up; exec "$@"', 'sh', ...command]);
+  await once(relay.stdout, 'data');
+  const worker = spawn(
+    'nsenter',
+    [
+      ...['--net', '--target', String(relay.pid), process.execPath, CLI, 'worker'],
+      ...['--node', node, '--label', `${node}=`, '--managers', local.addresses.join(',')],
+      ...['--data-dir', folder, '--exec-user', 'root', ...local.tlsArgs('worker')],
+    ],
+    { stdio: 'ignore' },
+  );
+  t.teardown(() => {
+    for (const child of [worker, relay]) child.kill('SIGKILL');
+  });
+  return relay.pid as number;
+}
+
+t.test('cut links', { timeout: 0, skip: NO_NAMESPACES }, async (t) => {
+  const links = new Links();
+  t.teardown(() => links.close());
+  const cluster = await TestCluster.start(t, {
+    workers: [],
+    managerArgs: NODE_LEASE,
+    wire: (places) => links.lay(places),
+  });
+  const { client, local } = cluster;
+  const journal = new Journal(t);
+  const relay = await startBehindRelay(t, cluster, 'cut');
+  const flags = ['--exclusive', '--lease-duration', '5s', '--id', 'cut', '--constraint', 'cut'];
+  t.match(await cluster.cli('submit', ...flags, '--', ...journal.argv), { code: 0 });
+  await journal.untilNextAttempt();
+  await local.startWorker('other', ['--allow', 'exec', '--label', 'cut=']).ready;
+
+  process.kill(relay, 'SIGSTOP');
+  await journal.untilNextAttempt();
+  t.equal(journal.overlaps, 0, 'a worker that is cut off');
+
+  // The worker still reaches every manager.
+  for (const { serverId } of local.places) links.cut(serverId);
+  const worker = local.workers.get('other') as Child;
+  await waitFor('the end of the lease', () => worker.lastLines(20).includes('not renewed'));
+  links.heal();
+  await journal.untilNextAttempt();
+  t.equal(journal.overlaps, 0, 'no quorum');
+  t.match((await client.getTask('cut')).attempts, [{ outcome: 'lost' }, { outcome: 'lost' }]);
+  await client.cancel('cut');
+});
+
+t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [], managerArgs: NODE_LEASE });
+  const { client, local } = cluster;
+  const startWorker = async (node: string, id: string, args: string[]): Promise<Child> => {
+    const worker = local.startWorker(node, ['--label', `${id}=`, '--drain-timeout', '0s', ...args]);
+    await worker.ready;
+    return worker;
+  };
+  const end = async (id: string): Promise<void> => {
+    await client.cancel(id, { force: true });
+    await client.waitFor(id);
+  };
+  t.jobs = 3;
+
+  for (const isolation of ['namespace', 'tree']) {
+    const skip = isolation === 'namespace' && NO_NAMESPACES;
+    void t.test(`programs in a ${isolation}`, { timeout: 0, skip }, async (t) => {
+      const [id, journal] = [isolation, new Journal(t)];
+      const args = ['--allow', 'exec', '--isolation', isolation];
+      const first = await startWorker(`${id}-1`, id, args);
+      await client.submit(toRequest(id, { type: 'exec', argv: journal.argv }));
+      await journal.untilNextAttempt();
+      const second = await startWorker(`${id}-2`, id, args);
+      process.kill(-first.pid, 'SIGSTOP');
+      await journal.untilNextAttempt();
+      t.equal(journal.overlaps, 0, 'a frozen worker');
+
+      await local.kill(first);
+      await local.kill(second);
+      const third = await startWorker(`${id}-2`, id, args);
+      await journal.untilNextAttempt();
+      t.equal(journal.overlaps, 0, 'a killed worker that registers again');
+
+      for (const pid of childrenOf(third.pid, 'quorate-supervisor')) process.kill(pid, 'SIGKILL');
+      await journal.untilNextAttempt();
+      t.equal(journal.overlaps, 0, 'a killed supervisor');
+      await end(id);
+      await waitFor('no watchdog', () => childrenOf(third.pid, 'quorate-watchdog').length === 0);
+    });
+  }
+
+  void t.test('containers', { timeout: 0, skip: PrivateEngine.missing() ?? false }, async (t) => {
+    const engine = await PrivateEngine.start();
+    t.teardown(() => engine.close());
+    const [id, journal] = ['container', new Journal(t)];
+    const args = ['--allow', 'container', '--docker-host', engine.socket];
+    const first = await startWorker('container-1', id, args);
+    const mounts = [{ source: journal.folder, target: journal.folder }];
+    const run = { type: 'container', image: IMAGE, network: 'none', mounts } as const;
+    await client.submit({ ...toRequest(id, { ...run, command: ['id'] }), id: 'short' });
+    t.match(await client.waitFor('short'), { state: 'succeeded' });
+    await client.submit(toRequest(id, { ...run, command: journal.argv }));
+    await journal.untilNextAttempt();
+    const second = await startWorker('container-2', id, args);
+    process.kill(-first.pid, 'SIGSTOP');
+    await journal.untilNextAttempt();
+    t.equal(journal.overlaps, 0, 'a frozen worker');
+
+    await local.kill(first);
+    process.kill(-second.pid, 'SIGSTOP');
+    await engine.end('SIGKILL');
+    await end(id);
+    await startWorker('container-3', 'after', ['--allow', 'exec']);
+    await client.submit(toRequest('after', { type: 'exec', argv: journal.argv }));
+    await journal.untilNextAttempt();
+    t.equal(journal.overlaps, 0, 'a frozen worker whose engine has crashed');
+    await engine.begin();
+    await local.kill(second);
+    await end('after');
+  });
+
+  void t.test('what cannot be exclusive is rejected', { timeout: 0 }, async (t) => {
+    const run = { type: 'exec', argv: ['true'] } as const;
+    for (const [options, message] of [
+      [{ run: { type: 'handler', name: 'a' }, exclusive: true }, /only programs and containers/],
+      [{ run, exclusive: true, leaseDuration: 10 }, /at least 1000/],
+      [{ run, exclusive: true, leaseDuration: '1h' }, /10m at most/],
+      [{ run, leaseDuration: '1m' }, /set exclusive too/],
+    ] as const)
+      await t.rejects(client.submit(options), { code: 'invalidRequest', message });
+    await startWorker('group', 'group', ['--allow', 'exec', '--isolation', 'group']);
+    await client.submit({ ...toRequest('group', run), maxAttempts: 1 });
+    t.match((await client.waitFor('group')).result?.error, /^exclusiveUnsupported/);
+  });
+});
+
+t.test('a recovered cluster waits for attempts that it does not know', { timeout: 0 }, async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+  const { client, local } = cluster;
+  const journal = new Journal(t);
+  const args = ['--allow', 'exec', '--label', 'old=', '--drain-timeout', '0s'];
+  const { directory } = local.places[0] as { readonly directory: string };
+  const copy = join(temporary(t), 'copy');
+  await client.submit({ ...toRequest('old', { type: 'exec', argv: journal.argv }), leaseDuration: '15s' });
+  await cluster.killLeader();
+  cpSync(directory, copy, { recursive: true, filter: (path) => !path.endsWith('.sock') });
+  await cluster.restart(1);
+  const first = local.startWorker('first', args);
+  await journal.untilNextAttempt();
+
+  process.kill(-first.pid, 'SIGSTOP');
+  await cluster.killLeader();
+  rmSync(directory, { recursive: true });
+  cpSync(copy, directory, { recursive: true });
+  t.match(await cluster.cli('recover', '--data-dir', directory, '--yes'), { code: 0 });
+  await cluster.restart(1);
+  local.startWorker('second', args);
+  await journal.untilNextAttempt();
+  t.equal(journal.overlaps, 0);
+  await local.kill(first);
+});
+
+function childrenOf(pid: number, name: string): number[] {
+  return readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
+    .split(' ')
+    .filter((child) => child !== '' && readCommand(child).includes(name))
+    .map(Number);
+}
+
+function readCommand(pid: string): string {
+  try {
+    return readFileSync(`/proc/${pid}/cmdline`, 'latin1');
+  } catch {
+    return '';
+  }
+}

@@ -1,0 +1,161 @@
+/** Each way in which an exclusive attempt can lose its lease while its program still runs. */
+import t from 'tap';
+import type { ApiHandlers } from '../../src/manager/api/api.js';
+import type { Planted, SimManager } from './box.js';
+import { exclusiveProgram } from './programs.js';
+import { Scenario } from './story.js';
+import type { SimWorker } from './workers.js';
+
+t.setTimeout(0);
+
+const CONTEXT = { forwarded: false, signal: new AbortController().signal };
+/** Longer than the lease of a node, so that a plain task would overlap. */
+const LEASE_MS = 20_000;
+const PROGRAM = exclusiveProgram('key', 3_600_000, LEASE_MS);
+
+class Story extends Scenario {
+  constructor(seed: number, planted: Planted = {}) {
+    const plan = { managers: 3, workers: 2, exclusive: true, hurried: null, clockDrift: 0.04 };
+    super('exclusive', seed, plan, planted);
+  }
+
+  async call(route: keyof ApiHandlers, input: object): Promise<void> {
+    const { server } = await this.until('a leader', () => this.leader);
+    await server.handlers?.[route]({ params: {}, query: {}, body: null, ...input } as never, CONTEXT);
+  }
+
+  /** Resolves to the worker that runs the first attempt. */
+  async start(submit: () => Promise<void>): Promise<SimWorker> {
+    const { workers, exclusive, scheduler } = this.world;
+    await this.until('the nodes', () => this.leader?.replica?.state.nodes.size === workers.length);
+    await submit();
+    const { nodeId } = await this.until('the first attempt', () => [...exclusive.running][0]);
+    await scheduler.sleep(this.random.real(100, 5000));
+    return workers.find((worker) => worker.nodeId === nodeId) as SimWorker;
+  }
+
+  submit(options: object = {}): Promise<void> {
+    return this.call('submitTasks', { body: { id: 'a', ...PROGRAM, ...options } });
+  }
+
+  cutOff({ nodeId }: SimWorker): void {
+    for (const { endpoint } of this.world.managers) this.world.network.cutBoth(nodeId, endpoint);
+  }
+
+  /** Leaves the worker with a leader that is cut off from everything else. */
+  strandWithLeader(worker: SimWorker): void {
+    const { network, managers, workers } = this.world;
+    const { endpoint } = this.leader as SimManager;
+    for (const other of managers.filter((box) => box.endpoint !== endpoint))
+      for (const end of [endpoint, worker.nodeId]) network.cutBoth(end, other.endpoint);
+    for (const other of workers) if (other !== worker) network.cutBoth(other.nodeId, endpoint);
+  }
+
+  untilRuns(count: number): Promise<true> {
+    return this.until(`start ${count}`, () => this.world.exclusive.stats.runs === count);
+  }
+}
+
+const FAULTS: Record<string, (s: Story, worker: SimWorker) => unknown> = {
+  'its worker is cut off': (s, worker) => s.cutOff(worker),
+  'its worker is frozen': (_, worker) => worker.process?.pause(),
+  'its worker stays with a deposed leader': (s, worker) => s.strandWithLeader(worker),
+  'its worker is killed, and registers again'(_, worker) {
+    worker.crash();
+    worker.start();
+  },
+  'its node is removed': (s, { nodeId }) => s.removeNode(nodeId),
+  async 'its node is removed, and then the leader dies'(s, worker) {
+    worker.process?.pause();
+    await s.removeNode(worker.nodeId);
+    s.world.crashManager(s.leader as SimManager);
+  },
+  async 'its node is removed, and the date jumps while all managers are down'(s, worker) {
+    worker.process?.pause();
+    await s.removeNode(worker.nodeId);
+    for (const box of s.world.managers) s.world.crashManager(box);
+    s.world.weekend();
+    for (const box of s.world.managers) s.world.startManager(box);
+  },
+  async 'it is cancelled by force, and retried'(s, worker) {
+    worker.process?.pause();
+    await s.call('cancelTask', { params: { id: 'a' }, body: { force: true } });
+    await s.until('the cancel', () => s.task('a') === undefined);
+    await s.call('retryTask', { params: { id: 'a' } });
+  },
+};
+
+for (const [index, [name, fault]] of Object.entries(FAULTS).entries())
+  t.test(`the next attempt starts, and only after the first, if ${name}`, async (t) => {
+    const s = new Story(index + 1);
+    await s.run(async () => {
+      await fault(s, await s.start(() => s.submit({ stopTimeout: '1h' })));
+      await s.untilRuns(2);
+    });
+    t.equal(s.world.exclusive.running.size, 1);
+  });
+
+t.test('a task that fails with its node keeps its key and its place in limits', async (t) => {
+  const limits = { concurrency: 1 };
+  for (const options of [{ unique: { key: 'key', onConflict: 'coalesce' } }, { queue: 'serial' }]) {
+    const s = new Story(1);
+    await s.run(async () => {
+      const worker = await s.start(() => s.submit({ ...options, maxAttempts: 1 }));
+      await s.call('upsertQueue', { params: { name: 'serial' }, body: limits });
+      worker.process?.pause();
+      await s.submit({ ...options, id: 'b' });
+      await s.untilRuns(2);
+    });
+    t.match([...s.world.exclusive.running], [{ taskId: 'b' }]);
+  }
+});
+
+t.test('the runs of a schedule do not overlap, unless it allows that', async (t) => {
+  for (const overlap of ['skip', 'replace']) {
+    const s = new Story(2);
+    const body = { id: 's', every: '8s', overlap, task: { ...PROGRAM, maxAttempts: 1 } };
+    await s.run(async () => {
+      (await s.start(() => s.call('upsertSchedule', { body }))).process?.pause();
+      await s.untilRuns(2);
+    });
+    t.equal(s.world.exclusive.stats.killed, 1, overlap);
+  }
+});
+
+t.test('an attempt outlives failovers, but not the quorum', async (t) => {
+  const s = new Story(3);
+  const { world } = s;
+  await s.run(async () => {
+    await s.start(() => s.submit({ leaseDuration: '10s' }));
+    for (let failovers = 0; failovers < 3; failovers++) {
+      const leader = s.leader as SimManager;
+      world.crashManager(leader);
+      await world.scheduler.sleep(5000);
+      world.startManager(leader);
+      await world.scheduler.sleep(5000);
+    }
+    t.same([world.exclusive.stats.runs, world.exclusive.running.size], [1, 1]);
+    for (const box of world.managers) if (box !== s.leader) world.crashManager(box);
+    await s.until('the end of the attempt', () => world.exclusive.running.size === 0);
+    world.heal();
+    await s.untilRuns(2);
+    t.match(s.task('a'), { lostAttempts: 1, attempts: [{ outcome: 'lost', reason: /lease/ }, {}] });
+  });
+});
+
+t.test('the checker catches a leader that renews revoked leases', async (t) => {
+  const s = new Story(3, {
+    handlers: (inner) => ({
+      ...inner,
+      renewLeases: async ({ body }) => ({ renewed: body.attempts.map(({ epoch }) => epoch) }),
+    }),
+  });
+  const play = async (): Promise<void> => {
+    const worker = await s.start(() => s.submit({ stopTimeout: '1h' }));
+    await s.call('drainNode', { params: { id: worker.nodeId } });
+    await s.call('cancelTask', { params: { id: 'a' }, body: { force: true } });
+    await s.submit({ id: 'b', delay: '30s' });
+    await s.untilRuns(2);
+  };
+  await t.rejects(s.run(play), { checker: 'exclusive attempts never overlap' });
+});

@@ -214,7 +214,8 @@ function checkTasks(state: ClusterState): void {
       invariant(task.queued === 'no', 'only pending tasks are queued', id, task.queued);
       invariant(
         task.nodeId !== null &&
-          (state.nodes.get(task.nodeId)?.assigned.get(id) === task) === (task.revocation === null) &&
+          (state.nodes.get(task.nodeId)?.assigned.get(id) === task) ===
+            (task.revocation === null) &&
           state.revoked.has(task) === (task.revocation !== null),
         'an assigned task is on its node, or else its lease is revoked',
         id,

@@ -68,7 +68,10 @@ const EXAMPLES: { [Name in RouteName]?: { body: BodyOf<Name>; response?: Respons
     },
     response: { verdicts: ['accepted'], revision: 44 },
   },
-  renewLeases: { body: { attempts: [{ taskId: 'migrate', epoch: 8 }] }, response: { renewed: [8] } },
+  renewLeases: {
+    body: { attempts: [{ taskId: 'migrate', epoch: 8 }] },
+    response: { renewed: [8] },
+  },
   leaveNode: { body: { session: 1 }, response: { revision: 45 } },
   createToken: { body: { name: 'shop', role: 'submit', ttl: '90d' } },
 };

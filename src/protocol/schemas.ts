@@ -354,15 +354,15 @@ export const SubmitResponseSchema = Type.Union([
 export const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 
 const AttemptOutcomeSchema = Type.Enum([
-      'succeeded',
-      'failed',
-      'timedOut',
-      'cancelled',
-      'released',
-      'postponed',
-      'rejected',
-      'lost',
-    ]);
+  'succeeded',
+  'failed',
+  'timedOut',
+  'cancelled',
+  'released',
+  'postponed',
+  'rejected',
+  'lost',
+]);
 
 export const AttemptSchema = Type.Object({
   attempt: Type.Integer(),
@@ -427,7 +427,11 @@ export const TaskViewFields = {
   evicted: Type.Boolean({ description: 'It is being stopped because its node is drained' }),
   revocation: Nullable(
     Type.Object(
-      { outcome: AttemptOutcomeSchema, reason: Nullable(Type.String()), nonRetryable: Type.Boolean() },
+      {
+        outcome: AttemptOutcomeSchema,
+        reason: Nullable(Type.String()),
+        nonRetryable: Type.Boolean(),
+      },
       { description: 'How its exclusive attempt will end, once its lease has run out' },
     ),
   ),

@@ -45,7 +45,8 @@ export const AssignmentSchema = Type.Object({
   headers: Type.Optional(task.headers),
   leaseDuration: Type.Optional(
     Type.Integer({
-      description: 'Set if it is exclusive: it may run only under a lease of this many milliseconds',
+      description:
+        'Set if it is exclusive: it may run only under a lease of this many milliseconds',
     }),
   ),
 } satisfies Record<keyof Assignment, TSchema>);

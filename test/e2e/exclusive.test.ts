@@ -73,7 +73,14 @@ async function startBehindRelay(t: Test, { local }: TestCluster, node: string): 
     t.teardown(() => void server.close());
   }
   const command = [process.execPath, join(import.meta.dirname, 'relay.js'), folder, ...ports];
-  const relay = spawn('unshare', ['--net', 'sh', '-c', 'ip link set lo up; exec "$@"', 'sh', ...command]);
+  const relay = spawn('unshare', [
+    '--net',
+    'sh',
+    '-c',
+    'ip link set lo up; exec "$@"',
+    'sh',
+    ...command,
+  ]);
   await once(relay.stdout, 'data');
   const worker = spawn(
     'nsenter',
@@ -193,13 +200,13 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
   });
 
   void t.test('what cannot be exclusive is rejected', { timeout: 0 }, async (t) => {
-    const run = { type: 'exec', argv: ['true'] } as const;
+    const run: TaskRequest['run'] = { type: 'exec', argv: ['true'] };
     for (const [options, message] of [
       [{ run: { type: 'handler', name: 'a' }, exclusive: true }, /only programs and containers/],
       [{ run, exclusive: true, leaseDuration: 10 }, /at least 1000/],
       [{ run, exclusive: true, leaseDuration: '1h' }, /10m at most/],
       [{ run, leaseDuration: '1m' }, /set exclusive too/],
-    ] as const)
+    ] satisfies [TaskRequest, RegExp][])
       await t.rejects(client.submit(options), { code: 'invalidRequest', message });
     await startWorker('group', 'group', ['--allow', 'exec', '--isolation', 'group']);
     await client.submit({ ...toRequest('group', run), maxAttempts: 1 });
@@ -207,31 +214,38 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
   });
 });
 
-t.test('a recovered cluster waits for attempts that it does not know', { timeout: 0 }, async (t) => {
-  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
-  const { client, local } = cluster;
-  const journal = new Journal(t);
-  const args = ['--allow', 'exec', '--label', 'old=', '--drain-timeout', '0s'];
-  const { directory } = local.places[0] as { readonly directory: string };
-  const copy = join(temporary(t), 'copy');
-  await client.submit({ ...toRequest('old', { type: 'exec', argv: journal.argv }), leaseDuration: '15s' });
-  await cluster.killLeader();
-  cpSync(directory, copy, { recursive: true, filter: (path) => !path.endsWith('.sock') });
-  await cluster.restart(1);
-  const first = local.startWorker('first', args);
-  await journal.untilNextAttempt();
+t.test(
+  'a recovered cluster waits for attempts that it does not know',
+  { timeout: 0 },
+  async (t) => {
+    const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+    const { client, local } = cluster;
+    const journal = new Journal(t);
+    const args = ['--allow', 'exec', '--label', 'old=', '--drain-timeout', '0s'];
+    const { directory } = local.places[0] as { readonly directory: string };
+    const copy = join(temporary(t), 'copy');
+    await client.submit({
+      ...toRequest('old', { type: 'exec', argv: journal.argv }),
+      leaseDuration: '15s',
+    });
+    await cluster.killLeader();
+    cpSync(directory, copy, { recursive: true, filter: (path) => !path.endsWith('.sock') });
+    await cluster.restart(1);
+    const first = local.startWorker('first', args);
+    await journal.untilNextAttempt();
 
-  process.kill(-first.pid, 'SIGSTOP');
-  await cluster.killLeader();
-  rmSync(directory, { recursive: true });
-  cpSync(copy, directory, { recursive: true });
-  t.match(await cluster.cli('recover', '--data-dir', directory, '--yes'), { code: 0 });
-  await cluster.restart(1);
-  local.startWorker('second', args);
-  await journal.untilNextAttempt();
-  t.equal(journal.overlaps, 0);
-  await local.kill(first);
-});
+    process.kill(-first.pid, 'SIGSTOP');
+    await cluster.killLeader();
+    rmSync(directory, { recursive: true });
+    cpSync(copy, directory, { recursive: true });
+    t.match(await cluster.cli('recover', '--data-dir', directory, '--yes'), { code: 0 });
+    await cluster.restart(1);
+    local.startWorker('second', args);
+    await journal.untilNextAttempt();
+    t.equal(journal.overlaps, 0);
+    await local.kill(first);
+  },
+);
 
 function childrenOf(pid: number, name: string): number[] {
   return readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')

@@ -21,7 +21,10 @@ class Story extends Scenario {
 
   async call(route: keyof ApiHandlers, input: object): Promise<void> {
     const { server } = await this.until('a leader', () => this.leader);
-    await server.handlers?.[route]({ params: {}, query: {}, body: null, ...input } as never, CONTEXT);
+    await server.handlers?.[route](
+      { params: {}, query: {}, body: null, ...input } as never,
+      CONTEXT,
+    );
   }
 
   /** Resolves to the worker that runs the first attempt. */
@@ -101,7 +104,7 @@ t.test('a task that fails with its node keeps its key and its place in limits', 
     const s = new Story(1);
     await s.run(async () => {
       const worker = await s.start(() => s.submit({ ...options, maxAttempts: 1 }));
-      await s.call('upsertQueue', { params: { name: 'serial' }, body: limits });
+      await s.call('upsertQueue', { params: { id: 'serial' }, body: limits });
       worker.process?.pause();
       await s.submit({ ...options, id: 'b' });
       await s.untilRuns(2);
@@ -157,5 +160,5 @@ t.test('the checker catches a leader that renews revoked leases', async (t) => {
     await s.submit({ id: 'b', delay: '30s' });
     await s.untilRuns(2);
   };
-  await t.rejects(s.run(play), { checker: 'exclusive attempts never overlap' });
+  await t.rejects(s.run(play), /starts epoch \d+ of b while epoch \d+ of a runs/);
 });

@@ -291,7 +291,8 @@ export function getPlan(
     // Leases allow for clocks that differ by a tenth.
     clockDrift: random.pick([0, 0.001, exclusive ? 0.04 : 0.01]),
     exclusive,
-    hurried: name !== 'slow' && !exclusive && new SimRandom(seed, 'hurried').chance(0.07) ? 'm1' : null,
+    hurried:
+      name !== 'slow' && !exclusive && new SimRandom(seed, 'hurried').chance(0.07) ? 'm1' : null,
   };
   return faultsMs < HASTY_BELOW_MS ? hasty(plan, new SimRandom(seed, 'haste')) : plan;
 }

@@ -59,7 +59,8 @@ export function simulatePrograms(
       scheduler.at(Number(ms), null, 'program', () => end('succeeded'));
       return {
         done,
-        stop: (reason, graceMs) => void process.clock.after(graceMs, () => end(stoppedState(reason))),
+        stop: (reason, graceMs) =>
+          void process.clock.after(graceMs, () => end(stoppedState(reason))),
       };
     },
   };

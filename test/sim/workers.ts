@@ -1,4 +1,9 @@
-import { type HandlerContext, type Handlers, PostponeError, Worker } from '../../src/worker/index.js';
+import {
+  type HandlerContext,
+  type Handlers,
+  PostponeError,
+  Worker,
+} from '../../src/worker/index.js';
 import type { Json } from '../../src/model/model.js';
 import { sleep } from '../../src/clock.js';
 import { type WorkerIdentity, createIdentity } from '../../src/worker/identity.js';
@@ -42,25 +47,25 @@ export class SimWorker {
     const process = world.newProcess(this.nodeId);
     this.process = process;
     process.at(0, 'worker', () => {
-const handlers: Handlers = {
-          work: {
-            concurrency: this.nodeId === 'w2' ? 4 : 6,
-            input: {
-              '~standard': {
-                version: 1,
-                vendor: 'sim',
-                validate: (value) => this.#validate(value),
-              },
-            },
-            run: (input: unknown, context: HandlerContext) => {
-              if (world.planted.runTwice === true)
-                this.#work(process, input as WorkInput, context).catch((error: unknown) => {
-                  if (error instanceof SimFailure) world.scheduler.breakWith(error);
-                });
-              return this.#work(process, input as WorkInput, context);
+      const handlers: Handlers = {
+        work: {
+          concurrency: this.nodeId === 'w2' ? 4 : 6,
+          input: {
+            '~standard': {
+              version: 1,
+              vendor: 'sim',
+              validate: (value) => this.#validate(value),
             },
           },
-        };
+          run: (input: unknown, context: HandlerContext) => {
+            if (world.planted.runTwice === true)
+              this.#work(process, input as WorkInput, context).catch((error: unknown) => {
+                if (error instanceof SimFailure) world.scheduler.breakWith(error);
+              });
+            return this.#work(process, input as WorkInput, context);
+          },
+        },
+      };
       const worker = new Worker({
         nodeId: this.nodeId,
         managers: world.addresses,
@@ -70,7 +75,12 @@ const handlers: Handlers = {
         handlers,
         ...(world.plan.exclusive && {
           executors: {
-            handler: createHandlerExecutor({ handlers, clock: process.clock, logger: world.logger(process), maxBlockMs: 300_000 }),
+            handler: createHandlerExecutor({
+              handlers,
+              clock: process.clock,
+              logger: world.logger(process),
+              maxBlockMs: 300_000,
+            }),
             exec: simulatePrograms(world, process, this.nodeId, this.#random.fork('programs')),
           },
         }),

@@ -168,7 +168,10 @@ export class Workload {
     this.#keepSchedules();
     this.#changeQueues(300);
     if (this.#world.plan.profile.name === 'upgrades') this.#tryNewFeature();
-    if (this.#world.plan.exclusive) this.#submitExclusive(new SimRandom(this.#world.plan.seed, `exclusive tasks of ${this.name}`));
+    if (this.#world.plan.exclusive)
+      this.#submitExclusive(
+        new SimRandom(this.#world.plan.seed, `exclusive tasks of ${this.name}`),
+      );
     this.process.at(this.#random.real(0, 500), 'client', () => this.#next());
   }
 
@@ -235,7 +238,11 @@ export class Workload {
       const key = random.pick([id, 'exclusive 1', 'exclusive 2']);
       const request: TaskRequest = {
         id,
-        ...exclusiveProgram(key, random.pick([200, 8000, 20_000]), random.pick([1000, 3000, 10_000])),
+        ...exclusiveProgram(
+          key,
+          random.pick([200, 8000, 20_000]),
+          random.pick([1000, 3000, 10_000]),
+        ),
         unique: { key, onConflict: random.pick(['replace', 'coalesce']) },
         maxAttempts: random.pick([1, 3]),
         stopTimeout: random.pick([50, 15_000]),

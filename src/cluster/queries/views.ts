@@ -190,7 +190,13 @@ export function toAssignment(task: Task): AssignmentView {
   const limited =
     spec.run.type !== 'handler' && (resources.cpuMillis > 0 || resources.memoryMiB > 0);
   // PERF: most assignments have none of these fields.
-  if (!limited && !exclusive && devices === NO_DEVICES && secrets === NO_SECRETS && headers === NO_HEADERS)
+  if (
+    !limited &&
+    !exclusive &&
+    devices === NO_DEVICES &&
+    secrets === NO_SECRETS &&
+    headers === NO_HEADERS
+  )
     return assignment;
   return {
     ...assignment,

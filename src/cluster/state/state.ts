@@ -5,7 +5,7 @@ import type { Outcome } from '../../model/command.js';
 import type { Retention } from './event-log.js';
 import { Deadlines } from './deadlines.js';
 import type { ClockSegment } from '../../model/dates.js';
-import type { LabelIndex, NodeEntry, Queues } from './entries.js';
+import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.js';
 import { type FinishedTasks, type RecordLookup, createFinishedTasks } from './finished.js';
 import type { ClusterTime } from '../../model/time.js';
 import {

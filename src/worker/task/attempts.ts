@@ -567,7 +567,10 @@ export class Attempts {
 }
 
 /** Marks an attempt that its lease has ended. Under a frozen worker it was just seen to die. */
-function blameLease({ lease, isLeaseLost, reason }: Attempt, outcome: ExecutionOutcome): ExecutionOutcome {
+function blameLease(
+  { lease, isLeaseLost, reason }: Attempt,
+  outcome: ExecutionOutcome,
+): ExecutionOutcome {
   const wasKilled = isLeaseLost
     ? outcome.state === 'released' || lease?.isExpired
     : reason === null && lease?.isExpired;

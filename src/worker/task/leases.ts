@@ -117,7 +117,8 @@ export class Leases {
       const renewed = new Set(result.kind === 'ok' ? result.response.renewed : []);
       for (const lease of leases)
         if (this.#leases.has(lease) && renewed.has(lease.assignment.epoch)) lease.renew(sentAt);
-      if (leases.some(({ renewAt }) => renewAt <= sentAt)) await pause(this.#clock, RETRY_MS, signal);
+      if (leases.some(({ renewAt }) => renewAt <= sentAt))
+        await pause(this.#clock, RETRY_MS, signal);
     }
   }
 

@@ -16,4 +16,7 @@ export const command = (): Command =>
       `${task.id}  ${colorizeState(task.state)}${task.finishedAt !== null ? '' : task.revocation ? ' (until its lease has run out)' : ' (its worker is stopping it)'}`,
   })
     .option('--reason <text>', 'the reason, which is stored with the task')
-    .option('--force', 'release its slots, key and limits at once, even if its code still runs; an exclusive task waits out its lease');
+    .option(
+      '--force',
+      'release its slots, key and limits at once, even if its code still runs; an exclusive task waits out its lease',
+    );

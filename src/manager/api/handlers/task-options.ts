@@ -25,7 +25,8 @@ export function parseTaskOptions(
   request: TaskRequest,
   clockSegments: readonly ClockSegment[] = [],
 ): Partial<ParsedOptions> | null {
-  const { run, backoff, delay, leaseDuration, logRetention, timeout, stopTimeout, unique } = request;
+  const { run, backoff, delay, leaseDuration, logRetention, timeout, stopTimeout, unique } =
+    request;
   const childTimeout = run.type === 'exec' ? run.childTimeout : undefined;
   const pullTimeout = run.type === 'container' ? run.pullTimeout : undefined;
   // PERF: called for each submitted task.

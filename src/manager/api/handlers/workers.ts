@@ -32,7 +32,12 @@ import { splitReport } from './reports.js';
 
 type WorkerHandlers = Pick<
   ApiHandlers,
-  'registerNode' | 'reportNode' | 'renewLeases' | 'leaveNode' | 'heartbeatNodes' | 'watchAssignments'
+  | 'registerNode'
+  | 'reportNode'
+  | 'renewLeases'
+  | 'leaveNode'
+  | 'heartbeatNodes'
+  | 'watchAssignments'
 >;
 
 /** The routes for workers. The leader handles them. */
@@ -237,7 +242,11 @@ function requireSession(
   return node;
 }
 
-function requireOwnedNode(replica: Replica, id: string, caller: Caller | null | undefined): NodeEntry {
+function requireOwnedNode(
+  replica: Replica,
+  id: string,
+  caller: Caller | null | undefined,
+): NodeEntry {
   const node = requireNode(replica, id);
   const credential = toWorkerCredential(caller);
   if (credential !== null && !ownsNode(replica.state, node.id, credential))

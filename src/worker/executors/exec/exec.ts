@@ -241,7 +241,15 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     assignment: Assignment,
     program: Program,
     settings: ProgramOptions,
-    { output, group, watchdog }: { readonly output: AttemptOutput; readonly group: AttemptCgroup | null; readonly watchdog: Watchdog | null },
+    {
+      output,
+      group,
+      watchdog,
+    }: {
+      readonly output: AttemptOutput;
+      readonly group: AttemptCgroup | null;
+      readonly watchdog: Watchdog | null;
+    },
     options: ExecOptions,
     launchers: LauncherPool,
     onFinished: () => void,

@@ -1,6 +1,7 @@
 import { ASKED } from './task-option-mutants.js';
 import { ATTEMPTS } from './attempt-mutants.js';
 import { DASHBOARD } from './dashboard-mutants.js';
+import { EXCLUSIVE } from './exclusive-mutants.js';
 import { IDENTITY } from './identity-mutants.js';
 import { LEADERSHIP } from './leadership-mutants.js';
 import { MEMBERSHIP } from './membership-mutants.js';
@@ -24,6 +25,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...IDENTITY,
   ...ASKED,
   ...ATTEMPTS,
+  ...EXCLUSIVE,
   ...QUEUES,
   ...DASHBOARD,
   ...UPGRADE,

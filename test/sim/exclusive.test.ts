@@ -146,6 +146,17 @@ t.test('an attempt outlives failovers, but not the quorum', async (t) => {
   });
 });
 
+t.test('a leader without its quorum renews no lease', async (t) => {
+  const s = new Story(4);
+  await s.run(async () => {
+    const worker = await s.start(() => s.submit());
+    s.strandWithLeader(worker);
+    const body = { attempts: [{ taskId: 'a', epoch: s.task('a')?.epoch }] };
+    const renewal = s.call('renewLeases', { params: { id: worker.nodeId }, body });
+    t.equal(await renewal.catch(({ code }) => code), 'noLeader');
+  });
+});
+
 t.test('the checker catches a leader that renews revoked leases', async (t) => {
   const s = new Story(3, {
     handlers: (inner) => ({

@@ -240,12 +240,12 @@ export class Workload {
         id,
         ...exclusiveProgram(
           key,
-          random.pick([200, 8000, 20_000]),
-          random.pick([1000, 3000, 10_000]),
+          random.pick([200, 3000, 12_000]) / haste,
+          random.pick([1000, 3000, 10_000 / haste]),
         ),
         unique: { key, onConflict: random.pick(['replace', 'coalesce']) },
         maxAttempts: random.pick([1, 3]),
-        stopTimeout: random.pick([50, 15_000]),
+        stopTimeout: random.pick([50, 15_000 / haste]),
       };
       this.#operation('submit', async () => {
         try {

@@ -13,7 +13,10 @@ const MIN_CUT_CHARS = 1024;
 /** Lines that only give a secret its structure: `},`, `"scopes": [`, `-----BEGIN KEY-----`. */
 const STRUCTURE_LINE = /^(?:[\s{}[\](),;]*|"[^"]*":\s*[{[]|-----[A-Z0-9 ]+-----)$/;
 /** The confidential fields of a JSON secret. Others, such as a project's name, are often public. */
-const CONFIDENTIAL_FIELD = /(?:pass|password|secret|token|key|auth)$/i;
+const CONFIDENTIAL_FIELD =
+  /(?:pass|passwd|password|passphrase|pwd|secret|token|key|auth|authorization|credentials?|dsn|connection_?string)$/i;
+/** The password in `postgres://user:password@host`. Programs also use it alone. */
+const URL_PASSWORD = /:\/\/[^\s:/@]*:([^\s/@"]+)@/g;
 
 /**
  * Keeps the secrets of an attempt on the worker. Text for people is masked. Data for programs is
@@ -32,7 +35,7 @@ export class SecretMask {
         .split('\n')
         .map((line) => line.trim())
         .filter((line) => !STRUCTURE_LINE.test(line));
-      const parts = [value.trim(), ...(findJsonParts(value) ?? lines)];
+      const parts = [value.trim(), ...(findJsonParts(value) ?? lines), ...findUrlPasswords(value)];
       for (const part of [...parts, ...lines])
         if (part.length >= MIN_SECRET_LENGTH) values.add(part).add(escapeJson(part));
       for (const part of parts)
@@ -91,6 +94,9 @@ export class SecretMask {
 }
 
 const escapeJson = (text: string): string => JSON.stringify(text).slice(1, -1);
+
+const findUrlPasswords = (secret: string): string[] =>
+  Array.from(secret.matchAll(URL_PASSWORD), ([, password]) => password as string);
 
 /** The compact form and the confidential fields of a JSON object, or null for another secret. */
 function findJsonParts(secret: string): string[] | null {

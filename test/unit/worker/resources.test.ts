@@ -395,6 +395,15 @@ t.test(
     const other = JSON.stringify({ nested: { list: [{ a: 1 }] } }, null, 4);
     t.equal(mask.text(other), other, 'the structure of a JSON secret is no secret');
     t.equal(mask.text(`${JSON.stringify(account)} a "quoted" password`), '*** ***');
+    const urls = new SecretMask({
+      URL: 'amqp://app:a-broker-password@mq/',
+      JSON: '{"replica":"postgres://app:a-database-password@db/","passphrase":"open sesame"}',
+    });
+    t.equal(
+      urls.text('a-broker-password postgres://app:a-database-password@db/ open sesame'),
+      '*** postgres://app:***@db/ ***',
+      'the password of a URL is a secret wherever the URL is',
+    );
     t.equal(mask.text('the first line'.padStart(1024)).trim(), '***', 'a message cut within one');
   },
 );

@@ -87,6 +87,10 @@ const MACROS = new Map([
   ['@hourly', '0 * * * *'],
 ]);
 
+/** Names of days and months written out, as node-cron takes them. */
+const FULL_NAME =
+  /\b(?:(?:mon|tues|wednes|thurs|fri|satur|sun)day|(?:jan|febr)uary|march|april|june|july|august|(?:septem|octo|novem|decem)ber)\b/gi;
+
 function parsePattern(pattern: string): { readonly fixed: boolean; readonly wallClock: Cron } {
   const text = MACROS.get(pattern.trim().toLowerCase()) ?? pattern.trim();
   if (text.startsWith('@'))
@@ -94,13 +98,19 @@ function parsePattern(pattern: string): { readonly fixed: boolean; readonly wall
       'cron',
       `${JSON.stringify(pattern)} is not supported; use one of ${[...MACROS.keys()].join(', ')}, or @every with a duration`,
     );
-  const fields = text.split(/\s+/);
+  const fields = text.replace(FULL_NAME, (name) => name.slice(0, 3)).split(/\s+/);
   if (fields.length !== 5 && fields.length !== 6)
     throw new TriggerError(
       'cron',
       `${JSON.stringify(pattern)} has ${fields.length} fields; expected five: minute, hour, day of the month, month, day of the week; or six, with the second first`,
     );
-  const [minute = '', hour = '', day = '', , weekday = ''] = fields.slice(-5);
+  const [minute = '', hour = '', day = '', month, weekday = ''] = fields.slice(-5);
+  // Read with seconds first, AWS's daily `0 12 * * ? *` would run every hour.
+  if (fields.length === 6 && (month === '?' || hour === '?'))
+    throw new TriggerError(
+      'cron',
+      `${JSON.stringify(pattern)} seems to end with a year, but six fields begin with the second: leave out the year, and name the days of the week (MON)`,
+    );
   // In the time of day, `0/5` means the same as a star with that step.
   const followsClock = [minute, hour].some((field) => /^([*?]|0?\/)/.test(field));
   const domAndDow = [day, weekday].some((field) => /^[*?]/.test(field));

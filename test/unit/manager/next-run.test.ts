@@ -169,3 +169,10 @@ t.test('an invalid pattern or time zone is reported with its field', async (t) =
     message: /"Europe\/Berln" is not a time zone/,
   });
 });
+
+t.test('full names are accepted, and a year in the sixth field is not misread', async (t) => {
+  const next = (pattern: string) => nextRun(pattern, 'UTC', Date.UTC(2027, 0, 1));
+  t.equal(next('0 9 * March,september Wednesday-Friday'), Date.UTC(2027, 2, 3, 9));
+  for (const pattern of ['0 12 * * ? *', '0/15 * 1 * ? *', '0 10 ? * 2 *'])
+    t.throws(() => next(pattern), /seems to end with a year/);
+});

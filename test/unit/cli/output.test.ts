@@ -50,7 +50,7 @@ function task(change: Partial<TaskView> = {}): TaskView {
     lostAttempts: 0,
     stuckAt: 0,
     evicted: false,
-  revocation: null,
+    revocation: null,
     rejections: [],
     replacedBy: null,
     backoff: { delay: 0, maxDelay: 0, jitter: 0 },

@@ -15,7 +15,11 @@ function start(options: object = {}): Cluster {
   c.report('a', 'running');
   return c;
 }
-const expire = (c: Cluster): Command => ({ type: 'expireLease', taskId: a, epoch: c.task('a').epoch });
+const expire = (c: Cluster): Command => ({
+  type: 'expireLease',
+  taskId: a,
+  epoch: c.task('a').epoch,
+});
 const report = (c: Cluster, lease: 'held' | 'expired'): Command => ({
   type: 'report',
   nodeId: n,
@@ -28,7 +32,7 @@ t.test('an exclusive attempt without proof of its end waits for its lease', asyn
     [(c) => ({ type: 'loseNode', nodeId: n, session: c.node('n').session, reason: '' }), 'lost'],
     [() => ({ type: 'removeNode', nodeId: n }), 'lost'],
     [() => register('n', { incarnation: 'another' }), 'lost'],
-    [() => register('n'), 'lost'],
+    [() => register('n', {}), 'lost'],
     [() => ({ type: 'cancel', taskId: a, reason: '', force: true }), 'cancelled'],
     [(c) => report(c, 'held'), 'released'],
   ];

@@ -173,8 +173,9 @@ const cluster: readonly Mutant[] = [
     edits: [
       {
         file: 'src/cluster/commands/tasks.ts',
-        find: '  else leaveNode(context, task);\n  leaveClass',
-        replace: "  else if (finalState !== 'succeeded') leaveNode(context, task);\n  leaveClass",
+        find: '  else releaseUsage(context, task);\n  leaveClass',
+        replace:
+          "  else if (finalState !== 'succeeded') releaseUsage(context, task);\n  leaveClass",
       },
       {
         file: 'src/cluster/commands/tasks.ts',

@@ -64,6 +64,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
     lostAttempts: 0,
     stuckAt: 0,
     evicted: false,
+    revocation: null,
     rejections: [],
     replacedBy: null,
     backoffUntil: 0,

@@ -54,6 +54,7 @@ t.test(
           held: [],
         },
         reportNode: { session: 1, items: [] },
+        renewLeases: { attempts: [] },
         leaveNode: { session: 1 },
         heartbeatNodes: { heartbeats: [{ nodeId: 'n', session: 1, blockedMs: 0 }] },
         joinCluster: {

@@ -106,7 +106,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   taskNotFinished: [
     'api',
-    'Only a finished task can be deleted',
+    'Only a finished task can be deleted, and one that is being cancelled cannot be retried yet',
     'Cancel it, and wait for its end',
   ],
   taskNotPending: [

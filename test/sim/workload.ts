@@ -253,10 +253,12 @@ export class Workload {
           if (random.chance(0.7)) return;
           await sleep(this.process.clock, 500);
           await this.client.cancel(id, { force: true });
+          await sleep(this.process.clock, random.pick([0, 4000]));
           await this.client.retry(id);
         } catch (error) {
           const { code } = error as QuorateError;
-          if (!['taskFinished', 'taskNotFound', 'uniqueConflict'].includes(code)) throw error;
+          if (!['taskFinished', 'taskNotFinished', 'taskNotFound', 'uniqueConflict'].includes(code))
+            throw error;
         }
       });
       this.#submitExclusive(random);
@@ -564,7 +566,7 @@ export class Workload {
           if (
             !isRejection(error, chosen.request) &&
             (!(error instanceof QuorateError) ||
-              (error.code !== 'taskFinished' && error.code !== 'taskNotFound'))
+              !['taskFinished', 'taskNotFinished', 'taskNotFound'].includes(error.code))
           )
             throw error;
         }

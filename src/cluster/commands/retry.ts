@@ -21,7 +21,11 @@ import { markRetried } from './purge.js';
  */
 export function retryTask(context: ApplyContext, id: TaskId): Outcome {
   const { state, index } = context;
-  if (state.tasks.get(id) !== undefined) {
+  const unfinished = state.tasks.get(id);
+  // It is about to be cancelled, so the retry would be lost.
+  if (unfinished?.cancelRequested === true)
+    return { code: 'taskNotFinished', taskId: id, state: unfinished.state };
+  if (unfinished !== undefined) {
     endBackoff(context, state.tasks.getForUpdate(id) as TaskEntry);
     return { code: 'ok', revision: index };
   }

@@ -56,7 +56,7 @@ t.test('nothing shortens the wait for a revoked lease', async (t) => {
   c.register('n');
   c.submit('b', { run, unique: { key: 'k', ttl: 0, onConflict: 'replace' } });
   c.one({ type: 'cancel', taskId: a, reason: '', force: true }, 'ok');
-  c.one({ type: 'retry', taskId: a }, 'ok');
+  c.one({ type: 'retry', taskId: a }, 'taskNotFinished');
   c.one({ type: 'timeoutAttempt', taskId: a, epoch }, 'stale');
   t.same(c.place(), {});
   c.one(expire(c), 'ok');

@@ -157,6 +157,11 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           'taskFinished',
           `task ${params.id} has succeeded: to run it again, submit it under another id`,
         );
+      if (outcome.code === 'taskNotFinished')
+        throw new QuorateError(
+          'taskNotFinished',
+          `task ${params.id} is still being cancelled: wait for its end, then retry it`,
+        );
       if (outcome.code === 'queueFull' || outcome.code === 'tooManyQueues')
         throw queueError(`task ${params.id}`, outcome);
       if (outcome.code === 'uniqueConflict') throw uniqueConflict(outcome);

@@ -1,6 +1,7 @@
 import type { Requirements, SchedulingClass, TurnRank } from '../cluster/state/entries.js';
 import { ranksFirst } from '../cluster/state/queues/groups.js';
 import { Heap } from '../cluster/state/heap.js';
+import { queueOf } from '../model/queue.js';
 import { type Bucket, type ClassBranch, park, parkedAt } from './class-index.js';
 import { type NodeIndex, withResources } from './node-index.js';
 import type { TaskOrder } from './order.js';
@@ -45,6 +46,7 @@ export class ClassFeed {
   /** By queue: the candidates for tasks without a group, and for those with one. */
   readonly #candidates = new Map<string, readonly [Heap<Candidate>, Heap<Candidate>]>();
   readonly #budget: number;
+  #counted = 0;
 
   constructor(order: TaskOrder, nodes: NodeIndex, reservations: Reservations, budget: number) {
     this.#order = order;
@@ -61,8 +63,11 @@ export class ClassFeed {
   /** Returns false if the pass has the bucket already, or is full. Call `fill` afterwards. */
   include(bucket: Bucket): boolean {
     if (this.#searches.has(bucket)) return false;
-    this.hasLeftOut = this.#searches.size >= BUCKETS_PER_BUDGET * this.#budget;
-    if (this.hasLeftOut) return false;
+    // Those behind a kept start cannot sleep, so they would fill every pass.
+    if (!this.#mayKeepStart(bucket.queue) && ++this.#counted > BUCKETS_PER_BUDGET * this.#budget) {
+      this.hasLeftOut = true;
+      return false;
+    }
     const search: BucketSearch = { bucket, isBlocked: false, unread: 0, offered: [] };
     this.#searches.set(bucket, search);
     if (!this.#candidates.has(bucket.queue))
@@ -102,6 +107,13 @@ export class ClassFeed {
   *exhausted(blocked: ReadonlySet<Requirements>): Iterable<Bucket> {
     for (const { bucket, unread, offered } of this.#searches.values())
       if (unread === 0 && offered.every((each) => blocked.has(each))) yield bucket;
+  }
+
+  #mayKeepStart(queue: string): boolean {
+    return (
+      this.#order.isLimited(queue) &&
+      this.#reservations.all.some(({ spec }) => queueOf(spec) === queue)
+    );
   }
 
   #mayStart({ search, branch, isSubtree, rank }: Candidate): boolean {

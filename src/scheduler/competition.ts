@@ -1,6 +1,7 @@
 import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
 import { urgentFirst } from '../cluster/state/queues/groups.js';
 import { findQueueHold } from '../cluster/state/queues/holds.js';
+import { olderFirst } from '../cluster/state/queue.js';
 import { countBefore, firstUngrouped } from '../cluster/state/walk.js';
 import type { Task } from '../model/model.js';
 import type { ClusterTime } from '../model/time.js';
@@ -33,13 +34,14 @@ export function findCompetition(
     for (const { schedulingClass } of assigned.values()) rowOf(schedulingClass.queue).running++;
   const competes = createOverlapTest(scheduler, nodes);
   const lanes = own.queueEntry.groups.get(group)?.lanes;
+  const goesFirst = own.queueEntry.settings.ordered ? olderFirst : urgentFirst;
   let position = 1;
   for (const other of state.queues.active) {
     const isSameQueue = other.queue === own.queue;
     if (!isSameQueue && findQueueHold(state, other.queueEntry, nowMs) !== null) continue;
     if (other !== own && !competes(other)) continue;
     if (isSameQueue && group === '') position += countBefore(other, priority, task.queuedSeq);
-    for (const each of lanes?.get(other)?.due.items ?? []) if (urgentFirst(each, task)) position++;
+    for (const each of lanes?.get(other)?.due.items ?? []) if (goesFirst(each, task)) position++;
     const isCounted = other === own && isInOpenList(scheduler, task, own);
     const pending = other.placeable - other.heldByGroup - Number(isCounted);
     if (pending <= 0) continue;

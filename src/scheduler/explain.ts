@@ -235,7 +235,7 @@ function pendingSummary(
   task: Task,
   position: QueuePosition,
   verdicts: readonly Verdict[],
-  { describeFormerWorkers, time, nowMs }: ExplainContext,
+  { describeFormerWorkers, time, nowMs, scheduler }: ExplainContext,
 ): string {
   const sentences = [`Pending${formatAttempts(task)}.`];
   if (position.queued === 'delayed')
@@ -251,6 +251,9 @@ function pendingSummary(
     );
   const hold = findHold(state, task, nowMs);
   if (hold?.reason === 'limit') sentences.push(describeLimit(task, hold, time));
+  const keeper = hold === null ? scheduler?.findKeeper(task.spec, nowMs) : undefined;
+  if (keeper !== undefined)
+    sentences.push(`The next start under its limits is kept for task ${keeper.spec.id}.`);
   const next = nextDeadline(task);
   if (next !== null)
     sentences.push(
@@ -355,7 +358,7 @@ function advice(
   task: Task,
   position: QueuePosition,
   verdicts: readonly Verdict[],
-  { time, nowMs }: ExplainContext,
+  { time, nowMs, scheduler }: ExplainContext,
 ): string[] {
   const { paused } = state;
   const help: string[] = [];
@@ -404,7 +407,10 @@ function advice(
     return help;
   }
   if (verdicts.some(fitting)) {
-    if (hold === null)
+    const keeper = hold === null ? scheduler?.findKeeper(task.spec, nowMs) : undefined;
+    if (keeper !== undefined)
+      help.push(`Wait until task ${keeper.spec.id} has got its reserved node, or cancel it.`);
+    else if (hold === null)
       help.push('Nothing is needed: a node is free, and the task gets it unless others go first.');
     return help;
   }

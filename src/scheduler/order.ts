@@ -183,6 +183,31 @@ export class TaskOrder {
     this.skipTask();
   }
 
+  /** Whether the limits allow such a task another start in this pass. */
+  allows(spec: TaskSpec): boolean {
+    const queue = this.#getQueue(queueOf(spec));
+    return queue.allowed > 0 && this.#getGroup(queue, spec.group).allowed > 0;
+  }
+
+  /** Whether the queue or its groups have a concurrency or a rate limit. */
+  isLimited(queueName: string): boolean {
+    return hasLimits(this.#getQueue(queueName).settings);
+  }
+
+  /** Keeps one start under the limits for a task that waits for its reserved node. */
+  keepStart(spec: TaskSpec): void {
+    const queue = this.#getQueue(queueOf(spec));
+    const group = this.#getGroup(queue, spec.group);
+    const { entry } = queue;
+    queue.allowed--;
+    group.allowed--;
+    // While groups compete for the queue's limit, another start would cost this one its turn.
+    const hasRivals = entry !== undefined && entry.groups.size > (spec.group === '' ? 0 : 1);
+    if (hasRivals && entry.due.size > queue.allowed) group.allowed = 0;
+    rankGroup(queue, group);
+    this.#rankQueue(queue);
+  }
+
   /** Passes over this task alone. It uses no turn and no limit. */
   skipTask(): void {
     const queue = this.#ready.first as PassQueue;

@@ -1,10 +1,17 @@
-import { avoidsNode, excludesNode, isProbe } from '../cluster/queries/avoid.js';
+import {
+  avoidsNode,
+  excludesNode,
+  findSuspects,
+  isProbe,
+  shouldWithhold,
+} from '../cluster/queries/avoid.js';
 import type {
   NodeEntry,
   QueueEntry,
   Requirements,
   SchedulingClass,
 } from '../cluster/state/entries.js';
+import { isDegraded } from '../cluster/state/health.js';
 import { findQueueHold } from '../cluster/state/queues/holds.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId, TaskId } from '../model/ids.js';
@@ -17,7 +24,7 @@ import type { IndexedNode } from './node-group.js';
 import type { NodeIndex, NodeQuery } from './node-index.js';
 import type { NextTask, TaskOrder } from './order.js';
 import { takesOneSlot } from './packing.js';
-import type { Reservations } from './reservations.js';
+import type { Reservation, Reservations } from './reservations.js';
 
 export interface Placement {
   readonly taskId: TaskId;
@@ -57,6 +64,8 @@ export class Pass {
   /** Those of which no further task can start. */
   readonly #blocked = new Set<Requirements>();
   readonly #skipped = new Map<Requirements, number>();
+  /** Their holders have got a start under their limits. */
+  readonly #kept = new Set<Reservation>();
   #reserving = 0;
   /** A reservation has ended that may have kept earlier tasks of this pass from starting. */
   #isOutdated = false;
@@ -84,7 +93,7 @@ export class Pass {
     const mayContinue = (): boolean => !this.#isOutdated && !this.#feed.isOverBudget;
     let next = order.peek();
     for (; next !== null && this.#pairs.length < maxPairs && mayContinue(); next = order.peek()) {
-      this.#decide(next);
+      if (!this.#keepStart(next)) this.#decide(next);
       this.#feed.fill(queueOf(next.requirements));
     }
     const isComplete = next === null && mayContinue();
@@ -117,6 +126,24 @@ export class Pass {
     return isNew;
   }
 
+  /**
+   * Later tasks must not use up the limits of a holder, which would end its reservation. Returns
+   * whether that has changed the order.
+   */
+  #keepStart({ task: { spec }, requirements }: NextTask): boolean {
+    const { reservations } = this.#context;
+    if (reservations.all.length === 0 || !this.#order.isLimited(queueOf(spec))) return false;
+    if (reservations.findOwn(spec, requirements) !== undefined) return false;
+    for (const each of reservations.findAhead(spec)) {
+      if (this.#kept.has(each)) continue;
+      if (this.#findNode(each.spec, this.#queryOf(each.requirements, null)) !== null) continue;
+      this.#kept.add(each);
+      this.#order.keepStart(each.spec);
+      return true;
+    }
+    return false;
+  }
+
   #decide(next: NextTask): void {
     const { task, requirements, schedulingClass } = next;
     const { state, nodes, classes, reservations, parkedTasks } = this.#context;
@@ -130,7 +157,7 @@ export class Pass {
       const since = parked < this.#context.exclusionsChangedAt ? 0 : parked;
       query = { ...ofClass, since: Math.max(ofClass.since, since), accepts };
       found = this.#findNode(task.spec, { ...query, accepts: prefers });
-    }
+    } else found = this.#findBesideSuspects(task.spec, query);
     found ??= this.#findNode(task.spec, query);
     if (found !== null) {
       this.#place(next, found);
@@ -160,6 +187,21 @@ export class Pass {
       this.#blocked.add(requirements);
       this.#order.skipClass();
     }
+  }
+
+  /** For a first attempt: a degraded node that waits for a probe, or one that is not in doubt. */
+  #findBesideSuspects(spec: TaskSpec, query: NodeQuery): IndexedNode | null {
+    const { state, nodes } = this.#context;
+    const suspects = findSuspects(state, spec);
+    if (suspects === undefined) return null;
+    // A failed probe costs nothing, unless the task may start only once.
+    for (const [node, streak] of spec.maxAttempts > 1 ? suspects : []) {
+      const indexed = nodes.get(node);
+      if (isDegraded(streak) && indexed?.isReserved === false && nodes.fits(indexed, query))
+        return indexed;
+    }
+    const accepts = (node: NodeEntry): boolean => !shouldWithhold(suspects.get(node), spec);
+    return this.#findNode(spec, { ...query, accepts });
   }
 
   #findNode(spec: TaskSpec, query: NodeQuery): IndexedNode | null {

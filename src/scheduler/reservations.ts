@@ -6,6 +6,7 @@ import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
+import { queueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import {
   computeClaim,
@@ -105,6 +106,16 @@ export class Reservations {
     return this.all.find(
       (each) =>
         each.spec.priority === priority && sameRequirements(each.requirements, requirements),
+    );
+  }
+
+  /** The reservations whose holders go before the task under the limits of its queue. */
+  findAhead(spec: TaskSpec): Reservation[] {
+    return this.all.filter(
+      ({ spec: holder }) =>
+        holder.priority >= spec.priority &&
+        holder.id !== spec.id &&
+        queueOf(holder) === queueOf(spec),
     );
   }
 

@@ -3,6 +3,7 @@ import { findQuarantinedTask } from '../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import type { NodeId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
+import { queueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import { ClassIndex } from './class-index.js';
 import { InFlight } from './in-flight.js';
@@ -13,7 +14,7 @@ import { TaskOrder } from './order.js';
 import { takesOneSlot } from './packing.js';
 import { Pass, type PassContext, type Placement } from './pass.js';
 import { EMPTY_PLAN, planQuarantined, type QuarantinePlan } from './quarantine.js';
-import { type Opening, Reservations } from './reservations.js';
+import { type Opening, type Reservation, Reservations } from './reservations.js';
 
 export interface SchedulerOptions {
   readonly inFlight?: InFlight | undefined;
@@ -101,6 +102,17 @@ export class Scheduler implements PlacementObserver, PassContext {
       known.isFeasible = nodes.isFeasible(known.scope, schedulingClass);
     known.checkedAt = nodes.version;
     return known.isFeasible;
+  }
+
+  /** The reservation whose holder keeps the last start that the limits would allow the task. */
+  findKeeper(spec: TaskSpec, nowMs: ClusterTime): Reservation | undefined {
+    const order = new TaskOrder(this.state, this.inFlight, nowMs);
+    if (!order.isLimited(queueOf(spec)) || !order.allows(spec)) return undefined;
+    for (const each of this.reservations.findAhead(spec)) {
+      order.keepStart(each.spec);
+      if (!order.allows(spec)) return each;
+    }
+    return undefined;
   }
 
   /** Tries parked tasks on the node again, although its load has not changed. */

@@ -1,6 +1,6 @@
 import type { FailureStreak } from '../../model/model.js';
 import { attemptLimit } from '../../model/attempts.js';
-import { isFailure, isProbe } from '../queries/avoid.js';
+import { findSuspects, hasHealthyNode, isFailure, isProbe } from '../queries/avoid.js';
 import {
   describeWork,
   findStreak,
@@ -27,8 +27,6 @@ const MIN_ROUNDS = 2;
 /** For tasks that are not retried. No healthy node may fail such a task meanwhile. */
 const MIN_UNCONFIRMED_ROUNDS = 12;
 const MAX_STREAKS_PER_NODE = 64;
-/** With more suspects, an outcome counts only for the nodes where that task has failed. */
-const MAX_COMPARED_SUSPECTS = 16;
 
 /** Called before a successful attempt ends. */
 export function recordSuccess(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
@@ -62,7 +60,7 @@ export function recordFailure(context: ApplyContext, task: TaskEntry, node: Node
   if (streak.roundEpoch > 0 && task.epoch > streak.roundEpoch) {
     streak.roundEpoch = 0;
     streak.rounds++;
-    if (!isDegraded(streak) && isProven(streak, task, node)) {
+    if (!isDegraded(streak) && isProven(context, streak, task, node)) {
       streak.degradedAt = nowMs;
       closeProbe(context, node, streak);
       context.state.recorder.recordNode(node);
@@ -108,12 +106,19 @@ export function endStreaks(
   if (ended.some(isDegraded)) context.state.recorder.recordNode(node);
 }
 
-function isProven(streak: FailureStreak, task: TaskEntry, node: NodeEntry): boolean {
+function isProven(
+  { state }: ApplyContext,
+  streak: FailureStreak,
+  task: TaskEntry,
+  node: NodeEntry,
+): boolean {
   const hasEvidence =
     streak.confirmed >= MIN_CONFIRMED
       ? streak.rounds >= MIN_ROUNDS
-      : // Tasks with constraints may be unlike those that the other nodes complete.
-        streak.rounds >= MIN_UNCONFIRMED_ROUNDS && task.spec.constraints.length === 0;
+      : // Tasks that cannot run just anywhere may be unlike those that the other nodes complete.
+        streak.rounds >= MIN_UNCONFIRMED_ROUNDS &&
+        task.spec.constraints.length === 0 &&
+        hasHealthyNode(state, task);
   // Failures are often faster than successes, so an older attempt may still clear the node.
   const maySucceed = ({ epoch, spec, stuckAt }: TaskEntry): boolean =>
     epoch > streak.firstEpoch &&
@@ -139,10 +144,9 @@ function findRelatedStreaks(
   task: TaskEntry,
   reporter: NodeEntry,
 ): [NodeEntry, FailureStreak][] {
-  const { suspects } = state.health;
-  const ofWork = suspects.size === 0 ? undefined : suspects.get(describeWork(task.spec));
-  if (ofWork === undefined && task.attempts.length === 1) return [];
-  const related = new Map((ofWork?.size ?? 0) <= MAX_COMPARED_SUSPECTS ? ofWork : undefined);
+  const suspects = findSuspects(state, task.spec);
+  if (suspects === undefined && task.attempts.length === 1) return [];
+  const related = new Map(suspects);
   for (const { nodeId } of task.attempts) {
     const node = state.nodes.get(nodeId);
     const streak = node && findStreak(node, task.spec);

@@ -1,7 +1,13 @@
 import { attemptLimit } from '../../model/attempts.js';
-import { type Attempt, PLACEMENT_OPTIONS, type Task, type TaskSpec } from '../../model/model.js';
+import {
+  type Attempt,
+  type FailureStreak,
+  PLACEMENT_OPTIONS,
+  type Task,
+  type TaskSpec,
+} from '../../model/model.js';
 import { canEverFit, isSuitable } from '../state/fit.js';
-import { findStreak, isDegraded, isSuspect, MIN_CONFIRMED } from '../state/health.js';
+import { describeWork, findStreak, isDegraded, isSuspect, MIN_CONFIRMED } from '../state/health.js';
 import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
@@ -15,6 +21,8 @@ const SUSPECT = 1;
 const SAME_VARIANT = 2;
 const HAS_REJECTED = 4;
 const MAX_CACHED_REQUIREMENTS = 256;
+/** With more suspects, an outcome counts only for the nodes where that task has failed. */
+const MAX_COMPARED_SUSPECTS = 16;
 
 export const variantOf = (node: NodeEntry): string => node.capabilities?.variant ?? '';
 
@@ -24,6 +32,24 @@ export const isFailure = ({ outcome }: Attempt): boolean =>
 /** Whether the task takes this node only if no other one is free. */
 export const avoidsNode = ({ attempts }: Task, node: NodeEntry): boolean =>
   attempts.some((attempt) => attempt.nodeId === node.id && isFailure(attempt));
+
+/** The nodes that keep failing such work, or undefined if there are none or too many to compare. */
+export function findSuspects(
+  { health: { suspects } }: ClusterState,
+  spec: TaskSpec,
+): ReadonlyMap<NodeEntry, FailureStreak> | undefined {
+  const nodes = suspects.size === 0 ? undefined : suspects.get(describeWork(spec));
+  return nodes !== undefined && nodes.size <= MAX_COMPARED_SUSPECTS ? nodes : undefined;
+}
+
+/**
+ * Whether a new task takes this suspect only if no other node is free: another failure would prove
+ * nothing before a success elsewhere, or nothing new and cost the task its only attempt.
+ */
+export const shouldWithhold = (streak: FailureStreak | undefined, spec: TaskSpec): boolean =>
+  streak !== undefined &&
+  (streak.roundEpoch === 0 ||
+    (isDegraded(streak) && streak.probe !== 'any' && spec.maxAttempts === 1));
 
 /** Whether the task waits for a better node, even if this one is free. */
 export function excludesNode(state: ClusterState, task: Task, node: NodeEntry): boolean {
@@ -53,6 +79,10 @@ const isRetry = (task: Partial<Task>): task is Task =>
 /** Whether a node could run the task that has not rejected it. */
 export const hasUntriedNode = (state: ClusterState, task: Task): boolean =>
   hasNodeBelow(state, task, HAS_REJECTED);
+
+/** Whether a node could run the task that is not a suspect. */
+export const hasHealthyNode = (state: ClusterState, task: Task): boolean =>
+  hasNodeBelow(state, task, SUSPECT);
 
 function getPenalty({ spec, rejections }: Task, node: NodeEntry): number {
   let penalty = isSuspect(findStreak(node, spec)) ? SUSPECT : 0;

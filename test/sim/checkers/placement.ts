@@ -19,6 +19,7 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
   for (const task of state.tasks.values()) {
     // Time takes effect with the next tick.
     if (task.state !== 'pending' || findHold(state, task, state.nowMs) !== null) continue;
+    if (scheduler.findKeeper(task.spec, nowMs) !== undefined) continue;
     for (const node of state.nodes.values()) {
       if (
         !scheduler.isConnected(node.id) ||

@@ -134,6 +134,43 @@ t.test('a broken node is found even if tasks are never retried', async (t) => {
   t.equal(fleet.state.epoch, 200, 'no task started twice');
 });
 
+t.test('a broken node does not get every task of a quiet cluster', async (t) => {
+  for (const resources of [{}, { memoryMiB: 100 }]) {
+    const fleet = new Fleet(4);
+    fleet.runMs = 2000;
+    fleet.fate = (node) => failIf(node === 'n0');
+    for (let i = 0; i < 200; i++) {
+      fleet.at += 5000;
+      fleet.apply();
+      fleet.submit(1, { maxAttempts: 1, resources }).run();
+    }
+    t.same([...fleet.everDegraded], ['n0']);
+    t.ok(fleet.state.counts.failed < 40, `${fleet.state.counts.failed} of 200 fail`);
+  }
+});
+
+t.test('a repaired node recovers although the other nodes have room', async (t) => {
+  for (const resources of [{}, { memoryMiB: 100 }]) {
+    const fleet = new Fleet(4);
+    fleet.fate = (node) => failIf(node === 'n3');
+    fleet.submit(200, { resources }).run();
+    t.equal(findDegradedNodes(fleet.state).length, 1);
+    fleet.fate = () => 'ok';
+    for (let i = 0; i < 3; i++) fleet.submit(1, { resources }).run();
+    t.same(describeTrouble(fleet.state), []);
+  }
+});
+
+t.test('bad tasks that fit on one node only do not degrade it', async (t) => {
+  const fleet = new Fleet(2);
+  fleet.apply(register('large', { capacity: { memoryMiB: 1e6 } }));
+  fleet.runMs = 100;
+  fleet.fate = (_, { spec }) => failIf(spec.resources.memoryMiB > 100);
+  for (let i = 0; i < 30; i++)
+    for (const memoryMiB of [100, 1e6]) fleet.submit(1, { resources: { memoryMiB } }).run();
+  t.same([fleet.state.counts.failed, ...fleet.everDegraded], [30]);
+});
+
 t.test('bad tasks and shared outages degrade no node', async (t) => {
   const scramble = (n: number): number => (Math.imul(n * n, 0x9e3779b1) >>> 8) % 100;
   const fates: Record<string, Fleet['fate']> = {

@@ -48,6 +48,9 @@ t.test('explain names the task ahead in an ordered group', async (t) => {
   t.same(c.place(), {});
   t.match(why(c, 'b').summary, 'task a must finish first');
   t.same(why(c, 'b').unblock, ['Wait for task a, or cancel it.']);
+  c.submit('c', { group: 'g', priority: 9 });
+  c.place();
+  t.equal(why(c, 'c').position, 2, 'a priority changes no position there');
 });
 
 t.test('a raised limit takes effect in the next pass', async (t) => {

@@ -2,7 +2,10 @@
 import t from 'tap';
 import { loadBuild, ReplayCluster, type Request } from '../../../bench/scheduler/cluster.js';
 import type { Command } from '../../../src/model/command.js';
-import { nodeId } from '../../../src/model/ids.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import type { Task } from '../../../src/model/model.js';
+import type { QueuePatch } from '../../../src/model/queue.js';
+import { explain } from '../../../src/scheduler/explain.js';
 import { getNewTasks } from '../../../src/scheduler/new-tasks.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
@@ -150,6 +153,53 @@ t.test('a task that cannot start anyway reserves nothing, and hides no other', a
   t.same([after('n0'), reserved()], [['small'], []]);
   c.submit('large', LARGE);
   t.same([after(), reserved()], [[], ['large:n']]);
+});
+
+t.test('later tasks do not use up the limit under which the holder must start', async (t) => {
+  const rateLimit = { max: 1, per: 3000, burst: 2 };
+  const cases: [QueuePatch, groups: string[]][] = [
+    [{ concurrency: 1 }, ['']],
+    [{ concurrency: 2 }, ['']],
+    [{ rateLimit }, ['']],
+    [{ concurrency: 2 }, ['g', 'h', 'i', 'j', '']],
+    [{ perGroup: { concurrency: 1 } }, ['g']],
+    [{ perGroup: { concurrency: 2 } }, ['g', 'h']],
+    [{ perGroup: { rateLimit } }, ['g']],
+  ];
+  for (const [settings, groups] of cases) {
+    const { c, after } = busy(['a', 'b']);
+    c.apply({ type: 'upsertQueue', name: 'limited', settings, merge: false });
+    for (const group of groups) {
+      c.submit(`large${group}`, { ...LARGE, ...on('a'), queue: 'limited', group });
+      for (let i = 0; i < 40; i++) c.submit(`small${group}${i}`, { queue: 'limited', group });
+    }
+    for (let i = 0; i < 99; i++) c.submit(`other${i}`);
+    const running = ['b0', 'a0', 'b1', 'a1', 'b2', 'a2', 'b3', 'a3', ...after()];
+    const hasStarted = () => running.some((id) => id.startsWith('large'));
+    for (let i = 0; i < 8; i++) {
+      c.nowMs += 1000;
+      running.push(...after(running.shift() as string));
+    }
+    t.ok(hasStarted(), JSON.stringify([settings, groups]));
+  }
+});
+
+t.test('the holder keeps only one start, and not from a higher priority', async (t) => {
+  const { c, after } = busy(['a']);
+  const queue = 'limited';
+  const why = (id: string) =>
+    explain(c.state, c.state.tasks.get(taskId(id)) as Task, { scheduler: c.scheduler ?? null });
+  c.register('free', { capacity: { cpuMillis: 0, memoryMiB: 0, slots: 3 } });
+  c.apply({ type: 'upsertQueue', name: queue, settings: { concurrency: 2 }, merge: false });
+  c.submit('large', { ...LARGE, queue });
+  for (const id of ['s0', 's1', 's2', 's3']) c.submit(id, { queue });
+  t.same([after(), after('s0')], [['s0'], ['s1']]);
+  t.match(why('s2').summary, 'kept for task large');
+  t.notMatch(why('s2').unblock.join(), 'Nothing is needed');
+  c.submit('urgent', { queue, priority: 1 });
+  t.same([after(), after('urgent')], [['urgent'], []]);
+  c.cancel('large');
+  t.same(after(), ['s2']);
 });
 
 t.test('a reservation ends when it serves nobody', async (t) => {

@@ -31,6 +31,8 @@ export interface TaskAction<Flags extends SelectionFlags> {
   readonly done: string;
   /** Example flags, for the help. */
   readonly example: string;
+  /** Whether the tasks of a group in an `ordered` queue must be changed one by one. */
+  readonly keepsOrder?: boolean;
   readonly act: (client: Client, taskId: string, flags: Flags) => Promise<TaskView>;
   /** The output line for a task. */
   readonly line: (task: TaskView) => string;
@@ -99,12 +101,26 @@ function show(tasks: readonly TaskView[], done: string, flags: SelectionFlags): 
   printStderr(`${pluralize(tasks.length, 'task')} would be ${done}`);
 }
 
+/** Splits tasks into lists that are independent of each other. */
+async function splitByOrder(client: Client, tasks: readonly TaskView[]): Promise<TaskView[][]> {
+  const ordered = new Set<string>();
+  for (const queue of new Set(tasks.flatMap(({ queue, group }) => (group ? queue : []))))
+    if ((await client.getQueue(queue)).settings.ordered) ordered.add(queue);
+  const lists = new Map<string, TaskView[]>();
+  for (const task of tasks) {
+    const key = task.group && ordered.has(task.queue) ? `${task.queue}/${task.group}` : task.id;
+    if (lists.get(key)?.push(task) === undefined) lists.set(key, [task]);
+  }
+  return [...lists.values()];
+}
+
 async function applyToAll<Flags extends SelectionFlags>(
   client: Client,
   tasks: readonly TaskView[],
   action: TaskAction<Flags>,
   flags: Flags,
 ): Promise<void> {
+  const lists = action.keepsOrder ? await splitByOrder(client, tasks) : tasks.map((task) => [task]);
   let done = 0;
   let rejected = 0;
   let next = 0;
@@ -114,16 +130,17 @@ async function applyToAll<Flags extends SelectionFlags>(
     note: rejected === 0 ? '' : `${formatCount(rejected)} rejected`,
   }));
   const processQueue = async (): Promise<void> => {
-    for (let task = tasks[next++]; task !== undefined; task = tasks[next++]) {
-      try {
-        const changed = await action.act(client, task.id, flags);
-        done += 1;
-        if (flags.json === true) printJson(changed);
-      } catch (error) {
-        rejected += 1;
-        if (rejected <= MAX_ERRORS_SHOWN) bar.log(formatError(error));
+    for (let list = lists[next++]; list !== undefined; list = lists[next++])
+      for (const task of list) {
+        try {
+          const changed = await action.act(client, task.id, flags);
+          done += 1;
+          if (flags.json === true) printJson(changed);
+        } catch (error) {
+          rejected += 1;
+          if (rejected <= MAX_ERRORS_SHOWN) bar.log(formatError(error));
+        }
       }
-    }
   };
   try {
     await Promise.all(

@@ -10,6 +10,7 @@ export const command = (): Command =>
     states: ['failed', 'cancelled'],
     done: 'tried again',
     example: '--state failed --handler resize --since 2h',
+    keepsOrder: true,
     act: (client, taskId) => client.retry(taskId),
     line: (task) => `${task.id}  ${colorizeState(task.state)}`,
   });

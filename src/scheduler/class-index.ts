@@ -1,6 +1,7 @@
 import type { SchedulingClass, TurnRank } from '../cluster/state/entries.js';
 import { narrowestSelector } from '../cluster/state/labels.js';
 import type { ClusterState } from '../cluster/state/state.js';
+import { StickyMap } from '../cluster/state/sticky-map.js';
 import { firstUngrouped } from '../cluster/state/walk.js';
 import { Branch, MaxTree, refresh } from './max-tree.js';
 import type { IndexedNode } from './node-group.js';
@@ -68,7 +69,7 @@ export class ClassIndex {
   readonly #state: ClusterState;
   readonly #nodes: NodeIndex;
   readonly #classes = new Map<SchedulingClass, IndexedClass>();
-  readonly #buckets = new Map<string, Bucket>();
+  readonly #buckets = new StickyMap<string, Bucket>();
   readonly #byWakeKey = new Map<string, Set<Bucket>>();
   /** Buckets for which no node was suitable at a NodeIndex.version; the oldest first. */
   readonly #unmatched = new Map<Bucket, number>();

@@ -1,4 +1,5 @@
 import type { Heap } from './heap.js';
+import type { StickyMap } from './sticky-map.js';
 import type { NodeId, Revision, Session, TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
@@ -83,7 +84,7 @@ export interface Queues {
   /** Records to write or, with null, to delete: queues by name, groups by record key. */
   readonly dirty: Map<string, QueueRecord | null>;
   readonly dirtyGroups: Map<string, GroupRecord | null>;
-  readonly classes: Map<string, SchedulingClass>;
+  readonly classes: StickyMap<string, SchedulingClass>;
   /** The scheduling class of the last submitted task. PERF: the next one usually has the same. */
   latest: SchedulingClass | null;
   /** Scheduling classes with a task that may be placed now. */

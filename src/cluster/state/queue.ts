@@ -17,6 +17,7 @@ import { queueOf } from '../../model/queue.js';
 import { ranksFirst, touchGroup, newcomerTurn } from './queues/groups.js';
 import { getOrCreateQueue } from './queues/queue-table.js';
 import { Heap, setHeapIndex } from './heap.js';
+import { StickyMap } from './sticky-map.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
 
 export const olderFirst = (a: Task, b: Task): boolean => a.queuedSeq < b.queuedSeq;
@@ -63,7 +64,7 @@ export const createQueues = (): Queues => ({
   idleGroups: new Heap(wakesFirst, setHeapIndex),
   dirty: new Map(),
   dirtyGroups: new Map(),
-  classes: new Map(),
+  classes: new StickyMap(),
   latest: null,
   active: new Set(),
   delayed: newTaskHeap(dueFirst),

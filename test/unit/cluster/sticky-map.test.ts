@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict';
+import t from 'tap';
+import { StickyMap } from '../../../src/cluster/state/sticky-map.js';
+import { seededRandom } from '../../seeded-random.js';
+
+t.test('a sticky map has the content of a Map, whatever comes and goes', async (t) => {
+  const random = seededRandom(1);
+  const [map, expected] = [new StickyMap<number, object>(), new Map<number, object>()];
+  for (let step = 0; step < 10_000; step++) {
+    const key = random.uint32() % 1000;
+    assert.equal(map.get(key), expected.get(key));
+    const value = random.uint32() % 2 === 0 ? { step } : null;
+    for (const each of [map, expected])
+      if (value === null) each.delete(key);
+      else each.set(key, value);
+    assert.equal(map.size, expected.size);
+  }
+  t.ok([...expected.values()].every((value) => [...map.values()].includes(value)));
+  t.equal([...map.values()].length, expected.size);
+});

@@ -160,8 +160,8 @@ export class Fleet {
    * The passes of the leader's event loop that took more than 50 ms and began after this moment, in
    * milliseconds since 1970. Before that it loaded its modules.
    */
-  async passes(sinceMs: number): Promise<LongPass[]> {
-    const id = await this.leaderId();
+  async passes(sinceMs: number, leader?: number): Promise<LongPass[]> {
+    const id = leader ?? (await this.leaderId());
     return longPasses(process.env['LONG_PASSES'] as string, this.cluster.pid(id)).filter(
       ({ at, ms }) => at - ms >= sinceMs,
     );

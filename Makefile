@@ -202,6 +202,9 @@ bench-overload: build ## completed tasks against offered load, beside the baseli
 	node dist/bench/overload.js --base .out/base $(if $(WORKERS),--workers $(WORKERS)) $(if $(MANAGER_CPU),--manager-cpu $(MANAGER_CPU))
 	rm -rf .out/base
 
+bench-floods: build ## elections and lost nodes while slow managers are flooded with each kind of request (needs root for cgroups)
+	node dist/bench/floods.js
+
 bench-cpu: build ## CPU microseconds per operation, by process (PROFILE_DIR=folder for V8 profiles)
 	node dist/bench/cpu.js $(if $(PROFILE_DIR),--profile $(PROFILE_DIR))
 

@@ -11,7 +11,7 @@ import { problem } from '../protocol/errors.js';
 import type { EventLine } from '../protocol/events.js';
 import type { RequestInput } from '../protocol/http.js';
 import { LineSplitter } from '../protocol/ndjson.js';
-import { FORWARDED_HEADER, type RouteName } from '../protocol/routes.js';
+import { FORWARDED_HEADER, type Route, type RouteName, routes } from '../protocol/routes.js';
 import { bearer } from '../protocol/token.js';
 import type { AssignmentUpdate } from '../protocol/worker-schemas.js';
 import { parseDurationOption } from './duration.js';
@@ -165,14 +165,7 @@ export class HttpTransport implements Transport {
     if (signal?.aborted === true) return Promise.resolve(unreachable(false, 'aborted'));
     let pool: ConnectionPool;
     try {
-      pool = this.#pool(
-        address,
-        stream !== null
-          ? 'stream'
-          : (input.query as { readonly wait?: number }).wait === undefined
-            ? 'short'
-            : 'poll',
-      );
+      pool = this.#pool(address, stream !== null ? 'stream' : getPoolKind(name, input.query));
     } catch (error) {
       return Promise.resolve(toUnreachable(false, error, address));
     }
@@ -254,20 +247,30 @@ export class HttpTransport implements Transport {
     return httpRequest({ agent, method, path: target, headers }).end(body);
   }
 
-  #pool(address: string, kind: 'short' | 'poll' | 'stream'): ConnectionPool {
+  #pool(address: string, kind: PoolKind): ConnectionPool {
     const key = `${this.#generation} ${kind} ${address}`;
     let pool = this.#pools.get(key);
     if (pool === undefined) {
       const { maxConnections = 128, maxPollConnections = 256 } = this.#options;
       pool = new ConnectionPool(
         address,
-        { short: maxConnections, poll: maxPollConnections, stream: null }[kind],
+        { short: maxConnections, worker: maxConnections, poll: maxPollConnections, stream: null }[
+          kind
+        ],
         this.#options,
       );
       this.#pools.set(key, pool);
     }
     return pool;
   }
+}
+
+type PoolKind = 'short' | 'worker' | 'poll' | 'stream';
+
+/** The heartbeats and reports that a follower forwards must not wait behind forwarded submits. */
+function getPoolKind(name: RouteName, query: unknown): PoolKind {
+  if ((routes[name] as Route).role === 'worker') return 'worker';
+  return (query as { readonly wait?: number }).wait === undefined ? 'short' : 'poll';
 }
 
 /** Parses NDJSON with back-pressure. Also ends at an invalid line, or after `silenceMs` idle. */

@@ -26,6 +26,8 @@ interface Declaration {
 
 /** The pause after a declaration that could not be committed. */
 const RETRY_MS = 1000;
+/** Each loss ends all attempts of a node, and all managers apply a log entry at the same time. */
+export const MAX_LOSSES_AT_ONCE = 128;
 
 /** Fewer silent nodes are not an outage, because two machines often fail together. */
 const MIN_OUTAGE_NODES = 3;
@@ -154,12 +156,13 @@ export class Liveness {
       if (lease.lastSeenAt > leaseTime) lease.lastSeenAt = leaseTime;
   }
 
-  /** The nodes to declare lost now, each once until `declarationFailed` or `admit`. */
+  /** The next nodes to declare lost, each once until `declarationFailed` or `admit`. */
   due(nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
     const leaseTime = nowMs - this.#stalledMs;
     const lost = this.#newlyLost(leaseTime);
     for (const [nodeId, declaration] of this.#declared)
-      if (declaration.retryAt <= leaseTime) lost.push({ nodeId, session: declaration.session });
+      if (declaration.retryAt <= leaseTime && lost.length < MAX_LOSSES_AT_ONCE)
+        lost.push({ nodeId, session: declaration.session });
     for (const { nodeId, session } of lost) {
       this.#leases.delete(nodeId);
       this.#declared.set(nodeId, {
@@ -184,7 +187,7 @@ export class Liveness {
     const lost: { nodeId: NodeId; session: Session }[] = [];
     for (const [nodeId, lease] of this.#leases) {
       if (leaseTime - lease.lastSeenAt < this.#options.leaseMs) break;
-      lost.push({ nodeId, session: lease.session });
+      if (lost.push({ nodeId, session: lease.session }) === MAX_LOSSES_AT_ONCE) break;
     }
     return lost;
   }

@@ -61,6 +61,7 @@ export class WorkQueue {
   #chargedAt: MonotonicTime = 0;
   #hasAccepted = false;
   #skippedSlices = 0;
+  #streams: WorkQueue | null = null;
 
   constructor(
     clock: Clock,
@@ -102,6 +103,12 @@ export class WorkQueue {
     return resumed;
   }
 
+  /** Event streams share a slice of their own: they never end, so no class may wait behind them. */
+  yieldStream(): Promise<void> {
+    this.#streams ??= new WorkQueue(this.#clock, this.#host);
+    return this.#streams.yield('request');
+  }
+
   /** For work that bypasses the queue: thousands of sockets can be readable at once. */
   serveConsensus(): void {
     this.#host.serveConsensus();
@@ -109,6 +116,7 @@ export class WorkQueue {
 
   /** Node.js accepts one connection per iteration, so iterations stay short while more may wait. */
   onConnection(): void {
+    this.#streams?.onConnection();
     this.#hasAccepted = true;
     this.#schedule();
   }

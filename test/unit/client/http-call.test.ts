@@ -336,10 +336,18 @@ t.test('connections are limited and reused, and aborting a queued call closes no
     { timeoutMs: PATIENCE_MS },
   );
   await condition('the waiting call arrives beside the full pool', () => held.length === 5);
+  const heartbeats = call.call(
+    address,
+    'heartbeatNodes',
+    { params: {}, query: {}, body: { heartbeats: [] } },
+    { timeoutMs: PATIENCE_MS },
+  );
+  await condition('and so do the heartbeats of workers', () => held.length === 6);
   hold = false;
   for (const response of held) json(response, 200, {});
-  t.ok((await Promise.all([...first, ...queued, poll])).every((result) => result.kind === 'ok'));
-  t.equal(connections, 5);
+  const results = await Promise.all([...first, ...queued, poll, heartbeats]);
+  t.ok(results.every((result) => result.kind === 'ok'));
+  t.equal(connections, 6);
 });
 
 t.test(

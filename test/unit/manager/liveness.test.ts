@@ -1,7 +1,7 @@
 /** How the leader decides which nodes are alive: leases, stalls, and the brake on mass loss. */
 import t from 'tap';
 import { type NodeId, nodeId, session } from '../../../src/model/ids.js';
-import { Liveness } from '../../../src/manager/leadership/liveness.js';
+import { Liveness, MAX_LOSSES_AT_ONCE } from '../../../src/manager/leadership/liveness.js';
 
 const names = (lost: readonly { nodeId: NodeId }[]): string[] => lost.map((each) => each.nodeId);
 
@@ -224,4 +224,16 @@ t.test('liveness: checking 10,000 healthy nodes reads only one of them', async (
     10_001,
     'the counter does see the brake, which reads all nodes',
   );
+});
+
+t.test('liveness: many nodes are lost in steps, after one outage grace period', async (t) => {
+  const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
+  const ids = Array.from({ length: 2 * MAX_LOSSES_AT_ONCE + 1 }, (_, index) => nodeId(`n${index}`));
+  for (const id of ids) liveness.admit(id, session(1), 0);
+  const countSteps = (nowMs: number) => [0, 1, 2, 3].map((ms) => liveness.due(nowMs + ms).length);
+  const steps = [MAX_LOSSES_AT_ONCE, MAX_LOSSES_AT_ONCE, 1, 0];
+  t.same(countSteps(6000), [0, 0, 0, 0]);
+  t.same(countSteps(12_000), steps);
+  for (const id of ids) liveness.declarationFailed(id, session(1), 13_000);
+  t.same(countSteps(14_000), steps, 'also when they are declared again');
 });

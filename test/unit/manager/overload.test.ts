@@ -104,3 +104,36 @@ t.test('in a large fleet, only streams over HTTP get heartbeats', async (t) => {
     t.equal((await next).value?.type, watch.confirms ? undefined : 'heartbeat');
   }
 });
+
+t.test('readers that one write wakes do not all continue in one iteration', async (t) => {
+  const { sim } = await setUp();
+  const { leader } = sim;
+  const context = { forwarded: false, signal: new AbortController().signal };
+  const readers = {
+    lists: async () => {
+      await sim.call(leader, 'listTasks', { query: { state: 'running' } });
+    },
+    waits: async (id: string) => {
+      await sim.call(leader, 'getTask', { params: { id }, query: { wait: 9000 } });
+    },
+    streams: async () => {
+      const input = { params: {}, query: { type: 'task.cancelled' }, body: null };
+      for await (const [line] of await leader.handlers.watchEvents(input, context))
+        if (line?.type !== 'heartbeat') return;
+    },
+  };
+  for (const [id, read] of Object.entries(readers)) {
+    await sim.wait(sim.submit(leader, { id, delay: 60_000 }));
+    let done = 0;
+    let doneInFirst = 0;
+    const reading = Array.from({ length: 600 }, async () => {
+      await read(id);
+      if (done++ === 0) leader.process.clock.soon(() => (doneInFirst = done));
+    });
+    await sim.elapse(100);
+    await sim.wait(sim.call(leader, 'cancelTask', { params: { id }, body: {} }));
+    await sim.wait(Promise.all(reading));
+    await sim.elapse(1);
+    t.ok(doneInFirst > 0 && doneInFirst < reading.length / 2, `${id}: ${doneInFirst}`);
+  }
+});

@@ -1,5 +1,7 @@
 import { setImmediate as nextIteration } from 'node:timers/promises';
 import t from 'tap';
+import { systemClock } from '../../../src/clock.js';
+import { PART_BYTES } from '../../../src/manager/api/http/bodies.js';
 import {
   BURST_MS,
   MAX_DELAY_MS,
@@ -8,7 +10,7 @@ import {
   WorkQueue,
 } from '../../../src/manager/shared/work-queue.js';
 import { ManualClock, settle } from '../../manual-clock.js';
-import { sendRequest, serve } from './http-helpers.js';
+import { sendRequest, serve, TASK } from './http-helpers.js';
 
 /** A queue whose jobs take virtual time. */
 function setUp() {
@@ -121,4 +123,56 @@ t.test('over HTTP, a shed submit gets 429 unparsed, and other requests overtake 
   work.wake();
   t.match(await submit, { status: 429, headers: { 'retry-after': '1', connection: 'keep-alive' } });
   t.equal(calls.length, 1);
+});
+
+t.test('event streams run in slices, wait for new connections, and outrank nothing', async (t) => {
+  const { clock, work, ran, spend, add, until } = setUp();
+  let batches = 0;
+  for (let index = 0; index < 100; index += 1)
+    void work.yieldStream().then(() => {
+      batches += 1;
+      spend(1);
+    });
+  add('submit');
+  t.same(ran, ['submit']);
+  const startedAt = clock.nowMs();
+  work.onConnection();
+  await nextIteration();
+  t.equal(batches, 0);
+  await until(() => batches > 0);
+  t.equal(clock.nowMs() - startedAt, SLICE_MS);
+});
+
+t.test('only one scrape at a time goes before other requests', async (t) => {
+  const work = new WorkQueue(systemClock);
+  const added = t.capture(work, 'add', work.add);
+  const scrapes: ((text: string) => void)[] = [];
+  const scrape = () => new Promise<string>((resolve) => scrapes.push(resolve));
+  const { server, base } = await serve(
+    {},
+    { work, metrics: { contentType: 'text/plain', scrape } },
+  );
+  t.teardown(() => server.close());
+  for (const round of ['first', 'second']) {
+    const responses = [1, 2, 3].map(() => sendRequest(base, 'GET', '/metrics'));
+    while (scrapes.length < responses.length) await nextIteration();
+    for (const respond of scrapes.splice(0)) respond('');
+    await Promise.all(responses);
+    t.same(
+      added().map(({ args }) => args[0]),
+      ['worker', 'request', 'request'],
+      round,
+    );
+  }
+});
+
+t.test('a large array is parsed in several slices', async (t) => {
+  const work = new WorkQueue(systemClock);
+  const resumed = t.capture(work, 'resume', work.resume);
+  const { server, base, calls } = await serve({}, { work });
+  t.teardown(() => server.close());
+  const tasks = Array(4).fill({ run: { ...TASK.run, input: 'x'.repeat(PART_BYTES) } });
+  t.equal((await sendRequest(base, 'POST', '/v1/tasks', JSON.stringify(tasks))).status, 200);
+  t.ok(JSON.stringify(calls[0]?.input.body) === JSON.stringify(tasks));
+  t.ok(resumed().length >= tasks.length);
 });

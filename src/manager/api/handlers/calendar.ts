@@ -54,7 +54,7 @@ export function calendarHandlers({
           if (!(error instanceof TriggerError)) throw error;
         }
         if (clock.nowMs() - sliceStartedAt < TIME_SLICE_MS) continue;
-        await new Promise<void>((resolve) => clock.soon(resolve));
+        await replica.work.resume('request');
         sliceStartedAt = clock.nowMs();
       }
       return { startAt, stepMs: HOUR_MS, occurrences, counted, schedules: schedules.length };

@@ -52,6 +52,7 @@ export function eventHandlers({
     yield [{ type: 'heartbeat', cursor: cursor(from) }];
     let heartbeatAt = clock.nowMs() + HEARTBEAT_MS;
     while (!signal.aborted) {
+      await replica.work.yieldStream();
       const { all } = replica.state.recorder;
       // A snapshot of the leader has replaced the state.
       if (tail.log !== all) tail = new EventTail(all, tail.position, filter, replica.finished);
@@ -68,11 +69,7 @@ export function eventHandlers({
           .next(BATCH_SIZE)
           .filter((event) => event.at >= sinceMs && mayRead(caller, event));
         if (found.length > 0) yield found.map(toView);
-        if (!tail.atEnd) {
-          // Let other work run.
-          await new Promise<void>((resolve) => clock.soon(resolve));
-          continue;
-        }
+        if (!tail.atEnd) continue;
         if (follow === 'no') {
           yield end('upToDate', tail.position);
           return;

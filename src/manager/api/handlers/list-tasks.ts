@@ -49,7 +49,7 @@ export const createListSource = (replica: Replica, clock: Clock): ListSource => 
   live: () => replica.state,
   nowMs: () => clock.nowMs(),
   yieldLoop: async () => {
-    await new Promise<void>((resolve) => clock.soon(resolve));
+    await replica.work.resume('request');
     // While a snapshot replaces the state, disk and memory differ.
     if (replica.isReplacing) await replica.read();
   },
@@ -104,6 +104,8 @@ export async function readTaskPage(
   }
   if (next.part === 'finished')
     next = state === null || FINISHED.has(state) ? await scanFinished(source, page, next) : null;
+  // The response may cost more than the search.
+  await page.yieldIfDue();
   return {
     tasks: page.tasks,
     next: next === null ? null : formatListCursor(next),
@@ -139,13 +141,15 @@ class Page {
 
   /** Called between two records. Returns whether the page must end. */
   async pause(): Promise<boolean> {
-    const nowMs = this.#source.nowMs();
-    if (this.full || nowMs - this.#startedAt >= MAX_SEARCH_MS) return true;
-    if (nowMs - this.#sliceStartedAt >= TIME_SLICE_MS) {
-      await this.#source.yieldLoop();
-      this.#sliceStartedAt = this.#source.nowMs();
-    }
+    if (this.full || this.#source.nowMs() - this.#startedAt >= MAX_SEARCH_MS) return true;
+    await this.yieldIfDue();
     return false;
+  }
+
+  async yieldIfDue(): Promise<void> {
+    if (this.#source.nowMs() - this.#sliceStartedAt < TIME_SLICE_MS) return;
+    await this.#source.yieldLoop();
+    this.#sliceStartedAt = this.#source.nowMs();
   }
 
   add(task: Task): void {
@@ -225,6 +229,8 @@ async function scanUnfinished(
     limit: NO_LIMIT,
     reverse: newest,
   })) {
+    // The disk may have responded to many lists at once.
+    await page.yieldIfDue();
     const current = groupStart(parsePackKey(key));
     if (current !== group && (addToPage() || (group >= 0 && (await page.pause()))))
       return cursorAfter(last);

@@ -41,7 +41,7 @@ export function purgeHandlers({
         const { upTo, seqs, slots } = step;
         from = step.next;
         if (slots === 0) {
-          await new Promise<void>((resolve) => clock.soon(resolve));
+          await replica.work.yield('request');
           continue;
         }
         if (purged > 0 && clock.nowMs() > deadline) return { purged, more: true };

@@ -72,7 +72,11 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       await untilConsistent(replica, query.consistency);
       const { queuedSeq } = replica.state;
       // A page's order comes from disk, so flush first. A stale list can miss the newest tasks.
-      if (query.consistency !== 'stale') await replica.flush();
+      if (query.consistency !== 'stale') {
+        await replica.flush();
+        // One write serves any number of lists.
+        await listSource.yieldLoop();
+      }
       const pageOptions = {
         filter: taskFilter(query, replica.state.clockSegments, caller?.queues),
         limit: query.limit ?? DEFAULT_PAGE_SIZE,
@@ -111,6 +115,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         );
       // There is no await between requireTask() and wait(), so no change is missed.
       await waiters.wait(toTaskId(params.id), waitMs, context.signal);
+      // One log entry can end thousands of waits.
+      await replica.work.yield('request');
       if (replica.isReplacing) await replica.read();
       return toView(context.caller, taskView(requireTask(replica, params.id, context.caller)));
     },

@@ -5,12 +5,14 @@ import { QuorateError } from '../../../protocol/errors.js';
 import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import { getRouteName } from './replies.js';
 import { isWithinDepth, MAX_TEXT_DEPTH } from './validate.js';
-import { MIN_COUNTED_BYTES, ParseBudget } from './parse-budget.js';
+import { MIN_COUNTED_BYTES, ParseBudget, parsedBytes } from './parse-budget.js';
 import { parseDocument } from '../../../model/json-numbers.js';
 
 const BYTE_ORDER_MARK = '\ufeff';
 /** Shorter texts are always parsed quickly: see isWithinDepth. */
 const MIN_SCANNED_LENGTH = 256 << 10;
+/** Parsing this much takes about one slice of the work queue. */
+export const PART_BYTES = 512 << 10;
 
 /** A JSON body that is not parsed yet (queueing.ts). */
 export class JsonBody {
@@ -22,29 +24,93 @@ export class JsonBody {
     this.#budget = budget;
   }
 
+  get isLarge(): boolean {
+    return this.#bytes.length > PART_BYTES;
+  }
+
   /** Holds heap of the budget until `response` has ended. Throws a QuorateError. */
   parse(response: ServerResponse): unknown {
-    const budget = this.#budget;
-    if (this.#bytes.length >= MIN_COUNTED_BYTES) {
-      const reserved = budget.reserve(this.#bytes);
-      if (typeof reserved !== 'number') throw reserved;
-      // PERF: cheaper than stream.finished.
-      response.once('close', () => budget.release(reserved));
-    }
-    if (!isUtf8(this.#bytes))
-      throw new QuorateError('invalidRequest', 'body: not JSON: it is not valid UTF-8');
-    const whole = this.#bytes.toString();
-    // A byte order mark can be ignored (RFC 8259, section 8.1).
-    const text = whole.startsWith(BYTE_ORDER_MARK) ? whole.slice(1) : whole;
-    if (text === '') return undefined;
-    if (text.length >= MIN_SCANNED_LENGTH && !isWithinDepth(text))
-      throw new QuorateError('invalidRequest', `body: nests deeper than ${MAX_TEXT_DEPTH} levels`);
-    try {
-      return parseDocument(text);
-    } catch (error) {
-      throw new QuorateError('invalidRequest', `body: not JSON: ${(error as Error).message}`);
-    }
+    if (this.#bytes.length >= MIN_COUNTED_BYTES) this.#reserve(response);
+    return parseText(decode(this.#bytes), 'body');
   }
+
+  /** Like `parse`, but an array is parsed in parts, with a `pause` after each. */
+  async parseInParts(response: ServerResponse, pause: () => Promise<void>): Promise<unknown> {
+    const parts: Buffer[] = [];
+    let heapBytes = 0;
+    for (const part of splitArray(this.#bytes, PART_BYTES)) {
+      parts.push(part);
+      heapBytes += parsedBytes(part);
+      await pause();
+    }
+    // The budget would never be released.
+    if (response.destroyed) return undefined;
+    this.#reserve(response, heapBytes);
+    if (parts.length === 1) return parseText(decode(this.#bytes), 'body');
+    const items: unknown[] = [];
+    for (const [index, part] of parts.entries()) {
+      const text = `${index > 0 ? '[' : ''}${decode(part)}${index < parts.length - 1 ? ']' : ''}`;
+      const where = index > 0 ? `body, from item ${items.length} on` : 'body';
+      const parsed = parseText(text, where) as unknown[];
+      if (parsed.length === 0)
+        throw new QuorateError('invalidRequest', `${where}: not JSON: a comma has no item`);
+      for (const item of parsed) items.push(item);
+      await pause();
+      if (response.destroyed) return undefined;
+    }
+    return items;
+  }
+
+  #reserve(response: ServerResponse, heapBytes?: number): void {
+    const budget = this.#budget;
+    const reserved = budget.reserve(this.#bytes, heapBytes);
+    if (typeof reserved !== 'number') throw reserved;
+    // PERF: cheaper than stream.finished.
+    response.once('close', () => budget.release(reserved));
+  }
+}
+
+function decode(bytes: Buffer): string {
+  if (!isUtf8(bytes))
+    throw new QuorateError('invalidRequest', 'body: not JSON: it is not valid UTF-8');
+  return bytes.toString();
+}
+
+function parseText(whole: string, where: string): unknown {
+  // A byte order mark can be ignored (RFC 8259, section 8.1).
+  const text = whole.startsWith(BYTE_ORDER_MARK) ? whole.slice(1) : whole;
+  if (text === '') return undefined;
+  if (text.length >= MIN_SCANNED_LENGTH && !isWithinDepth(text))
+    throw new QuorateError('invalidRequest', `body: nests deeper than ${MAX_TEXT_DEPTH} levels`);
+  try {
+    return parseDocument(text);
+  } catch (error) {
+    throw new QuorateError('invalidRequest', `${where}: not JSON: ${(error as Error).message}`);
+  }
+}
+
+/** Cuts a JSON array at the first comma between items after `minBytes`. Other JSON is one part. */
+function* splitArray(json: Buffer, minBytes: number): Generator<Buffer> {
+  for (let start = 0; start <= json.length; ) {
+    const end = findCut(json, start, minBytes);
+    yield json.subarray(start, end);
+    start = end + 1;
+  }
+}
+
+function findCut(json: Buffer, start: number, minBytes: number): number {
+  let depth = start === 0 ? 0 : 1;
+  for (let index = start; index < json.length; index++) {
+    const byte = json[index];
+    if (byte === 0x22)
+      for (index++; index < json.length && json[index] !== 0x22; index++)
+        index += json[index] === 0x5c ? 1 : 0;
+    else if (byte === 0x7b && depth === 0) break;
+    else if (byte === 0x5b || byte === 0x7b) depth++;
+    else if (byte === 0x5d || byte === 0x7d) depth--;
+    else if (byte === 0x2c && depth === 1 && index - start >= minBytes) return index;
+  }
+  return json.length;
 }
 
 /** An NDJSON body, which is read as a stream. */

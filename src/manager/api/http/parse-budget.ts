@@ -35,11 +35,15 @@ export class ParseBudget {
     this.#maxBytes = maxBytes;
   }
 
-  /** Returns the reserved bytes, which the caller must release, or `overloaded`/`bodyTooLarge`. */
-  reserve(json: Uint8Array): number | QuorateError {
+  /**
+   * Returns the reserved bytes, which the caller must release, or `overloaded`/`bodyTooLarge`.
+   * `heapBytes` is `parsedBytes(json)`, if the caller has it.
+   */
+  reserve(json: Uint8Array, heapBytes?: number): number | QuorateError {
     const worst = json.length * MAX_EXPANSION;
     // PERF: the text is scanned only when space is scarce.
-    const bytes = this.#usedBytes + worst < this.#maxBytes / 8 ? worst : parsedBytes(json);
+    const bytes =
+      heapBytes ?? (this.#usedBytes + worst < this.#maxBytes / 8 ? worst : parsedBytes(json));
     if (bytes > this.#maxBytes)
       return new QuorateError(
         'bodyTooLarge',

@@ -7,19 +7,39 @@ import { getRouteName } from './replies.js';
 /** Requests wait for their turn before they are parsed, so that rejecting one is cheap. */
 export function queueRequests(app: FastifyInstance, work: WorkQueue): void {
   app.server.on('connection', () => work.onConnection());
+  // One scrape at a time goes first, so that an overloaded manager can be observed. Further ones are
+  // ordinary requests, or they could keep reports waiting.
+  let isScraping = false;
   app.addHook('preValidation', (request, reply, done) => {
+    let workClass = classify(request);
+    if (request.routeOptions.url === '/metrics' && !isScraping && !reply.raw.destroyed) {
+      workClass = 'worker';
+      isScraping = true;
+      reply.raw.once('close', () => {
+        isScraping = false;
+      });
+    }
     const run = (): void => {
       // The caller has given up.
       if (reply.raw.destroyed) return;
+      const { body } = request;
+      if (body instanceof JsonBody && body.isLarge) {
+        body
+          .parseInParts(reply.raw, () => work.resume(workClass ?? 'worker'))
+          .then((parsed) => {
+            request.body = parsed;
+            if (!reply.raw.destroyed) done();
+          }, done);
+        return;
+      }
       try {
-        if (request.body instanceof JsonBody) request.body = request.body.parse(reply.raw);
+        if (body instanceof JsonBody) request.body = body.parse(reply.raw);
       } catch (error) {
         done(error as Error);
         return;
       }
       done();
     };
-    const workClass = classify(request);
     if (workClass !== null) work.add(workClass, run, workClass === 'worker' ? null : done);
     else {
       work.serveConsensus();
@@ -36,6 +56,5 @@ function classify(request: FastifyRequest): WorkClass | null {
   const route: Route | undefined = routes[name as RouteName];
   if (route?.role === 'worker' || route?.role === 'manager') return 'worker';
   const { url } = request.routeOptions;
-  if (url === '/healthz' || url === '/readyz') return null;
-  return url === '/metrics' ? 'worker' : 'request';
+  return url === '/healthz' || url === '/readyz' ? null : 'request';
 }

@@ -14,6 +14,8 @@ const MAX_JOBS_PER_SLICE = 256;
 const MAX_SKIPPED_SLICES = 32;
 /** The share of the time that a class gets even while more important work waits. */
 const MIN_SHARE = 0.1;
+/** Applying and storing a task costs about twice as much again, outside of its job. */
+const MIN_SUBMIT_SHARE = MIN_SHARE / 3;
 /** The period over which that share is averaged. */
 const SHARE_WINDOW_MS = 500;
 /** A queue that was never empty for this long is overloaded, not just absorbing a burst. */
@@ -229,7 +231,8 @@ export class WorkQueue {
     if (lane === null) return;
     this.#charged = null;
     const from = Math.max(lane.entitledAt, this.#chargedAt - SHARE_WINDOW_MS);
-    lane.entitledAt = Math.min(from + (nowMs - this.#chargedAt) / MIN_SHARE, nowMs + BURST_MS);
+    const share = lane === this.#lanes.submit ? MIN_SUBMIT_SHARE : MIN_SHARE;
+    lane.entitledAt = Math.min(from + (nowMs - this.#chargedAt) / share, nowMs + BURST_MS);
   }
 }
 

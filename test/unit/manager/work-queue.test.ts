@@ -53,7 +53,7 @@ t.test('a burst runs in slices, and so does the work that follows a yield', asyn
   t.equal(longestMs, SLICE_MS);
 });
 
-t.test('workers come first, requests keep a tenth of the time, and submits a thirtieth', async (t) => {
+t.test('workers come first, and each other class keeps its share of the time', async (t) => {
   const { ran, add, until, count } = setUp();
   for (const workClass of ['worker', 'submit', 'request'] as const) add(workClass, 2000);
   await until(() => ran.length >= 1800);
@@ -71,8 +71,8 @@ t.test('a job that has begun is finished before the next ones of its class', asy
 t.test('held submits get only their share, even if nothing else waits', async (t) => {
   const { clock, host, work, ran, add, until } = setUp();
   host.isHolding = true;
-  add('submit', 100, 10);
-  await clock.advance(3000);
+  add('submit', 100, 3);
+  await clock.advance(1000);
   t.ok(ran.length >= 10 && ran.length <= 20, `${ran.length} ran`);
   host.isHolding = false;
   work.wake();

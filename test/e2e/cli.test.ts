@@ -592,7 +592,7 @@ t.test('the CLI commands', async (t) => {
       'true',
     );
     const why = await cluster.cli('explain', 'nowhere');
-    t.match(why, { code: 0, stdout: /^nowhere {2}pending\n/ });
+    t.match(why, { code: 0, stdout: /^nowhere {2}pending \(noSuchNode\)\n/ });
     t.match(why.stdout, /What would unblock it\n {2}- /);
     t.match(why.stdout, /w1 +no +.*zone/);
     t.match(lines((await cluster.cli('explain', '--json', 'nowhere')).stdout), [

@@ -139,6 +139,10 @@ bench-submit: build bench/peers/node_modules/.package-lock.json ## durable submi
 bench-lifecycle: build bench/peers/node_modules/.package-lock.json ## submit to accepted completion, against BullMQ
 	node dist/bench/lifecycle.js
 
+bench-payloads: build bench/peers/node_modules/.package-lock.json ## inputs of 2 to 128 KiB and client.run, with and without TLS, against BullMQ; then the memory for a backlog of GIB=5
+	node dist/bench/payloads.js
+	node dist/bench/payload-backlog.js $(if $(GIB),--gib $(GIB))
+
 bench-queues: build bench/peers/node_modules/.package-lock.json ## the cost of groups and limits, and group concurrency against pg-boss
 	node dist/bench/queues.js
 

@@ -17,7 +17,13 @@ import { invariant } from '../src/model/invariant.js';
 import { checkNamedQueues } from './queue-invariants.js';
 import { indexedPairs } from '../src/cluster/state/labels.js';
 import { dueAt, sameKind } from '../src/cluster/state/queue.js';
-import { encodeUnfinishedPack, decodePack } from '../src/cluster/codec/records.js';
+import { payloadBytes } from '../src/cluster/codec/payload.js';
+import {
+  encodeUnfinishedPack,
+  decodePack,
+  payloadKey,
+  PAYLOAD_RANGE,
+} from '../src/cluster/codec/records.js';
 import { sameFields } from '../src/cluster/codec/fields.js';
 import {
   MAX_RETAINED_ATTEMPTS,
@@ -48,6 +54,22 @@ export function checkInvariants(state: ClusterState): void {
   checkUsage(state);
 }
 
+/** Checks that stored payloads and the references of stored tasks match one to one. */
+export function checkPayloads(records: ReadonlyMap<string, Uint8Array>): void {
+  const unused = new Set([...records.keys()].filter((key) => key.startsWith(PAYLOAD_RANGE.gte)));
+  for (const [key, value] of records) {
+    if (!key.startsWith('t/') && !key.startsWith('f/')) continue;
+    for (const { spec } of decodePack(value))
+      if (spec.run.type === 'handler' && typeof spec.run.inputText !== 'string')
+        invariant(
+          unused.delete(payloadKey(spec.run.inputText.id)),
+          'no payload is lost or shared',
+          spec.id,
+        );
+  }
+  invariant(unused.size === 0, 'no payload is left behind', [...unused].join());
+}
+
 function checkUsage(state: ClusterState): void {
   const check = <Thing>(
     what: string,
@@ -61,6 +83,7 @@ function checkUsage(state: ClusterState): void {
   };
   const { usage, nodes, schedules, uniqueKeys, finished } = state;
   check('tasks', usage.taskBytes, state.tasks.values(), taskBytes);
+  check('payloads', usage.payloadBytes, state.tasks.values(), ({ spec }) => payloadBytes(spec));
   check('nodes', usage.nodeBytes, nodes.values(), nodeBytes);
   check('schedules', schedules.bytes, schedules.values(), scheduleBytes);
   check('unique keys', uniqueKeys.retainedBytes, uniqueKeys.retained, retainedKeyBytes);

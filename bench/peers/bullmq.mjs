@@ -1,10 +1,12 @@
-/** BullMQ on one Redis: add, addBulk, add to completed, and add to started. Driven over IPC by bench/submit.ts, bench/lifecycle.ts and bench/latency.ts. */
-import { Queue, Worker } from 'bullmq';
+/** BullMQ on one Redis: add, addBulk, add to completed, and add to started. Driven over IPC by bench/submit.ts, bench/lifecycle.ts, bench/latency.ts and bench/payloads.ts. */
+import { Queue, QueueEvents, Worker } from 'bullmq';
 import { Pickups } from '../../dist/bench/support/latency.js';
+import { runWindow, SLOTS, WORKERS } from '../../dist/bench/support/payload.js';
 import { closedLoop, input, serve } from './remote.mjs';
 
 let queue = null;
 let workers = [];
+let completions = 0;
 const pickups = new Pickups();
 
 const options = (port) => ({ connection: { host: '127.0.0.1', port, maxRetriesPerRequest: null } });
@@ -69,6 +71,31 @@ serve(async (request) => {
         await Promise.all(workers.map((worker) => worker.waitUntilReady()));
       }
       return pickups.run(request, (id) => queue.add('noop', input(id), { jobId: id }));
+    }
+    case 'payloads': {
+      if (workers.length === 0) {
+        workers = Array.from({ length: WORKERS }, () => new Worker(request.queue, async (job) => job.data.rows.length, { ...options(request.port), concurrency: SLOTS }));
+        for (const worker of workers) worker.on('error', () => {}).on('completed', () => completions++);
+        await Promise.all(workers.map((worker) => worker.waitUntilReady()));
+      }
+      // Only callers that wait for results pay for the stream of events.
+      const events = request.window.type === 'run' ? new QueueEvents(request.queue, options(request.port)) : null;
+      await events?.waitUntilReady();
+      events?.setMaxListeners(0);
+      queue.setMaxListeners(0);
+      const before = completions;
+      const completed = await runWindow(
+        request.window,
+        async (jobId, data) => {
+          const job = await queue.add('count', data, { jobId });
+          if (events !== null) await job.waitUntilFinished(events);
+        },
+        async (tasks) => {
+          while (completions - before < tasks) await new Promise((resolve) => setTimeout(resolve, 20));
+        },
+      );
+      await events?.close();
+      return completed;
     }
     default:
       throw new Error(`unknown request ${request.type}`);

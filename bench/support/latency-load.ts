@@ -11,18 +11,20 @@ export interface PickupLoad extends Arrivals {
   readonly managers: readonly string[];
   readonly workers: number;
   readonly slots: number;
+  readonly token?: string;
 }
 
 const pickups = new Pickups();
 let client: Promise<QuorateClient> | null = null;
 
-async function connect({ managers, workers, slots }: PickupLoad): Promise<QuorateClient> {
+async function connect({ managers, workers, slots, token }: PickupLoad): Promise<QuorateClient> {
+  const access = { managers: [...managers], ...(token === undefined ? {} : { token }) };
   const fleet = Array.from(
     { length: workers },
     (_, at) =>
       new Worker({
         nodeId: `bench-${at}`,
-        managers: [...managers],
+        ...access,
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
         handlers: defineHandlers({
           noop: async (_input, { taskId }) => {
@@ -35,7 +37,7 @@ async function connect({ managers, workers, slots }: PickupLoad): Promise<Quorat
       }),
   );
   await Promise.all(fleet.map((worker) => worker.start()));
-  return new QuorateClient({ managers: [...managers] });
+  return new QuorateClient(access);
 }
 
 serve<PickupLoad, Pickup>(async (load) => {

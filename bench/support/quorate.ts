@@ -46,13 +46,15 @@ export class QuorateProcesses {
     readonly managers: number;
     readonly flags?: readonly string[];
     readonly nodeFlags?: readonly string[];
+    /** Without LARGE_HEAP and LARGE_STATE. */
+    readonly hasDefaultLimits?: boolean;
   }): Promise<QuorateProcesses> {
     const directory = temporary('bench');
     const cluster = new QuorateProcesses(
       directory,
       await freePorts(options.managers * 2),
       options.flags ?? [],
-      options.nodeFlags ?? [],
+      [...(options.hasDefaultLimits === true ? [] : [LARGE_HEAP]), ...(options.nodeFlags ?? [])],
     );
     for (let id = 1; id <= options.managers; id += 1) cluster.startManager(id);
     const { address } = await cluster.leader();
@@ -62,6 +64,7 @@ export class QuorateProcesses {
       async () => ((await fetch(`${address}/readyz`)).ok ? true : null),
       120_000,
     );
+    if (options.hasDefaultLimits === true) return cluster;
     // An older build has no limit, and responds with 404.
     await fetch(`${address}/v1/settings`, {
       method: 'POST',
@@ -76,7 +79,6 @@ export class QuorateProcesses {
     this.#processes.set(
       id,
       start(process.execPath, [
-        LARGE_HEAP,
         ...this.#nodeFlags,
         MAIN,
         'manager',

@@ -116,6 +116,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * its own outcome.
    */
   submit(task: TaskWithId<Run>): Promise<SubmitResult> {
+    return this.submitOne(task, false);
+  }
+
+  /** With `awaitsResult`, the response may be held briefly, and then have the task's `result`. */
+  protected submitOne(task: TaskWithId<Run>, awaitsResult: boolean): Promise<SubmitResult> {
     return new Promise((resolve, reject) => {
       this.#enqueue(
         task,
@@ -124,6 +129,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
           else reject(new QuorateError(toErrorCode(result.error), result.error.detail));
         },
         reject,
+        awaitsResult,
       );
     });
   }
@@ -362,11 +368,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Sets the limit for the size of the state (1 MiB to 1 TiB, else `invalidRequest`). Beyond it,
-   * submits are rejected with `stateFull`. Needs the admin role.
+   * Sets the limits for the size of the state and of large inputs (1 MiB to 1 TiB each, else
+   * `invalidRequest`). Beyond them, submits are rejected with `stateFull`. Needs the admin role.
    */
   updateSettings(settings: {
-    readonly maxStateBytes: number;
+    readonly maxStateBytes?: number;
+    readonly maxPayloadStorageBytes?: number;
   }): Promise<ResponseOf<'updateSettings'>> {
     return this.#request('updateSettings', { params: {}, query: {}, body: settings });
   }
@@ -744,6 +751,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     task: TaskWithId,
     settle: (result: SubmitResult) => void,
     fail: (error: unknown) => void,
+    awaitsResult = false,
   ): void {
     if (typeof task !== 'object' || task === null || Array.isArray(task)) {
       settle({
@@ -758,7 +766,13 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       });
       return;
     }
-    this.#batcher.add({ task: task as TaskRequest, bytes: estimateBytes(task), settle, fail });
+    this.#batcher.add({
+      task: task as TaskRequest,
+      bytes: estimateBytes(task),
+      awaitsResult,
+      settle,
+      fail,
+    });
   }
 
   #execute<Name extends RouteName>(name: Name, input: RequestInput<Name>, limits?: RetryLimits) {

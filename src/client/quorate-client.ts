@@ -154,7 +154,9 @@ export class QuorateClient<
     // Each task waits until the one before is queued, so that slow middleware keeps the order.
     for (const task of all)
       await new Promise<unknown>((proceed) => {
-        const result = this.#submit(task, proceed).catch((error) => toRejected(task, error));
+        const result = this.#submit(task, { onQueued: proceed }).catch((error) =>
+          toRejected(task, error),
+        );
         result.then(proceed, proceed);
         pending.push(result);
       });
@@ -181,7 +183,12 @@ export class QuorateClient<
     const { signal, onProgress, ...rest } = options ?? {};
     signal?.throwIfAborted();
     const request = { ...rest, id: rest.id ?? this.#newId() };
-    const submitted = await this.#submitHandler(name, input, request);
+    // These need to know of the commit at once.
+    const isObserved =
+      signal !== undefined || onProgress !== undefined || this.#middleware.length > 0;
+    const submitted = await this.#submitHandler(name, input, request, !isObserved);
+    if (submitted.state === 'succeeded' && submitted.result !== undefined)
+      return submitted.result.value as ResultOf<HandlerMap, Name>;
     const { id } = submitted;
     try {
       const task = await this.waitForLatest(id, { signal, onProgress });
@@ -232,23 +239,33 @@ export class QuorateClient<
     await this.#ownTransport?.close();
   }
 
-  #submitHandler(name: string, input: unknown, options: TaskOptions = {}): Promise<SubmitResult> {
-    return this.#submit(this.#withId({ ...options, run: toHandlerRun(name, input) as Run }));
+  #submitHandler(
+    name: string,
+    input: unknown,
+    options: TaskOptions = {},
+    awaitsResult = false,
+  ): Promise<SubmitResult> {
+    return this.#submit(this.#withId({ ...options, run: toHandlerRun(name, input) as Run }), {
+      awaitsResult,
+    });
   }
 
   /** Runs the middleware from `index` on, checks the input, and queues the task. */
   #submit(
     task: TaskWithId,
-    onQueued?: (task: TaskWithId) => void,
+    options: {
+      readonly onQueued?: (task: TaskWithId) => void;
+      readonly awaitsResult?: boolean;
+    } = {},
     index = 0,
   ): Promise<SubmitResult> {
     try {
       const middleware = this.#middleware[index];
       if (middleware !== undefined)
-        return middleware(task, (changed) => this.#submit(changed, onQueued, index + 1));
+        return middleware(task, (changed) => this.#submit(changed, options, index + 1));
       const send = (): Promise<SubmitResult> => {
-        onQueued?.(task);
-        return super.submit(task as TaskWithId<Run>);
+        options.onQueued?.(task);
+        return this.submitOne(task as TaskWithId<Run>, options.awaitsResult === true);
       };
       return this.#check(task?.run)?.then(send) ?? send();
     } catch (error) {

@@ -7,6 +7,8 @@ import { type RetryContext, execute } from './retry.js';
 export interface Submission {
   readonly task: TaskRequest;
   readonly bytes: number;
+  /** The caller waits for the task's end, and does not need to know of its commit. */
+  readonly awaitsResult?: boolean;
   /** Gets the outcome of this task. `error` is set if it was rejected. */
   readonly settle: (result: SubmitResult) => void;
   /** Gets the error if the outcome is unknown, or no manager could be reached. */
@@ -17,6 +19,10 @@ const MAX_BATCH_TASKS = 1000;
 const MAX_BYTES = 4 << 20;
 /** With fewer tasks in flight a request does not wait, which keeps single submits fast. */
 const BATCHING_THRESHOLD = 4;
+/** How long a request waits for results. Longer tasks are polled, which costs them little. */
+const RESULT_WAIT_MS = 500;
+/** Requests that wait hold back no others, so their tasks have a limit of their own. */
+const MAX_AWAITED_TASKS = 128;
 
 /** A manager proposes a large request in parts, so these errors may hit only some of its tasks. */
 const TRANSIENT_CODES = new Set(['noLeader', 'shuttingDown', 'overloaded', 'outcomeUnknown']);
@@ -38,6 +44,8 @@ export class SubmitBatcher {
   #queue: Submission[] = [];
   /** The number of tasks in requests without a response yet. */
   #inFlight = 0;
+  /** The same for requests that wait for results. */
+  #awaited = 0;
   #scheduled = false;
   #closed = false;
   /** How many requests were sent, and how many tasks they had. */
@@ -80,6 +88,16 @@ export class SubmitBatcher {
   #sendBatches(): void {
     while (this.#queue.length > 0 && this.#inFlight < BATCHING_THRESHOLD) {
       const batch = this.#takeBatch();
+      if (
+        this.#awaited + batch.length <= MAX_AWAITED_TASKS &&
+        batch.every(({ awaitsResult }) => awaitsResult)
+      ) {
+        this.#awaited += batch.length;
+        void this.#send(batch, this.#options.timeoutMs, RESULT_WAIT_MS).then(() => {
+          this.#awaited -= batch.length;
+        });
+        continue;
+      }
       this.#inFlight += batch.length;
       void this.#send(batch).then(() => {
         this.#inFlight -= batch.length;
@@ -105,7 +123,11 @@ export class SubmitBatcher {
   }
 
   /** Never rejects. A batch that is rejected as a whole is halved to isolate the invalid task. */
-  async #send(batch: readonly Submission[], timeoutMs = this.#options.timeoutMs): Promise<void> {
+  async #send(
+    batch: readonly Submission[],
+    timeoutMs = this.#options.timeoutMs,
+    waitMs = 0,
+  ): Promise<void> {
     const deadline = this.#clock.nowMs() + timeoutMs;
     this.stats.requests++;
     this.stats.tasks += batch.length;
@@ -114,8 +136,12 @@ export class SubmitBatcher {
       const result = await execute(
         context,
         'submitTasks',
-        { params: {}, query: {}, body: batch.map((submission) => submission.task) },
-        { timeoutMs, attemptMs },
+        {
+          params: {},
+          query: waitMs === 0 ? {} : { wait: waitMs },
+          body: batch.map((submission) => submission.task),
+        },
+        { timeoutMs: timeoutMs + waitMs, attemptMs: attemptMs + waitMs },
       );
       if (result.kind === 'ok') {
         const results = 'results' in result.response ? result.response.results : [result.response];

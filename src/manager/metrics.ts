@@ -113,13 +113,14 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   gauge(
     'state_bytes',
-    'The size of the state: tasks (unfinished ones, schedules and unique keys) and nodes; none on a witness',
+    'The size of the state: tasks (unfinished ones, schedules and unique keys), payloads (large inputs of unfinished tasks, on disk) and nodes; none on a witness',
     ['kind'],
     () =>
       lacksState()
         ? []
         : toSamples('kind', {
             tasks: stateBytes(replica.state),
+            payloads: replica.state.usage.payloadBytes,
             nodes: replica.state.usage.nodeBytes,
           }),
   );
@@ -132,6 +133,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
         ? []
         : toSamples('kind', {
             tasks: getStateLimit(replica.state.settings),
+            payloads: replica.state.settings.maxPayloadStorageBytes,
             nodes: getNodeLimit(replica.state),
           }),
   );

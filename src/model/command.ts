@@ -256,7 +256,7 @@ export type Outcome =
   /** The state would exceed its limit (state/usage.ts). */
   | {
       readonly code: 'stateFull';
-      readonly of: 'tasks' | 'nodes';
+      readonly of: 'tasks' | 'payloads' | 'nodes';
       readonly usedBytes: number;
       readonly neededBytes: number;
       readonly limitBytes: number;

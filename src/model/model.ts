@@ -24,11 +24,24 @@ export type Run =
   | ExecRun
   | ContainerRun
   | { readonly type: 'handler'; readonly name: string; readonly input: Json };
+/** Describes the JSON text of a large input, which has its own record (docs/decisions/0055). */
+export interface Payload {
+  /** The number of its record. 0 until its submit is applied. */
+  readonly id: number;
+  /** The length and the CRC-32 of the text in UTF-8, whatever its compression. */
+  readonly bytes: number;
+  readonly checksum: number;
+  /** Only in a submit: the record, on its way into the state. */
+  readonly record?: Uint8Array;
+}
+/** JSON text, or a reference to it. An InputReader gives the text of both. */
+export type StoredInput = string | Payload;
+export type InputReader = (input: StoredInput) => string;
 /** A Run as the cluster stores it. The input stays JSON text, because no manager reads it. */
 export type StoredRun =
   | ExecRun
   | ContainerRun
-  | { readonly type: 'handler'; readonly name: string; readonly inputText: string };
+  | { readonly type: 'handler'; readonly name: string; readonly inputText: StoredInput };
 /** The name of the handler, or null for a program or container. */
 export const handlerOf = (run: { readonly type: string; readonly name?: string }): string | null =>
   run.name ?? null;

@@ -2,6 +2,8 @@
 export interface ClusterSettings {
   /** The operator's limit for the size of the state (state/usage.ts). */
   readonly maxStateBytes: number;
+  /** The limit for the large inputs of unfinished tasks, which are on disk. */
+  readonly maxPayloadStorageBytes: number;
   /**
    * The size of state that the smallest heap among the managers holds, or null if all hold both
    * `maxStateBytes` and its default. Set by the leader.
@@ -11,6 +13,7 @@ export interface ClusterSettings {
 
 export const DEFAULT_SETTINGS: ClusterSettings = {
   maxStateBytes: 2 ** 30,
+  maxPayloadStorageBytes: 16 * 2 ** 30,
   heapCapacityBytes: null,
 };
 

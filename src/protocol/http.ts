@@ -118,7 +118,17 @@ const TaskQuerySchema = Type.Object(
 export const contracts = {
   submitTasks: {
     params: none,
-    query: none,
+    query: Type.Object(
+      {
+        wait: Type.Optional(
+          Duration(
+            'wait',
+            'How long to wait for the results. Once one task of an array has its outcome, the others get 20 ms more',
+          ),
+        ),
+      },
+      closed,
+    ),
     body: SubmitBodySchema,
     response: SubmitResponseSchema,
   },

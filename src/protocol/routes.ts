@@ -39,7 +39,8 @@ export const routes = {
     where: 'leader',
     role: 'submit',
     scoped: 'filter',
-    summary: 'Submit one task, an array, or NDJSON; responds after the commit',
+    summary:
+      'Submit one task, an array, or NDJSON; responds after the commit, or with `wait` after the end',
   },
   listTasks: {
     method: 'GET',

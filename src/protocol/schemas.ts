@@ -338,19 +338,6 @@ export const TaskStateSchema = Type.Enum([
  * The result for each submitted task. `existing` means that it was submitted before. `error` is set
  * if it was rejected, which does not affect the others.
  */
-export const SubmitResultSchema = Type.Object({
-  id: Type.String(),
-  state: Type.Union([TaskStateSchema, Type.Null()]),
-  existing: Type.Boolean(),
-  revision: Type.Integer(),
-  error: Type.Union([Type.Object({ code: Type.String(), detail: Type.String() }), Type.Null()]),
-});
-export type SubmitResult = Static<typeof SubmitResultSchema>;
-export const SubmitResponseSchema = Type.Union([
-  SubmitResultSchema,
-  Type.Object({ results: Type.Array(SubmitResultSchema) }),
-]);
-
 export const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 
 const AttemptOutcomeSchema = Type.Enum([
@@ -398,6 +385,21 @@ export const AttemptResultSchema = Type.Object({
   ),
   nonRetryable: Type.Boolean(),
 });
+
+export const SubmitResultSchema = Type.Object({
+  id: Type.String(),
+  state: Type.Union([TaskStateSchema, Type.Null()]),
+  existing: Type.Boolean(),
+  revision: Type.Integer(),
+  error: Type.Union([Type.Object({ code: Type.String(), detail: Type.String() }), Type.Null()]),
+  /** Only with `wait`, if the task has finished and the response is not too large yet. */
+  result: Type.Optional(AttemptResultSchema),
+});
+export type SubmitResult = Static<typeof SubmitResultSchema>;
+export const SubmitResponseSchema = Type.Union([
+  SubmitResultSchema,
+  Type.Object({ results: Type.Array(SubmitResultSchema) }),
+]);
 
 export const ProgressSchema = Type.Object({
   fraction: Nullable(Type.Number({ minimum: 0, maximum: 1 })),
@@ -620,24 +622,30 @@ export const ClusterViewSchema = Type.Object({
 });
 export type ClusterView = Static<typeof ClusterViewSchema>;
 
-export const SettingsBodySchema = Type.Object(
-  {
-    maxStateBytes: Type.Integer({
-      minimum: 2 ** 20,
-      maximum: 2 ** 40,
-      description:
-        'The limit for the size of all unfinished tasks, schedules and unique keys. Default: 1 GiB',
-    }),
-  },
-  closed,
-);
+const SettingsSchema = Type.Object({
+  maxStateBytes: Type.Integer({
+    minimum: 2 ** 20,
+    maximum: 2 ** 40,
+    description:
+      'The limit for the size of all unfinished tasks, schedules and unique keys. Default: 1 GiB',
+  }),
+  maxPayloadStorageBytes: Type.Integer({
+    minimum: 2 ** 20,
+    maximum: 2 ** 40,
+    description:
+      'The limit for the large inputs of all unfinished tasks, which are on disk. Default: 16 GiB',
+  }),
+});
+/** Omitted settings keep their value. */
+export const SettingsBodySchema = Type.Partial(SettingsSchema, closed);
 export const SettingsViewSchema = Type.Object({
-  ...SettingsBodySchema.properties,
+  ...SettingsSchema.properties,
   stateLimitBytes: Type.Integer({
     description:
       'The limit in effect: less than maxStateBytes if the heap of a manager is too small for that',
   }),
   stateBytes: Type.Integer({ description: 'The current size' }),
+  payloadStorageBytes: Type.Integer({ description: 'The current size of the large inputs' }),
 });
 export type SettingsView = Static<typeof SettingsViewSchema>;
 

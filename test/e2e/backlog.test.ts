@@ -17,9 +17,10 @@ const OBJECTS = Array.from({ length: 33_000 }, () => ({}));
 
 /** For each kind: how many submits are in flight, and task number n. */
 const KINDS: Record<string, readonly [number, (n: number) => TaskRequest]> = {
-  large: [300, () => ({ run: handler('x'.repeat(100_000)) })],
-  nonLatin: [300, () => ({ run: handler(`語${'x'.repeat(100_000)}`) })],
-  objects: [64, () => ({ run: handler(OBJECTS) })],
+  // A larger input of a handler is not kept in memory.
+  large: [300, () => ({ run: { type: 'exec', argv: ['x'.repeat(100_000)] } })],
+  nonLatin: [2000, () => ({ run: handler(`語${'x'.repeat(2000)}`) })],
+  objects: [500, () => ({ run: handler(OBJECTS.slice(0, 680)) })],
   // Delayed tasks stay objects.
   tiny: [4000, (n) => ({ run: handler(n), delay: '1h' })],
   distinct: [

@@ -35,7 +35,11 @@ t.test(
         cluster.expected.set(id, createHash('sha256').update(id).digest('hex'));
         return {
           id,
-          run: { type: 'handler' as const, name: 'digest', input: { text: id } },
+          run: {
+            type: 'handler' as const,
+            name: 'digest',
+            input: { text: id, padding: id.repeat([0, 300, 3000][at % 3] as number) },
+          },
           maxAttempts: 1000,
           backoff: { delay: 10 },
         };

@@ -5,6 +5,7 @@ import { EventReader } from '../../src/cluster/codec/event-reader.js';
 import {
   decodeFinishedHeader,
   EVENT_LOG_KEY,
+  PAYLOAD_RANGE,
   USER_EVENTS_PREFIX,
   ALL_EVENTS_PREFIX,
 } from '../../src/cluster/codec/records.js';
@@ -12,7 +13,9 @@ import { EventTail } from '../../src/cluster/queries/events.js';
 import type { Event } from '../../src/model/event.js';
 import type { CommandBatch, Outcome } from '../../src/model/command.js';
 import type { TaskId } from '../../src/model/ids.js';
-import { checkInvariants } from '../invariants.js';
+import type { InputReader, TaskSpec } from '../../src/model/model.js';
+import { readInput } from '../../src/cluster/state/payloads.js';
+import { checkInvariants, checkPayloads } from '../invariants.js';
 import { type ClusterState, createState } from '../../src/cluster/state/state.js';
 import { findTask, taskView } from '../../src/cluster/queries/views.js';
 import { QueueChecker } from './checkers/queues.js';
@@ -59,6 +62,7 @@ export class Oracle {
   readonly empty: Digests = { all: this.#all.text, live: this.#live.text };
 
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
+  readonly #readInput: InputReader = (input) => readInput(this.state, input, this.finished);
   readonly #tail = new EventTail(
     this.state.recorder.all,
     { revision: 0, index: 0 },
@@ -93,6 +97,12 @@ export class Oracle {
           { cause: error },
         );
       }
+      block = {
+        ...block,
+        commands: block.commands.map((command) =>
+          command.type === 'submit' ? { ...command, task: this.#withText(command.task) } : command,
+        ),
+      };
       this.ledger.block(block, outcomes, entry.index);
       this.queues.batch(block, outcomes);
       this.schedules.block(block, outcomes, entry.index);
@@ -110,6 +120,8 @@ export class Oracle {
       const { changes, writeSeq: mark } = takeChanges(this.state);
       for (const change of changes) this.#record(change.key, change.value, touched);
       markDurable(this.state, mark);
+      if (block.commands.some(({ type }) => type === 'purge' || type === 'deleteTask'))
+        checkPayloads(this.records);
       for (const id of touched) this.#changed(id as TaskId, entry.index);
       this.asked.settled(entry.index);
     }
@@ -125,6 +137,9 @@ export class Oracle {
   #record(key: string, value: Uint8Array | null, touched: Set<string>): void {
     if (isHistory(key)) {
       // Changes are counted one by one, because disks may split packs differently.
+    } else if (key.startsWith(PAYLOAD_RANGE.gte)) {
+      // Payloads are on disk only.
+      this.#all.add(key, value ?? (this.records.get(key) as Uint8Array), value === null ? -1 : 1);
     } else if (key.startsWith('f/')) {
       // Slots are counted one by one, for the same reason.
       for (const [record, sign] of [
@@ -160,16 +175,25 @@ export class Oracle {
   }
 
   #changed(id: TaskId, index: number): void {
-    const task = findTask(this.state, id, this.finished);
-    if (task === null) {
+    const stored = findTask(this.state, id, this.finished);
+    if (stored === null) {
       if (!this.ledger.accounts.has(id)) return;
       this.ledger.record(id, null, index);
       this.reads.changed(id, index, null);
       return;
     }
+    const task = { ...stored, spec: this.#withText(stored.spec) };
     this.ledger.record(id, task, index);
     this.asked.record(id, task, index);
-    this.reads.changed(id, task.revision, taskView(task));
+    this.reads.changed(id, task.revision, taskView(task, this.#readInput));
+  }
+
+  /** The checkers see every input as text, however it is stored. */
+  #withText(spec: TaskSpec): TaskSpec {
+    const { run } = spec;
+    return run.type === 'handler' && typeof run.inputText !== 'string'
+      ? { ...spec, run: { ...run, inputText: this.#readInput(run.inputText) } }
+      : spec;
   }
 }
 

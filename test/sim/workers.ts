@@ -180,6 +180,11 @@ export class SimWorker {
     const { runs, scheduler } = this.#world;
     let run: ReturnType<typeof runs.started>;
     try {
+      if (
+        input.padding !== undefined &&
+        !input.padding.startsWith(`${context.taskId.split(':')[0]} `)
+      )
+        throw new SimFailure('payloads', `${context.taskId} got the input of another task`);
       run = runs.started(context, this.nodeId, scheduler.nowMs);
     } catch (error) {
       // Throwing into the worker would only fail the attempt.

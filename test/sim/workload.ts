@@ -28,6 +28,8 @@ export interface WorkInput {
   readonly fate: 'ok' | 'fail' | 'failFirst' | 'hang' | 'stubborn' | 'deadly';
   /** The number of lines to log (see logLine in workers.ts). */
   readonly lines?: number;
+  /** Makes the input large. It begins with the id of the task or of its schedule, and a space. */
+  readonly padding?: string;
 }
 
 type OperationName =
@@ -136,6 +138,7 @@ export class Workload {
   readonly #newFeatureRandom: SimRandom;
   /** A separate random stream for task options. */
   readonly #optionsRandom: SimRandom;
+  readonly #sizes: SimRandom;
   readonly #known: Known[] = [];
   readonly #port: Transport;
   /** The id of the task acknowledged most recently. */
@@ -158,6 +161,7 @@ export class Workload {
     this.#port = port;
     this.#random = random;
     this.#deadly = new SimRandom(world.plan.seed, `deadly tasks of ${name}`);
+    this.#sizes = new SimRandom(world.plan.seed, `input sizes of ${name}`);
     this.#queues = new SimRandom(world.plan.seed, `queues of ${name}`);
     this.#schedules = new SimRandom(world.plan.seed, `schedules of ${name}`);
     this.#newFeatureRandom = new SimRandom(world.plan.seed, `news of ${name}`);
@@ -305,7 +309,11 @@ export class Workload {
     const what = random.weighted({ put: 6, pause: 1, resume: 2, remove: 0.5, get: 1 });
     try {
       if (what === 'put') {
-        const input: WorkInput = { ms: random.pick([0, 50, 3000]), fate: 'ok' };
+        const input: WorkInput = {
+          ms: random.pick([0, 50, 3000]),
+          fate: 'ok',
+          ...this.#drawPadding(id),
+        };
         const run = { type: 'handler', name: 'work', input } as const;
         await client.upsertSchedule({
           id,
@@ -661,7 +669,7 @@ export class Workload {
         const result = await this.#port.call(
           random.pick(this.#world.addresses),
           'submitTasks',
-          { params: {}, query: {}, body: entry.request },
+          { params: {}, query: this.#sizes.chance(0.5) ? { wait: 100 } : {}, body: entry.request },
           { timeoutMs: 5000 },
         );
         if (result.kind === 'ok') this.#acknowledged(entry, result.response as SubmitResult, who);
@@ -802,6 +810,7 @@ export class Workload {
     const input: WorkInput = {
       ms: random.pick([0, 5, 50, 200, 1000 / haste, random.between(1, 4000 / haste)]),
       fate,
+      ...this.#drawPadding(`${this.name}-${this.#tasks}`),
     };
     return {
       id: `${this.name}-${this.#tasks++}`,
@@ -829,6 +838,14 @@ export class Workload {
           }
         : {}),
     };
+  }
+
+  /** Sizes on both sides of the limit above which an input has a record of its own. */
+  #drawPadding(id: string): Pick<WorkInput, 'padding'> {
+    const random = this.#sizes;
+    if (!random.chance(0.25)) return {};
+    const length = random.pick([random.between(1980, 2040), random.between(2100, 6000)]);
+    return { padding: `${id} `.padEnd(length, `${random.uint32()}é`) };
   }
 
   #drawOptions(): Partial<TaskRequest> {

@@ -6,21 +6,32 @@ import { parseMemoryMiB } from '../lib/parse.js';
 const MIB = 1 << 20;
 const size = (bytes: number): string => formatMemory(Math.round(bytes / MIB));
 
+type Flags = ClusterFlags & { readonly maxStateSize?: string; readonly maxPayloadStorage?: string };
+
 export const command = (): Command =>
   createClusterCommand('settings', 'Show or change the settings that all managers share.')
     .option(
       '--max-state-size <size>',
       'the limit for all unfinished tasks, schedules and unique keys, such as 512MiB; beyond it submits are rejected',
     )
-    .action(async (flags: ClusterFlags & { readonly maxStateSize?: string }) => {
-      const maxStateBytes =
-        flags.maxStateSize === undefined
-          ? null
-          : parseMemoryMiB(flags.maxStateSize, '--max-state-size') * MIB;
+    .option(
+      '--max-payload-storage <size>',
+      'the limit for the large inputs of all unfinished tasks, which are on disk, such as 64GiB',
+    )
+    .action(async (flags: Flags) => {
+      const { maxStateSize, maxPayloadStorage } = flags;
+      const changes = {
+        ...(maxStateSize !== undefined && {
+          maxStateBytes: parseMemoryMiB(maxStateSize, '--max-state-size') * MIB,
+        }),
+        ...(maxPayloadStorage !== undefined && {
+          maxPayloadStorageBytes: parseMemoryMiB(maxPayloadStorage, '--max-payload-storage') * MIB,
+        }),
+      };
       await withClient(flags, async (client) => {
-        const view = await (maxStateBytes === null
+        const view = await (Object.keys(changes).length === 0
           ? client.getSettings()
-          : client.updateSettings({ maxStateBytes }));
+          : client.updateSettings(changes));
         if (flags.json === true) return printJson(view);
         print(`max-state-size  ${size(view.maxStateBytes)}`);
         if (view.stateLimitBytes < view.maxStateBytes)
@@ -28,5 +39,7 @@ export const command = (): Command =>
             `in effect       ${size(view.stateLimitBytes)}, which the smallest heap of the managers holds: raise --max-old-space-size in their NODE_OPTIONS`,
           );
         print(`used            ${size(view.stateBytes)}`);
+        print(`\nmax-payload-storage  ${size(view.maxPayloadStorageBytes)}`);
+        print(`used                 ${size(view.payloadStorageBytes)}`);
       });
     });

@@ -1,4 +1,4 @@
-import { CodecError, encodeVersioned, parseVersioned } from './bytes.js';
+import { asBuffer, CodecError, encodeVersioned, parseVersioned } from './bytes.js';
 import { pickHints, type RetryHints } from '../../model/attempts.js';
 import type { CommandBatch, Command, ReportItem } from '../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
@@ -17,23 +17,41 @@ import {
 } from './packing.js';
 
 /** Incremented with every change of the format. An entry of another version is rejected. */
-const BATCH_VERSION = 12;
+const BATCH_VERSION = 13;
+/** No text contains this byte. After it come the records of payloads, each behind its length. */
+const END_OF_TEXT = 0;
+const LENGTH_BYTES = 4;
 
 /** Throws CodecError `unwritable` for a value that managers could not decode or encode again. */
 export function encodeBatch(batch: CommandBatch): Uint8Array {
   const { commands } = batch;
   let inputs = '';
-  for (const command of commands)
-    if (command.type === 'submit') inputs += tabbedInput(command.task);
-  return encodeVersioned(
+  const records: Uint8Array[] = [];
+  for (const command of commands) {
+    if (command.type !== 'submit') continue;
+    inputs += tabbedInput(command.task);
+    const { run } = command.task;
+    if (run.type !== 'handler' || typeof run.inputText === 'string') continue;
+    const { record } = run.inputText;
+    if (record === undefined)
+      throw new CodecError('unwritable', `Task ${command.task.id} has a payload without its data`);
+    const length = Buffer.allocUnsafe(LENGTH_BYTES);
+    length.writeUInt32BE(record.length);
+    records.push(length, record);
+  }
+  const text = encodeVersioned(
     BATCH_VERSION,
     jsonWithTexts([batch.at, commands.map(packCommand)], inputs),
   );
+  return records.length === 0
+    ? text
+    : Buffer.concat([text, Uint8Array.of(END_OF_TEXT), ...records]);
 }
 
 /** Throws CodecError: unknownVersion, unknownCommand (a newer manager wrote it), damaged. */
 export function decodeBatch(bytes: Uint8Array): CommandBatch {
-  const inputs = new TabbedTexts(bytes);
+  const end = asBuffer(bytes).indexOf(END_OF_TEXT, 1);
+  const inputs = new TabbedTexts(end < 0 ? bytes : bytes.subarray(0, end));
   const value = parseVersioned(bytes.subarray(0, inputs.from), BATCH_VERSION, 'batch');
   if (!Array.isArray(value) || typeof value[0] !== 'number' || !Array.isArray(value[1])) {
     throw new CodecError(
@@ -44,12 +62,34 @@ export function decodeBatch(bytes: Uint8Array): CommandBatch {
   const commands: Command[] = [];
   for (const packed of value[1] as readonly unknown[])
     commands.push(unpackCommand(packed, inputs.next));
-  if (inputs.hasMore)
+  const unusedBytes = attachRecords(commands, asBuffer(bytes), end < 0 ? bytes.length : end + 1);
+  if (inputs.hasMore || unusedBytes > 0)
     throw new CodecError(
       'damaged',
       `A batch of ${bytes.length} bytes holds more inputs than tasks: the data is damaged`,
     );
   return { at: value[0], commands };
+}
+
+/** Gives each payload its record, as a view of `bytes`. Returns how many bytes are left. */
+function attachRecords(commands: Command[], bytes: Buffer, from: number): number {
+  let end = from;
+  for (let index = 0; index < commands.length; index++) {
+    const command = commands[index] as Command;
+    if (command.type !== 'submit') continue;
+    const { run } = command.task;
+    if (run.type !== 'handler' || typeof run.inputText === 'string') continue;
+    const start = end + LENGTH_BYTES;
+    end = start + (start > bytes.length ? 0 : bytes.readUInt32BE(end));
+    if (end > bytes.length)
+      throw new CodecError(
+        'damaged',
+        `A payload is cut off in a batch of ${bytes.length} bytes: the data is damaged`,
+      );
+    const inputText = { ...run.inputText, record: bytes.subarray(start, end) };
+    commands[index] = { ...command, task: { ...command.task, run: { ...run, inputText } } };
+  }
+  return bytes.length - end;
 }
 
 /** Writes submit, report and assign as compact arrays; rare commands stay objects. */

@@ -18,6 +18,7 @@ import {
   type TaskState,
 } from '../../model/model.js';
 import { stringifyJson } from '../../model/json-numbers.js';
+import { formatInput, parseInput } from './payload.js';
 
 /**
  * The encoding of specs and results, which batches and records share: JSON values in a fixed order
@@ -85,7 +86,7 @@ export class TabbedTexts {
 
 /** A tab and the input, or nothing if the task has no handler. */
 export const tabbedInput = ({ run }: TaskSpec): string =>
-  run.type === 'handler' ? `\t${run.inputText}` : '';
+  run.type === 'handler' ? `\t${formatInput(run.inputText)}` : '';
 
 /** JSON, followed by texts that each begin with a tab. */
 export const jsonWithTexts = (value: unknown, texts: string): string =>
@@ -118,7 +119,11 @@ export function* readSimilarSpecs(
   const common = createSpec('' as TaskId, BLANK_SPEC.run, rest as PackedFields);
   for (let remaining = count; remaining > 0; remaining--) {
     const id = texts.nextId();
-    yield { ...common, id, run: { type: 'handler', name: handler, inputText: texts.next() } };
+    yield {
+      ...common,
+      id,
+      run: { type: 'handler', name: handler, inputText: parseInput(texts.next()) },
+    };
   }
 }
 
@@ -171,7 +176,7 @@ type PackedRun =
 
 function unpackRun(packed: PackedRun, readInput: () => string): StoredRun {
   if (typeof packed[0] === 'string')
-    return { type: 'handler', name: packed[0], inputText: readInput() };
+    return { type: 'handler', name: packed[0], inputText: parseInput(readInput()) };
   if (packed[0] === 0)
     return {
       type: 'container',

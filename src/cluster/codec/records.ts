@@ -30,7 +30,7 @@ import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js'
  * Incremented with every change of the format. A directory of another version is rejected. Never 9,
  * 10 or 13, which separate the parts of a record.
  */
-export const RECORD_VERSION = 12;
+export const RECORD_VERSION = 14;
 
 // Keys of records. 16 hex digits sort like the numbers.
 const formatSeq = (seq: number): string => seq.toString(16).padStart(16, '0');
@@ -59,6 +59,9 @@ export const parsePackKey = (key: string): number => Number.parseInt(key.slice(2
 /** The key of a pack of finished tasks. */
 export const finishedKey = (first: number): string => `f/${formatSeq(first)}`;
 
+/** The key of a large input. PERF: far from `t/`, whose scans would step over deleted ones. */
+export const payloadKey = (id: number): string => `i/${formatSeq(id)}`;
+
 /** Bounds of the event log. */
 export const EVENT_LOG_KEY = 'h';
 /** Key prefixes of event packs: all events, and those caused by users. */
@@ -74,6 +77,7 @@ export interface KeyRange {
 export const UNFINISHED_RANGE: KeyRange = { gte: 't/', lt: 't0' };
 export const NODE_RANGE: KeyRange = { gte: 'n/', lt: 'n0' };
 export const NODE_OWNER_RANGE: KeyRange = { gte: 'o/', lt: 'o0' };
+export const PAYLOAD_RANGE: KeyRange = { gte: 'i/', lt: 'i0' };
 export const FINISHED_RANGE: KeyRange = { gte: 'f/', lt: 'f0' };
 
 /** Sets or, with a null value, deletes one record. The same shape as in storage/storage.ts. */
@@ -244,6 +248,7 @@ export interface Meta {
   readonly session: Session;
   readonly queuedSeq: number;
   readonly finishedSeq: number;
+  readonly payloadSeq: number;
   readonly counts: { readonly [State in TaskState]: number };
   /** Absent for the first version, because builds of that time do not know the field. */
   readonly version?: ClusterVersion;
@@ -262,6 +267,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
     session,
     queuedSeq,
     finishedSeq,
+    payloadSeq,
     counts,
     version = FIRST_VERSION,
     settings = DEFAULT_SETTINGS,
@@ -276,6 +282,7 @@ export function encodeMeta(meta: Meta): Uint8Array {
     session,
     queuedSeq,
     finishedSeq,
+    payloadSeq,
     counts,
     ...later,
     ...changed,

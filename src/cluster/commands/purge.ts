@@ -1,12 +1,14 @@
 import type { Command, Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
-import { BLANK_TASK, TASK_OPTIONS, type TaskSpec } from '../../model/model.js';
+import { BLANK_TASK, TASK_OPTIONS, type StoredRun, type TaskSpec } from '../../model/model.js';
 import { sortedStrings } from '../codec/json.js';
+import { isLargeInput, toPayload } from '../codec/payload.js';
 import { holdsTask } from '../codec/records.js';
 import type { FinishedPack, Tombstone } from '../state/finished-pack.js';
 import { findHead, findSlot, readPack, replaceSlots, type Slot } from '../state/finished.js';
 import { hashString } from '../state/id-hash.js';
 import { getSlot } from '../state/pack-header.js';
+import { deleteInput } from '../state/payloads.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 
 const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
@@ -59,11 +61,13 @@ export function markRetried({ state, lookup }: ApplyContext, id: TaskId): void {
 }
 
 function clearSlots(
-  { finished, counts, nowMs }: ClusterState,
+  cluster: ClusterState,
   pack: FinishedPack,
   offsets: readonly number[],
   retryWindowMs: number,
 ): void {
+  const { finished, counts, nowMs } = cluster;
+  const { hasPayloads } = pack;
   const tombstones = new Map<number, Tombstone>();
   for (const offset of offsets) {
     const slot = getSlot(pack.header, offset);
@@ -73,9 +77,10 @@ function clearSlots(
     }
     counts[slot.state]--;
     tombstones.set(offset, EMPTY);
-    // PERF: old tasks need no decoding.
-    if (slot.finishedAt + retryWindowMs <= nowMs) continue;
+    // PERF: old tasks without payloads need no decoding.
+    if (!hasPayloads && slot.finishedAt + retryWindowMs <= nowMs) continue;
     const { spec, state, submittedAt, submittedRevision, original } = pack.getTask(offset);
+    deleteInput(cluster, spec);
     const heldUntil = submittedAt + retryWindowMs;
     if (heldUntil <= nowMs) continue;
     const task = { ...BLANK_TASK, spec: digestSpec(spec), state, submittedRevision, original };
@@ -87,9 +92,8 @@ function clearSlots(
 /** The spec with a hash in place of the caller's data. */
 export function digestSpec(spec: TaskSpec): TaskSpec {
   const { run, labels, unique } = spec;
-  const data = run.type === 'handler' ? run.inputText : JSON.stringify(run);
   const hash = String(
-    hashString(data) ^ hashString(JSON.stringify([sortedStrings(labels), unique?.key])),
+    hashRun(run) ^ hashString(JSON.stringify([sortedStrings(labels), unique?.key])),
   );
   return {
     ...spec,
@@ -101,4 +105,12 @@ export function digestSpec(spec: TaskSpec): TaskSpec {
         ? { ...run, inputText: hash }
         : { type: 'exec', argv: [hash], env: {}, cwd: null },
   };
+}
+
+function hashRun(run: StoredRun): number {
+  if (run.type !== 'handler') return hashString(JSON.stringify(run));
+  const input = run.inputText;
+  return typeof input === 'string' && !isLargeInput(input)
+    ? hashString(input)
+    : toPayload(input).checksum;
 }

@@ -11,7 +11,7 @@ import type { Task } from '../../model/model.js';
 import { addTask } from './tasks.js';
 import { taskBytes } from '../state/sizes.js';
 import { scopedKey } from '../state/unique-keys.js';
-import { checkSpace } from '../state/usage.js';
+import { checkTaskSpace } from '../state/usage.js';
 import { markRetried } from './purge.js';
 
 /**
@@ -49,7 +49,8 @@ export function retryTask(context: ApplyContext, id: TaskId): Outcome {
   if (unique !== null && holder !== null && holder.taskId !== id)
     return { code: 'uniqueConflict', taskId: id, key: unique.key, holder: holder.taskId };
   const spaceError =
-    checkSpace(state, taskBytes(finished)) ?? checkQueueSpace(state.queues, queueOf(finished.spec));
+    checkTaskSpace(state, finished.spec, taskBytes(finished)) ??
+    checkQueueSpace(state.queues, queueOf(finished.spec));
   if (spaceError !== null) return spaceError;
   state.counts[finished.state]--;
   markRetried(context, id);

@@ -39,7 +39,7 @@ export function upsertSchedule(
   const { state, index } = context;
   const spec = completeSchedule(requested);
   const existing = state.schedules.get(spec.id);
-  if (existing !== undefined && sameSchedule(existing, spec))
+  if (existing !== undefined && sameSchedule(context, existing, spec))
     return { code: 'ok', revision: existing.revision };
   const spaceError = checkSpace(
     state,
@@ -263,11 +263,11 @@ const changed = (id: ScheduleId): Outcome => ({
   reason: `schedule ${id} has changed meanwhile`,
 });
 
-const sameSchedule = (a: Schedule, b: ScheduleSpec): boolean =>
+const sameSchedule = (context: ApplyContext, a: Schedule, b: ScheduleSpec): boolean =>
   a.overlap === b.overlap &&
   a.catchUp === b.catchUp &&
   a.startWithin === b.startWithin &&
   sameJson(a.trigger, b.trigger) &&
   a.task.explicitMask === b.task.explicitMask &&
-  sameSpec(a.task, b.task) &&
+  sameSpec(context, a.task, b.task) &&
   sameJson(a.task.headers, b.task.headers);

@@ -24,12 +24,15 @@ import {
   PROGRAM_OPTIONS,
   type ProgramOptions,
   type Resources,
+  type StoredInput,
   type StoredRun,
   TASK_OPTIONS,
   type TaskSpecOptions,
   type TaskSpec,
 } from '../../model/model.js';
 import { parsePayload, stringifyJson } from '../../model/json-numbers.js';
+import { readInput } from '../state/payloads.js';
+import type { ApplyContext } from '../state/state.js';
 
 /** The same shape as TaskRequest in src/protocol, which this folder may not import. */
 export interface SpecRequest
@@ -129,18 +132,27 @@ function serializeInput(input: unknown): string {
 }
 
 /** Compares JSON by value: the order of keys does not matter. */
-const sameInput = (a: string, b: string): boolean =>
-  a === b || sameJson(parsePayload(a) as Json, parsePayload(b) as Json);
-
-/** Whether two submits are the same task. The sender and its context do not matter. */
-export function sameSpec(a: TaskSpec, requested: TaskSpec): boolean {
-  const b = { ...requested, submittedBy: a.submittedBy, tokenId: a.tokenId, headers: a.headers };
-  return a.id === b.id && sameFields<TaskSpecOptions>(TASK_OPTIONS, a, b) && sameRun(a.run, b.run);
+function sameInput({ state, lookup }: ApplyContext, a: StoredInput, b: StoredInput): boolean {
+  const first = readInput(state, a, lookup);
+  const second = readInput(state, b, lookup);
+  return first === second || sameJson(parsePayload(first) as Json, parsePayload(second) as Json);
 }
 
-function sameRun(a: StoredRun, b: StoredRun): boolean {
+/** Whether two submits are the same task. The sender and its context do not matter. */
+export function sameSpec(context: ApplyContext, a: TaskSpec, requested: TaskSpec): boolean {
+  const b = { ...requested, submittedBy: a.submittedBy, tokenId: a.tokenId, headers: a.headers };
+  return (
+    a.id === b.id &&
+    sameFields<TaskSpecOptions>(TASK_OPTIONS, a, b) &&
+    sameRun(context, a.run, b.run)
+  );
+}
+
+function sameRun(context: ApplyContext, a: StoredRun, b: StoredRun): boolean {
   if (a.type === 'handler')
-    return b.type === 'handler' && a.name === b.name && sameInput(a.inputText, b.inputText);
+    return (
+      b.type === 'handler' && a.name === b.name && sameInput(context, a.inputText, b.inputText)
+    );
   if (a.type === 'container')
     return (
       b.type === 'container' &&

@@ -21,7 +21,7 @@ import { sameSpec } from './spec.js';
 import { addTask, cancel } from './tasks.js';
 import { specBytes } from '../state/sizes.js';
 import { scopedKey } from '../state/unique-keys.js';
-import { checkSpace } from '../state/usage.js';
+import { checkTaskSpace } from '../state/usage.js';
 import { pickFields } from '../codec/fields.js';
 import { digestSpec } from './purge.js';
 
@@ -36,7 +36,7 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
     const isDeleted = slot?.isDeleted === true;
     const submitted = { ...existing.spec, ...existing.original };
     const repeated = withDefaultsOf(submitted, isDeleted ? digestSpec(requested) : requested);
-    if (!sameSpec(submitted, repeated) && !sameIgnoringDates(context, submitted, repeated))
+    if (!sameSpec(context, submitted, repeated) && !sameIgnoringDates(context, submitted, repeated))
       return { code: 'taskConflict', taskId: spec.id, ...(isDeleted ? { isDeleted } : null) };
     return {
       code: 'existing',
@@ -49,7 +49,7 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
     spec.startDeadline === 0 && spec.deadline === 0 ? null : missedDeadline(spec, state.nowMs);
   if (missed !== null) return { code: 'deadlineExceeded', taskId: spec.id, deadline: missed };
   const spaceError =
-    checkSpace(state, specBytes(spec)) ?? checkQueueSpace(state.queues, queueOf(spec));
+    checkTaskSpace(state, spec, specBytes(spec)) ?? checkQueueSpace(state.queues, queueOf(spec));
   const claim =
     spec.unique === null ? spaceError : claimKey(context, spec, spec.unique, spaceError);
   if (claim !== null && 'code' in claim) return claim;
@@ -58,12 +58,12 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
 }
 
 /** Ignores dates after a clock correction: the same date may then be another cluster time. */
-function sameIgnoringDates({ state }: ApplyContext, existing: TaskSpec, spec: TaskSpec): boolean {
+function sameIgnoringDates(context: ApplyContext, existing: TaskSpec, spec: TaskSpec): boolean {
   const alike = TIME_OPTION_NAMES.every((name) => (existing[name] === 0) === (spec[name] === 0));
   return (
-    state.clockSegments.length > 0 &&
+    context.state.clockSegments.length > 0 &&
     alike &&
-    sameSpec(existing, { ...spec, ...pickFields(TIME_OPTIONS, existing) })
+    sameSpec(context, existing, { ...spec, ...pickFields(TIME_OPTIONS, existing) })
   );
 }
 

@@ -7,6 +7,8 @@ import { isOverdue } from '../state/deadlines.js';
 import { createTaskEntry, shareOptions } from '../state/entries.js';
 import { addFinished, findFinished } from '../state/finished.js';
 import { canColocate, canPlace, addUsage } from '../state/fit.js';
+import { payloadBytes } from '../codec/payload.js';
+import { storeInput } from '../state/payloads.js';
 import { idHash } from '../state/id-hash.js';
 import type { ClusterTime } from '../../model/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';
@@ -47,7 +49,7 @@ export function addTask(
   const { state, index } = context;
   const schedulingClass = joinClass(state.queues, spec);
   const task = createTaskEntry(
-    shareOptions(spec, schedulingClass),
+    shareOptions(storeInput(state, spec), schedulingClass),
     hash,
     schedulingClass,
     carriedOver?.queuedSeq ?? ++state.queuedSeq,
@@ -62,6 +64,7 @@ export function addTask(
   state.deadlines.update(task);
   state.uniqueKeys.acquire(task);
   state.usage.taskBytes += taskBytes(task);
+  state.usage.payloadBytes += payloadBytes(task.spec);
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }
 
@@ -362,6 +365,7 @@ export function finishTask(
   else releaseUsage(context, task);
   leaveClass(state.queues, task.schedulingClass);
   state.usage.taskBytes -= taskBytes(task);
+  state.usage.payloadBytes -= payloadBytes(task.spec);
   setTaskState(state, task, finalState);
   task.backoffUntil = 0;
   task.deadlineMissed = false;

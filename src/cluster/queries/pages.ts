@@ -9,7 +9,7 @@ import {
 import type { TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import { queueOf } from '../../model/queue.js';
-import { FINISHED, type Task, type TaskState } from '../../model/model.js';
+import { FINISHED, type InputReader, type Task, type TaskState } from '../../model/model.js';
 import type { ClusterState } from '../state/state.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { canSee, type Scope, inScope } from '../../model/scope.js';
@@ -47,8 +47,9 @@ export const ANY_TASK: TaskQuery = {
 export const getTaskTime = ({ finishedAt, submittedAt }: Task): ClusterTime =>
   finishedAt ?? submittedAt;
 
+/** Checks all but `text`, which may need the disk: see `containsText`. */
 export function matches(filter: TaskQuery, task: Task): boolean {
-  const { state, nodeId, handler, key, label, text } = filter;
+  const { state, nodeId, handler, key, label } = filter;
   const { run, unique, labels } = task.spec;
   if (!canSee(filter.scope, task.spec)) return false;
   if (state !== null && task.state !== state) return false;
@@ -60,18 +61,21 @@ export function matches(filter: TaskQuery, task: Task): boolean {
   if (label !== null && !(Object.hasOwn(labels, label.name) && labels[label.name] === label.value))
     return false;
   const timeMs = getTaskTime(task);
-  if (timeMs < filter.sinceMs || timeMs > filter.untilMs) return false;
-  return text === null || containsText(task, text);
+  return timeMs >= filter.sinceMs && timeMs <= filter.untilMs;
 }
 
 /** Does not search the environment, which may hold secrets that the caller may not read. */
-function containsText({ spec, attempts, result }: Task, text: string): boolean {
+export function containsText(
+  { spec, attempts, result }: Task,
+  text: string,
+  readInput: InputReader,
+): boolean {
   const { id, run, unique, labels } = spec;
   const has = (part: string | null | undefined): boolean => part?.includes(text) === true;
   if (has(id) || has(unique?.key) || Object.values(labels).some(has)) return true;
   if (
     run.type === 'handler'
-      ? has(run.name) || has(run.inputText)
+      ? has(run.name) || has(readInput(run.inputText))
       : has((run.type === 'exec' ? run.argv : run.command)?.join(' ')) || has(run.cwd)
   )
     return true;
@@ -109,7 +113,7 @@ export function filterHashes({ handler, key, label }: TaskQuery): number[] {
  * Lists unfinished tasks, if the filter allows to find them without a scan of the backlog: by
  * unique key, or on nodes. Returns at most `limit` tasks after queuedSeq `from`, in order of
  * submission or, with `newestFirst`, in reverse. Returns null if the filter matches other tasks,
- * too. Those are listed from the records (src/manager/api/handlers/list-tasks.ts).
+ * too. Those are listed from the records (src/manager/api/handlers/list-tasks.ts). Ignores `text`.
  */
 export function listFromIndex(
   state: ClusterState,

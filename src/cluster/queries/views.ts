@@ -7,6 +7,7 @@ import type { TaskId } from '../../model/ids.js';
 import { type PendingReason, queueOf } from '../../model/queue.js';
 import {
   type DeviceCounts,
+  type InputReader,
   type Json,
   NEW_TASK,
   NO_DEVICES,
@@ -29,7 +30,7 @@ import {
   type TimeOption,
 } from '../../model/model.js';
 import type { ClusterState, RecordLookup, NodeEntry } from '../state/state.js';
-import { isLargeRun } from '../codec/json.js';
+import { isLargeInput } from '../codec/payload.js';
 import { parsePayload } from '../../model/json-numbers.js';
 
 /**
@@ -47,10 +48,12 @@ export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup):
  * A large input is parsed only while it is read. Parsed, it can take twenty times its size, and one
  * commit can release hundreds of responses.
  */
-function runView(run: StoredRun): Run {
+function runView(run: StoredRun, readInput: InputReader): Run {
   if (run.type !== 'handler') return run;
-  const { type, name, inputText } = run;
-  if (!isLargeRun(run)) return { type, name, input: parsePayload(inputText) as Json };
+  const { type, name } = run;
+  // Read at once, because the task may be purged before its view is used.
+  const inputText = readInput(run.inputText);
+  if (!isLargeInput(inputText)) return { type, name, input: parsePayload(inputText) as Json };
   return {
     type,
     name,
@@ -93,11 +96,11 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView {
 
 const { finishedSeq: _, original: _original, inheritsSeq: _inheritsSeq, ...VIEW_FIELDS } = NEW_TASK;
 
-export function taskView(task: Task): TaskSnapshot {
+export function taskView(task: Task, readInput: InputReader): TaskSnapshot {
   const { spec, submittedAt, revision, submittedRevision } = task;
   return {
     id: spec.id,
-    run: runView(spec.run),
+    run: runView(spec.run, readInput),
     pendingReason: null,
     ...pickFields<TaskSpecOptions>(TASK_OPTIONS, spec),
     queue: queueOf(spec),
@@ -112,9 +115,10 @@ export function taskView(task: Task): TaskSnapshot {
 /** The task of a schedule, without id and dates. */
 export function scheduledTaskView(
   spec: TaskSpec,
+  readInput: InputReader,
 ): { run: Run } & Omit<TaskSpecOptions, TimeOption> {
   return {
-    run: runView(spec.run),
+    run: runView(spec.run, readInput),
     ...omitTimeOptions(pickFields<TaskSpecOptions>(TASK_OPTIONS, spec)),
     queue: queueOf(spec),
   };
@@ -173,10 +177,12 @@ export interface AssignmentView extends RunOptions {
 }
 
 /** What a worker needs to run the current attempt. The task must be assigned or running. */
-export function toAssignment(task: Task): AssignmentView {
+export function toAssignment(task: Task, readInput: InputReader): AssignmentView {
   const { spec } = task;
   const run =
-    spec.run.type === 'handler' ? new LazyHandlerRun(spec.run.name, spec.run.inputText) : spec.run;
+    spec.run.type === 'handler'
+      ? new LazyHandlerRun(spec.run.name, readInput(spec.run.inputText))
+      : spec.run;
   const assignment = {
     taskId: spec.id,
     epoch: task.epoch,

@@ -42,12 +42,15 @@ export function dirtyCount({ tasks, dirty, finished }: ClusterState): {
 /** The records that changed since the last write. `writeSeq` identifies it for markDurable. */
 export function takeChanges(state: ClusterState): { changes: RecordChange[]; writeSeq: number } {
   const writeSeq = ++state.dirty.writeSeq;
-  return { changes: ENTITY_KINDS.flatMap((kind) => kind.takeDirty(state)), writeSeq };
+  const changes = ENTITY_KINDS.flatMap((kind) => kind.takeDirty(state));
+  // Payloads are no entity kind, because a restart does not load them.
+  return { changes: changes.concat(state.payloads.takeDirty(writeSeq)), writeSeq };
 }
 
 /** Called when the write with this writeSeq and all before it can be read through RecordLookup. */
 export function markDurable(state: ClusterState, writeSeq: number): void {
   finishedDurable(state.finished, writeSeq);
+  state.payloads.markDurable(writeSeq);
   state.recorder.markDurable(writeSeq);
 }
 

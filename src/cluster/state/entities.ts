@@ -1,4 +1,5 @@
 import { pickFields } from '../codec/fields.js';
+import { payloadBytes } from '../codec/payload.js';
 import * as codec from '../codec/records.js';
 import type { KeyRange, RecordChange } from '../codec/records.js';
 import { invariant } from '../../model/invariant.js';
@@ -249,6 +250,7 @@ function loadTask(state: ClusterState, stored: Task): TaskEntry {
   state.deadlines.update(task);
   state.uniqueKeys.acquire(task);
   state.usage.taskBytes += taskBytes(task);
+  state.usage.payloadBytes += payloadBytes(task.spec);
   return task;
 }
 

@@ -12,6 +12,7 @@ import { addHashes } from './pack-header.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
 import type { FinishedState, Task } from '../../model/model.js';
+import { REFERENCE_MARK } from '../codec/payload.js';
 
 /** Limits of a pack. PERF: the whole record is read to find one task. */
 const FINISHED_PACK_TASKS = 64;
@@ -62,6 +63,11 @@ export class FinishedPack {
 
   get lines(): Buffer {
     return this.#bytes.subarray(0, this.#length);
+  }
+
+  /** Whether the input of any of its tasks is a payload. */
+  get hasPayloads(): boolean {
+    return this.lines.includes(`\t${REFERENCE_MARK}`);
   }
 
   add(task: Task, queue: string, heldUntil: ClusterTime): void {

@@ -8,6 +8,7 @@ import type {
   Node,
 } from '../../model/model.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
+import { isLargeInput } from '../codec/payload.js';
 
 /*
  * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for
@@ -29,6 +30,8 @@ const NODE_BYTES = 2048;
 const ENTRY_BYTES = 320;
 const PROPERTY_BYTES = 160;
 const ELEMENT_BYTES = 32;
+/** What a payload takes in memory. */
+const REFERENCE_BYTES = 64;
 
 /** The UTF-8 length, but at least 2 bytes a character for non-ASCII text, as V8 may use UTF-16. */
 function textBytes(text: string): number {
@@ -50,7 +53,13 @@ function valueBytes(value: unknown): number {
 }
 
 function runBytes(run: StoredRun): number {
-  if (run.type === 'handler') return run.name.length + textBytes(run.inputText);
+  if (run.type === 'handler') {
+    const input = run.inputText;
+    return (
+      run.name.length +
+      (typeof input === 'string' && !isLargeInput(input) ? textBytes(input) : REFERENCE_BYTES)
+    );
+  }
   return valueBytes(
     run.type === 'exec'
       ? [run.argv, run.env, run.cwd]
@@ -67,7 +76,7 @@ function runBytes(run: StoredRun): number {
   );
 }
 
-/** The size of a new task. */
+/** The size of a new task, without its payload. */
 export function specBytes(spec: TaskSpec): number {
   let bytes =
     TASK_BYTES +
@@ -106,12 +115,16 @@ export function taskBytes({ spec, attempts, stuckAt, result, rejections }: Task)
 export const retainedKeyBytes = ({ key, taskId }: RetainedKey): number =>
   2 * ENTRY_BYTES + taskId.length + textBytes(key);
 
+/** A schedule keeps its input in memory, however large. */
 export const scheduleBytes = ({ id, trigger, task, catchUp }: ScheduleSpec): number =>
   SCHEDULE_BYTES +
   (catchUp === 'all' ? WAITING_RUNS_BYTES : 0) +
   id.length +
   valueBytes(trigger) +
-  specBytes(task);
+  specBytes(task) +
+  (task.run.type === 'handler' && isLargeInput(task.run.inputText)
+    ? valueBytes(task.run.inputText)
+    : 0);
 
 export function nodeBytes({
   queues,

@@ -20,6 +20,7 @@ import {
 } from '../../model/ids.js';
 import type { TaskState } from '../../model/model.js';
 import { EventRecorder } from './event-recorder.js';
+import { PayloadStore } from './payloads.js';
 import { createQueues } from './queue.js';
 import { TaskStore } from './task-store.js';
 import type { SkipReason } from '../../model/schedule.js';
@@ -41,18 +42,20 @@ export interface ClusterState {
   /** Limits what may be written to the log (model/versions.ts). */
   version: ClusterVersion;
   settings: ClusterSettings;
-  /** The sizes of all unfinished tasks and of all nodes (sizes.ts). */
-  readonly usage: { taskBytes: number; nodeBytes: number };
+  /** The sizes of all unfinished tasks, of their payloads, and of all nodes (sizes.ts). */
+  readonly usage: { taskBytes: number; payloadBytes: number; nodeBytes: number };
   /** Counters that only increase. Each value is used once. */
   epoch: Epoch;
   session: Session;
   queuedSeq: number;
   finishedSeq: number;
+  payloadSeq: number;
   readonly tasks: TaskStore;
   /** The tasks with a `revocation`. They are assigned or running, but not in a node's list. */
   readonly revoked: Set<TaskEntry>;
   /** Attempts of an earlier timeline, which this state may not know, can still have a lease. */
   hasOldLeases: boolean;
+  readonly payloads: PayloadStore;
   readonly nodes: Map<NodeId, NodeEntry>;
   readonly labels: LabelIndex;
   readonly health: NodeHealth;
@@ -158,14 +161,16 @@ export function createState(hotTasks?: number, retention?: Retention): ClusterSt
     clockSegments: [],
     version: FIRST_VERSION,
     settings: DEFAULT_SETTINGS,
-    usage: { taskBytes: 0, nodeBytes: 0 },
+    usage: { taskBytes: 0, payloadBytes: 0, nodeBytes: 0 },
     epoch: epoch(0),
     session: session(0),
     queuedSeq: 0,
     finishedSeq: 0,
+    payloadSeq: 0,
     tasks: new TaskStore(() => state.queuedSeq, hotTasks),
     revoked: new Set(),
     hasOldLeases: false,
+    payloads: new PayloadStore(),
     nodes: new Map(),
     labels: new Map(),
     health: new NodeHealth(),

@@ -1,4 +1,6 @@
 import type { Outcome } from '../../model/command.js';
+import type { TaskSpec } from '../../model/model.js';
+import { payloadBytes } from '../codec/payload.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { getStateLimit } from '../../model/settings.js';
 import { SCHEDULING_CLASS_BYTES, specBytes, STREAK_BYTES, TASK_BYTES } from './sizes.js';
@@ -40,9 +42,23 @@ const check = (
 export const checkSpace = (state: ClusterState, bytes: number): StateFull | null =>
   check('tasks', stateBytes(state), bytes, getStateLimit(state.settings));
 
+/** Returns null if a task of this size fits, and its payload too. */
+export const checkTaskSpace = (
+  state: ClusterState,
+  spec: TaskSpec,
+  bytes: number,
+): StateFull | null =>
+  checkSpace(state, bytes) ??
+  check(
+    'payloads',
+    state.usage.payloadBytes,
+    payloadBytes(spec),
+    state.settings.maxPayloadStorageBytes,
+  );
+
 /** Returns null if the next task of the schedule fits. */
 export const checkRunSpace = (state: ClusterState, { task }: ScheduleSpec): StateFull | null =>
-  checkSpace(state, specBytes(task) + RUN_BYTES);
+  checkTaskSpace(state, task, specBytes(task) + RUN_BYTES);
 
 /** Returns null if the nodes may grow by `bytes`. */
 export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | null =>

@@ -88,6 +88,7 @@ export class Leadership implements ControllerContext {
     this.watches = new Watches(
       {
         term,
+        readInput: host.readInput,
         get state() {
           return host.state;
         },

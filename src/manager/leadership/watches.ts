@@ -2,6 +2,7 @@ import { TransientMap } from '../../cluster/state/transient-map.js';
 import { getStopCause } from '../../model/attempts.js';
 import type { Epoch, NodeId, Session, TaskId } from '../../model/ids.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import type { InputReader, Task } from '../../model/model.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { toAssignment } from '../../cluster/queries/views.js';
 import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/worker-schemas.js';
@@ -10,6 +11,7 @@ import { assignmentBytes, withRateLimits } from './assignment-update.js';
 export interface WatchSource {
   readonly term: number;
   readonly state: ClusterState;
+  readonly readInput: InputReader;
 }
 
 /** If more starts and stops wait for a slow reader, it gets the whole set instead. */
@@ -201,7 +203,7 @@ export class Watch
           task.state !== 'assigned'
         )
           continue;
-        const assignment = withRateLimits(toAssignment(task), task.spec, state.queues);
+        const assignment = this.#toAssignment(task);
         bytes += assignmentBytes(assignment);
         start.push(assignment);
       }
@@ -214,6 +216,11 @@ export class Watch
     if (!this.#heartbeatDue) return null;
     this.#heartbeatDue = false;
     return { type: 'heartbeat', term, revision: state.revision };
+  }
+
+  #toAssignment(task: Task): Assignment {
+    const { state, readInput } = this.#source;
+    return withRateLimits(toAssignment(task, readInput), task.spec, state.queues);
   }
 
   /** Assignments that do not fit into this update follow in the next ones. */
@@ -230,7 +237,7 @@ export class Watch
       const reason = getStopCause(task);
       if (reason !== null) stop.push({ taskId: task.spec.id, epoch: task.epoch, reason });
       if (bytes < MAX_UPDATE_BYTES) {
-        const assignment = withRateLimits(toAssignment(task), task.spec, this.#source.state.queues);
+        const assignment = this.#toAssignment(task);
         bytes += assignmentBytes(assignment);
         assignments.push(assignment);
       } else {

@@ -21,6 +21,9 @@ import type { Verifier } from './verifier.js';
 import type { Waiters } from './waiters.js';
 import { ApplyPacer } from './write-pacer.js';
 
+/** No entry is applied while more payloads than this wait for the disk. */
+const MAX_UNFLUSHED_BYTES = 32 << 20;
+
 export interface EffectRunnerOptions {
   readonly storage: Storage;
   readonly transport: PeerTransport;
@@ -119,6 +122,7 @@ export class EffectRunner {
     const isPaced = role.leadership === null;
     const { index } = machine;
     do {
+      if (machine.state.payloads.unflushedBytes > MAX_UNFLUSHED_BYTES) break;
       if (isPaced && !this.#pacer.isOpen(clock.nowMs(), safeWriteRate(disk()))) break;
       const backlog = backlogBytes(machine.state);
       this.#applyEntry(raft, machine.queued.shift() as Entry);

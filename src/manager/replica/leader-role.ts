@@ -17,6 +17,7 @@ import type { WorkQueue } from '../shared/work-queue.js';
 import type { ReplicaCounters } from './replica-stats.js';
 import type { MachineMonitor } from './machine-monitor.js';
 import type { LeadershipHost } from '../leadership/controllers/controller.js';
+import type { InputReader } from '../../model/model.js';
 
 export interface LeaderRoleOptions {
   readonly config: ManagerConfig;
@@ -29,6 +30,7 @@ export interface LeaderRoleOptions {
   readonly work: WorkQueue;
   readonly counters: ReplicaCounters;
   readonly state: () => ClusterState;
+  readonly readInput: InputReader;
   readonly voters: () => readonly ServerId[];
   /** Proposes commands of the leader itself, which no limit rejects. */
   readonly propose: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
@@ -61,6 +63,7 @@ export class LeaderRole {
       get state() {
         return options.state();
       },
+      readInput: options.readInput,
       workerDelayMs: () => options.work.delayMs('worker'),
       proposeInternal: options.propose,
       sendHandoff: (handoff) => this.#broadcastHandoff(handoff),

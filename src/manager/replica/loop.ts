@@ -8,6 +8,8 @@ import type { Divergence } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
 import { encodeBatch } from '../../cluster/codec/command-batch.js';
+import { readInput } from '../../cluster/state/payloads.js';
+import type { InputReader } from '../../model/model.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { Logger } from '../../logger.js';
 import type { QuorateError } from '../../protocol/errors.js';
@@ -285,6 +287,7 @@ export class Loop {
       counters: this.counters,
       work: this.work,
       state: () => this.machine.state,
+      readInput: this.readInput,
       voters: () => this.core.status().configuration.voters,
       propose: (commands, bytes) => this.propose(commands, bytes, 'internal'),
       handOver: () => void this.handOver(),
@@ -418,6 +421,21 @@ export class Loop {
       ? { ...entry, ...this.#config.at }
       : entry;
   }
+
+  /** Damage is fatal, so that another manager takes over and the next start repairs it. */
+  readonly readInput: InputReader = (input) => {
+    if (typeof input === 'string') return input;
+    const { state, finished, replacing } = this.machine;
+    if (!this.alive) throw stoppingError();
+    // Memory and disk belong to different states meanwhile.
+    if (replacing !== null) throw this.noLeader();
+    try {
+      return readInput(state, input, finished);
+    } catch (error) {
+      this.#fail(error);
+      throw stoppingError();
+    }
+  };
 
   noLeader(): QuorateError {
     return noLeaderError(this.leader);
@@ -672,7 +690,12 @@ export class Loop {
       this.step({ type: 'tick', stalled: stalledMs > 0, graceTicks });
     if (this.#raft !== null) this.#checkRole(this.#raft);
     this.monitor.tick(nowMs);
-    this.role.tick(nowMs);
+    try {
+      this.role.tick(nowMs);
+    } catch (error) {
+      this.#fail(error);
+      return;
+    }
     this.membership.tick();
     this.#verifyIfDue(nowMs);
     this.proposals.expire(nowMs);

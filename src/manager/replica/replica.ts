@@ -2,6 +2,7 @@ import { type LogIndex, NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import type { RaftStatus } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
 import { type Clock, sleep } from '../../clock.js';
+import type { InputReader } from '../../model/model.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { ClusterState, RecordLookup } from '../../cluster/state/state.js';
 import type { QuorateError } from '../../protocol/errors.js';
@@ -90,6 +91,11 @@ export class Replica {
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
   get finished(): RecordLookup {
     return this.#loop.machine.finished;
+  }
+
+  /** Reads the input of a task in `state`. Throws a QuorateError if this manager cannot now. */
+  get readInput(): InputReader {
+    return this.#loop.readInput;
   }
 
   /** Null unless this manager leads and has applied all entries of earlier terms. */

@@ -17,6 +17,8 @@ const MAX_DIRTY = 30_000;
  * ever written as pending.
  */
 const MAX_BACKLOG = 6000;
+/** The same for payloads, which stay in memory until they are written. */
+const MAX_UNWRITTEN_BYTES = 4 << 20;
 const PACKS_PER_STEP = 4;
 
 /** From two thirds to one. */
@@ -157,6 +159,7 @@ export class StateWriter {
   #overBudget(state: ClusterState): boolean {
     const { unfinished, finished } = dirtyCount(state);
     return (
+      state.payloads.unflushedBytes > MAX_UNWRITTEN_BYTES * this.#share ||
       unfinished + finished > MAX_DIRTY * this.#share ||
       (unfinished > MAX_BACKLOG * this.#share && finished * 2 < unfinished)
     );

@@ -6,7 +6,7 @@ import type { Clock, Timer } from '../../clock.js';
 export class TaskWaiters {
   readonly #clock: Clock;
   readonly #max: number;
-  readonly #waiters = new Map<TaskId, Set<() => void>>();
+  readonly #waiters = new Map<TaskId, Set<(taskId: TaskId) => void>>();
   #count = 0;
 
   constructor(clock: Clock, max: number) {
@@ -24,21 +24,41 @@ export class TaskWaiters {
 
   /** Resolves on `wake` for this task, after `ms`, or on abort. Recheck the state afterwards. */
   wait(taskId: TaskId, ms: number, signal: AbortSignal): Promise<void> {
+    return this.waitForAll([taskId], ms, signal, 0);
+  }
+
+  /** Like `wait`, until all tasks are woken, but for at most `lingerMs` after the first. */
+  waitForAll(
+    taskIds: readonly TaskId[],
+    ms: number,
+    signal: AbortSignal,
+    lingerMs: number,
+  ): Promise<void> {
     return new Promise((resolve) => {
-      let timer: Timer | null = null;
-      const done = (): void => {
-        timer?.cancel();
-        signal.removeEventListener('abort', done);
+      const left = new Set(taskIds);
+      let linger: Timer | null = null;
+      const remove = (taskId: TaskId): void => {
         const set = this.#waiters.get(taskId);
-        if (set?.delete(done) === true) this.#count -= 1;
+        if (set?.delete(onWake) === true) this.#count -= 1;
         if (set?.size === 0) this.#waiters.delete(taskId);
+        left.delete(taskId);
+      };
+      const done = (): void => {
+        timer.cancel();
+        linger?.cancel();
+        signal.removeEventListener('abort', done);
+        for (const taskId of left) remove(taskId);
         resolve();
       };
-      const set = this.#waiters.get(taskId);
-      if (set === undefined) this.#waiters.set(taskId, new Set([done]));
-      else set.add(done);
-      this.#count += 1;
-      timer = this.#clock.after(ms, done);
+      const onWake = (taskId: TaskId): void => {
+        remove(taskId);
+        if (left.size === 0) done();
+        else linger ??= this.#clock.after(lingerMs, done);
+      };
+      for (const taskId of left)
+        this.#waiters.set(taskId, (this.#waiters.get(taskId) ?? new Set()).add(onWake));
+      this.#count += left.size;
+      const timer = this.#clock.after(ms, done);
       signal.addEventListener('abort', done);
       if (signal.aborted) done();
     });
@@ -48,17 +68,16 @@ export class TaskWaiters {
   wake(taskId: TaskId): void {
     if (this.#count === 0) return;
     const set = this.#waiters.get(taskId);
-    if (set !== undefined) for (const done of [...set]) done();
+    if (set !== undefined) for (const onWake of [...set]) onWake(taskId);
   }
 
   wakeAll(): void {
-    for (const set of [...this.#waiters.values()]) for (const done of [...set]) done();
+    for (const taskId of [...this.#waiters.keys()]) this.wake(taskId);
   }
 
   /** Wakes callers whose task has finished, after events were missed. */
   wakeFinished(state: ClusterState): void {
-    for (const [taskId, set] of [...this.#waiters])
-      if (!state.tasks.has(taskId)) for (const done of [...set]) done();
+    for (const taskId of [...this.#waiters.keys()]) if (!state.tasks.has(taskId)) this.wake(taskId);
   }
 }
 

@@ -663,7 +663,7 @@ const canonicalSpec = (spec: TaskSpec): string =>
           run: {
             type: 'handler',
             name: spec.run.name,
-            input: JSON.parse(spec.run.inputText) as unknown,
+            input: JSON.parse(spec.run.inputText as string) as unknown,
           },
         }
       : spec,

@@ -4,7 +4,7 @@ import { describeTrouble } from '../../../src/cluster/queries/trouble.js';
 import { toAssignment } from '../../../src/cluster/queries/views.js';
 import type { ReportItem } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import { Cluster, item, NOTHING, submit } from './helpers.js';
+import { Cluster, item, NOTHING, submit, readInline } from './helpers.js';
 
 const NO_BACKOFF = { backoff: { delay: 0 } };
 const lose = (c: Cluster) =>
@@ -25,7 +25,7 @@ t.test('lost nodes leave a task all its attempts, unless it may start only once'
   c.register('n');
   for (const state of ['pending', 'pending', 'failed']) {
     c.place();
-    const { attempt, maxAttempts } = toAssignment(c.task('a'));
+    const { attempt, maxAttempts } = toAssignment(c.task('a'), readInline);
     t.equal(attempt === maxAttempts, state === 'failed', 'the worker can tell the last attempt');
     c.report('a', 'failed');
     t.equal(c.stateOf('a'), state);

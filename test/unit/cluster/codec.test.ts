@@ -18,7 +18,7 @@ import { type Attempt, type Json, NO_RESULT, type Task } from '../../../src/mode
 import { StateRestorer } from '../../../src/cluster/state/restore.js';
 import { findTask, taskView } from '../../../src/cluster/queries/views.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
-import { bare, handler, item, register, submit } from './helpers.js';
+import { bare, handler, item, register, submit, readInline } from './helpers.js';
 
 const NASTY = [
   '',
@@ -134,7 +134,7 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
   ];
   const batch: CommandBatch = { at: 1_700_000_000_123, commands };
   const bytes = encodeBatch(batch);
-  t.equal(bytes[0], 12);
+  t.equal(bytes[0], 13);
   t.strictSame(
     JSON.stringify(decodeBatch(bytes)),
     JSON.stringify(batch),
@@ -159,8 +159,8 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
       for (const task of decodePack(value as Uint8Array)) {
         const known = findTask(state, task.spec.id, () => undefined);
         t.equal(
-          JSON.stringify(taskView(task)),
-          JSON.stringify(taskView(known as never)),
+          JSON.stringify(taskView(task, readInline)),
+          JSON.stringify(taskView(known as never, readInline)),
           `${key} ${task.spec.id}`,
         );
         checked.push(task.spec.id);
@@ -257,7 +257,10 @@ t.test('default options are encoded in one character, and other options by name'
   });
   const views = new Map<string, string>();
   const look = (id: string) =>
-    views.set(id, JSON.stringify(taskView(findTask(state, taskId(id), () => undefined) as never)));
+    views.set(
+      id,
+      JSON.stringify(taskView(findTask(state, taskId(id), () => undefined) as never, readInline)),
+    );
   for (const id of [...submits.keys()].map((at) => `t${at}`)) look(id);
   apply(reports);
   for (const id of results.keys()) look(`r${id}`);
@@ -265,7 +268,7 @@ t.test('default options are encoded in one character, and other options by name'
   for (const { key, value } of takeChanges(state).changes) {
     if (!/^[tf]/.test(key)) continue;
     for (const task of decodePack(value as Uint8Array)) {
-      t.equal(JSON.stringify(taskView(task)), views.get(task.spec.id), task.spec.id);
+      t.equal(JSON.stringify(taskView(task, readInline)), views.get(task.spec.id), task.spec.id);
       seen += 1;
     }
   }
@@ -342,7 +345,7 @@ t.test(
     };
     const good = encodeBatch({ at: 1, commands: [submit('a')] });
     const newer = Uint8Array.from(good);
-    newer[0] = 13;
+    newer[0] = 99;
     const text = (json: string) => Buffer.from(`${String.fromCharCode(good[0] as number)}${json}`);
     t.equal(
       codeOf(() => decodeBatch(newer)),
@@ -353,7 +356,7 @@ t.test(
       'unknownVersion',
     );
     t.equal(
-      codeOf(() => decodeFinishedHeader(newer.fill(13, 0, 1))),
+      codeOf(() => decodeFinishedHeader(newer.fill(99, 0, 1))),
       'unknownVersion',
     );
     t.equal(
@@ -534,8 +537,11 @@ t.test(
       return (JSON.parse(text) as [number, ...unknown[]][]).map(([count]) => count);
     };
     const back = (of: readonly Task[]) =>
-      JSON.stringify(decodePack(encodeUnfinishedPack(of)).map((task) => taskView(task)));
-    const views = (of: readonly Task[]) => JSON.stringify(of.map((task) => taskView(task)));
+      JSON.stringify(
+        decodePack(encodeUnfinishedPack(of)).map((task) => taskView(task, readInline)),
+      );
+    const views = (of: readonly Task[]) =>
+      JSON.stringify(of.map((task) => taskView(task, readInline)));
     t.same(runsIn(tasks), [2, 1, 2, 1]);
     t.equal(back(tasks), views(tasks));
     t.same(decodeTaskIds(encodeUnfinishedPack(tasks)), ['a', 'b', 'c', 'd', 'e', 'f']);

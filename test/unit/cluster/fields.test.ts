@@ -39,7 +39,7 @@ for (const table of [TIME_OPTIONS, TASK_OPTIONS, STORED_OPTIONS, BLANK_SPEC])
 (TIME_OPTION_NAMES as string[]).push('remindAt');
 
 // Imported only now, because some modules copy the tables when they load.
-const { Cluster, handler, register, submit } = await import('./helpers.js');
+const { Cluster, handler, readInline, register, submit } = await import('./helpers.js');
 const { taskWithDates } = await import('../../../src/cluster/queries/dates.js');
 const { parseTaskOptions } = await import('../../../src/manager/api/handlers/task-options.js');
 const { markTask } = await import('../../../src/cluster/state/dirty-set.js');
@@ -94,9 +94,9 @@ t.test('a field added only to its table reaches every replica, record and view',
   c.apply({ type: 'tick' });
   everywhere(task('a'), { ...OWN, attempts: [OWN], spec: OWN });
   everywhere(task('b'), { ...USUAL, attempts: [USUAL], spec: OWN });
-  t.match(taskView(c.task('a')), { ...OWN, attempts: [OWN] });
-  t.match(toAssignment(c.task('a')), OWN);
-  t.match(toAssignment(c.task('usual')), USUAL);
+  t.match(taskView(c.task('a'), readInline), { ...OWN, attempts: [OWN] });
+  t.match(toAssignment(c.task('a'), readInline), OWN);
+  t.match(toAssignment(c.task('usual'), readInline), USUAL);
 
   // Result fields: one attempt finishes with the defaults, and one with another value.
   for (const id of ['a', 'b', 'usual']) c.report(id, 'running');
@@ -110,7 +110,7 @@ t.test('a field added only to its table reaches every replica, record and view',
     result: USUAL,
     spec: OWN,
   });
-  t.match(taskView(c.task('a')), { result: OWN });
+  t.match(taskView(c.task('a'), readInline), { result: OWN });
 });
 
 t.test('an added option survives in a long, dehydrated backlog', async (t) => {
@@ -159,7 +159,7 @@ t.test(
     c.one(submitNow(), 'submitted');
     const task = c.state.tasks.get(taskId('a')) as TaskEntry;
     t.match(task.spec, { remindAt: 2e12 - 5000 });
-    t.match(taskWithDates(taskView(task), c.state.clockSegments), request);
+    t.match(taskWithDates(taskView(task, readInline), c.state.clockSegments), request);
     c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 9000 });
     c.one(submitNow(), 'existing');
   },

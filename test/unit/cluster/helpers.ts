@@ -12,10 +12,11 @@ import type {
   ReportItem,
 } from '../../../src/model/command.js';
 import { epoch, nodeId, revision, session, type TaskId, taskId } from '../../../src/model/ids.js';
-import { checkInvariants } from '../../invariants.js';
+import { checkInvariants, checkPayloads } from '../../invariants.js';
 import type {
   Capabilities,
   AttemptResult,
+  InputReader,
   NodeSpec,
   Resources,
   Task,
@@ -35,6 +36,8 @@ import {
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
+import { withCompressedInput } from '../../../src/cluster/codec/payload.js';
+import { readInput } from '../../../src/cluster/state/payloads.js';
 
 /** A cluster state and the records it has written: a manager without log, disk or network. */
 export class Replica {
@@ -52,6 +55,8 @@ export class Replica {
   }
 
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
+
+  readonly readInput: InputReader = (input) => readInput(this.state, input, this.finished);
 
   apply(batch: CommandBatch, index: number): ApplyResult {
     const applied = applyBatch(this.state, batch, revision(index), this.finished);
@@ -88,6 +93,7 @@ export class Replica {
     }
     this.state = restore.finish();
     checkInvariants(this.state);
+    checkPayloads(this.records);
   }
 
   /** The whole state as text, including finished tasks. Has no side effects. */
@@ -101,11 +107,19 @@ export class Replica {
     for (const [key, value] of this.records)
       if (key >= FINISHED_RANGE.gte && key < FINISHED_RANGE.lt)
         for (const task of decodePack(value)) ids.add(task.spec.id);
+    const tasks = [...this.state.tasks.values()];
     for (const id of [...ids].sort()) {
       if (this.state.tasks.has(id)) continue;
       const task = findTask(this.state, id, this.finished);
-      if (task !== null) text.push(`finished ${JSON.stringify(task)}`);
+      if (task === null) continue;
+      text.push(`finished ${JSON.stringify(task)}`);
+      tasks.push(task);
     }
+    const inputs = tasks.flatMap(({ spec: { run } }) =>
+      run.type === 'handler' && typeof run.inputText !== 'string' ? [run.inputText] : [],
+    );
+    for (const input of inputs.sort((a, b) => a.id - b.id))
+      text.push(`payload ${input.id} ${this.readInput(input)}`);
     return text.join('\n');
   }
 }
@@ -278,8 +292,14 @@ export class Cluster {
 export const handler = { type: 'handler', name: 'work', input: null } as const;
 export const submit = (id: string, request: Partial<SpecRequest> = {}): Command => ({
   type: 'submit',
-  task: specFromRequest({ run: handler, ...request }, taskId(id)),
+  task: withCompressedInput(specFromRequest({ run: handler, ...request }, taskId(id))),
 });
+
+/** For tasks whose inputs are all small. */
+export const readInline: InputReader = (input) => {
+  assert.ok(typeof input === 'string', 'the input is part of its task');
+  return input;
+};
 
 export function register(
   id: string,

@@ -25,7 +25,7 @@ import type {
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
 import { toAssignment, nodeView } from '../../../src/cluster/queries/views.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
-import { bare, Cluster, item, register, submit } from './helpers.js';
+import { bare, Cluster, item, register, submit, readInline } from './helpers.js';
 import type { TaskPack } from '../../../src/cluster/state/task-store.js';
 
 /** Without the event log, which has tests of its own. */
@@ -117,7 +117,7 @@ t.test(
   'a record holds sixteen unfinished tasks, a large task gets its own, and a late task recreates a deleted record',
   async (t) => {
     const { state, apply } = bare();
-    const large = { type: 'handler', name: 'x', input: 'x'.repeat(3000) } as const;
+    const large = { type: 'exec', argv: ['x'.repeat(3000)] } as const;
     apply(
       ...Array.from({ length: 40 }, (_, at) =>
         submit(`t${at + 1}`, at === 4 ? { run: large } : {}),
@@ -142,7 +142,7 @@ t.test(
 t.test('a task counts as large by the size of what it runs', async (t) => {
   const { state, apply } = bare();
   const runs = [
-    { type: 'handler', name: 'x', input: { list: Array.from({ length: 600 }, (_, at) => at) } },
+    // Its input has a record of its own.
     { type: 'handler', name: 'x', input: { deep: { deeper: 'x'.repeat(2100) } } },
     { type: 'handler', name: 'x', input: { small: 'x'.repeat(1900) } },
     { type: 'exec', argv: ['echo', 'x'.repeat(2100)] },
@@ -161,7 +161,7 @@ t.test('a task counts as large by the size of what it runs', async (t) => {
     runs.map(
       (_, at) => (state.tasks.getForUpdate(taskId(`t${at}`))?.pack as TaskPack | undefined)?.large,
     ),
-    [true, true, false, true, true, false, true, true, false],
+    [false, false, true, true, false, true, true, false],
   );
 });
 
@@ -346,9 +346,9 @@ t.test('views match the protocol schemas, and do not change with the state', asy
   c.one({ type: 'submit', task: specFromRequest(request, taskId('a')) }, 'submitted');
   c.register('n');
   c.place();
-  const task: ProtocolTaskView = taskView(c.task('a'));
+  const task: ProtocolTaskView = taskView(c.task('a'), readInline);
   const node: Omit<ProtocolNodeView, 'busyMs' | 'joinToken'> = nodeView(c.node('n'));
-  const assignment: Assignment = toAssignment(c.task('a'));
+  const assignment: Assignment = toAssignment(c.task('a'), readInline);
   const before = JSON.stringify([task, node, assignment]);
   c.report('a', 'running');
   c.report('a', 'failed', { error: 'x' });

@@ -18,7 +18,7 @@ import { findTask, taskView } from '../../../src/cluster/queries/views.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { plan } from '../../../src/scheduler/plan.js';
-import { bare, handler, item, register, Replica, submit } from './helpers.js';
+import { bare, handler, item, register, Replica, submit, readInline } from './helpers.js';
 
 const dehydratedPacks = (state: ClusterState): number =>
   [...state.tasks.inspect().packs.values()].filter(({ dehydrated }) => dehydrated !== null).length;
@@ -29,7 +29,7 @@ const many = (
 ): Command[] =>
   Array.from({ length: to - from }, (_, at) => submit(`t${from + at}`, request(from + at)));
 const ids = (n: number): TaskId[] => Array.from({ length: n }, (_, at) => taskId(`t${at}`));
-const large = { type: 'handler', name: 'work', input: 'x'.repeat(3000) } as const;
+const large = { type: 'exec', argv: ['x'.repeat(3000)] } as const;
 
 t.test(
   'tasks far back in the queue are dehydrated when their pack is full, and those near the front are not',
@@ -75,8 +75,8 @@ t.test('reading a dehydrated task returns it unchanged, and leaves it dehydrated
   const none = () => undefined;
   for (const id of [...ids(60), taskId('u')])
     t.same(
-      taskView(findTask(state, id, none) as Task),
-      taskView(findTask(plain.state, id, none) as Task),
+      taskView(findTask(state, id, none) as Task, readInline),
+      taskView(findTask(plain.state, id, none) as Task, readInline),
       `${id} looks the same`,
     );
   t.equal(findTask(state, taskId('t60'), none), null);

@@ -10,7 +10,7 @@ import { BLANK_SPEC, TASK_OPTIONS } from '../../../src/model/model.js';
 import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
 import { toAssignment, taskView } from '../../../src/cluster/queries/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { Cluster, item, submit } from './helpers.js';
+import { Cluster, item, submit, readInline } from './helpers.js';
 
 const cancel = (id: string, reason = 'not needed any more'): Command => ({
   type: 'cancel',
@@ -30,7 +30,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
   t.same(c.place(), { a: 'n' });
   t.same(c.events, [{ type: 'assigned', nodeId: 'n', taskId: 'a', epoch: 1, waitedMs: 5 }]);
   t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 1 });
-  t.same(JSON.parse(JSON.stringify(toAssignment(c.task('a')))), {
+  t.same(JSON.parse(JSON.stringify(toAssignment(c.task('a'), readInline))), {
     taskId: 'a',
     epoch: 1,
     attempt: 1,
@@ -49,7 +49,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
     { type: 'finished', taskId: 'a', outcome: 'succeeded', handler: 'work', ranMs: 5 },
   ]);
   t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
-  t.same(taskView(c.task('a')), {
+  t.same(taskView(c.task('a'), readInline), {
     id: 'a',
     state: 'succeeded',
     run: { type: 'handler', name: 'work', input: null },

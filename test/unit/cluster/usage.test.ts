@@ -39,7 +39,6 @@ t.test('text counts in bytes, wherever it is in a task', async () => {
   const c = new Cluster();
   leaveSpace(c, 10_000);
   for (const text of ['語'.repeat(4000), `語${'x'.repeat(5000)}`]) {
-    c.one(submit('a', { run: { ...handler, input: text } }), 'stateFull');
     c.one(submit('a', { run: { type: 'exec', argv: [text] } }), 'stateFull');
     c.one(submit('a', { run: { type: 'container', image: 'i', env: { A: text } } }), 'stateFull');
     c.one(submit('a', { labels: { text } }), 'stateFull');
@@ -48,7 +47,9 @@ t.test('text counts in bytes, wherever it is in a task', async () => {
       'stateFull',
     );
   }
-  c.submit('a', { run: { ...handler, input: 'x'.repeat(5000) } });
+  leaveSpace(c, 4000);
+  c.one(submit('a', { run: { ...handler, input: `語${'x'.repeat(2000)}` } }), 'stateFull');
+  c.submit('a', { run: { ...handler, input: 'x'.repeat(2000) } });
 });
 
 t.test('a unique key counts until it expires', async () => {

@@ -150,7 +150,7 @@ const followersOf = (sim: VirtualCluster) => sim.followers as [VirtualManager, V
 const has = ({ replica }: VirtualManager, id: string): boolean =>
   replica.state.tasks.get(id as never) !== undefined;
 const submitLarge = (sim: VirtualCluster, id: string): Promise<unknown> =>
-  sim.submit(sim.leader, { id, run: { type: 'handler', name: 'x', input: 'x'.repeat(10_000) } });
+  sim.submit(sim.leader, { id, run: { type: 'exec', argv: ['x'.repeat(10_000)] } });
 
 t.test('the disk of a manager or witness that is down does not count', async (t) => {
   for (const witnesses of [[], [3]]) {

@@ -69,6 +69,7 @@ t.test(
         clock,
         logger: { log: () => {}, child: () => ({}) as never },
         storage: leader.replica.storagePort,
+        readInput: leader.replica.readInput,
         state,
         workerDelayMs: () => 0,
         proposeInternal: async (commands) => {

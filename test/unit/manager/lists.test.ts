@@ -11,6 +11,7 @@ import {
 import type { ResponseOf } from '../../../src/protocol/http.js';
 import type { TaskView } from '../../../src/protocol/schemas.js';
 import { VirtualCluster, succeeded } from './helpers.js';
+import { readInline } from '../cluster/helpers.js';
 
 const MANY = 300;
 
@@ -150,6 +151,7 @@ t.test(
     let stepMs = 0;
     const read: string[] = [];
     const source: ListSource = {
+      readInput: readInline,
       storage: Object.assign(Object.create(storage) as typeof storage, {
         getState: (key: string) => {
           read.push(key);

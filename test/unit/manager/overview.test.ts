@@ -20,7 +20,7 @@ import { computeAlerts } from '../../../src/manager/api/handlers/overview/alerts
 import { taskView } from '../../../src/cluster/queries/views.js';
 import type { Overview } from '../../../src/protocol/overview-schemas.js';
 import { plan } from '../../../src/scheduler/plan.js';
-import { bareAt, Cluster, NOTHING, register, submit } from '../cluster/helpers.js';
+import { bareAt, Cluster, NOTHING, register, submit, readInline } from '../cluster/helpers.js';
 
 const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
 
@@ -116,7 +116,7 @@ t.test('failures are grouped by error, ignoring the numbers and names in it', as
       errors: [{ name: 'Error', message: 'connect 10.0.0.1:80', code: 'ECONNREFUSED' }],
     },
   );
-  const found = groupErrors(['b', 'c', 'a', 'd'].map((id) => taskView(c.task(id))));
+  const found = groupErrors(['b', 'c', 'a', 'd'].map((id) => taskView(c.task(id), readInline)));
   t.match(found, [
     {
       what: 'resize',

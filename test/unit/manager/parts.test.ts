@@ -28,12 +28,13 @@ import { SimRandom } from '../../sim/random.js';
 import { track, tick } from './promises.js';
 import { idHash } from '../../../src/cluster/state/id-hash.js';
 import { BLANK_SPEC } from '../../../src/model/model.js';
+import { readInline } from '../cluster/helpers.js';
 
 t.test(
   'an unread watch omits assignments that were withdrawn again, but keeps the stop of an earlier one',
   async (t) => {
     const state = createState();
-    const watches = new Watches({ term: 3, state }, 1000);
+    const watches = new Watches({ term: 3, readInput: readInline, state }, 1000);
     const node = { assigned: new Map() };
     state.nodes.set('n' as never, node as never);
     const watch = watches.open('n' as never, 1 as never, 0);
@@ -84,7 +85,7 @@ t.test(
   'a watch splits large inputs into lines of a few megabytes, announces the rest in the set, and repeats nothing',
   async (t) => {
     const state = createState();
-    const watches = new Watches({ term: 3, state }, 1000);
+    const watches = new Watches({ term: 3, readInput: readInline, state }, 1000);
     const node = { assigned: new Map() };
     state.nodes.set('n' as never, node as never);
     const inputText = JSON.stringify('x'.repeat(1_500_000));
@@ -144,7 +145,7 @@ t.test(
 
 t.test('thousands of watches are served in batches, and each gets its line once', async (t) => {
   const state = createState();
-  const watches = new Watches({ term: 3, state }, 1000);
+  const watches = new Watches({ term: 3, readInput: readInline, state }, 1000);
   const actual: string[] = [];
   for (let at = 0; at < 1000; at += 1) {
     const id = `n${at}`;
@@ -169,7 +170,7 @@ t.test('thousands of watches are served in batches, and each gets its line once'
 });
 
 t.test('a watch gets a heartbeat only after a whole interval without a line', async (t) => {
-  const watches = new Watches({ term: 3, state: createState() }, 1000);
+  const watches = new Watches({ term: 3, readInput: readInline, state: createState() }, 1000);
   const watch = watches.open('n' as never, 1 as never, 0);
   await watch.next();
   const change = watch.next();

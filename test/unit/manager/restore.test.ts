@@ -138,7 +138,8 @@ t.test(
       capacity: { slots: 1 },
       logger: silentLogger,
       handlers: {
-        work: async (_input, { taskId, signal }) => {
+        work: async (input, { taskId, signal }) => {
+          if (taskId === 'waiting') return input;
           started.push(taskId);
           if (!hold || taskId === 'done') return taskId;
           await new Promise<void>((resolve) => signal.addEventListener('abort', () => resolve()));
@@ -153,7 +154,12 @@ t.test(
     await client.submit({ id: 'done', run });
     await client.waitFor('done');
     for (const id of ['running', 'waiting'])
-      await client.submit({ id, run, maxAttempts: 3, backoff: { delay: 0 } });
+      await client.submit({
+        id,
+        run: { ...run, input: id.repeat(10_000) },
+        maxAttempts: 3,
+        backoff: { delay: 0 },
+      });
     await until(() => started.includes('running'), 'a task runs');
 
     const backup = await createTestBackup(fixture);
@@ -210,6 +216,10 @@ t.test(
     await client.resume();
     for (const id of ['running', 'waiting', 'new'])
       t.equal((await client.waitFor(id)).state, 'succeeded', id);
+    t.ok(
+      (await client.getTask('waiting')).result?.value === 'waiting'.repeat(10_000),
+      'a large input is restored',
+    );
     await until(
       async () => (await client.listManagers()).managers[0]?.api === fixture.address,
       'it has announced its new address',

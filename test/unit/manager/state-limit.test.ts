@@ -4,8 +4,7 @@ import { ParseBudget } from '../../../src/manager/api/http/parse-budget.js';
 import { VirtualCluster } from './helpers.js';
 
 const MEBI = 1 << 20;
-const runOf = (bytes: number) =>
-  ({ type: 'handler', name: 'nobody', input: 'x'.repeat(bytes) }) as const;
+const runOf = (bytes: number) => ({ type: 'exec', argv: ['x'.repeat(bytes)] }) as const;
 
 t.test(
   'the smallest heap sets the limit, also while its manager is down and the others restart',

@@ -111,6 +111,8 @@ export async function sdkContract(
       note = undefined;
     }
     t.strictSame(await client.run('echo', new Order()), { id: 1 });
+    const large = { id: 1, text: '語\t'.repeat(5000) };
+    t.strictSame(await client.run('echo', large), large);
   });
 
   await t.test('submitMany checks each input against its schema', async (t) => {

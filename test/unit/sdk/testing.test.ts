@@ -114,3 +114,11 @@ t.test('close reports a fault that never happened', async (t) => {
   cluster.loseWorkerAfter('typo');
   await t.rejects(cluster.close(), /'typo'.*no effect/);
 });
+
+t.test('a run resolves beside one that waits for the clock', async (t) => {
+  const cluster = await start(t, { double: (n: number) => 2 * n });
+  const late = cluster.client.run('double', 4, { delay: '5s' });
+  t.equal(await cluster.client.run('double', 1), 2);
+  await cluster.advance('6s');
+  t.equal(await late, 8);
+});

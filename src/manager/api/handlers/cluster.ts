@@ -69,9 +69,15 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
       return settingsView(replica.state);
     },
 
-    updateSettings: async ({ body: { maxStateBytes } }, { caller }) => {
+    updateSettings: async ({ body }, { caller }) => {
+      if (Object.keys(body).length === 0)
+        throw new QuorateError(
+          'invalidRequest',
+          'body: give maxStateBytes, maxPayloadStorageBytes or both',
+        );
+      const { maxStateBytes = replica.state.settings.maxStateBytes } = body;
       const settings = {
-        maxStateBytes,
+        ...body,
         heapCapacityBytes: heapCapacityFor(requireLeadership(replica).host, maxStateBytes),
       };
       const outcome = await proposeOne(replica, { type: 'updateSettings', settings }, caller);
@@ -125,6 +131,8 @@ const settingsView = (state: ClusterState): SettingsView => ({
   maxStateBytes: state.settings.maxStateBytes,
   stateLimitBytes: getStateLimit(state.settings),
   stateBytes: stateBytes(state),
+  maxPayloadStorageBytes: state.settings.maxPayloadStorageBytes,
+  payloadStorageBytes: state.usage.payloadBytes,
 });
 
 const versionView = ({

@@ -60,14 +60,15 @@ export function formatStateFull(
   subject: string,
   { of, usedBytes, neededBytes, limitBytes }: StateFull,
 ): string {
-  const [users, advice] =
-    of === 'nodes'
-      ? ['nodes', 'Remove lost nodes']
-      : [
-          'unfinished tasks, schedules and unique keys',
-          'Try again when tasks have finished, cancel some',
-        ];
-  return `${subject} was rejected: it needs ${neededBytes} bytes, and ${users} take ${formatMiB(usedBytes)} of the ${formatMiB(limitBytes)} allowed. ${advice}, or raise the limit: see quorate settings`;
+  const users = {
+    nodes: 'nodes',
+    tasks: 'unfinished tasks, schedules and unique keys',
+    payloads: 'the large inputs of unfinished tasks',
+  }[of];
+  const advice =
+    of === 'nodes' ? 'Remove lost nodes' : 'Try again when tasks have finished, cancel some';
+  const flag = of === 'payloads' ? ' --max-payload-storage' : '';
+  return `${subject} was rejected: it needs ${neededBytes} bytes, and ${users} take ${formatMiB(usedBytes)} of the ${formatMiB(limitBytes)} allowed. ${advice}, or raise the limit: see quorate settings${flag}`;
 }
 
 export const stateFullError = (subject: string, outcome: StateFull): QuorateError =>

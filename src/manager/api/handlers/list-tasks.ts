@@ -6,10 +6,17 @@ import {
   parsePackKey,
   packKey,
 } from '../../../cluster/codec/records.js';
+import { payloadBytes } from '../../../cluster/codec/payload.js';
 import { findFinished, findHead, readPack } from '../../../cluster/state/finished.js';
 import type { TaskId } from '../../../model/ids.js';
-import { TASKS_PER_UNFINISHED_PACK, FINISHED, type Task } from '../../../model/model.js';
 import {
+  TASKS_PER_UNFINISHED_PACK,
+  FINISHED,
+  type InputReader,
+  type Task,
+} from '../../../model/model.js';
+import {
+  containsText,
   filterHashes,
   matches,
   packMayMatch,
@@ -39,6 +46,7 @@ export interface TaskPage {
 export interface ListSource {
   readonly storage: Storage;
   readonly live: () => ClusterState;
+  readonly readInput: InputReader;
   readonly nowMs: () => number;
   /** Lets other work run. */
   readonly yieldLoop: () => Promise<void>;
@@ -47,6 +55,7 @@ export interface ListSource {
 export const createListSource = (replica: Replica, clock: Clock): ListSource => ({
   storage: replica.storagePort,
   live: () => replica.state,
+  readInput: replica.readInput,
   nowMs: () => clock.nowMs(),
   yieldLoop: async () => {
     await replica.work.resume('request');
@@ -65,6 +74,7 @@ export interface TaskPageOptions {
 /** Limits per page, so that a rare filter gives short pages instead of slow ones. */
 const MAX_SEARCH_MS = 40;
 const MAX_CHECKED_TASKS = 4000;
+const MAX_SEARCHED_BYTES = 8 << 20;
 /** The longest time without a pause for other work. */
 const TIME_SLICE_MS = 5;
 
@@ -123,6 +133,7 @@ class Page {
   #sliceStartedAt: number;
   #shown: Set<string> | null = null;
   #bytes = 0;
+  #searchedBytes = 0;
 
   constructor(source: ListSource, options: TaskPageOptions) {
     this.options = options;
@@ -135,6 +146,7 @@ class Page {
     return (
       this.tasks.length >= this.options.limit ||
       this.checked >= MAX_CHECKED_TASKS ||
+      this.#searchedBytes >= MAX_SEARCHED_BYTES ||
       this.#bytes >= MAX_PAGE_BYTES
     );
   }
@@ -155,8 +167,14 @@ class Page {
   add(task: Task): void {
     this.checked += 1;
     this.lastScannedAt = getTaskTime(task);
-    if (!matches(this.options.filter, task)) return;
-    const view = taskView(task);
+    const { filter } = this.options;
+    const { readInput } = this.#source;
+    if (!matches(filter, task)) return;
+    if (filter.text !== null) {
+      this.#searchedBytes += payloadBytes(task.spec);
+      if (!containsText(task, filter.text, readInput)) return;
+    }
+    const view = taskView(task, readInput);
     this.tasks.push(view);
     this.#shown?.add(view.id);
     this.#bytes += measureJson(view, MAX_JSON_DEPTH + VIEW_LEVELS);
@@ -187,7 +205,7 @@ async function scanUnfinished(
       page.add(task);
       last = task.queuedSeq;
     }
-    return page.full ? cursorAfter(last) : null;
+    return page.full || indexed.length >= limit ? cursorAfter(last) : null;
   }
   let last = after;
   let group = -1;
@@ -271,9 +289,10 @@ async function scanFinished(
     ) {
       const pack = readPack(finished, first, lookup);
       const { ids, states } = pack.header;
-      const tasks = texts.every((forms) => forms.some((text) => pack.lines.includes(text)))
-        ? pack.getTasks()
-        : [];
+      const tasks =
+        pack.hasPayloads || texts.every((forms) => forms.some((text) => pack.lines.includes(text)))
+          ? pack.getTasks()
+          : [];
       for (
         let current = Math.min(Math.max(next, first), last);
         current >= first && current <= last;

@@ -2,7 +2,7 @@ import { sameJson } from '../../../cluster/codec/json.js';
 import { scheduledTaskView } from '../../../cluster/queries/views.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import { type ScheduleId, scheduleId, type TaskId } from '../../../model/ids.js';
-import { toWallTime, type ClockSegment } from '../../../model/dates.js';
+import { toWallTime } from '../../../model/dates.js';
 import {
   isFailing,
   RUN_ID_LENGTH,
@@ -71,7 +71,7 @@ export function scheduleHandlers({ replica, config, random }: HandlersOptions): 
     }
   };
   const getView = (id: string, caller: Caller | null | undefined): ScheduleView =>
-    toView(replica.state.clockSegments, requireSchedule(id, caller), UPCOMING_COUNT, caller);
+    toView(replica, requireSchedule(id, caller), UPCOMING_COUNT, caller);
   const COMMAND_BYTES = 256;
 
   return {
@@ -83,9 +83,7 @@ export function scheduleHandlers({ replica, config, random }: HandlersOptions): 
         parseScheduleCursor(parseCursor(replica, query.cursor)),
         limit + 1,
       );
-      const schedules = takePage(found, limit, (schedule) =>
-        toView(replica.state.clockSegments, schedule, 1, caller),
-      );
+      const schedules = takePage(found, limit, (schedule) => toView(replica, schedule, 1, caller));
       return {
         schedules,
         cursor: formatCursor(
@@ -262,7 +260,7 @@ function toTaskRequest({ id, overlap = 'allow', task }: ScheduleBody): TaskReque
 }
 
 function toView(
-  clockSegments: readonly ClockSegment[],
+  { state: { clockSegments }, readInput }: Replica,
   schedule: Schedule,
   next: number,
   caller: Caller | null | undefined,
@@ -293,7 +291,7 @@ function toView(
     missedRuns,
     createdAt: toWallTime(clockSegments, createdAt),
     revision,
-    task: redactFor(caller, scheduledTaskView(task)) as ScheduleView['task'],
+    task: redactFor(caller, scheduledTaskView(task, readInput)) as ScheduleView['task'],
   };
 }
 

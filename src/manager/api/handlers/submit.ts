@@ -1,5 +1,6 @@
 import type { Command, Outcome } from '../../../model/command.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
+import { withCompressedInput } from '../../../cluster/codec/payload.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import type { SpecRequest } from '../../../cluster/commands/spec.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
@@ -50,7 +51,7 @@ export async function submitOne(
   const bytes = validateTask(deps, request, id, caller);
   if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
   const outcomes = await deps.replica.propose(
-    [{ type: 'submit', task: toTaskSpec(deps.replica, request, id, caller) }],
+    [toCommand(deps.replica, request, id, caller)],
     bytes + COMMAND_OVERHEAD,
   );
   const result = toResult(id, outcomes[0]);
@@ -95,7 +96,7 @@ export async function submitMany(
       await deps.replica.work.resume('submit');
     }
     indexes.push(index);
-    commands.push({ type: 'submit', task: toTaskSpec(deps.replica, request, id, caller) });
+    commands.push(toCommand(deps.replica, request, id, caller));
     bytes += size + COMMAND_OVERHEAD;
     // Keeps the id until the outcome is known.
     results[index] = pending(id);
@@ -157,6 +158,11 @@ export const toTaskSpec = (
   );
 };
 
+const toCommand = (...args: Parameters<typeof toTaskSpec>): Command => ({
+  type: 'submit',
+  task: withCompressedInput(toTaskSpec(...args)),
+});
+
 const resolveId = (deps: SubmitDeps, request: TaskRequest): TaskId =>
   request.id === undefined ? deps.ids.next() : taskId(request.id);
 
@@ -190,7 +196,7 @@ export function validateTask(
   if (largerThan(request, size, deps.maxTaskBytes)) {
     return {
       code: 'bodyTooLarge',
-      detail: `task ${id} is larger than ${deps.maxTaskBytes} bytes: put the data elsewhere, and its address into the task`,
+      detail: `task ${id} is larger than ${deps.maxTaskBytes} bytes (--max-task-bytes of the managers): put the data elsewhere, and its address into the task`,
     };
   }
   const validationError = validateSemantics(request);

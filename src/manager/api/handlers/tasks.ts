@@ -4,7 +4,7 @@ import { toWallTime, toClusterTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
 import { type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { TaskView } from '../../../protocol/schemas.js';
+import type { SubmitResult, TaskView } from '../../../protocol/schemas.js';
 import { explain } from '../../../scheduler/explain.js';
 import { type Caller, redactFor } from '../access/roles.js';
 import type { ApiHandlers } from '../api.js';
@@ -22,6 +22,7 @@ import {
   queueError,
 } from './errors.js';
 import { findPendingReason } from '../../../scheduler/pending-reason.js';
+import { awaitResults } from './await-results.js';
 import { submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
@@ -62,11 +63,18 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         findPendingReason(state, toTaskId(view.id), replica.clusterMs(), scheduler) ?? 'capacity';
     return view;
   };
+  const getView = (caller: Caller | null | undefined, id: string): TaskView =>
+    toView(caller, taskView(requireTask(replica, id, caller), replica.readInput));
   return {
-    submitTasks: async ({ body }, { caller = null }) =>
-      Array.isArray(body)
-        ? { results: await submitMany(submitDeps, body, caller) }
-        : submitOne(submitDeps, body, caller),
+    submitTasks: async ({ query, body }, context) => {
+      const { caller = null } = context;
+      const waitMs = requireDuration('wait', query.wait);
+      const results = Array.isArray(body)
+        ? await submitMany(submitDeps, body, caller)
+        : [await submitOne(submitDeps, body, caller)];
+      if (waitMs > 0) await awaitResults(replica, results, waitMs, context);
+      return Array.isArray(body) ? { results } : (results[0] as SubmitResult);
+    },
 
     listTasks: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
@@ -105,7 +113,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const progressed =
         progressAfter !== undefined && task.progress !== null && task.revision > progressAfter;
       if (waitMs === 0 || progressed || FINISHED.has(task.state))
-        return toView(context.caller, taskView(task));
+        return toView(context.caller, taskView(task, replica.readInput));
       const waiters = replica.waiters[progressAfter === undefined ? 'finished' : 'progress'];
       if (waiters.full)
         throw new QuorateError(
@@ -118,7 +126,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       // One log entry can end thousands of waits.
       await replica.work.yield('request');
       if (replica.isReplacing) await replica.read();
-      return toView(context.caller, taskView(requireTask(replica, params.id, context.caller)));
+      return getView(context.caller, params.id);
     },
 
     cancelTask: async ({ params, body }, { caller }) => {
@@ -144,7 +152,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
             `task ${params.id} is ${outcome.state} already: there is nothing to cancel`,
           );
       } else if (outcome.code !== 'ok') throw unexpected(outcome);
-      return toView(caller, taskView(requireTask(replica, params.id, caller)));
+      return getView(caller, params.id);
     },
 
     retryTask: async ({ params }, { caller = null }) => {
@@ -173,7 +181,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       if (outcome.code === 'uniqueConflict') throw uniqueConflict(outcome);
       if (outcome.code === 'deadlineExceeded') throw deadlineExceeded(outcome);
       if (outcome.code !== 'ok') throw unexpected(outcome);
-      return toView(caller, taskView(requireTask(replica, params.id, caller)));
+      return getView(caller, params.id);
     },
 
     updateTask: async ({ params: { id }, body: { priority, runAt } }, { caller }) => {
@@ -208,7 +216,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           `task ${id} is ${outcome.state}, and only a pending task can be changed`,
         );
       if (outcome.code !== 'ok') throw unexpected(outcome);
-      return toView(caller, taskView(requireTask(replica, id, caller)));
+      return getView(caller, id);
     },
 
     explainTask: async ({ params }, { caller }) => {

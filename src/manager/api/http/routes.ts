@@ -54,6 +54,15 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
           inFlight,
         );
         if (request.body instanceof NdjsonBody) {
+          if ('wait' in (request.query as object))
+            return replies.fail(
+              new QuorateError(
+                'invalidRequest',
+                'query.wait: only a JSON body can wait, not NDJSON',
+              ),
+              request,
+              reply,
+            );
           void submitStream(request, reply, request.body, context, options);
           return;
         }

@@ -4,6 +4,7 @@ import type { Clock } from '../../../clock.js';
 import type { VersionReport } from '../../../cluster/commands/versions.js';
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
 import type { Command, Outcome } from '../../../model/command.js';
+import type { InputReader } from '../../../model/model.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import type { Versions } from '../../../model/versions.js';
@@ -83,6 +84,7 @@ export interface LeadershipHost {
   readonly logger: Logger;
   readonly storage: Storage;
   readonly state: ClusterState;
+  readonly readInput: InputReader;
   /** How long the oldest unhandled call of a worker has waited. */
   workerDelayMs(): number;
   /** Proposes commands of the leader itself, which no limit rejects. */

@@ -35,10 +35,25 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
           ? formatHeapWarning(name, capacityBytes, maxStateBytes)
           : [],
       );
-    if (stateBytes(state) < WARNING_SHARE * getStateLimit(state.settings)) return [];
+    const ofState = warnIfNearlyFull(
+      'The state takes',
+      stateBytes(state),
+      getStateLimit(state.settings),
+    );
     return [
-      `The state takes ${formatMiB(stateBytes(state))} of ${formatMiB(getStateLimit(state.settings))}. At the limit, submits are rejected and schedules wait: add workers, cancel tasks, or see quorate settings.`,
-      ...warnings,
+      ...(ofState.length === 0 ? [] : [...ofState, ...warnings]),
+      ...warnIfNearlyFull(
+        'Large inputs take',
+        state.usage.payloadBytes,
+        state.settings.maxPayloadStorageBytes,
+      ),
     ];
   },
 });
+
+const warnIfNearlyFull = (subject: string, usedBytes: number, limitBytes: number): string[] =>
+  usedBytes < WARNING_SHARE * limitBytes
+    ? []
+    : [
+        `${subject} ${formatMiB(usedBytes)} of ${formatMiB(limitBytes)}. At the limit, submits are rejected and schedules wait: add workers, cancel tasks, or see quorate settings.`,
+      ];

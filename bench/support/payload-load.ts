@@ -1,0 +1,49 @@
+/** The workers and callers of bench/payloads.ts, in one process. */
+import { QuorateClient } from '../../src/client/index.js';
+import { defineHandlers, Worker } from '../../src/worker/index.js';
+import { type Completed, type PayloadWindow, runWindow, SLOTS, WORKERS } from './payload.js';
+import { serve, waitFor } from './processes.js';
+
+export interface PayloadLoad extends PayloadWindow {
+  readonly managers: readonly string[];
+  readonly token?: string;
+}
+
+async function connect({ managers, token }: PayloadLoad): Promise<QuorateClient> {
+  const access = { managers: [...managers], ...(token === undefined ? {} : { token }) };
+  await Promise.all(
+    Array.from({ length: WORKERS }, (_, at) =>
+      new Worker({
+        ...access,
+        nodeId: `payloads-${at}`,
+        capacity: { cpuMillis: 0, memoryMiB: 0, slots: SLOTS },
+        handlers: defineHandlers({ count: async ({ rows }: { rows: unknown[] }) => rows.length }),
+        exec: false,
+        dataDir: null,
+      }).start(),
+    ),
+  );
+  return new QuorateClient(access);
+}
+
+let connected: QuorateClient | null = null;
+
+serve<PayloadLoad, Completed>(async (load) => {
+  connected ??= await connect(load);
+  const client = connected;
+  const countSucceeded = async (): Promise<number> => (await client.cluster()).tasks.succeeded;
+  const before = await countSucceeded();
+  return runWindow(
+    load,
+    (id, input) =>
+      load.type === 'run'
+        ? client.run('count', input, { id })
+        : client.submit('count', input, { id }),
+    (tasks) =>
+      waitFor(
+        'all tasks completed',
+        async () => ((await countSucceeded()) - before >= tasks ? true : null),
+        60_000,
+      ),
+  );
+});

@@ -1,0 +1,145 @@
+/**
+ * Large inputs. Each step runs on a leader, a follower and a replica that restarts. They must read
+ * the same inputs, and the restart checks that no record is lost or left behind.
+ */
+import t from 'tap';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import { payloadKey } from '../../../src/cluster/codec/records.js';
+import { taskView } from '../../../src/cluster/queries/views.js';
+import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
+import { stateBytes } from '../../../src/cluster/state/usage.js';
+import { scheduleId, taskId } from '../../../src/model/ids.js';
+import { BLANK_SPEC } from '../../../src/model/model.js';
+import { Cluster, handler, submit } from './helpers.js';
+
+const large = (seed: string, length = 5000) => ({
+  run: { ...handler, input: { a: 1, text: ''.padEnd(length, `${seed}\t語\0`) } },
+});
+const runOf = (c: Cluster, id: string) => ({ ...taskView(c.task(id), c.leader.readInput).run });
+const cancel = (c: Cluster, id: string) =>
+  c.one({ type: 'cancel', taskId: taskId(id), reason: '' }, 'ok');
+const storedPayloads = (c: Cluster): number =>
+  [...c.restarted.records.keys()].filter((key) => key.startsWith('i/')).length;
+
+t.test('a payload is written once, whatever happens to its task, until it is purged', async (t) => {
+  const c = new Cluster();
+  c.register('n');
+  c.submit('a', { ...large('a', 100_000), maxAttempts: 1 });
+  t.ok(stateBytes(c.state) < 5000, 'memory holds a reference');
+  c.leader.restart();
+  t.equal(c.state.payloads.unflushedBytes, 0);
+  c.one({ type: 'updateTask', taskId: taskId('a'), priority: 1 }, 'ok');
+  c.place();
+  c.report('a', 'failed');
+  t.equal(c.state.usage.payloadBytes, 0, 'finished tasks do not count');
+  c.one({ type: 'retry', taskId: taskId('a') }, 'ok');
+  c.wait(1e6).one({ type: 'purge', upTo: 1 }, 'ok');
+  t.same(runOf(c, 'a'), large('a', 100_000).run, 'it outlives the slot of its first run');
+  c.place();
+  c.report('a', 'succeeded');
+  t.ok(takeChanges(c.state).changes.every(({ key }) => !key.startsWith('i/')));
+  t.equal(storedPayloads(c), 1);
+  c.one({ type: 'purge', upTo: 2 }, 'ok');
+  t.equal(storedPayloads(c), 0);
+});
+
+t.test('inputs of all sizes are read back, also from a dehydrated backlog', async (t) => {
+  const c = new Cluster();
+  const run = (n: number) => ({ ...handler, input: 'x'.repeat(2030 + n) });
+  c.apply(...Array.from({ length: 40 }, (_, n) => submit(`t${n}`, { run: run(n) })));
+  for (let n = 0; n < 40; n++) t.same(runOf(c, `t${n}`), run(n));
+  t.equal(storedPayloads(c), 23);
+});
+
+t.test('a repeated submit is compared by value, and stores nothing', async (t) => {
+  const c = new Cluster();
+  c.submit('a', large('a'));
+  const { text } = large('a').run.input;
+  c.one(submit('a', { run: { ...handler, input: { text, a: 1 } } }), 'existing');
+  c.one(submit('a', large('b')), 'taskConflict');
+  c.one(submit('a'), 'taskConflict');
+  cancel(c, 'a');
+  c.one(submit('a', large('a')), 'existing');
+  t.equal(storedPayloads(c), 1);
+  c.one({ type: 'deleteTask', taskId: taskId('a'), retryWindowMs: 1000 }, 'ok');
+  t.equal(storedPayloads(c), 0);
+  c.one(submit('a', large('a')), 'existing');
+  c.one(submit('a', large('b')), 'taskConflict');
+});
+
+t.test('a task that takes the place of another keeps its own input', async (t) => {
+  const c = new Cluster();
+  const unique = { key: 'k', ttl: 0, onConflict: 'coalesce' } as const;
+  c.submit('a', { ...large('a'), unique });
+  c.submit('b', { ...large('b'), unique });
+  c.one(submit('c', { ...large('c'), unique: { ...unique, onConflict: 'ignore' } }), 'existing');
+  t.same(runOf(c, 'a'), large('a').run);
+  c.one({ type: 'purge', upTo: 1 }, 'ok');
+  t.same(runOf(c, 'b'), large('b').run);
+  t.equal(storedPayloads(c), 1);
+});
+
+t.test('each run of a schedule has its own payload, which outlives the schedule', async (t) => {
+  const c = new Cluster();
+  const id = scheduleId('s');
+  const inputText = JSON.stringify(large('s', 50_000).run.input);
+  const schedule = {
+    id,
+    trigger: { type: 'every', everyMs: 1000 },
+    overlap: 'allow',
+    catchUp: 'all',
+    task: { ...BLANK_SPEC, run: { type: 'handler', name: 'work', inputText } },
+  } as const;
+  c.one({ type: 'upsertSchedule', schedule, dueAt: c.at }, 'ok');
+  t.ok(stateBytes(c.state) > 50_000, 'the input of a schedule is in memory');
+  const trigger = (run: string) => ({ type: 'triggerSchedule', id, taskId: taskId(run) }) as const;
+  c.one(trigger('a'), 'scheduleRun');
+  c.one(trigger('b'), 'scheduleRun');
+  cancel(c, 'a');
+  c.one({ type: 'deleteTask', taskId: taskId('a'), retryWindowMs: 1000 }, 'ok');
+  c.one(trigger('a'), 'existing');
+  c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: 1 } }, 'ok');
+  c.one(trigger('c'), 'stateFull');
+  c.one({ type: 'removeSchedule', id }, 'ok');
+  t.same(runOf(c, 'b'), large('s', 50_000).run);
+  t.equal(storedPayloads(c), 1);
+});
+
+t.test('payloads have a limit of their own, which holds back no small task', async (t) => {
+  const c = new Cluster();
+  c.submit('a', large('a'));
+  const limitBytes = Buffer.byteLength(JSON.stringify(large('a').run.input));
+  c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes } }, 'ok');
+  t.match(c.one(submit('b', large('b')), 'stateFull'), { of: 'payloads', limitBytes });
+  c.submit('small');
+  cancel(c, 'a');
+  c.submit('b', large('b'));
+  c.one({ type: 'retry', taskId: taskId('a') }, 'stateFull');
+  t.equal(storedPayloads(c), 2);
+});
+
+t.test('a damaged, swapped or missing record is never taken for the input', async (t) => {
+  const c = new Cluster();
+  c.submit('a', large('a'));
+  c.submit('b', large('b'));
+  c.leader.restart();
+  const { records } = c.leader;
+  const intact = records.get(payloadKey(1)) as Uint8Array;
+  for (let at = 0; at < intact.length - 1; at++) {
+    records.set(payloadKey(1), intact.with(at, (intact[at] as number) ^ 0xff));
+    t.throws(() => runOf(c, 'a'), { code: 'damaged' });
+  }
+  records.set(payloadKey(1), records.get(payloadKey(2)) as Uint8Array);
+  t.throws(() => runOf(c, 'a'), { code: 'damaged' });
+  records.delete(payloadKey(1));
+  t.throws(() => runOf(c, 'a'), /the payload of a task has a record/);
+});
+
+t.test('a batch whose payloads are cut off or too many is rejected', async (t) => {
+  const commands = [submit('a', large('a')), submit('small'), submit('b', large('b'))];
+  const bytes = encodeBatch({ at: 1, commands });
+  t.same(decodeBatch(bytes).commands, commands);
+  for (let length = 1; length < bytes.length; length++)
+    t.throws(() => decodeBatch(bytes.subarray(0, length)), { code: 'damaged' });
+  t.throws(() => decodeBatch(Buffer.concat([bytes, Buffer.of(1)])), { code: 'damaged' });
+});

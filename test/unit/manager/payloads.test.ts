@@ -1,0 +1,178 @@
+/** Large inputs, and submits that wait for results, in a cluster on virtual time. */
+import t from 'tap';
+import type { SubmitResult, TaskView } from '../../../src/protocol/schemas.js';
+import { succeeded, VirtualCluster, type VirtualManager } from './helpers.js';
+import { QuorateClient } from '../../../src/client/index.js';
+import type { UnaryTransport } from '../../../src/protocol/transport.js';
+
+const SIZES = [10, 2046, 2047, 16_000, 300_000];
+const runOf = (n: number) =>
+  ({ type: 'handler', name: 'work', input: `<${n}>`.padEnd(SIZES[n % 5] as number, 'é') }) as const;
+const TASKS = Array.from({ length: 10 }, (_, n) => ({ id: `t${n}`, run: runOf(n) }));
+/** The keys of payloads on the simulated disk begin with this, in the first generation. */
+const PAYLOAD_KEYS = 's\0\0\0\x01i/';
+
+async function readRuns(sim: VirtualCluster, manager: VirtualManager): Promise<unknown[]> {
+  const runs: unknown[] = [];
+  for (const { id } of TASKS)
+    runs.push(
+      structuredClone(
+        ((await sim.wait(sim.call(manager, 'getTask', { params: { id } }))) as TaskView).run,
+      ),
+    );
+  return runs;
+}
+
+t.test('a manager that lost a bit of a payload gets all inputs back, and sends them', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3, limits: { logRetentionBytes: 1 } });
+  await sim.wait(sim.call(sim.leader, 'submitTasks', { body: TASKS }));
+  await sim.elapse(3000);
+  const follower = sim.followers[0] as VirtualManager;
+  sim.crash(follower);
+  follower.disk.flipBit(PAYLOAD_KEYS);
+  await sim.wait(sim.boot(follower));
+  await sim.until(() => follower.replica.repair === null, 'it is repaired');
+  t.equal(follower.replica.stats.snapshots.installed, 1);
+  const runs = TASKS.map(({ run }) => run);
+  t.same(await readRuns(sim, follower), runs);
+  await sim.wait(sim.leader.replica.transferTo(follower.config.serverId));
+  await sim.until(() => sim.leading === follower, 'it leads');
+  const { session } = await sim.wait(sim.register(follower, 'n', { reads: false }));
+  const reader = await sim.watch(follower, 'n', session);
+  void reader.drain();
+  const sent = () => [
+    ...reader.ofType('set').flatMap(({ assignments }) => assignments),
+    ...reader.ofType('change').flatMap(({ start }) => start),
+  ];
+  await sim.until(() => sent().length === TASKS.length, 'all are sent');
+  t.same(JSON.parse(JSON.stringify(sent().map(({ run }) => run))), runs);
+});
+
+t.test('a manager that cannot read a payload stops, and another one serves it', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const { leader } = sim;
+  await sim.wait(sim.call(leader, 'submitTasks', { body: TASKS }));
+  await sim.elapse(3000);
+  leader.replica.storagePort.getState = () => undefined;
+  t.equal(await sim.codeOf(sim.call(leader, 'getTask', { params: { id: 't4' } })), 'shuttingDown');
+  t.match(leader.fatal?.message, /the payload of a task has a record/);
+  sim.crash(leader);
+  await sim.until(() => sim.leading !== null, 'another manager leads');
+  t.same(
+    await readRuns(sim, sim.leader),
+    TASKS.map(({ run }) => run),
+  );
+});
+
+t.test(
+  'a search finds text in large inputs, of waiting, assigned and finished tasks',
+  async (t) => {
+    const sim = await VirtualCluster.open();
+    const { leader } = sim;
+    await sim.wait(sim.call(leader, 'submitTasks', { body: TASKS }));
+    const search = async (query: object): Promise<string[]> => {
+      const ids: string[] = [];
+      for (let page = {}; ; ) {
+        const { tasks, cursor } = await sim.wait(
+          sim.call(leader, 'listTasks', { query: { text: '<8>', limit: 2, ...query, ...page } }),
+        );
+        ids.push(...tasks.map(({ id }) => id));
+        if (cursor === null) return ids;
+        page = { cursor };
+      }
+    };
+    t.same(await search({}), ['t8']);
+    await sim.wait(sim.register(leader, 'n'));
+    await sim.until(
+      () => leader.replica.state.counts.assigned === TASKS.length,
+      'all are assigned',
+    );
+    t.same(await search({ state: 'assigned' }), ['t8']);
+    await sim.wait(sim.call(leader, 'cancelTask', { params: { id: 't8' }, body: { force: true } }));
+    t.same(await search({ state: 'cancelled' }), ['t8']);
+  },
+);
+
+t.test('a slow disk holds back commands, so that unwritten payloads stay bounded', async (t) => {
+  let writeMs = 1;
+  const sim = await VirtualCluster.open({ managers: 3, writeMs: () => writeMs });
+  const { leader } = sim;
+  const run = { ...runOf(0), input: 'x'.repeat(1_000_000) };
+  const body = { id: 's', every: '1h', task: { run } };
+  await sim.wait(sim.call(leader, 'upsertSchedule', { body }));
+  writeMs = 300;
+  let peakBytes = 0;
+  for (let n = 0; n < 48; n++) {
+    void sim.call(leader, 'triggerSchedule', { params: { id: 's' }, body: { runId: `r${n}` } });
+    await sim.elapse(1);
+  }
+  await sim.until(() => {
+    peakBytes = Math.max(peakBytes, leader.replica.state.payloads.unflushedBytes);
+    return leader.replica.state.counts.pending === 48;
+  }, 'all runs are submitted');
+  t.ok(peakBytes > 30e6 && peakBytes < 36e6, `${peakBytes} bytes`);
+});
+
+t.test('the limit for payloads is named, and can be changed on its own', async (t) => {
+  const sim = await VirtualCluster.open();
+  const { leader } = sim;
+  const update = (body: object) => sim.call(leader, 'updateSettings', { body });
+  await sim.wait(update({ maxStateBytes: 2 ** 21 }));
+  t.match(await sim.wait(update({ maxPayloadStorageBytes: 2 ** 20 })), { maxStateBytes: 2 ** 21 });
+  t.equal(await sim.codeOf(update({})), 'invalidRequest');
+  await sim.wait(sim.submit(leader, { run: runOf(4) }));
+  await t.rejects(sim.wait(sim.submit(leader, { run: runOf(4) })), {
+    code: 'stateFull',
+    message: /large inputs .* of the 1 MiB allowed.*--max-payload-storage/,
+  });
+  await t.rejects(
+    sim.wait(sim.submit(leader, { run: { ...runOf(0), input: 'x'.repeat(2 ** 20) } })),
+    {
+      code: 'bodyTooLarge',
+      message: /larger than 1048576 bytes \(--max-task-bytes/,
+    },
+  );
+});
+
+t.test('a submit with wait returns results, and a slow task does not hold them back', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const { leader } = sim;
+  const { session } = await sim.wait(sim.register(leader, 'n'));
+  const submit = (body: unknown) =>
+    sim.call(sim.followers[0] as VirtualManager, 'submitTasks', { query: { wait: '2s' }, body });
+  const both = submit(TASKS.slice(0, 2));
+  await sim.until(() => leader.replica.state.counts.assigned === 2, 'both are assigned');
+  await sim.elapse(200);
+  void sim.report(leader, 'n', session, [succeeded('t0', 1, 42)]);
+  const { results } = (await sim.wait(both, 100)) as { results: SubmitResult[] };
+  t.match(results, [{ state: 'succeeded', result: { value: 42 } }, { state: 'assigned' }]);
+  t.equal(results[1]?.result, undefined);
+  t.match(await sim.wait(submit(TASKS[0]), 100), { existing: true, result: { value: 42 } });
+  t.match(await sim.wait(submit(TASKS[1])), { state: 'assigned', error: null });
+  t.equal(leader.replica.waiters.finished.size, 0);
+});
+
+t.test('concurrent runs take one request, and only a long task is polled', async (t) => {
+  const sim = await VirtualCluster.open();
+  const { leader } = sim;
+  const { session } = await sim.wait(sim.register(leader, 'n'));
+  const routes: string[] = [];
+  const call = async (_address: string, route: 'getTask', input: object) => {
+    if (route.includes('Task')) routes.push(route);
+    return { kind: 'ok', response: await sim.call(leader, route, input) };
+  };
+  const client = new QuorateClient({
+    managers: [leader.config.at.api],
+    transport: { call, close: async () => {} } as unknown as UnaryTransport,
+    clock: leader.process.clock,
+  });
+  const [a, b, slow] = ['a', 'b', 'slow'].map((id) => client.run('work', null, { id }));
+  await sim.until(() => leader.replica.state.counts.assigned === 3, 'all are assigned');
+  await sim.wait(client.submit('work', null, { id: 'plain' }), 100);
+  void sim.report(leader, 'n', session, [succeeded('a', 1, 1), succeeded('b', 2, 2)]);
+  t.same(await sim.wait(Promise.all([a, b]), 100), [1, 2]);
+  await sim.elapse(1000);
+  void sim.report(leader, 'n', session, [succeeded('slow', 3, 3)]);
+  t.equal(await sim.wait(slow as Promise<unknown>), 3);
+  t.same(routes, ['submitTasks', 'submitTasks', 'getTask']);
+});

@@ -26,8 +26,11 @@ export async function awaitResults(
     .map(({ id }) => taskId(id));
   const { finished } = replica.waiters;
   const ms = unfinished.length < results.length ? Math.min(waitMs, LINGER_MS) : waitMs;
-  if (unfinished.length > 0 && !finished.full)
+  if (unfinished.length > 0 && !finished.full) {
     await finished.waitForAll(unfinished, ms, signal, LINGER_MS);
+    // One log entry can end thousands of waits.
+    await replica.work.yield('request');
+  }
   if (replica.isReplacing || replica.isStopping) return;
   let bytes = 0;
   for (const submitted of results) {

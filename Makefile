@@ -146,6 +146,9 @@ bench-payloads: build bench/peers/node_modules/.package-lock.json ## inputs of 2
 bench-queues: build bench/peers/node_modules/.package-lock.json ## the cost of groups and limits, and group concurrency against pg-boss
 	node dist/bench/queues.js
 
+bench-workflows: build bench/peers/node_modules/.package-lock.json ## a fan-in of 10,000 and a chain, against the flows of BullMQ
+	node dist/bench/workflows.js
+
 bench-failover: build ## time from killing the leader to the next acknowledged submit, against etcd
 	node dist/bench/failover.js
 

@@ -31,4 +31,5 @@ export const E2E_FILES: readonly string[] = [
   'tokens',
   'witness',
   'worker-kills',
+  'workflows',
 ].map((name) => `test/e2e/${name}.test.js`);

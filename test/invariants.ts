@@ -40,6 +40,7 @@ import {
   taskBytes,
 } from '../src/cluster/state/sizes.js';
 import { sumOutcomes } from '../src/cluster/state/finished.js';
+import { checkGraph } from './graph-invariants.js';
 
 /** Checks what must hold after every batch. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {
@@ -51,6 +52,7 @@ export function checkInvariants(state: ClusterState): void {
   checkDeadlines(state);
   checkUniques(state);
   checkSchedules(state);
+  checkGraph(state);
   checkUsage(state);
 }
 
@@ -219,14 +221,15 @@ function checkTasks(state: ClusterState): void {
     checkAttempts(state, task, epochs);
     if (task.state === 'pending') {
       invariant(
-        task.nodeId === null && !task.cancelRequested,
+        task.nodeId === null && (!task.cancelRequested || state.graph.workflows.has(id)),
         'a pending task is on no node, and has no pending cancel',
         id,
       );
       invariant(
-        state.uniqueKeys.getBlocker(task) !== null
-          ? task.queued === 'blocked'
-          : isInItsQueue(state, task),
+        state.graph.nodes.get(id)?.isUnsettled === true ||
+          (state.uniqueKeys.getBlocker(task) !== null || state.graph.holds(task.spec)
+            ? task.queued === 'blocked'
+            : isInItsQueue(state, task)),
         'a pending task is in the right queue, or waits for another to end',
         id,
         task.queued,

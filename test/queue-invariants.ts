@@ -1,6 +1,6 @@
 import type { GroupEntry, QueueEntry, TaskEntry } from '../src/cluster/state/entries.js';
 import { findGroupLimit } from '../src/cluster/state/queues/groups.js';
-import { waitsSinceMs } from '../src/cluster/state/queue.js';
+import { dueSinceMs } from '../src/cluster/state/queue.js';
 import { groupBytes, LANE_BYTES, QUEUE_BYTES } from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
 import { findHold } from '../src/cluster/state/queues/holds.js';
@@ -45,7 +45,7 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
     else if (queued === 'delayed') counts[task.backoffUntil > 0 ? 'backoff' : 'scheduled']++;
     else if (queued !== 'blocked') {
       due++;
-      oldestAt = Math.min(oldestAt, waitsSinceMs(task));
+      oldestAt = Math.min(oldestAt, dueSinceMs(state.queues, task));
     }
   }
   for (const name of Object.keys(counts) as (keyof typeof counts)[])

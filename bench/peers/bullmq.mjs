@@ -1,5 +1,5 @@
-/** BullMQ on one Redis: add, addBulk, add to completed, and add to started. Driven over IPC by bench/submit.ts, bench/lifecycle.ts, bench/latency.ts and bench/payloads.ts. */
-import { Queue, QueueEvents, Worker } from 'bullmq';
+/** BullMQ on one Redis: add, addBulk, add to completed, add to started, and flows. Driven over IPC by the benches of the same subjects. */
+import { FlowProducer, Queue, QueueEvents, Worker } from 'bullmq';
 import { Pickups } from '../../dist/bench/support/latency.js';
 import { runWindow, SLOTS, WORKERS } from '../../dist/bench/support/payload.js';
 import { closedLoop, input, serve } from './remote.mjs';
@@ -7,6 +7,8 @@ import { closedLoop, input, serve } from './remote.mjs';
 let queue = null;
 let workers = [];
 let completions = 0;
+let flows = null;
+let onMerged = null;
 const pickups = new Pickups();
 
 const options = (port) => ({ connection: { host: '127.0.0.1', port, maxRetriesPerRequest: null } });
@@ -96,6 +98,26 @@ serve(async (request) => {
       );
       await events?.close();
       return completed;
+    }
+    case 'flow': {
+      if (flows === null) {
+        flows = new FlowProducer(options(request.port));
+        const work = async (job) => (job.name === 'merge' ? Object.keys(await job.getChildrenValues()).length : 1);
+        workers = Array.from({ length: request.workers }, () => new Worker(request.queue, work, { ...options(request.port), concurrency: request.slots }));
+        for (const worker of workers) worker.on('error', () => {}).on('completed', (job, results) => job.name === 'merge' && onMerged(results));
+        await Promise.all([flows, ...workers].map((each) => each.waitUntilReady()));
+      }
+      const started = performance.now();
+      const merged = new Promise((resolve) => {
+        onMerged = resolve;
+      });
+      const part = (index, children) => ({ name: 'noop', queueName: request.queue, data: { index }, children });
+      let children = [];
+      for (let index = 0; index < request.tasks; index++)
+        if (request.shape === 'chain') children = [part(index, children)];
+        else children.push(part(index));
+      await flows.add({ name: 'merge', queueName: request.queue, children });
+      return { results: await merged, seconds: (performance.now() - started) / 1000 };
     }
     default:
       throw new Error(`unknown request ${request.type}`);

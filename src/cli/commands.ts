@@ -82,6 +82,11 @@ export const COMMANDS: readonly CommandEntry[] = [
     load: () => import('./commands/tasks/delete.js'),
   },
   {
+    name: 'workflows',
+    summary: 'list workflows and arrays, or show one',
+    load: () => import('./commands/workflows.js'),
+  },
+  {
     name: 'queues',
     summary: 'list queues with their counts, or set their limits',
     load: () => import('./commands/queues.js'),

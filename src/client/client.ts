@@ -17,6 +17,7 @@ import type {
   LeaderResponse,
   NodeView,
   PausesResponse,
+  RetriedTask,
   SubmitResult,
   TaskRequest,
   TaskView,
@@ -30,7 +31,14 @@ import { type Random, systemRandom, randomString } from '../random.js';
 import { checkOptions } from './check-options.js';
 import { parseDurationOption } from './duration.js';
 import { type EventOptions, follow } from './events.js';
-import type { AnyRun, ByHandler, TaskWithId, ScheduleOf, WithDates } from './handler-types.js';
+import type {
+  AnyRun,
+  ByHandler,
+  TaskWithId,
+  ScheduleOf,
+  WithDates,
+  WorkflowOf,
+} from './handler-types.js';
 import { estimateBytes, SubmitBatcher } from './submit-batcher.js';
 import { type LogOptions, type LogChunk, readLog } from './logs.js';
 import { Managers } from './managers.js';
@@ -39,6 +47,12 @@ import { toQuery } from './request.js';
 import { type RetryContext, type RetryLimits, execute } from './retry.js';
 import { TaskWaiter, type WaitOptions } from './wait.js';
 import { getSuccessor } from './join.js';
+import type {
+  SubmittedWorkflow,
+  WorkflowRequest,
+  WorkflowTask,
+  WorkflowView,
+} from '../protocol/workflow-schemas.js';
 
 export interface ClientOptions {
   /** Base URLs of some managers, such as http://127.0.0.1:7101. The client finds the others. */
@@ -306,9 +320,15 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     throw toError(result.problem);
   }
 
-  /** Reruns a failed or cancelled task with all its attempts, or ends a pending task's backoff. */
-  async retry(id: string): Promise<TaskView> {
-    const result = await this.#execute('retryTask', { params: { id }, query: {}, body: null });
+  /**
+   * Reruns a failed or cancelled task with all its attempts, or ends a pending task's backoff. Of a
+   * workflow or array it reruns what did not succeed. The response names the tasks that ended because
+   * of it, and `dependents: true` reruns those too.
+   */
+  async retry(id: string, options: { readonly dependents?: boolean } = {}): Promise<RetriedTask> {
+    checkOptions('retry', options, { dependents: true });
+    const query = options.dependents === true ? ({ dependents: 'retry' } as const) : {};
+    const result = await this.#execute('retryTask', { params: { id }, query, body: null });
     if (result.kind === 'ok') return result.response;
     // The task may have succeeded after an earlier attempt of this call.
     if (result.ambiguous && result.problem.code === 'taskFinished') return this.getTask(id);
@@ -348,6 +368,48 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   deleteTask(id: string): Promise<void> {
     return this.#remove('deleteTask', id, 'taskNotFound');
+  }
+
+  /**
+   * Submits a graph of tasks, whole or not at all. A repeated call is the same workflow. `waitFor`,
+   * `cancel`, `retry`, `explain` and `deleteTask` take its id.
+   *
+   * @throws QuorateError invalidRequest (a cycle, too many tasks), dependencyNotFound, bodyTooLarge,
+   * and what submit() throws.
+   */
+  submitWorkflow(workflow: WorkflowOf<Run> & { readonly id: string }): Promise<SubmittedWorkflow> {
+    const body = workflow as unknown as WorkflowRequest;
+    return this.#request('submitWorkflow', { params: {}, query: {}, body });
+  }
+
+  /** The state and counts of a workflow or array. Rejects with `workflowNotFound`. */
+  getWorkflow(id: string, options: GetTaskOptions = {}): Promise<WorkflowView> {
+    const waitMs = parseDurationOption('wait', options.wait ?? 0);
+    return this.#request(
+      'getWorkflow',
+      { params: { id }, query: { ...options }, body: null },
+      { attemptMs: this.#attemptMs + waitMs, timeoutMs: this.timeoutMs + waitMs },
+    );
+  }
+
+  /** Iterates over workflows and arrays, newest first, the unfinished ones before the others. */
+  async *workflows(filter: QueryOf<'listWorkflows'> = {}): AsyncIterable<WorkflowView> {
+    for (let query = filter; ; ) {
+      const page = await this.#request('listWorkflows', { params: {}, query, body: null });
+      yield* page.workflows;
+      if (page.cursor === null) return;
+      query = { ...filter, cursor: page.cursor };
+    }
+  }
+
+  /** Iterates over the tasks of a workflow or array, each after its dependencies. */
+  async *workflowTasks(id: string): AsyncIterable<WorkflowTask> {
+    for (let query: QueryOf<'listWorkflowTasks'> = { limit: 1000 }; ; ) {
+      const page = await this.#request('listWorkflowTasks', { params: { id }, query, body: null });
+      yield* page.tasks;
+      if (page.cursor === null) return;
+      query = { ...query, cursor: page.cursor };
+    }
   }
 
   explain(id: string): Promise<Explanation> {

@@ -2,6 +2,7 @@ import type { TimeOption } from '../model/model.js';
 import type { Handlers, InputOf, NameOf } from '../protocol/handlers.js';
 import type { ScheduleBody, ScheduledTask } from '../protocol/schedule-schemas.js';
 import type { TaskRequest } from '../protocol/schemas.js';
+import type { WorkflowDefinition } from '../protocol/workflow-schemas.js';
 
 /** Request types. A client that knows the handlers accepts only their names and inputs. */
 
@@ -30,9 +31,19 @@ export type RequestOf<Run> = WithDates<Omit<TaskRequest, 'run'>> & { readonly ru
 export type TypedTaskRequest<HandlerMap extends Handlers> = RequestOf<RunOf<HandlerMap>>;
 /** A task with an id, so that a repeated submit is the same task. */
 export type TaskWithId<Run = AnyRun> = RequestOf<Run> & { readonly id: string };
-export type ScheduleOf<Run> = WithDates<Omit<ScheduleBody, 'task'>> & {
-  readonly task: Omit<ScheduledTask, 'run'> & { readonly run: Run };
+/** A workflow without its id. The ids of its tasks are their names. */
+export type WorkflowOf<Run> = Omit<WorkflowDefinition, 'tasks'> & {
+  readonly tasks: readonly TaskWithId<Run>[];
 };
+export type ScheduleOf<Run> = WithDates<Omit<ScheduleBody, 'task' | 'workflow'>> & {
+  readonly task?: Omit<ScheduledTask, 'run'> & { readonly run: Run };
+  readonly workflow?: WorkflowOf<Run>;
+};
+
+/** An input that can be undefined can be left out. */
+export type HandlerArgs<Input, Options> = undefined extends Input
+  ? [input?: Input, options?: Options]
+  : [input: Input, options?: Options];
 
 /** A filter whose `handler` is one of these names. */
 export type ByHandler<Filter, Name extends string> = WithDates<Omit<Filter, 'handler'>> & {

@@ -9,6 +9,7 @@ export type {
   Explanation,
   LeaderResponse,
   NodeView,
+  RetriedTask,
   SubmitResult,
   TaskRequest,
   TaskUpdate,
@@ -41,3 +42,15 @@ export type { EventOptions } from './events.js';
 export type { LogOptions, LogChunk, LogOffset } from './logs.js';
 export { createHttpTransport, type HttpTransportOptions } from './http-call.js';
 export { AddressError } from './managers.js';
+export type {
+  TaskHandle,
+  Workflow,
+  WorkflowDependency,
+  WorkflowOptions,
+  WorkflowTaskOptions,
+} from './workflow.js';
+export type {
+  SubmittedWorkflow,
+  WorkflowTask,
+  WorkflowView,
+} from '../protocol/workflow-schemas.js';

@@ -6,7 +6,7 @@ import type { SubmitResult, TaskRequest, TaskView } from '../protocol/schemas.js
  */
 export const isSharedTask = (
   { id, unique }: Pick<TaskRequest, 'id' | 'unique'>,
-  result: SubmitResult,
+  result: Pick<SubmitResult, 'id' | 'existing'>,
   hasGeneratedId: boolean,
 ): boolean =>
   (result.existing && !(hasGeneratedId && result.id === id)) ||

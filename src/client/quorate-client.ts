@@ -16,6 +16,8 @@ import { type Random, systemRandom, uuidBytes } from '../random.js';
 import { Client, type ClientOptions } from './client.js';
 import type {
   AnyRun,
+  HandlerArgs,
+  WorkflowOf,
   TaskWithId,
   RequestOf,
   RunOf,
@@ -28,6 +30,8 @@ import { checkOptions, type OptionNames } from './check-options.js';
 import { TaskFailedError, TasksRejectedError } from './errors.js';
 import type { WaitOptions } from './wait.js';
 import { isSharedTask } from './join.js';
+import type { SubmittedWorkflow } from '../protocol/workflow-schemas.js';
+import { Workflow, type WorkflowOptions } from './workflow.js';
 
 /**
  * Wraps the submit of each task, which has its id by then. `next` submits the task or a changed
@@ -46,7 +50,7 @@ export interface QuorateClientOptions<HandlerMap extends Handlers = Handlers>
   readonly transport?: UnaryTransport;
   /** The token, if the managers require one: `quorate tokens create`. Ignored with `transport`. */
   readonly token?: string | undefined;
-  /** Runs for each task of `submit`, `submitMany` and `run`. The first is the outermost. */
+  /** Runs for each task of `submit`, `submitMany`, `run` and workflows. The first is the outermost. */
   readonly middleware?: readonly ClientMiddleware[];
 }
 
@@ -66,13 +70,8 @@ const OPTION_NAMES: OptionNames<QuorateClientOptions> = {
 export type TaskOptions = WithDates<Omit<TaskRequest, 'run'>>;
 
 /** The trigger of a schedule (one of `cron`, `every` and `at`), and the options of its tasks. */
-export type ScheduleOptions = WithDates<Omit<ScheduleBody, 'id' | 'task'>> &
+export type ScheduleOptions = WithDates<Omit<ScheduleBody, 'id' | 'task' | 'workflow'>> &
   Omit<ScheduledTask, 'run'>;
-
-/** An input that can be undefined can be left out. */
-type HandlerArgs<Input, Options> = undefined extends Input
-  ? [input?: Input, options?: Options]
-  : [input: Input, options?: Options];
 
 /**
  * The client for programs. It has its own HTTP connections, and gives an id to tasks without one.
@@ -219,7 +218,7 @@ export class QuorateClient<
     const trigger = { cron, timeZone, every, at, overlap, catchUp, startWithin };
     const args = Object.fromEntries(
       Object.entries(trigger).filter(([, value]) => value !== undefined),
-    ) as Omit<ScheduleBody, 'id' | 'task'>;
+    ) as Omit<ScheduleBody, 'id' | 'task' | 'workflow'>;
     return this.upsertSchedule({
       id,
       ...args,
@@ -230,7 +229,50 @@ export class QuorateClient<
   /** Creates or changes the schedule with this id. Idempotent. Throws InvalidInputError. */
   override async upsertSchedule(schedule: ScheduleOf<Run>): Promise<ScheduleView> {
     await this.#check(schedule?.task?.run);
+    for (const task of schedule?.workflow?.tasks ?? []) await this.#check(task?.run);
     return super.upsertSchedule(schedule);
+  }
+
+  /** Begins a graph of tasks. Nothing is sent before its `submit()`. Default id: a UUID v7. */
+  workflow(id: string = this.#newId(), options: WorkflowOptions = {}): Workflow<HandlerMap, Run> {
+    checkOptions('workflow', options, { dependsOn: true, labels: true });
+    return new Workflow(this, id, options);
+  }
+
+  /** Also runs the middleware for each task, and checks the inputs. Throws InvalidInputError. */
+  override async submitWorkflow(
+    workflow: WorkflowOf<Run> & { readonly id?: string },
+  ): Promise<SubmittedWorkflow> {
+    const { id = this.#newId() } = workflow;
+    const tasks: TaskWithId<Run>[] = [];
+    const passes: Promise<unknown>[] = [];
+    let settle!: (submitted: Promise<SubmittedWorkflow>) => void;
+    const submitted = new Promise<SubmittedWorkflow>((resolve) => {
+      settle = resolve;
+    });
+    const collect = async (task: TaskWithId): Promise<void> => {
+      if (this.#middleware.length === 0) {
+        await this.#check(task?.run);
+        tasks.push(task as TaskWithId<Run>);
+        return;
+      }
+      // Each `next` of a middleware resolves once the whole workflow is stored.
+      const fullId = `${id}:${task.id}`;
+      await new Promise<unknown>((proceed, reject) => {
+        const deliver = async (changed: TaskWithId): Promise<SubmitResult> => {
+          proceed(tasks.push({ ...changed, id: task.id } as TaskWithId<Run>));
+          const { existing } = await submitted;
+          return { id: fullId, state: 'pending', existing, revision: 0, error: null };
+        };
+        passes.push(this.#submit({ ...task, id: fullId }, { deliver }).then(proceed, reject));
+      });
+    };
+    const send = async (): Promise<SubmittedWorkflow> => {
+      for (const task of workflow.tasks ?? []) await collect(task);
+      return super.submitWorkflow({ ...workflow, id, tasks });
+    };
+    settle(send());
+    return submitted.finally(() => Promise.all(passes));
   }
 
   /** Closes the connections. Calls that are still open reject with `shuttingDown`. */
@@ -250,12 +292,13 @@ export class QuorateClient<
     });
   }
 
-  /** Runs the middleware from `index` on, checks the input, and queues the task. */
+  /** Runs the middleware from `index` on, checks the input, and queues or delivers the task. */
   #submit(
     task: TaskWithId,
     options: {
       readonly onQueued?: (task: TaskWithId) => void;
       readonly awaitsResult?: boolean;
+      readonly deliver?: (task: TaskWithId) => Promise<SubmitResult>;
     } = {},
     index = 0,
   ): Promise<SubmitResult> {
@@ -265,7 +308,10 @@ export class QuorateClient<
         return middleware(task, (changed) => this.#submit(changed, options, index + 1));
       const send = (): Promise<SubmitResult> => {
         options.onQueued?.(task);
-        return this.submitOne(task as TaskWithId<Run>, options.awaitsResult === true);
+        return (
+          options.deliver?.(task) ??
+          this.submitOne(task as TaskWithId<Run>, options.awaitsResult === true)
+        );
       };
       return this.#check(task?.run)?.then(send) ?? send();
     } catch (error) {

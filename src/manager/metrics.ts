@@ -13,7 +13,7 @@ import type { DiskWatch } from './disk-watch.js';
 import type { TcpTransport } from './peers/peers.js';
 import { WORK_CLASSES } from './shared/work-queue.js';
 import type { Replica } from './replica/replica.js';
-import { getNodeLimit, stateBytes } from '../cluster/state/usage.js';
+import { getNodeLimit, payloadStorageBytes, stateBytes } from '../cluster/state/usage.js';
 import { getStateLimit } from '../model/settings.js';
 
 const MAX_NAMED_SCHEDULES = 50;
@@ -120,7 +120,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
         ? []
         : toSamples('kind', {
             tasks: stateBytes(replica.state),
-            payloads: replica.state.usage.payloadBytes,
+            payloads: payloadStorageBytes(replica.state),
             nodes: replica.state.usage.nodeBytes,
           }),
   );
@@ -292,6 +292,21 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   register(leaderCounts.waitSeconds);
   register(leaderCounts.runSeconds);
+  counter(
+    'workflows_finished_total',
+    'Workflows and arrays that finished while this manager led',
+    ['outcome'],
+    () => toSamples('outcome', leaderCounts.workflows),
+  );
+  gauge('workflows_unfinished', 'Workflows and arrays that have not finished', [], () => [
+    [{}, replica.state.graph.workflows.size],
+  ]);
+  gauge(
+    'workflow_steps_pending',
+    'Tasks and workflows that wait to be expanded, retried or ended by a cascade',
+    [],
+    () => [[{}, replica.state.graph.steps.items.length]],
+  );
   counter(
     'schedule_runs_skipped_total',
     'Due times of schedules that got no task while this manager led',

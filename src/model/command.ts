@@ -246,6 +246,9 @@ export type Outcome =
   | { readonly code: 'taskNotFinished'; readonly taskId: TaskId; readonly state: TaskState }
   | { readonly code: 'taskNotPending'; readonly taskId: TaskId; readonly state: TaskState }
   | { readonly code: 'taskFinished'; readonly taskId: TaskId; readonly state: TaskState }
+  | { readonly code: 'dependencyNotFound'; readonly taskId: TaskId; readonly dependency: TaskId }
+  /** Its workflow, or its order among other tasks, does not allow a retry. */
+  | { readonly code: 'retryRejected'; readonly taskId: TaskId; readonly reason: string }
   | { readonly code: 'tooManyPauses' }
   | { readonly code: 'tooManyQueues'; readonly queue: string }
   | { readonly code: 'queueFull'; readonly queue: string; readonly maxPending: number }

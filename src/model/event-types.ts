@@ -6,6 +6,7 @@ import type { TaskState } from './model.js';
 /** The states that events can report, by kind of entity. `changed`: the state stayed the same. */
 const STATES = {
   task: [...(Object.keys(TASK_STATE_CODES) as TaskState[]), 'changed', 'removed'],
+  workflow: ['pending', 'succeeded', 'failed', 'cancelled'],
   node: ['ready', 'draining', 'lost', 'changed', 'removed'],
   queue: ['active', 'paused', 'changed'],
   cluster: ['active', 'paused', 'changed'],
@@ -39,11 +40,12 @@ export type ManagerAction =
   | 'demoteManager'
   | 'moveManager'
   | 'transferLeadership';
-/** The type of a command that can change something, a ManagerAction, or `deadline`. */
+/** The type of a command that can change something, a ManagerAction, `deadline` or `workflow`. */
 export type EventAction =
   | Exclude<Command['type'], 'note' | 'setClock' | 'planVersion' | 'expireOldLeases' | 'tick'>
   | ManagerAction
-  | 'deadline';
+  | 'deadline'
+  | 'workflow';
 
 const ACTIONS: Readonly<Record<EventAction, true>> = {
   submit: true,
@@ -90,5 +92,6 @@ const ACTIONS: Readonly<Record<EventAction, true>> = {
   moveManager: true,
   transferLeadership: true,
   deadline: true,
+  workflow: true,
 };
 export const EVENT_ACTIONS: readonly string[] = Object.keys(ACTIONS);

@@ -218,6 +218,61 @@ export const TASK_OPTIONS = {
 export type RunOptions = Readonly<typeof RUN_OPTIONS>;
 export type TaskSpecOptions = Readonly<typeof TASK_OPTIONS>;
 
+/** What a dependency must have done. finished: ended in any way. */
+export type Condition = 'succeeded' | 'failed' | 'finished';
+/** An id alone depends on success. With `results: false` the task does not get the result. */
+export type Dependency =
+  | string
+  | { readonly id: string; readonly on: Condition; readonly results?: false };
+
+/** The indexes from <= n <= to. At most `maxParallel` elements run at once, unless it is null. */
+export interface ArrayRange {
+  readonly from: number;
+  readonly to: number;
+  readonly maxParallel: number | null;
+}
+
+/** A spec without its default options. An id that begins with `:` is relative to the workflow. */
+export interface TaskTemplate extends Partial<TaskSpecOptions> {
+  readonly id: TaskId;
+  readonly run: StoredRun;
+  readonly links?: TaskLinks | null;
+}
+
+/** What a workflow consists of (workflow.ts): `array` and `template`, or else a graph. */
+export interface WorkflowSpec {
+  /** A hash of the request, by which a repeated submit is recognized. */
+  readonly digest: string;
+  /** Each queue and kind of run among its members, for permissions. */
+  readonly uses: readonly {
+    readonly queue: string;
+    readonly run: { readonly type: string; readonly name?: string };
+  }[];
+  readonly array?: ArrayRange;
+  readonly template?: TaskTemplate;
+  /** The members in topological order. The submit replaces them by `names` and `attached`. */
+  readonly members?: readonly TaskTemplate[];
+  readonly names?: readonly string[];
+  /** Members that were not created, each with the task that had its unique key. */
+  readonly attached?: readonly (readonly [name: string, holder: TaskId])[];
+}
+
+/** How a task is related to others. */
+export interface TaskLinks {
+  readonly dependsOn: readonly Dependency[];
+  /** The workflow or array of which it is a member. */
+  readonly parent?: TaskId;
+  readonly isElement?: true;
+  /** Set if the task stands for a workflow or array. */
+  readonly workflow?: WorkflowSpec;
+  /** Only in a submit or schedule: the queues in which its dependencies must be. */
+  readonly scope?: readonly string[];
+  /** The cluster's finishedSeq when the task was last retried on its own. */
+  readonly retriedSeq?: number;
+  /** The task was deleted with its input, and cannot run again. */
+  readonly isDigest?: true;
+}
+
 /** The stored options of a task. The masks have a bit for each of DEFAULTABLE_OPTIONS (queue.ts). */
 export const STORED_OPTIONS = {
   ...TASK_OPTIONS,
@@ -225,6 +280,8 @@ export const STORED_OPTIONS = {
   explicitMask: 0,
   /** Options that the task got from its queue. */
   inheritedMask: 0,
+  /** null for a task that is in no workflow and has no dependencies. */
+  links: null as TaskLinks | null,
 };
 export type StoredOptions = Readonly<typeof STORED_OPTIONS>;
 

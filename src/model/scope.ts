@@ -1,4 +1,5 @@
 import { queueOf } from './queue.js';
+import type { TaskLinks } from './model.js';
 
 /** The queues of a token: names, or prefixes followed by `*`. undefined means all queues. */
 export type Scope = readonly string[] | undefined;
@@ -7,7 +8,14 @@ export const SCOPE_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}\\*?$';
 /** Limited, because one record holds all tokens. */
 export const MAX_SCOPE_PATTERNS = 32;
 
-type TaskLike = Parameters<typeof queueOf>[0];
+type TaskLike = Parameters<typeof queueOf>[0] & { readonly links?: TaskLinks | null };
+
+/** A workflow needs the permissions of all its members. */
+export const partsOf = (task: TaskLike): readonly TaskLike[] =>
+  task.links?.workflow?.uses ?? [task];
+
+export const runsOnlyHandlers = (task: TaskLike): boolean =>
+  partsOf(task).every(({ run }) => run.type === 'handler');
 
 export const inScope = (scope: Scope, name: string): boolean =>
   scope === undefined ||
@@ -20,7 +28,7 @@ export const isWithin = (inner: Scope, outer: Scope): boolean =>
   (inner ?? ['*']).every((pattern) => inScope(outer, pattern));
 
 export const canSee = (scope: Scope, task: TaskLike): boolean =>
-  scope === undefined || inScope(scope, queueOf(task));
+  scope === undefined || partsOf(task).every((part) => inScope(scope, queueOf(part)));
 
 /**
  * What keeps a scope from submitting, changing or running a task, such as `queue mail`; or null.
@@ -28,7 +36,10 @@ export const canSee = (scope: Scope, task: TaskLike): boolean =>
  */
 export function findOutOfScope(scope: Scope, task: TaskLike): string | null {
   if (scope === undefined) return null;
-  if (!canSee(scope, task)) return `queue ${queueOf(task)}`;
-  const { name } = task.run;
-  return name === undefined || inScope(scope, name) ? null : `handler ${name}`;
+  for (const part of partsOf(task)) {
+    if (!canSee(scope, part)) return `queue ${queueOf(part)}`;
+    const { name } = part.run;
+    if (name !== undefined && !inScope(scope, name)) return `handler ${name}`;
+  }
+  return null;
 }

@@ -1,4 +1,19 @@
+import type { TaskState } from '../model/model.js';
+
 /** The types of handlers, for workers that have them and clients that call them. */
+
+/** How a dependency has ended. */
+export interface DependencyResult<Value = unknown> {
+  readonly id: string;
+  /** Unfinished if it is being retried. null for an element that was purged before the submit. */
+  readonly state: TaskState | null;
+  /** What its handler returned; null unless it succeeded. */
+  readonly value: Value;
+  readonly exitCode: number | null;
+  /** The last 64 KiB of its output. */
+  readonly output: string;
+  readonly error: string | null;
+}
 
 /** The second argument of a handler: a plain object, which can be spread. */
 export interface HandlerContext {
@@ -24,6 +39,15 @@ export interface HandlerContext {
   readonly devices: { readonly [kind: string]: readonly string[] };
   /** The secrets of the task, by name. */
   readonly secrets: { readonly [name: string]: string };
+  /** Its index, if it is an element of an array; else null. */
+  readonly arrayIndex: number | null;
+  /**
+   * Fetches the results of its dependencies, in the order of `dependsOn`. A workflow or array stands
+   * for its tasks. Waits while the cluster has no leader, and rejects if the attempt is stopped.
+   */
+  readonly results: <Value = unknown>() => Promise<DependencyResult<Value>[]>;
+  /** The same for `for await`, with one page in memory at a time. */
+  readonly streamResults: <Value = unknown>() => AsyncIterable<DependencyResult<Value>>;
   /** Reports the progress: `fraction` from 0 to 1 or null, and a short message. */
   readonly progress: (fraction: number | null, message?: string | null) => void;
   /**

@@ -13,6 +13,7 @@ import {
   PurgeBodySchema,
   PauseBodySchema,
   PausesResponseSchema,
+  RetriedTaskSchema,
   SubmitResponseSchema,
   SubmitBodySchema,
   TargetsResponseSchema,
@@ -62,6 +63,14 @@ import {
   TriggerScheduleBodySchema,
 } from './schedule-schemas.js';
 import type { RouteName } from './routes.js';
+import {
+  ResultsResponseSchema,
+  SubmittedWorkflowSchema,
+  WorkflowRequestSchema,
+  WorkflowsResponseSchema,
+  WorkflowTasksResponseSchema,
+  WorkflowViewSchema,
+} from './workflow-schemas.js';
 
 /** The schemas of the requests and responses of a route. */
 export interface Contract {
@@ -176,12 +185,60 @@ export const contracts = {
     ),
     response: TaskViewSchema,
   },
-  retryTask: { params: byId, query: none, body: null, response: TaskViewSchema },
+  retryTask: {
+    params: byId,
+    query: Type.Object(
+      {
+        dependents: Type.Optional(
+          Type.Enum(['report', 'retry'], {
+            description: 'What happens to the tasks that ended because of it. Default: report',
+          }),
+        ),
+      },
+      closed,
+    ),
+    body: null,
+    response: RetriedTaskSchema,
+  },
   updateTask: { params: byId, query: none, body: TaskUpdateSchema, response: TaskViewSchema },
   deleteTask: { params: byId, query: none, body: null, response: RevisionSchema },
   getLog: { params: byId, query: LogQuerySchema, body: null, response: LogPageSchema },
   explainTask: { params: byId, query: none, body: null, response: ExplanationSchema },
   purgeTasks: { params: none, query: none, body: PurgeBodySchema, response: PurgeResponseSchema },
+  submitWorkflow: {
+    params: none,
+    query: none,
+    body: WorkflowRequestSchema,
+    response: SubmittedWorkflowSchema,
+  },
+  listWorkflows: {
+    params: none,
+    query: Type.Pick(
+      TaskQuerySchema,
+      ['queue', 'label', 'since', 'until', 'limit', 'cursor', 'consistency'],
+      closed,
+    ),
+    body: null,
+    response: WorkflowsResponseSchema,
+  },
+  getWorkflow: {
+    params: byId,
+    query: Type.Object(
+      {
+        wait: Type.Optional(Duration('wait', 'How long to wait for its end')),
+        consistency: Consistency,
+      },
+      closed,
+    ),
+    body: null,
+    response: WorkflowViewSchema,
+  },
+  listWorkflowTasks: {
+    params: byId,
+    query: Type.Object({ limit: Limit, cursor: Cursor, consistency: Consistency }, closed),
+    body: null,
+    response: WorkflowTasksResponseSchema,
+  },
   pause: { params: none, query: none, body: PauseBodySchema, response: PausesResponseSchema },
   resume: { params: none, query: none, body: PauseBodySchema, response: PausesResponseSchema },
   listQueues: {
@@ -260,6 +317,12 @@ export const contracts = {
     query: none,
     body: RenewLeasesBodySchema,
     response: RenewLeasesResponseSchema,
+  },
+  listResults: {
+    params: byId,
+    query: Type.Object({ task: Id, epoch: Session, cursor: Cursor }, closed),
+    body: null,
+    response: ResultsResponseSchema,
   },
   leaveNode: { params: byId, query: none, body: bySession, response: RevisionSchema },
   heartbeatNodes: {

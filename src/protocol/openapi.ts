@@ -9,6 +9,7 @@ import * as schedule from './schedule-schemas.js';
 import * as schemas from './schemas.js';
 import * as stream from './stream-schemas.js';
 import * as worker from './worker-schemas.js';
+import * as workflow from './workflow-schemas.js';
 import { problem } from './errors.js';
 import { type BodyOf, type Contract, contracts, type ResponseOf } from './http.js';
 import { type Route, type RouteName, routes } from './routes.js';
@@ -25,11 +26,13 @@ const EXPORTS = {
   ...schemas,
   ...stream,
   ...worker,
+  ...workflow,
 };
 
 /** The first tag whose pattern matches the path. */
 const TAGS: readonly [name: string, path: RegExp, description: string][] = [
   ['tasks', /^tasks|^failures/, 'Submit, inspect and change tasks'],
+  ['workflows', /^workflows/, 'Graphs and arrays of tasks'],
   ['queues', /^queues|^pause|^resume/, 'Limits, settings and pauses of queues'],
   ['schedules', /^schedules|^calendar/, 'Tasks that run at certain times'],
   ['nodes', /^nodes|^heartbeats/, 'Nodes, and the protocol of their workers (docs/http-api.md)'],
@@ -43,6 +46,15 @@ const EXAMPLES: { [Name in RouteName]?: { body: BodyOf<Name>; response?: Respons
   submitTasks: {
     body: { id: 'resize-a', run, maxAttempts: 5, timeout: '30s' },
     response: { id: 'resize-a', state: 'pending', existing: false, revision: 42, error: null },
+  },
+  submitWorkflow: {
+    body: {
+      id: 'album-7',
+      tasks: [
+        { id: 'resize', run },
+        { id: 'zip', run: { type: 'handler', name: 'zip' }, dependsOn: ['resize'] },
+      ],
+    },
   },
   cancelTask: { body: { reason: 'the order was withdrawn' } },
   purgeTasks: { body: { olderThan: '7d' }, response: { purged: 1000, more: true } },

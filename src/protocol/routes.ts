@@ -84,7 +84,7 @@ export const routes = {
     role: 'submit',
     scoped: 'filter',
     summary:
-      'Run a failed or cancelled task again, with all its attempts. If it waits between two attempts, the next one starts at once',
+      'Run a failed or cancelled task again, with all its attempts. If it waits between two attempts, the next one starts at once. A workflow or array reruns only what did not succeed',
   },
   updateTask: {
     method: 'POST',
@@ -118,6 +118,41 @@ export const routes = {
     scoped: 'filter',
     summary:
       'Delete tasks that finished more than `olderThan` ago, with their results. If the response has `more`, call it again',
+  },
+  submitWorkflow: {
+    method: 'POST',
+    path: '/v1/workflows',
+    where: 'leader',
+    role: 'submit',
+    scoped: 'filter',
+    summary:
+      'Submit a graph of tasks, whole or not at all. The routes of tasks cancel, retry, explain and delete it by its id',
+  },
+  listWorkflows: {
+    method: 'GET',
+    path: '/v1/workflows',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary: 'List workflows and arrays, newest first, the unfinished ones before the others',
+  },
+  getWorkflow: {
+    method: 'GET',
+    path: '/v1/workflows/:id',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary:
+      'The state and counts of a workflow or array; `wait` holds the response until it is finished',
+  },
+  listWorkflowTasks: {
+    method: 'GET',
+    path: '/v1/workflows/:id/tasks',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary:
+      'The tasks of a workflow or array with their edges and times, each after its dependencies',
   },
   pause: {
     method: 'POST',
@@ -303,6 +338,15 @@ export const routes = {
     role: 'worker',
     scoped: 'filter',
     summary: 'A worker gets or renews the leases of its exclusive attempts',
+  },
+  listResults: {
+    method: 'GET',
+    path: '/v1/nodes/:id/results',
+    where: 'leader',
+    role: 'worker',
+    scoped: 'filter',
+    summary:
+      'A worker reads the results of the dependencies of one of its attempts, a page at a time',
   },
   leaveNode: {
     method: 'POST',

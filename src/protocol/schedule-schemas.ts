@@ -1,8 +1,15 @@
 import { type Static, Type } from 'typebox';
 import { ID_PATTERN } from '../model/ids.js';
-import { Duration, TaskRequestSchema, TaskViewFields, Time } from './schemas.js';
+import {
+  DependencyViewSchema,
+  Duration,
+  TaskRequestSchema,
+  TaskViewFields,
+  Time,
+} from './schemas.js';
 import { RUN_OUTCOMES } from '../model/schedule.js';
 import { omitTimeOptions } from '../model/model.js';
+import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflow-schemas.js';
 
 const closed = { additionalProperties: false } as const;
 const OverlapSchema = Type.Enum(['allow', 'skip', 'replace'], {
@@ -21,7 +28,7 @@ const ScheduledTaskSchema = Type.Object(
 );
 export type ScheduledTask = Static<typeof ScheduledTaskSchema>;
 
-/** One of `cron`, `every` and `at`. */
+/** One of `cron`, `every` and `at`, and one of `task` and `workflow`. */
 export const ScheduleBodySchema = Type.Object(
   {
     /** Shorter than the id of a task, because the ids of its tasks begin with it. */
@@ -49,7 +56,8 @@ export const ScheduleBodySchema = Type.Object(
         'A run expires if it has not started this long after its due time; at least 1s',
       ),
     ),
-    task: ScheduledTaskSchema,
+    task: Type.Optional(ScheduledTaskSchema),
+    workflow: Type.Optional(WorkflowDefinitionSchema),
   },
   closed,
 );
@@ -108,11 +116,21 @@ export const ScheduleViewSchema = Type.Object({
   }),
   createdAt: Type.Number(),
   revision: Type.Integer(),
+  workflow: Type.Optional(
+    Type.Object(
+      { tasks: Type.Array(Type.String()) },
+      {
+        description: 'The names of its tasks, if it starts a workflow. `task` then stands for that',
+      },
+    ),
+  ),
   task: Type.Object(
     (({ id: _id, run, submittedBy, tokenId, ...rest }) => ({
       run,
       submittedBy,
       tokenId,
+      dependsOn: Type.Optional(Type.Array(DependencyViewSchema)),
+      array: Type.Optional(WorkflowViewSchema.properties.array),
       ...(Object.fromEntries(
         Object.entries(rest).filter(([name]) => name in ScheduledTaskSchema.properties),
       ) as Pick<

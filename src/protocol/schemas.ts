@@ -16,6 +16,7 @@ import type {
 import { MAX_IMAGE_CHARS } from './image-name.js';
 import { type DurationField, MAX_DURATIONS, toMilliseconds } from './durations.js';
 import { MAX_SCOPE_PATTERNS, SCOPE_PATTERN } from '../model/scope.js';
+import { MAX_DEPENDENCIES } from '../model/workflow.js';
 
 const closed = { additionalProperties: false } as const;
 export const Id = Type.String({ pattern: ID_PATTERN, maxLength: 128 });
@@ -304,9 +305,48 @@ const OptionViewSchemas = {
   tokenId: Type.String({ description: "The id of the submitter's token, or empty" }),
 };
 
+const ConditionSchema = Type.Enum(['succeeded', 'failed', 'finished']);
+export const DependsOn = Type.Array(
+  Type.Union([
+    Id,
+    Type.Object(
+      {
+        id: Id,
+        on: Type.Optional(ConditionSchema),
+        results: Type.Optional(Type.Boolean({ description: 'false: its result is not passed on' })),
+      },
+      closed,
+    ),
+  ]),
+  {
+    maxItems: MAX_DEPENDENCIES,
+    description: 'Tasks, workflows or arrays that must end first. An id alone must succeed',
+  },
+);
+export const DependencyViewSchema = Type.Object({
+  id: Type.String(),
+  on: ConditionSchema,
+  results: Type.Optional(Type.Boolean()),
+});
+const ArrayIndex = Type.Integer({ minimum: 0, maximum: 2 ** 31 - 1 });
+const ArrayRangeSchema = Type.Object(
+  {
+    from: ArrayIndex,
+    to: ArrayIndex,
+    maxParallel: Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 31 - 1 })),
+  },
+  { ...closed, description: 'Runs it once for each index, both ends included, as tasks ID:INDEX' },
+);
+
 /** A task to submit. Everything but `run` has a default; the default id is a new UUID v7. */
 export const TaskRequestSchema = Type.Object(
-  { id: Type.Optional(Id), run: RunSchema, ...Type.Partial(Type.Object(OptionSchemas)).properties },
+  {
+    id: Type.Optional(Id),
+    run: RunSchema,
+    ...Type.Partial(Type.Object(OptionSchemas)).properties,
+    dependsOn: Type.Optional(DependsOn),
+    array: Type.Optional(ArrayRangeSchema),
+  },
   closed,
 );
 export type TaskRequest = Static<typeof TaskRequestSchema>;
@@ -460,11 +500,32 @@ export const TaskViewFields = {
   attempts: Type.Array(AttemptSchema),
   result: Nullable(AttemptResultSchema),
 };
+/** Present only where they apply. */
+const TaskLinksSchema = Type.Partial(
+  Type.Object({
+    dependsOn: Type.Array(DependencyViewSchema),
+    workflowId: Type.String({ description: 'The workflow or array to which it belongs' }),
+    causedBy: Type.String({ description: 'The root cause, if it ended because of another task' }),
+  }),
+);
 /** Spelled out, because TypeBox's own type for this many fields is too deep for the compiler. */
 export type TaskView = {
   [Name in keyof typeof TaskViewFields]: Static<(typeof TaskViewFields)[Name]>;
-};
-export const TaskViewSchema = Type.Unsafe<TaskView>(Type.Object<Type.TProperties>(TaskViewFields));
+} & Static<typeof TaskLinksSchema>;
+const ALL_VIEW_FIELDS: Type.TProperties = { ...TaskViewFields, ...TaskLinksSchema.properties };
+export const TaskViewSchema = Type.Unsafe<TaskView>(Type.Object(ALL_VIEW_FIELDS));
+
+export type RetriedTask = TaskView & { dependents?: string[] };
+export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
+  Type.Object({
+    ...ALL_VIEW_FIELDS,
+    dependents: Type.Optional(
+      Type.Array(Type.String(), {
+        description: 'Up to 1000 tasks that had ended because of it, or of its root cause',
+      }),
+    ),
+  }),
+);
 
 /** The types of tasks that a worker can run. */
 export const CapabilitiesSchema = Type.Object({
@@ -657,6 +718,11 @@ export const ExplanationSchema = Type.Object({
   /** What would unblock the task, one sentence each. */
   unblock: Type.Array(Type.String()),
   pendingReason: PendingReasonSchema,
+  waitsFor: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'The chain of tasks for which it waits: the first nine, and the last',
+    }),
+  ),
   facts: Type.Array(Type.String(), {
     description: 'position, competing, reservation and recentWaits as sentences',
   }),

@@ -49,6 +49,10 @@ export const AssignmentSchema = Type.Object({
         'Set if it is exclusive: it may run only under a lease of this many milliseconds',
     }),
   ),
+  arrayIndex: Type.Optional(Type.Integer()),
+  hasResults: Type.Optional(
+    Type.Boolean({ description: 'The results of its dependencies are at /v1/nodes/{id}/results' }),
+  ),
 } satisfies Record<keyof Assignment, TSchema>);
 
 export const StopRequestSchema = Type.Object({

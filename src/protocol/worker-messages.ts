@@ -15,6 +15,7 @@ export const WORKER_ROUTES = [
   'registerNode',
   'reportNode',
   'renewLeases',
+  'listResults',
   'getNode',
   'leaveNode',
   'watchAssignments',

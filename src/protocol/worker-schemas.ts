@@ -160,6 +160,10 @@ export interface Assignment extends RunOptions {
   readonly headers?: { readonly [name: string]: string };
   /** Set for an exclusive attempt, which may run only under a lease of this many milliseconds. */
   readonly leaseDuration?: number;
+  /** Missing unless it is an element of an array. */
+  readonly arrayIndex?: number;
+  /** It has dependencies, whose results are at GET /v1/nodes/{id}/results. */
+  readonly hasResults?: boolean;
 }
 /**
  * A line of GET /v1/nodes/{id}/assignments (NDJSON). A worker ignores a line whose (term, revision)

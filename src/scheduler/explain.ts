@@ -27,6 +27,7 @@ import {
 } from './filters.js';
 import { formatDuration } from '../protocol/durations.js';
 import type { Explanation } from '../protocol/schemas.js';
+import { explainChain } from './explain-chain.js';
 
 const MAX_LISTED_NODES = 100;
 const MAX_PRIORITY = 1000;
@@ -55,6 +56,8 @@ export function explain(
   };
   const position = task.state === 'pending' ? state.tasks.getPosition(id) : undefined;
   if (position === undefined) return result;
+  const chain = explainChain(state, task, context, (holder) => explain(state, holder, context));
+  if (chain !== null) return { ...result, ...chain };
   const { schedulingClass, queued } = position;
   const reservations = findReservations(task, context);
   const verdicts: Verdict[] = [];
@@ -240,7 +243,7 @@ function pendingSummary(
   const sentences = [`Pending${formatAttempts(task)}.`];
   if (position.queued === 'delayed')
     sentences.push(`It waits until ${time(dueAt(task))} (${describeDelay(task)}).`);
-  if (position.queued === 'blocked')
+  if (state.uniqueKeys.getBlocker(task) !== null)
     sentences.push(
       `It waits until task ${state.uniqueKeys.getBlocker(task)} has ended, which has its unique key.`,
     );

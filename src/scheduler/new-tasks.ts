@@ -18,7 +18,12 @@ export interface TaskGroup {
 export function getNewTasks(commands: readonly Command[], nowMs: ClusterTime): TaskSpec[] {
   const newTasks: TaskSpec[] = [];
   for (const command of commands)
-    if (command.type === 'submit' && command.task.delay === 0 && command.task.runAt <= nowMs)
+    if (
+      command.type === 'submit' &&
+      command.task.delay === 0 &&
+      command.task.runAt <= nowMs &&
+      command.task.links === null
+    )
       newTasks.push(command.task);
   return newTasks;
 }
@@ -50,11 +55,12 @@ export function groupByRequirements(
   return [...groups.values()];
 }
 
-/** The tasks of a group in order of placement, without those that were submitted before. */
+/** The tasks of a group in order of placement, without repeated submits. */
 export function* inOrder(
   state: ClusterState,
   { tasks }: TaskGroup,
 ): Generator<WaitingTask, void, undefined> {
   tasks.sort((a, b) => b.spec.priority - a.spec.priority || a.queuedSeq - b.queuedSeq);
-  for (const task of tasks) if (state.tasks.get(task.spec.id) === undefined) yield task;
+  for (const task of tasks)
+    if (task.spec.links !== null || state.tasks.get(task.spec.id) === undefined) yield task;
 }

@@ -5,6 +5,7 @@ export type { Transport, RequestResult } from '../protocol/transport.js';
 export { type ErrorCode, QuorateError } from '../protocol/errors.js';
 export {
   type CheckedHandler,
+  type DependencyResult,
   type Handler,
   type HandlerContext,
   type Handlers,

@@ -168,6 +168,11 @@ export class Worker {
       logger: this.#logger,
       devices: this.#devices,
       secrets: () => this.#secrets,
+      resultSource: () => ({
+        connection: this.#connection as ConnectionPort,
+        nodeId: this.nodeId,
+        clock: this.#clock,
+      }),
       onDevicesChanged: () => this.#session.reregister(),
     });
     this.#registered = new Promise((resolve, reject) => {

@@ -98,6 +98,21 @@ export const ERRORS: Record<CliCode, Entry> = {
     'The leader knows no verification at this revision. It keeps the last 16 in memory',
     'Start a new one: `quorate verify`',
   ],
+  workflowNotFound: [
+    'api',
+    'There is no workflow or array with this id',
+    '`quorate workflows` lists them',
+  ],
+  dependencyNotFound: [
+    'api',
+    'A task in `dependsOn` was never submitted, was deleted, or is outside the queues of the token',
+    'Submit it first, or submit both in one [workflow](workflows.md)',
+  ],
+  retryRejected: [
+    'api',
+    'Its workflow was deleted, has succeeded or is being cancelled; or a dependent could block its ordered group',
+    'The message says which, and what to do',
+  ],
   taskConflict: ['api', 'A different task has this id', 'Choose another id, or omit it'],
   taskFinished: [
     'api',

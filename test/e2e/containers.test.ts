@@ -86,6 +86,16 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     execSync(script, { encoding: 'latin1', maxBuffer: 1 << 24 });
   const noneLeft = () => until('no container is left', () => engine.docker('ps', '-aq') === '');
 
+  await t.test('a container gets its index, and the results of its dependencies', async (t) => {
+    await client.submit(sh('source', 'echo one'));
+    const script = 'echo $QUORATE_ARRAY_INDEX; cat $QUORATE_RESULTS_FILE';
+    await client.submit(sh('reader', script, { dependsOn: ['source'], array: { from: 7, to: 7 } }));
+    t.match((await client.waitFor('reader:7', WAIT)).result, {
+      output: /^7\n\{"id":"source","state":"succeeded",.*"output":"one\\n","error":null\}\n$/,
+    });
+    await noneLeft();
+  });
+
   await t.test('the environment, output and exit status of a container', async (t) => {
     mkdirSync(join(folder, 'data'));
     writeFileSync(join(folder, 'data', 'file'), 'from the node\n');

@@ -41,6 +41,10 @@ export const FAULTS = {
 export default defineHandlers({
   echo: (input: unknown) => input,
 
+  /** The output or value of each dependency; without any, its input. */
+  results: async (input: unknown, { results }) =>
+    input ?? (await results()).map(({ output, value }) => output || value),
+
   /** Never ends by itself. */
   fault: ({ how }: { readonly how: keyof typeof FAULTS }, context) => {
     FAULTS[how](context);

@@ -119,6 +119,12 @@ t.test(
     t.match(await page('docs/schedules.md'), /Europe\/Berlin/);
     t.match(await page('docs/events.md'), /"cursor".*^id: /ms);
     t.match(await page('docs/runbook.md'), /example/);
+    for (const name of ['frame.sh', 'encode.sh']) terminal.addProgram(name, 'echo done');
+    const pipeline = BLOCKS.find(
+      (block) => block.page === 'docs/workflows.md' && block.language === 'yaml',
+    );
+    writeFileSync(join(terminal.home, 'pipeline.yaml'), pipeline?.text.replaceAll('./', '') ?? '');
+    t.match(await follow(terminal, 'docs/workflows.md', { replace: { './': '' } }), /50 succeeded/);
     await page('docs/dashboard.md');
     await page('docs/worker.md');
     t.match(await page('docs/tasks.md'), /^GPUs \d,\d, password \*\*\*\n$/);

@@ -88,6 +88,7 @@ t.test(
           (await terminal.run(`'${process.execPath}' runner.js ${address}`));
       });
     t.equal(printed['docs/logs.md'], 'output\noutput\n');
+    t.equal(printed['docs/workflows.md'], '/album.zip\n');
     t.equal(printed['docs/events.md'], 'task.succeeded\n');
     t.match((await cluster.cli('schedules')).stdout, /nightly/);
 
@@ -107,6 +108,8 @@ t.test('the YAML examples are valid configurations of Prometheus or Quorate', as
   const file = join(terminal.home, 'example.yaml');
   await terminal.run('quorate init --data-dir unused --out manager-token');
   for (const { page, text } of blocksIn('yaml')) {
+    // page-commands.test.ts runs it.
+    if (page === 'docs/workflows.md') continue;
     writeFileSync(file, text.replace(/\/(var\/lib|etc)\/quorate\b/g, terminal.home));
     if (page === 'docs/metrics.md') promtool(t, ['check', 'config', '--syntax-only', file]);
     else await t.resolves(terminal.run('quorate config check example.yaml'), page);

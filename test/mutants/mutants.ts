@@ -13,6 +13,7 @@ import { SDK } from './sdk-mutants.js';
 import { SCHEDULER } from './scheduler-mutants.js';
 import { SHELL } from './shell-mutants.js';
 import { UPGRADE } from './upgrade-mutants.js';
+import { WORKFLOWS } from './workflow-mutants.js';
 
 export const MUTANTS: readonly Mutant[] = [
   ...RAFT,
@@ -29,4 +30,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...QUEUES,
   ...DASHBOARD,
   ...UPGRADE,
+  ...WORKFLOWS,
 ];

@@ -70,8 +70,8 @@ export const ASKED: readonly Mutant[] = [
     'retry-does-nothing',
     'a retry of a failed task is acknowledged but has no effect',
     'src/cluster/commands/retry.ts',
-    '  state.counts[finished.state]--;\n',
-    "  if (finished.state === 'failed') return { code: 'ok', revision: index };\n  state.counts[finished.state]--;\n",
+    '  const rejection = reopen(context, finished, true);\n',
+    "  if (finished.state === 'failed') return { code: 'ok', revision: index };\n  const rejection = reopen(context, finished, true);\n",
     sim('storm', 20, 'retries'),
   ),
   mutant(

@@ -30,6 +30,7 @@ import { ScheduleChecker } from './checkers/schedules.js';
 import { SimFailure } from './failure.js';
 import { RecordDigest, type Share, getShare } from './record-digest.js';
 import { getSlot } from '../../src/cluster/state/pack-header.js';
+import { isWorkflowId, withoutWorkflows, WorkflowChecker } from './checkers/workflows.js';
 
 const DIGESTS_KEPT = 4000;
 
@@ -45,6 +46,7 @@ export class Oracle {
   readonly reads = new ReadChecker();
   readonly schedules = new ScheduleChecker();
   readonly queues = new QueueChecker();
+  readonly workflows = new WorkflowChecker();
   readonly events = new EventChecker();
   /** The records that a disk must hold, including those of finished tasks. */
   readonly records = new Map<string, Uint8Array>();
@@ -103,10 +105,12 @@ export class Oracle {
           command.type === 'submit' ? { ...command, task: this.#withText(command.task) } : command,
         ),
       };
-      this.ledger.block(block, outcomes, entry.index);
+      const plain = withoutWorkflows(block, outcomes);
+      this.workflows.batch(block, outcomes);
+      this.ledger.block(...plain, entry.index);
       this.queues.batch(block, outcomes);
       this.schedules.block(block, outcomes, entry.index);
-      this.asked.block(block, outcomes, entry.index);
+      this.asked.block(...plain, entry.index);
       const touched = getTasks(block, outcomes);
       while (!this.#tail.atEnd) {
         for (const change of this.#tail.next(1000)) {
@@ -115,6 +119,8 @@ export class Oracle {
             throw new SimFailure('scopes', `a scoped caller has changed ${change.id}`);
           this.events.committed(change);
           this.queues.event(change);
+          this.workflows.event(change);
+          if (change.kind === 'task' && isWorkflowId(change.id)) touched.add(change.id);
         }
       }
       const { changes, writeSeq: mark } = takeChanges(this.state);
@@ -124,6 +130,7 @@ export class Oracle {
         checkPayloads(this.records);
       for (const id of touched) this.#changed(id as TaskId, entry.index);
       this.asked.settled(entry.index);
+      this.workflows.settled(this.state);
     }
     this.#digests.set(entry.index, { all: this.#all.text, live: this.#live.text });
     this.#digests.delete(entry.index - DIGESTS_KEPT);
@@ -176,6 +183,10 @@ export class Oracle {
 
   #changed(id: TaskId, index: number): void {
     const stored = findTask(this.state, id, this.finished);
+    if (isWorkflowId(id)) {
+      this.reads.changed(id, stored?.revision ?? index, stored && taskView(stored, this.#readInput));
+      return;
+    }
     if (stored === null) {
       if (!this.ledger.accounts.has(id)) return;
       this.ledger.record(id, null, index);

@@ -14,6 +14,8 @@ import type { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { WorkInput } from './workload.js';
 import type { World } from './world.js';
+import { isWorkflowId } from './checkers/workflows.js';
+import { checkResults } from './graphs.js';
 
 /**
  * A machine that serves one node: the real worker, with handlers that sleep, fail or hang, and
@@ -62,7 +64,15 @@ export class SimWorker {
               this.#work(process, input as WorkInput, context).catch((error: unknown) => {
                 if (error instanceof SimFailure) world.scheduler.breakWith(error);
               });
-            return this.#work(process, input as WorkInput, context);
+            if (!isWorkflowId(context.taskId))
+              return this.#work(process, input as WorkInput, context);
+            return checkResults(world.oracle.workflows, context).then(
+              () => this.#work(process, input as WorkInput, context),
+              (error: unknown) => {
+                if (error instanceof SimFailure) world.scheduler.breakWith(error);
+                throw error;
+              },
+            );
           },
         },
       };

@@ -16,6 +16,7 @@ import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { World } from './world.js';
 import { TEAM } from './calls.js';
+import { GraphWorkload } from './graphs.js';
 
 /** The input of the `work` handler that every worker has. */
 export interface WorkInput {
@@ -171,6 +172,8 @@ export class Workload {
   start(): void {
     this.#keepSchedules();
     this.#changeQueues(300);
+    const random = new SimRandom(this.#world.plan.seed, `graphs of ${this.name}`);
+    this.#keepGraphs(new GraphWorkload(this.name, this.client, random), random);
     if (this.#world.plan.profile.name === 'upgrades') this.#tryNewFeature();
     if (this.#world.plan.exclusive)
       this.#submitExclusive(
@@ -282,6 +285,15 @@ export class Workload {
         });
       });
       this.#changeQueues(8000);
+    });
+  }
+
+  /** In the background, works on workflows until the cluster is healed. */
+  #keepGraphs(graphs: GraphWorkload, random: SimRandom): void {
+    this.process.at(random.exponential(1000 / this.#world.plan.haste), 'client', () => {
+      if (this.stopped || this.#world.healthySinceMs !== null) return;
+      this.#operation('submit', () => graphs.operate());
+      this.#keepGraphs(graphs, random);
     });
   }
 

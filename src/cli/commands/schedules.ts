@@ -18,12 +18,14 @@ import {
   print,
   printJson,
   formatTime,
+  pluralize,
 } from '../lib/output.js';
 import { parseId } from '../lib/parse.js';
 import { formatFields, formatTable } from '../lib/table.js';
 import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../lib/task-flags.js';
 import { clusterNowMs } from '../lib/date.js';
 import { TIME_OPTION_NAMES } from '../../model/model.js';
+import { readWorkflowFile } from '../lib/workflow-file.js';
 
 export function command(): Command {
   const schedules = createClusterCommand('schedules', 'List schedules, show one, or change them.')
@@ -93,6 +95,7 @@ export function command(): Command {
 }
 
 interface AddFlags extends TaskFlags {
+  readonly file?: string;
   readonly cron?: string;
   readonly timeZone?: string;
   readonly every?: string;
@@ -123,6 +126,7 @@ function add(): Command {
       '--start-within <duration>',
       'a run expires if it has not started this long after its due time',
     )
+    .option('--file <path>', 'start this workflow (YAML or JSON) instead of a task')
     .option('--at <time>', 'once: 2026-12-24T18:00:00+01:00')
     .addOption(
       new Option(
@@ -159,7 +163,10 @@ function add(): Command {
             `${subcommand.options.find((option) => option.attributeName() === name)?.long} is for one task, and a schedule has many`,
           );
       const { cron, timeZone, every, at, overlap, catchUp, startWithin } = flags;
-      const { id: _id, ...task } = buildTaskRequest(flags, argv, () => '');
+      const { id: _id, ...what } =
+        flags.file === undefined
+          ? buildTaskRequest(flags, argv, () => '')
+          : await readWorkflowFile(flags.file, flags, argv);
       const trigger = Object.fromEntries(
         Object.entries({ cron, timeZone, every, at, overlap, catchUp, startWithin }).filter(
           ([, value]) => value !== undefined,
@@ -170,7 +177,7 @@ function add(): Command {
         const schedule = await client.upsertSchedule({
           id: parseId(scheduleId, 'schedule'),
           ...trigger,
-          task,
+          ...('run' in what ? { task: what } : { workflow: what }),
         });
         if (common.json === true) printJson(schedule);
         else print(formatSchedule(schedule));
@@ -243,7 +250,12 @@ function formatSchedule(schedule: ScheduleView): string {
   return formatFields([
     ['schedule', id],
     ['when', formatTrigger(schedule)],
-    ['runs', formatRun(task.run)],
+    [
+      'runs',
+      schedule.workflow === undefined
+        ? `${formatRun(task.run)}${task.array ? ` (array ${task.array.from}-${task.array.to})` : ''}`
+        : `a workflow of ${pluralize(schedule.workflow.tasks.length, 'task')}`,
+    ],
     ['next', next.length === 0 ? formatIdleState(schedule) : next.map(formatTime).join('\n')],
     [
       'last',

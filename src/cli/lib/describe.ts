@@ -89,6 +89,17 @@ export function formatConstraint(constraint: unknown): string {
 const formatResources = (resources: TaskView['resources']): string =>
   `${pluralize(resources.cpuMillis / 1000, 'core')}, ${formatMemory(resources.memoryMiB)}, ${resources.slots} slot${resources.slots === 1 ? '' : 's'}`;
 
+const MAX_SHOWN_DEPENDENCIES = 10;
+
+/** `a, b=failed`, as --depends-on takes them. */
+export function formatDependencies(dependsOn: NonNullable<TaskView['dependsOn']>): string {
+  const shown = dependsOn
+    .slice(0, MAX_SHOWN_DEPENDENCIES)
+    .map(({ id, on }) => (on === 'succeeded' ? id : `${id}=${on}`));
+  const more = dependsOn.length - shown.length;
+  return shown.join(', ') + (more === 0 ? '' : ` and ${formatCount(more)} more`);
+}
+
 const limit = (ms: number): string => (ms === 0 ? 'none' : formatDuration(ms));
 
 export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
@@ -107,6 +118,9 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
     ['takes', formatResources(task.resources)],
   ];
   if (task.pendingReason) rows.splice(2, 0, ['reason', task.pendingReason]);
+  if (task.workflowId !== undefined) rows.push(['workflow', task.workflowId]);
+  if (task.dependsOn !== undefined) rows.push(['depends on', formatDependencies(task.dependsOn)]);
+  if (task.causedBy !== undefined) rows.push(['caused by', task.causedBy]);
   if (task.placement !== 'auto') rows.push(['placement', task.placement]);
   const devices = Object.entries(task.devices).map(([kind, count]) => `${count} ${kind}`);
   if (devices.length > 0) rows.push(['devices', devices.join(', ')]);

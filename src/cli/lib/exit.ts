@@ -65,6 +65,8 @@ export function toExitCode(error: unknown): number {
       return EXIT.usage;
     case 'taskNotFound':
     case 'scheduleNotFound':
+    case 'workflowNotFound':
+    case 'dependencyNotFound':
     case 'nodeNotFound':
     case 'tokenNotFound':
     case 'managerNotFound':
@@ -75,6 +77,7 @@ export function toExitCode(error: unknown): number {
     case 'taskFinished':
     case 'taskNotFinished':
     case 'taskNotPending':
+    case 'retryRejected':
     case 'deadlineExceeded':
     case 'uniqueConflict':
     case 'tooManyPauses':

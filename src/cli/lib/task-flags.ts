@@ -215,6 +215,20 @@ export function addTaskOptions(command: Command): Command {
       "a secret of the worker, as a variable of the command or in a handler's context; may be repeated",
       collect,
     )
+    .option(
+      '--depends-on <id[=condition]>',
+      'a task, workflow or array that must have succeeded first; or ID=failed, ID=finished; may be repeated',
+      collect,
+    )
+    .option('--skip-results', 'do not give it the results of its dependencies')
+    .option(
+      '--array <from-to>',
+      'run it once for each index, as tasks ID:INDEX with QUORATE_ARRAY_INDEX: 1-5000',
+    )
+    .option(
+      '--max-parallel <n>',
+      'the most elements of the array that run at once (default: no limit)',
+    )
     .option('--unique <key>', 'at most one task of the queue with this key runs at a time')
     .option(
       '--unique-ttl <duration>',
@@ -276,6 +290,10 @@ export interface TaskFlags extends OptionValues {
   constraint?: string[];
   device?: string[];
   secret?: string[];
+  dependsOn?: string[];
+  skipResults?: boolean;
+  array?: string;
+  maxParallel?: string;
   unique?: string;
   uniqueTtl?: string;
   onConflict?: NonNullable<TaskSpecOptions['unique']>['onConflict'];
@@ -312,6 +330,7 @@ export function taskDefaults(flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> 
   return {
     ...parseOptions(flags),
     ...(flags.exclusive === true ? { exclusive: true } : {}),
+    ...parseLinks(flags),
     ...(flags.unique === undefined
       ? {}
       : {
@@ -328,6 +347,29 @@ export function taskDefaults(flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> 
     ...(flags.device?.length ? { devices: parseDeviceCounts(flags.device) } : {}),
     ...(flags.secret?.length ? { secrets: flags.secret.map(parseSecretName) } : {}),
   };
+}
+
+function parseLinks({ dependsOn, skipResults, array, maxParallel }: TaskFlags) {
+  const links: Pick<TaskRequest, 'dependsOn' | 'array'> = {};
+  if (dependsOn === undefined && skipResults === true)
+    throw new UsageError('--skip-results goes with --depends-on ID');
+  if (array === undefined && maxParallel !== undefined)
+    throw new UsageError('--max-parallel goes with --array FROM-TO');
+  if (dependsOn !== undefined)
+    links.dependsOn = dependsOn.map((text) => {
+      const [id = '', on = 'succeeded', ...rest] = text.split('=');
+      if (rest.length > 0 || (on !== 'succeeded' && on !== 'failed' && on !== 'finished'))
+        throw new UsageError(`--depends-on ${text}: expected ID, ID=failed or ID=finished`);
+      return { id: parseId(id, '--depends-on'), on, ...(skipResults && { results: false }) };
+    });
+  if (array === undefined) return links;
+  const [, from, to] = /^(\d{1,10})-(\d{1,10})$/.exec(array) ?? [];
+  if (from === undefined)
+    throw new UsageError(`--array ${array}: expected FROM-TO, such as 1-5000`);
+  links.array = { from: Number(from), to: Number(to) };
+  if (maxParallel !== undefined)
+    links.array.maxParallel = parseInteger(maxParallel, '--max-parallel', 1, 2 ** 31 - 1);
+  return links;
 }
 
 /** The options of a program that were given. */
@@ -356,7 +398,7 @@ const PROGRAM_FLAGS = {
   mergeOutput: '--merge-output',
   childTimeout: '--child-timeout',
 } as const;
-export const CONTAINER_FLAGS = {
+const CONTAINER_FLAGS = {
   entrypoint: '--entrypoint',
   shmSize: '--shm-size',
   pullTimeout: '--pull-timeout',
@@ -365,6 +407,36 @@ export const CONTAINER_FLAGS = {
   network: '--network',
   pull: '--pull',
 } as const;
+
+/** The flags that --file does not take as defaults. */
+export const SINGLE_TASK_FLAGS = {
+  id: '--id',
+  handler: '--handler',
+  input: '--input',
+  cwd: '--cwd',
+  image: '--image',
+  ...CONTAINER_FLAGS,
+};
+
+/** Defaults for commands and containers, but not for handlers. */
+export interface CommandDefaults extends Partial<ProgramOptions> {
+  readonly env: Readonly<Record<string, string>>;
+}
+
+export function withCommandDefaults(
+  run: TaskRequest['run'],
+  { env, ...options }: CommandDefaults,
+): TaskRequest['run'] {
+  if ((run?.type !== 'exec' && run?.type !== 'container') || typeof (run.env ?? {}) !== 'object')
+    return run;
+  const { stopSignal } = options;
+  const own = run.type === 'exec' ? options : stopSignal === undefined ? {} : { stopSignal };
+  return {
+    ...own,
+    ...run,
+    ...(Object.keys(env).length === 0 ? {} : { env: { ...env, ...run.env } }),
+  };
+}
 
 /** `/data:/data:ro` */
 function parseMount(text: string): { source: string; target: string; readOnly?: boolean } {

@@ -25,6 +25,7 @@ import {
 import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
 import { decodeTask, encodeTask } from './task-record.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
+import type { WorkflowRecord } from '../../model/workflow.js';
 
 /**
  * Incremented with every change of the format. A directory of another version is rejected. Never 9,
@@ -42,6 +43,8 @@ export const PAUSED_KEY = 'p';
 /** The key of a unique key that stays taken after its task has finished. */
 export const retainedKeyKey = (queuedSeq: number): string => `u/${formatSeq(queuedSeq)}`;
 export const scheduleKey = (id: ScheduleId): string => `s/${id}`;
+/** The key of the changing part of an unfinished workflow. */
+export const workflowKey = (id: TaskId): string => `g/${id}`;
 export const queueKey = (name: string): string => `q/${name}`;
 /** A group may be any text, so it is encoded. */
 export const groupKey = (queue: string, group: string): string =>
@@ -78,6 +81,7 @@ export const UNFINISHED_RANGE: KeyRange = { gte: 't/', lt: 't0' };
 export const NODE_RANGE: KeyRange = { gte: 'n/', lt: 'n0' };
 export const NODE_OWNER_RANGE: KeyRange = { gte: 'o/', lt: 'o0' };
 export const PAYLOAD_RANGE: KeyRange = { gte: 'i/', lt: 'i0' };
+export const WORKFLOW_RANGE: KeyRange = { gte: 'g/', lt: 'g0' };
 export const FINISHED_RANGE: KeyRange = { gte: 'f/', lt: 'f0' };
 
 /** Sets or, with a null value, deletes one record. The same shape as in storage/storage.ts. */
@@ -330,6 +334,11 @@ export const decodeQueue = (value: Uint8Array): QueueRecord =>
 export const encodeGroup = (group: GroupRecord): Uint8Array => encodeRecord(group);
 export const decodeGroup = (value: Uint8Array): GroupRecord =>
   parseVersioned(value, RECORD_VERSION, 'record of a group') as GroupRecord;
+
+/** The value of `g/`. */
+export const encodeWorkflow = (record: WorkflowRecord): Uint8Array => encodeRecord(record);
+export const decodeWorkflow = (value: Uint8Array): WorkflowRecord =>
+  parseVersioned(value, RECORD_VERSION, 'record of a workflow') as WorkflowRecord;
 
 /** The value of `s/`. */
 export const encodeSchedule = (schedule: Schedule): Uint8Array => encodeRecord(schedule);

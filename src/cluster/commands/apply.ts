@@ -35,6 +35,7 @@ import { assign, cancel, expireLease, timeoutAttempt } from './tasks.js';
 import { planVersion, setVersion } from './versions.js';
 import { deleteTask, purgeTasks } from './purge.js';
 import { updateTask } from './update-task.js';
+import { advanceGraph } from './workflows.js';
 
 export type { ApplyResult, ClusterEvent, RecordLookup } from '../state/state.js';
 
@@ -67,6 +68,7 @@ export function applyBatch(
     if ('revision' in outcome) recorder.endCommand(command);
     outcomes.push(outcome);
   }
+  advanceGraph(context);
   if (settleQueues(state.queues, state.nowMs)) context.placeable = true;
   if (context.placeable && anyPlaceable(state.queues)) context.events.push({ type: 'placeable' });
   return { outcomes, events: context.events };

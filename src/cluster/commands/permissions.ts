@@ -2,7 +2,13 @@ import type { ApplyContext } from '../state/state.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { TaskSpec } from '../../model/model.js';
 import { findTask } from '../queries/views.js';
-import { canSee, findOutOfScope, inScope, type Scope } from '../../model/scope.js';
+import {
+  canSee,
+  findOutOfScope,
+  inScope,
+  runsOnlyHandlers,
+  type Scope,
+} from '../../model/scope.js';
 
 /**
  * Rejects a command whose target is beyond its `scope` or `handlersOnly`, else returns null. The API
@@ -20,9 +26,7 @@ export function checkPermission({ state, lookup }: ApplyContext, command: Comman
     if (!canSee(scope, spec)) return hidden;
     const subject = findOutOfScope(scope, spec);
     if (subject !== null) return outOfScope(subject);
-    return handlersOnly && spec.run.type !== 'handler'
-      ? { code: 'permissionDenied', kind, id }
-      : null;
+    return handlersOnly && !runsOnlyHandlers(spec) ? { code: 'permissionDenied', kind, id } : null;
   };
   switch (command.type) {
     case 'cancel':

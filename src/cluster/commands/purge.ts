@@ -1,24 +1,41 @@
 import type { Command, Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
-import { BLANK_TASK, TASK_OPTIONS, type StoredRun, type TaskSpec } from '../../model/model.js';
+import {
+  BLANK_TASK,
+  TASK_OPTIONS,
+  type StoredRun,
+  type Task,
+  type TaskLinks,
+  type TaskSpec,
+} from '../../model/model.js';
 import { sortedStrings } from '../codec/json.js';
-import { isLargeInput, toPayload } from '../codec/payload.js';
+import { isLargeInput, payloadBytes, toPayload } from '../codec/payload.js';
 import { holdsTask } from '../codec/records.js';
 import type { FinishedPack, Tombstone } from '../state/finished-pack.js';
-import { findHead, findSlot, readPack, replaceSlots, type Slot } from '../state/finished.js';
+import {
+  findHead,
+  findSlot,
+  getPackCache,
+  readPack,
+  replaceSlots,
+  type Slot,
+} from '../state/finished.js';
 import { hashString } from '../state/id-hash.js';
 import { getSlot } from '../state/pack-header.js';
 import { deleteInput } from '../state/payloads.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
+import { workflowOf } from '../../model/workflow.js';
 
 const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
 /** A list that takes no longer than this still finds a task that was retried meanwhile. */
 const MAX_LIST_MS = 600_000;
 
 export function purgeTasks(
-  { state, index, lookup }: ApplyContext,
+  context: ApplyContext,
   { upTo, seqs = [], retryWindowMs = 0 }: Extract<Command, { type: 'purge' }>,
 ): Outcome {
+  const { state, index, lookup } = context;
+  const needs = new Needs(context);
   const listed = new Set(seqs);
   for (let next: number | undefined = upTo > 0 ? 1 : seqs[0]; next !== undefined; ) {
     const head = findHead(state.finished, next, 1);
@@ -27,17 +44,14 @@ export function purgeTasks(
     const offsets: number[] = [];
     for (let seq = first; seq <= last; seq++)
       if (seq <= upTo || listed.has(seq)) offsets.push(seq - first);
-    clearSlots(state, readPack(state.finished, first, lookup), offsets, retryWindowMs);
+    clearSlots(state, readPack(state.finished, first, lookup), offsets, retryWindowMs, needs);
     next = last < upTo ? last + 1 : seqs.find((seq) => seq > last);
   }
   return { code: 'ok', revision: index };
 }
 
-export function deleteTask(
-  { state, index, lookup }: ApplyContext,
-  id: TaskId,
-  retryWindowMs: number,
-): Outcome {
+export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: number): Outcome {
+  const { state, index, lookup } = context;
   const unfinished = state.tasks.get(id);
   if (unfinished !== undefined)
     return { code: 'taskNotFinished', taskId: id, state: unfinished.state };
@@ -45,13 +59,16 @@ export function deleteTask(
   if (slot === null || slot.isDeleted) return { code: 'taskNotFound', taskId: id };
   const { state: outcome, queue } = getSlot(slot.pack.header, slot.offset);
   state.recorder.record('task', id, outcome, null, queue);
-  clearSlots(state, slot.pack, [slot.offset], retryWindowMs);
+  clearSlots(state, slot.pack, [slot.offset], retryWindowMs, new Needs(context, false));
   return { code: 'ok', revision: index };
 }
 
 /** Removes the record of a finished task that is about to run again. */
-export function markRetried({ state, lookup }: ApplyContext, id: TaskId): void {
-  const { pack, offset } = findSlot(state.finished, id, lookup) as Slot;
+export function markRetried(context: ApplyContext, { spec, state: outcome }: Task): void {
+  const { state, lookup } = context;
+  const slot = findSlot(state.finished, spec.id, lookup, getPackCache(context));
+  const { pack, offset, isDeleted } = slot as Slot;
+  if (!isDeleted) state.counts[outcome]--;
   const tombstone: Tombstone = {
     state: 'retried',
     heldUntil: state.nowMs + MAX_LIST_MS,
@@ -65,28 +82,99 @@ function clearSlots(
   pack: FinishedPack,
   offsets: readonly number[],
   retryWindowMs: number,
+  needs: Needs,
 ): void {
   const { finished, counts, nowMs } = cluster;
-  const { hasPayloads } = pack;
   const tombstones = new Map<number, Tombstone>();
   for (const offset of offsets) {
     const slot = getSlot(pack.header, offset);
     if (!holdsTask(slot.state)) {
-      if (slot.state !== 'empty' && slot.heldUntil <= nowMs) tombstones.set(offset, EMPTY);
+      if (slot.state !== 'empty' && slot.heldUntil <= nowMs)
+        tombstones.set(offset, needs.keep(pack, offset, 0) ?? EMPTY);
       continue;
     }
     counts[slot.state]--;
-    tombstones.set(offset, EMPTY);
-    // PERF: old tasks without payloads need no decoding.
-    if (!hasPayloads && slot.finishedAt + retryWindowMs <= nowMs) continue;
+    const remains = needs.keep(pack, offset, retryWindowMs);
+    tombstones.set(offset, remains ?? EMPTY);
+    if (remains !== null) continue;
+    // PERF: old tasks need no decoding.
+    if (slot.finishedAt + retryWindowMs <= nowMs) continue;
     const { spec, state, submittedAt, submittedRevision, original } = pack.getTask(offset);
-    deleteInput(cluster, spec);
     const heldUntil = submittedAt + retryWindowMs;
     if (heldUntil <= nowMs) continue;
     const task = { ...BLANK_TASK, spec: digestSpec(spec), state, submittedRevision, original };
     tombstones.set(offset, { state: 'deleted', heldUntil, task });
   }
-  if (tombstones.size > 0) replaceSlots(finished, pack, tombstones);
+  if (tombstones.size === 0) return;
+  // A payload stays with a task that was retried, and with remains that can be retried.
+  for (const [offset, { task }] of pack.hasPayloads ? tombstones : [])
+    if (pack.header.states[offset] !== 'retried' && (task === null || payloadBytes(task.spec) === 0))
+      deleteInput(cluster, pack.getTask(offset).spec);
+  replaceSlots(finished, pack, tombstones);
+}
+
+/** How long the remains of a task are kept before they are checked again: longer as they age. */
+const MIN_HOLD_MS = 60_000;
+const MAX_HOLD_MS = 3_600_000;
+
+/** Finds out which finished tasks others still need, for one command (docs/decisions/0060). */
+class Needs {
+  readonly #context: ApplyContext;
+  readonly #keepsInputs: boolean;
+  readonly #workflows = new Map<TaskId, { readonly since: number } | null>();
+
+  /** With `keepsInputs`, members that did not succeed can still be retried with their workflow. */
+  constructor(context: ApplyContext, keepsInputs = true) {
+    this.#context = context;
+    this.#keepsInputs = keepsInputs;
+  }
+
+  /** The tombstone that keeps the task's outcome and result, or null if nothing needs them. */
+  keep(pack: FinishedPack, offset: number, retryWindowMs: number): Tombstone | null {
+    const { graph, nowMs } = this.#context.state;
+    const { ids, states, heldUntil } = pack.header;
+    const isDependency = graph.targets.size > 0 && graph.targets.has(ids[offset] as TaskId);
+    // PERF: every member has a `heldUntil`, so most other tasks need no decoding.
+    if (states[offset] === 'retried' || (!isDependency && heldUntil[offset] === 0)) return null;
+    const task = pack.getTask(offset);
+    const isMember = this.#isNeededMember(task);
+    if (task.finishedAt === null || !(isDependency || isMember)) return null;
+    const isKept =
+      states[offset] === 'deleted' || (isMember && this.#keepsInputs && task.state !== 'succeeded');
+    const holdMs = Math.min(Math.max(nowMs - task.finishedAt, MIN_HOLD_MS), MAX_HOLD_MS);
+    return {
+      state: 'deleted',
+      heldUntil: nowMs + Math.max(holdMs, retryWindowMs),
+      task: isKept ? task : { ...task, spec: digestSpec(task.spec) },
+    };
+  }
+
+  #isNeededMember({ spec, submittedRevision }: Task): boolean {
+    const id = spec.links?.parent;
+    if (id === undefined) return false;
+    if (!this.#workflows.has(id)) this.#workflows.set(id, this.#findNeeded(id));
+    // A later workflow may have taken the id.
+    return submittedRevision >= (this.#workflows.get(id)?.since ?? Number.POSITIVE_INFINITY);
+  }
+
+  /** A workflow needs its members while it is unfinished, can be retried, or is needed itself. */
+  #findNeeded(id: TaskId): { readonly since: number } | null {
+    const { state, lookup } = this.#context;
+    const slot = findSlot(state.finished, id, lookup);
+    const task = state.tasks.get(id) ?? slot?.pack.getTask(slot.offset);
+    if (task === undefined || workflowOf(task.spec) === undefined) return null;
+    const isNeeded =
+      (task.state !== 'succeeded' && slot?.isDeleted !== true) ||
+      state.graph.targets.has(id) ||
+      this.#isNeededMember(task);
+    return isNeeded ? { since: task.submittedRevision } : null;
+  }
+}
+
+function digestLinks(links: TaskLinks): TaskLinks {
+  if (links.workflow === undefined) return { ...links, isDigest: true };
+  const { template: _template, members: _members, ...workflow } = links.workflow;
+  return { ...links, workflow, isDigest: true };
 }
 
 /** The spec with a hash in place of the caller's data. */
@@ -100,6 +188,7 @@ export function digestSpec(spec: TaskSpec): TaskSpec {
     labels: TASK_OPTIONS.labels,
     headers: TASK_OPTIONS.headers,
     unique: null,
+    links: spec.links && digestLinks(spec.links),
     run:
       run.type === 'handler'
         ? { ...run, inputText: hash }

@@ -1,18 +1,20 @@
 import { markTask } from '../state/dirty-set.js';
 import { isOverdue, nextDeadline } from '../state/deadlines.js';
-import { findFinished } from '../state/finished.js';
-import { dequeue, enqueue } from '../state/queue.js';
+import { findFinished, findRemains } from '../state/finished.js';
+import { dequeue } from '../state/queue.js';
 import type { TaskEntry, ApplyContext } from '../state/state.js';
 import type { Deadline, Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
-import { checkQueueSpace } from '../state/queues/queue-table.js';
-import type { Task } from '../../model/model.js';
+import { checkQueueSpace, getQueueSettings } from '../state/queues/queue-table.js';
+import type { Task, TaskSpec } from '../../model/model.js';
 import { addTask } from './tasks.js';
 import { taskBytes } from '../state/sizes.js';
-import { scopedKey } from '../state/unique-keys.js';
+import { enqueueUnlessBlocked, scopedKey } from '../state/unique-keys.js';
 import { checkTaskSpace } from '../state/usage.js';
+import { payloadBytes } from '../codec/payload.js';
 import { markRetried } from './purge.js';
+import { dependencyId, type Tally, workflowOf } from '../../model/workflow.js';
 
 /**
  * Retries a task on request. A task in backoff may start at once. A task that failed or was
@@ -26,6 +28,9 @@ export function retryTask(context: ApplyContext, id: TaskId): Outcome {
   if (unfinished?.cancelRequested === true)
     return { code: 'taskNotFinished', taskId: id, state: unfinished.state };
   if (unfinished !== undefined) {
+    if (state.graph.workflows.get(id)?.record.stop != null)
+      return rejected(id, 'it is being cancelled: wait until it has finished');
+    beginWorkflowRetry(context, id);
     endBackoff(context, state.tasks.getForUpdate(id) as TaskEntry);
     return { code: 'ok', revision: index };
   }
@@ -33,7 +38,96 @@ export function retryTask(context: ApplyContext, id: TaskId): Outcome {
   if (finished === null) return { code: 'taskNotFound', taskId: id };
   if (finished.state === 'succeeded')
     return { code: 'taskFinished', taskId: id, state: finished.state };
-  const { submittedAt, submittedRevision, epoch, attempts } = finished;
+  const rejection = reopen(context, finished, true);
+  if (rejection !== null) return rejection;
+  beginWorkflowRetry(context, id);
+  return { code: 'ok', revision: index };
+}
+
+/** Lets the steps of workflows.ts retry the members, if `id` is an unfinished workflow. */
+export function beginWorkflowRetry({ state: { graph } }: ApplyContext, id: TaskId): void {
+  const entry = graph.workflows.get(id);
+  if (entry?.record.stop === null && entry.record.failed + entry.record.cancelled > 0)
+    graph.update(entry, { retryFrom: 0, notRetried: 0 });
+}
+
+/**
+ * Makes a finished task pending again, and its workflow if that has finished. Returns null, or why
+ * nothing was changed. With `hasGrace`, its dependencies may still be retried after it.
+ */
+export function reopen(context: ApplyContext, finished: Task, hasGrace: boolean): Outcome | null {
+  const { state } = context;
+  const rejection = checkRetry(context, finished) ?? reopenParent(context, finished);
+  if (rejection !== null) return rejection;
+  const { spec, submittedAt, submittedRevision, epoch, attempts } = finished;
+  const workflow = workflowOf(spec);
+  markRetried(context, finished);
+  state.graph.onRetried(finished);
+  if (workflow !== undefined)
+    state.graph.openWorkflow(spec.id, workflow, finished.result?.value as Tally);
+  const retriedSeq = hasGrace ? state.finishedSeq : 0;
+  addTask(context, spec.links === null ? spec : { ...spec, links: { ...spec.links, retriedSeq } }, {
+    submittedAt,
+    submittedRevision,
+    epoch,
+    attempts,
+    retriedAt: state.nowMs,
+    original: finished.original,
+    recordedState: finished.state,
+  });
+  return null;
+}
+
+const rejected = (taskId: TaskId, reason: string): Outcome => ({
+  code: 'retryRejected',
+  taskId,
+  reason,
+});
+
+function reopenParent(context: ApplyContext, { spec, submittedRevision }: Task): Outcome | null {
+  const id = spec.links?.parent;
+  if (id === undefined) return null;
+  const parent = context.state.tasks.get(id) ?? findRemains(context, id);
+  if (
+    parent === null ||
+    parent.submittedRevision > submittedRevision ||
+    parent.spec.links?.isDigest === true
+  )
+    return rejected(spec.id, `its workflow ${id} was deleted: submit that again`);
+  if (parent.state === 'succeeded') return rejected(spec.id, `its workflow ${id} has succeeded`);
+  if (parent.state !== 'pending') return reopen(context, parent, true);
+  return parent.cancelRequested ? rejected(spec.id, `its workflow ${id} is being cancelled`) : null;
+}
+
+function checkLinks(context: ApplyContext, { spec, submittedRevision }: Task): Outcome | null {
+  const { tasks, graph, queues } = context.state;
+  const { id, links, group } = spec;
+  if (links?.isDigest === true) return { code: 'taskNotFound', taskId: id };
+  for (const each of links?.dependsOn ?? []) {
+    const dependency = dependencyId(each);
+    const found = tasks.get(dependency) ?? findRemains(context, dependency);
+    // A later task with the same id could depend on this one.
+    if (found === null || found.submittedRevision > submittedRevision)
+      return { code: 'dependencyNotFound', taskId: id, dependency };
+  }
+  if (group === '' || !getQueueSettings(queues, queueOf(spec)).ordered) return null;
+  // It goes to the end of its group, where it might wait for a task that waits for it.
+  for (let next: TaskSpec | undefined = spec; next !== undefined; ) {
+    const [edge] = graph.targets.get(next.id)?.edges ?? [];
+    if (edge !== undefined)
+      return rejected(
+        id,
+        `its group runs in order, and task ${edge.node.id} depends on it: wait until that has finished, or cancel it`,
+      );
+    const parent: TaskId | undefined = next.links?.parent;
+    next = parent && (tasks.get(parent) ?? findRemains(context, parent))?.spec;
+  }
+  return null;
+}
+
+function checkRetry(context: ApplyContext, finished: Task): Outcome | null {
+  const { state } = context;
+  const { id } = finished.spec;
   const retried: Task = { ...finished, state: 'pending', finishedAt: null, result: null };
   if (isOverdue(retried, state.nowMs))
     return {
@@ -49,21 +143,8 @@ export function retryTask(context: ApplyContext, id: TaskId): Outcome {
   if (unique !== null && holder !== null && holder.taskId !== id)
     return { code: 'uniqueConflict', taskId: id, key: unique.key, holder: holder.taskId };
   const spaceError =
-    checkTaskSpace(state, finished.spec, taskBytes(finished)) ??
-    checkQueueSpace(state.queues, queueOf(finished.spec));
-  if (spaceError !== null) return spaceError;
-  state.counts[finished.state]--;
-  markRetried(context, id);
-  addTask(context, finished.spec, {
-    submittedAt,
-    submittedRevision,
-    epoch,
-    attempts,
-    retriedAt: state.nowMs,
-    original: finished.original,
-    recordedState: finished.state,
-  });
-  return { code: 'ok', revision: index };
+    checkTaskSpace(state, taskBytes(finished), payloadBytes(finished.spec)) ?? checkQueueSpace(state.queues, queueOf(finished.spec));
+  return spaceError ?? checkLinks(context, finished);
 }
 
 function endBackoff(context: ApplyContext, task: TaskEntry): void {
@@ -73,5 +154,5 @@ function endBackoff(context: ApplyContext, task: TaskEntry): void {
   task.backoffUntil = 0;
   task.revision = index;
   markTask(state, task);
-  if (enqueue(state.queues, task, state.nowMs)) context.placeable = true;
+  if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }

@@ -270,4 +270,5 @@ const sameSchedule = (context: ApplyContext, a: Schedule, b: ScheduleSpec): bool
   sameJson(a.trigger, b.trigger) &&
   a.task.explicitMask === b.task.explicitMask &&
   sameSpec(context, a.task, b.task) &&
+  sameJson(a.task.links?.scope ?? null, b.task.links?.scope ?? null) &&
   sameJson(a.task.headers, b.task.headers);

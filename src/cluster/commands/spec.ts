@@ -27,6 +27,7 @@ import {
   type StoredInput,
   type StoredRun,
   TASK_OPTIONS,
+  type TaskLinks,
   type TaskSpecOptions,
   type TaskSpec,
 } from '../../model/model.js';
@@ -143,10 +144,18 @@ export function sameSpec(context: ApplyContext, a: TaskSpec, requested: TaskSpec
   const b = { ...requested, submittedBy: a.submittedBy, tokenId: a.tokenId, headers: a.headers };
   return (
     a.id === b.id &&
+    sameLinks(a.links, b.links) &&
     sameFields<TaskSpecOptions>(TASK_OPTIONS, a, b) &&
     sameRun(context, a.run, b.run)
   );
 }
+
+const sameLinks = (a: TaskLinks | null, b: TaskLinks | null): boolean =>
+  a === null || b === null
+    ? a === b
+    : a.parent === b.parent &&
+      a.workflow?.digest === b.workflow?.digest &&
+      sameJson(a.dependsOn, b.dependsOn);
 
 function sameRun(context: ApplyContext, a: StoredRun, b: StoredRun): boolean {
   if (a.type === 'handler')

@@ -4,7 +4,7 @@ import { idHash } from '../state/id-hash.js';
 import { dueAt } from '../state/queue.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { Deadline, Outcome } from '../../model/command.js';
+import type { Outcome } from '../../model/command.js';
 import {
   BLANK_TASK,
   type Task,
@@ -23,7 +23,11 @@ import { specBytes } from '../state/sizes.js';
 import { scopedKey } from '../state/unique-keys.js';
 import { checkTaskSpace } from '../state/usage.js';
 import { pickFields } from '../codec/fields.js';
+import { payloadBytes } from '../codec/payload.js';
 import { digestSpec } from './purge.js';
+import { workflowOf } from '../../model/workflow.js';
+import { planLinkedTasks } from './links.js';
+import { sameJson } from '../codec/json.js';
 
 export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
   const { state, index } = context;
@@ -45,16 +49,40 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
       revision: existing.submittedRevision,
     };
   }
-  const missed =
-    spec.startDeadline === 0 && spec.deadline === 0 ? null : missedDeadline(spec, state.nowMs);
-  if (missed !== null) return { code: 'deadlineExceeded', taskId: spec.id, deadline: missed };
+  if (state.graph.findReservation(spec.id) !== null)
+    return { code: 'taskConflict', taskId: spec.id };
+  if (spec.links !== null) return submitLinked(context, spec);
+  const missed = checkDeadlines(spec, state.nowMs);
+  if (missed !== null) return missed;
   const spaceError =
-    checkTaskSpace(state, spec, specBytes(spec)) ?? checkQueueSpace(state.queues, queueOf(spec));
+    checkTaskSpace(state, specBytes(spec), payloadBytes(spec)) ?? checkQueueSpace(state.queues, queueOf(spec));
   const claim =
     spec.unique === null ? spaceError : claimKey(context, spec, spec.unique, spaceError);
   if (claim !== null && 'code' in claim) return claim;
   addTask(context, spec, claim, hash);
   return { code: 'submitted', taskId: spec.id, state: 'pending', revision: index };
+}
+
+/** With this as its space error, `claimKey` changes nothing. */
+const DRY_RUN: Outcome = { code: 'stale', reason: '' };
+
+/** Adds a task with dependencies, an array, or a workflow with all its members; or nothing. */
+function submitLinked(context: ApplyContext, requested: TaskSpec): Outcome {
+  const { state, index } = context;
+  const specs = planLinkedTasks(context, requested, (spec) => {
+    const outcome =
+      checkDeadlines(spec, state.nowMs) ??
+      (spec.unique && (claimKey(context, spec, spec.unique, DRY_RUN) as Outcome));
+    return outcome === DRY_RUN ? null : outcome;
+  });
+  if ('code' in specs) return specs;
+  for (const spec of specs) {
+    const workflow = workflowOf(spec);
+    const claim = spec.unique && (claimKey(context, spec, spec.unique, null) as Partial<Task>);
+    if (workflow !== undefined) state.graph.openWorkflow(spec.id, workflow, null);
+    addTask(context, spec, claim);
+  }
+  return { code: 'submitted', taskId: requested.id, state: 'pending', revision: index };
 }
 
 /** Ignores dates after a clock correction: the same date may then be another cluster time. */
@@ -67,11 +95,14 @@ function sameIgnoringDates(context: ApplyContext, existing: TaskSpec, spec: Task
   );
 }
 
-/** The deadline that a new task would miss even if it started at once, or null. */
-function missedDeadline(spec: TaskSpec, nowMs: ClusterTime): Deadline | null {
+/** Rejects a new task that would miss a deadline even if it started at once. */
+function checkDeadlines(spec: TaskSpec, nowMs: ClusterTime): Outcome | null {
+  if (spec.startDeadline === 0 && spec.deadline === 0) return null;
   const task: Task = { ...BLANK_TASK, spec, submittedAt: nowMs };
   const next = nextDeadline(task);
-  return next !== null && next.at <= Math.max(nowMs, dueAt(task)) ? next.deadline : null;
+  return next !== null && next.at <= Math.max(nowMs, dueAt(task))
+    ? { code: 'deadlineExceeded', taskId: spec.id, deadline: next.deadline }
+    : null;
 }
 
 /**
@@ -91,7 +122,12 @@ function claimKey(
   const taskId = uniqueKeys.getWaiter(scoped) ?? holder.taskId;
   const newest = holder.retained ?? (tasks.get(taskId) as Task);
   const handler = 'spec' in newest ? handlerOf(newest.spec.run) : newest.handler;
-  if (onConflict === 'reject' || handler !== handlerOf(spec.run))
+  // A workflow must not join or replace one that needs other permissions.
+  const isAlike =
+    handler === handlerOf(spec.run) &&
+    (!('spec' in newest) ||
+      sameJson(workflowOf(spec)?.uses ?? null, workflowOf(newest.spec)?.uses ?? null));
+  if (onConflict === 'reject' || !isAlike)
     return { code: 'uniqueConflict', taskId: spec.id, key, holder: taskId };
   if (onConflict === 'ignore')
     return { code: 'existing', taskId, state: newest.state, revision: newest.submittedRevision };

@@ -5,7 +5,7 @@ import { attemptLimit, getStopCause, isFree, type StopCause } from '../../model/
 import type { Outcome } from '../../model/command.js';
 import { isOverdue } from '../state/deadlines.js';
 import { createTaskEntry, shareOptions } from '../state/entries.js';
-import { addFinished, findFinished } from '../state/finished.js';
+import { addFinished, findFinished, findRemains } from '../state/finished.js';
 import { canColocate, canPlace, addUsage } from '../state/fit.js';
 import { payloadBytes } from '../codec/payload.js';
 import { storeInput } from '../state/payloads.js';
@@ -38,6 +38,8 @@ import {
 } from '../state/state.js';
 import { attemptBytes, taskBytes } from '../state/sizes.js';
 import { checkSpace } from '../state/usage.js';
+import type { WorkflowEntry } from '../state/graph.js';
+import { type ForcedEnding, workflowOf } from '../../model/workflow.js';
 
 /** Enqueues a task whose id no unfinished task has. `carriedOver`: from its predecessor. */
 export function addTask(
@@ -63,6 +65,10 @@ export function addTask(
   state.recorder.recordTask(task);
   state.deadlines.update(task);
   state.uniqueKeys.acquire(task);
+  if (spec.links !== null) {
+    state.graph.add(task, (id) => (state.tasks.has(id) ? null : findRemains(context, id)));
+    recordWorkflow(context, task, carriedOver?.recordedState ?? null);
+  }
   state.usage.taskBytes += taskBytes(task);
   state.usage.payloadBytes += payloadBytes(task.spec);
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
@@ -77,7 +83,14 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
       ? { code: 'taskNotFound', taskId: id }
       : { code: 'taskFinished', taskId: id, state: finished.state };
   }
-  if (task.state === 'pending') {
+  if (workflowOf(task.spec) !== undefined)
+    stopWorkflow(context, task, {
+      outcome: 'cancelled',
+      cause: id,
+      reason: `workflow ${id} was cancelled${reason === '' ? '' : `: ${reason}`}`,
+      ...(force ? { force } : null),
+    });
+  else if (task.state === 'pending') {
     finishTask(
       context,
       task,
@@ -96,6 +109,31 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
     requestStop(context, task);
   }
   return { code: 'ok', revision: index };
+}
+
+/** Lets the steps of workflows.ts end its members, and then the workflow itself. */
+export function stopWorkflow(context: ApplyContext, task: TaskEntry, ending: ForcedEnding): void {
+  const { state } = context;
+  const { graph, uniqueKeys } = state;
+  const entry = graph.workflows.get(task.spec.id) as WorkflowEntry;
+  const { stop } = entry.record;
+  if (stop !== null && (stop.force === true || ending.force !== true)) return;
+  graph.update(entry, { stop: stop === null ? ending : { ...stop, force: true }, retryFrom: null });
+  // Only one task can wait for a key, and the next may come before this one has finished.
+  if (uniqueKeys.getBlocker(task) !== null) {
+    uniqueKeys.release({ ...task, state: 'cancelled' }, state.nowMs);
+    state.usage.taskBytes -= taskBytes(task);
+    task.spec = { ...task.spec, unique: null };
+    state.usage.taskBytes += taskBytes(task);
+  }
+  task.cancelRequested = true;
+  task.revision = context.index;
+  markTask(state, task);
+}
+
+function recordWorkflow({ state }: ApplyContext, task: TaskEntry, before: string | null): void {
+  if (workflowOf(task.spec) !== undefined)
+    state.recorder.record('workflow', task.spec.id, before, task.state, task.spec.queue);
 }
 
 /** Asks the worker to stop. The task keeps its slots, key and limits until the attempt ends. */
@@ -143,7 +181,7 @@ export function assign(
 function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epoch {
   const { state } = context;
   recordStart(context, task, node);
-  const waitedMs = state.nowMs - waitsSinceMs(task);
+  const waitedMs = state.nowMs - Math.max(waitsSinceMs(task), state.graph.getReadyAt(task.spec));
   dequeue(state.queues, task);
   state.epoch = epoch(state.epoch + 1);
   setTaskState(state, task, 'assigned');
@@ -382,7 +420,15 @@ export function finishTask(
   state.schedules.onFinished(task);
   state.recorder.recordTask(task);
   const next = state.uniqueKeys.release(task, state.nowMs);
-  addFinished(state.finished, task, state.uniqueKeys.getExpiry(task));
+  const { links } = task.spec;
+  state.graph.onFinished(task);
+  if (links !== null) {
+    state.queues.releasedAt.delete(task.spec.id);
+    recordWorkflow(context, task, 'pending');
+  }
+  // Any time at all makes a purge look at the member (purge.ts).
+  const heldUntil = links?.parent === undefined ? 0 : 1;
+  addFinished(state.finished, task, Math.max(heldUntil, state.uniqueKeys.getExpiry(task)));
   if (next !== null && enqueueUnlessBlocked(state, state.tasks.getForUpdate(next) as TaskEntry))
     context.placeable = true;
   context.events.push({

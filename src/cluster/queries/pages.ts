@@ -13,6 +13,7 @@ import { FINISHED, type InputReader, type Task, type TaskState } from '../../mod
 import type { ClusterState } from '../state/state.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { canSee, type Scope, inScope } from '../../model/scope.js';
+import { WORKFLOW_HANDLER } from '../../model/workflow.js';
 
 /** Selects the tasks of a list. A null field matches everything. */
 export interface TaskQuery {
@@ -139,6 +140,10 @@ export function listFromIndex(
   if (filter.key !== null) {
     for (const id of state.uniqueKeys.getUnfinished(filter.key, state.queues.classes.values()))
       add(state.tasks.get(id as TaskId) as Task);
+    return page;
+  }
+  if (filter.handler === WORKFLOW_HANDLER) {
+    for (const id of state.graph.workflows.keys()) add(state.tasks.get(id) as Task);
     return page;
   }
   if (filter.queue !== null && !state.queues.byName.get(filter.queue)?.classes.size) return page;

@@ -32,6 +32,8 @@ import {
 import type { ClusterState, RecordLookup, NodeEntry } from '../state/state.js';
 import { isLargeInput } from '../codec/payload.js';
 import { parsePayload } from '../../model/json-numbers.js';
+import { fromTemplate, getCause, workflowOf } from '../../model/workflow.js';
+import { dependencyView } from './workflows.js';
 
 /**
  * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes
@@ -84,7 +86,7 @@ export class LazyHandlerRun {
 }
 
 type StatusView = Omit<TaskStatus, 'finishedSeq' | 'original' | 'inheritsSeq'>;
-export interface TaskSnapshot extends TaskSpecOptions, StatusView {
+export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   id: string;
   run: Run;
   /** Set by the API, because it depends on more than the task. */
@@ -98,7 +100,7 @@ const { finishedSeq: _, original: _original, inheritsSeq: _inheritsSeq, ...VIEW_
 
 export function taskView(task: Task, readInput: InputReader): TaskSnapshot {
   const { spec, submittedAt, revision, submittedRevision } = task;
-  return {
+  const view = {
     id: spec.id,
     run: runView(spec.run, readInput),
     pendingReason: null,
@@ -110,14 +112,29 @@ export function taskView(task: Task, readInput: InputReader): TaskSnapshot {
     revision,
     submittedRevision,
   };
+  return spec.links === null ? view : Object.assign(view, linksView(spec, getCause(task)));
 }
 
-/** The task of a schedule, without id and dates. */
-export function scheduledTaskView(
-  spec: TaskSpec,
-  readInput: InputReader,
-): { run: Run } & Omit<TaskSpecOptions, TimeOption> {
+/** Only tasks with links have these fields. */
+interface LinksView {
+  dependsOn?: ReturnType<typeof dependencyView>[];
+  workflowId?: string;
+  causedBy?: string;
+}
+
+const linksView = ({ links }: TaskSpec, causedBy: TaskId | null): LinksView => ({
+  ...(links?.dependsOn.length ? { dependsOn: links.dependsOn.map(dependencyView) } : null),
+  ...(links?.parent === undefined ? null : { workflowId: links.parent }),
+  ...(causedBy === null ? null : { causedBy }),
+});
+
+/** The task of a schedule, without id and dates. For an array, that is its template. */
+export function scheduledTaskView(own: TaskSpec, readInput: InputReader): { run: Run } & Omit<TaskSpecOptions, TimeOption> {
+  const { template, array } = workflowOf(own) ?? {};
+  const spec = template === undefined ? own : { ...fromTemplate(template), unique: own.unique };
   return {
+    ...linksView(own, null),
+    ...(array && { array }),
     run: runView(spec.run, readInput),
     ...omitTimeOptions(pickFields<TaskSpecOptions>(TASK_OPTIONS, spec)),
     queue: queueOf(spec),

@@ -13,7 +13,8 @@ import { addUsage } from './fit.js';
 import { addLabels } from './labels.js';
 import { joinClass } from './queue.js';
 import type { ClusterState, TaskEntry } from './state.js';
-import { enqueueUnlessBlocked } from './unique-keys.js';
+import { FinishedPack } from './finished-pack.js';
+import { enqueueUnlessBlocked, settleLinkedTasks } from './unique-keys.js';
 import { nodeBytes, taskBytes } from './sizes.js';
 
 /** How one kind of entity is written and restored. */
@@ -137,6 +138,11 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
     load: ({ schedules }, value) => schedules.put(completeSchedule(codec.decodeSchedule(value))),
   }),
+  collection(codec.WORKFLOW_RANGE, codec.workflowKey, codec.encodeWorkflow, {
+    dirty: ({ graph }) => graph.dirty,
+    entries: ({ graph }) => Array.from(graph.workflows, ([id, { record }]) => [id, record]),
+    load: ({ graph }, value) => graph.restoreWorkflow(codec.decodeWorkflow(value)),
+  }),
   {
     range: codec.UNFINISHED_RANGE,
     takeDirty: ({ tasks }) => tasks.takeDirty(),
@@ -147,8 +153,16 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     range: codec.FINISHED_RANGE,
     takeDirty: ({ dirty, finished }) => takeFinished(finished, dirty.writeSeq),
     records: () => [],
-    loader: ({ finished }) => ({
-      add: (value) => restoreFinished(finished, codec.decodeFinishedHeader(value)),
+    loader: (state) => ({
+      add(value) {
+        const header = codec.decodeFinishedHeader(value);
+        restoreFinished(state.finished, header);
+        if (state.graph.targets.size > 0) restoreEnds(state, header, value);
+      },
+      finish() {
+        state.graph.finishRestore();
+        settleLinkedTasks(state, Number.POSITIVE_INFINITY);
+      },
     }),
   },
   collection({ gte: 'u/', lt: 'u0' }, codec.retainedKeyKey, codec.encodeRetainedKey, {
@@ -241,6 +255,20 @@ function taskLoader(state: ClusterState): Loader {
   };
 }
 
+/** Tells the restored tasks which of their dependencies have finished in this pack. */
+function restoreEnds(
+  { graph }: ClusterState,
+  { ids, states }: codec.FinishedHeader,
+  record: Uint8Array,
+): void {
+  let pack: FinishedPack | undefined;
+  for (const [offset, id] of ids.entries()) {
+    if (states[offset] === 'retried' || !graph.targets.has(id)) continue;
+    pack ??= FinishedPack.decode(record);
+    graph.setEnd(id, pack.getTask(offset));
+  }
+}
+
 function loadTask(state: ClusterState, stored: Task): TaskEntry {
   const task = toTaskEntry(stored, joinClass(state.queues, stored.spec));
   Object.assign(task, pickFields<TaskStatus>(NEW_TASK, stored));
@@ -249,6 +277,7 @@ function loadTask(state: ClusterState, stored: Task): TaskEntry {
   joinQueue(state.queues, task);
   state.deadlines.update(task);
   state.uniqueKeys.acquire(task);
+  if (task.spec.links !== null) state.graph.add(task, null);
   state.usage.taskBytes += taskBytes(task);
   state.usage.payloadBytes += payloadBytes(task.spec);
   return task;

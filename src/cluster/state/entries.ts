@@ -91,6 +91,8 @@ export interface Queues {
   readonly active: Set<SchedulingClass>;
   /** Tasks with a delay or in backoff, the earliest end first. */
   readonly delayed: TaskHeap;
+  /** When the queued tasks with links were released. Only for metrics: replicas may differ. */
+  readonly releasedAt: Map<TaskId, ClusterTime>;
   /** Whether some delayed tasks are already due, because one batch moves only a limited number. */
   hasDueBacklog: boolean;
   /** Tasks that may be placed now, but only on an empty node (commands/quarantine.ts). */

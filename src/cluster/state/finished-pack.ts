@@ -84,7 +84,7 @@ export class FinishedPack {
     header.queues.push(queue);
     header.finishedAt.push(task.finishedAt as ClusterTime);
     header.heldUntil.push(heldUntil);
-    addHashes(header.hashes, task.spec);
+    addHashes(header.hashes, task);
   }
 
   /** The slot must hold a task, or be `deleted`. */

@@ -148,10 +148,15 @@ function countSlot(
 }
 
 /** The slot of a finished task, or of a deleted one whose id is still remembered; or null. */
-export function findSlot(finished: FinishedTasks, id: TaskId, lookup: RecordLookup): Slot | null {
+export function findSlot(
+  finished: FinishedTasks,
+  id: TaskId,
+  lookup: RecordLookup,
+  cache?: PackCache,
+): Slot | null {
   if (finished.index.size === 0) return null;
   return finished.index.find(id, (first) => {
-    const pack = readPack(finished, first, lookup);
+    const pack = readPack(finished, first, lookup, cache);
     const offset = pack.header.ids.lastIndexOf(id);
     const state = pack.header.states[offset];
     const isDeleted = state === 'deleted';
@@ -167,6 +172,28 @@ export function findFinished(
 ): Task | null {
   const slot = findSlot(finished, id, lookup);
   return slot === null || slot.isDeleted ? null : slot.pack.getTask(slot.offset);
+}
+
+/** Decoded packs, for many lookups in a row. Valid only until the code yields or the batch ends. */
+export type PackCache = Map<number, FinishedPack>;
+const MAX_CACHED_PACKS = 256;
+
+export interface FinishedReader {
+  readonly state: { readonly finished: FinishedTasks };
+  readonly lookup: RecordLookup;
+  packs?: PackCache;
+}
+
+export function getPackCache(reader: FinishedReader): PackCache {
+  reader.packs ??= new Map();
+  return reader.packs;
+}
+
+/** The finished task, or what is kept of a deleted one for other tasks (commands/purge.ts). */
+export function findRemains(reader: FinishedReader, id: TaskId): Task | null {
+  const slot = findSlot(reader.state.finished, id, reader.lookup, getPackCache(reader));
+  const task = slot?.pack.getTask(slot.offset);
+  return task === undefined || task.finishedSeq === 0 ? null : task;
 }
 
 /** The index of the first head that reaches `finishedSeq`, or the number of heads. */
@@ -199,8 +226,9 @@ export function readPack(
   finished: FinishedTasks,
   first: number,
   lookup: RecordLookup,
+  cache?: PackCache,
 ): FinishedPack {
-  const pack = finished.unflushed.get(first);
+  const pack = finished.unflushed.get(first) ?? cache?.get(first);
   if (pack !== undefined) return pack;
   const record = lookup(finishedKey(first));
   invariant(
@@ -208,7 +236,10 @@ export function readPack(
     'a pack of finished tasks has a record: its first finishedSeq',
     first,
   );
-  return FinishedPack.decode(record);
+  const decoded = FinishedPack.decode(record);
+  if (cache?.size === MAX_CACHED_PACKS) cache.clear();
+  cache?.set(first, decoded);
+  return decoded;
 }
 
 /** Returns the records to write. Tasks that finish later go into a new pack. */

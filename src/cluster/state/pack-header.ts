@@ -1,7 +1,8 @@
 import type { FinishedHeader, SlotState } from '../codec/records.js';
 import type { ClusterTime } from '../../model/time.js';
 import { hashString } from './id-hash.js';
-import type { TaskState, TaskSpec } from '../../model/model.js';
+import type { Task, TaskState } from '../../model/model.js';
+import { getCause } from '../../model/workflow.js';
 
 /** Summarizes a pack of finished tasks, so that lists and retention read only packs that matter. */
 export interface PackSummary {
@@ -12,7 +13,7 @@ export interface PackSummary {
   untilMs: ClusterTime;
   /** Empty once the pack is deleted. */
   groups: readonly SlotGroup[];
-  /** Hashes of the handlers, unique keys and labels that occur or occurred. */
+  /** Hashes of the handlers, unique keys, labels and root causes that occur or occurred. */
   hashes: number[];
 }
 
@@ -31,6 +32,7 @@ export const hasHash = ({ hashes }: PackSummary, hash: number): boolean => hashe
 
 export const handlerHash = (name: string): number => hashString(`h ${name}`);
 export const uniqueKeyHash = (key: string): number => hashString(`u ${key}`);
+export const causeHash = (id: string): number => hashString(`c ${id}`);
 export const labelHash = (label: string, value: string): number =>
   hashString(`l ${label} ${value}`);
 
@@ -73,7 +75,10 @@ export const getSlot = (header: FinishedHeader, offset: number): SlotGroup => ({
 /** PERF: consecutive tasks usually have the same handler, so its hash is cached. */
 let cached = { name: '', hash: handlerHash('') };
 
-export function addHashes(hashes: number[], { run, unique, labels }: TaskSpec): void {
+export function addHashes(hashes: number[], task: Task): void {
+  const { run, unique, labels } = task.spec;
+  const cause = getCause(task);
+  if (cause !== null) addHash(hashes, causeHash(cause));
   if (run.type === 'handler') {
     if (cached.name !== run.name) cached = { name: run.name, hash: handlerHash(run.name) };
     addHash(hashes, cached.hash);

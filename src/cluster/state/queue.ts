@@ -44,6 +44,12 @@ export const waitsSinceMs = (task: Task): ClusterTime =>
     task.attempts.length === 0 ? 0 : (task.attempts[task.attempts.length - 1]?.finishedAt ?? 0),
   );
 
+/** The same, without the time for which it waited for other tasks. */
+export const dueSinceMs = ({ releasedAt }: Queues, task: Task): ClusterTime =>
+  task.spec.links === null
+    ? waitsSinceMs(task)
+    : Math.max(waitsSinceMs(task), releasedAt.get(task.spec.id) ?? 0);
+
 /** A heap that keeps the heapIndex of its tasks. A task is in at most one heap. */
 const newTaskHeap = (before: TaskHeap['before']): TaskHeap => new Heap(before, setHeapIndex);
 
@@ -68,6 +74,7 @@ export const createQueues = (): Queues => ({
   latest: null,
   active: new Set(),
   delayed: newTaskHeap(dueFirst),
+  releasedAt: new Map(),
   hasDueBacklog: false,
   quarantined: newTaskHeap(quarantineEndsFirst),
   observer: null,
@@ -153,7 +160,7 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
     queues.delayed.push(task);
     return false;
   }
-  due.add(waitsSinceMs(task));
+  due.add(dueSinceMs(queues, task));
   if (task.quarantinedUntil > nowMs) {
     task.queued = 'quarantined';
     queues.quarantined.push(task);
@@ -194,7 +201,7 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     queues.delayed.remove(task.heapIndex);
     return;
   }
-  queueEntry.due.remove(waitsSinceMs(task));
+  queueEntry.due.remove(dueSinceMs(queues, task));
   if (queued === 'quarantined') {
     queues.quarantined.remove(task.heapIndex);
     return;

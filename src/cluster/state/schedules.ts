@@ -78,7 +78,7 @@ export class Schedules {
   /** Records the outcome of a finished task, if it is a run of a schedule. */
   onFinished({ spec, state, finishedAt }: Task): void {
     const schedule = this.size === 0 ? undefined : this.get(spec.labels['schedule'] as ScheduleId);
-    if (schedule === undefined) return;
+    if (schedule === undefined || spec.links?.parent !== undefined) return;
     const { id, activeTaskId, task } = schedule;
     // Any caller can set the label.
     const isRun = spec.id.startsWith(`${id}:`) && queueOf(spec) === queueOf(task);

@@ -4,11 +4,14 @@ import type {
   NodeSpec,
   StoredRun,
   Task,
+  TaskLinks,
   TaskSpec,
   Node,
 } from '../../model/model.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
-import { isLargeInput } from '../codec/payload.js';
+import { isLargeInput, payloadBytes } from '../codec/payload.js';
+import type { TaskId } from '../../model/ids.js';
+import { arraySize, fromTemplate } from '../../model/workflow.js';
 
 /*
  * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for
@@ -28,6 +31,9 @@ export const STREAK_BYTES = 512;
 const NODE_BYTES = 2048;
 /** An attempt, or an entry in an index such as that of the deadlines. */
 const ENTRY_BYTES = 320;
+/** With the entry of its target, which other edges may share. */
+const EDGE_BYTES = 384;
+const WORKFLOW_BYTES = 1024;
 const PROPERTY_BYTES = 160;
 const ELEMENT_BYTES = 32;
 /** What a payload takes in memory. */
@@ -93,8 +99,61 @@ export function specBytes(spec: TaskSpec): number {
   if (spec.queue !== '') bytes += ELEMENT_BYTES + spec.queue.length;
   if (spec.group !== '') bytes += ELEMENT_BYTES + textBytes(spec.group);
   if (spec.priority !== 0) bytes += ENTRY_BYTES;
+  if (spec.links !== null) bytes += linksBytes(spec.links);
   if (spec.startDeadline !== 0 || spec.deadline !== 0) bytes += ENTRY_BYTES;
   return bytes;
+}
+
+/** A schedule or array keeps its input in memory, however large. */
+const templateBytes = (spec: TaskSpec): number =>
+  specBytes(spec) +
+  (spec.run.type === 'handler' && isLargeInput(spec.run.inputText)
+    ? valueBytes(spec.run.inputText)
+    : 0);
+
+function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
+  let bytes = ENTRY_BYTES + (parent?.length ?? 0) + dependsOn.length * EDGE_BYTES;
+  bytes += valueBytes(dependsOn);
+  if (workflow === undefined) return bytes;
+  const { uses, names, attached, template, members = [] } = workflow;
+  for (const each of template === undefined ? members : [template])
+    bytes += templateBytes(fromTemplate(each));
+  return bytes + WORKFLOW_BYTES + valueBytes([uses, names, attached]);
+}
+
+/** The size of an array's last element, or 0 for other tasks. */
+export function elementBytes({ id, links }: TaskSpec): number {
+  const { template, array } = links?.workflow ?? {};
+  if (template === undefined) return 0;
+  return specBytes({
+    ...fromTemplate(template),
+    id: `${id}:${array?.to}` as TaskId,
+    links: { dependsOn: [], parent: id },
+  });
+}
+
+/** The size of all tasks that a spec creates, before it is submitted. */
+export function expandedBytes(spec: TaskSpec): number {
+  const { array, members = [] } = spec.links?.workflow ?? {};
+  let bytes = specBytes(spec) + (array === undefined ? 0 : arraySize(array) * elementBytes(spec));
+  for (const member of members)
+    if (member.links?.workflow !== undefined) bytes += expandedBytes(fromTemplate(member));
+  return bytes;
+}
+
+/** The size of the payload that each element of an array gets, or 0. */
+export function elementPayloadBytes({ links }: TaskSpec): number {
+  const template = links?.workflow?.template;
+  return template === undefined ? 0 : payloadBytes(fromTemplate(template));
+}
+
+/** The size of the payloads of all tasks that a spec creates. */
+export function expandedPayloadBytes(spec: TaskSpec): number {
+  const { array, members = [] } = spec.links?.workflow ?? {};
+  return members.reduce(
+    (bytes, member) => bytes + expandedPayloadBytes(fromTemplate(member)),
+    payloadBytes(spec) + (array === undefined ? 0 : arraySize(array) * elementPayloadBytes(spec)),
+  );
 }
 
 export const groupBytes = (name: string): number => GROUP_BYTES + textBytes(name);
@@ -115,16 +174,12 @@ export function taskBytes({ spec, attempts, stuckAt, result, rejections }: Task)
 export const retainedKeyBytes = ({ key, taskId }: RetainedKey): number =>
   2 * ENTRY_BYTES + taskId.length + textBytes(key);
 
-/** A schedule keeps its input in memory, however large. */
 export const scheduleBytes = ({ id, trigger, task, catchUp }: ScheduleSpec): number =>
   SCHEDULE_BYTES +
   (catchUp === 'all' ? WAITING_RUNS_BYTES : 0) +
   id.length +
   valueBytes(trigger) +
-  specBytes(task) +
-  (task.run.type === 'handler' && isLargeInput(task.run.inputText)
-    ? valueBytes(task.run.inputText)
-    : 0);
+  templateBytes(task);
 
 export function nodeBytes({
   queues,

@@ -6,7 +6,12 @@ import type { Retention } from './event-log.js';
 import { Deadlines } from './deadlines.js';
 import type { ClockSegment } from '../../model/dates.js';
 import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.js';
-import { type FinishedTasks, type RecordLookup, createFinishedTasks } from './finished.js';
+import {
+  type FinishedTasks,
+  type PackCache,
+  type RecordLookup,
+  createFinishedTasks,
+} from './finished.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
   epoch,
@@ -28,6 +33,7 @@ import { Schedules } from './schedules.js';
 import { UniqueKeys } from './unique-keys.js';
 import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
+import { TaskGraph } from './graph.js';
 
 export type { NodeEntry, TaskEntry } from './entries.js';
 export type { RecordLookup } from './finished.js';
@@ -65,6 +71,7 @@ export interface ClusterState {
   readonly queues: Queues;
   readonly deadlines: Deadlines;
   readonly uniqueKeys: UniqueKeys;
+  readonly graph: TaskGraph;
   readonly schedules: Schedules;
   /** Paused queues, and since when. ALL_TASKS pauses every task. */
   readonly paused: Map<string, ClusterTime>;
@@ -149,6 +156,8 @@ export interface ApplyContext {
   readonly lookup: RecordLookup;
   readonly events: ClusterEvent[];
   placeable: boolean;
+  /** Use `getPackCache` (finished.ts). */
+  packs?: PackCache;
 }
 
 export const MAX_RETAINED_ATTEMPTS = 10;
@@ -179,6 +188,7 @@ export function createState(hotTasks?: number, retention?: Retention): ClusterSt
     queues: createQueues(),
     deadlines: new Deadlines(),
     uniqueKeys: new UniqueKeys(),
+    graph: new TaskGraph(),
     schedules: new Schedules(),
     paused: new Map(),
     finished: createFinishedTasks(),

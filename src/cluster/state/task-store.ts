@@ -9,7 +9,7 @@ import {
 } from '../codec/records.js';
 import { isUntouched } from '../codec/task-record.js';
 import type { TaskId } from '../../model/ids.js';
-import { TASKS_PER_UNFINISHED_PACK, type Task } from '../../model/model.js';
+import { TASKS_PER_UNFINISHED_PACK, type Task, type TaskSpec } from '../../model/model.js';
 import {
   toTaskEntry,
   type PriorityQueue,
@@ -140,7 +140,7 @@ export class TaskStore {
 
   /** Adds a task without marking it dirty. Add a record's tasks in order, then call `restored`. */
   restore(task: TaskEntry): void {
-    const large = isLargeRun(task.spec.run);
+    const large = isLargeRun(task.spec.run) || hasLargeLinks(task.spec);
     const first = large ? task.queuedSeq : groupStart(task.queuedSeq);
     let pack = large ? undefined : this.#packs.get(first);
     if (pack === undefined) {
@@ -303,6 +303,10 @@ export class TaskStore {
     pack.dehydrated = null;
   }
 }
+
+/** Must never change: record keys depend on it. */
+const hasLargeLinks = ({ links }: TaskSpec): boolean =>
+  links !== null && (links.workflow !== undefined || links.dependsOn.length > 16);
 
 const getPack = (task: TaskEntry): TaskPack => task.pack as TaskPack;
 const isPack = (entry: TaskEntry | TaskPack): entry is TaskPack =>

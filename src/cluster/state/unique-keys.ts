@@ -4,9 +4,11 @@ import type { TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
 import { invariant } from '../../model/invariant.js';
 import { FINISHED, type RetainedKey, type Task, handlerOf } from '../../model/model.js';
-import { enqueue } from './queue.js';
+import { type GraphNode, isHeld, type TaskGraph } from './graph.js';
+import { dequeue, enqueue } from './queue.js';
 import { retainedKeyBytes } from './sizes.js';
 import { queueOf } from '../../model/queue.js';
+import { runsOnlyHandlers } from '../../model/scope.js';
 
 interface Holder {
   readonly taskId: TaskId;
@@ -26,23 +28,54 @@ interface RetainedEntry extends RetainedKey {
  * may submit only handler tasks could block or replace programs and containers.
  */
 export const scopedKey = (requirements: Requirements, key: string): string =>
-  `${queueOf(requirements)}/${requirements.run.type === 'handler' ? 'h' : 'p'}/${key}`;
+  `${queueOf(requirements)}/${runsOnlyHandlers(requirements) ? 'h' : 'p'}/${key}`;
 
 const soonerFirst = (a: RetainedKey, b: RetainedKey): boolean =>
   a.expiresAt < b.expiresAt || (a.expiresAt === b.expiresAt && a.queuedSeq < b.queuedSeq);
 
-/** Enqueues a task unless it waits for its unique key. Returns whether it is placeable. */
-export function enqueueUnlessBlocked(
-  {
-    queues,
-    uniqueKeys,
-    nowMs,
-  }: { readonly queues: Queues; readonly uniqueKeys: UniqueKeys; readonly nowMs: ClusterTime },
-  task: TaskEntry,
+interface Blockers {
+  readonly queues: Queues;
+  readonly uniqueKeys: UniqueKeys;
+  readonly graph: TaskGraph;
+  readonly nowMs: ClusterTime;
+}
+
+/** Enqueues a task unless it waits for its key or for other tasks. Returns whether it is placeable. */
+export function enqueueUnlessBlocked(state: Blockers, task: TaskEntry): boolean {
+  if (task.spec.links !== null)
+    state.graph.onPending(task.spec, state.uniqueKeys.getBlocker(task) !== null);
+  return enqueueIfFree(state, task);
+}
+
+function enqueueIfFree({ queues, uniqueKeys, graph, nowMs }: Blockers, task: TaskEntry): boolean {
+  const { spec } = task;
+  if (uniqueKeys.getBlocker(task) !== null || graph.holds(spec)) {
+    task.queued = 'blocked';
+    return false;
+  }
+  if (spec.links !== null) queues.releasedAt.set(spec.id, graph.getReadyAt(spec));
+  return enqueue(queues, task, nowMs);
+}
+
+/** Moves up to `max` tasks with links into or out of their queues. Returns whether one is placeable. */
+export function settleLinkedTasks(
+  state: Blockers & { readonly tasks: { getForUpdate(id: TaskId): TaskEntry | undefined } },
+  max: number,
 ): boolean {
-  if (uniqueKeys.getBlocker(task) === null) return enqueue(queues, task, nowMs);
-  task.queued = 'blocked';
-  return false;
+  const { graph, tasks, queues } = state;
+  let isPlaceable = false;
+  for (let count = 0; count < max && graph.unsettled.first !== undefined; count++) {
+    const node = graph.unsettled.remove() as GraphNode;
+    node.isUnsettled = false;
+    const task = graph.nodes.get(node.id) === node ? tasks.getForUpdate(node.id) : undefined;
+    if (task?.state !== 'pending') continue;
+    if (task.queued === 'blocked') isPlaceable = enqueueIfFree(state, task) || isPlaceable;
+    else if (isHeld(node)) {
+      dequeue(queues, task);
+      task.queued = 'blocked';
+    }
+  }
+  return isPlaceable;
 }
 
 /** The unique keys and the tasks that have them, by `scopedKey`. */

@@ -1,9 +1,7 @@
 import type { Outcome } from '../../model/command.js';
-import type { TaskSpec } from '../../model/model.js';
-import { payloadBytes } from '../codec/payload.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { getStateLimit } from '../../model/settings.js';
-import { SCHEDULING_CLASS_BYTES, specBytes, STREAK_BYTES, TASK_BYTES } from './sizes.js';
+import { expandedBytes, expandedPayloadBytes, SCHEDULING_CLASS_BYTES, STREAK_BYTES, TASK_BYTES } from './sizes.js';
 import type { ClusterState } from './state.js';
 
 export type StateFull = Extract<Outcome, { code: 'stateFull' }>;
@@ -13,8 +11,9 @@ const MIN_NODE_LIMIT_BYTES = 8 << 20;
 const RUN_BYTES = 640;
 
 /** The size of the unfinished tasks, queues, schedules and the unique keys of finished tasks. */
-export const stateBytes = ({ usage, queues, schedules, uniqueKeys }: ClusterState): number =>
+export const stateBytes = ({ usage, queues, schedules, uniqueKeys, graph }: ClusterState): number =>
   usage.taskBytes +
+  graph.reservedBytes +
   queues.classes.size * SCHEDULING_CLASS_BYTES +
   queues.bytes +
   schedules.bytes +
@@ -42,23 +41,27 @@ const check = (
 export const checkSpace = (state: ClusterState, bytes: number): StateFull | null =>
   check('tasks', stateBytes(state), bytes, getStateLimit(state.settings));
 
-/** Returns null if a task of this size fits, and its payload too. */
+/** The size of the payloads of unfinished tasks, with those of elements that are not tasks yet. */
+export const payloadStorageBytes = ({ usage, graph }: ClusterState): number =>
+  usage.payloadBytes + graph.reservedPayloadBytes;
+
+/** Returns null if tasks of this size fit, and their payloads too. */
 export const checkTaskSpace = (
   state: ClusterState,
-  spec: TaskSpec,
   bytes: number,
+  payloadBytes: number,
 ): StateFull | null =>
   checkSpace(state, bytes) ??
   check(
     'payloads',
-    state.usage.payloadBytes,
-    payloadBytes(spec),
+    payloadStorageBytes(state),
+    payloadBytes,
     state.settings.maxPayloadStorageBytes,
   );
 
 /** Returns null if the next task of the schedule fits. */
 export const checkRunSpace = (state: ClusterState, { task }: ScheduleSpec): StateFull | null =>
-  checkTaskSpace(state, task, specBytes(task) + RUN_BYTES);
+  checkTaskSpace(state, expandedBytes(task) + RUN_BYTES, expandedPayloadBytes(task));
 
 /** Returns null if the nodes may grow by `bytes`. */
 export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | null =>

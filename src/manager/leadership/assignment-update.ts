@@ -7,6 +7,9 @@ import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';
 import { queueOf } from '../../model/queue.js';
 import { measureJson } from '../shared/json-size.js';
 import { stringifyJson } from '../../model/json-numbers.js';
+import { hasResults } from '../../cluster/queries/workflows.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { getArrayIndex } from '../../model/workflow.js';
 
 /** JSON without a line feed. PERF: copies input texts instead of parsing and serializing them. */
 export function serializeUpdate(update: AssignmentUpdate): string {
@@ -22,8 +25,23 @@ export function serializeUpdate(update: AssignmentUpdate): string {
   }
 }
 
-/** Adds the rate limits that apply to the task. */
-export function withRateLimits(assignment: Assignment, spec: TaskSpec, queues: Queues): Assignment {
+/** Adds what depends on more than the task: its rate limits, and its place in a graph. */
+export function withContext(
+  assignment: Assignment,
+  spec: TaskSpec,
+  state: ClusterState,
+): Assignment {
+  const limited = withRateLimits(assignment, spec, state.queues);
+  if (spec.links === null) return limited;
+  const arrayIndex = getArrayIndex(spec);
+  return {
+    ...limited,
+    ...(arrayIndex === null ? null : { arrayIndex }),
+    ...(hasResults(state, spec) ? { hasResults: true } : null),
+  };
+}
+
+function withRateLimits(assignment: Assignment, spec: TaskSpec, queues: Queues): Assignment {
   const name = queueOf(spec);
   const settings = getQueueSettings(queues, name);
   const groupLimit = spec.group === '' ? null : settings.perGroup.rateLimit;

@@ -1,6 +1,7 @@
 import { OutcomeCounts } from '../../metrics/counts.js';
 import { createHistogram, TASK_BUCKETS } from '../../metrics/page.js';
 import { SKIP_REASONS, type SkipReason } from '../../model/schedule.js';
+import { WORKFLOW_HANDLER } from '../../model/workflow.js';
 
 /**
  * Counts over all leaderships of this process. A finished task is counted by the manager that led
@@ -19,6 +20,7 @@ export class LeaderCounts {
     'How long attempts ran that finished their task',
     TASK_BUCKETS,
   );
+  readonly workflows = { succeeded: 0, failed: 0, cancelled: 0 };
   nodesLost = 0;
   readonly skippedRuns = Object.fromEntries(SKIP_REASONS.map((reason) => [reason, 0])) as Record<
     SkipReason,
@@ -35,7 +37,8 @@ export class LeaderCounts {
     handler: string | null,
     ranMs: number | null,
   ): void {
-    this.ends.count(outcome, handler);
+    if (handler === WORKFLOW_HANDLER) this.workflows[outcome]++;
+    else this.ends.count(outcome, handler);
     if (ranMs !== null) this.runSeconds.observe(ranMs / 1000);
   }
 }

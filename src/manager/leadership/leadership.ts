@@ -29,6 +29,7 @@ import { ControllerRunner } from './controllers/runner.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controllers/controller.js';
 import { unreachable } from '../../model/invariant.js';
 import { stateLimitController } from './controllers/state-limit.js';
+import { workflowController } from './controllers/workflows.js';
 
 /** Updates per iteration. Commits proceed in between, and other watches batch more changes. */
 const MAX_UPDATES = 64;
@@ -45,6 +46,7 @@ const CONTROLLERS = [
   versionController,
   timerController,
   rateLimitController,
+  workflowController,
   scheduleController,
   timeoutController,
   revocationController,

@@ -6,7 +6,7 @@ import type { InputReader, Task } from '../../model/model.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { toAssignment } from '../../cluster/queries/views.js';
 import type { Assignment, AssignmentUpdate, StopRequest } from '../../protocol/worker-schemas.js';
-import { assignmentBytes, withRateLimits } from './assignment-update.js';
+import { assignmentBytes, withContext } from './assignment-update.js';
 
 export interface WatchSource {
   readonly term: number;
@@ -220,7 +220,7 @@ export class Watch
 
   #toAssignment(task: Task): Assignment {
     const { state, readInput } = this.#source;
-    return withRateLimits(toAssignment(task, readInput), task.spec, state.queues);
+    return withContext(toAssignment(task, readInput), task.spec, state);
   }
 
   /** Assignments that do not fit into this update follow in the next ones. */

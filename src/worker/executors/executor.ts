@@ -5,6 +5,7 @@ import { type AttemptResult, NO_RESULT } from '../../model/model.js';
 import type { Assignment, ReportedResultSchema } from '../../protocol/worker-schemas.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { AttemptOutput } from './output.js';
+import type { ResultsPage } from '../../protocol/workflow-schemas.js';
 
 export type { AttemptResult };
 export type ReportedResult = Static<typeof ReportedResultSchema>;
@@ -31,10 +32,15 @@ export interface RunningAttempt {
   leftover?(): Promise<void> | null;
 }
 
+/** Reads the page of results at `cursor`, or with null the first. Rejects if the attempt is stopped. */
+export type ResultReader = (cursor: string | null) => Promise<ResultsPage>;
+
 export interface ExecutorHooks {
   progress(fraction: number | null, message: string | null): void;
   /** Receives what the attempt writes. */
   readonly output: AttemptOutput;
+  /** Undefined if the task has no dependencies. */
+  readonly readResults?: ResultReader | undefined;
 }
 
 /** Runs attempts of one task type. `start` must not throw: it returns a failed attempt instead. */

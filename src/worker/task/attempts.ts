@@ -31,6 +31,7 @@ import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attemp
 import { SecretMask } from './mask.js';
 import type { Secrets } from '../resources/secrets.js';
 import type { Outbox } from './reports.js';
+import { fetchResults, type ResultSource } from './results.js';
 
 export interface Executors {
   readonly exec?: Executor;
@@ -60,6 +61,8 @@ interface Attempt {
   abandoned: boolean;
   /** Set while its code runs beyond the stop timeout. Ends the wait for it. */
   stopWaiting: (() => void) | null;
+  /** Ends its requests for the results of dependencies. */
+  readonly reading: AbortController | null;
 }
 
 /** Counters since the worker's start. */
@@ -85,6 +88,7 @@ export interface AttemptsOptions {
   readonly secrets: () => Pick<Secrets, 'read'> | null;
   /** Called when the worker offers other devices than before. */
   readonly onDevicesChanged: () => void;
+  readonly resultSource: () => ResultSource;
 }
 
 const LEASE_EXPIRED = 'its lease could not be renewed: the worker did not reach a quorum in time';
@@ -127,6 +131,7 @@ export class Attempts {
   readonly #devices: Devices;
   readonly #secrets: () => Pick<Secrets, 'read'> | null;
   readonly #onDevicesChanged: () => void;
+  readonly #resultSource: () => ResultSource;
   /** Attempts that wait for devices, oldest first. */
   #deviceQueue: Attempt[] = [];
   readonly #idleWaiters: (() => void)[] = [];
@@ -144,6 +149,7 @@ export class Attempts {
     this.#devices = options.devices;
     this.#secrets = options.secrets;
     this.#onDevicesChanged = options.onDevicesChanged;
+    this.#resultSource = options.resultSource;
   }
 
   get size(): number {
@@ -204,6 +210,7 @@ export class Attempts {
       next: null,
       abandoned: false,
       stopWaiting: null,
+      reading: assignment.hasResults === true ? new AbortController() : null,
     };
     this.#byEpoch.set(assignment.epoch, attempt);
     const earlier = this.#byTask.get(assignment.taskId);
@@ -231,6 +238,7 @@ export class Attempts {
     }
     if (run !== null) {
       run.stop(reason, Math.min(assignment.stopTimeout, this.#maxGraceMs));
+      attempt.reading?.abort();
       return;
     }
     this.#remove(attempt);
@@ -418,7 +426,7 @@ export class Attempts {
   }
 
   #launch(attempt: Attempt): void {
-    const { assignment } = attempt;
+    const { assignment, reading } = attempt;
     const { taskId, epoch, run, timeout } = assignment;
     this.stats.started++;
     const ranMs = -attempt.startedAt;
@@ -439,6 +447,10 @@ export class Attempts {
             });
         },
         output,
+        readResults:
+          reading === null
+            ? undefined
+            : (cursor) => fetchResults(this.#resultSource(), assignment, cursor, reading.signal),
       };
       if (executor === undefined)
         attempt.run = finishedAttempt(
@@ -491,6 +503,7 @@ export class Attempts {
     const masked = attempt.mask?.outcome(unmasked) ?? unmasked;
     const outcome = attempt.lease === null ? masked : blameLease(attempt, masked);
     attempt.timeout?.cancel();
+    attempt.reading?.abort();
     this.#logs.end(assignment, outcome.state === 'succeeded' && attempt.reason !== 'superseded');
     const leftover = attempt.run?.leftover?.() ?? null;
     if (leftover === null || attempt.abandoned) this.#end(attempt, outcome, leftover);

@@ -468,6 +468,9 @@ t.test('the example handlers of quorate dev work', async (t) => {
     handler: 'h',
     headers: {},
     maxAttempts: 3,
+    arrayIndex: null,
+    results: async () => [],
+    async *streamResults() {},
   };
   t.strictSame(await handlers.echo([1, 2]), [1, 2]);
   t.match(await handlers.sha256({ path: new URL(import.meta.url).pathname }, context), {

@@ -917,6 +917,8 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'taskNotFinished'
       | 'taskNotPending'
       | 'outOfScope'
+      | 'dependencyNotFound'
+      | 'retryRejected'
     >,
     true
   > = {

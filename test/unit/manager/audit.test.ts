@@ -48,6 +48,10 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
     },
     told: 'submit task.pending a',
   },
+  submitWorkflow: {
+    input: { body: { id: 'w', tasks: [{ id: 'a', run: work, delay: '1h' }] } },
+    told: 'submit task.pending w:a',
+  },
   cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
   retryTask: { input: named('a'), told: 'retry task.pending a' },
   updateTask: {
@@ -154,7 +158,7 @@ t.test('each route that changes something is recorded with its caller', async (t
     );
   t.equal(
     events.length,
-    Object.keys(steps).length - 1,
+    Object.keys(steps).length - 2,
     'everything except submits is in the event log by people',
   );
   const { events: seen } = await sim.wait(

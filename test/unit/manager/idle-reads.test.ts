@@ -35,6 +35,17 @@ const getRequests = (
   getTask: eachConsistency((query) => sim.call(manager, 'getTask', { params: { id: 'a' }, query })),
   getLog: eachConsistency((query) => sim.call(manager, 'getLog', { params: { id: 'a' }, query })),
   explainTask: [() => sim.call(manager, 'explainTask', { params: { id: 'a' } })],
+  listWorkflows: eachConsistency((query) => sim.call(manager, 'listWorkflows', { query })),
+  getWorkflow: eachConsistency((query) =>
+    sim.call(manager, 'getWorkflow', { params: { id: 'a' }, query }),
+  ),
+  listWorkflowTasks: eachConsistency((query) =>
+    sim.call(manager, 'listWorkflowTasks', { params: { id: 'a' }, query }),
+  ),
+  listResults: [
+    () =>
+      sim.call(manager, 'listResults', { params: { id: 'never' }, query: { task: 'a', epoch: 1 } }),
+  ],
   listQueues: [() => sim.call(manager, 'listQueues', {})],
   getQueue: [() => sim.call(manager, 'getQueue', { params: { id: 'work' } })],
   listSchedules: eachConsistency((query) => sim.call(manager, 'listSchedules', { query })),
@@ -106,6 +117,9 @@ async function readAll(
   const expected: Partial<Record<ReadRoute, string>> = {
     getSchedule: 'scheduleNotFound',
     getVerification: 'verificationNotFound',
+    getWorkflow: 'workflowNotFound',
+    listWorkflowTasks: 'workflowNotFound',
+    listResults: 'nodeNotFound',
     ...others,
   };
   for (const manager of sim.managers.filter(({ up }) => up)) {

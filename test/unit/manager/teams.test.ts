@@ -127,6 +127,7 @@ t.test("no route shows or changes another team's work", async (t) => {
   const before = dump();
   const bodies = (id: string): Partial<Record<RouteName, object>> => ({
     submitTasks: { id: 'new', run: handler(id) },
+    submitWorkflow: { id: 'new', tasks: [{ id: 'a', run: handler(id) }] },
     updateTask: { priority: 1 },
     upsertSchedule: { id: 'new', every: '1h', task: { run: handler(id) } },
     purgeTasks: { olderThan: 0 },
@@ -200,6 +201,50 @@ t.test('a scope cannot be left by another name, a bulk call or a new token', asy
   const unlimited = { name: 'same', role: 'read', secret: 'a'.repeat(40) } as const;
   await admin.createToken(unlimited);
   await t.rejects(admin.createToken({ ...unlimited, queues: ['a'] }), { code: 'nameConflict' });
+});
+
+t.test('a scope covers dependencies, and every task of a workflow', async (t) => {
+  const run = handler('billing-echo');
+  const NOT_FOUND = { code: 'dependencyNotFound' };
+  for (const dependency of [FOREIGN, FINISHED]) {
+    const dependsOn = [{ id: dependency, on: 'finished' } as const];
+    await t.rejects(team.submit({ run, dependsOn }), NOT_FOUND);
+    await t.rejects(team.submitWorkflow({ tasks: [{ id: 'a', run, dependsOn }] }), NOT_FOUND);
+    await t.rejects(team.submitWorkflow({ tasks: [{ id: 'a', run }], dependsOn }), NOT_FOUND);
+    await team.upsertSchedule({ id: 'spy', every: '1h', task: { run, dependsOn } });
+    await t.rejects(team.runSchedule('spy'), NOT_FOUND);
+  }
+  const tasks = [
+    { id: 'own', run, dependsOn: ['other'] },
+    { id: 'other', run: handler(FOREIGN) },
+  ];
+  await t.rejects(team.submitWorkflow({ id: 'mixed', tasks }), DENIED);
+  await admin.submitWorkflow({ id: 'mixed', tasks });
+  await t.rejects(team.getWorkflow('mixed'), { code: 'workflowNotFound' });
+  await t.rejects(team.cancel('mixed'), { code: 'taskNotFound' });
+  await t.rejects(team.submit({ run, dependsOn: ['mixed'] }), NOT_FOUND);
+  t.match(await team.explain('mixed:own'), { summary: /a task of another queue\.$/, waitsFor: [] });
+  await admin.cancel('mixed');
+
+  const program = {
+    run: { type: 'exec', argv: ['true'] as string[] },
+    queue: 'billing-x',
+  } as const;
+  await team.submitWorkflow({
+    id: 'program',
+    tasks: [
+      { id: 'a', run },
+      { id: 'b', ...program },
+    ],
+  });
+  const submitter = closing(
+    new QuorateClient({ managers: [m1.apiAddress], token: await createToken('web', 'submit') }),
+  );
+  await t.rejects(submitter.cancel('program'), DENIED);
+  await t.rejects(submitter.submit({ ...program, array: { from: 1, to: 2 } }), DENIED);
+  await team.cancel('program');
+  await team.submit({ id: 'parts', run, array: { from: 1, to: 2 } });
+  t.equal(await team.run('billing-echo', 1, { dependsOn: ['parts'] }), 1);
 });
 
 t.test('a caller that has joined a task gets its result, and never cancels it', async (t) => {

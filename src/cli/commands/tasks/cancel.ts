@@ -13,7 +13,7 @@ export const command = (): Command =>
     act: (client, taskId, { reason = '', force = false }) =>
       client.cancel(taskId, { reason, force }),
     line: (task) =>
-      `${task.id}  ${colorizeState(task.state)}${task.finishedAt !== null ? '' : task.revocation ? ' (until its lease has run out)' : ' (its worker is stopping it)'}`,
+      `${task.id}  ${colorizeState(task.state)}${task.finishedAt !== null ? '' : task.revocation ? ' (until its lease has run out)' : task.nodeId === null ? ' (its tasks are being stopped)' : ' (its worker is stopping it)'}`,
   })
     .option('--reason <text>', 'the reason, which is stored with the task')
     .option(

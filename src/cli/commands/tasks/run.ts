@@ -8,7 +8,7 @@ import { systemClock, type Timer } from '../../../clock.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskView } from '../../../protocol/schemas.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
-import { formatProgress } from '../../lib/describe.js';
+import { formatDependencies, formatProgress } from '../../lib/describe.js';
 import { EXIT, ExitError, formatError } from '../../lib/exit.js';
 import {
   formatDuration,
@@ -21,9 +21,13 @@ import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../../lib/task
 import { printLog } from './logs.js';
 import { firstLine } from '../../lib/text.js';
 import { getSuccessor, isSharedTask } from '../../../client/join.js';
+import type { WorkflowRequest } from '../../../protocol/workflow-schemas.js';
+import { readWorkflowFile } from '../../lib/workflow-file.js';
+import { followWorkflow, formatCounts } from '../../lib/workflow-progress.js';
 
 interface Flags extends ClusterFlags, TaskFlags {
   quiet?: boolean;
+  file?: string;
 }
 
 /** A user who watches a command fail does not expect it to run again. */
@@ -37,10 +41,14 @@ export const command = (): Command =>
   addTaskOptions(
     createClusterCommand(
       'run',
-      'Submit a task, print its output while it runs (or the JSON value of a handler), and exit with its code.',
+      'Submit a task, print its output while it runs (or the JSON value of a handler), and exit with its code. Of a workflow or array it shows the progress.',
     ),
   )
     .argument('[command...]', 'the command and its arguments, best after --')
+    .option(
+      '--file <path>',
+      'a workflow in YAML or JSON; - reads stdin; flags are defaults for its tasks',
+    )
     .option('-q, --quiet', 'nothing on stderr but errors')
     .passThroughOptions()
     .addHelpText(
@@ -48,12 +56,11 @@ export const command = (): Command =>
       '\nCtrl-C cancels the task, unless it is shared with another caller; a second one exits at once.\nExample: quorate run --timeout 1m -- sha256sum /etc/hostname',
     )
     .action(async (argv: string[], flags: Flags) => {
-      const request = buildTaskRequest(
-        { ...flags, maxAttempts: flags.maxAttempts ?? String(ATTEMPTS) },
-        argv,
-        uuidv7,
-        'run',
-      );
+      const taskFlags = { ...flags, maxAttempts: flags.maxAttempts ?? String(ATTEMPTS) };
+      const request =
+        flags.file === undefined
+          ? buildTaskRequest(taskFlags, argv, uuidv7, 'run')
+          : { id: uuidv7(), ...(await readWorkflowFile(flags.file, taskFlags, argv)) };
       continueOnOutputError(`'quorate logs ${request.id}' shows what it printed`, 'own');
       let isSubmitted = false;
       const onSubmitted = (): void => {
@@ -98,7 +105,7 @@ async function followLog(
 
 async function runTask(
   client: Client,
-  request: ReturnType<typeof buildTaskRequest>,
+  request: ReturnType<typeof buildTaskRequest> | (WorkflowRequest & { id: string }),
   flags: Flags,
   onSubmitted: () => void,
 ): Promise<number> {
@@ -109,11 +116,25 @@ async function runTask(
   const interruption = cancelOnSignal(client, request.id, report);
   let id: string = request.id;
   try {
-    const submitted = await Promise.race([client.submit(request), interruption.aborted]);
+    const submitted = await Promise.race([
+      'run' in request ? client.submit(request) : client.submitWorkflow(request),
+      interruption.aborted,
+    ]);
     onSubmitted();
     id = submitted.id;
     report(`${id} ${submitted.existing ? 'was submitted before' : 'submitted'}`);
     interruption.onSubmitted(isSharedTask(request, submitted, flags.id === undefined));
+    if (!('run' in request) || request.array !== undefined) {
+      const isQuiet = flags.quiet === true || flags.json === true;
+      const view = await followWorkflow(client, id, { isQuiet, signal: interruption.signal });
+      if (flags.json === true) printJson(view);
+      else if (flags.quiet === true && view.state === 'failed')
+        printStderr(`${id} failed: ${view.error}`);
+      const took = formatDuration((view.finishedAt as number) - view.submittedAt);
+      report(`${id} ${view.state} after ${took}: ${formatCounts(view)}`);
+      if (view.state === 'succeeded') return EXIT.ok;
+      return view.state === 'cancelled' ? EXIT.cancelled : EXIT.failed;
+    }
     const follow = async (): Promise<TaskView> => {
       const finished = client.waitFor(id, { signal: interruption.signal });
       void printStates(client, id, finished, report);
@@ -288,6 +309,8 @@ export function formatTaskState(task: TaskView): string {
   if (task.state === 'running')
     return `${task.id} running ${where}${task.progress === null ? '' : ` ${formatProgress(task.progress)}`}`;
   const before = task.attempts.at(-1);
+  if (task.pendingReason === 'dependency' && task.dependsOn !== undefined)
+    return `${task.id} waits for ${formatDependencies(task.dependsOn)}`;
   if (before === undefined || before.outcome === null) return formatPending(task.id);
   return `${task.id} pending again: attempt ${before.attempt} ended as ${before.outcome}${before.reason === null ? '' : ` (${firstLine(before.reason)})`}`;
 }

@@ -4,12 +4,7 @@ import type { Client } from '../../../client/client.js';
 import { TasksRejectedError } from '../../../client/errors.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
 import { HIDDEN } from '../../../model/access.js';
-import {
-  type ExecRun,
-  type ProgramOptions,
-  TASK_OPTIONS,
-  type TaskSpecOptions,
-} from '../../../model/model.js';
+import { type ExecRun, TASK_OPTIONS, type TaskSpecOptions } from '../../../model/model.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { EXIT, ExitError, formatError, toExitCode, UsageError } from '../../lib/exit.js';
@@ -26,7 +21,9 @@ import {
 import { parseId, parsePairs } from '../../lib/parse.js';
 import {
   addTaskOptions,
-  CONTAINER_FLAGS,
+  type CommandDefaults,
+  SINGLE_TASK_FLAGS,
+  withCommandDefaults,
   programOptions,
   type TaskFlags,
   taskDefaults,
@@ -35,6 +32,10 @@ import {
 import { ProgressBar } from '../../lib/progress.js';
 import { parseDocument } from '../../../model/json-numbers.js';
 import { LineSplitter, type NdjsonLine } from '../../../protocol/ndjson.js';
+import { WORKFLOW_HANDLER } from '../../../model/workflow.js';
+import type { WorkflowRequest } from '../../../protocol/workflow-schemas.js';
+import { isWorkflowFile, readWorkflowFile } from '../../lib/workflow-file.js';
+import { followWorkflow } from '../../lib/workflow-progress.js';
 
 interface Flags extends ClusterFlags, TaskFlags {
   file?: string;
@@ -51,15 +52,6 @@ const MAX_CONCURRENT_WAITS = 64;
 /** How many errors are printed. Further ones are only counted. */
 const MAX_ERRORS_SHOWN = 20;
 
-const SINGLE_TASK_FLAGS = {
-  id: '--id',
-  handler: '--handler',
-  input: '--input',
-  cwd: '--cwd',
-  image: '--image',
-  ...CONTAINER_FLAGS,
-};
-
 export const command = (): Command =>
   addTaskOptions(
     createClusterCommand(
@@ -70,16 +62,18 @@ export const command = (): Command =>
     .argument('[command...]', 'the command and its arguments, best after --')
     .option(
       '--file <path>',
-      'a file with a task as JSON on each line, as for POST /v1/tasks or from quorate tasks --json; - reads stdin; flags are defaults for all lines',
+      'a file with a task as JSON on each line, as for POST /v1/tasks or from quorate tasks --json; - reads stdin; flags are defaults for all lines. A .yaml file is one workflow',
     )
     .option('--wait', 'wait until the tasks are finished; exits 1 if one did not succeed')
     .passThroughOptions()
     .addHelpText(
       'after',
-      '\nExamples:\n  quorate submit -- sha256sum /etc/hostname\n  quorate submit --handler sha256 --input \'{"path":"/etc/hostname"}\' --wait\n  quorate submit --file tasks.ndjson',
+      '\nExamples:\n  quorate submit -- sha256sum /etc/hostname\n  quorate submit --handler sha256 --input \'{"path":"/etc/hostname"}\' --wait\n  quorate submit --file tasks.ndjson\n  quorate submit --id render --array 1-5000 --max-parallel 200 -- ./frame.sh',
     )
     .action(async (argv: string[], flags: Flags) => {
       if (flags.file === undefined) return submitOne(buildTaskRequest(flags, argv, uuidv7), flags);
+      if (isWorkflowFile(flags.file))
+        return submitWorkflow(await readWorkflowFile(flags.file, flags, argv), flags);
       for (const [name, flag] of Object.entries(SINGLE_TASK_FLAGS))
         if (flags[name as keyof typeof SINGLE_TASK_FLAGS] !== undefined)
           throw new UsageError(`${flag} is for one task: with --file, set it in each line`);
@@ -98,6 +92,7 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
       else print(result.id);
       return;
     }
+    if (request.array !== undefined) return waitForWorkflow(client, result.id, flags);
     const bar = new ProgressBar(`waiting for ${result.id}`, () => ({
       done: 0,
       total: null,
@@ -118,14 +113,35 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
   });
 }
 
+async function submitWorkflow(workflow: WorkflowRequest, flags: Flags): Promise<void> {
+  await withClient(flags, async (client) => {
+    const view = await client.submitWorkflow({ id: uuidv7(), ...workflow });
+    continueOnOutputError(`workflow ${view.id} was submitted`);
+    if (flags.wait === true) await waitForWorkflow(client, view.id, flags);
+    else if (flags.json === true) printJson(view);
+    else print(view.id);
+  });
+}
+
+async function waitForWorkflow(client: Client, id: string, { json = false }: Flags): Promise<void> {
+  const removeListeners = onInterrupt(
+    null,
+    () => `${id} continues: 'quorate workflows ${id}' shows it, 'quorate cancel ${id}' stops it`,
+  );
+  const view = await followWorkflow(client, id, { isQuiet: json }).finally(removeListeners);
+  if (json) printJson(view);
+  else print(`${id}  ${colorizeState(view.state)}`);
+  if (view.state !== 'succeeded') throw new ExitError(EXIT.failed);
+}
+
 /** On Ctrl-C, prints `text` and exits, leaving the tasks running. Returns the undo function. */
-function onInterrupt(bar: ProgressBar, text: () => string): () => void {
+function onInterrupt(bar: ProgressBar | null, text: () => string): () => void {
   const removeListeners = (): void => {
     process.off('SIGINT', leave).off('SIGTERM', leave);
   };
   const leave = (signal: NodeJS.Signals): void => {
     removeListeners();
-    bar.stop();
+    bar?.stop();
     printStderr(text());
     process.kill(process.pid, signal);
   };
@@ -263,11 +279,6 @@ async function* readBatches(
   if (batch.length > 0) yield batch;
 }
 
-/** Defaults for lines with commands and containers, but not for handlers. */
-interface CommandDefaults extends Partial<ProgramOptions> {
-  readonly env: Readonly<Record<string, string>>;
-}
-
 /** Parses one line. Checks only what is needed here. The manager checks the rest. */
 export function parseTaskLine(
   text: string,
@@ -287,7 +298,7 @@ export function parseTaskLine(
     );
   }
   const task = 'submittedRevision' in value ? toRequest(value as TaskView) : (value as TaskRequest);
-  const run = withDefaults(task.run, commandDefaults);
+  const run = withCommandDefaults(task.run, commandDefaults);
   const merged =
     task.backoff?.constructor === Object
       ? { backoff: { ...defaults.backoff, ...task.backoff } }
@@ -309,6 +320,8 @@ function toRequest(view: TaskView): TaskRequest {
     ...options
   } = pickFields<TaskSpecOptions>(TASK_OPTIONS, view as TaskSpecOptions);
   const { cwd, ...run } = view.run as ExecRun;
+  if ((view.run as { readonly name?: string }).name === WORKFLOW_HANDLER)
+    throw new UsageError(`${view.id} is a workflow or array: submit it as such`, 'invalidRequest');
   if (Object.values(run.env ?? {}).includes(HIDDEN))
     throw new UsageError(
       'the values of its environment are hidden: list the tasks with the token that submitted them, or with an admin token',
@@ -317,23 +330,9 @@ function toRequest(view: TaskView): TaskRequest {
   return {
     ...options,
     id: view.id,
+    ...(view.dependsOn && { dependsOn: view.dependsOn }),
     run: { ...run, ...(cwd == null ? {} : { cwd }) },
   } as TaskRequest;
-}
-
-function withDefaults(
-  run: TaskRequest['run'],
-  { env, ...options }: CommandDefaults,
-): TaskRequest['run'] {
-  if ((run?.type !== 'exec' && run?.type !== 'container') || typeof (run.env ?? {}) !== 'object')
-    return run;
-  const { stopSignal } = options;
-  const own = run.type === 'exec' ? options : stopSignal === undefined ? {} : { stopSignal };
-  return {
-    ...own,
-    ...run,
-    ...(Object.keys(env).length === 0 ? {} : { env: { ...env, ...run.env } }),
-  };
 }
 
 async function send(

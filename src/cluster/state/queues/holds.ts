@@ -35,6 +35,7 @@ export function findHold(state: ClusterState, task: Task, nowMs: ClusterTime): H
   const { spec } = task;
   const blocker = state.uniqueKeys.getBlocker(task);
   if (blocker !== null) return hold('dependency', null, null, blocker);
+  if (state.graph.holds(spec)) return hold('dependency');
   if (dueAt(task) > nowMs) return hold(delayReason(task), null, dueAt(task));
   const queue = state.queues.byName.get(queueOf(spec)) as QueueEntry;
   const queueHold = findQueueHold(state, queue, nowMs);

@@ -52,15 +52,22 @@ export function getOrCreateQueue(queues: Queues, name: string): QueueEntry {
 }
 
 /** Returns null if the queue exists or may be created. */
-export const checkQueueCount = ({ byName }: Queues, name: string): Outcome | null =>
-  byName.size < MAX_QUEUES || byName.has(name) ? null : { code: 'tooManyQueues', queue: name };
+export const checkQueueCount = ({ byName }: Queues, name: string, newQueues = 0): Outcome | null =>
+  byName.size + newQueues < MAX_QUEUES || byName.has(name)
+    ? null
+    : { code: 'tooManyQueues', queue: name };
 
-/** Returns null if the queue accepts one more pending task. */
-export function checkQueueSpace(queues: Queues, name: string): Outcome | null {
+/** Returns null if the queue accepts `count` more pending tasks, after `newQueues` are created. */
+export function checkQueueSpace(
+  queues: Queues,
+  name: string,
+  count = 1,
+  newQueues = 0,
+): Outcome | null {
   const queue = queues.byName.get(name);
-  if (queue === undefined) return checkQueueCount(queues, name);
+  if (queue === undefined) return checkQueueCount(queues, name, newQueues);
   const { maxPending } = queue.settings;
-  return maxPending !== null && queue.counts.pending >= maxPending
+  return maxPending !== null && queue.counts.pending + count > maxPending
     ? { code: 'queueFull', queue: name, maxPending }
     : null;
 }

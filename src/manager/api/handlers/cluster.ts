@@ -17,7 +17,7 @@ import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { listPauses } from './pauses.js';
 import { getClusterRef, requireLeadership } from './reads.js';
-import { stateBytes } from '../../../cluster/state/usage.js';
+import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js';
 import { getStateLimit } from '../../../model/settings.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 import { inScope, type Scope } from '../../../model/scope.js';
@@ -132,7 +132,7 @@ const settingsView = (state: ClusterState): SettingsView => ({
   stateLimitBytes: getStateLimit(state.settings),
   stateBytes: stateBytes(state),
   maxPayloadStorageBytes: state.settings.maxPayloadStorageBytes,
-  payloadStorageBytes: state.usage.payloadBytes,
+  payloadStorageBytes: payloadStorageBytes(state),
 });
 
 const versionView = ({

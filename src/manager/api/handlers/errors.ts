@@ -32,6 +32,14 @@ export const uniqueConflict = ({
     'uniqueConflict',
     `task ${taskId} was not accepted: task ${holder} has the unique key ${JSON.stringify(key)}`,
   );
+export const dependencyNotFound = ({
+  taskId,
+  dependency,
+}: Extract<Outcome, { code: 'dependencyNotFound' }>): QuorateError =>
+  new QuorateError(
+    'dependencyNotFound',
+    `task ${taskId} depends on ${dependency}, and there is no such task: it was never submitted, or was deleted. Submit it first, or both in one workflow`,
+  );
 export const nodeNotFound = (id: string): QuorateError =>
   new QuorateError('nodeNotFound', `there is no node ${id}: it never registered, or was removed`);
 

@@ -24,10 +24,12 @@ import { scheduleHandlers } from './schedules.js';
 import { taskHandlers } from './tasks.js';
 import { loginHandlers, tokenHandlers } from './tokens.js';
 import { workerHandlers } from './workers.js';
+import { workflowHandlers } from './workflows/workflows.js';
 
 export function createHandlers(options: HandlersOptions): ApiHandlers {
   const local: ApiHandlers = {
     ...taskHandlers(options),
+    ...workflowHandlers(options),
     ...logHandlers(options),
     ...scheduleHandlers(options),
     ...calendarHandlers(options),

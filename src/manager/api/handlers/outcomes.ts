@@ -8,6 +8,14 @@ import { type Caller, outOfScope } from '../access/roles.js';
 export const getActor = (caller: Caller | null | undefined): string =>
   caller?.name ?? ANONYMOUS_ACTOR;
 
+/** The command with the caller's name and restrictions. */
+export const withCaller = (command: Command, caller: Caller | null | undefined): Command => ({
+  ...command,
+  ...(caller?.role === 'submit' && { handlersOnly: true }),
+  ...(caller?.queues && { scope: caller.queues }),
+  actor: getActor(caller),
+});
+
 /** Proposes one command. Rejects if the caller's role or scope does not cover its target. */
 export async function proposeOne(
   replica: Replica,
@@ -15,18 +23,7 @@ export async function proposeOne(
   caller: Caller | null | undefined,
   bytes = 256,
 ): Promise<Outcome> {
-  const restriction = caller?.role === 'submit' ? ({ handlersOnly: true } as const) : {};
-  const [outcome] = await replica.propose(
-    [
-      {
-        ...command,
-        ...restriction,
-        ...(caller?.queues && { scope: caller.queues }),
-        actor: getActor(caller),
-      },
-    ],
-    bytes,
-  );
+  const [outcome] = await replica.propose([withCaller(command, caller)], bytes);
   if (outcome === undefined) throw unexpected(outcome);
   if (outcome.code === 'outOfScope') throw outOfScope(caller as Caller, outcome.subject);
   if (outcome.code === 'permissionDenied')

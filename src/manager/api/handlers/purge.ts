@@ -11,6 +11,8 @@ import { taskId } from '../../../model/ids.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { inScope } from '../../../model/scope.js';
 import { requireQueueInScope } from '../access/roles.js';
+import { findTask } from '../../../cluster/queries/views.js';
+import { deleteMembers } from './workflows/cascades.js';
 
 /** The longest call. The caller repeats it for the rest. */
 const MAX_CALL_MS = 1000;
@@ -57,6 +59,7 @@ export function purgeHandlers({
     },
 
     deleteTask: async ({ params: { id } }, { caller }) => {
+      const task = findTask(replica.state, taskId(id), replica.finished);
       const outcome = await proposeOne(
         replica,
         { type: 'deleteTask', taskId: taskId(id), retryWindowMs },
@@ -69,6 +72,7 @@ export function purgeHandlers({
           `task ${id} is ${outcome.state}, and only a finished task can be deleted: cancel it first`,
         );
       if (outcome.code !== 'ok') throw unexpected(outcome);
+      if (task !== null) await deleteMembers(replica, task, retryWindowMs, caller);
       return { revision: outcome.revision };
     },
   };

@@ -21,13 +21,16 @@ import { type Caller, redactFor } from '../access/roles.js';
 import type { ApiHandlers } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
-import { requireDuration, TIME_TEXT, timeMs } from './task-options.js';
+import { parseUnique, requireDuration, TIME_TEXT, timeMs } from './task-options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
 import { scheduleNotFound, stateFullError } from './errors.js';
 import { validateTask, toResult, toTaskSpec } from './submit.js';
 import { canSee } from '../../../model/scope.js';
+import type { TaskSpec } from '../../../model/model.js';
+import { workflowOf } from '../../../model/workflow.js';
+import { toWorkflowSpec } from './workflows/workflow-spec.js';
 
 type ScheduleHandlers = Pick<
   ApiHandlers,
@@ -103,15 +106,10 @@ export function scheduleHandlers({ replica, config, random }: HandlersOptions): 
       const id = scheduleId(body.id);
       const trigger = parseTrigger(body);
       const { overlap = 'allow', catchUp = 'latest' } = body;
-      const request = toTaskRequest(body);
-      const bytes = validateTask(
-        { replica, maxTaskBytes: config.limits.maxTaskBytes },
-        request,
-        id as string as TaskId,
-        caller,
-      );
-      if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
-      const task = toTaskSpec(replica, request, '' as TaskId, caller);
+      const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes };
+      const { task, bytes } = await toScheduledTask(deps, body, caller);
+      if (workflowOf(task) !== undefined && body.startWithin !== undefined)
+        throw invalidField('startWithin', 'a workflow or array cannot expire: remove it');
       const startWithin = parseStartWithin(body, task.delay);
       await change(id, caller, bytes + COMMAND_BYTES, () => ({
         type: 'upsertSchedule',
@@ -239,14 +237,44 @@ function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | 
   throw invalidField('at', 'this time has passed already');
 }
 
-/** The request for the tasks of a schedule. Overlaps are prevented by a unique key. */
-function toTaskRequest({ id, overlap = 'allow', task }: ScheduleBody): TaskRequest {
+/** The longest end of the id of a run: `:manual-` and a `runId`. */
+const LONGEST_RUN_SUFFIX = ':'.padEnd(32, '*');
+
+/** The template of the runs of a schedule, and its size. */
+async function toScheduledTask(
+  deps: Parameters<typeof validateTask>[0],
+  body: ScheduleBody,
+  caller: Caller | null,
+): Promise<{ task: TaskSpec; bytes: number }> {
+  const { id, task, workflow } = body;
+  const runId = (id + LONGEST_RUN_SUFFIX) as TaskId;
+  if (task !== undefined && workflow === undefined) {
+    const request = withScheduleOptions(body, task);
+    const bytes = validateTask(deps, request, task.array ? runId : (id as TaskId), caller);
+    if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
+    return { task: toTaskSpec(deps.replica, request, '' as TaskId, caller), bytes };
+  }
+  if (task !== undefined || workflow === undefined)
+    throw invalidField('task', 'give either a task or a workflow');
+  const { unique = null, ...definition } = withScheduleOptions(body, workflow);
+  const options = { id: runId, maxBytes: deps.maxTaskBytes, unique: parseUnique(unique) };
+  const { spec, bytes } = await toWorkflowSpec(deps, definition, options, caller);
+  return { task: { ...spec, id: '' as TaskId }, bytes };
+}
+
+type RunOptions = Pick<TaskRequest, 'labels' | 'unique'>;
+
+/** Adds the label of the schedule. Overlaps are prevented by a unique key. */
+function withScheduleOptions<Request extends RunOptions>(
+  { id, overlap = 'allow' }: ScheduleBody,
+  task: Request,
+): Request & RunOptions {
   if ((task.labels?.['schedule'] ?? id) !== id)
     throw invalidField(
       'task.labels',
       'the label schedule is set to the id of the schedule: use another name',
     );
-  const request: TaskRequest = { ...task, labels: { schedule: id, ...task.labels } };
+  const request = { ...task, labels: { schedule: id, ...task.labels } };
   if (overlap === 'allow') return request;
   if (task.unique !== undefined && task.unique !== null)
     throw invalidField(
@@ -267,6 +295,7 @@ function toView(
 ): ScheduleView {
   const { id, trigger, overlap, catchUp, paused, createdAt, revision, task } = schedule;
   const { lastDueAt, lastSucceededAt, lastTaskId, submitted, skipped, missedRuns } = schedule;
+  const members = workflowOf(task)?.members;
   const dueDate = (ms: number): number =>
     trigger.type === 'every' ? toWallTime(clockSegments, ms) : ms;
   return {
@@ -291,6 +320,7 @@ function toView(
     missedRuns,
     createdAt: toWallTime(clockSegments, createdAt),
     revision,
+    ...(members && { workflow: { tasks: members.map((member) => member.id.slice(1)) } }),
     task: redactFor(caller, scheduledTaskView(task, readInput)) as ScheduleView['task'],
   };
 }

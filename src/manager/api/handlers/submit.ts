@@ -13,6 +13,7 @@ import { type Caller, checkRunPermission } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
 import {
   deadlineExceeded,
+  dependencyNotFound,
   STATE_FULL_RETRY_MS,
   formatStateFull,
   formatTooEarly,
@@ -22,6 +23,8 @@ import {
 } from './errors.js';
 import type { TaskIds } from './task-ids.js';
 import { parseTaskOptions, validateTaskOptions } from './task-options.js';
+import { countTasks } from '../../../model/workflow.js';
+import { hasLinks, untilExpanded, validateLinks, withLinks } from './workflows/links.js';
 
 /** The levels of the request around the input. */
 const REQUEST_LEVELS = 2;
@@ -50,11 +53,19 @@ export async function submitOne(
   const id = resolveId(deps, request);
   const bytes = validateTask(deps, request, id, caller);
   if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
-  const outcomes = await deps.replica.propose(
-    [toCommand(deps.replica, request, id, caller)],
-    bytes + COMMAND_OVERHEAD,
-  );
-  const result = toResult(id, outcomes[0]);
+  return submitSpec(deps.replica, toTaskSpec(deps.replica, request, id, caller), bytes);
+}
+
+/** `bytes` is the size of its request. Throws a QuorateError if it is rejected. */
+export async function submitSpec(
+  replica: Replica,
+  task: TaskSpec,
+  bytes: number,
+): Promise<SubmitResult> {
+  const weight = task.links === null ? bytes : bytes + getLinksWeight(task);
+  const outcomes = await replica.propose([toCommand(task)], weight + COMMAND_OVERHEAD);
+  const result = toResult(task.id, outcomes[0]);
+  if (task.links !== null) await untilExpanded(replica, task.id);
   throwIfAllFull([result]);
   if (result.error?.code === 'queueFull')
     throw new QuorateError('queueFull', result.error.detail, QUEUE_FULL_RETRY_MS);
@@ -91,13 +102,15 @@ export async function submitMany(
       results[index] = rejected(id, size);
       continue;
     }
-    if (commands.length >= MAX_BATCH_COMMANDS || (bytes > 0 && bytes + size > MAX_BATCH_BYTES)) {
+    const task = toTaskSpec(deps.replica, request, id, caller);
+    const weight = task.links === null ? size : size + getLinksWeight(task);
+    if (commands.length >= MAX_BATCH_COMMANDS || (bytes > 0 && bytes + weight > MAX_BATCH_BYTES)) {
       send();
       await deps.replica.work.resume('submit');
     }
     indexes.push(index);
-    commands.push(toCommand(deps.replica, request, id, caller));
-    bytes += size + COMMAND_OVERHEAD;
+    commands.push(toCommand(task));
+    bytes += weight + COMMAND_OVERHEAD;
     // Keeps the id until the outcome is known.
     results[index] = pending(id);
   }
@@ -132,8 +145,14 @@ export async function submitMany(
   )
     throw failure;
   throwIfAllFull(results);
+  if (deps.replica.state.graph.reservedBytes > 0)
+    await Promise.all(results.map(({ id }) => untilExpanded(deps.replica, taskId(id))));
   return results;
 }
+
+/** Counts the ids that `apply` must look up as bytes, so that a batch has few large submits. */
+const getLinksWeight = (task: TaskSpec): number =>
+  10 * countTasks(task) + 100 * (task.links?.dependsOn.length ?? 0);
 
 /** A request of which nothing fits is rejected as a whole, so that the response has Retry-After. */
 function throwIfAllFull(results: readonly SubmitResult[]): void {
@@ -150,18 +169,16 @@ export const toTaskSpec = (
   caller: Caller | null,
 ): TaskSpec => {
   const options = parseTaskOptions(request, state.clockSegments);
-  return specFromRequest(
+  const spec = specFromRequest(
     (options === null ? request : { ...request, ...options }) as SpecRequest,
     id,
     caller?.name,
     caller?.token,
   );
+  return hasLinks(request) ? withLinks(spec, request, caller) : spec;
 };
 
-const toCommand = (...args: Parameters<typeof toTaskSpec>): Command => ({
-  type: 'submit',
-  task: withCompressedInput(toTaskSpec(...args)),
-});
+const toCommand = (spec: TaskSpec): Command => ({ type: 'submit', task: withCompressedInput(spec) });
 
 const resolveId = (deps: SubmitDeps, request: TaskRequest): TaskId =>
   request.id === undefined ? deps.ids.next() : taskId(request.id);
@@ -172,6 +189,7 @@ export function validateTask(
   request: TaskRequest,
   id: TaskId,
   caller: Caller | null,
+  maxDependencies?: number,
 ): number | Rejection {
   const rejection = checkRunPermission(request, caller);
   if (rejection !== null) return { code: 'permissionDenied', detail: `task ${id}: ${rejection}` };
@@ -199,7 +217,9 @@ export function validateTask(
       detail: `task ${id} is larger than ${deps.maxTaskBytes} bytes (--max-task-bytes of the managers): put the data elsewhere, and its address into the task`,
     };
   }
-  const validationError = validateSemantics(request);
+  const validationError =
+    validateSemantics(request) ??
+    (hasLinks(request) ? validateLinks(request, id, maxDependencies) : null);
   return validationError === null
     ? size
     : { code: 'invalidRequest', detail: `task ${id}: ${validationError}` };
@@ -299,11 +319,13 @@ export function toResult(id: TaskId, outcome: Outcome | undefined): SubmitResult
       return rejected(id, {
         code: 'taskConflict',
         detail: outcome.isDeleted
-          ? `task ${id} was just deleted, and its id is remembered for the retry window: use another id, or try again later`
-          : `task ${id} exists already with a different specification: submit this one under another id`,
+          ? `task ${outcome.taskId} was just deleted, and its id is remembered for the retry window, or while other tasks need it: use another id, or try again later`
+          : `task ${outcome.taskId} exists already with a different specification: submit this one under another id`,
       });
     case 'uniqueConflict':
       return rejected(id, { code: outcome.code, detail: uniqueConflict(outcome).message });
+    case 'dependencyNotFound':
+      return rejected(id, { code: outcome.code, detail: dependencyNotFound(outcome).message });
     case 'queueFull':
     case 'tooManyQueues':
       return rejected(id, {

@@ -106,7 +106,7 @@ function parseBackoff(backoff: NonNullable<TaskRequest['backoff']>) {
   return { ...backoff, delay, maxDelay: toMilliseconds(backoff.maxDelay ?? scaled) };
 }
 
-function parseUnique(value: NonNullable<TaskRequest['unique']> | null): Unique | null {
+export function parseUnique(value: NonNullable<TaskRequest['unique']> | null): Unique | null {
   if (value === null) return null;
   const {
     key,

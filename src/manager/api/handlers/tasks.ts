@@ -16,6 +16,7 @@ import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE, requireTask } from './reads.js';
 import {
   deadlineExceeded,
+  dependencyNotFound,
   stateFullError,
   taskNotFound,
   uniqueConflict,
@@ -28,7 +29,9 @@ import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
 import { requireDuration, TIME_TEXT, timeMs } from './task-options.js';
-import { inScope } from '../../../model/scope.js';
+import { canSee, inScope } from '../../../model/scope.js';
+import { getCause, workflowOf } from '../../../model/workflow.js';
+import { visitDependents } from './workflows/cascades.js';
 
 type TaskHandlers = Pick<
   ApiHandlers,
@@ -155,7 +158,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       return getView(caller, params.id);
     },
 
-    retryTask: async ({ params }, { caller = null }) => {
+    retryTask: async ({ params, query }, { caller = null }) => {
       await replica.read();
       const task = requireTask(replica, params.id, caller);
       const outcome = await proposeOne(
@@ -166,10 +169,11 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       );
       if (outcome.code === 'stateFull') throw stateFullError(`task ${params.id}`, outcome);
       if (outcome.code === 'taskNotFound') throw taskNotFound(params.id);
-      if (outcome.code === 'taskFinished')
+      if (outcome.code === 'dependencyNotFound') throw dependencyNotFound(outcome);
+      if (outcome.code === 'retryRejected')
         throw new QuorateError(
-          'taskFinished',
-          `task ${params.id} has succeeded: to run it again, submit it under another id`,
+          outcome.code,
+          `task ${outcome.taskId} cannot be retried: ${outcome.reason}`,
         );
       if (outcome.code === 'taskNotFinished')
         throw new QuorateError(
@@ -180,8 +184,18 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         throw queueError(`task ${params.id}`, outcome);
       if (outcome.code === 'uniqueConflict') throw uniqueConflict(outcome);
       if (outcome.code === 'deadlineExceeded') throw deadlineExceeded(outcome);
-      if (outcome.code !== 'ok') throw unexpected(outcome);
-      return getView(caller, params.id);
+      if (outcome.code !== 'ok' && outcome.code !== 'taskFinished') throw unexpected(outcome);
+      const view = getView(caller, params.id);
+      const shouldRetry = query.dependents === 'retry';
+      const cause = getCause(task) ?? task.spec.id;
+      const dependents = await visitDependents(replica, cause, shouldRetry, caller);
+      // It may have succeeded since an earlier retry that left its dependents out.
+      if (outcome.code === 'taskFinished' && !(shouldRetry && dependents.length > 0))
+        throw new QuorateError(
+          'taskFinished',
+          `task ${params.id} has succeeded: to run it again, submit it under another id`,
+        );
+      return dependents.length === 0 ? view : { ...view, dependents };
     },
 
     updateTask: async ({ params: { id }, body: { priority, runAt } }, { caller }) => {
@@ -194,6 +208,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           `body.runAt is ${JSON.stringify(runAt)}: ${TIME_TEXT}, or now`,
         );
       const task = replica.state.tasks.get(toTaskId(id));
+      if (task && workflowOf(task.spec) && canSee(caller?.queues, task.spec))
+        throw new QuorateError('invalidRequest', `${id} is a workflow or array: update its tasks`);
       const outcome = await proposeOne(
         replica,
         {

@@ -51,7 +51,7 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue): void {
 /** Null for cheap requests that never wait, because their silence would be taken for a failure. */
 function classify(request: FastifyRequest): WorkClass | null {
   const name = getRouteName(request);
-  if (name === 'submitTasks') return 'submit';
+  if (name === 'submitTasks' || name === 'submitWorkflow') return 'submit';
   if (name === 'heartbeatNodes' || name === 'getLeader') return null;
   const route: Route | undefined = routes[name as RouteName];
   if (route?.role === 'worker' || route?.role === 'manager') return 'worker';

@@ -21,7 +21,7 @@ import type { CallContext, ApiHandlers } from '../api.js';
 import { toProblem } from '../http/errors.js';
 import { compileValidator, type Validator } from '../http/validate.js';
 import type { WorkerRequests } from './requests.js';
-import { parseDocument } from '../../../model/json-numbers.js';
+import { parseDocument, stringifyJson } from '../../../model/json-numbers.js';
 import { toWorkerCredential } from '../access/node-owners.js';
 
 export interface GatewayOptions {
@@ -363,7 +363,7 @@ export class WorkerGateway {
         connection.calls -= 1;
       }
       if (registers) this.#registered(connection);
-      connection.socket.send(`{"id":${id},"response":${JSON.stringify(response)}}`);
+      connection.socket.send(`{"id":${id},"response":${stringifyJson(response)}}`);
     } catch (error) {
       connection.socket.send(
         `{"id":${id},"problem":${JSON.stringify(this.#problem(String(name), error))}}`,

@@ -9,6 +9,7 @@ import { hasPlaceable } from '../../../scheduler/plan.js';
 import { RecentWaits } from '../../../scheduler/recent-waits.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
+import { getReleasedTasks } from '../../../scheduler/released-tasks.js';
 
 const MAX_PAIRS = 2048;
 const PAIR_BYTES = 96;
@@ -71,7 +72,7 @@ export class PlacementController implements Controller {
   }
 
   /**
-   * Returns the assignments to add to a batch of these commands, or null: its new tasks that can
+   * Returns the assignments to add to a batch of these commands, or null: its new or released tasks that can
    * start, and pending tasks that fit where its reports free capacity. So both wait for one commit
    * instead of two.
    */
@@ -84,6 +85,8 @@ export class PlacementController implements Controller {
     const newTasks = getNewTasks(commands, nowMs).map((spec) =>
       withQueueDefaults(state.queues, spec),
     );
+    if (freesCapacity)
+      newTasks.unshift(...getReleasedTasks(state, commands, this.scheduler.inFlight, nowMs));
     if (newTasks.length === 0 && !(freesCapacity && hasPlaceable(state))) return null;
     const maxPairs = Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES));
     const pairs = this.#plan(maxPairs, nowMs, newTasks);

@@ -17,6 +17,7 @@ import { getDueOccurrences } from '../../cron/trigger.js';
 import { checkRunSpace } from '../../../cluster/state/usage.js';
 import { isAtLeast } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
+import { countTasks } from '../../../model/workflow.js';
 
 /** The maximum number of tasks in one proposal. */
 const MAX_TASKS = 2000;
@@ -96,7 +97,7 @@ export class DueSchedules {
       this.#inFlight.add(schedule);
       if (command.type === 'runSchedule') {
         const { runs, missedRuns } = command;
-        tasks += runs.length + Math.min(missedRuns, MAX_CATCH_UP_RUNS);
+        tasks += runs.length * countTasks(schedule.task) + Math.min(missedRuns, MAX_CATCH_UP_RUNS);
         const { trigger, dueAt } = schedule;
         const key = trigger.type === 'cron' && `${trigger.pattern} ${trigger.timeZone} ${dueAt}`;
         if (key && !patterns.has(key)) {

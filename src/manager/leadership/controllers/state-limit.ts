@@ -1,4 +1,4 @@
-import { stateBytes } from '../../../cluster/state/usage.js';
+import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js';
 import { DEFAULT_SETTINGS, getStateLimit } from '../../../model/settings.js';
 import { formatMiB, formatHeapWarning } from '../../shared/heap-capacity.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controller.js';
@@ -44,7 +44,7 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
       ...(ofState.length === 0 ? [] : [...ofState, ...warnings]),
       ...warnIfNearlyFull(
         'Large inputs take',
-        state.usage.payloadBytes,
+        payloadStorageBytes(state),
         state.settings.maxPayloadStorageBytes,
       ),
     ];

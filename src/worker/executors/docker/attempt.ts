@@ -27,6 +27,8 @@ import {
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
 import { ImagePullError, pullImage } from './pull.js';
 import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
+import { toWorkflowVariables } from '../results.js';
+import { copyResults } from './results-archive.js';
 
 /** What an attempt needs from its executor. */
 export interface AttemptContext {
@@ -222,6 +224,9 @@ export class ContainerAttempt implements RunningAttempt {
     const id = this.#id;
     if (id === null || (state === 'created' && this.#stopReason !== null))
       return this.#stoppedOutcome();
+    const { readResults } = this.#hooks;
+    if (state === 'created' && readResults !== undefined)
+      await copyResults(docker, id, readResults);
     const { copied } =
       state === 'created' ? await this.#output.attach(id) : { copied: this.#output.resume(id) };
     if (state === 'created') {
@@ -306,6 +311,7 @@ export class ContainerAttempt implements RunningAttempt {
     const own = {
       ...this.#context.variables,
       ...toTraceVariables(this.#assignment),
+      ...toWorkflowVariables(this.#assignment, ''),
       QUORATE_TASK_ID: taskId,
       QUORATE_EPOCH: epoch,
       QUORATE_ATTEMPT: attempt,

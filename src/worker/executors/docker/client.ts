@@ -104,6 +104,13 @@ export class DockerClient {
     ).id;
   }
 
+  /** Extracts a tar archive into the root of a container. */
+  async extract(id: string, archive: Readable): Promise<void> {
+    await this.#request((docker, abortSignal) =>
+      docker.getContainer(id).putArchive(archive, { path: '/', abortSignal }),
+    );
+  }
+
   /** Does nothing if the container runs already. */
   async start(id: string): Promise<void> {
     await this.#request((docker, abortSignal) =>

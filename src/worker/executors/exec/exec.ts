@@ -1,4 +1,6 @@
+import { closeSync, fchmodSync, openSync } from 'node:fs';
 import { userInfo } from 'node:os';
+import { join } from 'node:path';
 import type { Clock, Timer } from '../../../clock.js';
 import { PROGRAM_OPTIONS, type ProgramOptions } from '../../../model/model.js';
 import type { Logger } from '../../../logger.js';
@@ -11,7 +13,9 @@ import {
   failure,
   finishedAttempt,
   codedFailure,
+  type ResultReader,
   type RunningAttempt,
+  safeString,
   type StopReason,
   stoppedState,
   formatStopReason,
@@ -41,6 +45,7 @@ import type { AttemptOutput } from '../output.js';
 import { ScratchDirectories } from './scratch.js';
 import { signalName, signalNumber } from '../signals.js';
 import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
+import { RESULTS_FILE, toWorkflowVariables, writeResults } from '../results.js';
 
 /** The only variables that programs inherit, so that the worker's secrets do not leak. */
 export const INHERITED_VARIABLES = [
@@ -104,7 +109,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
     isolation: launchers.isolation,
     start(
       assignment: Assignment,
-      { output }: ExecutorHooks,
+      { output, readResults }: ExecutorHooks,
       allocated: AttemptResources = NO_ATTEMPT_RESOURCES,
     ): RunningAttempt {
       const { run } = assignment;
@@ -160,7 +165,14 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         user === null ? null : { ...loginVariables(user.name), HOME: user.home ?? scratch };
       const program: Program = {
         argv: run.argv,
-        environment: { HOME: scratch, ...base, ...login, TMPDIR: scratch, ...variables },
+        environment: {
+          HOME: scratch,
+          ...base,
+          ...login,
+          TMPDIR: scratch,
+          ...variables,
+          ...toWorkflowVariables(assignment, scratch),
+        },
         // Another user has no business in the worker's directory.
         cwd: user === null ? run.cwd : run.cwd || scratch,
         scratch,
@@ -173,7 +185,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         assignment,
         program,
         settings,
-        { output, group, watchdog },
+        { output, group, watchdog, prepared: readResults && prepareResults(readResults, scratch) },
         options,
         launchers,
         () => {
@@ -189,6 +201,19 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       launchers.close();
     },
   };
+}
+
+async function prepareResults(read: ResultReader, scratch: string): Promise<void> {
+  // At once and exclusively, because the directory may belong to another user.
+  const descriptor = openSync(join(scratch, RESULTS_FILE), 'wx', 0o444);
+  try {
+    fchmodSync(descriptor, 0o444);
+    await writeResults(read, descriptor);
+  } catch (error) {
+    throw new Error(`the results of its dependencies cannot be fetched: ${safeString(error)}`);
+  } finally {
+    closeSync(descriptor);
+  }
 }
 
 const loginVariables = (name: string): Record<string, string> => ({
@@ -245,10 +270,13 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       output,
       group,
       watchdog,
+      prepared,
     }: {
       readonly output: AttemptOutput;
       readonly group: AttemptCgroup | null;
       readonly watchdog: Watchdog | null;
+      /** The program starts after this. */
+      readonly prepared: Promise<void> | undefined;
     },
     options: ExecOptions,
     launchers: LauncherPool,
@@ -267,7 +295,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
-    launchers.acquire().then(
+    (prepared?.then(() => launchers.acquire()) ?? launchers.acquire()).then(
       (launcher) => (watchdog === null ? this.#begin(launcher) : this.#guard(launcher, watchdog)),
       (error: Error) => this.#end(failure(`cannot start ${program.argv[0]}: ${error.message}`)),
     );

@@ -4,13 +4,14 @@ import { describeHandlers } from './describe.js';
 import { systemClock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
-import type { RunningAttempt } from '../executor.js';
+import type { ResultReader, RunningAttempt } from '../executor.js';
 import { createHandlerExecutor, loadHandlers } from './handler.js';
 import type { OutputStream } from '../exec/launcher.js';
 import { AttemptOutput } from '../output.js';
 import { formatErrorChain } from '../errors.js';
 import { getCurrentOwner } from './code-owner.js';
 import type { ThreadCommand, ThreadEvent } from './threads.js';
+import type { ResultsPage } from '../../../protocol/workflow-schemas.js';
 
 /** The longest timer in Node.js. The main thread enforces limits by terminating this one. */
 const NO_LIMIT_MS = 2 ** 31 - 1;
@@ -31,6 +32,22 @@ class ForwardedOutput extends AttemptOutput {
 let assignment: Assignment | null = null;
 let running: RunningAttempt | null = null;
 
+const requests = new Map<number, (page: ResultsPage | string) => void>();
+let lastRequest = 0;
+
+/** Code that outlives its attempt must not get the results of the next one. */
+const createResultReader =
+  (owner: Assignment): ResultReader =>
+  (cursor) =>
+    new Promise((resolve, reject) => {
+      if (owner !== assignment) throw new Error('the attempt has ended');
+      const request = ++lastRequest;
+      requests.set(request, (page) =>
+        typeof page === 'string' ? reject(new Error(page)) : resolve(page),
+      );
+      emit({ type: 'readResults', request, cursor });
+    });
+
 try {
   const handlers = await loadHandlers(new URL(workerData as string));
   const executor = createHandlerExecutor({
@@ -44,11 +61,17 @@ try {
       running?.stop(command.reason, NO_LIMIT_MS);
       return;
     }
+    if (command.type === 'results') {
+      requests.get(command.request)?.(command.page);
+      requests.delete(command.request);
+      return;
+    }
     assignment = command.assignment;
     const hooks = {
       progress: (fraction: number | null, message: string | null) =>
         emit({ type: 'progress', fraction, message }),
       output: new ForwardedOutput(),
+      readResults: assignment.hasResults === true ? createResultReader(assignment) : undefined,
     };
     running = executor.start(assignment, hooks, command.resources);
     void running.done.then((outcome) => {

@@ -34,6 +34,7 @@ import { applyMiddleware, getMiddleware } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
 import { formatErrorChain, errorToOutcome, schemaErrors } from '../errors.js';
 import { parsePayload, stringifyJson, toBigInt } from '../../../model/json-numbers.js';
+import { collectResults, streamResults } from '../results.js';
 
 /**
  * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema
@@ -152,6 +153,9 @@ export function createHandlerExecutor(options: {
   };
 }
 
+const noResults: HandlerContext['results'] = () => collectResults(undefined);
+const streamNoResults: HandlerContext['streamResults'] = () => streamResults(undefined);
+
 /** PERF: on the hot path, so the timer and the AbortController are created lazily. */
 class HandlerAttempt implements RunningAttempt, CodeOwner {
   readonly done: Promise<ExecutionOutcome>;
@@ -220,6 +224,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #createContext(): HandlerContext {
     const { taskId, epoch, attempt, maxAttempts, run, headers = NO_HEADERS } = this.#assignment;
     const self = this;
+    const read = this.#hooks.readResults;
     return {
       taskId,
       handler: (run as { readonly name: string }).name,
@@ -229,6 +234,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       maxAttempts,
       devices: this.#resources.devices,
       secrets: this.#resources.secrets,
+      arrayIndex: this.#assignment.arrayIndex ?? null,
+      results: read === undefined ? noResults : () => collectResults(read),
+      streamResults: read === undefined ? streamNoResults : () => streamResults(read),
       progress: (fraction, message) => this.#progress(fraction, message),
       log: (text) => {
         if (!this.#finished)

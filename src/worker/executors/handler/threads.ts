@@ -15,9 +15,11 @@ import {
   type StopReason,
   stoppedState,
   formatStopReason,
+  safeString,
   withOutput,
 } from '../executor.js';
 import type { OutputStream } from '../exec/launcher.js';
+import type { ResultsPage } from '../../../protocol/workflow-schemas.js';
 
 /** The messages to a handler thread and from it (handler-thread.ts). */
 export type ThreadCommand =
@@ -26,7 +28,9 @@ export type ThreadCommand =
       readonly assignment: Assignment;
       readonly resources: AttemptResources;
     }
-  | { readonly type: 'stop'; readonly reason: StopReason };
+  | { readonly type: 'stop'; readonly reason: StopReason }
+  /** The response to `readResults`: a page, or the message of an error. */
+  | { readonly type: 'results'; readonly request: number; readonly page: ResultsPage | string };
 export type ThreadEvent =
   | { readonly type: 'ready'; readonly handlers: HandlerInfo }
   | { readonly type: 'progress'; readonly fraction: number | null; readonly message: string | null }
@@ -37,6 +41,7 @@ export type ThreadEvent =
       readonly message: string;
       readonly fields: Record<string, unknown> | undefined;
     }
+  | { readonly type: 'readResults'; readonly request: number; readonly cursor: string | null }
   | { readonly type: 'end'; readonly end: ExecutionOutcome }
   /** The thread cannot continue. `epoch` is the attempt at fault, maybe finished, if known. */
   | { readonly type: 'broken'; readonly error: string; readonly epoch: number | null };
@@ -131,6 +136,9 @@ class HandlerThread {
           case 'log':
             logger.log(event.level, event.message, event.fields);
             return;
+          case 'readResults':
+            void this.#readResults(event.request, event.cursor);
+            return;
           case 'end':
             this.#onFinished(event.end);
             return;
@@ -177,6 +185,11 @@ class HandlerThread {
   end(): void {
     this.#terminating = true;
     void this.#thread.terminate();
+  }
+
+  async #readResults(request: number, cursor: string | null): Promise<void> {
+    const page = await this.#attempt?.hooks.readResults?.(cursor).catch(safeString);
+    this.send({ type: 'results', request, page: page ?? 'the attempt has ended' });
   }
 
   #onFinished(outcome: ExecutionOutcome): void {

@@ -1,0 +1,73 @@
+import { readFileSync } from 'node:fs';
+import type { TaskRequest } from '../../protocol/schemas.js';
+import type { WorkflowRequest } from '../../protocol/workflow-schemas.js';
+import { UsageError } from './exit.js';
+import { parseId, parsePairs } from './parse.js';
+import {
+  programOptions,
+  SINGLE_TASK_FLAGS,
+  type TaskFlags,
+  taskDefaults,
+  withCommandDefaults,
+} from './task-flags.js';
+
+export const isWorkflowFile = (path: string): boolean => /\.ya?ml$/i.test(path);
+
+/**
+ * Reads a workflow in YAML or JSON. --id, --label and --depends-on are for the workflow; other flags
+ * are defaults for its tasks. The manager checks the rest.
+ */
+export async function readWorkflowFile(
+  path: string,
+  flags: TaskFlags,
+  argv: readonly string[],
+): Promise<WorkflowRequest> {
+  if (argv.length > 0) throw new UsageError('--file and a command were given: name one of them');
+  const { id: _, ...forOneTask } = { ...SINGLE_TASK_FLAGS, array: '--array', unique: '--unique' };
+  for (const [name, flag] of Object.entries(forOneTask))
+    if (flags[name as keyof typeof forOneTask] !== undefined)
+      throw new UsageError(`${flag} is for one task: with --file, set it in the file`);
+  const workflow = (await parseFile(path)) as WorkflowRequest | null;
+  if (!Array.isArray(workflow?.tasks))
+    throw new UsageError(
+      `--file ${path}: not a workflow: it needs a list 'tasks', each with an id and a run`,
+      'invalidRequest',
+    );
+  const { dependsOn, labels, ...defaults } = taskDefaults(flags);
+  const commandDefaults = { env: parsePairs(flags.env ?? [], '--env'), ...programOptions(flags) };
+  const toRun = (run: unknown): TaskRequest['run'] =>
+    withCommandDefaults(
+      Array.isArray(run) ? { type: 'exec', argv: run } : (run as TaskRequest['run']),
+      commandDefaults,
+    );
+  return {
+    ...workflow,
+    ...(flags.id === undefined ? null : { id: parseId(flags.id, '--id') }),
+    ...(dependsOn && { dependsOn: [workflow.dependsOn ?? [], dependsOn].flat() }),
+    ...(labels && { labels: { ...workflow.labels, ...labels } }),
+    tasks: workflow.tasks.map((task) => ({ ...defaults, ...task, run: toRun(task?.run) })),
+  };
+}
+
+async function parseFile(path: string): Promise<unknown> {
+  const { isScalar, isSeq, parseDocument } = await import('./config/yaml.js');
+  try {
+    const text = readFileSync(path === '-' ? 0 : path, 'utf8');
+    const document = parseDocument(text, { intAsBigInt: true, merge: true });
+    const [problem] = [...document.errors, ...document.warnings];
+    if (problem !== undefined) throw problem;
+    // The words of a command stay as they were written: [sleep, 1.50], [false].
+    const tasks = document.get('tasks');
+    for (const index of isSeq(tasks) ? tasks.items.keys() : []) {
+      const run = document.getIn(['tasks', index, 'run']);
+      for (const word of isSeq(run) ? run.items : [])
+        if (isScalar(word)) word.value = word.source ?? word.value;
+    }
+    // An integer that a double would change keeps its value.
+    const reviver = (_: unknown, value: unknown): unknown =>
+      typeof value === 'bigint' && Number.isSafeInteger(Number(value)) ? Number(value) : value;
+    return document.toJS({ reviver, maxAliasCount: 100_000 });
+  } catch (error) {
+    throw new UsageError(`--file ${path}: ${(error as Error).message}`);
+  }
+}

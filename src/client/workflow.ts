@@ -1,0 +1,172 @@
+import type { Condition } from '../model/model.js';
+import { QuorateError } from '../protocol/errors.js';
+import type { Handlers, InputOf, NameOf, ResultOf } from '../protocol/handlers.js';
+import type { TaskRequest, TaskView } from '../protocol/schemas.js';
+import type { SubmittedWorkflow, WorkflowView } from '../protocol/workflow-schemas.js';
+import { TaskFailedError } from './errors.js';
+import type { AnyRun, HandlerArgs, RequestOf, RunOf, WorkflowOf } from './handler-types.js';
+import type { WaitOptions } from './wait.js';
+
+/** A task of the same or an earlier workflow, or the id of any earlier task, workflow or array. */
+type Target = TaskHandle<unknown> | Pick<Workflow, 'id' | 'get'> | string;
+export type WorkflowDependency =
+  | Target
+  | { readonly task: Target; readonly on?: Condition; readonly results?: boolean };
+
+/** The options of a task in a workflow. `id` is its name there; default: HANDLER-NUMBER. */
+export type WorkflowTaskOptions = Omit<RequestOf<never>, 'run' | 'dependsOn'> & {
+  readonly dependsOn?: readonly WorkflowDependency[];
+};
+
+export interface WorkflowOptions {
+  /** No task of the workflow starts before these have ended. */
+  readonly dependsOn?: readonly WorkflowDependency[];
+  readonly labels?: { readonly [name: string]: string };
+}
+
+/** What a workflow needs of its client. */
+export interface WorkflowClient {
+  submitWorkflow(workflow: never): Promise<SubmittedWorkflow>;
+  getWorkflow(id: string): Promise<WorkflowView>;
+  waitFor(id: string, options?: WaitOptions): Promise<TaskView>;
+  cancel(id: string, options?: { reason?: string; force?: boolean }): Promise<unknown>;
+  retry(id: string): Promise<unknown>;
+}
+
+/** A task that was added to a workflow. */
+export class TaskHandle<Result = unknown> {
+  /** Its name within the workflow. */
+  readonly name: string;
+  readonly workflowId: string;
+  readonly #client: WorkflowClient;
+  readonly #attached: ReadonlyMap<string, string>;
+
+  constructor(
+    client: WorkflowClient,
+    workflowId: string,
+    name: string,
+    attached: ReadonlyMap<string, string>,
+  ) {
+    this.#client = client;
+    this.workflowId = workflowId;
+    this.name = name;
+    this.#attached = attached;
+  }
+
+  /** `WORKFLOW:NAME`, or after the submit the id of the task that had its unique key. */
+  get id(): string {
+    return this.#attached.get(this.name) ?? `${this.workflowId}:${this.name}`;
+  }
+
+  /**
+   * Waits for the task, and resolves with what its handler returned. Submit the workflow first.
+   *
+   * @throws TaskFailedError, whose `task.causedBy` is the root cause if that is another task; and
+   * what `waitFor` throws.
+   */
+  async result(options?: WaitOptions): Promise<Result> {
+    const task = await this.#client.waitFor(this.id, options);
+    if (task.state !== 'succeeded') throw new TaskFailedError(task);
+    return (task.result?.value ?? null) as Result;
+  }
+}
+
+/** Builds a graph of tasks, submits it as a whole, and follows it (docs/workflows.md). */
+export class Workflow<
+  HandlerMap extends Handlers = Handlers,
+  Run extends AnyRun = RunOf<HandlerMap>,
+> {
+  readonly id: string;
+  readonly #client: WorkflowClient;
+  readonly #options: WorkflowOptions;
+  readonly #tasks: unknown[] = [];
+  readonly #attached = new Map<string, string>();
+  #isSubmitted = false;
+
+  constructor(client: WorkflowClient, id: string, options: WorkflowOptions) {
+    this.#client = client;
+    this.id = id;
+    this.#options = options;
+  }
+
+  /** Adds a task for a handler, or any task: `{ run: { type: 'exec', argv }, dependsOn }`. */
+  add(task: WorkflowTaskOptions & { readonly run: Run }): TaskHandle<unknown>;
+  add<Name extends NameOf<HandlerMap>>(
+    name: Name,
+    input: InputOf<HandlerMap, Name>,
+    options: WorkflowTaskOptions & { readonly array: NonNullable<TaskRequest['array']> },
+  ): TaskHandle<unknown>;
+  add<Name extends NameOf<HandlerMap>>(
+    name: Name,
+    ...args: HandlerArgs<InputOf<HandlerMap, Name>, WorkflowTaskOptions>
+  ): TaskHandle<ResultOf<HandlerMap, Name>>;
+  add(
+    taskOrName: (WorkflowTaskOptions & { readonly run: AnyRun }) | string,
+    input?: unknown,
+    options: WorkflowTaskOptions = {},
+  ): TaskHandle<unknown> {
+    if (this.#isSubmitted)
+      throw new QuorateError(
+        'invalidRequest',
+        `workflow ${this.id} was submitted, and cannot grow: submit another that depends on it`,
+      );
+    const { dependsOn, ...task } =
+      typeof taskOrName === 'string'
+        ? { ...options, run: { type: 'handler', name: taskOrName, input } as const }
+        : taskOrName;
+    const kind = task.run?.type === 'handler' ? task.run.name.replaceAll(':', '-') : task.run?.type;
+    const id = task.id ?? `${kind}-${this.#tasks.length + 1}`;
+    this.#tasks.push({ ...task, id, ...this.#toDependsOn(dependsOn) });
+    return new TaskHandle(this.#client, this.id, id, this.#attached);
+  }
+
+  /** The workflow without its id, as a schedule takes it: `upsertSchedule({ workflow })`. */
+  get definition(): WorkflowOf<Run> {
+    const { dependsOn, ...options } = this.#options;
+    const tasks = [...this.#tasks];
+    return { ...options, ...this.#toDependsOn(dependsOn), tasks } as WorkflowOf<Run>;
+  }
+
+  /** Stores all tasks, or none. It is safe to repeat. Throws as `submitWorkflow` does. */
+  async submit(): Promise<SubmittedWorkflow> {
+    this.#isSubmitted = true;
+    const view = await this.#client.submitWorkflow({ ...this.definition, id: this.id } as never);
+    for (const [name, holder] of Object.entries(view.attached)) this.#attached.set(name, holder);
+    return view;
+  }
+
+  /** Its state and counts. */
+  get(): Promise<WorkflowView> {
+    return this.#client.getWorkflow(this.id);
+  }
+
+  /** Resolves when all its tasks have ended, in whatever way. Throws as `waitFor` does. */
+  async wait(options?: Omit<WaitOptions, 'onProgress'>): Promise<WorkflowView> {
+    await this.#client.waitFor(this.id, options);
+    return this.get();
+  }
+
+  /** Cancels its unfinished tasks. It has ended once they have. */
+  async cancel(options?: { readonly reason?: string; readonly force?: boolean }): Promise<void> {
+    await this.#client.cancel(this.id, options);
+  }
+
+  /** Runs again what has failed or was cancelled, and what ended because of that. */
+  async retry(): Promise<void> {
+    await this.#client.retry(this.id);
+  }
+
+  #toDependsOn(dependencies: readonly WorkflowDependency[] | undefined) {
+    const toId = (target: Target): string =>
+      target instanceof TaskHandle && target.workflowId === this.id
+        ? target.name
+        : ((target as { readonly id?: string })?.id ?? (target as string));
+    const dependsOn = dependencies?.map((each) => {
+      if (typeof each !== 'object' || each === null || !('task' in each))
+        return each instanceof TaskHandle || each instanceof Workflow ? toId(each) : each;
+      const { task, ...rest } = each;
+      return { ...rest, id: toId(task) };
+    });
+    return dependsOn === undefined ? null : { dependsOn };
+  }
+}

@@ -1,0 +1,161 @@
+import type { Outcome } from '../../model/command.js';
+import type { TaskId } from '../../model/ids.js';
+import type { TaskLinks, TaskSpec, TaskTemplate, WorkflowSpec } from '../../model/model.js';
+import { queueOf } from '../../model/queue.js';
+import { canSee } from '../../model/scope.js';
+import {
+  dependencyId,
+  fromTemplate,
+  memberId,
+  NO_LINKS,
+  withId,
+  workflowOf,
+  workflowSize,
+} from '../../model/workflow.js';
+import { nonDefaultFields } from '../codec/fields.js';
+import { STORED_OPTIONS, type StoredOptions } from '../../model/model.js';
+import { findSlot, getPackCache } from '../state/finished.js';
+import { checkQueueSpace } from '../state/queues/queue-table.js';
+import { elementBytes, expandedPayloadBytes, specBytes } from '../state/sizes.js';
+import type { ApplyContext } from '../state/state.js';
+import { checkTaskSpace } from '../state/usage.js';
+import { withQueueDefaults } from './queue-defaults.js';
+
+export const toTemplate = (spec: TaskSpec): TaskTemplate => ({
+  id: spec.id,
+  run: spec.run,
+  ...nonDefaultFields<StoredOptions>(STORED_OPTIONS, spec),
+});
+
+/**
+ * Checks a submit with links, and changes nothing. Returns the tasks to add, each after its workflow
+ * and its dependencies. `checkTask` returns an outcome if a task cannot be added on its own.
+ */
+export function planLinkedTasks(
+  context: ApplyContext,
+  requested: TaskSpec,
+  checkTask: (spec: TaskSpec) => Outcome | null,
+): TaskSpec[] | Outcome {
+  const { id } = requested;
+  const { scope, ...links } = requested.links as TaskLinks;
+  const rejection = checkTask(requested);
+  if (rejection !== null) return rejection;
+  const members: TaskSpec[] = [];
+  const attached = new Map<string, TaskId>();
+  const resolve = (name: string): string => attached.get(name) ?? id + name;
+  for (const template of links.workflow?.members ?? []) {
+    const { links: own = NO_LINKS } = template;
+    const dependsOn = (own as TaskLinks).dependsOn.map((each) =>
+      dependencyId(each).startsWith(':') ? withId(each, resolve(dependencyId(each))) : each,
+    );
+    const spec = withQueueDefaults(context.state.queues, {
+      ...fromTemplate(template),
+      id: (id + template.id) as TaskId,
+      links: { ...own, dependsOn, parent: id },
+    });
+    const outcome = checkId(context, spec.id) ?? checkTask(spec);
+    if (outcome?.code === 'existing') attached.set(template.id, outcome.taskId);
+    else if (outcome !== null) return outcome;
+    else members.push(spec);
+  }
+  if (links.workflow?.members !== undefined) {
+    const { members: _, ...workflow } = links.workflow;
+    const names = members.map((member) => member.id.slice(id.length + 1));
+    const holders = [...attached].map(([name, holder]) => [name.slice(1), holder] as const);
+    links.workflow = { ...workflow, names, attached: holders };
+  }
+  const specs = [{ ...requested, links }, ...members].map((spec) =>
+    withElementDefaults(context, spec),
+  );
+  return (
+    checkDependencies(context, specs, scope) ??
+    checkRoom(context, specs) ??
+    checkElements(context, specs, checkTask) ??
+    specs
+  );
+}
+
+/** All elements get the defaults that their queue has now. */
+function withElementDefaults({ state }: ApplyContext, spec: TaskSpec): TaskSpec {
+  const workflow = workflowOf(spec);
+  if (workflow?.template === undefined) return spec;
+  const template = toTemplate(withQueueDefaults(state.queues, fromTemplate(workflow.template)));
+  return { ...spec, links: { ...(spec.links as TaskLinks), workflow: { ...workflow, template } } };
+}
+
+function checkId(context: ApplyContext, id: TaskId): Outcome | null {
+  const { state, lookup } = context;
+  if (state.tasks.has(id) || state.graph.findReservation(id) !== null)
+    return { code: 'taskConflict', taskId: id };
+  const slot = findSlot(state.finished, id, lookup);
+  if (slot === null) return null;
+  return { code: 'taskConflict', taskId: id, ...(slot.isDeleted ? { isDeleted: true } : null) };
+}
+
+/** A task outside the scope does not exist for the caller, who could else read its result. */
+function checkDependencies(
+  context: ApplyContext,
+  specs: readonly TaskSpec[],
+  scope: TaskLinks['scope'],
+): Outcome | null {
+  const { state, lookup } = context;
+  const known = new Set<TaskId>();
+  for (const [index, spec] of specs.entries()) {
+    for (const each of spec.links?.dependsOn ?? []) {
+      const id = dependencyId(each);
+      if (known.has(id)) continue;
+      const slot = state.tasks.has(id)
+        ? undefined
+        : findSlot(state.finished, id, lookup, getPackCache(context));
+      const isFound =
+        slot !== null &&
+        slot?.isDeleted !== true &&
+        (scope === undefined ||
+          canSee(
+            scope,
+            (slot?.pack.getTask(slot.offset) ?? state.tasks.get(id))?.spec as TaskSpec,
+          ));
+      if (!isFound) return { code: 'dependencyNotFound', taskId: spec.id, dependency: id };
+      known.add(id);
+    }
+    if (index > 0) known.add(spec.id);
+  }
+  return null;
+}
+
+function checkRoom({ state }: ApplyContext, specs: readonly TaskSpec[]): Outcome | null {
+  const counts = new Map<string, number>();
+  let bytes = 0;
+  let payloadBytes = 0;
+  for (const spec of specs) {
+    const workflow = workflowOf(spec);
+    const elements = workflow?.array === undefined ? 0 : workflowSize(workflow);
+    bytes += specBytes(spec) + elements * elementBytes(spec);
+    payloadBytes += expandedPayloadBytes(spec);
+    counts.set(queueOf(spec), (counts.get(queueOf(spec)) ?? 0) + 1 + elements);
+  }
+  let newQueues = 0;
+  for (const [queue, count] of counts) {
+    const error = checkQueueSpace(state.queues, queue, count, newQueues);
+    if (error !== null) return error;
+    if (!state.queues.byName.has(queue)) newQueues++;
+  }
+  return checkTaskSpace(state, bytes, payloadBytes);
+}
+
+/** PERF: two hash lookups for each element, which is a small part of creating it. */
+function checkElements(
+  context: ApplyContext,
+  specs: readonly TaskSpec[],
+  checkTask: (spec: TaskSpec) => Outcome | null,
+): Outcome | null {
+  for (const spec of specs) {
+    const workflow = workflowOf(spec) as WorkflowSpec;
+    if (workflow?.template === undefined) continue;
+    let outcome = checkTask({ ...fromTemplate(workflow.template), id: spec.id });
+    for (let index = 0; outcome === null && index < workflowSize(workflow); index++)
+      outcome = checkId(context, memberId(spec.id, workflow, index));
+    if (outcome !== null) return outcome;
+  }
+  return null;
+}

@@ -1,0 +1,198 @@
+import { toWallTime } from '../../model/dates.js';
+import type { TaskId } from '../../model/ids.js';
+import {
+  type Dependency,
+  NO_RESULT,
+  type Task,
+  type TaskSpec,
+  type WorkflowSpec,
+  handlerOf,
+} from '../../model/model.js';
+import { queueOf } from '../../model/queue.js';
+import type { ClusterTime } from '../../model/time.js';
+import {
+  conditionOf,
+  dependencyId,
+  getCause,
+  getEnding,
+  memberId,
+  type Tally,
+  workflowOf,
+  workflowSize,
+} from '../../model/workflow.js';
+import { findHead, findRemains, type PackCache, readPack } from '../state/finished.js';
+import { causeHash, hasHash } from '../state/pack-header.js';
+import type { ClusterState, RecordLookup } from '../state/state.js';
+
+/** For one response. It must not be used after an await. */
+export interface Reader {
+  readonly state: ClusterState;
+  readonly lookup: RecordLookup;
+  packs?: PackCache;
+}
+
+const toDate = ({ clockSegments }: ClusterState, at: ClusterTime | null | undefined) =>
+  at == null ? null : toWallTime(clockSegments, at);
+
+export const dependencyView = (dependency: Dependency) => ({
+  id: dependencyId(dependency) as string,
+  on: conditionOf(dependency),
+  ...(wantsResult(dependency) ? null : { results: false }),
+});
+
+const wantsResult = (dependency: Dependency): boolean =>
+  typeof dependency === 'string' || dependency.results !== false;
+
+/** How many members of each workflow are on nodes. PERF: O(tasks on nodes). */
+export function countActiveMembers({ nodes, graph }: ClusterState): Map<TaskId, number> {
+  const counts = new Map<TaskId, number>();
+  const add = (id: TaskId | undefined): void => {
+    if (id === undefined) return;
+    if (!counts.has(id)) add(graph.nodes.get(id)?.parent?.record.id);
+    counts.set(id, (counts.get(id) ?? 0) + 1);
+  };
+  for (const { assigned } of nodes.values())
+    for (const { spec } of assigned.values()) add(spec.links?.parent);
+  return counts;
+}
+
+/** The WorkflowView (src/protocol) of a task that stands for a workflow. */
+export function workflowView(state: ClusterState, task: Task, active: ReadonlyMap<TaskId, number>) {
+  const { id, links, labels, submittedBy } = task.spec;
+  const workflow = workflowOf(task.spec) as WorkflowSpec;
+  const tally = state.graph.workflows.get(id)?.record ?? (task.result?.value as Tally);
+  const { succeeded, failed, cancelled, skipped, notRetried, causedBy } = tally;
+  const size = workflowSize(workflow);
+  const running = active.get(id) ?? 0;
+  const pending = size - running - succeeded - failed - cancelled - skipped;
+  return {
+    id,
+    state: task.state === 'pending' && pending < size ? ('running' as const) : task.state,
+    size,
+    counts: { pending, running, succeeded, failed, cancelled, skipped },
+    array: workflow.array ?? null,
+    attached: Object.fromEntries(workflow.attached ?? []),
+    dependsOn: (links?.dependsOn ?? []).map(dependencyView),
+    queue: queueOf(task.spec),
+    labels,
+    cancelRequested: task.cancelRequested,
+    causedBy,
+    error: task.result?.error ?? null,
+    notRetried,
+    submittedBy,
+    submittedAt: toDate(state, task.submittedAt) as number,
+    finishedAt: toDate(state, task.finishedAt),
+  };
+}
+
+const findAny = (reader: Reader, id: TaskId): Task | null =>
+  reader.state.tasks.get(id) ?? findRemains(reader, id);
+
+/** null if it was purged, even if another task has its id now. */
+function findMember(reader: Reader, { spec, submittedRevision }: Task, id: TaskId): Task | null {
+  const task = findAny(reader, id);
+  return task?.spec.links?.parent === spec.id && task.submittedRevision >= submittedRevision
+    ? task
+    : null;
+}
+
+/** The members from `from` on, with null for those that are not stored. */
+export function* listMembers(reader: Reader, owner: Task, from: number) {
+  const workflow = workflowOf(owner.spec) as WorkflowSpec;
+  for (let index = from; index < workflowSize(workflow); index++) {
+    const id = memberId(owner.spec.id, workflow, index);
+    yield { index, id, task: findMember(reader, owner, id) };
+  }
+}
+
+/** The WorkflowTask (src/protocol) of a member. */
+export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
+  const isUnexpanded = task === null && state.graph.findReservation(id) !== null;
+  const last = task?.attempts.at(-1);
+  const spec = task?.spec;
+  return {
+    id,
+    state: isUnexpanded ? ('pending' as const) : (task?.state ?? null),
+    skipped: task?.state === 'cancelled' && getEnding(task).outcome === 'skipped',
+    isArray: spec !== undefined && workflowOf(spec) !== undefined,
+    queue: spec === undefined ? null : queueOf(spec),
+    handler: spec === undefined ? null : handlerOf(workflowOf(spec)?.uses[0]?.run ?? spec.run),
+    dependsOn: (spec?.links?.dependsOn ?? []).map(dependencyView),
+    causedBy: task && getCause(task),
+    attempt: task?.attempt ?? 0,
+    nodeId: task?.nodeId ?? null,
+    startedAt: toDate(state, last?.startedAt ?? last?.assignedAt),
+    finishedAt: toDate(state, task?.finishedAt),
+  };
+}
+
+/** The dependencies whose results an unfinished task gets. An element has those of its array. */
+function getSources({ tasks }: ClusterState, { links }: TaskSpec): readonly Dependency[] {
+  const owner = links?.isElement === true ? tasks.get(links.parent as TaskId)?.spec.links : links;
+  return owner?.dependsOn ?? [];
+}
+
+export const hasResults = (state: ClusterState, spec: TaskSpec): boolean =>
+  getSources(state, spec).some(wantsResult);
+
+/**
+ * The DependencyResults (src/protocol) of a task, from the position `from` on. A workflow or array
+ * stands for its members. Each comes with its position: an index for each level.
+ */
+export function* listResults(reader: Reader, spec: TaskSpec, [first = 0, ...rest]: number[]) {
+  const sources = getSources(reader.state, spec);
+  for (let index = first; index < sources.length; index++) {
+    const source = sources[index] as Dependency;
+    const id = dependencyId(source);
+    if (wantsResult(source))
+      yield* resultsOf(reader, id, findAny(reader, id), [index], index === first ? rest : []);
+  }
+}
+
+function* resultsOf(
+  reader: Reader,
+  id: TaskId,
+  task: Task | null,
+  position: number[],
+  [first = 0, ...rest]: number[],
+): Generator<{ position: number[]; result: ReturnType<typeof resultView> }> {
+  if (task === null || workflowOf(task.spec) === undefined)
+    yield { position, result: resultView(id, task) };
+  else
+    for (const { index, id, task: member } of listMembers(reader, task, first))
+      yield* resultsOf(reader, id, member, [...position, index], index === first ? rest : []);
+}
+
+function resultView(id: TaskId, task: Task | null) {
+  const { value, exitCode, output, error } = (task?.finishedAt != null && task.result) || NO_RESULT;
+  const isCaused = task !== null && getCause(task) !== null;
+  return {
+    id,
+    state: task?.state ?? null,
+    value: isCaused ? null : value,
+    exitCode,
+    output,
+    error,
+  };
+}
+
+const MAX_READ_PACKS = 16;
+
+/** Some of the tasks with this root cause, from finishedSeq `from` on. `next` is null at the end. */
+export function findEndedBy(
+  { state: { finished }, lookup }: Reader,
+  cause: TaskId,
+  from: number,
+): { tasks: Task[]; next: number | null } {
+  const hash = causeHash(cause);
+  const tasks: Task[] = [];
+  const start = findHead(finished, from, 1)?.first ?? Number.POSITIVE_INFINITY;
+  let packs = 0;
+  for (const head of finished.heads) {
+    if (head.first < start || !hasHash(head, hash) || head.groups.length === 0) continue;
+    if (packs++ === MAX_READ_PACKS) return { tasks, next: head.first };
+    for (const task of readPack(finished, head.first, lookup).getTasks())
+      if (task !== null && getCause(task) === cause) tasks.push(task);
+  }
+  return { tasks, next: null };
+}

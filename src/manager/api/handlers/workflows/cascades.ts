@@ -1,0 +1,71 @@
+import { findEndedBy, listMembers } from '../../../../cluster/queries/workflows.js';
+import { MAX_PURGED_TASKS } from '../../../../cluster/queries/retention.js';
+import { taskBytes } from '../../../../cluster/state/sizes.js';
+import type { TaskId } from '../../../../model/ids.js';
+import type { Task } from '../../../../model/model.js';
+import { canSee } from '../../../../model/scope.js';
+import { workflowOf, workflowSize } from '../../../../model/workflow.js';
+import type { Replica } from '../../../replica/replica.js';
+import type { Caller } from '../../access/roles.js';
+import { proposeOne, withCaller } from '../outcomes.js';
+
+/** What the API does, a batch at a time, to finished tasks that the state has no index for. */
+
+const MAX_REPORTED_DEPENDENTS = 1000;
+const RETRIES_PER_BATCH = 250;
+
+/**
+ * Returns the first ids of the tasks that ended because of `cause`. With `shouldRetry` it retries all
+ * of them, in the order in which they ended, and returns those for which that worked.
+ */
+export async function visitDependents(
+  replica: Replica,
+  cause: TaskId,
+  shouldRetry: boolean,
+  caller: Caller | null,
+): Promise<string[]> {
+  const { finishedSeq: last } = replica.state;
+  const ids: string[] = [];
+  for (let from: number | null = 1; from !== null && from <= last; ) {
+    const page = findEndedBy({ state: replica.state, lookup: replica.finished }, cause, from);
+    from = shouldRetry ? page.next : null;
+    const tasks = page.tasks.filter(
+      ({ spec, finishedSeq }) =>
+        // A workflow is reopened by the retry of a member.
+        finishedSeq <= last && workflowOf(spec) === undefined && canSee(caller?.queues, spec),
+    );
+    if (!shouldRetry) ids.push(...tasks.map(({ spec }) => spec.id));
+    while (shouldRetry && tasks.length > 0) {
+      const batch = tasks.splice(0, RETRIES_PER_BATCH);
+      const outcomes = await replica.propose(
+        batch.map(({ spec }) => withCaller({ type: 'retry', taskId: spec.id }, caller)),
+        batch.reduce((bytes, task) => bytes + taskBytes(task), 0),
+      );
+      for (const [index, { spec }] of batch.entries())
+        if (outcomes[index]?.code === 'ok' && ids.length < MAX_REPORTED_DEPENDENTS)
+          ids.push(spec.id);
+    }
+  }
+  return ids.slice(0, MAX_REPORTED_DEPENDENTS);
+}
+
+/** Deletes the members of a workflow that has just been deleted. */
+export async function deleteMembers(
+  replica: Replica,
+  owner: Task,
+  retryWindowMs: number,
+  caller: Caller | null | undefined,
+): Promise<void> {
+  const workflow = workflowOf(owner.spec);
+  for (let from = 0; workflow && from < workflowSize(workflow); from += MAX_PURGED_TASKS) {
+    const members: Task[] = [];
+    const reader = { state: replica.state, lookup: replica.finished };
+    for (const { index, task } of listMembers(reader, owner, from)) {
+      if (index >= from + MAX_PURGED_TASKS) break;
+      if (task !== null && task.finishedSeq > 0) members.push(task);
+    }
+    const seqs = members.map(({ finishedSeq }) => finishedSeq).sort((a, b) => a - b);
+    await proposeOne(replica, { type: 'purge', upTo: 0, seqs, retryWindowMs }, caller);
+    for (const member of members) await deleteMembers(replica, member, retryWindowMs, caller);
+  }
+}

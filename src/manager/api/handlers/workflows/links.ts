@@ -1,0 +1,141 @@
+import { createHash } from 'node:crypto';
+import { sortedKeys } from '../../../../cluster/codec/json.js';
+import { toTemplate } from '../../../../cluster/commands/links.js';
+import { specFromRequest } from '../../../../cluster/commands/spec.js';
+import { type TaskId, taskId } from '../../../../model/ids.js';
+import { RawNumber } from '../../../../model/json-numbers.js';
+import {
+  type Dependency,
+  handlerOf,
+  type TaskLinks,
+  type TaskSpec,
+  type WorkflowSpec,
+} from '../../../../model/model.js';
+import { queueOf } from '../../../../model/queue.js';
+import { partsOf } from '../../../../model/scope.js';
+import {
+  arraySize,
+  dependencyId,
+  MAX_ARRAY_SIZE,
+  MAX_EARLIER_DEPENDENCIES,
+  WORKFLOW_HANDLER,
+} from '../../../../model/workflow.js';
+import type { TaskRequest } from '../../../../protocol/schemas.js';
+import type { Replica } from '../../../replica/replica.js';
+import type { Caller } from '../../access/roles.js';
+
+/** `dependsOn` and `array` of a request. */
+
+export const MAX_ID_LENGTH = 128;
+
+export const hasLinks = ({ dependsOn, array }: TaskRequest): boolean =>
+  array !== undefined || (dependsOn !== undefined && dependsOn.length > 0);
+
+export const parseDependencies = (dependsOn: TaskRequest['dependsOn'] = []): Dependency[] =>
+  dependsOn.map((each) => {
+    if (typeof each === 'string') return each;
+    const { id, on = 'succeeded', results = true } = each;
+    if (!results) return { id, on, results };
+    return on === 'succeeded' ? id : { id, on };
+  });
+
+/** Returns what is wrong, or null. `maxDependencies` is higher within a workflow. */
+export function validateLinks(
+  { dependsOn, array, unique }: Pick<TaskRequest, 'dependsOn' | 'array' | 'unique'>,
+  id: string,
+  maxDependencies = MAX_EARLIER_DEPENDENCIES,
+): string | null {
+  const seen = new Set<string>();
+  for (const dependency of parseDependencies(dependsOn).map(dependencyId)) {
+    if (dependency === id) return `dependsOn forms a cycle: ${id} -> ${id}`;
+    if (seen.has(dependency)) return `dependsOn names ${dependency} twice: give one condition`;
+    seen.add(dependency);
+  }
+  if (seen.size > maxDependencies)
+    return `dependsOn has ${seen.size} tasks, and at most ${maxDependencies} are allowed: depend on their workflow or array instead`;
+  if (array === undefined) return null;
+  const size = arraySize(array);
+  if (size < 1) return `array.to (${array.to}) is less than array.from (${array.from})`;
+  if (size > MAX_ARRAY_SIZE)
+    return `the array has ${size} elements, and at most ${MAX_ARRAY_SIZE} are allowed: split it, or let each element do more`;
+  if (typeof unique === 'object' && unique?.onConflict === 'coalesce')
+    return 'an array cannot be coalesced: use another unique.onConflict';
+  return validateIdLength(`${id}:${array.to}`);
+}
+
+export const validateIdLength = (id: string): string | null =>
+  id.length > MAX_ID_LENGTH
+    ? `the task id ${id} would be longer than ${MAX_ID_LENGTH} characters: use a shorter id`
+    : null;
+
+/** Adds the links of a valid request to its spec. An array becomes the template of a workflow. */
+export function withLinks(spec: TaskSpec, request: TaskRequest, caller: Caller | null): TaskSpec {
+  const links = toLinks(request.dependsOn, caller);
+  if (request.array === undefined) return { ...spec, links };
+  const { from, to, maxParallel = null } = request.array;
+  return toWorkflowTask(spec, [spec], links, {
+    digest: digestRequests([request]),
+    array: { from, to, maxParallel },
+    template: toTemplate({ ...spec, id: taskId(''), unique: null }),
+  });
+}
+
+export const toLinks = (dependsOn: TaskRequest['dependsOn'], caller: Caller | null): TaskLinks => ({
+  dependsOn: parseDependencies(dependsOn),
+  ...(caller?.queues && { scope: caller.queues }),
+});
+
+/** The task that stands for a workflow. It is in the queue of the first member. */
+export function toWorkflowTask(
+  own: Pick<TaskSpec, 'id' | 'labels' | 'unique' | 'submittedBy' | 'tokenId'>,
+  members: readonly TaskSpec[],
+  links: TaskLinks,
+  workflow: Omit<WorkflowSpec, 'uses'>,
+): TaskSpec {
+  const uses = new Map<string, WorkflowSpec['uses'][number]>();
+  for (const part of members.flatMap(partsOf)) {
+    const [queue, name, { type }] = [queueOf(part), handlerOf(part.run), part.run];
+    uses.set(`${queue} ${type} ${name}`, { queue, run: name === null ? { type } : { type, name } });
+  }
+  const { id, labels, unique, submittedBy, tokenId } = own;
+  const run = { type: 'handler', name: WORKFLOW_HANDLER } as const;
+  const queue = queueOf(members[0] as TaskSpec);
+  return {
+    ...specFromRequest({ run, queue, labels, unique }, id, submittedBy, tokenId),
+    links: { ...links, workflow: { ...workflow, uses: [...uses.values()] } },
+  };
+}
+
+/** A hash of requests. As for one task, the headers and the order of keys do not matter. */
+export function digestRequests(requests: readonly TaskRequest[], previous = ''): string {
+  const text = JSON.stringify(
+    requests.map(({ headers: _, ...request }) => request),
+    function (this: Record<string, unknown>, key, value: unknown) {
+      const original = this[key];
+      if (original instanceof RawNumber) return original.text;
+      const isObject = typeof value === 'object' && value !== null && !Array.isArray(value);
+      return isObject ? sortedKeys(value as Record<string, unknown>) : value;
+    },
+  );
+  return createHash('sha256').update(previous).update(text).digest('base64url');
+}
+
+const MAX_EXPANSION_WAIT_MS = 3000;
+
+/** Lets the caller find all elements after its submit, unless their creation takes too long. */
+export async function untilExpanded(replica: Replica, id: TaskId): Promise<void> {
+  const isExpanding = (of: TaskId): boolean => {
+    const entry = replica.state.graph.workflows.get(of);
+    if (entry === undefined || replica.state.graph.reservedBytes === 0) return false;
+    if (entry.spec?.array !== undefined) return entry.record.unexpanded > 0;
+    return [...entry.members].some(({ workflow }) => (workflow?.record.unexpanded ?? 0) > 0);
+  };
+  const deadline = replica.clusterMs() + MAX_EXPANSION_WAIT_MS;
+  while (
+    replica.isLeader &&
+    !replica.isStopping &&
+    isExpanding(id) &&
+    replica.clusterMs() < deadline
+  )
+    await replica.waiters.events.wait(MAX_EXPANSION_WAIT_MS / 10, new AbortController().signal);
+}

@@ -1,0 +1,138 @@
+import { toTemplate } from '../../../../cluster/commands/links.js';
+import { scopedKey } from '../../../../cluster/state/unique-keys.js';
+import { type TaskId, taskId } from '../../../../model/ids.js';
+import type { TaskSpec, Unique } from '../../../../model/model.js';
+import {
+  arraySize,
+  dependencyId,
+  MAX_ARRAY_SIZE,
+  MAX_DEPENDENCIES,
+  MAX_EARLIER_DEPENDENCIES,
+  MAX_WORKFLOW_EDGES,
+  withId,
+} from '../../../../model/workflow.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import type { WorkflowDefinition } from '../../../../protocol/workflow-schemas.js';
+import type { Caller } from '../../access/roles.js';
+import {
+  digestRequests,
+  parseDependencies,
+  toLinks,
+  toWorkflowTask,
+  validateIdLength,
+  validateLinks,
+} from './links.js';
+import { type SubmitDeps, toTaskSpec, validateTask } from '../submit.js';
+
+/** Other work runs after this many tasks. */
+const SLICE_TASKS = 500;
+const MAX_SHOWN_CYCLE = 50;
+
+export interface WorkflowOptions {
+  /** For a schedule, an id as long as those of its runs. */
+  readonly id: TaskId;
+  readonly maxBytes: number;
+  readonly unique: Unique | null;
+}
+
+/** Validates a workflow, and returns its task and its size in bytes. Throws QuorateError. */
+export async function toWorkflowSpec(
+  deps: Pick<SubmitDeps, 'maxTaskBytes' | 'replica'>,
+  { tasks, dependsOn = [], labels = {} }: WorkflowDefinition,
+  { id, maxBytes, unique }: WorkflowOptions,
+  caller: Caller | null,
+): Promise<{ spec: TaskSpec; bytes: number }> {
+  const check = (problem: string | null): void => {
+    if (problem !== null) throw new QuorateError('invalidRequest', `workflow ${id}: ${problem}`);
+  };
+  check(validateLinks({ dependsOn }, id));
+  const indexes = new Map(tasks.map((task, index) => [task.id, index]));
+  const earlier = new Set<string>(parseDependencies(dependsOn).map(dependencyId));
+  const keys = new Set<string>();
+  const members: TaskSpec[] = [];
+  const edges: number[][] = [];
+  const totals = { bytes: 0, edges: 0, elements: 0 };
+  let digest = '';
+  for (const [index, task] of tasks.entries()) {
+    if (index % SLICE_TASKS === 0) {
+      if (index > 0) await deps.replica.work.resume('submit');
+      digest = digestRequests(tasks.slice(index, index + SLICE_TASKS), digest);
+    }
+    const fullId = taskId(`${id}:${task.id}`);
+    check(
+      indexes.get(task.id) === index ? validateIdLength(fullId) : `two tasks are named ${task.id}`,
+    );
+    const bytes = validateTask(deps, task, fullId, caller, MAX_DEPENDENCIES);
+    if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
+    const spec = toTaskSpec(deps.replica, task, taskId(`:${task.id}`), caller);
+    const local: number[] = [];
+    const own = (spec.links?.dependsOn ?? []).map((dependency) => {
+      const name = dependencyId(dependency);
+      const target = indexes.get(name);
+      if (target === undefined) earlier.add(name);
+      else local.push(target);
+      return target === undefined ? dependency : withId(dependency, `:${name}`);
+    });
+    const { scope: _, ...links } = { ...spec.links, dependsOn: own };
+    members.push(spec.links === null ? spec : { ...spec, links });
+    edges.push(local);
+    if (spec.unique !== null) {
+      const key = scopedKey(spec, spec.unique.key);
+      if (keys.has(key) || spec.unique.key === unique?.key)
+        check(`task ${task.id} repeats the unique key ${JSON.stringify(spec.unique.key)}`);
+      keys.add(key);
+    }
+    totals.bytes += bytes;
+    totals.edges += own.length;
+    totals.elements += task.array === undefined ? 0 : arraySize(task.array);
+    if (totals.bytes > maxBytes)
+      throw new QuorateError(
+        'bodyTooLarge',
+        `workflow ${id} is larger than ${maxBytes} bytes: put the data elsewhere, or use an array`,
+      );
+  }
+  for (const [what, count, max] of [
+    ['dependencies', totals.edges, MAX_WORKFLOW_EDGES],
+    ['dependencies on earlier tasks', earlier.size, MAX_EARLIER_DEPENDENCIES],
+    ['elements of arrays', totals.elements, MAX_ARRAY_SIZE],
+  ] as const)
+    if (count > max) check(`it has ${count} ${what}, and at most ${max} are allowed: split it`);
+  const { order, cycle } = sortTopologically(edges);
+  if (cycle !== null) {
+    const names = cycle.map((index) => tasks[index]?.id);
+    if (names.length > MAX_SHOWN_CYCLE)
+      names.splice(MAX_SHOWN_CYCLE - 2, names.length - MAX_SHOWN_CYCLE + 1, '...');
+    check(`dependsOn forms a cycle: ${names.join(' -> ')}`);
+  }
+  const own = { id, labels, unique, submittedBy: caller?.name ?? '', tokenId: caller?.token ?? '' };
+  const spec = toWorkflowTask(own, members, toLinks(dependsOn, caller), {
+    digest,
+    members: order.map((index) => toTemplate(members[index] as TaskSpec)),
+  });
+  return { spec, bytes: totals.bytes };
+}
+
+/** Puts each index after its `edges`, and otherwise keeps the order. A cycle ends where it begins. */
+function sortTopologically(edges: readonly (readonly number[])[]) {
+  const order: number[] = [];
+  const isSorted = new Uint8Array(edges.length);
+  /** How many of its edges were followed, plus 1; 0 until it is reached. */
+  const progress = new Uint32Array(edges.length);
+  for (let root = 0; root < edges.length; root++) {
+    const path = isSorted[root] ? [] : [root];
+    progress[root] ||= 1;
+    for (let index = path.at(-1); index !== undefined; index = path.at(-1)) {
+      const next = edges[index]?.[(progress[index] as number) - 1];
+      (progress[index] as number)++;
+      if (next === undefined) {
+        isSorted[index] = 1;
+        order.push(path.pop() as number);
+      } else if (progress[next] === 0) {
+        progress[next] = 1;
+        path.push(next);
+      } else if (!isSorted[next])
+        return { order, cycle: [...path.slice(path.indexOf(next)), next] };
+    }
+  }
+  return { order, cycle: null };
+}

@@ -1,0 +1,164 @@
+import { ownsNode } from '../../../../cluster/commands/node-owners.js';
+import { findTask } from '../../../../cluster/queries/views.js';
+import {
+  countActiveMembers,
+  listMembers,
+  listResults,
+  memberView,
+  workflowView,
+} from '../../../../cluster/queries/workflows.js';
+import { type TaskId, taskId } from '../../../../model/ids.js';
+import type { Task } from '../../../../model/model.js';
+import { canSee } from '../../../../model/scope.js';
+import { MAX_WORKFLOW_BYTES, WORKFLOW_HANDLER, workflowOf } from '../../../../model/workflow.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import type { WorkflowView } from '../../../../protocol/workflow-schemas.js';
+import { measureJson } from '../../../shared/json-size.js';
+import { ownershipError, toWorkerCredential } from '../../access/node-owners.js';
+import { type Caller, requireOwnNode } from '../../access/roles.js';
+import type { ApiHandlers } from '../../api.js';
+import { formatCursor, invalidCursor, parseCursor } from '../cursors.js';
+import { createListSource, readTaskPage } from '../list-tasks.js';
+import type { HandlersOptions } from '../options.js';
+import { DEFAULT_PAGE_SIZE, requireNode, untilConsistent } from '../reads.js';
+import { submitSpec } from '../submit.js';
+import { taskFilter } from '../task-filter.js';
+import { TaskIds } from '../task-ids.js';
+import { requireDuration } from '../task-options.js';
+import { toWorkflowSpec } from './workflow-spec.js';
+
+type WorkflowHandlers = Pick<
+  ApiHandlers,
+  'submitWorkflow' | 'listWorkflows' | 'getWorkflow' | 'listWorkflowTasks' | 'listResults'
+>;
+
+const MAX_RESULTS = 1000;
+const MAX_PAGE_BYTES = 1 << 20;
+/** Each task of a page may be in another record on disk. */
+const MAX_PAGE_MS = 20;
+
+export function workflowHandlers(options: HandlersOptions): WorkflowHandlers {
+  const { replica, config, clock, random } = options;
+  const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes };
+  const listSource = createListSource(replica, clock);
+  let ids: TaskIds | undefined;
+  const createReader = () => ({ state: replica.state, lookup: replica.finished });
+
+  const findWorkflow = (id: string, caller: Caller | null | undefined): Task | null => {
+    const task = findTask(replica.state, taskId(id), replica.finished);
+    return task && workflowOf(task.spec) && canSee(caller?.queues, task.spec) ? task : null;
+  };
+  const requireWorkflow = (id: string, caller: Caller | null | undefined): Task => {
+    const task = findWorkflow(id, caller);
+    if (task !== null) return task;
+    throw new QuorateError(
+      'workflowNotFound',
+      `there is no workflow or array ${id}: it was never submitted, or was deleted after its retention`,
+    );
+  };
+  const toView = (task: Task, active = countActiveMembers(replica.state)) =>
+    workflowView(replica.state, task, active) as WorkflowView;
+
+  /** Returns the views of the first items, and the item with which the next page begins. */
+  function takePage<Item, View>(
+    items: Iterable<Item>,
+    limit: number,
+    toItem: (item: Item) => View,
+  ) {
+    const deadline = clock.nowMs() + MAX_PAGE_MS;
+    const views: View[] = [];
+    let bytes = 0;
+    for (const item of items) {
+      const isLate = views.length > 0 && clock.nowMs() > deadline;
+      if (views.length >= limit || bytes >= MAX_PAGE_BYTES || isLate) return { views, next: item };
+      views.push(toItem(item));
+      bytes += measureJson(views.at(-1), Number.POSITIVE_INFINITY);
+    }
+    return { views, next: null };
+  }
+
+  return {
+    submitWorkflow: async ({ body }, { caller = null }) => {
+      ids ??= new TaskIds(clock, random);
+      const id = body.id === undefined ? ids.next() : taskId(body.id);
+      const limits = { id, maxBytes: MAX_WORKFLOW_BYTES, unique: null };
+      const { spec, bytes } = await toWorkflowSpec(deps, body, limits, caller);
+      const { existing } = await submitSpec(replica, spec, bytes);
+      return { ...toView(requireWorkflow(id, caller)), existing };
+    },
+
+    listWorkflows: async ({ query: { cursor, limit, consistency, ...rest } }, { caller }) => {
+      await untilConsistent(replica, consistency);
+      const { clockSegments, queuedSeq } = replica.state;
+      const filter = taskFilter(
+        { ...rest, handler: WORKFLOW_HANDLER },
+        clockSegments,
+        caller?.queues,
+      );
+      const { tasks, next } = await readTaskPage(
+        listSource,
+        { filter, limit: limit ?? DEFAULT_PAGE_SIZE, order: 'newest' },
+        parseCursor(replica, cursor),
+        queuedSeq,
+      );
+      const active = countActiveMembers(replica.state);
+      return {
+        workflows: tasks
+          .flatMap(({ id }) => findWorkflow(id, caller) ?? [])
+          .map((task) => toView(task, active)),
+        cursor: formatCursor(replica, next),
+      };
+    },
+
+    getWorkflow: async ({ params: { id }, query }, { caller, signal }) => {
+      await untilConsistent(replica, query.consistency);
+      const waitMs = requireDuration('wait', query.wait);
+      const { finished } = replica.waiters;
+      if (requireWorkflow(id, caller).state === 'pending' && waitMs > 0) {
+        if (finished.full)
+          throw new QuorateError('overloaded', 'too many calls wait here: ask without wait', 1000);
+        await finished.wait(taskId(id), waitMs, signal);
+        if (replica.isReplacing) await replica.read();
+      }
+      return toView(requireWorkflow(id, caller));
+    },
+
+    listWorkflowTasks: async ({ params, query }, { caller }) => {
+      await untilConsistent(replica, query.consistency);
+      const [from = 0] = parsePosition(parseCursor(replica, query.cursor));
+      const { views, next } = takePage(
+        listMembers(createReader(), requireWorkflow(params.id, caller), from),
+        query.limit ?? DEFAULT_PAGE_SIZE,
+        ({ id, task }) => memberView(replica.state, id, task),
+      );
+      return { tasks: views, cursor: formatCursor(replica, next && String(next.index)) };
+    },
+
+    listResults: async ({ params, query }, { caller }) => {
+      requireOwnNode(caller, params.id);
+      if (replica.leadership === null) await replica.read('worker');
+      const node = requireNode(replica, params.id);
+      const credential = toWorkerCredential(caller);
+      if (credential !== null && !ownsNode(replica.state, node.id, credential))
+        throw ownershipError(replica, { code: 'nodeOwned', nodeId: node.id, reason: 'otherToken' });
+      const task = node.assigned.get(query.task as TaskId);
+      if (task?.epoch !== query.epoch)
+        throw new QuorateError(
+          'taskNotFound',
+          `node ${node.id} does not run task ${query.task} under epoch ${query.epoch}: the attempt is over`,
+        );
+      const { views, next } = takePage(
+        listResults(createReader(), task.spec, parsePosition(query.cursor ?? null)),
+        MAX_RESULTS,
+        ({ result }) => result,
+      );
+      return { results: views, cursor: next?.position.join('.') ?? null };
+    },
+  };
+}
+
+function parsePosition(position: string | null): number[] {
+  if (position === null) return [];
+  if (!/^\d{1,9}(\.\d{1,9})*$/.test(position)) throw invalidCursor(position);
+  return position.split('.').map(Number);
+}

@@ -1,0 +1,129 @@
+import { type Static, Type } from 'typebox';
+import { MAX_WORKFLOW_TASKS } from '../model/workflow.js';
+import {
+  DependencyViewSchema,
+  DependsOn,
+  Id,
+  Labels,
+  Nullable,
+  TaskRequestSchema,
+  TaskStateSchema,
+} from './schemas.js';
+
+const closed = { additionalProperties: false } as const;
+
+export const WorkflowTaskRequestSchema = Type.Object(
+  {
+    ...TaskRequestSchema.properties,
+    id: Type.String({
+      pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,125}$',
+      description: 'Its name within the workflow, without a colon. Its task id is WORKFLOW:NAME',
+    }),
+  },
+  closed,
+);
+
+/** A workflow without its id, as in a schedule. */
+export const WorkflowDefinitionSchema = Type.Object(
+  {
+    tasks: Type.Array(WorkflowTaskRequestSchema, {
+      minItems: 1,
+      maxItems: MAX_WORKFLOW_TASKS,
+      description: 'In any order. `dependsOn` names other tasks of the workflow, or earlier tasks',
+    }),
+    dependsOn: Type.Optional(DependsOn),
+    labels: Type.Optional(Labels),
+  },
+  closed,
+);
+export type WorkflowDefinition = Static<typeof WorkflowDefinitionSchema>;
+
+export const WorkflowRequestSchema = Type.Object(
+  { id: Type.Optional(Id), ...WorkflowDefinitionSchema.properties },
+  closed,
+);
+export type WorkflowRequest = Static<typeof WorkflowRequestSchema>;
+
+const Count = Type.Integer();
+const TimeOrNull = Nullable(Type.Number());
+const CausedBy = Nullable(Type.String({ description: 'The task that is the root cause' }));
+
+/** A workflow or an array. Times are milliseconds since 1970. */
+export const WorkflowViewSchema = Type.Object({
+  id: Type.String(),
+  state: Type.Enum(['pending', 'running', 'succeeded', 'failed', 'cancelled']),
+  size: Type.Integer({ description: 'The number of its tasks. An array in it counts as one' }),
+  counts: Type.Object(
+    {
+      pending: Count,
+      running: Count,
+      succeeded: Count,
+      failed: Count,
+      cancelled: Count,
+      skipped: Count,
+    },
+    { description: 'They add up to `size`, whatever the retention' },
+  ),
+  array: Nullable(Type.Object({ from: Count, to: Count, maxParallel: Nullable(Count) })),
+  attached: Type.Record(Type.String(), Type.String(), {
+    description: 'The names of tasks that were not created, with the holders of their unique keys',
+  }),
+  dependsOn: Type.Array(DependencyViewSchema),
+  queue: Type.String(),
+  labels: Type.Record(Type.String(), Type.String()),
+  cancelRequested: Type.Boolean(),
+  causedBy: CausedBy,
+  error: Nullable(Type.String()),
+  notRetried: Type.Integer({ description: 'How many tasks its last retry could not run again' }),
+  submittedBy: Type.String(),
+  submittedAt: Type.Number(),
+  finishedAt: TimeOrNull,
+});
+export type WorkflowView = Static<typeof WorkflowViewSchema>;
+
+export const SubmittedWorkflowSchema = Type.Object({
+  ...WorkflowViewSchema.properties,
+  existing: Type.Boolean({ description: 'It was submitted before' }),
+});
+export type SubmittedWorkflow = Static<typeof SubmittedWorkflowSchema>;
+
+/** A task of a workflow with its edges, without input and result. */
+export const WorkflowTaskSchema = Type.Object({
+  id: Type.String(),
+  state: Type.Union([TaskStateSchema, Type.Null()], { description: 'null if it was purged' }),
+  skipped: Type.Boolean({ description: 'It was cancelled, as a failure did not occur' }),
+  isArray: Type.Boolean(),
+  queue: Nullable(Type.String()),
+  handler: Nullable(Type.String()),
+  dependsOn: Type.Array(DependencyViewSchema),
+  causedBy: CausedBy,
+  attempt: Type.Integer(),
+  nodeId: Nullable(Type.String()),
+  startedAt: Nullable(Type.Number({ description: 'Of its last attempt' })),
+  finishedAt: TimeOrNull,
+});
+export type WorkflowTask = Static<typeof WorkflowTaskSchema>;
+
+export const DependencyResultSchema = Type.Object({
+  id: Type.String(),
+  state: Type.Union([TaskStateSchema, Type.Null()]),
+  value: Type.Unknown(),
+  exitCode: Nullable(Type.Integer()),
+  output: Type.String(),
+  error: Nullable(Type.String()),
+});
+
+const Cursor = Nullable(Type.String());
+export const WorkflowsResponseSchema = Type.Object({
+  workflows: Type.Array(WorkflowViewSchema),
+  cursor: Cursor,
+});
+export const WorkflowTasksResponseSchema = Type.Object({
+  tasks: Type.Array(WorkflowTaskSchema),
+  cursor: Cursor,
+});
+export const ResultsResponseSchema = Type.Object({
+  results: Type.Array(DependencyResultSchema),
+  cursor: Cursor,
+});
+export type ResultsPage = Static<typeof ResultsResponseSchema>;

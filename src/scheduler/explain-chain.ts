@@ -1,0 +1,102 @@
+import { type GraphNode, getEdgeState, isHeld } from '../cluster/state/graph.js';
+import type { ClusterState } from '../cluster/state/state.js';
+import type { TaskId } from '../model/ids.js';
+import type { Task } from '../model/model.js';
+import { partsOf } from '../model/scope.js';
+import { queueOf } from '../model/queue.js';
+import type { ClusterTime } from '../model/time.js';
+import type { Explanation } from '../protocol/schemas.js';
+
+const MAX_CHAIN = 100_000;
+const MAX_LISTED = 10;
+
+interface ChainContext {
+  canSee(queue: string): boolean;
+  time(at: ClusterTime): string;
+}
+
+/**
+ * For a task that waits for others: follows the chain to the task that holds it up, and takes the
+ * advice for that one from `explainOne`. Returns null for any other task.
+ */
+export function explainChain(
+  state: ClusterState,
+  { spec }: Task,
+  { canSee, time }: ChainContext,
+  explainOne: (task: Task) => Explanation,
+): Pick<Explanation, 'summary' | 'unblock' | 'waitsFor'> | null {
+  const { graph, tasks } = state;
+  const start = graph.nodes.get(spec.id);
+  if (start === undefined || !isHeld(start) || tasks.get(spec.id)?.state !== 'pending') return null;
+  const chain: TaskId[] = [];
+  const sentences = [describeWait(start)];
+  const done = (unblock: string[] = []) => ({
+    summary: sentences.join(' '),
+    unblock,
+    waitsFor:
+      chain.length > MAX_LISTED
+        ? chain.toSpliced(MAX_LISTED - 1, chain.length - MAX_LISTED)
+        : chain,
+  });
+  let node = start;
+  while (chain.length < MAX_CHAIN) {
+    const stale = node.stale > 0 && node.edges.find((edge) => getEdgeState(edge) === 'stale');
+    if (stale) {
+      const { id } = stale.target;
+      chain.push(id);
+      sentences.push(`Task ${node.id} ends at ${time(node.graceUntil)} unless ${id} is retried.`);
+      return done([`Retry the dependency: quorate retry ${id}.`]);
+    }
+    const id = findNext(state, node);
+    const task = id === undefined ? undefined : tasks.get(id);
+    if (task === undefined) break;
+    if (!partsOf(task.spec).every((part) => canSee(queueOf(part)))) {
+      sentences.push('It is held up by a task of another queue.');
+      break;
+    }
+    chain.push(task.spec.id);
+    const next = graph.nodes.get(task.spec.id);
+    if (next === undefined || task.state !== 'pending' || !isHeld(next)) {
+      const { summary, unblock } = explainOne(task);
+      const through = chain.length === 1 ? '' : `, through ${chain.length - 1} more`;
+      sentences.push(`It is held up by task ${id}${through}: ${summary}`);
+      return done(unblock.map((advice) => `For task ${id}: ${advice}`));
+    }
+    node = next;
+  }
+  return done();
+}
+
+function describeWait({
+  unmet,
+  edges,
+  waitingIndex,
+  waitsForKey,
+  parent,
+  workflow,
+}: GraphNode): string {
+  if ((workflow ?? parent)?.record.stop != null) return 'It is being cancelled.';
+  if (unmet > 0) return `It waits for ${unmet} of its ${edges.length} dependencies.`;
+  if (parent?.isOpen === false) return `It waits until its workflow ${parent.record.id} may start.`;
+  if (waitingIndex >= 0)
+    return `Its array runs at most ${parent?.spec?.array?.maxParallel} elements at once.`;
+  if (waitsForKey) return 'It waits for the task that has its unique key.';
+  return `It waits for ${(workflow?.members.size ?? 0) + (workflow?.record.unexpanded ?? 0)} of its tasks.`;
+}
+
+/** The task for which a held one waits first. */
+function findNext({ tasks, uniqueKeys }: ClusterState, node: GraphNode): TaskId | undefined {
+  const { edges, parent, workflow, waitingIndex } = node;
+  if (workflow?.record.stop != null)
+    return findFirst(workflow.members, ({ id }) => tasks.get(id)?.state !== 'pending');
+  if (node.unmet > 0) return edges.find(({ target }) => target.end === null)?.target.id;
+  if (node.waitsForKey) return uniqueKeys.getBlocker(tasks.get(node.id) as Task) ?? undefined;
+  if (parent?.isOpen === false) return parent.record.id;
+  const members = waitingIndex >= 0 ? parent?.members : workflow?.members;
+  return findFirst(members ?? [], (member) => member.waitingIndex < 0);
+}
+
+function findFirst(nodes: Iterable<GraphNode>, test: (node: GraphNode) => boolean) {
+  for (const node of nodes) if (test(node)) return node.id;
+  return undefined;
+}

@@ -1,0 +1,39 @@
+import { pause } from '../../client/retry.js';
+import type { Clock } from '../../clock.js';
+import { ERROR_STATUS, QuorateError } from '../../protocol/errors.js';
+import type { Assignment } from '../../protocol/worker-schemas.js';
+import type { ResultsPage } from '../../protocol/workflow-schemas.js';
+import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
+
+const RETRY_MS = 250;
+
+export interface ResultSource {
+  readonly connection: ConnectionPort;
+  readonly nodeId: string;
+  readonly clock: Clock;
+}
+
+/**
+ * Fetches a page of the results of an attempt's dependencies, and waits for a leader if there is none.
+ * Rejects when `signal` aborts, or with a QuorateError if the attempt is not current any more.
+ */
+export async function fetchResults(
+  { connection, nodeId, clock }: ResultSource,
+  { taskId, epoch }: Assignment,
+  cursor: string | null,
+  signal: AbortSignal,
+): Promise<ResultsPage> {
+  const query = { task: taskId, epoch, ...(cursor === null ? null : { cursor }) };
+  const input = { params: { id: nodeId }, query, body: null };
+  for (; ; await pause(clock, RETRY_MS, signal)) {
+    signal.throwIfAborted();
+    const leader = await connection.findLeader(RETRY_MS);
+    if (leader === null) continue;
+    const limits = { timeoutMs: CALL_TIMEOUT_MS, signal };
+    const result = await connection.call(leader, 'listResults', input, limits);
+    if (result.kind === 'ok') return result.response;
+    if (result.kind !== 'rejected') continue;
+    const { code, detail } = result.problem;
+    if (ERROR_STATUS[code] < 429) throw new QuorateError(code, detail);
+  }
+}

@@ -1,0 +1,152 @@
+/** Workflows and arrays on real managers and workers. */
+import { execFile } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import t from 'tap';
+import type { QuorateClient, WorkflowView } from '../../src/client/index.js';
+import { packageRoot } from '../package-root.js';
+import { temporary, TestCluster, waitFor } from './cluster.js';
+
+t.setTimeout(600_000);
+
+const PIPELINE = `
+tasks:
+  - id: split
+    run: [echo, 9007199254740993]
+  - id: frames
+    run: [sh, -c, 'echo $QUORATE_ARRAY_INDEX $(wc -l < $QUORATE_RESULTS_FILE)']
+    array: { from: 1, to: 3, maxParallel: 2 }
+    dependsOn: [split]
+  - id: number
+    run: { type: handler, name: results, input: 9007199254740993 }
+  - id: merge
+    run: { type: handler, name: results }
+    dependsOn: [frames, number]
+  - id: alarm
+    run: [false]
+    dependsOn: [{ id: merge, on: failed }]
+`;
+
+t.test('the command line, programs and threads, with TLS', async (t) => {
+  const cluster = await TestCluster.start(t, {
+    managers: 1,
+    workers: ['w1'],
+    workerArgs: ['--threads', '2'],
+  });
+  const cli = (line: string, ...more: string[]) => cluster.cli(...line.split(' '), ...more);
+  const file = join(temporary(t), 'pipeline.yaml');
+  writeFileSync(file, PIPELINE);
+  const run = await cli(`run --id p --file ${file}`);
+  t.match(run, {
+    code: 0,
+    stderr: /p:alarm skipped because of p:merge\n.*p succeeded after .*: 4 succeeded, 1 skipped/s,
+  });
+  t.strictSame((await cluster.client.getTask('p:merge')).result?.value, [
+    '1 1\n',
+    '2 1\n',
+    '3 1\n',
+    9007199254740993n,
+  ]);
+  t.match((await cli('workflows p')).stdout, /^p:merge +succeeded +w1 .* p:frames, p:number$/m);
+  t.match(
+    (await cli(`submit --id p --max-attempts 1 --file ${file} --json`)).stdout,
+    '"existing":true',
+  );
+
+  const failSecond = ['sh', '-c', 'echo $QUORATE_ARRAY_INDEX; [ $QUORATE_ARRAY_INDEX != 2 ]'];
+  t.match(await cli('run --id a --array 1-3 --max-parallel 2 --', ...failSecond), {
+    code: 1,
+    stderr: /a:2 failed on w1/,
+  });
+  t.match(await cli('run --id b --depends-on a -- true'), {
+    code: 1,
+    stderr: /a has failed because of task a:2/,
+  });
+  const { stdout } = await cli('run --depends-on a=failed -- sh -c', 'cat $QUORATE_RESULTS_FILE');
+  t.has(
+    stdout
+      .trim()
+      .split('\n')
+      .map((line) => JSON.parse(line)),
+    [{ id: 'a:1', output: '1\n' }, { state: 'failed', exitCode: 1 }, { id: 'a:3' }],
+  );
+  t.match((await cli('retry a:2')).stderr, /without --dependents: b\n/);
+  t.match(await cli('run --depends-on nothing -- true'), { code: 4, stderr: 'dependencyNotFound' });
+  t.match(await cli('submit --array 5 -- true'), { code: 2, stderr: 'FROM-TO' });
+  t.match((await cli('workflows')).stdout, /^p +succeeded +5\/5 /m);
+  t.match((await cli(`schedules add s --every 1h --file ${file}`)).stdout, 'a workflow of 5 tasks');
+  const { taskId } = await cluster.client.runSchedule('s');
+  t.has(await cluster.client.waitFor(taskId), { state: 'succeeded' });
+  const metrics = await (await cluster.fetch(`${cluster.local.addresses[0]}/metrics`)).text();
+  t.match(metrics, 'quorate_workflows_finished_total{outcome="succeeded"} 4\n');
+
+  const interrupted = cluster.startCli(...'run --id c --array 1-2 -- sleep 1000'.split(' '));
+  await waitFor('a running element', () => interrupted.stderr().includes('c:1 running'));
+  interrupted.process.kill('SIGINT');
+  t.has(await interrupted.done, { code: 130 });
+  t.has(await cluster.client.getWorkflow('c'), { counts: { cancelled: 2 } });
+});
+
+const until = (client: QuorateClient, id: string, test: (view: WorkflowView) => boolean) =>
+  waitFor(`workflow ${id}`, async () => test(await client.getWorkflow(id)));
+
+t.test('an array of 100,000 and a chain of 10,000 cause no election', async (t) => {
+  const cluster = await TestCluster.start(t, { workers: [] });
+  const { client } = cluster;
+  const { term } = await client.leader();
+  await client.submit('frame', null, { id: 'array', array: { from: 1, to: 100_000 } });
+  await client.submit('encode', null, { id: 'after', dependsOn: ['array'] });
+  const flow = client.workflow('chain');
+  let last = flow.add('step', null);
+  for (let count = 1; count < 10_000; count++) last = flow.add('step', null, { dependsOn: [last] });
+  await flow.submit();
+  t.match(
+    (await client.explain(last.id)).summary,
+    /held up by task chain:step-1, through 9998 more/,
+  );
+  await client.cancel('chain:step-1');
+  t.has(await flow.wait(), { counts: { cancelled: 10_000 }, causedBy: 'chain:step-1' });
+  await client.cancel('array');
+  await until(client, 'array', ({ counts }) => counts.cancelled > 50_000);
+  t.equal((await client.leader()).term, term);
+  await cluster.killLeader();
+  t.has(
+    await client.waitFor('after'),
+    { state: 'cancelled', causedBy: 'array' },
+    'the next leader continues',
+  );
+  t.has(await client.getWorkflow('array'), { counts: { cancelled: 100_000, pending: 0 } });
+});
+
+t.test(
+  "the example compresses this repository's dependencies, although a worker is killed",
+  async (t) => {
+    const example = join(packageRoot(), 'examples/compress');
+    const cluster = await TestCluster.start(t, {
+      plainText: 'the example is written for quorate dev',
+      managers: 1,
+      workerArgs: ['--handlers', join(example, 'handlers.mjs'), '--slots', '1'],
+    });
+    const { client } = cluster;
+    const done = promisify(execFile)(
+      process.execPath,
+      [join(example, 'main.mjs'), packageRoot(), temporary(t)],
+      {
+        env: { QUORATE_MANAGERS: cluster.local.addresses.join() },
+      },
+    );
+    const id = await waitFor('the workflow', async () => {
+      for await (const view of client.workflows()) if (view.counts.succeeded >= 3) return view.id;
+      return null;
+    });
+    await cluster.killWorker('w1');
+    t.match((await done).stdout, /all-\d+\.gz holds \d\d+ packages, sha256 [0-9a-f]{64}\n$/);
+    const { tasks } = await client.listTasks({ handler: 'compress', limit: 1000 });
+    t.ok(
+      tasks.some(({ attempts }) => attempts.length > 1),
+      'a part was compressed again',
+    );
+    t.has(await client.waitFor(id), { state: 'succeeded' });
+  },
+);

@@ -1,0 +1,56 @@
+import { getEdgeState } from '../src/cluster/state/graph.js';
+import { elementBytes } from '../src/cluster/state/sizes.js';
+import type { ClusterState } from '../src/cluster/state/state.js';
+import { invariant } from '../src/model/invariant.js';
+import { workflowSize } from '../src/model/workflow.js';
+
+/** Compares the counters of the task graph with a scan. */
+export function checkGraph({ graph, tasks, queues }: ClusterState): void {
+  let [linked, workflows, edges, reservedBytes] = [0, 0, 0, 0];
+  for (const { spec } of tasks.values()) {
+    const { id, links } = spec;
+    if (links === null) continue;
+    const node = graph.nodes.get(id);
+    invariant(node?.edges.length === links.dependsOn.length, 'a linked task has its edges', id);
+    linked++;
+    edges += node.edges.length;
+    const states = node.edges.map(getEdgeState);
+    const count = (state: string): number => states.filter((each) => each === state).length;
+    invariant(
+      node.unmet === states.length - count('met') &&
+        node.broken === count('broken') &&
+        node.stale === count('stale'),
+      'a task counts its dependencies',
+      id,
+    );
+    invariant(
+      node.parent?.record.id === links.parent && node.parent?.members.has(node) !== false,
+      'an unfinished member has an unfinished workflow',
+      id,
+    );
+    if (links.workflow === undefined) continue;
+    invariant(node.workflow === graph.workflows.get(id), 'a workflow has its record', id);
+    const { record, members } = node.workflow;
+    const { succeeded, failed, cancelled, skipped, unexpanded } = record;
+    invariant(
+      succeeded + failed + cancelled + skipped + unexpanded + members.size ===
+        workflowSize(links.workflow),
+      'the counts of a workflow add up to its size',
+      id,
+    );
+    workflows++;
+    reservedBytes += unexpanded * elementBytes(spec);
+  }
+  for (const { id, end, edges: own } of graph.targets.values()) {
+    invariant(own.size > 0 && (end === null) === tasks.has(id), 'a dependency has its end', id);
+    edges -= own.size;
+  }
+  invariant(
+    edges === 0 &&
+      linked === graph.nodes.size &&
+      workflows === graph.workflows.size &&
+      queues.releasedAt.size <= linked,
+    'the graph has only unfinished tasks',
+  );
+  invariant(graph.reservedBytes === reservedBytes, 'space is reserved for unexpanded elements');
+}

@@ -1,0 +1,227 @@
+import type { ClusterState } from '../../../src/cluster/state/state.js';
+import type { CommandBatch, Outcome } from '../../../src/model/command.js';
+import type { Event } from '../../../src/model/event.js';
+import type { TaskId } from '../../../src/model/ids.js';
+import type { TaskLinks } from '../../../src/model/model.js';
+import { fail } from '../failure.js';
+
+/** The other checkers know nothing of tasks that the cluster creates or ends by itself. */
+export const isWorkflowId = (id: string): boolean => id.startsWith('wf-');
+
+const GRACE_MS = 60_000;
+
+interface Model {
+  readonly id: string;
+  readonly dependsOn: readonly { readonly id: string; readonly on: string }[];
+  readonly parent: Model | null;
+  /** null unless it is a workflow. */
+  members: Model[] | null;
+  readonly maxParallel: number;
+  /** null until it is created. */
+  state: string | null;
+  isStopping: boolean;
+  retriedAt: number;
+}
+
+const isFinished = (state: string | null | undefined): boolean =>
+  state === 'succeeded' || state === 'failed' || state === 'cancelled';
+const isActive = ({ state }: Model): boolean => state === 'assigned' || state === 'running';
+
+/**
+ * Checks dependencies, workflows and arrays against a model that is built from the submits and the
+ * events of tasks. The model never forgets a task, so it also shows that retention changes nothing.
+ * It does not know unique keys.
+ */
+export class WorkflowChecker {
+  readonly stats = {
+    submitted: 0,
+    released: 0,
+    ended: 0,
+    atMaxParallel: 0,
+    reopened: 0,
+    results: 0,
+  };
+  readonly #models = new Map<string, Model>();
+  readonly #unfinished = new Set<Model>();
+  /** The submits of this batch that no event has announced yet. */
+  readonly #upcoming = new Map<string, TaskLinks | null>();
+  #nowMs = 0;
+
+  /** Called before the events of the batch. */
+  batch({ at, commands }: CommandBatch, outcomes: readonly Outcome[]): void {
+    this.#nowMs = Math.max(this.#nowMs, at);
+    for (const [index, command] of commands.entries())
+      if (command.type === 'submit' && outcomes[index]?.code === 'submitted')
+        if (isWorkflowId(command.task.id)) this.#upcoming.set(command.task.id, command.task.links);
+  }
+
+  event({ kind, id, action, before, after }: Event): void {
+    if (kind !== 'task' || after === null || !isWorkflowId(id)) return;
+    if (before === null && this.#upcoming.has(id)) {
+      this.#add(id, this.#upcoming.get(id) ?? null, null);
+      this.#upcoming.delete(id);
+      this.stats.submitted++;
+    }
+    const task = this.#models.get(id);
+    if (task === undefined) fail('workflows', `${id} appears, but no submit has it`);
+    if (before !== task.state) fail('workflows', `${id} was ${task.state}, and not ${before}`);
+    if (after === 'assigned' && before === 'pending') this.#checkStart(task);
+    const isEnd = isFinished(after) && task.members === null;
+    const isStop = before === after && task.members !== null;
+    if ((isEnd || isStop) && action === 'workflow') {
+      if (!task.parent?.isStopping && this.#findViolated(task) === undefined)
+        fail('no task ends without a cause', `${id} is ended, but could still run`);
+      this.stats.ended++;
+    }
+    if (isStop) task.isStopping = true;
+    if (isFinished(after) && task.members !== null) this.#checkEnd(task, task.members, after);
+    if (isFinished(before)) {
+      if (before === 'succeeded') fail('workflows', `${id} runs again after its success`);
+      if (isFinished(task.parent?.state))
+        fail('workflows', `${id} runs again without its workflow`);
+      task.retriedAt = this.#nowMs;
+      task.isStopping = false;
+      this.stats.reopened++;
+    }
+    task.state = after;
+    if (isFinished(after)) this.#unfinished.delete(task);
+    else this.#unfinished.add(task);
+  }
+
+  /** Called after the events of the batch. */
+  settled({ graph, tasks, nowMs }: ClusterState): void {
+    const CHECK = 'nothing is left waiting';
+    if (graph.dueAt <= nowMs) return;
+    for (const task of this.#unfinished) {
+      const { id, members, parent } = task;
+      if (task.state !== 'pending') continue;
+      if (members?.some(({ state }) => state === null)) fail(CHECK, `${id} is not whole`);
+      const mustEnd =
+        parent?.isStopping === true ||
+        (this.#findViolated(task) !== undefined && nowMs >= task.retriedAt + GRACE_MS);
+      if (mustEnd && !task.isStopping) fail(CHECK, `${id} can never run, but is still pending`);
+      const isReady = this.#findUnmet(task) === undefined && !task.isStopping;
+      if (members !== null) {
+        if ((isReady || task.isStopping) && members.every(({ state }) => isFinished(state)))
+          fail(CHECK, `all tasks of ${id} have finished, but it has not`);
+      } else if (isReady && !mustEnd && tasks.getPosition(id as TaskId)?.queued === 'blocked') {
+        const admitted = parent?.members?.filter(
+          (each) =>
+            !isFinished(each.state) && tasks.getPosition(each.id as TaskId)?.queued !== 'blocked',
+        );
+        if (admitted?.length !== parent?.maxParallel || parent === null)
+          fail(CHECK, `${id} may start, but is not queued`);
+      }
+    }
+  }
+
+  /** The ids whose results a task gets, in order. */
+  expectResults(id: string): string[] {
+    const task = this.#models.get(id) as Model;
+    const owner = /:\d+$/.test(id) ? (task.parent as Model) : task;
+    const leaves = (each: Model): string[] => each.members?.flatMap(leaves) ?? [each.id];
+    this.stats.results++;
+    return owner.dependsOn.flatMap((each) => leaves(this.#models.get(each.id) as Model));
+  }
+
+  #add(id: string, links: TaskLinks | null, parent: Model | null): Model {
+    const { array, members } = links?.workflow ?? {};
+    const model: Model = {
+      id,
+      dependsOn: (links?.dependsOn ?? []).map((each) => {
+        const { id, on } = typeof each === 'string' ? { id: each, on: 'succeeded' } : each;
+        return { id: id.startsWith(':') ? parent?.id + id : id, on };
+      }),
+      parent,
+      members: members === undefined && array === undefined ? null : [],
+      maxParallel: array?.maxParallel ?? Number.POSITIVE_INFINITY,
+      state: null,
+      isStopping: false,
+      retriedAt: Number.NEGATIVE_INFINITY,
+    };
+    this.#models.set(id, model);
+    for (const member of members ?? [])
+      model.members?.push(this.#add(id + member.id, member.links ?? null, model));
+    for (let index = array?.from ?? 0; index <= (array?.to ?? -1); index++)
+      model.members?.push(this.#add(`${id}:${index}`, null, model));
+    return model;
+  }
+
+  #isMet({ id, on }: Model['dependsOn'][number]): boolean {
+    const state = this.#models.get(id)?.state;
+    return on === 'finished' ? isFinished(state) : on === state;
+  }
+
+  /** A dependency of the task or its workflows that is not met. */
+  #findUnmet(task: Model): string | undefined {
+    const own = task.dependsOn.find((each) => !this.#isMet(each));
+    return own?.id ?? (task.parent === null ? undefined : this.#findUnmet(task.parent));
+  }
+
+  #findViolated({ dependsOn }: Model): string | undefined {
+    return dependsOn.find(
+      (each) => isFinished(this.#models.get(each.id)?.state) && !this.#isMet(each),
+    )?.id;
+  }
+
+  #checkStart(task: Model): void {
+    const CHECK = 'nothing starts early';
+    const { id, parent, members, dependsOn } = task;
+    const unmet = this.#findUnmet(task);
+    if (unmet !== undefined)
+      fail(CHECK, `${id} starts while ${unmet} is ${this.#models.get(unmet)?.state}`);
+    if (members !== null) fail(CHECK, `workflow ${id} is assigned to a node`);
+    if (parent?.isStopping || parent?.parent?.isStopping)
+      fail(CHECK, `${id} starts in a cancelled workflow`);
+    const active = (parent?.members?.filter(isActive).length ?? 0) + 1;
+    if (active > (parent?.maxParallel ?? active)) fail(CHECK, `${id} starts as one of ${active}`);
+    if (active === parent?.maxParallel) this.stats.atMaxParallel++;
+    if (dependsOn.length > 0) this.stats.released++;
+  }
+
+  #checkEnd({ id, isStopping }: Model, members: readonly Model[], state: string): void {
+    const open = members.find((member) => !isFinished(member.state));
+    if (open !== undefined) fail('workflows', `${id} ends while ${open.id} is ${open.state}`);
+    const hasFailed = members.some((member) => member.state === 'failed');
+    if ((state === 'failed') !== hasFailed && (!isStopping || state === 'succeeded'))
+      fail(
+        'workflows',
+        `${id} is ${state}, and its tasks are ${members.map((each) => each.state)}`,
+      );
+  }
+}
+
+/** The batch as the other checkers see it. */
+export function withoutWorkflows(
+  { at, commands }: CommandBatch,
+  outcomes: readonly Outcome[],
+): [CommandBatch, Outcome[]] {
+  const isPlain = ({ taskId }: { readonly taskId: string }): boolean => !isWorkflowId(taskId);
+  const kept = commands.flatMap((command, index): [typeof command, Outcome][] => {
+    const outcome = outcomes[index] as Outcome;
+    if (command.type === 'assign' && outcome.code === 'assigned') {
+      const epochs = outcome.epochs.filter((_, at) => isPlain(command.pairs[at] as never));
+      return [
+        [
+          { ...command, pairs: command.pairs.filter(isPlain) },
+          { ...outcome, epochs },
+        ],
+      ];
+    }
+    if (command.type === 'report' && outcome.code === 'reported') {
+      const verdicts = outcome.verdicts.filter((_, at) => isPlain(command.items[at] as never));
+      return [
+        [
+          { ...command, items: command.items.filter(isPlain) },
+          { ...outcome, verdicts },
+        ],
+      ];
+    }
+    if (outcome.code === 'registered')
+      return [[command, { ...outcome, keep: outcome.keep.filter(isPlain) }]];
+    const id =
+      command.type === 'submit' ? command.task.id : 'taskId' in command ? command.taskId : '';
+    return isWorkflowId(id) ? [] : [[command, outcome]];
+  });
+  return [{ at, commands: kept.map(([command]) => command) }, kept.map(([, outcome]) => outcome)];
+}

@@ -1,0 +1,108 @@
+import { type QuorateClient, QuorateError } from '../../src/client/index.js';
+import type { TaskRequest } from '../../src/protocol/schemas.js';
+import type { HandlerContext } from '../../src/worker/index.js';
+import type { WorkflowChecker } from './checkers/workflows.js';
+import { fail } from './failure.js';
+import type { SimRandom } from './random.js';
+
+const QUEUE = 'flows';
+const EXPECTED =
+  /^(taskNot|taskFinished|taskConflict|workflowNotFound|dependencyNotFound|retryRejected)/;
+
+/** Submits random graphs, arrays and dependent tasks, and cancels, retries and deletes their parts. */
+export class GraphWorkload {
+  readonly #name: string;
+  readonly #client: QuorateClient;
+  readonly #random: SimRandom;
+  readonly #ids: string[] = [];
+  #count = 0;
+
+  constructor(name: string, client: QuorateClient, random: SimRandom) {
+    this.#name = name;
+    this.#client = client;
+    this.#random = random;
+  }
+
+  async operate(): Promise<void> {
+    try {
+      await this.#operate();
+    } catch (error) {
+      if (!(error instanceof QuorateError && EXPECTED.test(error.code))) throw error;
+    }
+  }
+
+  async #operate(): Promise<unknown> {
+    const [client, random] = [this.#client, this.#random];
+    const recent = this.#ids.slice(-12);
+    const weights = { graph: 3, task: 2, cancel: 1, retry: 4, delete: 1, purge: 2, read: 1 };
+    const what = recent.length === 0 ? 'graph' : random.weighted(weights);
+    if (what === 'graph' || what === 'task') {
+      const id = `wf-${this.#name}-${this.#count++}`;
+      this.#ids.push(id);
+      if (what === 'task') return client.submit(this.#drawTask(id, recent));
+      const names = Array.from({ length: random.between(2, 6) }, (_, index) => `t${index}`);
+      const tasks = names.map((name, index) =>
+        this.#drawTask(name, [
+          ...names.slice(0, index),
+          ...recent.slice(random.chance(0.9) ? 99 : -1),
+        ]),
+      );
+      this.#ids.push(...names.map((name) => `${id}:${name}`));
+      return client.submitWorkflow({ id, tasks: tasks.reverse() });
+    }
+    const id = random.pick(recent);
+    if (what === 'cancel') return client.cancel(id, { force: random.chance(0.3) });
+    if (what === 'retry') return client.retry(id, { dependents: random.chance(0.5) });
+    if (what === 'delete') return client.deleteTask(id);
+    if (what === 'purge')
+      return client.purgeTasks(0, {
+        queue: QUEUE,
+        ...(random.chance(0.7) && { state: 'succeeded' }),
+      });
+    await client.explain(id);
+    const { size, counts } = await client.getWorkflow(id);
+    const values = Object.values(counts);
+    if (values.some((count) => count < 0) || values.reduce((sum, count) => sum + count) !== size)
+      fail('workflows', `${id} has ${size} tasks, and the counts ${JSON.stringify(counts)}`);
+    return null;
+  }
+
+  #drawTask(id: string, candidates: readonly string[]): TaskRequest & { id: string } {
+    const random = this.#random;
+    const input = {
+      ms: random.pick([0, 0, 20, 100]),
+      fate: random.weighted({ ok: 8, fail: 1, failFirst: 1 }),
+    };
+    const chosen = candidates.filter(() => random.chance(1.5 / (candidates.length + 1)));
+    return {
+      id,
+      run: { type: 'handler', name: 'work', input },
+      queue: QUEUE,
+      maxAttempts: random.between(1, 3),
+      backoff: { delay: 20 },
+      stopTimeout: 50,
+      dependsOn: chosen.map((each) => ({
+        id: each,
+        on: random.weighted({ succeeded: 5, failed: 1, finished: 2 }),
+      })),
+      ...(random.chance(0.15) && {
+        array: { from: 1, to: random.between(1, 4), maxParallel: random.between(1, 2) },
+      }),
+    };
+  }
+}
+
+/** A task gets a result for each dependency, with the value that it returned, whatever was purged. */
+export async function checkResults(
+  checker: WorkflowChecker,
+  context: HandlerContext,
+): Promise<void> {
+  const results = await context.results();
+  const [actual, expected] = [results.map(({ id }) => id), checker.expectResults(context.taskId)];
+  if (actual.join() !== expected.join())
+    fail('results', `${context.taskId} gets the results of ${actual}, and not of ${expected}`);
+  const workflow = context.taskId.split(':')[0];
+  for (const { id, state, value } of results)
+    if (state === null ? id.startsWith(`${workflow}:`) : state === 'succeeded' && value === null)
+      fail('results', `${context.taskId} does not get the result of ${id}`);
+}

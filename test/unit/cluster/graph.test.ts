@@ -1,0 +1,206 @@
+import t from 'tap';
+import { toTemplate } from '../../../src/cluster/commands/links.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { MAX_STEPS_PER_BATCH } from '../../../src/cluster/commands/workflows.js';
+import { EventTail } from '../../../src/cluster/queries/events.js';
+import { listResults } from '../../../src/cluster/queries/workflows.js';
+import { stateBytes } from '../../../src/cluster/state/usage.js';
+import { toWorkflowTask, withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import type { TaskSpec } from '../../../src/model/model.js';
+import type { TaskRequest } from '../../../src/protocol/schemas.js';
+import { InFlight } from '../../../src/scheduler/in-flight.js';
+import { getReleasedTasks } from '../../../src/scheduler/released-tasks.js';
+import { WorkflowChecker } from '../../sim/checkers/workflows.js';
+import { SimRandom } from '../../sim/random.js';
+import { Cluster, handler, item, register, Replica, submit } from './helpers.js';
+
+type Links = Pick<TaskRequest, 'dependsOn' | 'array'>;
+const toSpec = (id: string, links: Links): TaskSpec =>
+  withLinks(
+    specFromRequest({ run: handler, maxAttempts: 1 }, taskId(id)),
+    { run: handler, ...links },
+    null,
+  );
+const linked = (id: string, links: Links): Command => ({ type: 'submit', task: toSpec(id, links) });
+
+/** Names and dependencies within the workflow begin with a colon. */
+function workflow(id: string, tasks: readonly (readonly [string, Links])[]): Command {
+  const members = tasks.map(([name, links]) => toSpec(name, links));
+  const own = specFromRequest({ run: handler }, taskId(id));
+  const spec = { digest: '', members: members.map(toTemplate) };
+  return { type: 'submit', task: toWorkflowTask(own, members, { dependsOn: [] }, spec) };
+}
+
+const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
+const retry = (id: string): Command => ({ type: 'retry', taskId: taskId(id) });
+
+t.test(
+  'expansions, cascades and retries take bounded steps, and a restart changes none',
+  async (t) => {
+    const size = 1.2 * MAX_STEPS_PER_BATCH;
+    const replicas = [new Replica(), new Replica(0)] as const;
+    const [live, restarted] = replicas;
+    let index = 0;
+    const apply = (...commands: Command[]) => {
+      const batch = { at: 1e6 + ++index, commands };
+      const before = live.state.queuedSeq + live.state.finishedSeq;
+      const [outcomes] = replicas.map((replica) => replica.apply(batch, index).outcomes);
+      restarted.restart();
+      const { queuedSeq, finishedSeq } = restarted.state;
+      t.same([queuedSeq, finishedSeq], [live.state.queuedSeq, live.state.finishedSeq]);
+      return { outcomes, work: queuedSeq + finishedSeq - before };
+    };
+    const finish = (...commands: Command[]): void => {
+      const work = [apply(...commands).work];
+      while (live.state.graph.dueAt <= live.state.nowMs) work.push(apply().work);
+      t.ok(Math.max(...work) <= MAX_STEPS_PER_BATCH + 1, `${work}`);
+    };
+    apply(linked('array', { array: { from: 1, to: size } }));
+    t.ok(live.state.tasks.size < size);
+    const bytes = stateBytes(live.state);
+    t.has(apply(submit(`array:${size}`)).outcomes, [{ code: 'taskConflict' }], 'ids are reserved');
+    t.ok(Math.abs(stateBytes(live.state) - bytes) < size, 'and so is space');
+    finish(cancel('array'));
+    t.equal(live.state.counts.cancelled, size + 1);
+    finish(retry('array'));
+    t.equal(live.state.counts.pending, size + 1);
+    finish(cancel('array'));
+    const chain = Array.from(
+      { length: size },
+      (_, n) => [`:${n}`, n === 0 ? {} : { dependsOn: [`:${n - 1}`] }] as const,
+    );
+    apply(workflow('chain', chain));
+    finish(cancel('chain:0'));
+    t.equal(live.state.tasks.size, 0);
+    t.equal(stateBytes(live.state), 0);
+  },
+);
+
+t.test('an array that does not fit the state is rejected whole', async (t) => {
+  const c = new Cluster();
+  c.apply({ type: 'updateSettings', settings: { maxStateBytes: 2 ** 20 } });
+  c.one(linked('a', { array: { from: 1, to: 2000 } }), 'stateFull');
+  t.equal(c.state.tasks.size, 0);
+});
+
+t.test('the batch that ends a task also assigns what it releases', async (t) => {
+  const c = new Cluster();
+  const { session } = c.register('n');
+  c.apply(
+    workflow('w', [
+      [':a', {}],
+      [':b', { dependsOn: [':a'] }],
+      [':c', { dependsOn: [':a', ':b'] }],
+    ]),
+    linked('array', { array: { from: 1, to: 3, maxParallel: 1 } }),
+  );
+  const running = Object.keys(c.place()).sort();
+  t.same(running, ['array:1', 'w:a']);
+  const items = running.map((id) => item(id, c.task(id).epoch, 'succeeded'));
+  const report: Command = { type: 'report', nodeId: nodeId('n'), session, items };
+  const pairs = c.scheduler.plan(
+    10,
+    c.at,
+    getReleasedTasks(c.state, [report], new InFlight(), c.at),
+  );
+  t.same(pairs.map((pair) => pair.taskId).sort(), ['array:2', 'w:b']);
+  c.apply(report, {
+    type: 'assign',
+    pairs: [...pairs, { taskId: taskId('w:c'), nodeId: nodeId('n') }],
+  });
+  t.same(
+    ['w:b', 'array:2', 'w:c'].map((id) => c.stateOf(id)),
+    ['assigned', 'assigned', 'pending'],
+  );
+});
+
+/** Runs random commands, and returns every start with the results that it gets. */
+function play(seed: number, purges: boolean, totals: Record<string, number>): string[] {
+  const c = new Cluster();
+  const checker = new WorkflowChecker();
+  const tail = new EventTail(
+    c.state.recorder.all,
+    { revision: 0, index: 0 },
+    {},
+    c.leader.finished,
+  );
+  const apply = (...commands: Command[]) => {
+    const outcomes = c.wait(1).apply(...commands);
+    checker.batch({ at: c.at, commands }, outcomes);
+    while (!tail.atEnd) for (const event of tail.next(100)) checker.event(event);
+    checker.settled(c.state);
+    return outcomes;
+  };
+  const random = new SimRandom(seed, 'graphs');
+  const drawLinks = (candidates: readonly string[]): Links => ({
+    dependsOn: candidates
+      .filter(() => random.chance(1.5 / candidates.length))
+      .map((id) => ({ id, on: random.weighted({ succeeded: 4, failed: 1, finished: 2 }) })),
+    ...(random.chance(0.2) && { array: { from: 1, to: 3, maxParallel: random.between(1, 3) } }),
+  });
+  apply(register('n', { capacity: { slots: 3 } }));
+  const starts: string[] = [];
+  const everything: string[] = [];
+  for (let step = 0; step < 70; step++) {
+    // Only calls about unfinished tasks are the same with and without purges.
+    const unfinished = [...c.state.graph.nodes.keys()].sort();
+    const running = [...c.node('n').assigned.values()];
+    const what = random.weighted({
+      submit: 2,
+      place: 5,
+      report: 8,
+      cancel: 1,
+      retry: 3,
+      wait: 0.5,
+    });
+    const id = `wf-${step}`;
+    if (what === 'submit' && random.chance(0.4)) apply(linked(id, drawLinks(unfinished)));
+    else if (what === 'submit') {
+      const names = [':a', ':b', ':c', ':d'];
+      const earlier = unfinished.slice(0, random.between(0, 1));
+      apply(
+        workflow(
+          id,
+          names.map((name, at) => [name, drawLinks([...names.slice(0, at), ...earlier])]),
+        ),
+      );
+      everything.push(id, ...names.map((name) => id + name));
+    } else if (what === 'place') {
+      const pairs = c.scheduler.plan(10);
+      apply({ type: 'assign', pairs });
+      for (const { taskId } of pairs) {
+        const reader = { state: c.state, lookup: c.leader.finished };
+        const results = [...listResults(reader, c.task(taskId).spec, [])].map(
+          ({ result }) => result,
+        );
+        starts.push(`${taskId} ${JSON.stringify(results)}`);
+      }
+    } else if (what === 'report' && running.length > 0) {
+      const { spec, epoch } = random.pick(running);
+      const state = random.weighted({ succeeded: 6, failed: 2, released: 1 });
+      const items = [item(spec.id, epoch, state, { value: state === 'succeeded' ? epoch : null })];
+      apply({ type: 'report', nodeId: nodeId('n'), session: c.node('n').session, items });
+    } else if (what === 'cancel' && unfinished.length > 0)
+      apply({ ...cancel(random.pick(unfinished)), ...(random.chance(0.3) && { force: true }) });
+    else if (what === 'retry') {
+      const candidates = seed % 2 === 0 ? [] : everything;
+      if (candidates.length > 0) apply(retry(random.pick(candidates)));
+    } else if (what === 'wait') c.wait(100_000);
+    apply({ type: 'purge', upTo: purges && step % 3 === 0 ? c.state.finishedSeq : 0 });
+  }
+  for (const [name, count] of Object.entries(checker.stats))
+    totals[name] = (totals[name] ?? 0) + count;
+  return starts;
+}
+
+t.test('random graphs keep their promises on every replica, whatever is purged', async (t) => {
+  const totals: Record<string, number> = {};
+  for (let seed = 1; seed <= Number(process.env['GRAPH_SEEDS'] ?? 8); seed++) {
+    const [kept, purged] = [false, true].map((purges) => play(seed, purges, totals));
+    // Odd seeds retry finished tasks, which a purge may have taken.
+    if (seed % 2 === 0) t.strictSame(purged, kept, `seed ${seed}`);
+  }
+  for (const name of ['released', 'ended', 'atMaxParallel', 'reopened']) t.ok(totals[name], name);
+});

@@ -1,0 +1,489 @@
+/** Workflows and arrays through the SDK and the API. D1 to D13 are cases that other systems get wrong. */
+import t, { type Test } from 'tap';
+import {
+  defineHandlers,
+  type HandlerContext,
+  NonRetryableError,
+  TaskFailedError,
+  type WorkflowTask,
+} from '../../../src/index.js';
+import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
+
+async function start(t: Test) {
+  /** The ids of the attempts, and their seconds since the start. */
+  const started: string[] = [];
+  const seconds: Record<string, number> = {};
+  const failing = new Set<string>();
+  const handlers = defineHandlers({
+    async step(input: { sleep?: string; value?: unknown } | undefined, { taskId }: HandlerContext) {
+      started.push(taskId);
+      seconds[taskId] = cluster.now() / 1000 - 2e9;
+      if (input?.sleep !== undefined) await cluster.sleep(input.sleep);
+      if (failing.has(taskId)) throw new NonRetryableError('as ordered');
+      return input?.value ?? taskId;
+    },
+    square: (_: undefined, { arrayIndex }: HandlerContext) => (arrayIndex as number) ** 2,
+    async sum(_: undefined, { streamResults }: HandlerContext) {
+      let total = 0;
+      for await (const { value } of streamResults<number>()) total += value;
+      return { total };
+    },
+    results: (_: undefined, { results }: HandlerContext) => results(),
+    async split(count: number, { taskId }: HandlerContext): Promise<string> {
+      const flow = cluster.client.workflow(`${taskId}:parts`);
+      const parts = Array.from({ length: count }, (_, value) => flow.add('step', { value }));
+      flow.add('sum', undefined, { id: 'sum', dependsOn: parts });
+      return (await flow.submit()).id;
+    },
+  });
+  const typed = await createTestCluster({ handlers, now: 2e12, handlerWait: '1m' });
+  const cluster = typed as unknown as TestCluster;
+  t.teardown(() => cluster.close());
+  const { client } = typed;
+  const statesOf = (...ids: string[]) =>
+    Promise.all(ids.map(async (id) => (await client.getTask(id)).state));
+  return { cluster, client, started, seconds, failing, statesOf };
+}
+
+const step = { type: 'handler', name: 'step' } as const;
+const collect = async <Item>(items: AsyncIterable<Item>): Promise<Item[]> => {
+  const all: Item[] = [];
+  for await (const item of items) all.push(item);
+  return all;
+};
+
+t.test(
+  'D4, D12: a diamond runs each task once, without a timer, and passes results on',
+  async (t) => {
+    const { client, started, seconds } = await start(t);
+    const build = () => {
+      const flow = client.workflow('w', { labels: { team: 'a' } });
+      const top = flow.add('step', undefined, { id: 'top' });
+      const sides = [1, 2].map((value) => flow.add('step', { value }, { dependsOn: [top] }));
+      return { flow, sum: flow.add('sum', undefined, { dependsOn: sides }) };
+    };
+    const { flow, sum } = build();
+    t.has(await flow.submit(), { id: 'w', size: 4, existing: false });
+    const total: number = (await sum.result()).total;
+    t.equal(total, 3);
+    t.has(await flow.wait(), { state: 'succeeded', counts: { succeeded: 4, pending: 0 } });
+    t.has(await build().flow.submit(), { existing: true });
+    t.strictSame(started, ['w:top', 'w:step-2', 'w:step-3']);
+    t.strictSame(Object.values(seconds), [0, 0, 0]);
+    const other = build().flow;
+    other.add('step');
+    await t.rejects(other.submit(), { code: 'taskConflict' });
+    // @ts-expect-error: the input has a wrong type
+    t.throws(() => flow.add('split', 'three'), /cannot grow/);
+    t.has((await collect(client.workflowTasks('w'))).at(-1), {
+      id: 'w:sum-4',
+      dependsOn: [{ id: 'w:step-2', on: 'succeeded' }, { id: 'w:step-3' }],
+      nodeId: 'worker-1',
+      finishedAt: 2e12,
+    });
+    t.has(await collect(client.workflows({ label: 'team=a' })), [{ id: 'w' }]);
+    const events = await collect(client.events({ since: 0, follow: false, types: ['workflow'] }));
+    t.strictSame(
+      events.map(({ type }) => type),
+      ['workflow.pending', 'workflow.succeeded'],
+    );
+  },
+);
+
+t.test('D3, D4: a rejected graph stores nothing', async (t) => {
+  const { client } = await start(t);
+  for (const id of ['gone', 'w:taken']) await client.run('step', undefined, { id });
+  await client.deleteTask('gone');
+  await client.upsertQueue('small', { maxPending: 1 });
+  await client.submit('step', undefined, { id: 'holder', unique: 'key', delay: '1h' });
+  const task = (id: string, more: object = {}) => ({ id, run: step, ...more });
+  const array = { from: 1, to: 60_000 };
+  const names = Array.from({ length: 450 }, (_, index) => `n${index}`);
+  for (const [tasks, code, message] of [
+    [
+      [
+        task('a', { dependsOn: ['b'] }),
+        task('b', { dependsOn: ['c'] }),
+        task('c', { dependsOn: ['b'] }),
+      ],
+      'invalidRequest',
+      /cycle: b -> c -> b$/,
+    ],
+    [[task('a', { dependsOn: ['a'] })], 'invalidRequest', /cycle: a -> a$/],
+    [[task('a', { dependsOn: ['gone'] })], 'dependencyNotFound', /w:a depends on gone/],
+    [[task('a', { dependsOn: ['w'] })], 'dependencyNotFound', /depends on w,/],
+    [[task('first')], 'invalidRequest', /two tasks are named first/],
+    [[task('taken')], 'taskConflict', /w:taken/],
+    [[task('a', { unique: 'key' })], 'uniqueConflict', /holder/],
+    [[task('a', { deadline: 1e12 })], 'deadlineExceeded', /w:a/],
+    [[task('a', { queue: 'small' }), task('b', { queue: 'small' })], 'queueFull', /small/],
+    [[task('a', { array }), task('b', { array })], 'invalidRequest', /120000 elements/],
+    [[task('a'.repeat(126), { array })], 'invalidRequest', /longer than 128/],
+    [
+      names.map((id, index) => task(id, { dependsOn: names.slice(0, index) })),
+      'invalidRequest',
+      /101025 dependencies/,
+    ],
+    [Array.from({ length: 20_000 }, (_, index) => task(`n${index}`)), 'invalidRequest', /20000/],
+  ] as const)
+    await t.rejects(client.submitWorkflow({ id: 'w', tasks: [task('first'), ...tasks] }), {
+      code,
+      message,
+    });
+  await t.rejects(client.submit('step', undefined, { dependsOn: ['gone'] }), {
+    code: 'dependencyNotFound',
+  });
+  await client.run('step', undefined, { id: 'a:3' });
+  await t.rejects(client.submit('step', undefined, { id: 'a', array: { from: 1, to: 5 } }), {
+    message: /a:3 exists/,
+  });
+  t.strictSame(
+    (await client.listTasks()).tasks.map(({ id }) => id),
+    ['holder', 'a:3', 'w:taken'],
+  );
+});
+
+t.test('D1, D5: an end passes down the graph by the conditions, and names its cause', async (t) => {
+  const { client, started, failing } = await start(t);
+  failing.add('w:bad');
+  const flow = client.workflow('w');
+  const add = (id: string, ...dependsOn: (string | { id: string; on: 'failed' | 'finished' })[]) =>
+    flow.add('step', undefined, {
+      id,
+      dependsOn: dependsOn.map((each) =>
+        typeof each === 'string' ? each : { task: each.id, on: each.on },
+      ),
+    });
+  add('bad');
+  add('good');
+  flow.add('step', undefined, { id: 'held', delay: '1h' });
+  add('child', 'bad');
+  const grandchild = add('grandchild', 'child', 'good');
+  add('alarm', { id: 'child', on: 'failed' });
+  add('no-alarm', { id: 'good', on: 'failed' });
+  add('after-no-alarm', 'no-alarm');
+  add('cleanup', { id: 'grandchild', on: 'finished' }, { id: 'no-alarm', on: 'finished' });
+  add('after-held', 'held');
+  await flow.submit();
+  await client.waitFor('w:cleanup');
+  await client.deleteTask('w:bad');
+  await client.cancel('w:held');
+  t.has(await flow.wait(), {
+    state: 'failed',
+    causedBy: 'w:bad',
+    counts: { succeeded: 3, failed: 3, cancelled: 2, skipped: 2 },
+  });
+  t.strictSame(started.sort(), ['w:alarm', 'w:bad', 'w:cleanup', 'w:good']);
+  const error = await grandchild.result().catch((thrown: unknown) => thrown);
+  t.ok(error instanceof TaskFailedError);
+  t.match(error, {
+    code: 'dependencyFailed',
+    message: /w:child has failed because of task w:bad/,
+    task: { causedBy: 'w:bad' },
+  });
+  t.has(await client.getTask('w:after-held'), { state: 'cancelled', causedBy: 'w:held' });
+  await flow.retry();
+  await client.cancel('w:held');
+  t.has(
+    await flow.wait(),
+    { notRetried: 1, counts: { failed: 3 } },
+    'a deleted task has no input to run with',
+  );
+});
+
+t.test('a workflow whose failure handler is not needed succeeds', async (t) => {
+  const { client } = await start(t);
+  const flow = client.workflow();
+  flow.add('step', undefined, { dependsOn: [{ task: flow.add('step'), on: 'failed' }] });
+  await flow.submit();
+  t.has(await flow.wait(), { state: 'succeeded', counts: { succeeded: 1, skipped: 1 } });
+});
+
+t.test(
+  'D2: results outlive deletes, purges and retention for as long as they are needed',
+  async (t) => {
+    const { cluster, client } = await start(t);
+    for (const queue of ['step', 'square'])
+      await client.upsertQueue(queue, { retention: { succeeded: 0 } });
+    await client.submit('step', { value: 5 }, { id: 'b', delay: '1s' });
+    await client.submit('square', undefined, { id: 'array', array: { from: 2, to: 3 } });
+    await client.submit('step', undefined, { id: 'unwanted' });
+    const dependsOn = ['b', 'array', { id: 'unwanted', results: false }];
+    await client.submit('results', undefined, { id: 'reader', dependsOn, delay: '3h' });
+    await cluster.advance('2s');
+    await client.deleteTask('b');
+    await cluster.advance('2h');
+    for (const id of ['b', 'array', 'array:2'])
+      await t.rejects(client.getTask(id), { code: 'taskNotFound' });
+    await t.rejects(client.submit('step', { value: 6 }, { id: 'b' }), { code: 'taskConflict' });
+    await cluster.advance('3h');
+    t.has((await client.getTask('reader')).result?.value, [
+      { id: 'b', state: 'succeeded', value: 5 },
+      { id: 'array:2', value: 4 },
+      { id: 'array:3', value: 9 },
+    ]);
+    t.notMatch(JSON.stringify((await client.getTask('reader')).result), 'unwanted');
+    for (const id of ['b', 'array:2'])
+      t.equal(await client.run('step', { value: 6 }, { id }), 6, 'then they are gone');
+  },
+);
+
+for (const order of ['abc', 'cba', 'bca'])
+  t.test(
+    `D6: failed tasks that are retried in the order ${order} wait for each other`,
+    async (t) => {
+      const { cluster, client, started, failing, statesOf } = await start(t);
+      failing.add('a');
+      await client.submitMany([
+        { id: 'a', run: { ...step, input: { sleep: '5m' } } },
+        { id: 'b', run: step, dependsOn: ['a'] },
+        { id: 'c', run: step, dependsOn: ['b'] },
+      ]);
+      await cluster.advance('6m');
+      t.strictSame(await statesOf('a', 'b', 'c'), ['failed', 'failed', 'failed']);
+      failing.clear();
+      for (const id of order) await client.retry(id);
+      await cluster.advance('6m');
+      t.strictSame(await statesOf('a', 'b', 'c'), ['succeeded', 'succeeded', 'succeeded']);
+      t.strictSame(started, ['a', 'a', 'b', 'c']);
+    },
+  );
+
+t.test('D7: retry reports what ended because of a task, and can include it', async (t) => {
+  const { cluster, client, failing, statesOf } = await start(t);
+  failing.add('a');
+  await client.submitMany([
+    { id: 'a', run: step },
+    { id: 'b', run: step, dependsOn: ['a'] },
+    { id: 'c', run: step, dependsOn: ['b'], array: { from: 1, to: 1 } },
+  ]);
+  await client.waitFor('c');
+  await client.retry('b');
+  t.match((await client.explain('b')).unblock, ['quorate retry a']);
+  await cluster.advance('61s');
+  t.strictSame(await statesOf('b'), ['failed'], 'alone, it does not wait for ever');
+  failing.clear();
+  t.strictSame((await client.retry('a')).dependents?.sort(), ['b', 'c:1']);
+  await client.waitFor('a');
+  t.strictSame(await statesOf('b', 'c'), ['failed', 'failed']);
+  await client.retry('a', { dependents: true });
+  t.has(await client.waitFor('c'), { state: 'succeeded' });
+});
+
+t.test(
+  'the retry of a workflow reruns only what did not succeed, even if that was purged',
+  async (t) => {
+    const { cluster, client, started, failing } = await start(t);
+    failing.add('w:parts:2');
+    await client.upsertQueue('step', { retention: { succeeded: 0, failed: 0 } });
+    const flow = client.workflow('w');
+    const first = flow.add('step', { value: 10 }, { id: 'first', queue: 'kept' });
+    const parts = flow.add(
+      'step',
+      { value: 1 },
+      { id: 'parts', array: { from: 1, to: 3 }, dependsOn: [first] },
+    );
+    const sum = flow.add('sum', undefined, { dependsOn: [first, parts] });
+    await flow.submit();
+    t.has(await flow.wait(), { state: 'failed', causedBy: 'w:parts:2' });
+    await cluster.advance('3h');
+    await t.rejects(client.getTask('w:parts:2'), { code: 'taskNotFound' });
+    failing.clear();
+    await flow.retry();
+    t.strictSame(await sum.result(), { total: 13 });
+    t.strictSame(started, ['w:first', 'w:parts:1', 'w:parts:2', 'w:parts:3', 'w:parts:2']);
+    t.has(await flow.wait(), {
+      state: 'succeeded',
+      causedBy: null,
+      counts: { succeeded: 3, failed: 0 },
+    });
+    await client.deleteTask('w');
+    t.strictSame((await client.listTasks()).tasks, [], 'its tasks are deleted with it');
+  },
+);
+
+t.test(
+  'D8, D9: an array counts cancelled elements, and succeeds when retried ones do',
+  async (t) => {
+    const { cluster, client, seconds, failing } = await start(t);
+    failing.add('a:1');
+    await client.submit(
+      'step',
+      { sleep: '1s' },
+      { id: 'a', array: { from: 1, to: 5, maxParallel: 2 } },
+    );
+    await cluster.advance(0);
+    t.has(await client.getWorkflow('a'), { state: 'running', counts: { running: 2, pending: 3 } });
+    t.match(await client.explain('a:5'), {
+      summary: /at most 2 .* task a:1: Running/,
+      pendingReason: 'dependency',
+    });
+    await client.cancel('a:4');
+    await cluster.advance('5s');
+    t.strictSame(seconds, { 'a:1': 0, 'a:2': 0, 'a:3': 1, 'a:5': 1 });
+    t.has(await client.getWorkflow('a'), {
+      state: 'failed',
+      size: 5,
+      counts: { succeeded: 3, failed: 1, cancelled: 1 },
+    });
+    failing.clear();
+    for (const [id, state] of [
+      ['a:1', 'cancelled'],
+      ['a:4', 'succeeded'],
+    ] as const) {
+      await client.retry(id);
+      t.has(await client.getWorkflow('a'), { state: 'running', finishedAt: null });
+      await cluster.advance('2s');
+      t.has(await client.getWorkflow('a'), { state });
+    }
+  },
+);
+
+t.test('D11: a delay passes while the dependency runs', async (t) => {
+  const { cluster, client, seconds } = await start(t);
+  await client.submit('step', { sleep: '3s' }, { id: 'a' });
+  await client.submit('step', undefined, { id: 'short', dependsOn: ['a'], delay: '2s' });
+  await client.submit('step', undefined, { id: 'long', dependsOn: ['a'], delay: '4s' });
+  await cluster.advance('5s');
+  t.strictSame(seconds, { a: 0, short: 3, long: 4 });
+});
+
+t.test('D13: dependents attach to the task that holds the unique key', async (t) => {
+  const { cluster, client, started } = await start(t);
+  const unique = { key: 'k', onConflict: 'ignore' } as const;
+  await client.submit('step', { value: 7 }, { id: 'holder', unique, delay: '1s' });
+  const flow = client.workflow('w');
+  const shared = flow.add('step', { value: 8 }, { id: 'shared', unique });
+  const sum = flow.add('sum', undefined, { dependsOn: [shared] });
+  t.has(await flow.submit(), { size: 1, attached: { shared: 'holder' } });
+  await cluster.advance('1s');
+  t.strictSame([await shared.result(), await sum.result(), started], [7, { total: 7 }, ['holder']]);
+});
+
+t.test('a cancel stops running tasks first, and explain follows the chain', async (t) => {
+  const { cluster, client, statesOf } = await start(t);
+  await client.pause('paused');
+  const flow = client.workflow('w');
+  flow.add('step', { sleep: '10s' }, { id: 'slow' });
+  let last = flow.add('step', undefined, { id: 'root', queue: 'paused' });
+  for (let count = 0; count < 20; count++)
+    last = flow.add('step', undefined, { dependsOn: [last] });
+  await flow.submit();
+  await client.submit('step', undefined, { id: 'after', dependsOn: ['w'] });
+  const { summary, unblock, waitsFor } = await client.explain(last.id);
+  t.match(summary, /held up by task w:root, through 19 more: .*paused/);
+  t.match(
+    [unblock[0], waitsFor?.length, waitsFor?.at(-1)],
+    [/For task w:root: .*resume/, 10, 'w:root'],
+  );
+  await cluster.advance(0);
+  await flow.cancel({ reason: 'enough' });
+  t.has(await flow.get(), {
+    state: 'running',
+    cancelRequested: true,
+    counts: { cancelled: 21, running: 1 },
+  });
+  await t.rejects(client.retry('w:root'), { code: 'retryRejected' });
+  await cluster.advance('11s');
+  t.match(await flow.get(), { state: 'cancelled', error: /enough/, counts: { cancelled: 22 } });
+  t.strictSame(await statesOf('after'), ['cancelled']);
+});
+
+t.test('a handler submits a fan-out of its own, once, although it runs twice', async (t) => {
+  const { cluster, client, started } = await start(t);
+  cluster.loseWorkerAfter('split');
+  await client.submit('split', 4, { id: 'job' });
+  await cluster.advance('1m');
+  t.has(await client.getTask('job'), { attempt: 2, result: { value: 'job:parts' } });
+  t.strictSame((await client.getTask('job:parts:sum')).result?.value, { total: 6 });
+  t.equal(started.length, 4);
+});
+
+t.test('results and lists come in pages', async (t) => {
+  const { client } = await start(t);
+  await client.submit('square', undefined, { id: 'a', array: { from: 1, to: 1100 } });
+  t.strictSame(await client.run('sum', undefined, { dependsOn: ['a:2', 'a', 'a:3'] }), {
+    total: 4 + (1100 * 1101 * 2201) / 6 + 9,
+  });
+  const tasks: WorkflowTask[] = await collect(client.workflowTasks('a'));
+  t.ok(tasks.length === 1100 && tasks.every(({ id }, index) => id === `a:${index + 1}`));
+});
+
+t.test('schedules start workflows and arrays, and overlap applies to a whole run', async (t) => {
+  const { cluster, client, started } = await start(t);
+  const flow = client.workflow();
+  flow.add('step', undefined, {
+    id: 'b',
+    dependsOn: [flow.add('step', { sleep: '150s' }, { id: 'a' })],
+  });
+  const schedule = { id: 'skip', every: '1m', overlap: 'skip', workflow: flow.definition } as const;
+  const { revision, workflow } = await client.upsertSchedule(schedule);
+  t.strictSame(
+    [workflow, (await client.upsertSchedule(schedule)).revision],
+    [{ tasks: ['a', 'b'] }, revision],
+  );
+  await t.rejects(client.upsertSchedule({ ...schedule, startWithin: '1m' }), {
+    code: 'invalidRequest',
+  });
+  await t.rejects(client.upsertSchedule({ ...schedule, task: { run: step } }), {
+    code: 'invalidRequest',
+  });
+  const array = { from: 1, to: 2 };
+  await client.schedule(
+    'replace',
+    'step',
+    { sleep: '150s' },
+    { every: '1m', overlap: 'replace', array },
+  );
+  await cluster.advance('230s');
+  t.has(await client.getSchedule('skip'), { recentOutcomes: ['overlap', 'overlap', 'succeeded'] });
+  t.has(await client.getSchedule('replace'), {
+    recentOutcomes: ['cancelled', 'cancelled'],
+    task: { array },
+  });
+  t.equal(started.filter((id) => id.startsWith('replace')).length, 4, 'the second run never began');
+  for (const id of ['skip', 'replace']) await client.removeSchedule(id);
+  await cluster.advance('200s');
+});
+
+t.test('middleware sees each task of a workflow, and can stop the whole submit', async (t) => {
+  const { cluster } = await start(t);
+  const seen: string[] = [];
+  const client = cluster.createClient({
+    middleware: [
+      async (task, next) => {
+        if (task.priority === 1) throw new Error('not this one');
+        const result = await next({ ...task, headers: { via: 'middleware' } });
+        seen.push(result.id);
+        return result;
+      },
+    ],
+  });
+  const tasks = [
+    { id: 'a', run: step },
+    { id: 'b', run: step, dependsOn: ['a'] },
+  ];
+  await t.rejects(
+    client.submitWorkflow({ id: 'w', tasks: [...tasks, { id: 'c', run: step, priority: 1 }] }),
+    /not this/,
+  );
+  await client.submitWorkflow({ id: 'w', tasks });
+  t.strictSame(
+    [seen, (await client.waitFor('w:b')).headers],
+    [['w:a', 'w:b'], { via: 'middleware' }],
+  );
+});
+
+t.test('a retry that could block an ordered group for ever is rejected', async (t) => {
+  const { client, failing } = await start(t);
+  failing.add('a');
+  await client.upsertQueue('step', { ordered: true });
+  await client.submit('step', undefined, { id: 'a', group: 'g' });
+  await client.submit('step', undefined, {
+    group: 'g',
+    delay: '1h',
+    dependsOn: [{ id: 'a', on: 'finished' }],
+  });
+  await client.waitFor('a');
+  await t.rejects(client.retry('a'), { code: 'retryRejected' });
+});

@@ -39,10 +39,10 @@ export class GraphWorkload {
     if (what === 'graph' || what === 'task') {
       const id = `wf-${this.#name}-${this.#count++}`;
       this.#ids.push(id);
-      if (what === 'task') return client.submit(this.#drawTask(id, recent));
+      if (what === 'task') return client.submit(this.#drawTask(id, id, recent));
       const names = Array.from({ length: random.between(2, 6) }, (_, index) => `t${index}`);
       const tasks = names.map((name, index) =>
-        this.#drawTask(name, [
+        this.#drawTask(id, name, [
           ...names.slice(0, index),
           ...recent.slice(random.chance(0.9) ? 99 : -1),
         ]),
@@ -67,11 +67,12 @@ export class GraphWorkload {
     return null;
   }
 
-  #drawTask(id: string, candidates: readonly string[]): TaskRequest & { id: string } {
+  #drawTask(owner: string, id: string, candidates: readonly string[]): TaskRequest & { id: string } {
     const random = this.#random;
     const input = {
       ms: random.pick([0, 0, 20, 100]),
       fate: random.weighted({ ok: 8, fail: 1, failFirst: 1 }),
+      ...(random.chance(0.3) && { padding: `${owner} `.padEnd(2100, id) }),
     };
     const chosen = candidates.filter(() => random.chance(1.5 / (candidates.length + 1)));
     return {

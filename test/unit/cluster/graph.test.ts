@@ -3,8 +3,9 @@ import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { MAX_STEPS_PER_BATCH } from '../../../src/cluster/commands/workflows.js';
 import { EventTail } from '../../../src/cluster/queries/events.js';
+import { taskView } from '../../../src/cluster/queries/views.js';
 import { listResults } from '../../../src/cluster/queries/workflows.js';
-import { stateBytes } from '../../../src/cluster/state/usage.js';
+import { payloadStorageBytes, stateBytes } from '../../../src/cluster/state/usage.js';
 import { toWorkflowTask, withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
@@ -16,10 +17,10 @@ import { WorkflowChecker } from '../../sim/checkers/workflows.js';
 import { SimRandom } from '../../sim/random.js';
 import { Cluster, handler, item, register, Replica, submit } from './helpers.js';
 
-type Links = Pick<TaskRequest, 'dependsOn' | 'array'>;
-const toSpec = (id: string, links: Links): TaskSpec =>
+type Links = Pick<TaskRequest, 'dependsOn' | 'array'> & { readonly input?: string };
+const toSpec = (id: string, { input, ...links }: Links): TaskSpec =>
   withLinks(
-    specFromRequest({ run: handler, maxAttempts: 1 }, taskId(id)),
+    specFromRequest({ run: { ...handler, input: input ?? null }, maxAttempts: 1 }, taskId(id)),
     { run: handler, ...links },
     null,
   );
@@ -203,4 +204,41 @@ t.test('random graphs keep their promises on every replica, whatever is purged',
     if (seed % 2 === 0) t.strictSame(purged, kept, `seed ${seed}`);
   }
   for (const name of ['released', 'ended', 'atMaxParallel', 'reopened']) t.ok(totals[name], name);
+});
+
+t.test('a purge keeps the large input of a member only while that can be retried', async (t) => {
+  const c = new Cluster();
+  const input = 'x'.repeat(5000);
+  const stored = () => [...c.restarted.records.keys()].filter((key) => key.startsWith('i/')).length;
+  c.register('n');
+  c.apply(workflow('w', [[':good', { input }], [':bad', { input }]]));
+  c.place();
+  c.report('w:good', 'succeeded');
+  c.report('w:bad', 'failed');
+  c.one({ type: 'purge', upTo: 2 }, 'ok');
+  t.equal(stored(), 1);
+  c.wait(1e7).one({ type: 'purge', upTo: 2 }, 'ok');
+  c.one(retry('w'), 'ok');
+  c.wait(1e7).one({ type: 'purge', upTo: 3 }, 'ok');
+  t.has(taskView(c.task('w:bad'), c.leader.readInput).run, { input });
+  c.place();
+  c.report('w:bad', 'failed');
+  c.one({ type: 'purge', upTo: c.state.finishedSeq }, 'ok');
+  c.wait(1e7).one({ type: 'purge', upTo: c.state.finishedSeq }, 'ok');
+  t.equal(stored(), 0);
+});
+
+t.test('the large inputs of all elements count at the submit, and are written in steps', async (t) => {
+  const c = new Cluster();
+  const input = 'x'.repeat(400_000);
+  const array = { from: 1, to: 30 };
+  const limitBytes = array.to * (input.length + 2);
+  c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes - 1 } }, 'ok');
+  t.has(c.one(linked('a', { array, input }), 'stateFull'), { of: 'payloads' });
+  t.has(c.one(workflow('w', [[':a', { array, input }]]), 'stateFull'), { of: 'payloads' });
+  c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes } }, 'ok');
+  c.one(linked('a', { array, input }), 'submitted');
+  t.ok(c.state.tasks.size < array.to / 2);
+  t.ok(stateBytes(c.state) > input.length, 'the template is in memory');
+  for (const { state } of [c.leader, c.restarted]) t.equal(payloadStorageBytes(state), limitBytes);
 });

@@ -95,7 +95,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'strangers-named-silent',
     'after two elections in a row, nodes that are still looking for the leader have half a lease',
     'src/manager/leadership/liveness.ts',
-    'if (lease.seenByLeader) sessions.push',
+    'if (lease.seenByLeader || lease.wasSilent) sessions.push',
     'if (lease.session > 0) sessions.push',
     unit('liveness: a new leader grants a full lease'),
   ),

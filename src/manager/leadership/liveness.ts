@@ -14,6 +14,8 @@ interface Lease {
   lastSeenAt: number;
   /** False until this leader has seen the node: it may still be looking for its new leader. */
   seenByLeader: boolean;
+  /** It was silent under the last leader. */
+  readonly wasSilent: boolean;
 }
 
 /** A node that was declared lost, until that is committed. */
@@ -96,9 +98,10 @@ export class Liveness {
         this.#leases.set(id, {
           session,
           lastSeenAt: nowMs - this.#options.leaseMs * (1 - LEASE_LEFT),
-          seenByLeader: true,
+          seenByLeader: false,
+          wasSilent: true,
         });
-      else others.push([id, { session, lastSeenAt: nowMs, seenByLeader: false }]);
+      else others.push([id, { session, lastSeenAt: nowMs, seenByLeader: false, wasSilent: false }]);
     }
     for (const [id, lease] of others) this.#leases.set(id, lease);
   }
@@ -108,7 +111,12 @@ export class Liveness {
     this.#declared.delete(nodeId);
     if (this.#leases.get(nodeId)?.session === session) return;
     this.#leases.delete(nodeId);
-    this.#leases.set(nodeId, { session, lastSeenAt: nowMs - this.#stalledMs, seenByLeader: true });
+    this.#leases.set(nodeId, {
+      session,
+      lastSeenAt: nowMs - this.#stalledMs,
+      seenByLeader: true,
+      wasSilent: false,
+    });
   }
 
   /** Removes the lease of a node that is lost or removed. */
@@ -134,8 +142,8 @@ export class Liveness {
 
   /**
    * The node must wait until this new leader can hear it, because thousands register first: its
-   * lease begins only now. Nodes that were silent under the last leader keep the rest of their
-   * lease.
+   * lease begins only now. This includes nodes that were silent under the last leader: under load
+   * one late heartbeat makes a healthy node silent.
    */
   deferLease(nodeId: NodeId, nowMs: MonotonicTime): void {
     const lease = this.#leases.get(nodeId);
@@ -212,7 +220,7 @@ export class Liveness {
     const sessions: Session[] = [];
     for (const lease of this.#leases.values()) {
       if (lease.lastSeenAt > cutoff) break;
-      if (lease.seenByLeader) sessions.push(lease.session);
+      if (lease.seenByLeader || lease.wasSilent) sessions.push(lease.session);
     }
     for (const declaration of this.#declared.values())
       if (!declaration.seenSince) sessions.push(declaration.session);

@@ -51,22 +51,22 @@ t.test('liveness: the lease counts from the last message in the current session'
 t.test(
   'liveness: a node waiting for its turn to register with a new leader does not count as silent',
   async (t) => {
-    const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
+    const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 0 });
     const node = (id: string, at: number) => ({ id: nodeId(id), session: session(at) });
     liveness.begin(
-      [node('waiting', 1), node('gone', 2), node('silent', 3)],
-      new Set([session(3)]),
+      [node('waiting', 1), node('gone', 2), node('silent', 3), node('late', 5)],
+      new Set([session(3), session(5)]),
       0,
     );
-    for (const id of ['waiting', 'silent', 'unknown']) liveness.deferLease(nodeId(id), 2000);
+    for (const id of ['waiting', 'late', 'unknown']) liveness.deferLease(nodeId(id), 2000);
     t.same(
       names(liveness.due(3000)),
       ['silent'],
-      'a node that was already silent keeps only the rest of its lease',
+      'a node that was silent keeps only the rest of its lease, unless it must wait',
     );
     t.same(names(liveness.due(6000)), ['gone']);
     t.same(names(liveness.due(7999)), []);
-    t.same(names(liveness.due(8000)), ['waiting'], 'the lease begins with its turn');
+    t.same(names(liveness.due(8000)), ['waiting', 'late'], 'the lease begins with its turn');
 
     liveness.admit(nodeId('known'), session(4), 8000);
     liveness.deferLease(nodeId('known'), 9000);

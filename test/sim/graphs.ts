@@ -67,7 +67,11 @@ export class GraphWorkload {
     return null;
   }
 
-  #drawTask(owner: string, id: string, candidates: readonly string[]): TaskRequest & { id: string } {
+  #drawTask(
+    owner: string,
+    id: string,
+    candidates: readonly string[],
+  ): TaskRequest & { id: string } {
     const random = this.#random;
     const input = {
       ms: random.pick([0, 0, 20, 100]),

@@ -184,7 +184,11 @@ export class Oracle {
   #changed(id: TaskId, index: number): void {
     const stored = findTask(this.state, id, this.finished);
     if (isWorkflowId(id)) {
-      this.reads.changed(id, stored?.revision ?? index, stored && taskView(stored, this.#readInput));
+      this.reads.changed(
+        id,
+        stored?.revision ?? index,
+        stored && taskView(stored, this.#readInput),
+      );
       return;
     }
     if (stored === null) {

@@ -108,7 +108,10 @@ function clearSlots(
   if (tombstones.size === 0) return;
   // A payload stays with a task that was retried, and with remains that can be retried.
   for (const [offset, { task }] of pack.hasPayloads ? tombstones : [])
-    if (pack.header.states[offset] !== 'retried' && (task === null || payloadBytes(task.spec) === 0))
+    if (
+      pack.header.states[offset] !== 'retried' &&
+      (task === null || payloadBytes(task.spec) === 0)
+    )
       deleteInput(cluster, pack.getTask(offset).spec);
   replaceSlots(finished, pack, tombstones);
 }

@@ -143,7 +143,8 @@ function checkRetry(context: ApplyContext, finished: Task): Outcome | null {
   if (unique !== null && holder !== null && holder.taskId !== id)
     return { code: 'uniqueConflict', taskId: id, key: unique.key, holder: holder.taskId };
   const spaceError =
-    checkTaskSpace(state, taskBytes(finished), payloadBytes(finished.spec)) ?? checkQueueSpace(state.queues, queueOf(finished.spec));
+    checkTaskSpace(state, taskBytes(finished), payloadBytes(finished.spec)) ??
+    checkQueueSpace(state.queues, queueOf(finished.spec));
   return spaceError ?? checkLinks(context, finished);
 }
 

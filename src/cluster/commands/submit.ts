@@ -55,7 +55,8 @@ export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
   const missed = checkDeadlines(spec, state.nowMs);
   if (missed !== null) return missed;
   const spaceError =
-    checkTaskSpace(state, specBytes(spec), payloadBytes(spec)) ?? checkQueueSpace(state.queues, queueOf(spec));
+    checkTaskSpace(state, specBytes(spec), payloadBytes(spec)) ??
+    checkQueueSpace(state.queues, queueOf(spec));
   const claim =
     spec.unique === null ? spaceError : claimKey(context, spec, spec.unique, spaceError);
   if (claim !== null && 'code' in claim) return claim;

@@ -129,7 +129,10 @@ const linksView = ({ links }: TaskSpec, causedBy: TaskId | null): LinksView => (
 });
 
 /** The task of a schedule, without id and dates. For an array, that is its template. */
-export function scheduledTaskView(own: TaskSpec, readInput: InputReader): { run: Run } & Omit<TaskSpecOptions, TimeOption> {
+export function scheduledTaskView(
+  own: TaskSpec,
+  readInput: InputReader,
+): { run: Run } & Omit<TaskSpecOptions, TimeOption> {
   const { template, array } = workflowOf(own) ?? {};
   const spec = template === undefined ? own : { ...fromTemplate(template), unique: own.unique };
   return {

@@ -1,7 +1,13 @@
 import type { Outcome } from '../../model/command.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { getStateLimit } from '../../model/settings.js';
-import { expandedBytes, expandedPayloadBytes, SCHEDULING_CLASS_BYTES, STREAK_BYTES, TASK_BYTES } from './sizes.js';
+import {
+  expandedBytes,
+  expandedPayloadBytes,
+  SCHEDULING_CLASS_BYTES,
+  STREAK_BYTES,
+  TASK_BYTES,
+} from './sizes.js';
 import type { ClusterState } from './state.js';
 
 export type StateFull = Extract<Outcome, { code: 'stateFull' }>;

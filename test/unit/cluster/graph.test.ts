@@ -211,7 +211,12 @@ t.test('a purge keeps the large input of a member only while that can be retried
   const input = 'x'.repeat(5000);
   const stored = () => [...c.restarted.records.keys()].filter((key) => key.startsWith('i/')).length;
   c.register('n');
-  c.apply(workflow('w', [[':good', { input }], [':bad', { input }]]));
+  c.apply(
+    workflow('w', [
+      [':good', { input }],
+      [':bad', { input }],
+    ]),
+  );
   c.place();
   c.report('w:good', 'succeeded');
   c.report('w:bad', 'failed');
@@ -228,17 +233,21 @@ t.test('a purge keeps the large input of a member only while that can be retried
   t.equal(stored(), 0);
 });
 
-t.test('the large inputs of all elements count at the submit, and are written in steps', async (t) => {
-  const c = new Cluster();
-  const input = 'x'.repeat(400_000);
-  const array = { from: 1, to: 30 };
-  const limitBytes = array.to * (input.length + 2);
-  c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes - 1 } }, 'ok');
-  t.has(c.one(linked('a', { array, input }), 'stateFull'), { of: 'payloads' });
-  t.has(c.one(workflow('w', [[':a', { array, input }]]), 'stateFull'), { of: 'payloads' });
-  c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes } }, 'ok');
-  c.one(linked('a', { array, input }), 'submitted');
-  t.ok(c.state.tasks.size < array.to / 2);
-  t.ok(stateBytes(c.state) > input.length, 'the template is in memory');
-  for (const { state } of [c.leader, c.restarted]) t.equal(payloadStorageBytes(state), limitBytes);
-});
+t.test(
+  'the large inputs of all elements count at the submit, and are written in steps',
+  async (t) => {
+    const c = new Cluster();
+    const input = 'x'.repeat(400_000);
+    const array = { from: 1, to: 30 };
+    const limitBytes = array.to * (input.length + 2);
+    c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes - 1 } }, 'ok');
+    t.has(c.one(linked('a', { array, input }), 'stateFull'), { of: 'payloads' });
+    t.has(c.one(workflow('w', [[':a', { array, input }]]), 'stateFull'), { of: 'payloads' });
+    c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes } }, 'ok');
+    c.one(linked('a', { array, input }), 'submitted');
+    t.ok(c.state.tasks.size < array.to / 2);
+    t.ok(stateBytes(c.state) > input.length, 'the template is in memory');
+    for (const { state } of [c.leader, c.restarted])
+      t.equal(payloadStorageBytes(state), limitBytes);
+  },
+);

@@ -178,7 +178,10 @@ export const toTaskSpec = (
   return hasLinks(request) ? withLinks(spec, request, caller) : spec;
 };
 
-const toCommand = (spec: TaskSpec): Command => ({ type: 'submit', task: withCompressedInput(spec) });
+const toCommand = (spec: TaskSpec): Command => ({
+  type: 'submit',
+  task: withCompressedInput(spec),
+});
 
 const resolveId = (deps: SubmitDeps, request: TaskRequest): TaskId =>
   request.id === undefined ? deps.ids.next() : taskId(request.id);

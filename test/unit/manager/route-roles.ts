@@ -129,4 +129,9 @@ export const SCOPED_ROUTES: readonly RouteName[] = [
   'createLogin',
   'deleteLogin',
   'whoAmI',
+  'submitWorkflow',
+  'listWorkflows',
+  'getWorkflow',
+  'listWorkflowTasks',
+  'listResults',
 ];

@@ -59,7 +59,8 @@ const toSystem = (name: string, cluster: BenchCluster): System => ({
   name,
   pids: [1, 2, 3].map((id) => cluster.pid(id)),
   load<Reply>(kind: string) {
-    const script = `${import.meta.dirname}/support/${kind}-load.js`;
+    const file = kind === 'payload' ? 'payload-load.js' : 'latency-load.js';
+    const script = `${import.meta.dirname}/support/${file}`;
     const remote = new Remote<object, Reply>(process.execPath, [script]);
     return {
       ask: (window) => remote.ask({ ...window, managers: cluster.addresses, token: cluster.token }),

@@ -3,7 +3,12 @@ import type { StoredInput, TaskSpec } from '../../model/model.js';
 import { decodePayload, isLargeInput, toPayload } from '../codec/payload.js';
 import { payloadKey, type RecordChange } from '../codec/records.js';
 import type { RecordLookup } from './finished.js';
-import type { ClusterState } from './state.js';
+
+/** The part of the state that these functions use. */
+interface PayloadState {
+  readonly payloads: PayloadStore;
+  payloadSeq: number;
+}
 
 /**
  * The records of large inputs. Each belongs to one task, from its submit until it is purged, and
@@ -53,7 +58,7 @@ export class PayloadStore {
 }
 
 /** Moves a new task's large input into a record. A retried task keeps the one that it has. */
-export function storeInput(state: ClusterState, spec: TaskSpec): TaskSpec {
+export function storeInput(state: PayloadState, spec: TaskSpec): TaskSpec {
   const { run } = spec;
   if (run.type !== 'handler' || !isLargeInput(run.inputText)) return spec;
   const { bytes, checksum, record } = toPayload(run.inputText);
@@ -64,14 +69,14 @@ export function storeInput(state: ClusterState, spec: TaskSpec): TaskSpec {
 }
 
 /** Called when a finished task is purged or deleted. */
-export function deleteInput({ payloads }: ClusterState, { run }: TaskSpec): void {
+export function deleteInput({ payloads }: PayloadState, { run }: TaskSpec): void {
   if (run.type === 'handler' && typeof run.inputText !== 'string')
     payloads.delete(run.inputText.id);
 }
 
 /** The JSON text of the input of a task that is in the state, or in a submit. Throws on damage. */
 export function readInput(
-  { payloads }: ClusterState,
+  { payloads }: PayloadState,
   input: StoredInput,
   lookup: RecordLookup,
 ): string {

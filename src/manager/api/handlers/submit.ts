@@ -4,7 +4,11 @@ import { withCompressedInput } from '../../../cluster/codec/payload.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import type { SpecRequest } from '../../../cluster/commands/spec.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
-import type { TaskSpec } from '../../../model/model.js';
+import { FINISHED, NO_RESULT, type TaskSpec } from '../../../model/model.js';
+import { findTask } from '../../../cluster/queries/views.js';
+import { canSee } from '../../../model/scope.js';
+import { MAX_PAGE_BYTES } from '../../shared/page-size.js';
+import type { CallContext } from '../api.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import { MAX_JSON_DEPTH, type SubmitResult, type TaskRequest } from '../../../protocol/schemas.js';
 import { validateImageName } from '../../../protocol/image-name.js';
@@ -153,6 +157,42 @@ export async function submitMany(
 /** Counts the ids that `apply` must look up as bytes, so that a batch has few large submits. */
 const getLinksWeight = (task: TaskSpec): number =>
   10 * countTasks(task) + 100 * (task.links?.dependsOn.length ?? 0);
+
+/** How long a result waits for the other tasks of its request. */
+const LINGER_MS = 20;
+
+/**
+ * Waits for submitted tasks, and adds the `result` to those that have finished. Never rejects for
+ * lack of time or capacity: the tasks are committed, and the caller can ask for the others.
+ */
+export async function awaitResults(
+  replica: Replica,
+  results: SubmitResult[],
+  waitMs: number,
+  { caller, signal }: CallContext,
+): Promise<void> {
+  const unfinished = results
+    .filter(({ id, error }) => error === null && replica.state.tasks.has(taskId(id)))
+    .map(({ id }) => taskId(id));
+  const { finished } = replica.waiters;
+  const ms = unfinished.length < results.length ? Math.min(waitMs, LINGER_MS) : waitMs;
+  if (unfinished.length > 0 && !finished.full) {
+    await finished.waitForAll(unfinished, ms, signal, LINGER_MS);
+    // One log entry can end thousands of waits.
+    await replica.work.yield('request');
+  }
+  if (replica.isReplacing || replica.isStopping) return;
+  let bytes = 0;
+  for (const submitted of results) {
+    if (submitted.error !== null || bytes >= MAX_PAGE_BYTES) continue;
+    const task = findTask(replica.state, taskId(submitted.id), replica.finished);
+    if (task === null || !canSee(caller?.queues, task.spec)) continue;
+    submitted.state = task.state;
+    if (!FINISHED.has(task.state)) continue;
+    submitted.result = (task.result ?? NO_RESULT) as NonNullable<SubmitResult['result']>;
+    bytes += measureJson(submitted.result, Number.POSITIVE_INFINITY);
+  }
+}
 
 /** A request of which nothing fits is rejected as a whole, so that the response has Retry-After. */
 function throwIfAllFull(results: readonly SubmitResult[]): void {

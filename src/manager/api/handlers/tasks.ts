@@ -23,8 +23,7 @@ import {
   queueError,
 } from './errors.js';
 import { findPendingReason } from '../../../scheduler/pending-reason.js';
-import { awaitResults } from './await-results.js';
-import { submitMany, submitOne } from './submit.js';
+import { awaitResults, submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';

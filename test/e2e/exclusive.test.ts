@@ -13,6 +13,8 @@ import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { CLI, temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
+// The tests mostly wait for leases to run out.
+t.jobs = 2;
 
 const NO_NAMESPACES = spawnSync('unshare', ['--net', 'true']).status !== 0 && 'needs root';
 /** Shorter than that of the tasks, so that plain tasks would overlap. */
@@ -96,6 +98,42 @@ async function startBehindRelay(t: Test, { local }: TestCluster, node: string): 
   });
   return relay.pid as number;
 }
+
+t.test(
+  'a recovered cluster waits for attempts that it does not know',
+  { timeout: 0 },
+  async (t) => {
+    const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+    const { client, local } = cluster;
+    const journal = new Journal(t);
+    const args = ['--allow', 'exec', '--label', 'old=', '--drain-timeout', '0s'];
+    const { directory } = local.places[0] as { readonly directory: string };
+    const copy = join(temporary(t), 'copy');
+    await client.submit({
+      ...toRequest('old', { type: 'exec', argv: journal.argv }),
+      leaseDuration: '15s',
+    });
+    await cluster.killLeader();
+    cpSync(directory, copy, { recursive: true, filter: (path) => !path.endsWith('.sock') });
+    await cluster.restart(1);
+    const first = local.startWorker('first', args);
+    await journal.untilNextAttempt();
+
+    process.kill(-first.pid, 'SIGSTOP');
+    await cluster.killLeader();
+    rmSync(directory, { recursive: true });
+    cpSync(copy, directory, { recursive: true });
+    t.match(await cluster.cli('recover', '--data-dir', directory, '--yes'), { code: 0 });
+    await cluster.restart(1);
+    const second = local.startWorker('second', args);
+    await journal.untilNextAttempt();
+    t.equal(journal.overlaps, 0);
+    // An orderly stop would wait for the attempt, which ignores its signal.
+    const watchdogs = childrenOf(second.pid, 'quorate-watchdog');
+    for (const worker of [first, second]) await local.kill(worker);
+    for (const pid of watchdogs) process.kill(pid, 'SIGTERM');
+  },
+);
 
 t.test('cut links', { timeout: 0, skip: NO_NAMESPACES }, async (t) => {
   const links = new Links();
@@ -213,39 +251,6 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
     t.match((await client.waitFor('group')).result?.error, /^exclusiveUnsupported/);
   });
 });
-
-t.test(
-  'a recovered cluster waits for attempts that it does not know',
-  { timeout: 0 },
-  async (t) => {
-    const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
-    const { client, local } = cluster;
-    const journal = new Journal(t);
-    const args = ['--allow', 'exec', '--label', 'old=', '--drain-timeout', '0s'];
-    const { directory } = local.places[0] as { readonly directory: string };
-    const copy = join(temporary(t), 'copy');
-    await client.submit({
-      ...toRequest('old', { type: 'exec', argv: journal.argv }),
-      leaseDuration: '15s',
-    });
-    await cluster.killLeader();
-    cpSync(directory, copy, { recursive: true, filter: (path) => !path.endsWith('.sock') });
-    await cluster.restart(1);
-    const first = local.startWorker('first', args);
-    await journal.untilNextAttempt();
-
-    process.kill(-first.pid, 'SIGSTOP');
-    await cluster.killLeader();
-    rmSync(directory, { recursive: true });
-    cpSync(copy, directory, { recursive: true });
-    t.match(await cluster.cli('recover', '--data-dir', directory, '--yes'), { code: 0 });
-    await cluster.restart(1);
-    local.startWorker('second', args);
-    await journal.untilNextAttempt();
-    t.equal(journal.overlaps, 0);
-    await local.kill(first);
-  },
-);
 
 function childrenOf(pid: number, name: string): number[] {
   return readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')

@@ -91,6 +91,11 @@ function clearSlots(
     if (!holdsTask(slot.state)) {
       if (slot.state !== 'empty' && slot.heldUntil <= nowMs)
         tombstones.set(offset, needs.keep(pack, offset, 0) ?? EMPTY);
+      else if (needs.hasUnusedPayload(pack, offset)) {
+        const task = pack.getTask(offset);
+        const digest = { ...task, spec: digestSpec(task.spec) };
+        tombstones.set(offset, { state: 'deleted', heldUntil: slot.heldUntil, task: digest });
+      }
       continue;
     }
     counts[slot.state]--;
@@ -120,14 +125,16 @@ function clearSlots(
 const MIN_HOLD_MS = 60_000;
 const MAX_HOLD_MS = 3_600_000;
 
+type FinishedContext = Pick<ApplyContext, 'state' | 'lookup'>;
+
 /** Finds out which finished tasks others still need, for one command (docs/decisions/0060). */
-class Needs {
-  readonly #context: ApplyContext;
+export class Needs {
+  readonly #context: FinishedContext;
   readonly #keepsInputs: boolean;
   readonly #workflows = new Map<TaskId, { readonly since: number } | null>();
 
   /** With `keepsInputs`, members that did not succeed can still be retried with their workflow. */
-  constructor(context: ApplyContext, keepsInputs = true) {
+  constructor(context: FinishedContext, keepsInputs = true) {
     this.#context = context;
     this.#keepsInputs = keepsInputs;
   }
@@ -150,6 +157,13 @@ class Needs {
       heldUntil: nowMs + Math.max(holdMs, retryWindowMs),
       task: isKept ? task : { ...task, spec: digestSpec(task.spec) },
     };
+  }
+
+  /** Whether the slot has kept a payload for a workflow that cannot be retried any more. */
+  hasUnusedPayload(pack: FinishedPack, offset: number): boolean {
+    if (pack.header.states[offset] !== 'deleted' || !pack.hasPayloads) return false;
+    const task = pack.getTask(offset);
+    return payloadBytes(task.spec) > 0 && !this.#isNeededMember(task);
   }
 
   #isNeededMember({ spec, submittedRevision }: Task): boolean {

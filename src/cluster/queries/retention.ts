@@ -7,6 +7,7 @@ import {
   type RecordLookup,
   sumOutcomes,
 } from '../state/finished.js';
+import type { FinishedPack } from '../state/finished-pack.js';
 import { getSlot, type SlotGroup } from '../state/pack-header.js';
 import type { ClusterState } from '../state/state.js';
 
@@ -28,13 +29,14 @@ export interface PurgeStep {
 /**
  * Selects slots, oldest first, beginning with the pack that has finishedSeq `from`. `isDue` is
  * asked for the groups of a pack before the pack is read, so it must also hold for earlier times.
+ * `accept` is asked for each slot that is due.
  */
 export function selectPurge(
   { finished }: ClusterState,
   lookup: RecordLookup,
   from: number,
   isDue: (slot: SlotGroup) => boolean,
-  onSelected: (slot: SlotGroup) => void = () => {},
+  accept: (slot: SlotGroup, pack: FinishedPack, offset: number) => boolean = () => true,
 ): PurgeStep {
   const step: PurgeStep = { upTo: 0, seqs: [], slots: 0, next: null };
   let head = findHead(finished, from, 1);
@@ -48,15 +50,14 @@ export function selectPurge(
       continue;
     }
     packs++;
-    const { header } = readPack(finished, head.first, lookup);
+    const pack = readPack(finished, head.first, lookup);
     for (let seq = head.first; seq <= head.last; seq++) {
-      const slot = getSlot(header, seq - head.first);
+      const slot = getSlot(pack.header, seq - head.first);
       if (slot.state === 'empty') continue;
-      if (!isDue(slot)) {
+      if (!isDue(slot) || !accept(slot, pack, seq - head.first)) {
         isPrefix = false;
         continue;
       }
-      onSelected(slot);
       step.slots++;
       if (isPrefix) step.upTo = seq;
       else step.seqs.push(seq);

@@ -1,5 +1,6 @@
 /** Large inputs, and submits that wait for results, in a cluster on virtual time. */
 import t from 'tap';
+import { payloadKey } from '../../../src/cluster/codec/records.js';
 import type { SubmitResult, TaskView } from '../../../src/protocol/schemas.js';
 import { succeeded, VirtualCluster, type VirtualManager } from './helpers.js';
 import { QuorateClient } from '../../../src/client/index.js';
@@ -111,6 +112,26 @@ t.test('a slow disk holds back commands, so that unwritten payloads stay bounded
     return leader.replica.state.counts.pending === 48;
   }, 'all runs are submitted');
   t.ok(peakBytes > 30e6 && peakBytes < 36e6, `${peakBytes} bytes`);
+});
+
+t.test('a purge frees the inputs of an array as soon as it cannot be retried', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const { leader } = sim;
+  const stored = async (): Promise<number> => {
+    await sim.wait(leader.replica.flush());
+    const ids = Array.from({ length: leader.replica.state.payloadSeq }, (_, n) => n + 1);
+    return ids.filter((id) => leader.replica.finished(payloadKey(id)) !== undefined).length;
+  };
+  const cancel = (id: string) =>
+    sim.wait(sim.call(leader, 'cancelTask', { params: { id }, body: {} }));
+  const purge = () => sim.wait(sim.call(leader, 'purgeTasks', { body: { olderThan: 0 } }));
+  const array = { id: 'a', run: runOf(3), array: { from: 1, to: 3 } };
+  await sim.wait(sim.submit(leader, array));
+  await cancel('a:1');
+  t.same([await purge(), await stored()], [{ purged: 1, more: false }, 3]);
+  await cancel('a');
+  t.same([await purge(), await stored()], [{ purged: 3, more: false }, 0]);
+  t.equal(await sim.codeOf(sim.submit(leader, { id: 'a:2' })), 'taskConflict', 'ids stay taken');
 });
 
 t.test('the limit for payloads is named, and can be changed on its own', async (t) => {

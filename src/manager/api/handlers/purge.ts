@@ -4,7 +4,8 @@ import { proposeOne, unexpected } from './outcomes.js';
 import { requireDuration } from './task-options.js';
 import type { SlotGroup } from '../../../cluster/state/pack-header.js';
 import { holdsTask } from '../../../cluster/codec/records.js';
-import { isOlderThan, selectPurge } from '../../../cluster/queries/retention.js';
+import { Needs } from '../../../cluster/commands/purge.js';
+import { isOlderThan, type PurgeStep, selectPurge } from '../../../cluster/queries/retention.js';
 import { requireLeadership } from './reads.js';
 import { taskNotFound } from './errors.js';
 import { taskId } from '../../../model/ids.js';
@@ -36,25 +37,43 @@ export function purgeHandlers({
         state === (body.state ?? state) &&
         queue === (body.queue ?? queue) &&
         isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);
-      let purged = 0;
-      for (let from: number | null = 1; from !== null; ) {
-        requireLeadership(replica);
-        const step = selectPurge(replica.state, replica.finished, from, isDue);
-        const { upTo, seqs, slots } = step;
-        from = step.next;
-        if (slots === 0) {
-          await replica.work.yield('request');
-          continue;
-        }
-        if (purged > 0 && clock.nowMs() > deadline) return { purged, more: true };
-        const outcome = await proposeOne(
-          replica,
-          { type: 'purge', upTo, seqs, retryWindowMs },
-          caller,
+      const selectTasks = (from: number): PurgeStep =>
+        selectPurge(replica.state, replica.finished, from, isDue);
+      // Members are purged before their workflow, so they keep their inputs for its retry at first.
+      const selectPayloads = (from: number): PurgeStep => {
+        const { state, finished: lookup } = replica;
+        const needs = new Needs({ state, lookup });
+        return selectPurge(
+          state,
+          lookup,
+          from,
+          (slot) => slot.state === 'deleted',
+          (_, pack, offset) => needs.hasUnusedPayload(pack, offset),
         );
-        if (outcome.code !== 'ok') throw unexpected(outcome);
-        purged += slots;
-      }
+      };
+      let purged = 0;
+      let hasProposed = false;
+      // A deleted task has no queue that a scope could cover.
+      for (const select of caller?.queues ? [selectTasks] : [selectTasks, selectPayloads])
+        for (let from: number | null = 1; from !== null; ) {
+          requireLeadership(replica);
+          const step = select(from);
+          const { upTo, seqs, slots } = step;
+          from = step.next;
+          if (slots === 0) {
+            await replica.work.yield('request');
+            continue;
+          }
+          if (hasProposed && clock.nowMs() > deadline) return { purged, more: true };
+          const outcome = await proposeOne(
+            replica,
+            { type: 'purge', upTo, seqs, retryWindowMs },
+            caller,
+          );
+          if (outcome.code !== 'ok') throw unexpected(outcome);
+          hasProposed = true;
+          if (select === selectTasks) purged += slots;
+        }
       return { purged, more: false };
     },
 

@@ -60,6 +60,7 @@ export function taskRetentionController({ host }: ControllerContext): Controller
       const { upTo, seqs, slots, next } = selectPurge(state, lookup, from, isDue, (slot) => {
         const counts = excess?.get(slot.queue);
         if (counts !== undefined && holdsTask(slot.state)) counts[slot.state]--;
+        return true;
       });
       purgedInPass += slots;
       from = next ?? 1;

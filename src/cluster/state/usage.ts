@@ -1,4 +1,5 @@
 import type { Outcome } from '../../model/command.js';
+import type { TaskSpec } from '../../model/model.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { getStateLimit } from '../../model/settings.js';
 import {
@@ -28,6 +29,14 @@ export const stateBytes = ({ usage, queues, schedules, uniqueKeys, graph }: Clus
 /** Roughly the bytes written if all unfinished tasks finish, without their results. */
 export const backlogBytes = ({ usage, tasks }: ClusterState): number =>
   usage.taskBytes - (tasks.size * TASK_BYTES * 3) / 4;
+
+/** At most the bytes written for all tasks that a spec creates. An array multiplies its request. */
+export const storedBytes = (spec: TaskSpec): number =>
+  expandedBytes(spec) + expandedPayloadBytes(spec);
+
+/** The same for the accepted elements that are not tasks yet. */
+export const unexpandedBytes = ({ graph }: ClusterState): number =>
+  graph.reservedBytes + graph.reservedPayloadBytes;
 
 /** Nodes have a limit of their own, so that workers can join a full cluster to drain it. */
 export const getNodeLimit = ({ settings }: ClusterState): number =>

@@ -4,6 +4,7 @@ import type { MachineStatus } from '../peers/transport.js';
 import type { MonotonicTime } from '../../model/time.js';
 import {
   type DiskLevel,
+  getCapacityBytes,
   getDiskLevel,
   compareLevels,
   isAtLeast,
@@ -42,13 +43,13 @@ export class Machines {
   }
 
   /**
-   * The worst level in the best quorum of running voters, and the bytes per second that it can take
-   * without filling up unnoticed.
+   * The worst level in the best quorum of running voters, the bytes per second that it can take
+   * without filling up unnoticed, and the bytes of tasks that it can take at once.
    */
   getQuorumDisks(
     voters: readonly ServerId[],
     nowMs: MonotonicTime,
-  ): { level: DiskLevel; writeRate: number } {
+  ): { level: DiskLevel; writeRate: number; capacityBytes: number } {
     const bestFirst = voters
       .flatMap((server) => this.getStatus(server, nowMs) ?? [])
       .filter(
@@ -57,6 +58,7 @@ export class Machines {
       .map(({ disk }) => ({
         level: disk === null ? 'ample' : getDiskLevel(disk),
         rate: safeWriteRate(disk),
+        capacity: getCapacityBytes(disk),
       }))
       .sort((a, b) => compareLevels(a.level, b.level) || b.rate - a.rate);
     const quorum = bestFirst.slice(0, majority(voters.length));
@@ -66,6 +68,10 @@ export class Machines {
     const paced = isAtLeast(level, 'short')
       ? bestFirst.filter((disk) => disk.level !== 'full' || level === 'full')
       : quorum;
-    return { level, writeRate: Math.min(safeWriteRate(null), ...paced.map(({ rate }) => rate)) };
+    return {
+      level,
+      writeRate: Math.min(safeWriteRate(null), ...paced.map(({ rate }) => rate)),
+      capacityBytes: Math.min(...quorum.map(({ capacity }) => capacity)),
+    };
   }
 }

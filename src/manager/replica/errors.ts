@@ -40,3 +40,10 @@ export const nearlyFullError = (): QuorateError =>
     'the disks of too many running managers are nearly full, so the cluster accepts no tasks. The request had no effect. Free space with quorate purge --older-than 2d (cancel a backlog first, and use --older-than 0), or give the managers larger disks',
     10_000,
   );
+
+export const noDiskSpaceError = (neededBytes: number, capacityBytes: number): QuorateError =>
+  new QuorateError(
+    'storageNearlyFull',
+    `the tasks of this request need ${Math.ceil(neededBytes / 2 ** 20)} MiB, and the disks of the managers have space for ${Math.max(0, Math.floor(capacityBytes / 2 ** 20))} MiB. The request had no effect. Each element of an array stores its own input: submit fewer elements or a smaller input, or free space with quorate purge`,
+    10_000,
+  );

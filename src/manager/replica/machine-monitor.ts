@@ -39,6 +39,8 @@ export class MachineMonitor {
   diskLevel: DiskLevel = 'ample';
   /** The bytes per second that those disks can take. */
   writeRate = safeWriteRate(null);
+  /** The bytes of tasks that they can take at once. */
+  capacityBytes = Number.POSITIVE_INFINITY;
   readonly #options: MachineMonitorOptions;
   #nextBroadcastAt: MonotonicTime = 0;
   #firstTickAt: MonotonicTime | null = null;
@@ -66,9 +68,10 @@ export class MachineMonitor {
     this.machines.record(self, status, nowMs);
     const voters = this.#options.voters();
     this.#compareClock(this.machines.clocks.date(voters, nowMs), status.wallMs);
-    const { level, writeRate } = this.machines.getQuorumDisks(voters, nowMs);
+    const { level, writeRate, capacityBytes } = this.machines.getQuorumDisks(voters, nowMs);
     this.diskLevel = level;
     this.writeRate = writeRate;
+    this.capacityBytes = capacityBytes;
     this.#firstTickAt ??= nowMs;
     // Right after a start, the others only seem to be down.
     this.#needsFullDisks = level === 'full' && nowMs - this.#firstTickAt > REPORT_TTL_MS;

@@ -5,6 +5,8 @@ import { type Clock, sleep } from '../../clock.js';
 import type { InputReader } from '../../model/model.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { ClusterState, RecordLookup } from '../../cluster/state/state.js';
+import { storedBytes, unexpandedBytes } from '../../cluster/state/usage.js';
+import { workflowOf } from '../../model/workflow.js';
 import type { QuorateError } from '../../protocol/errors.js';
 import type { ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
@@ -17,7 +19,7 @@ import type { LeaderCounts } from '../leadership/leader-counts.js';
 import { Loop, type ReplicaOptions } from './loop.js';
 import type { ProposalClass } from './proposals.js';
 import type { Membership } from './membership.js';
-import { bootstrappingError, nearlyFullError } from './errors.js';
+import { bootstrappingError, nearlyFullError, noDiskSpaceError } from './errors.js';
 import { type ReplicaStats, collectStats } from './replica-stats.js';
 import type { PeerTransport } from '../peers/transport.js';
 import type { Verifier } from './verifier.js';
@@ -33,6 +35,19 @@ const GROWING_COMMANDS: ReadonlySet<Command['type']> = new Set([
   'triggerSchedule',
   'putToken',
 ]);
+
+/** The bytes stored for the workflows, arrays and runs of schedules that the commands start. */
+function getExpansionBytes({ schedules }: ClusterState, commands: readonly Command[]): number {
+  let bytes = 0;
+  for (const command of commands) {
+    const spec =
+      command.type === 'submit' && workflowOf(command.task) !== undefined
+        ? command.task
+        : command.type === 'triggerSchedule' && schedules.get(command.id)?.task;
+    if (spec) bytes += storedBytes(spec);
+  }
+  return bytes;
+}
 
 /** One manager's copy of the cluster state: the facade of `Loop` for the rest of the manager. */
 export class Replica {
@@ -228,14 +243,25 @@ export class Replica {
     const { minVoters } = this.members.book;
     if (minVoters > 0) return Promise.reject(bootstrappingError(minVoters));
     const grows = kind === 'client' && commands.some(({ type }) => GROWING_COMMANDS.has(type));
-    const send = (): Promise<Outcome[]> =>
-      grows && this.disksNearlyFull
-        ? Promise.reject(nearlyFullError())
-        : this.#loop.propose(commands, bytes, kind);
-    const paced = grows ? !this.disksNearlyFull : commands[0]?.type === 'cancel';
+    const expansion = grows ? getExpansionBytes(this.state, commands) : 0;
+    const send = (): Promise<Outcome[]> => {
+      const error = grows ? this.#checkDisks(expansion) : null;
+      return error === null ? this.#loop.propose(commands, bytes, kind) : Promise.reject(error);
+    };
+    const paced = grows ? this.#checkDisks(expansion) === null : commands[0]?.type === 'cancel';
+    const { writeRate } = this.#loop.monitor;
     return (
-      (paced ? this.#pacer.admit(bytes, this.#loop.monitor.writeRate)?.then(send) : null) ?? send()
+      (paced ? this.#pacer.admit(Math.max(bytes, expansion), writeRate)?.then(send) : null) ??
+      send()
     );
+  }
+
+  /** Nothing stops an accepted array from expanding, so all of it must fit. */
+  #checkDisks(expansionBytes: number): QuorateError | null {
+    if (this.disksNearlyFull) return nearlyFullError();
+    if (expansionBytes === 0) return null;
+    const capacityBytes = this.#loop.monitor.capacityBytes - unexpandedBytes(this.state);
+    return expansionBytes > capacityBytes ? noDiskSpaceError(expansionBytes, capacityBytes) : null;
   }
 
   /** Whether the cluster rejects submits for lack of disk space. */

@@ -41,13 +41,22 @@ export function getDiskThresholds(sizeBytes: number): {
   return { low, short: Math.min(low / 2, GIBI / 2), out, full: out / 2 };
 }
 
+const getSpareBytes = ({ freeBytes, backlogBytes = 0, snapshotBytes = 0 }: DiskSpace): number =>
+  freeBytes - Math.max(backlogBytes, snapshotBytes);
+
 export function getDiskLevel(space: DiskSpace): DiskLevel {
-  const { freeBytes, sizeBytes, backlogBytes = 0, snapshotBytes = 0 } = space;
+  const { freeBytes, sizeBytes } = space;
   const { low, short, out, full } = getDiskThresholds(sizeBytes);
   if (freeBytes < out) return freeBytes < full ? 'full' : 'out';
-  const spareBytes = freeBytes - Math.max(backlogBytes, snapshotBytes);
+  const spareBytes = getSpareBytes(space);
   return spareBytes < short ? 'short' : spareBytes < low ? 'low' : 'ample';
 }
+
+/** The bytes of new tasks that make a disk `short`. Each needs as much again for a snapshot. */
+export const getCapacityBytes = (space: DiskSpace | null): number =>
+  space === null
+    ? Number.POSITIVE_INFINITY
+    : (getSpareBytes(space) - getDiskThresholds(space.sizeBytes).short) / 2;
 
 /** Whether more of a snapshot fits. It may use the reserve, because it replaces the old state. */
 export function canStageSnapshot(space: DiskSpace | null): boolean {

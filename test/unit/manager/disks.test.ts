@@ -6,6 +6,8 @@ import t from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import { DiskWatch } from '../../../src/manager/disk-watch.js';
 import { serverId } from '../../../raft/ids.js';
+import { silentLogger } from '../../../src/logger.js';
+import { DueSchedules } from '../../../src/manager/leadership/controllers/schedules.js';
 import { Machines } from '../../../src/manager/leadership/machines.js';
 import { probeVoters, Readiness } from '../../../src/manager/replica/readiness.js';
 import {
@@ -127,6 +129,45 @@ t.test(
   },
 );
 
+t.test('an array that would fill the disks is not started, in any way', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const leave = async (bytes: number): Promise<void> => {
+    for (const manager of sim.managers)
+      manager.freeBytes = getDiskThresholds(100 * GB).short + bytes;
+    await sim.elapse(3000);
+  };
+  // A request of 100 KB that stores 2 MB.
+  const run = { type: 'handler', name: 'work', input: 'x'.repeat(100_000) } as const;
+  const task = { run, array: { from: 1, to: 20 } };
+  const call = (...args: [route: 'submitTasks' | 'submitWorkflow' | 'triggerSchedule', object]) =>
+    sim.codeOf(sim.call(sim.leader, ...args));
+  const schedule = { id: 'often', every: 1000, overlap: 'allow', catchUp: 'all', task };
+  await leave(3e6);
+  await sim.wait(sim.call(sim.leader, 'upsertSchedule', { body: schedule }));
+  t.same(
+    [
+      await call('submitTasks', { body: task }),
+      await call('submitTasks', { body: [task] }),
+      await call('submitWorkflow', { body: { id: 'flow', tasks: [{ id: 'a', ...task }] } }),
+      await call('triggerSchedule', { params: { id: 'often' }, body: {} }),
+    ],
+    Array(4).fill('storageNearlyFull'),
+  );
+  await sim.elapse(3000);
+  const { state } = sim.leader.replica;
+  t.equal(state.tasks.size, 0, 'the schedule waits');
+  t.equal(await call('submitTasks', { body: { run } }), 'ok', 'one task fits');
+  const due = new DueSchedules(systemClock, silentLogger);
+  const dueAt = state.schedules.get('often' as never)?.dueAt as number;
+  t.match(due.take(state, dueAt + 9000, 5e6).commands, [
+    { runs: { length: 2 }, nextDueAt: dueAt + 2000 },
+  ]);
+
+  await leave(1 * GB);
+  t.equal(await call('submitTasks', { body: task }), 'ok');
+  t.ok((state.schedules.get('often' as never)?.submitted ?? 0) >= 3, 'no run is dropped');
+});
+
 t.test('a leader with the only nearly full disk transfers leadership, once', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const full = sim.leader;
@@ -173,6 +214,7 @@ t.test('a disk outside the best quorum does not slow down submits', async (t) =>
   t.same(machines.getQuorumDisks([1, 2, 3].map(serverId), 0), {
     level: 'low',
     writeRate: safeWriteRate(disks[1] ?? null),
+    capacityBytes: (1.5 * GB - getDiskThresholds(100 * GB).short) / 2,
   });
 });
 

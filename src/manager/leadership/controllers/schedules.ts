@@ -14,7 +14,7 @@ import {
 import type { Logger } from '../../../logger.js';
 import { TriggerError } from '../../cron/next-run.js';
 import { getDueOccurrences } from '../../cron/trigger.js';
-import { checkRunSpace } from '../../../cluster/state/usage.js';
+import { checkRunSpace, storedBytes, unexpandedBytes } from '../../../cluster/state/usage.js';
 import { isAtLeast } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
 import { countTasks } from '../../../model/workflow.js';
@@ -31,24 +31,37 @@ export interface ScheduleBatch {
   readonly commands: Command[];
   readonly schedules: Schedule[];
   full: boolean;
+  /** What its tasks take on disk. */
+  storedBytes: number;
 }
 
 /** Submits the tasks of due schedules. */
 export function scheduleController(context: ControllerContext): Controller {
   const due = new DueSchedules(context.host.clock, context.host.logger);
+  let inFlightBytes = 0;
   return {
     // Thousands of schedules that are due together must not wait for one commit after the other.
     maxInFlight: 8,
     *reconcile(state, now) {
+      const { machines } = context.host;
+      const { capacityBytes } = machines.getQuorumDisks(context.host.voters(), now.monotonic);
       // While disks are short, runs are missed. They are caught up later, as each schedule says.
       while (!isAtLeast(context.diskLevel, 'short')) {
-        const batch = due.take(state, now.cluster);
+        const batch = due.take(
+          state,
+          now.cluster,
+          capacityBytes - unexpandedBytes(state) - inFlightBytes,
+        );
         if (batch.commands.length === 0) return;
+        inFlightBytes += batch.storedBytes;
         yield {
           commands: batch.commands,
           bytes: batch.commands.length * 256,
           requeue: true,
-          settled: () => due.done(batch),
+          settled() {
+            inFlightBytes -= batch.storedBytes;
+            due.done(batch);
+          },
         };
         // The rest must wait, because finding due times would block the event loop for too long.
         if (!batch.full) return;
@@ -72,9 +85,9 @@ export class DueSchedules {
   }
 
   /** Commands for due schedules that are not in flight. PERF: one comparison while none is due. */
-  take(state: ClusterState, at: ClusterTime): ScheduleBatch {
+  take(state: ClusterState, at: ClusterTime, diskBytes = Number.POSITIVE_INFINITY): ScheduleBatch {
     const { schedules, clockSegments } = state;
-    const batch: ScheduleBatch = { commands: [], schedules: [], full: false };
+    const batch: ScheduleBatch = { commands: [], schedules: [], full: false, storedBytes: 0 };
     const { commands } = batch;
     const patterns = new Set<string>();
     let tasks = 0;
@@ -84,17 +97,26 @@ export class DueSchedules {
       // It stays due until its task fits.
       const submits =
         !schedule.paused && (schedule.dueAt !== null || schedule.waitingRuns.length > 0);
-      if (submits && checkRunSpace(state, schedule) !== null) {
+      const runBytes = submits ? storedBytes(schedule.task) : 0;
+      const maxRuns = submits
+        ? Math.floor((diskBytes - batch.storedBytes) / runBytes)
+        : Number.POSITIVE_INFINITY;
+      if (submits && (maxRuns < 1 || checkRunSpace(state, schedule) !== null)) {
         if (++waiting >= MAX_TASKS) break;
         continue;
       }
       const command = this.#inFlight.has(schedule)
         ? null
-        : this.#createCommand(schedule, toTriggerTime(schedule.trigger, clockSegments, at));
+        : this.#createCommand(
+            schedule,
+            toTriggerTime(schedule.trigger, clockSegments, at),
+            maxRuns,
+          );
       if (command === null) continue;
       commands.push(command);
       batch.schedules.push(schedule);
       this.#inFlight.add(schedule);
+      batch.storedBytes += runBytes * (command.type === 'runSchedule' ? command.runs.length : 1);
       if (command.type === 'runSchedule') {
         const { runs, missedRuns } = command;
         tasks += runs.length * countTasks(schedule.task) + Math.min(missedRuns, MAX_CATCH_UP_RUNS);
@@ -117,7 +139,7 @@ export class DueSchedules {
     for (const schedule of schedules) this.#inFlight.delete(schedule);
   }
 
-  #createCommand(schedule: Schedule, at: number): Command | null {
+  #createCommand(schedule: Schedule, at: number, maxRuns: number): Command | null {
     const { id, revision, exhaustedAt, trigger } = schedule;
     const waitingRun = getWaitingRun(schedule);
     if (waitingRun !== undefined)
@@ -132,9 +154,10 @@ export class DueSchedules {
         type: 'runSchedule',
         id,
         revision,
-        runs: runs.map((dueAt) => toRun(id, dueAt)),
-        missedRuns,
-        nextDueAt,
+        // Runs that do not fit stay due.
+        runs: runs.slice(0, maxRuns).map((dueAt) => toRun(id, dueAt)),
+        missedRuns: runs.length > maxRuns ? 0 : missedRuns,
+        nextDueAt: runs[maxRuns] ?? nextDueAt,
       };
     } catch (error) {
       if (!(error instanceof TriggerError)) throw error;

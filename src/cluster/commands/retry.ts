@@ -2,11 +2,12 @@ import { markTask } from '../state/dirty-set.js';
 import { isOverdue, nextDeadline } from '../state/deadlines.js';
 import { findFinished, findRemains } from '../state/finished.js';
 import { dequeue } from '../state/queue.js';
-import type { TaskEntry, ApplyContext } from '../state/state.js';
+import type { GraphNode } from '../state/graph.js';
+import type { ClusterState, TaskEntry, ApplyContext } from '../state/state.js';
 import type { Deadline, Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
-import { checkQueueSpace, getQueueSettings } from '../state/queues/queue-table.js';
+import { checkQueueSpace, isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { Task, TaskSpec } from '../../model/model.js';
 import { addTask } from './tasks.js';
 import { taskBytes } from '../state/sizes.js';
@@ -100,8 +101,8 @@ function reopenParent(context: ApplyContext, { spec, submittedRevision }: Task):
 }
 
 function checkLinks(context: ApplyContext, { spec, submittedRevision }: Task): Outcome | null {
-  const { tasks, graph, queues } = context.state;
-  const { id, links, group } = spec;
+  const { tasks } = context.state;
+  const { id, links } = spec;
   if (links?.isDigest === true) return { code: 'taskNotFound', taskId: id };
   for (const each of links?.dependsOn ?? []) {
     const dependency = dependencyId(each);
@@ -110,19 +111,50 @@ function checkLinks(context: ApplyContext, { spec, submittedRevision }: Task): O
     if (found === null || found.submittedRevision > submittedRevision)
       return { code: 'dependencyNotFound', taskId: id, dependency };
   }
-  if (group === '' || !getQueueSettings(queues, queueOf(spec)).ordered) return null;
-  // It goes to the end of its group, where it might wait for a task that waits for it.
+  return checkOrder(context, spec);
+}
+
+/** A retried task must not wait, through an ordered group, for a task that waits for it. */
+function checkOrder(context: ApplyContext, spec: TaskSpec): Outcome | null {
+  const { tasks, graph, queues } = context.state;
+  if (graph.targets.size === 0) return null;
+  const lineage: TaskSpec[] = [];
   for (let next: TaskSpec | undefined = spec; next !== undefined; ) {
-    const [edge] = graph.targets.get(next.id)?.edges ?? [];
-    if (edge !== undefined)
-      return rejected(
-        id,
-        `its group runs in order, and task ${edge.node.id} depends on it: wait until that has finished, or cancel it`,
-      );
+    lineage.push(next);
     const parent: TaskId | undefined = next.links?.parent;
     next = parent && (tasks.get(parent) ?? findRemains(context, parent))?.spec;
   }
-  return null;
+  const awaited = lineage.find(({ id }) => graph.targets.has(id));
+  if (awaited === undefined) return null;
+  // Other members of an awaited workflow were checked when they were retried.
+  const dependencies = lineage
+    .flatMap(({ links }) => links?.dependsOn.map(dependencyId) ?? [])
+    .filter((id) => graph.nodes.get(id)?.parent?.record.id !== awaited.id);
+  if (!isInOrderedGroup(queues, spec) && !waitsInOrderedGroup(context.state, dependencies))
+    return null;
+  const [edge] = graph.targets.get(awaited.id)?.edges ?? [];
+  return rejected(
+    spec.id,
+    `it would wait for a group that runs in order, and task ${edge?.node.id} depends on it: wait until that has finished, or cancel it`,
+  );
+}
+
+/** Whether one of these tasks, or one that they wait for, is behind another in an ordered group. */
+function waitsInOrderedGroup({ tasks, graph, queues }: ClusterState, ids: TaskId[]): boolean {
+  if (ids.length === 0 || ![...queues.byName.values()].some(({ settings }) => settings.ordered))
+    return false;
+  const reached = new Set(ids);
+  for (const id of reached) {
+    const spec = tasks.get(id)?.spec;
+    if (spec === undefined) continue;
+    const first = queues.byName.get(queueOf(spec))?.groups.get(spec.group)?.first;
+    if (isInOrderedGroup(queues, spec) && first?.spec.id !== id) return true;
+    let node: GraphNode | null | undefined = graph.nodes.get(id);
+    for (const member of node?.workflow?.members ?? []) reached.add(member.id);
+    for (; node != null; node = node.parent?.node)
+      for (const { target } of node.edges) reached.add(target.id);
+  }
+  return false;
 }
 
 function checkRetry(context: ApplyContext, finished: Task): Outcome | null {

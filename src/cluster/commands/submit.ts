@@ -27,6 +27,7 @@ import { payloadBytes } from '../codec/payload.js';
 import { digestSpec } from './purge.js';
 import { workflowOf } from '../../model/workflow.js';
 import { planLinkedTasks } from './links.js';
+import { expandIfOrdered } from './workflows.js';
 import { sameJson } from '../codec/json.js';
 
 export function submit(context: ApplyContext, requested: TaskSpec): Outcome {
@@ -82,6 +83,7 @@ function submitLinked(context: ApplyContext, requested: TaskSpec): Outcome {
     const claim = spec.unique && (claimKey(context, spec, spec.unique, null) as Partial<Task>);
     if (workflow !== undefined) state.graph.openWorkflow(spec.id, workflow, null);
     addTask(context, spec, claim);
+    if (workflow !== undefined) expandIfOrdered(context, spec.id);
   }
   return { code: 'submitted', taskId: requested.id, state: 'pending', revision: index };
 }

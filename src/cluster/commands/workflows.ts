@@ -27,6 +27,7 @@ import {
   type GraphNode,
   type WorkflowEntry,
 } from '../state/graph.js';
+import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { settleLinkedTasks } from '../state/unique-keys.js';
 import { beginWorkflowRetry, reopen } from './retry.js';
@@ -39,7 +40,7 @@ const MAX_SETTLED_PER_BATCH = 5000;
 const EDGES_PER_STEP = 32;
 /** A retry writes a pack of finished tasks again. */
 const STEPS_PER_RETRY = 4;
-const BYTES_PER_STEP = 4096;
+export const BYTES_PER_STEP = 4096;
 
 const BY_WORKFLOW: Command = { type: 'note', action: 'workflow', kind: '', id: '' };
 
@@ -73,7 +74,9 @@ function endMember(context: ApplyContext, node: GraphNode): number {
   }
   // A task that runs is checked again when it is pending.
   graph.setStepAt(node, Number.POSITIVE_INFINITY);
-  if (stop === null || (task.cancelRequested && stop.force !== true)) return 0;
+  // An exclusive task stays unfinished after a forced cancel, until its lease has expired.
+  if (stop === null || (task.cancelRequested && (stop.force !== true || task.revocation !== null)))
+    return 0;
   cancel(context, node.id, stop.reason, stop.force);
   return cost;
 }
@@ -103,6 +106,15 @@ function stepWorkflow(
   return cost;
 }
 
+/** Creates all elements of a new array in an ordered group, so that no later task gets before them. */
+export function expandIfOrdered(context: ApplyContext, id: TaskId): void {
+  const { graph, queues } = context.state;
+  const entry = graph.workflows.get(id);
+  const template = entry?.spec?.template;
+  if (template !== undefined && isInOrderedGroup(queues, template))
+    expand(context, entry as WorkflowEntry, Number.POSITIVE_INFINITY);
+}
+
 function expand(context: ApplyContext, entry: WorkflowEntry, budget: number): number {
   const { graph } = context.state;
   const { id, unexpanded } = entry.record;
@@ -124,6 +136,10 @@ function retryNext(context: ApplyContext, entry: WorkflowEntry, index: number): 
   const { graph } = state;
   const { record } = entry;
   const workflow = entry.spec as WorkflowSpec;
+  // The elements of an array, too, come before the members that depend on it.
+  const array = index > 0 && graph.workflows.get(memberId(record.id, workflow, index - 1));
+  if (array && array.record.retryFrom !== null)
+    return retryNext(context, array, array.record.retryFrom);
   if (index >= workflowSize(workflow)) {
     graph.update(entry, { retryFrom: null });
     return 1;

@@ -251,3 +251,32 @@ t.test(
       t.equal(payloadStorageBytes(state), limitBytes);
   },
 );
+
+t.test('a restart does not repeat the forced cancel of an exclusive member', async (t) => {
+  const c = new Cluster();
+  const array = { from: 1, to: 1 };
+  const spec = specFromRequest({ run: handler, exclusive: true }, taskId('a'));
+  c.register('n');
+  c.one({ type: 'submit', task: withLinks(spec, { run: handler, array }, null) }, 'submitted');
+  c.place();
+  c.one({ type: 'cancel', taskId: taskId('a'), reason: '', force: true }, 'ok');
+  c.apply({ type: 'tick' });
+  c.one({ type: 'expireLease', taskId: taskId('a:1'), epoch: c.task('a:1').epoch }, 'ok');
+  t.equal(c.stateOf('a'), 'cancelled');
+});
+
+t.test('retries in any order cannot close a cycle through an ordered group', async (t) => {
+  const c = new Cluster();
+  const last = specFromRequest({ run: handler, group: 'g' }, taskId('c'));
+  c.apply(
+    { type: 'upsertQueue', name: handler.name, merge: false, settings: { ordered: true } },
+    submit('a', { group: 'g' }),
+    linked('b', { dependsOn: ['a'] }),
+    { type: 'submit', task: withLinks(last, { run: handler, dependsOn: ['b'] }, null) },
+  );
+  c.apply(cancel('a'));
+  t.has(c.apply(retry('c'), retry('a')), [{ code: 'ok' }, { code: 'ok' }]);
+  c.one(retry('b'), 'retryRejected');
+  c.wait(100_000).apply({ type: 'tick' });
+  t.has(c.apply(retry('b'), retry('c')), [{ code: 'ok' }, { code: 'ok' }]);
+});

@@ -487,3 +487,28 @@ t.test('a retry that could block an ordered group for ever is rejected', async (
   await client.waitFor('a');
   await t.rejects(client.retry('a'), { code: 'retryRejected' });
 });
+
+t.test('an array keeps its place in an ordered group, also in a retry', async (t) => {
+  const { client, failing, started } = await start(t);
+  await client.upsertQueue('step', { ordered: true });
+  const array = (id: string, to: number) => ({ id, run: step, group: 'g', array: { from: 1, to } });
+  const tasks = [array('a', 2), { id: 'b', run: step, group: 'g', dependsOn: ['a'] }];
+  failing.add('w:a:1');
+  await client.submitWorkflow({ id: 'w', tasks });
+  t.has(await client.getWorkflow('w', { wait: '10s' }), { state: 'failed' });
+  failing.clear();
+  await client.retry('w');
+  t.has(await client.getWorkflow('w', { wait: '10s' }), { state: 'succeeded' });
+  t.strictSame(started, ['w:a:1', 'w:a:2', 'w:a:1', 'w:b']);
+  await t.rejects(client.submit(array('x', 1001)), /in ordered groups/);
+  await t.rejects(
+    client.submitWorkflow({ tasks: [array('x', 600), array('y', 600)] }),
+    /in ordered groups/,
+  );
+});
+
+t.test('a scheduled workflow cannot have a time that only one run could meet', async (t) => {
+  const { client } = await start(t);
+  const workflow = { tasks: [{ id: 'a', run: step, deadline: 2e12 + 60_000 }] };
+  await t.rejects(client.upsertSchedule({ id: 's', every: '1h', workflow }), /a has deadline/);
+});

@@ -3,6 +3,7 @@ import type { Resources, TaskState } from '../../../model/model.js';
 import {
   MAX_QUEUES,
   QUEUE_SETTINGS,
+  queueOf,
   type QueueRecord,
   type QueueSettings,
 } from '../../../model/queue.js';
@@ -25,6 +26,11 @@ import { WaitTimes } from './wait-times.js';
 
 export const getQueueSettings = ({ byName }: Queues, name: string): QueueSettings =>
   byName.get(name)?.settings ?? QUEUE_SETTINGS;
+
+export const isInOrderedGroup = (
+  queues: Queues,
+  task: Parameters<typeof queueOf>[0] & { readonly group?: string },
+): boolean => Boolean(task.group) && getQueueSettings(queues, queueOf(task)).ordered;
 
 export function getOrCreateQueue(queues: Queues, name: string): QueueEntry {
   let queue = queues.byName.get(name);

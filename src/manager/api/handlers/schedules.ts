@@ -28,7 +28,7 @@ import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.j
 import { scheduleNotFound, stateFullError } from './errors.js';
 import { validateTask, toResult, toTaskSpec } from './submit.js';
 import { canSee } from '../../../model/scope.js';
-import type { TaskSpec } from '../../../model/model.js';
+import { type TaskSpec, TIME_OPTION_NAMES } from '../../../model/model.js';
 import { workflowOf } from '../../../model/workflow.js';
 import { toWorkflowSpec } from './workflows/workflow-spec.js';
 
@@ -256,6 +256,13 @@ async function toScheduledTask(
   }
   if (task !== undefined || workflow === undefined)
     throw invalidField('task', 'give either a task or a workflow');
+  for (const member of workflow.tasks)
+    for (const name of TIME_OPTION_NAMES)
+      if (member[name] !== undefined)
+        throw invalidField(
+          'workflow',
+          `task ${member.id} has ${name}, which would be the same time in every run: remove it, or use delay or timeout`,
+        );
   const { unique = null, ...definition } = withScheduleOptions(body, workflow);
   const options = { id: runId, maxBytes: deps.maxTaskBytes, unique: parseUnique(unique) };
   const { spec, bytes } = await toWorkflowSpec(deps, definition, options, caller);

@@ -28,7 +28,14 @@ import {
 import type { TaskIds } from './task-ids.js';
 import { parseTaskOptions, validateTaskOptions } from './task-options.js';
 import { countTasks } from '../../../model/workflow.js';
-import { hasLinks, untilExpanded, validateLinks, withLinks } from './workflows/links.js';
+import {
+  countOrderedSteps,
+  hasLinks,
+  untilExpanded,
+  validateLinks,
+  validateOrderedSteps,
+  withLinks,
+} from './workflows/links.js';
 
 /** The levels of the request around the input. */
 const REQUEST_LEVELS = 2;
@@ -262,7 +269,8 @@ export function validateTask(
   }
   const validationError =
     validateSemantics(request) ??
-    (hasLinks(request) ? validateLinks(request, id, maxDependencies) : null);
+    (hasLinks(request) ? validateLinks(request, id, maxDependencies) : null) ??
+    validateOrderedSteps(countOrderedSteps(deps.replica, request, size));
   return validationError === null
     ? size
     : { code: 'invalidRequest', detail: `task ${id}: ${validationError}` };

@@ -2,6 +2,8 @@ import { createHash } from 'node:crypto';
 import { sortedKeys } from '../../../../cluster/codec/json.js';
 import { toTemplate } from '../../../../cluster/commands/links.js';
 import { specFromRequest } from '../../../../cluster/commands/spec.js';
+import { BYTES_PER_STEP, MAX_STEPS_PER_BATCH } from '../../../../cluster/commands/workflows.js';
+import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
 import { RawNumber } from '../../../../model/json-numbers.js';
 import {
@@ -62,6 +64,18 @@ export function validateLinks(
     return 'an array cannot be coalesced: use another unique.onConflict';
   return validateIdLength(`${id}:${array.to}`);
 }
+
+/** The steps of creating an array in an ordered group, or 0. `bytes` is the size of the request. */
+export const countOrderedSteps = (replica: Replica, request: TaskRequest, bytes: number): number =>
+  request.array !== undefined && isInOrderedGroup(replica.state.queues, request)
+    ? arraySize(request.array) * Math.ceil(bytes / BYTES_PER_STEP)
+    : 0;
+
+/** One entry of the log creates all elements in ordered groups. */
+export const validateOrderedSteps = (steps: number): string | null =>
+  steps > MAX_STEPS_PER_BATCH
+    ? `arrays in ordered groups can have ${MAX_STEPS_PER_BATCH} elements, each counted once for every ${BYTES_PER_STEP} bytes, and this has ${steps}: split it, or use maxParallel 1 in place of the group`
+    : null;
 
 export const validateIdLength = (id: string): string | null =>
   id.length > MAX_ID_LENGTH

@@ -15,12 +15,14 @@ import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowDefinition } from '../../../../protocol/workflow-schemas.js';
 import type { Caller } from '../../access/roles.js';
 import {
+  countOrderedSteps,
   digestRequests,
   parseDependencies,
   toLinks,
   toWorkflowTask,
   validateIdLength,
   validateLinks,
+  validateOrderedSteps,
 } from './links.js';
 import { type SubmitDeps, toTaskSpec, validateTask } from '../submit.js';
 
@@ -51,7 +53,7 @@ export async function toWorkflowSpec(
   const keys = new Set<string>();
   const members: TaskSpec[] = [];
   const edges: number[][] = [];
-  const totals = { bytes: 0, edges: 0, elements: 0 };
+  const totals = { bytes: 0, edges: 0, elements: 0, orderedSteps: 0 };
   let digest = '';
   for (const [index, task] of tasks.entries()) {
     if (index % SLICE_TASKS === 0) {
@@ -85,6 +87,7 @@ export async function toWorkflowSpec(
     totals.bytes += bytes;
     totals.edges += own.length;
     totals.elements += task.array === undefined ? 0 : arraySize(task.array);
+    totals.orderedSteps += countOrderedSteps(deps.replica, task, bytes);
     if (totals.bytes > maxBytes)
       throw new QuorateError(
         'bodyTooLarge',
@@ -97,6 +100,7 @@ export async function toWorkflowSpec(
     ['elements of arrays', totals.elements, MAX_ARRAY_SIZE],
   ] as const)
     if (count > max) check(`it has ${count} ${what}, and at most ${max} are allowed: split it`);
+  check(validateOrderedSteps(totals.orderedSteps));
   const { order, cycle } = sortTopologically(edges);
   if (cycle !== null) {
     const names = cycle.map((index) => tasks[index]?.id);

@@ -132,10 +132,9 @@ function checkOrder(context: ApplyContext, spec: TaskSpec): Outcome | null {
     .filter((id) => graph.nodes.get(id)?.parent?.record.id !== awaited.id);
   if (!isInOrderedGroup(queues, spec) && !waitsInOrderedGroup(context.state, dependencies))
     return null;
-  const [edge] = graph.targets.get(awaited.id)?.edges ?? [];
   return rejected(
     spec.id,
-    `it would wait for a group that runs in order, and task ${edge?.node.id} depends on it: wait until that has finished, or cancel it`,
+    `it would wait for a group that runs in order, and unfinished tasks depend on ${awaited.id}: wait for them, or cancel them`,
   );
 }
 

@@ -62,7 +62,7 @@ export default async function* report(
   for await (const { type, data } of events) {
     if (type === 'test:start') titles.push(data.name);
     if (type === 'test:stderr') {
-      const file = relative('.', data.file);
+      const file = relative('.', data.file ?? '');
       const lines = `${stderr.get(file) ?? ''}${data.message}`.split('\n');
       stderr.set(file, lines.slice(-MAX_LINES - 1).join('\n'));
     }

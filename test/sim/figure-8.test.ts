@@ -104,6 +104,11 @@ t.test(
       await until(world, 'agreement', () =>
         world.managers.every((box) => box.replica !== null && getStatus(box).commit > disputed),
       );
+      // A manager may learn of a commit before its own disk has the entries.
+      const { lastIndex, term } = getStatus(world.leader as SimManager);
+      await until(world, 'the last entry on all disks', () =>
+        world.managers.every((box) => box.record.durable?.at(lastIndex)?.term === term),
+      );
       t.ok(
         world.managers.every((box) => box.record.durable?.at(disputed)?.term === second),
         '(d) the entry of the second term is the one committed',

@@ -43,6 +43,7 @@ t.test(
         updateSettings: { maxStateBytes: 2 ** 28 },
         pause: { queue: 'resize' },
         resume: {},
+        submitWorkflow: { tasks: [{ ...TASK, id: 'a' }] },
         updateTask: { priority: 1 },
         triggerSchedule: {},
         upsertQueue: { concurrency: 2 },
@@ -82,7 +83,9 @@ t.test(
             ? { wait: 5, consistency: 'stale' }
             : name === 'listTasks'
               ? { limit: 5 }
-              : {},
+              : name === 'listResults'
+                ? { task: 't', epoch: 1 }
+                : {},
         body: input.body[name] ?? null,
       };
       const result = await call.call(base, name, provided as never, {

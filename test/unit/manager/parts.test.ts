@@ -46,6 +46,7 @@ t.test(
     ] as const) {
       state.tasks.add({
         spec: {
+          ...BLANK_SPEC,
           id,
           run: { type: 'handler', name: 'x', inputText: 'null' },
           timeout: 0,
@@ -92,6 +93,7 @@ t.test(
     const assign = (epoch: number, taskState: string, cancelRequested = false): void => {
       const id = `t${epoch}`;
       const spec = {
+        ...BLANK_SPEC,
         id,
         run: { type: 'handler', name: 'x', inputText },
         timeout: 0,

@@ -2,6 +2,7 @@
 import {
   type Attributes,
   context,
+  type Link,
   propagation,
   ROOT_CONTEXT,
   type Span,
@@ -41,17 +42,19 @@ export function traceSubmits(): ClientMiddleware {
  * submit. A task without a trace, such as the run of a schedule, begins a new one.
  */
 export function traceAttempts(): Middleware<{ readonly span: Span }> {
-  return (_input, { handler, taskId, attempt, epoch, headers, signal }, next) => {
+  return (_input, { handler, taskId, attempt, epoch, headers, signal, dependencyTraces }, next) => {
     const attributes = {
       ...describe('process', handler, taskId),
       'quorate.attempt': attempt,
       'quorate.epoch': epoch,
+      ...(dependencyTraces && { 'quorate.dependencies': dependencyTraces.count }),
     };
+    const links = (dependencyTraces?.traceparents ?? []).flatMap(toLink);
     return trace
       .getTracer('quorate')
       .startActiveSpan(
         `process ${handler}`,
-        { kind: SpanKind.CONSUMER, attributes },
+        { kind: SpanKind.CONSUMER, attributes, links },
         propagation.extract(ROOT_CONTEXT, headers),
         (span) =>
           record(span, async () => {
@@ -64,6 +67,11 @@ export function traceAttempts(): Middleware<{ readonly span: Span }> {
           }),
       );
   };
+}
+
+function toLink(traceparent: string): Link[] {
+  const linked = trace.getSpanContext(propagation.extract(ROOT_CONTEXT, { traceparent }));
+  return linked === undefined ? [] : [{ context: linked }];
 }
 
 /** The semantic conventions for messaging are not stable, so their names are not imported. */

@@ -41,6 +41,8 @@ export interface HandlerContext {
   readonly secrets: { readonly [name: string]: string };
   /** Its index, if it is an element of an array; else null. */
   readonly arrayIndex: number | null;
+  /** For the links of a span. null unless it has dependencies and a `traceparent` header. */
+  readonly dependencyTraces: DependencyTraces | null;
   /**
    * Fetches the results of its dependencies, in the order of `dependsOn`. A workflow or array stands
    * for its tasks. Waits while the cluster has no leader, and rejects if the attempt is stopped.
@@ -210,4 +212,11 @@ function unwrapResult(
   );
   thrown?.add(error);
   throw error;
+}
+
+export interface DependencyTraces {
+  /** The number of dependencies. A workflow or array counts as one. */
+  readonly count: number;
+  /** The `traceparent` headers (W3C Trace Context) of the first 32, unless they were purged. */
+  readonly traceparents: readonly string[];
 }

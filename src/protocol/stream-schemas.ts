@@ -53,6 +53,12 @@ export const AssignmentSchema = Type.Object({
   hasResults: Type.Optional(
     Type.Boolean({ description: 'The results of its dependencies are at /v1/nodes/{id}/results' }),
   ),
+  dependencyTraces: Type.Optional(
+    Type.Object(
+      { count: Type.Integer(), traceparents: Type.Array(Type.String()) },
+      { description: 'If it has a trace: how many dependencies it has, and the traces of some' },
+    ),
+  ),
 } satisfies Record<keyof Assignment, TSchema>);
 
 export const StopRequestSchema = Type.Object({

@@ -1,3 +1,4 @@
+import type { DependencyTraces } from './handlers.js';
 import { type Static, Type } from 'typebox';
 import { MAX_POSTPONE_MS, type StopCause } from '../model/attempts.js';
 import type { ContainerRun, DeviceCounts, ExecRun, Resources, RunOptions } from '../model/model.js';
@@ -164,6 +165,7 @@ export interface Assignment extends RunOptions {
   readonly arrayIndex?: number;
   /** It has dependencies, whose results are at GET /v1/nodes/{id}/results. */
   readonly hasResults?: boolean;
+  readonly dependencyTraces?: DependencyTraces;
 }
 /**
  * A line of GET /v1/nodes/{id}/assignments (NDJSON). A worker ignores a line whose (term, revision)

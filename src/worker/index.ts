@@ -6,6 +6,7 @@ export { type ErrorCode, QuorateError } from '../protocol/errors.js';
 export {
   type CheckedHandler,
   type DependencyResult,
+  type DependencyTraces,
   type Handler,
   type HandlerContext,
   type Handlers,

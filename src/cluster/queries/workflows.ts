@@ -132,6 +132,19 @@ function getSources({ tasks }: ClusterState, { links }: TaskSpec): readonly Depe
   return owner?.dependsOn ?? [];
 }
 
+/** Each may have to be read from disk. OpenTelemetry's SDK keeps 128 links. */
+const MAX_LINKS = 32;
+
+/** For the links of an attempt's span; undefined without dependencies, or without a trace. */
+export function getDependencyTraces(reader: Reader, spec: TaskSpec) {
+  const sources = getSources(reader.state, spec);
+  if (sources.length === 0 || spec.headers['traceparent'] === undefined) return undefined;
+  const traceparents = sources
+    .slice(0, MAX_LINKS)
+    .flatMap((source) => findAny(reader, dependencyId(source))?.spec.headers['traceparent'] ?? []);
+  return { count: sources.length, traceparents };
+}
+
 export const hasResults = (state: ClusterState, spec: TaskSpec): boolean =>
   getSources(state, spec).some(wantsResult);
 

@@ -7,8 +7,7 @@ import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';
 import { queueOf } from '../../model/queue.js';
 import { measureJson } from '../shared/json-size.js';
 import { stringifyJson } from '../../model/json-numbers.js';
-import { hasResults } from '../../cluster/queries/workflows.js';
-import type { ClusterState } from '../../cluster/state/state.js';
+import { getDependencyTraces, hasResults, type Reader } from '../../cluster/queries/workflows.js';
 import { getArrayIndex } from '../../model/workflow.js';
 
 /** JSON without a line feed. PERF: copies input texts instead of parsing and serializing them. */
@@ -29,15 +28,17 @@ export function serializeUpdate(update: AssignmentUpdate): string {
 export function withContext(
   assignment: Assignment,
   spec: TaskSpec,
-  state: ClusterState,
+  { state, lookup }: Reader,
 ): Assignment {
   const limited = withRateLimits(assignment, spec, state.queues);
   if (spec.links === null) return limited;
   const arrayIndex = getArrayIndex(spec);
+  const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
   return {
     ...limited,
     ...(arrayIndex === null ? null : { arrayIndex }),
     ...(hasResults(state, spec) ? { hasResults: true } : null),
+    ...(dependencyTraces && { dependencyTraces }),
   };
 }
 

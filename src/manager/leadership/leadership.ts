@@ -90,6 +90,7 @@ export class Leadership implements ControllerContext {
     this.watches = new Watches(
       {
         term,
+        lookup: (key) => host.storage.getState(key),
         readInput: host.readInput,
         get state() {
           return host.state;

@@ -1,7 +1,7 @@
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import { getStopCause } from '../../model/attempts.js';
 import type { Epoch, NodeId, Session, TaskId } from '../../model/ids.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import type { ClusterState, NodeEntry, RecordLookup } from '../../cluster/state/state.js';
 import type { InputReader, Task } from '../../model/model.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { toAssignment } from '../../cluster/queries/views.js';
@@ -11,6 +11,7 @@ import { assignmentBytes, withContext } from './assignment-update.js';
 export interface WatchSource {
   readonly term: number;
   readonly state: ClusterState;
+  readonly lookup: RecordLookup;
   readonly readInput: InputReader;
 }
 
@@ -219,8 +220,7 @@ export class Watch
   }
 
   #toAssignment(task: Task): Assignment {
-    const { state, readInput } = this.#source;
-    return withContext(toAssignment(task, readInput), task.spec, state);
+    return withContext(toAssignment(task, this.#source.readInput), task.spec, this.#source);
   }
 
   /** Assignments that do not fit into this update follow in the next ones. */

@@ -19,6 +19,7 @@ const handlers = withMiddleware(traceAttempts()).defineHandlers({
     if (attempt === 1) throw new RangeError('not yet');
   },
   tick() {},
+  merge() {},
   slow: (_, { signal }) => once(signal, 'abort'),
   later() {
     throw new PostponeError('1d');
@@ -74,6 +75,20 @@ async function main() {
   assert.equal(spans('process later')[0].status.code, SpanStatusCode.UNSET);
   // A handler that returns after its timeout has failed all the same.
   assert.equal(spans('process slow')[0].status.code, SpanStatusCode.ERROR);
+
+  // With 200 dependencies the submit is still the parent, and the links are capped.
+  const cluster = await createTestCluster({ handlers });
+  const flow = cluster.createClient({ middleware }).workflow('traced');
+  const parts = Array.from({ length: 200 }, () => flow.add('tick'));
+  flow.add('merge', null, { dependsOn: parts });
+  await flow.submit();
+  await flow.wait();
+  await cluster.close();
+  const [merge] = spans('process merge');
+  const submitOf = ({ id }) => spans('send tick').find((span) => span.attributes['messaging.message.id'] === id);
+  assert.equal(merge.parentSpanContext.spanId, spans('send merge')[0].spanContext().spanId);
+  assert.equal(merge.attributes['quorate.dependencies'], 200);
+  assert.deepEqual(merge.links.map((link) => link.context.spanId), parts.slice(0, 32).map((part) => submitOf(part).spanContext().spanId));
   console.log('ok');
 }
 main();

@@ -469,6 +469,7 @@ t.test('the example handlers of quorate dev work', async (t) => {
     headers: {},
     maxAttempts: 3,
     arrayIndex: null,
+    dependencyTraces: null,
     results: async () => [],
     async *streamResults() {},
   };

@@ -34,7 +34,10 @@ t.test(
   'an unread watch omits assignments that were withdrawn again, but keeps the stop of an earlier one',
   async (t) => {
     const state = createState();
-    const watches = new Watches({ term: 3, readInput: readInline, state }, 1000);
+    const watches = new Watches(
+      { term: 3, lookup: () => undefined, readInput: readInline, state },
+      1000,
+    );
     const node = { assigned: new Map() };
     state.nodes.set('n' as never, node as never);
     const watch = watches.open('n' as never, 1 as never, 0);
@@ -86,7 +89,10 @@ t.test(
   'a watch splits large inputs into lines of a few megabytes, announces the rest in the set, and repeats nothing',
   async (t) => {
     const state = createState();
-    const watches = new Watches({ term: 3, readInput: readInline, state }, 1000);
+    const watches = new Watches(
+      { term: 3, lookup: () => undefined, readInput: readInline, state },
+      1000,
+    );
     const node = { assigned: new Map() };
     state.nodes.set('n' as never, node as never);
     const inputText = JSON.stringify('x'.repeat(1_500_000));
@@ -147,7 +153,10 @@ t.test(
 
 t.test('thousands of watches are served in batches, and each gets its line once', async (t) => {
   const state = createState();
-  const watches = new Watches({ term: 3, readInput: readInline, state }, 1000);
+  const watches = new Watches(
+    { term: 3, lookup: () => undefined, readInput: readInline, state },
+    1000,
+  );
   const actual: string[] = [];
   for (let at = 0; at < 1000; at += 1) {
     const id = `n${at}`;
@@ -172,7 +181,10 @@ t.test('thousands of watches are served in batches, and each gets its line once'
 });
 
 t.test('a watch gets a heartbeat only after a whole interval without a line', async (t) => {
-  const watches = new Watches({ term: 3, readInput: readInline, state: createState() }, 1000);
+  const watches = new Watches(
+    { term: 3, lookup: () => undefined, readInput: readInline, state: createState() },
+    1000,
+  );
   const watch = watches.open('n' as never, 1 as never, 0);
   await watch.next();
   const change = watch.next();

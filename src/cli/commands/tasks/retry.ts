@@ -18,7 +18,7 @@ export const command = (): Command =>
       const ids = task.dependents ?? [];
       if (ids.length > 0)
         printStderr(
-          `${dependents ? 'also tried again' : `ended because of it, and stay so without --dependents`}: ${ids.slice(0, MAX_SHOWN).join(', ')}${ids.length > MAX_SHOWN ? ', ...' : ''}`,
+          `${dependents ? 'also tried again' : 'ended because of it, and need a retry of their own or --dependents'}: ${ids.slice(0, MAX_SHOWN).join(', ')}${ids.length > MAX_SHOWN ? ', ...' : ''}`,
         );
       return task;
     },

@@ -235,6 +235,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       devices: this.#resources.devices,
       secrets: this.#resources.secrets,
       arrayIndex: this.#assignment.arrayIndex ?? null,
+      dependencyTraces: this.#assignment.dependencyTraces ?? null,
       results: read === undefined ? noResults : () => collectResults(read),
       streamResults: read === undefined ? streamNoResults : () => streamResults(read),
       progress: (fraction, message) => this.#progress(fraction, message),

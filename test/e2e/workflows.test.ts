@@ -71,7 +71,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
       .map((line) => JSON.parse(line)),
     [{ id: 'a:1', output: '1\n' }, { state: 'failed', exitCode: 1 }, { id: 'a:3' }],
   );
-  t.match((await cli('retry a:2')).stderr, /without --dependents: b\n/);
+  t.match((await cli('retry a:2')).stderr, /or --dependents: b\n/);
   t.match(await cli('run --depends-on nothing -- true'), { code: 4, stderr: 'dependencyNotFound' });
   t.match(await cli('submit --array 5 -- true'), { code: 2, stderr: 'FROM-TO' });
   t.match((await cli('workflows')).stdout, /^p +succeeded +5\/5 /m);

@@ -40,6 +40,7 @@ type Finding = Omit<Verdict, 'ms'>;
 async function askUnit(slot: Slot, checker: UnitChecker): Promise<Finding> {
   const run = await child(slot.script(fileOf(checker)), [], LIMIT_MS.unit, {
     TAP_GREP: `/^${escaped(checker.name)}/`,
+    TAP_TIMEOUT: String(LIMIT_MS.unit / 1000),
   });
   if (run === null) return HUNG;
   const results = [...run.stdout.matchAll(/^(ok|not ok) \d+ - (.*)$/gm)].filter((line) =>

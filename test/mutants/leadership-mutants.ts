@@ -81,16 +81,27 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/manager/leadership/handoff-cache.ts',
     'nowMs - this.#receivedAt > withinMs\n      ? NONE',
     'nowMs - this.#receivedAt >= 0 ? NONE',
-    unit("a dead worker's task runs elsewhere within 12 s"),
+    unit("a dead worker's task runs elsewhere within 10 s"),
   ),
-  mutant(
-    'judges-before-it-reads',
-    'a busy leader declares a node lost while its heartbeat waits to be read',
-    'src/manager/leadership/controllers/leases.ts',
-    "trigger: 'afterIo',",
-    '',
-    unit('a busy leader reads pending heartbeats before it declares a node lost'),
-  ),
+  {
+    id: 'judges-before-it-reads',
+    why: 'a busy leader declares a node lost while its heartbeat waits to be read',
+    edits: [
+      {
+        file: 'src/manager/leadership/controllers/leases.ts',
+        find: "trigger: 'afterIo',",
+        replace: '',
+      },
+      // Two more rules cover this case: ticks wait for the sockets, and late ones stop the leases.
+      {
+        file: 'src/manager/replica/ticker.ts',
+        find: 'this.#clock.soon(() => this.#deliver(firedAt));',
+        replace: 'this.#deliver(firedAt);',
+      },
+      { file: 'src/manager/replica/loop.ts', find: 'onStall(lateMs,', replace: 'onStall(0,' },
+    ],
+    checkers: [unit('a busy leader reads pending heartbeats before it declares a node lost')],
+  },
   mutant(
     'strangers-named-silent',
     'after two elections in a row, nodes that are still looking for the leader have half a lease',

@@ -1,4 +1,4 @@
-import { type Mutant, mutant, sim, unit } from './mutant.js';
+import { type Mutant, mutant, unit } from './mutant.js';
 
 /** Bugs in parking, packing and reservations. */
 export const SCHEDULER: readonly Mutant[] = [
@@ -8,7 +8,7 @@ export const SCHEDULER: readonly Mutant[] = [
     'src/scheduler/node-index.ts',
     "if (gain !== 'nothing') indexed.openedAt",
     "if (gain === 'anything') indexed.openedAt",
-    sim('quiet', 5, 'no capacity idles'),
+    unit('after any changes, no task stays parked'),
   ),
   mutant(
     'released-node-stays-idle',

@@ -7,7 +7,7 @@ export const WORKFLOWS: readonly Mutant[] = [
     'src/model/workflow.ts',
     "on === 'finished' || on === outcome",
     "on !== 'failed' || on === outcome",
-    sim('storm', 20, 'nothing starts early'),
+    sim('storm', 20, 'nothing starts early', 'nothing is left waiting'),
   ),
   mutant(
     'purge-forgets-dependents',

@@ -42,10 +42,10 @@ function msUntilItRunsElsewhere(
 
 const HALF_SECONDS = Array.from({ length: 14 }, (_, at) => at * 500);
 
-t.test("a dead worker's task runs elsewhere within 12 s, whenever the leader dies", async (t) => {
+t.test("a dead worker's task runs elsewhere within 10 s, whenever the leader dies", async (t) => {
   for (const [at, atMs] of HALF_SECONDS.entries()) {
     const tookMs = await msUntilItRunsElsewhere(at + 1, 3, [atMs]);
-    t.ok(tookMs < 12_000, `${tookMs} ms, with the leader dead ${atMs} ms after the worker`);
+    t.ok(tookMs < 10_000, `${tookMs} ms, with the leader dead ${atMs} ms after the worker`);
   }
 });
 

@@ -267,7 +267,7 @@ export class HttpTransport implements Transport {
 
 type PoolKind = 'short' | 'worker' | 'poll' | 'stream';
 
-/** The heartbeats and reports that a follower forwards must not wait behind forwarded submits. */
+/** The reports that a follower forwards must not wait behind forwarded submits. */
 function getPoolKind(name: RouteName, query: unknown): PoolKind {
   if ((routes[name] as Route).role === 'worker') return 'worker';
   return (query as { readonly wait?: number }).wait === undefined ? 'short' : 'poll';

@@ -317,8 +317,6 @@ export async function startManager(
     http = server;
     const gateway = new WorkerGateway({
       handlers,
-      self:
-        keyring === null ? null : { ...ANONYMOUS, name: `manager ${config.name}`, role: 'manager' },
       ...createGatewaySource(replica, call, { retire, ring: keyring }),
       workerRequests,
       limits: config.limits,

@@ -22,7 +22,6 @@ import {
   TaskUpdateSchema,
 } from './schemas.js';
 import {
-  HeartbeatsBodySchema,
   RegisterResponseSchema,
   RegisterBodySchema,
   ReportsResponseSchema,
@@ -325,12 +324,6 @@ export const contracts = {
     response: ResultsResponseSchema,
   },
   leaveNode: { params: byId, query: none, body: bySession, response: RevisionSchema },
-  heartbeatNodes: {
-    params: none,
-    query: none,
-    body: HeartbeatsBodySchema,
-    response: RevisionSchema,
-  },
   watchAssignments: { params: byId, query: bySession, body: null, response: null },
   getLeader: {
     params: none,

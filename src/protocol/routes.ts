@@ -357,15 +357,6 @@ export const routes = {
     summary:
       'A worker that stops removes its node from the registry. A draining node stays listed as lost, and is still draining when it comes back',
   },
-  heartbeatNodes: {
-    method: 'POST',
-    path: '/v1/heartbeats',
-    where: 'leader',
-    role: 'worker',
-    scoped: 'filter',
-    summary:
-      'Heartbeats of many workers, which a manager forwards to the leader. Those of old sessions are ignored',
-  },
   watchAssignments: {
     method: 'GET',
     path: '/v1/nodes/:id/assignments',

@@ -47,8 +47,24 @@ export interface ManagerRequest {
 /** A heartbeat. `blockedMs` is how long a handler has blocked the worker's main loop, or 0. */
 export interface WorkerHeartbeat {
   readonly nodeId: string;
+  /** 0 before the first registration. */
   readonly session: number;
+  /** Sent during a registration, whose session may begin long before the worker learns of it. */
+  readonly incarnation?: string;
   readonly blockedMs: number;
+}
+
+/** Longer than any valid id. It bounds what a follower forwards. */
+const MAX_ID_CHARS = 512;
+const isId = (value: unknown): value is string =>
+  typeof value === 'string' && value.length <= MAX_ID_CHARS;
+
+/** Returns null unless the value is a heartbeat. Drops unknown fields. */
+export function parseHeartbeat(value: unknown): WorkerHeartbeat | null {
+  const { nodeId, session, incarnation, blockedMs } = (value ?? {}) as WorkerHeartbeat;
+  if (!isId(nodeId) || !Number.isSafeInteger(session) || !Number.isFinite(blockedMs)) return null;
+  const heartbeat = { nodeId, session, blockedMs: Math.max(0, Math.round(blockedMs)) };
+  return isId(incarnation) ? { ...heartbeat, incarnation } : heartbeat;
 }
 
 /** `id` is always the first key, so that the message can be forwarded without parsing it. */
@@ -82,6 +98,8 @@ export interface Socket {
 
 /** The events of a socket. `onClosed` is called exactly once, and is the last one. */
 export interface SocketEvents {
+  /** The manager's machine has accepted the connection. Called before `onOpen`, or not at all. */
+  onAccepted?(): void;
   onOpen(): void;
   onText(text: string): void;
   /** `reason` is a readable text. `permanentError` is set if a retry cannot succeed. */

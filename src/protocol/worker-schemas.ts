@@ -130,18 +130,6 @@ export const RenewLeasesBodySchema = Type.Object({
 /** The epochs that may run for their `leaseDuration`, counted from before the request was sent. */
 export const RenewLeasesResponseSchema = Type.Object({ renewed: Type.Array(Type.Integer()) });
 
-/** `blockedMs` is how long a handler has blocked the worker's main loop, or 0. */
-export const HeartbeatsBodySchema = Type.Object({
-  heartbeats: Type.Array(
-    Type.Object({
-      nodeId: Id,
-      session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
-      blockedMs: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
-    }),
-    { maxItems: 100_000 },
-  ),
-});
-
 /** One attempt that the worker must run. */
 export interface Assignment extends RunOptions {
   readonly taskId: string;

@@ -87,7 +87,8 @@ export function connectInMemory(
       })),
     setHeartbeat(config) {
       this.heartbeat = config;
-      if (config !== null && socket !== null) workerRequests.opened(config.nodeId, socket);
+      if (config !== null && config.incarnation === undefined && socket !== null)
+        workerRequests.opened(config.nodeId, socket);
     },
     onLog(readLog) {
       socket = {

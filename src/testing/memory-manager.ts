@@ -38,6 +38,7 @@ const NO_PEERS: PeerTransport = {
   send() {},
   sendHandoff() {},
   sendMachineStatus() {},
+  sendWorkerHeartbeats() {},
   flush() {},
   silentMs: () => 0,
   connectedMs: () => 0,

@@ -1,3 +1,4 @@
+import type { WorkerHeartbeat } from '../../src/protocol/worker-messages.js';
 import type { ServerId, Term } from '../../raft/ids.js';
 import type { SnapshotMeta } from '../../raft/entry.js';
 import type { Message } from '../../raft/message.js';
@@ -273,11 +274,17 @@ export class SimTransport implements PeerTransport {
     );
   }
 
+  sendWorkerHeartbeats(to: ServerId, heartbeats: readonly WorkerHeartbeat[]): void {
+    this.#sendJson(to, 'heartbeats', heartbeats, (events, text) =>
+      events.workerHeartbeats(JSON.parse(text)),
+    );
+  }
+
   /** Sends JSON, as over TCP, subject to the same faults as Raft messages. */
   #sendJson(
     to: ServerId,
     label: string,
-    what: HandoffState | MachineStatus,
+    what: HandoffState | MachineStatus | readonly WorkerHeartbeat[],
     deliver: (events: TransportEvents, text: string) => void,
   ): void {
     const network = this.#network;

@@ -1,3 +1,4 @@
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Term } from '../../../raft/ids.js';
 import type { Command, ReportItem } from '../../model/command.js';
 import { leaseWaitMs } from '../../model/lease.js';
@@ -239,6 +240,21 @@ export class Leadership implements ControllerContext {
   /** Called for each request of the node's worker. */
   recordHeartbeat(nodeId: NodeId, session: Session): void {
     this.liveness.recordHeartbeat(nodeId, session, this.host.clock.nowMs());
+  }
+
+  /** Heartbeats of old sessions are ignored. */
+  recordHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void {
+    const nowMs = this.host.clock.nowMs();
+    for (const heartbeat of heartbeats) {
+      const { incarnation, blockedMs } = heartbeat;
+      const nodeId = heartbeat.nodeId as NodeId;
+      const node = incarnation === undefined ? undefined : this.host.state.nodes.get(nodeId);
+      const isRegistering = node !== undefined && node.incarnation === incarnation;
+      const session = isRegistering ? node.session : (heartbeat.session as Session);
+      if (session === 0) continue;
+      this.liveness.recordHeartbeat(nodeId, session, nowMs);
+      this.busy.recordHeartbeat(nodeId, session, blockedMs, nowMs);
+    }
   }
 
   /** The node's worker is connected, and waits for its turn to register. */

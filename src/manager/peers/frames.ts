@@ -29,6 +29,7 @@ export const FRAME_TYPES = [
   'handoff',
   'boots',
   'machineStatus',
+  'workerHeartbeats',
 ] as const;
 export type FrameType = (typeof FRAME_TYPES)[number];
 

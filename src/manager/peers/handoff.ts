@@ -1,3 +1,4 @@
+import { parseHeartbeat, type WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Term } from '../../../raft/ids.js';
 import type { Session } from '../../model/ids.js';
 import type { DiskSpace } from '../shared/disk-space.js';
@@ -6,6 +7,14 @@ import type { DigestReport, HandoffState, MachineStatus, StateDigest } from './t
 
 export const encodeHandoff = (handoff: HandoffState): Uint8Array => encodeJson(handoff);
 export const encodeMachineStatus = (status: MachineStatus): Uint8Array => encodeJson(status);
+export const encodeWorkerHeartbeats = (heartbeats: readonly WorkerHeartbeat[]): Uint8Array =>
+  encodeJson({ heartbeats });
+
+/** Leaves out what is invalid. */
+export function decodeWorkerHeartbeats(payload: Uint8Array): WorkerHeartbeat[] {
+  const heartbeats = decodeJson(payload)?.heartbeats;
+  return Array.isArray(heartbeats) ? heartbeats.flatMap((each) => parseHeartbeat(each) ?? []) : [];
+}
 
 const isCount = (value: unknown): value is number =>
   Number.isSafeInteger(value) && (value as number) >= 0;

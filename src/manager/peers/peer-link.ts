@@ -1,9 +1,10 @@
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import { encodeMessage } from '../../../raft/codec.js';
 import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { Timer } from '../../clock.js';
 import { jitter } from '../../random.js';
-import { encodeHandoff, encodeMachineStatus } from './handoff.js';
+import { encodeHandoff, encodeMachineStatus, encodeWorkerHeartbeats } from './handoff.js';
 import type { PeerConnection } from './connection.js';
 import { dial } from './dial.js';
 import { encodeBoots } from './handshake.js';
@@ -81,6 +82,10 @@ export class PeerLink {
 
   sendMachineStatus(status: MachineStatus): void {
     this.#sendUnlessBusy('machineStatus', encodeMachineStatus(status));
+  }
+
+  sendWorkerHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void {
+    this.#sendUnlessBusy('workerHeartbeats', encodeWorkerHeartbeats(heartbeats));
   }
 
   /** Drops the frame if the link is down or full: the next one of its type supersedes it. */

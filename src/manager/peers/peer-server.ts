@@ -3,7 +3,7 @@ import { createServer as createTlsServer, type TLSSocket } from 'node:tls';
 import { decodeMessage } from '../../../raft/codec.js';
 import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
-import { decodeHandoff, decodeMachineStatus } from './handoff.js';
+import { decodeHandoff, decodeMachineStatus, decodeWorkerHeartbeats } from './handoff.js';
 import { PeerConnection } from './connection.js';
 import type { FrameType } from './frames.js';
 import { checkCertificate, type PeerKeys, MIN_TLS_VERSION } from './tls.js';
@@ -144,6 +144,8 @@ export class PeerServer {
         else if (type === 'handoff') this.#onHandoff(connection, hello.serverId, payload);
         else if (type === 'machineStatus')
           this.#onMachineStatus(connection, hello.serverId, payload);
+        else if (type === 'workerHeartbeats')
+          context.events.workerHeartbeats(decodeWorkerHeartbeats(payload));
         else if (type === 'boots') this.#onBoots(connection, hello.serverId, payload);
         else
           this.#end(connection, 'unexpectedFrame', `a ${type} frame where messages are expected`);

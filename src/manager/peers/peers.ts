@@ -1,3 +1,4 @@
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { ServerId, Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
@@ -176,6 +177,10 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
 
     sendMachineStatus(to: ServerId, status: MachineStatus): void {
       links.get(to)?.sendMachineStatus(status);
+    },
+
+    sendWorkerHeartbeats(to: ServerId, heartbeats: readonly WorkerHeartbeat[]): void {
+      links.get(to)?.sendWorkerHeartbeats(heartbeats);
     },
 
     flush(): void {

@@ -1,3 +1,4 @@
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { ServerId, Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
@@ -65,6 +66,8 @@ export interface TransportEvents {
   /** The sender was the leader, but may not be any more. */
   handoff(handoff: HandoffState): void;
   machineStatus(from: ServerId, status: MachineStatus): void;
+  /** From workers that are connected to the sender. */
+  workerHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void;
   /** Must resolve with true once the snapshot is durable and passed to Raft. All else declines. */
   snapshot(
     from: ServerId,
@@ -83,6 +86,8 @@ export interface PeerTransport {
   sendHandoff(to: ServerId, handoff: HandoffState): void;
   /** Like `sendHandoff`. */
   sendMachineStatus(to: ServerId, status: MachineStatus): void;
+  /** Like `sendHandoff`. */
+  sendWorkerHeartbeats(to: ServerId, heartbeats: readonly WorkerHeartbeat[]): void;
   /** Writes queued messages now, instead of at the end of this iteration of the event loop. */
   flush(): void;
   /** Milliseconds since this manager was last connected; 0 while it is. */

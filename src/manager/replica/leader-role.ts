@@ -1,3 +1,4 @@
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Raft } from '../../../raft/index.js';
 import type { ServerId, Term } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
@@ -108,6 +109,13 @@ export class LeaderRole {
   /** Takes a handoff state of the current leader, from which the next leadership here begins. */
   receive(handoff: HandoffState): void {
     this.#handoffCache.receive(handoff, this.#options.clock.nowMs());
+  }
+
+  /** Uses Raft's connection: a new one could wait behind thousands of workers that connect. */
+  routeHeartbeats(heartbeats: readonly WorkerHeartbeat[], leader: ServerId): void {
+    const { config, transport } = this.#options;
+    if (leader === config.serverId) this.leadership?.recordHeartbeats(heartbeats);
+    else transport.sendWorkerHeartbeats(leader, heartbeats);
   }
 
   /** A follower extrapolates from the last time that a leader sent. */

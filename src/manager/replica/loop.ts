@@ -377,6 +377,7 @@ export class Loop {
         if (this.phase === 'running') this.#failover.onRefused(this.core, server);
       },
       handoff: (handoff) => this.role.receive(handoff),
+      workerHeartbeats: (heartbeats) => this.role.leadership?.recordHeartbeats(heartbeats),
       machineStatus: (from, status) => {
         this.monitor.machines.record(from, status, this.#clock.nowMs());
         if (this.alive) this.verifier.receive(from, status.verification?.digests ?? []);

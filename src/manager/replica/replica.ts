@@ -1,3 +1,4 @@
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import { type LogIndex, NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import type { RaftStatus } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
@@ -116,6 +117,11 @@ export class Replica {
   /** Null unless this manager leads and has applied all entries of earlier terms. */
   get leadership(): Leadership | null {
     return this.#loop.role.leadership;
+  }
+
+  /** Renews the leases of workers that are connected here. Without a leader no lease expires. */
+  routeHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void {
+    this.#loop.role.routeHeartbeats(heartbeats, this.#loop.leaderId);
   }
 
   /** The damage and the last index to restore during a repair. Null if the log is complete. */

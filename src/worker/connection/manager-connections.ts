@@ -12,7 +12,7 @@ import type {
   SocketEvents,
 } from '../../protocol/worker-messages.js';
 import { jitter, type Random } from '../../random.js';
-import type { HeartbeatConfig } from './port.js';
+import { CALL_TIMEOUT_MS, type HeartbeatConfig } from './port.js';
 
 /** A message from the worker's main thread to its connections. */
 export type ConnectionCommand =
@@ -221,6 +221,11 @@ export class ManagerConnections {
     connection.redial = null;
     if (this.#closed) return;
     const events: SocketEvents = {
+      // It waits in the manager's queue. Giving up would waste the place, and the manager's work.
+      onAccepted: () => {
+        connectTimer.cancel();
+        connectTimer = this.#clock.after(CALL_TIMEOUT_MS, () => socket.close());
+      },
       onOpen: () => {
         connectTimer.cancel();
         connection.open = true;
@@ -242,7 +247,7 @@ export class ManagerConnections {
       },
     };
     const socket = this.#dial(connection.address, events, this.#cluster?.id ?? null);
-    const connectTimer = this.#clock.after(connection.connectTimeoutMs, () => {
+    let connectTimer = this.#clock.after(connection.connectTimeoutMs, () => {
       connection.connectTimeoutMs = Math.min(
         MAX_CONNECT_TIMEOUT_MS,
         connection.connectTimeoutMs * 2,
@@ -419,7 +424,8 @@ export class ManagerConnections {
       previous?.timer.cancel();
       this.#heartbeat = config === null ? null : { config, timer: this.#armHeartbeat(config) };
     }
-    if (config === null || this.#node === config.nodeId) return;
+    // Until it is registered, the node may be another worker's.
+    if (config === null || config.incarnation !== undefined || this.#node === config.nodeId) return;
     this.#node = config.nodeId;
     for (const connection of this.#connections.values()) this.#sendHello(connection);
   }
@@ -434,14 +440,17 @@ export class ManagerConnections {
     this.#heartbeat.timer = this.#armHeartbeat(config);
     const own = this.#connections.get(config.address);
     if (own?.open === true) this.#closeIfSilent(own, this.#clock.nowMs() - config.silenceMs);
+    const informed = this.#bestInformed();
     const leader = this.#connections.get(
-      this.#target ?? this.#bestInformed()?.leaderInfo?.address ?? config.address,
+      this.#target ?? informed?.leaderInfo?.address ?? config.address,
     );
-    const connection = leader?.open === true ? leader : own;
-    if (connection?.open !== true) return;
-    const { nodeId, session } = config;
+    // Any manager forwards it to the leader.
+    const connection = [leader, informed, own].find((each) => each?.open === true);
+    if (connection == null) return;
+    const { nodeId, session, incarnation } = config;
+    const heartbeat = { nodeId, session, blockedMs: Math.round(this.#blockedMs()) };
     this.#write(connection, {
-      heartbeat: { nodeId, session, blockedMs: Math.round(this.#blockedMs()) },
+      heartbeat: incarnation === undefined ? heartbeat : { ...heartbeat, incarnation },
       ack: connection.updatesReceived,
     });
   }

@@ -45,7 +45,9 @@ export interface HeartbeatConfig {
   /** The manager of the session. After a failover, heartbeats go to the new leader at once. */
   readonly address: string;
   readonly nodeId: string;
+  /** See WorkerHeartbeat. */
   readonly session: number;
+  readonly incarnation?: string;
   readonly intervalMs: number;
   /** The connection to `address` is closed when nothing was received for this long. */
   readonly silenceMs: number;

@@ -56,6 +56,8 @@ export interface SessionStats extends ReportStats {
 type SessionEnd = ReportsEnd | 'removed' | 'changed';
 
 const RETRY_MS = 100;
+/** The interval of heartbeats until a leader has named one. */
+const FIRST_HEARTBEAT_MS = 1500;
 const REMOVED_PAUSE_MS = 1000;
 /** The delay of the first "no leader" warning, and the interval of later ones. */
 const NO_LEADER_MS = 5000;
@@ -85,6 +87,7 @@ export class WorkerSession {
   #leaderAddress: string | null = null;
   /** The number of the last registration, or null before the first. */
   #session: number | null = null;
+  #heartbeatMs = FIRST_HEARTBEAT_MS;
   /** The worker's cluster and its latest timeline. The worker never registers with another. */
   #cluster: ClusterRef | null = null;
   /** The worker wants no more assignments. */
@@ -292,6 +295,15 @@ export class WorkerSession {
     this.#withoutCapacity = this.#leaving;
     this.#specChanged = false;
     const body = this.#registration();
+    // The lease begins with the commit, and under load the response can take longer than a lease.
+    this.#connection.setHeartbeat({
+      address: leader,
+      nodeId,
+      session: this.#session ?? 0,
+      incarnation: body.incarnation,
+      intervalMs: this.#heartbeatMs,
+      silenceMs: Number.POSITIVE_INFINITY,
+    });
     const result = await this.#connection.call(
       leader,
       'registerNode',
@@ -335,6 +347,7 @@ export class WorkerSession {
   ): void {
     this.stats.registrations++;
     this.#session = response.session;
+    this.#heartbeatMs = response.heartbeatMs;
     this.#cluster = response.cluster;
     this.#connection.addManagers(response.managers, response.cluster);
     const keptEpochs = new Set(response.keep.map((attempt) => attempt.epoch));

@@ -84,6 +84,8 @@ function open(
     ...(tls as object),
     perMessageDeflate: false,
     maxPayload: MAX_MESSAGE_BYTES,
+    finishRequest: (request) =>
+      request.once('socket', (tcp) => tcp.once('connect', () => events.onAccepted?.())).end(),
     ...(token === null ? {} : { headers: { authorization: bearer(token) } }),
   });
   let error = new Error('closed');

@@ -338,11 +338,11 @@ t.test('connections are limited and reused, and aborting a queued call closes no
   await condition('the waiting call arrives beside the full pool', () => held.length === 5);
   const heartbeats = call.call(
     address,
-    'heartbeatNodes',
-    { params: {}, query: {}, body: { heartbeats: [] } },
+    'reportNode',
+    { params: { id: 'n' }, query: {}, body: { session: 1, items: [] } },
     { timeoutMs: PATIENCE_MS },
   );
-  await condition('and so do the heartbeats of workers', () => held.length === 6);
+  await condition('and so do the reports of workers', () => held.length === 6);
   hold = false;
   for (const response of held) json(response, 200, {});
   const results = await Promise.all([...first, ...queued, poll, heartbeats]);

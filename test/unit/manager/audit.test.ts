@@ -17,7 +17,6 @@ type Machine =
   | 'reportNode'
   | 'renewLeases'
   | 'leaveNode'
-  | 'heartbeatNodes'
   | 'joinCluster'
   | 'issueCertificate'
   | 'recordCertificate';

@@ -112,6 +112,32 @@ t.test(
   },
 );
 
+t.test(
+  'a session lives before its worker has learned of it, also through a follower',
+  async (t) => {
+    const sim = await VirtualCluster.open({ managers: 3 });
+    const { leader } = sim;
+    const follower = sim.managers.find((manager) => manager !== leader) as typeof leader;
+    const { leaseMs } = leader.config.timing;
+    const nodes = ['mine', 'theirs'];
+    for (const id of nodes) await sim.wait(sim.register(leader, id));
+    const node = (id: string) => leader.replica.state.nodes.get(id as never);
+    const incarnations = [node('mine')?.incarnation as string, 'another worker'];
+    for (let round = 0; round < 8; round += 1) {
+      follower.replica.routeHeartbeats(
+        nodes.map((nodeId, at) => ({
+          nodeId,
+          session: 0,
+          incarnation: incarnations[at] as string,
+          blockedMs: 0,
+        })),
+      );
+      await sim.elapse(leaseMs / 4);
+    }
+    t.same([node('mine')?.state, node('theirs')?.state], ['ready', 'lost']);
+  },
+);
+
 t.test('a busy leader reads pending heartbeats before it declares a node lost', async (t) => {
   const sim = await VirtualCluster.open();
   const { leader } = sim;

@@ -28,6 +28,7 @@ function setUp(handlers: object = {}, options: Partial<GatewayOptions> = {}) {
     checkCluster: () => {},
     leader: () => leading.word,
     onWaiting: () => {},
+    onHeartbeats: () => {},
     relay: async () => {
       throw new QuorateError('noLeader', 'nobody');
     },
@@ -393,7 +394,6 @@ t.test('a heartbeat confirms received messages, but never more than were sent', 
   }
   const { connect, leading } = setUp({
     watchAssignments: async () => Object.assign(three(), { received: () => (received += 1) }),
-    heartbeatNodes: async () => ({ revision: 1 }),
   });
   leading.word = { term: 1, address: 'http://a:1', ready: true };
   const { say } = connect();
@@ -415,16 +415,11 @@ t.test('a heartbeat confirms received messages, but never more than were sent', 
 });
 
 t.test('heartbeats from many lines are forwarded in one call', async (t) => {
-  const calls: { body: { heartbeats: unknown[] } }[] = [];
-  const { clock, connect } = setUp({
-    heartbeatNodes: async (input: (typeof calls)[number]) => {
-      calls.push(input);
-      throw new QuorateError('noLeader', 'nobody counts silence now');
-    },
-  });
+  const calls: (readonly unknown[])[] = [];
+  const { clock, connect } = setUp({}, { onHeartbeats: (heartbeats) => calls.push(heartbeats) });
   for (let session = 1; session <= 50; session += 1)
     connect().say({ heartbeat: { nodeId: `n${session}`, session, blockedMs: 0 } });
   await clock.advance(1000);
   t.equal(calls.length, 1);
-  t.equal(calls[0]?.body.heartbeats.length, 50);
+  t.equal(calls[0]?.length, 50);
 });

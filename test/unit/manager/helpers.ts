@@ -1,3 +1,4 @@
+import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.js';
 import { decodeMessage, encodeMessage } from '../../../raft/codec.js';
 import { type ServerId, serverId, type Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
@@ -481,6 +482,15 @@ class Link implements PeerTransport {
       return;
     target.#process.at(LATENCY_MS, 'condition', () =>
       target.#events?.machineStatus(serverId(Number(this.#name.slice(1))), condition),
+    );
+  }
+
+  sendWorkerHeartbeats(to: ServerId, heartbeats: readonly WorkerHeartbeat[]): void {
+    const target = this.#network.links.get(`m${to}`);
+    if (target === undefined || !target.#process.alive || this.#network.isCut(this.#name, `m${to}`))
+      return;
+    target.#process.at(LATENCY_MS, 'heartbeats', () =>
+      target.#events?.workerHeartbeats(heartbeats),
     );
   }
 

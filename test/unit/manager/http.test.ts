@@ -57,7 +57,6 @@ t.test(
         reportNode: { session: 1, items: [] },
         renewLeases: { attempts: [] },
         leaveNode: { session: 1 },
-        heartbeatNodes: { heartbeats: [{ nodeId: 'n', session: 1, blockedMs: 0 }] },
         joinCluster: {
           clusterId: 'c',
           name: 'm4',

@@ -250,7 +250,6 @@ t.test('workers outlive their expired token, and are revoked by node or by token
       await results(call, 'issueCertificate', request('worker', name, keys.key)),
       'certificateRevoked',
     );
-    t.equal(await results(call, 'heartbeatNodes', { heartbeats: [] }), 'certificateRevoked');
   }
 });
 

@@ -44,6 +44,7 @@ const noEvents: TransportEvents = {
   refused() {},
   handoff() {},
   machineStatus() {},
+  workerHeartbeats() {},
   snapshot: async () => false,
 };
 const heartbeat = (from: number, to: number): Message => ({

@@ -75,6 +75,7 @@ async function tryConnect(
       refused() {},
       handoff() {},
       machineStatus() {},
+      workerHeartbeats() {},
       snapshot: async () => false,
     });
   const message: Message = {

@@ -74,6 +74,7 @@ class Link implements PeerTransport {
   send(): void {}
   sendHandoff(): void {}
   sendMachineStatus(): void {}
+  sendWorkerHeartbeats(): void {}
   flush(): void {}
   silentMs(): number {
     return 0;
@@ -342,6 +343,7 @@ t.test(
       refused: () => {},
       handoff: () => {},
       machineStatus: () => {},
+      workerHeartbeats: () => {},
       snapshot: async (_from, _term, _meta, chunks) => {
         for await (const chunk of chunks) {
           seen.push(chunk[0] as number);
@@ -364,6 +366,7 @@ t.test(
       refused: () => {},
       handoff: () => {},
       machineStatus: () => {},
+      workerHeartbeats: () => {},
       snapshot: async () => false,
     });
     const reader: SnapshotReader = {

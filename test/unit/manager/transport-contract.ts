@@ -1,3 +1,4 @@
+import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.js';
 import t from 'tap';
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import {
@@ -79,6 +80,12 @@ class Inbox implements TransportEvents {
 
   machineStatus(from: ServerId, condition: MachineStatus): void {
     this.conditions.push([from, condition]);
+  }
+
+  readonly heartbeats: WorkerHeartbeat[] = [];
+
+  workerHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void {
+    this.heartbeats.push(...heartbeats);
   }
 
   readonly refusedBy = new Set<ServerId>();
@@ -270,6 +277,20 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
         a.sendHandoff(B, handoff);
       },
     );
+
+    await suite.test('the heartbeats of workers arrive unchanged', async (t) => {
+      const { net, a, inboxB, done } = await world();
+      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+      const heartbeats = [
+        { nodeId: 'n1', session: 7, blockedMs: 250 },
+        { nodeId: 'n2', session: 0, blockedMs: 0, incarnation: 'i' },
+      ];
+      a.sendWorkerHeartbeats(NO_SERVER, heartbeats);
+      a.sendWorkerHeartbeats(B, heartbeats);
+      await net.until(() => inboxB.heartbeats.length > 0, 'the heartbeats');
+      t.strictSame(inboxB.heartbeats, heartbeats);
+      await done();
+    });
 
     await suite.test(
       'a message to an unknown server, or from a closed transport, is harmless',

@@ -26,6 +26,7 @@ async function setUp(
     checkCluster: () => {},
     leader: () => ({ term: 3, address: 'http://a:1', ready: false }),
     onWaiting: () => {},
+    onHeartbeats: () => {},
     relay: async () => {
       throw new Error('not here');
     },

@@ -396,6 +396,37 @@ t.test('heartbeats follow a new leader before the worker has registered there', 
   t.match(wire(B).sent.at(-1), { heartbeat: { nodeId: 'n', session: 7 } });
 });
 
+t.test('heartbeats go through a follower while the leader cannot be reached', async (t) => {
+  const { clock, lines, wire, leads } = setUp([A, B, C], new Set([A]), new Set([B]));
+  await settle();
+  const config = { address: A, nodeId: 'n', session: 7, intervalMs: 1000, silenceMs: 6000 };
+  lines.handle({ type: 'heartbeat', config });
+  leads(C, { term: 2, address: B, ready: false });
+  await clock.advance(1000);
+  t.match(wire(C).sent.at(-1), { heartbeat: { nodeId: 'n', session: 7 } });
+});
+
+t.test('a worker that registers sends heartbeats, and does not claim its node yet', async (t) => {
+  const { clock, lines, wire, leads } = setUp([A]);
+  await settle();
+  leads(A, { term: 1, address: A, ready: true });
+  const heartbeat = { nodeId: 'n', session: 0, incarnation: 'i' };
+  const config = { ...heartbeat, address: A, intervalMs: 1000, silenceMs: 6000 };
+  lines.handle({ type: 'heartbeat', config });
+  await clock.advance(1000);
+  t.same(wire(A).sent, [{ hello: true }, { heartbeat: { ...heartbeat, blockedMs: 0 }, ack: 0 }]);
+});
+
+t.test("a connection keeps its place in a busy manager's queue, but not for ever", async (t) => {
+  const { clock, wire } = setUp([A], new Set(), new Set([A]));
+  const socket = wire(A);
+  socket.events.onAccepted?.();
+  await clock.advance(29_000);
+  t.equal(socket.closed, false);
+  await clock.advance(1000);
+  t.equal(socket.closed, true);
+});
+
 t.test('a worker that was stalled reads its sockets before it closes them', async (t) => {
   const { clock, lines, wire, leads } = setUp([A]);
   await settle();

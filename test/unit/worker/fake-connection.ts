@@ -21,6 +21,7 @@ export function createFakeConnection(
     if (heartbeat === null) return;
     const { address, nodeId, session, intervalMs: everyMs } = heartbeat.to;
     heartbeat.timer = clock.after(everyMs, beat);
+    if (session === 0) return;
     void call
       .call(
         address,

@@ -32,17 +32,12 @@ import { splitReport } from './reports.js';
 
 type WorkerHandlers = Pick<
   ApiHandlers,
-  | 'registerNode'
-  | 'reportNode'
-  | 'renewLeases'
-  | 'leaveNode'
-  | 'heartbeatNodes'
-  | 'watchAssignments'
+  'registerNode' | 'reportNode' | 'renewLeases' | 'leaveNode' | 'watchAssignments'
 >;
 
 /** The routes for workers. The leader handles them. */
 export function workerHandlers(options: HandlersOptions): WorkerHandlers {
-  const { replica, config, clock } = options;
+  const { replica, config } = options;
   const versions = replica.members.versions.own;
   const allowedResult = (result: AttemptResult): AttemptResult =>
     resetGatedFields(NO_RESULT, result, versions.results, replica.state.version.number);
@@ -182,17 +177,6 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       if (outcome?.code !== 'ok')
         throw superseded(params.id, body.session, replica.state.nodes.get(nodeId));
       return { revision: outcome.revision };
-    },
-
-    heartbeatNodes: async ({ body }, { caller }) => {
-      for (const { nodeId } of body.heartbeats) requireOwnNode(caller, nodeId);
-      const leadership = requireLeadership(replica);
-      const nowMs = clock.nowMs();
-      for (const { nodeId, session, blockedMs } of body.heartbeats) {
-        leadership.recordHeartbeat(toNodeId(nodeId), toSession(session));
-        leadership.busy.recordHeartbeat(toNodeId(nodeId), toSession(session), blockedMs, nowMs);
-      }
-      return { revision: replica.state.revision };
     },
 
     watchAssignments: async ({ params, query }, context) => {

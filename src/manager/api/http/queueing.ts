@@ -52,7 +52,7 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue): void {
 function classify(request: FastifyRequest): WorkClass | null {
   const name = getRouteName(request);
   if (name === 'submitTasks' || name === 'submitWorkflow') return 'submit';
-  if (name === 'heartbeatNodes' || name === 'getLeader') return null;
+  if (name === 'getLeader') return null;
   const route: Route | undefined = routes[name as RouteName];
   if (route?.role === 'worker' || route?.role === 'manager') return 'worker';
   const { url } = request.routeOptions;

@@ -5,6 +5,7 @@ import type { ClusterRef } from '../../../protocol/timeline.js';
 import { ERROR_STATUS, isPermanent, problem, QuorateError } from '../../../protocol/errors.js';
 import { type RequestInput, type Contract, contracts } from '../../../protocol/http.js';
 import {
+  parseHeartbeat,
   type WorkerHeartbeat,
   WORKER_ROUTES,
   type LeaderInfo,
@@ -29,8 +30,8 @@ export interface GatewayOptions {
   readonly work: WorkQueue;
   /** Called with the cluster that a worker belongs to. Throws if that is not this one. */
   readonly checkCluster: (cluster: ClusterRef) => void;
-  /** The identity for forwarding heartbeats. Defaults to that of one of the workers. */
-  readonly self?: Caller | null;
+  /** Renews leases, here or at the leader. */
+  readonly onHeartbeats: (heartbeats: readonly WorkerHeartbeat[]) => void;
   /** The current leader. `ready` means that this manager leads and accepts registrations. */
   readonly leader: () => LeaderInfo;
   /** Called repeatedly for each node whose worker awaits an invitation to register. */
@@ -57,7 +58,7 @@ export const MAX_INVITED = 1024;
 /** An invited worker that has not registered by then (it may be busy) yields to the next. */
 const INVITATION_TTL_MS = 250;
 const WAITING_REPORT_MS = 250;
-/** Heartbeats are gathered for this long. A follower passes them on in one call. */
+/** Heartbeats are gathered for this long. A follower passes them on in one message. */
 const HEARTBEAT_BATCH_MS = 100;
 /** A witness asks the leader about each worker: at most 200 idle connections per second. */
 const WITNESS_BATCH_SIZE = 10;
@@ -294,41 +295,24 @@ export class WorkerGateway {
   }
 
   #onHeartbeat(connection: Connection, value: unknown, ack: unknown): void {
-    const { nodeId, session, blockedMs } = (value ?? {}) as Partial<WorkerHeartbeat>;
-    if (
-      typeof nodeId !== 'string' ||
-      !Number.isSafeInteger(session) ||
-      typeof blockedMs !== 'number'
-    ) {
+    const heartbeat = parseHeartbeat(value);
+    if (heartbeat === null) {
       this.#disconnect(connection, 'a heartbeat lacks nodeId, session or blockedMs');
       return;
     }
     if (typeof ack === 'number') confirm(connection, ack);
     try {
-      requireOwnNode(connection.peer.caller, nodeId);
+      requireOwnNode(connection.peer.caller, heartbeat.nodeId);
     } catch (error) {
       this.#disconnect(connection, (error as Error).message);
       return;
     }
     if (this.#options.isWitness === true) void this.#recheck(connection);
-    if (
-      this.#heartbeats.push({
-        nodeId,
-        session: session as number,
-        blockedMs: Math.max(0, Math.round(blockedMs)),
-      }) > 1
-    )
-      return;
+    if (this.#heartbeats.push(heartbeat) > 1) return;
     this.#clock.after(HEARTBEAT_BATCH_MS, () => {
       const heartbeats = this.#heartbeats;
       this.#heartbeats = [];
-      // Errors are ignored: without a leader no lease expires.
-      this.#options.handlers
-        .heartbeatNodes(
-          { params: {}, query: {}, body: { heartbeats } },
-          createContext(this.#options.self ?? connection.peer.caller),
-        )
-        .catch(() => {});
+      this.#options.onHeartbeats(heartbeats);
     });
   }
 

@@ -3,7 +3,7 @@ import type { ClusterRef } from '../../../protocol/timeline.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
-import type { LeaderInfo } from '../../../protocol/worker-messages.js';
+import type { LeaderInfo, WorkerHeartbeat } from '../../../protocol/worker-messages.js';
 import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
 import type { Caller } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
@@ -20,6 +20,7 @@ export interface GatewaySource {
   checkCluster(cluster: ClusterRef): void;
   leader(): LeaderInfo;
   onWaiting(nodeId: string): void;
+  onHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void;
   relay(
     input: RequestInput<'watchAssignments'>,
     signal: AbortSignal,
@@ -46,6 +47,7 @@ export function createGatewaySource(
       };
     },
     onWaiting: (nodeId) => replica.leadership?.deferLease(toNodeId(nodeId)),
+    onHeartbeats: (heartbeats) => replica.routeHeartbeats(heartbeats),
     relay: async (input, signal, caller) => {
       const { leader } = replica;
       if (leader === null || leader.id === replica.config.serverId) throw replica.noLeader();

@@ -33,7 +33,7 @@ const warm = Number(values.warm);
 const seconds = Number(values.seconds);
 
 const KIB = 1024;
-const PICKUP = 'submit to start on new managers, ms';
+const PICKUP = "submit to start in the managers' first minute, ms";
 /** Small tasks come first: V8 compiles after a number of calls, which large ones take long to reach. */
 const WINDOWS: Record<string, Omit<PayloadWindow, 'seconds' | 'tag'>> = {
   'run/s, 64 callers': { type: 'run', inputBytes: 128, callers: 64 },
@@ -111,6 +111,8 @@ function* interleave(systems: readonly System[], firstRound: number) {
 
 async function measurePickup(systems: readonly System[]): Promise<void> {
   const loads = systems.map((system) => system.load<Pickup>('latency'));
+  // All windows together fill the managers' first minute.
+  const seconds = 60 / rounds / systems.length;
   for (const { round, system, index } of interleave(systems, 1)) {
     progress(`${PICKUP}, round ${round}/${rounds}: ${system.name}`);
     const window = { pattern: 'steady', workers: 50, slots: 10, seconds, tag: `pickup${round}` };

@@ -122,16 +122,16 @@ async function againstPgBoss() {
     port: postgres.port,
   };
   const usedMs = (): number => postgres.cpuMs() + cpuMs(boss.started.child.pid as number);
-  // The same 500 slots. pg-boss fetches no more for a worker before its whole batch has ended.
-  const references = [50, 5, 1].map((workers) => {
-    const slots = (LOAD.workers * LOAD.slots) / workers;
-    return [
-      `pg-boss, ${workers} x ${slots}`,
-      withCpu(usedMs, () => boss.ask({ ...load, workers, slots, tag: `r${runs++}` })),
-    ];
-  });
   const { side } = await startCluster();
-  return compare('1000 groups', 3, side({ groups: 1000 }), Object.fromEntries(references));
+  const rows = [];
+  // 500 slots, dealt out alike on both sides. pg-boss fetches a worker's slots as one batch.
+  for (const workers of [50, 5, 1]) {
+    const shape = { workers, slots: (LOAD.workers * LOAD.slots) / workers };
+    const theirs = withCpu(usedMs, () => boss.ask({ ...load, ...shape, tag: `r${runs++}` }));
+    const name = `1000 groups, ${workers} x ${shape.slots}`;
+    rows.push(...(await compare(name, 3, side({ ...shape, groups: 1000 }), { 'pg-boss': theirs })));
+  }
+  return rows;
 }
 
 async function besideHeld(scope: 'queue' | 'group') {

@@ -39,7 +39,7 @@ import type {
   WithDates,
   WorkflowOf,
 } from './handler-types.js';
-import { estimateBytes, SubmitBatcher } from './submit-batcher.js';
+import { prepareTask, SubmitBatcher } from './submit-batcher.js';
 import { type LogOptions, type LogChunk, readLog } from './logs.js';
 import { Managers } from './managers.js';
 import { toErrorCode, TasksRejectedError } from './errors.js';
@@ -828,13 +828,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       });
       return;
     }
-    this.#batcher.add({
-      task: task as TaskRequest,
-      bytes: estimateBytes(task),
-      awaitsResult,
-      settle,
-      fail,
-    });
+    const { task: prepared, bytes } = prepareTask(task as TaskRequest);
+    this.#batcher.add({ task: prepared, bytes, awaitsResult, settle, fail });
   }
 
   #execute<Name extends RouteName>(name: Name, input: RequestInput<Name>, limits?: RetryLimits) {

@@ -1,4 +1,5 @@
 import type { Clock } from '../clock.js';
+import { RawJson, stringifyJson } from '../model/json-numbers.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas.js';
 import { type RetryContext, execute } from './retry.js';
@@ -219,6 +220,30 @@ function resolveAmbiguity(result: SubmitResult, ambiguous: boolean): SubmitResul
     : result;
 }
 
+/** Smaller inputs are cheaper to serialize with their request. */
+const MIN_SERIALIZED_BYTES = 2048;
+
+/**
+ * Serializes a large input at once. PERF: its objects then die young, instead of being copied by
+ * each collection until the response has arrived.
+ */
+export function prepareTask(task: TaskRequest): Pick<Submission, 'task' | 'bytes'> {
+  const { run } = task;
+  const bytes = estimateBytes(task, MIN_SERIALIZED_BYTES);
+  if (bytes < MIN_SERIALIZED_BYTES) return { task, bytes };
+  let prepared = task;
+  try {
+    if (run.type === 'handler' && run.input !== undefined)
+      prepared = {
+        ...task,
+        run: { ...run, input: new RawJson(stringifyJson(run.input)) as never },
+      };
+  } catch {
+    // The request reports what is wrong.
+  }
+  return { task: prepared, bytes: estimateBytes(prepared) };
+}
+
 /**
  * The approximate length of `value` as JSON, without escapes and wide characters. Stops when it
  * exceeds `budget`, or nests deeper than a manager accepts.
@@ -226,6 +251,7 @@ function resolveAmbiguity(result: SubmitResult, ambiguous: boolean): SubmitResul
 export function estimateBytes(value: unknown, budget = MAX_BYTES, depth = 0): number {
   if (typeof value === 'string') return value.length + 2;
   if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return 8;
+  if (value instanceof RawJson) return value.text.length;
   let bytes = 2;
   if (Array.isArray(value)) {
     for (const item of value) {

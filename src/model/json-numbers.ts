@@ -3,23 +3,28 @@
  * functions do all the work, unless a text has a number that a double would change.
  */
 
-/** How often a RawNumber has been serialized. Tells `stringifyJson` that a value has one. */
-let rawNumbersWritten = 0;
+/** How often a RawJson has been serialized. Tells `stringifyJson` that a value has one. */
+let rawTextsWritten = 0;
+/** Set while `stringifyJson` runs, which has no use for the value of a RawJson. */
+let isWritingRawTexts = false;
 
-/** A number that a double would change, such as 9007199254740993, as it was written. */
-export class RawNumber {
+/** A JSON text that `stringifyJson` writes as it is. */
+export class RawJson {
   readonly text: string;
 
   constructor(text: string) {
     this.text = text;
   }
 
-  /** Rounds. Use `stringifyJson` for the exact text. */
-  toJSON(): number {
-    rawNumbersWritten++;
-    return Number(this.text);
+  /** Rounds numbers. Use `stringifyJson` for the exact text. */
+  toJSON(): unknown {
+    rawTextsWritten++;
+    return isWritingRawTexts ? null : JSON.parse(this.text);
   }
 }
+
+/** A number that a double would change, such as 9007199254740993, as it was written. */
+export class RawNumber extends RawJson {}
 
 /** Converts the text of a number that a double would change. */
 export type NumberParser = (text: string) => unknown;
@@ -101,21 +106,31 @@ function replaceNumbers(text: string, replace: (number: string) => string | null
 const PLACEHOLDER = Number.MIN_VALUE;
 
 /**
- * Like JSON.stringify, but writes a RawNumber exactly, and also a bigint beyond the safe integers.
+ * Like JSON.stringify, but writes a RawJson exactly, and also a bigint beyond the safe integers.
  * A smaller bigint throws as usual, because it would be read as a number.
  */
 export function stringifyJson(value: unknown, indent?: number): string {
-  const before = rawNumbersWritten;
+  const wasWriting = isWritingRawTexts;
+  isWritingRawTexts = true;
+  try {
+    return stringifyExactly(value, indent);
+  } finally {
+    isWritingRawTexts = wasWriting;
+  }
+}
+
+function stringifyExactly(value: unknown, indent: number | undefined): string {
+  const before = rawTextsWritten;
   try {
     const text = JSON.stringify(value, null, indent);
-    if (rawNumbersWritten === before) return text;
+    if (rawTextsWritten === before) return text;
   } catch {
     // Perhaps a bigint. Any other error is thrown again below.
   }
   const texts: string[] = [];
   function toPlaceholder(this: Record<string, unknown>, key: string, item: unknown): unknown {
     const original = this[key];
-    if (original instanceof RawNumber) texts.push(original.text);
+    if (original instanceof RawJson) texts.push(original.text);
     else if (item === PLACEHOLDER || isLargeBigInt(item)) texts.push(String(item));
     else return item;
     return PLACEHOLDER;

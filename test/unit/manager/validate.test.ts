@@ -1,10 +1,7 @@
 import fc from 'fast-check';
 import t from 'tap';
-import {
-  compileValidator,
-  queryCoercion,
-  isWithinDepth,
-} from '../../../src/manager/api/http/validate.js';
+import { scanJson } from '../../../src/manager/api/http/parse-budget.js';
+import { compileValidator, queryCoercion } from '../../../src/manager/api/http/validate.js';
 import { contracts } from '../../../src/protocol/http.js';
 import { SubmitBodySchema } from '../../../src/protocol/schemas.js';
 import { ReportsBodySchema } from '../../../src/protocol/worker-schemas.js';
@@ -239,13 +236,15 @@ t.test('a validation error names the field, the expected value and the actual on
 });
 
 t.test('JSON that is nested too deeply is detected without parsing it', async (t) => {
-  t.ok(isWithinDepth('[[1]]', 2));
-  t.notOk(isWithinDepth('[[[1]]]', 2));
-  t.ok(isWithinDepth('{"a":"[[[[\\"[["}', 2), 'brackets in strings do not count');
-  t.notOk(isWithinDepth(`${'['.repeat(40 << 10)}`, 1000));
+  const depthOf = (value: unknown): number =>
+    typeof value === 'object' && value !== null
+      ? 1 + Math.max(0, ...Object.values(value).map(depthOf))
+      : 0;
+  t.equal(scanJson(Buffer.from('{"a":"[[[[\\"[["}')).depth, 1, 'brackets in strings do not count');
+  t.equal(scanJson(Buffer.from('['.repeat(2000))).depth, 2000);
   fc.assert(
-    fc.property(fc.json(), (text) => {
-      t.ok(isWithinDepth(text));
+    fc.property(fc.jsonValue(), (value) => {
+      t.equal(scanJson(Buffer.from(JSON.stringify(value))).depth, depthOf(value));
     }),
     { numRuns: 100 },
   );

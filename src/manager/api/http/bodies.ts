@@ -4,12 +4,12 @@ import type { IncomingHttpHeaders, ServerResponse } from 'node:http';
 import { QuorateError } from '../../../protocol/errors.js';
 import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import { getRouteName } from './replies.js';
-import { isWithinDepth, MAX_TEXT_DEPTH } from './validate.js';
-import { MIN_COUNTED_BYTES, ParseBudget, parsedBytes } from './parse-budget.js';
+import { MAX_TEXT_DEPTH } from './validate.js';
+import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from './parse-budget.js';
 import { parseDocument } from '../../../model/json-numbers.js';
 
 const BYTE_ORDER_MARK = '\ufeff';
-/** Shorter texts are always parsed quickly: see isWithinDepth. */
+/** Shorter texts are always parsed quickly, however deep they nest. */
 const MIN_SCANNED_LENGTH = 256 << 10;
 /** Parsing this much takes about one slice of the work queue. */
 export const PART_BYTES = 512 << 10;
@@ -30,7 +30,10 @@ export class JsonBody {
 
   /** Holds heap of the budget until `response` has ended. Throws a QuorateError. */
   parse(response: ServerResponse): unknown {
-    if (this.#bytes.length >= MIN_COUNTED_BYTES) this.#reserve(response);
+    const bytes = this.#bytes;
+    const scan = bytes.length >= MIN_SCANNED_LENGTH ? scanJson(bytes) : null;
+    if (scan !== null && scan.depth > MAX_TEXT_DEPTH) throw tooDeep();
+    if (bytes.length >= MIN_COUNTED_BYTES) this.#reserve(response, scan?.heapBytes);
     return parseText(decode(this.#bytes), 'body');
   }
 
@@ -38,9 +41,12 @@ export class JsonBody {
   async parseInParts(response: ServerResponse, pause: () => Promise<void>): Promise<unknown> {
     const parts: Buffer[] = [];
     let heapBytes = 0;
-    for (const part of splitArray(this.#bytes, PART_BYTES)) {
-      parts.push(part);
-      heapBytes += parsedBytes(part);
+    for (let start = 0; start <= this.#bytes.length; ) {
+      const scan = scanJson(this.#bytes, start, PART_BYTES);
+      if (scan.depth > MAX_TEXT_DEPTH) throw tooDeep();
+      parts.push(this.#bytes.subarray(start, scan.end));
+      heapBytes += scan.heapBytes;
+      start = scan.end + 1;
       await pause();
     }
     // The budget would never be released.
@@ -80,8 +86,6 @@ function parseText(whole: string, where: string): unknown {
   // A byte order mark can be ignored (RFC 8259, section 8.1).
   const text = whole.startsWith(BYTE_ORDER_MARK) ? whole.slice(1) : whole;
   if (text === '') return undefined;
-  if (text.length >= MIN_SCANNED_LENGTH && !isWithinDepth(text))
-    throw new QuorateError('invalidRequest', `body: nests deeper than ${MAX_TEXT_DEPTH} levels`);
   try {
     return parseDocument(text);
   } catch (error) {
@@ -89,29 +93,9 @@ function parseText(whole: string, where: string): unknown {
   }
 }
 
-/** Cuts a JSON array at the first comma between items after `minBytes`. Other JSON is one part. */
-function* splitArray(json: Buffer, minBytes: number): Generator<Buffer> {
-  for (let start = 0; start <= json.length; ) {
-    const end = findCut(json, start, minBytes);
-    yield json.subarray(start, end);
-    start = end + 1;
-  }
-}
-
-function findCut(json: Buffer, start: number, minBytes: number): number {
-  let depth = start === 0 ? 0 : 1;
-  for (let index = start; index < json.length; index++) {
-    const byte = json[index];
-    if (byte === 0x22)
-      for (index++; index < json.length && json[index] !== 0x22; index++)
-        index += json[index] === 0x5c ? 1 : 0;
-    else if (byte === 0x7b && depth === 0) break;
-    else if (byte === 0x5b || byte === 0x7b) depth++;
-    else if (byte === 0x5d || byte === 0x7d) depth--;
-    else if (byte === 0x2c && depth === 1 && index - start >= minBytes) return index;
-  }
-  return json.length;
-}
+/** Checked before parsing: JSON.parse takes seconds for megabytes of nesting. */
+const tooDeep = (): QuorateError =>
+  new QuorateError('invalidRequest', `body: nests deeper than ${MAX_TEXT_DEPTH} levels`);
 
 /** An NDJSON body, which is read as a stream. */
 export class NdjsonBody {

@@ -11,19 +11,38 @@ const RETRY_MS = 250;
 /** Shorter texts, such as cancels and heartbeats, are never rejected for lack of heap. */
 export const MIN_COUNTED_BYTES = 512;
 
-/** Estimates the heap needed for a JSON text. `[{},{},...]` takes twenty times its length. */
-export function parsedBytes(json: Uint8Array): number {
-  let bytes = json.length * TEXT_COPIES * (isAscii(json) ? 1 : 2);
-  for (let index = 0; index < json.length; index++) {
+/**
+ * Reads a JSON text once, without parsing it. An array is read from `start`, which is 0 or follows an
+ * earlier `end`, to the first comma between items after `minBytes`; all else to its end. `heapBytes`
+ * estimates the heap needed for that part: `[{},{},...]` takes twenty times its length.
+ */
+export function scanJson(json: Uint8Array, start = 0, minBytes = json.length) {
+  const { length } = json;
+  let depth = start === 0 ? 0 : 1;
+  let maxDepth = depth;
+  let cutFrom = start + minBytes;
+  let structureBytes = 0;
+  let index = start;
+  for (; index < length; index++) {
     const byte = json[index];
-    if (byte === 0x22)
-      for (index++; index < json.length && json[index] !== 0x22; index++)
-        index += json[index] === 0x5c ? 1 : 0;
-    else if (byte === 0x5b || byte === 0x7b) bytes += CONTAINER_BYTES;
-    else if (byte === 0x2c || byte === 0x3a) bytes += MEMBER_BYTES;
+    if (byte === 0x22) {
+      for (index++; index < length && json[index] !== 0x22; index++)
+        if (json[index] === 0x5c) index++;
+    } else if (byte === 0x2c || byte === 0x3a) {
+      if (depth === 1 && byte === 0x2c && index >= cutFrom) break;
+      structureBytes += MEMBER_BYTES;
+    } else if (byte === 0x5b || byte === 0x7b) {
+      if (byte === 0x7b && depth === 0) cutFrom = length;
+      maxDepth = Math.max(maxDepth, ++depth);
+      structureBytes += CONTAINER_BYTES;
+    } else if (byte === 0x5d || byte === 0x7d) depth--;
   }
-  return bytes;
+  const end = Math.min(index, length);
+  const textBytes = (end - start) * TEXT_COPIES * (isAscii(json.subarray(start, end)) ? 1 : 2);
+  return { end, depth: maxDepth, heapBytes: textBytes + structureBytes };
 }
+
+export const parsedBytes = (json: Uint8Array): number => scanJson(json).heapBytes;
 
 /** Limits the heap that the parsed bodies of all requests take together. */
 export class ParseBudget {

@@ -228,26 +228,6 @@ function show(value: unknown): string {
   return text.length > 80 ? `${text.slice(0, 76)}..."` : text;
 }
 
-/** Checked before parsing large texts: JSON.parse takes 7 s for 32 MiB of open brackets. */
-export function isWithinDepth(text: string, maxDepth = MAX_TEXT_DEPTH): boolean {
-  let depth = 0;
-  for (let index = 0; index < text.length; index += 1) {
-    const code = text.charCodeAt(index);
-    if (code === 0x22) {
-      index += 1;
-      for (; index < text.length; index += 1) {
-        const inside = text.charCodeAt(index);
-        if (inside === 0x22) break;
-        if (inside === 0x5c) index += 1;
-      }
-    } else if (code === 0x5b || code === 0x7b) {
-      depth += 1;
-      if (depth > maxDepth) return false;
-    } else if (code === 0x5d || code === 0x7d) depth -= 1;
-  }
-  return true;
-}
-
 /** Converts query strings to numbers where the schema says so. The validator rejects the rest. */
 export function queryCoercion(schema: TSchema): (query: { [name: string]: unknown }) => void {
   const numbers = Object.entries((schema as JsonSchema).properties ?? {})

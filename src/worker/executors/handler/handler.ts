@@ -156,6 +156,22 @@ export function createHandlerExecutor(options: {
 const noResults: HandlerContext['results'] = () => collectResults(undefined);
 const streamNoResults: HandlerContext['streamResults'] = () => streamResults(undefined);
 
+const GET_SIGNAL = Symbol('getSignal');
+interface LazySignal {
+  readonly [GET_SIGNAL]: () => AbortSignal;
+}
+/**
+ * PERF: all contexts share one getter. V8 keeps the getter of an object literal in its old
+ * generation, from where it would hold each attempt and its input until a full collection.
+ */
+const SIGNAL_PROPERTY = {
+  enumerable: true,
+  configurable: true,
+  get(this: LazySignal): AbortSignal {
+    return this[GET_SIGNAL]();
+  },
+};
+
 /** PERF: on the hot path, so the timer and the AbortController are created lazily. */
 class HandlerAttempt implements RunningAttempt, CodeOwner {
   readonly done: Promise<ExecutionOutcome>;
@@ -223,9 +239,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #createContext(): HandlerContext {
     const { taskId, epoch, attempt, maxAttempts, run, headers = NO_HEADERS } = this.#assignment;
-    const self = this;
     const read = this.#hooks.readResults;
-    return {
+    const context: Omit<HandlerContext, 'signal'> & LazySignal = {
       taskId,
       handler: (run as { readonly name: string }).name,
       headers,
@@ -243,10 +258,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         if (!this.#finished)
           this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
       },
-      get signal() {
-        return self.#getSignal();
-      },
+      [GET_SIGNAL]: () => this.#getSignal(),
     };
+    return Object.defineProperty(context, 'signal', SIGNAL_PROPERTY) as never;
   }
 
   #getSignal(): AbortSignal {

@@ -249,6 +249,8 @@ export type Outcome =
   | { readonly code: 'dependencyNotFound'; readonly taskId: TaskId; readonly dependency: TaskId }
   /** Its workflow, or its order among other tasks, does not allow a retry. */
   | { readonly code: 'retryRejected'; readonly taskId: TaskId; readonly reason: string }
+  /** The queue cannot become `ordered` while that many of its grouped tasks wait for others. */
+  | { readonly code: 'orderConflict'; readonly queue: string; readonly waiting: number }
   | { readonly code: 'tooManyPauses' }
   | { readonly code: 'tooManyQueues'; readonly queue: string }
   | { readonly code: 'queueFull'; readonly queue: string; readonly maxPending: number }

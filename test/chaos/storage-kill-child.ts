@@ -17,7 +17,7 @@ const storage = await openLevelStorage({ ...OPTIONS, directory });
 let model = await modelOf(storage);
 writeSync(1, 'open\n');
 for (;;) {
-  const next = draw(model, seeded(Number(seed) + model.writes));
+  const next = draw(model, seeded(Number(seed) + model.writes), true);
   await storage.write(next.batch);
   model = next.after;
   writeSync(1, `${model.writes}\n`);

@@ -71,7 +71,8 @@ export async function runStorageKill(
       if (found.writes < acknowledged) throw new Error(`${where}: acknowledged batches are lost`);
       if (found.writes > acknowledged + 1)
         throw new Error(`${where}: more than one unacknowledged batch is on disk`);
-      while (model.writes < found.writes) model = draw(model, seeded(seed + model.writes)).after;
+      while (model.writes < found.writes)
+        model = draw(model, seeded(seed + model.writes), true).after;
       if (!isDeepStrictEqual(found.picture, model.picture()))
         throw new Error(
           `${where}: the content differs: found ${JSON.stringify(found.picture)}, expected ${JSON.stringify(model.picture())}`,

@@ -139,6 +139,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     '10,000 queues have settings or unfinished tasks',
     'Use groups for tenants, or `quorate queues reset` unused queues',
   ],
+  orderConflict: [
+    'api',
+    'Grouped tasks of the queue wait for dependencies, and could block their groups under `ordered`',
+    'Wait until they have started, or cancel them',
+  ],
   queueFull: [
     'api',
     'The queue has `maxPending` pending tasks',

@@ -65,9 +65,12 @@ class Load {
 
   #task(id: string) {
     this.#cluster.expected.set(id, getDigest(id));
+    // One input in ten is a payload, and one in a hundred a large one.
+    const count = this.#cluster.expected.size;
+    const padding = id.repeat(count % 100 === 0 ? 10_000 : count % 10 === 0 ? 500 : 0);
     return {
       id,
-      run: { type: 'handler' as const, name: 'digest', input: { text: id } },
+      run: { type: 'handler' as const, name: 'digest', input: { text: id, padding } },
       maxAttempts: 1000,
       backoff: { delay: 10 },
     };

@@ -78,6 +78,7 @@ export function toExitCode(error: unknown): number {
     case 'taskNotFinished':
     case 'taskNotPending':
     case 'retryRejected':
+    case 'orderConflict':
     case 'deadlineExceeded':
     case 'uniqueConflict':
     case 'tooManyPauses':

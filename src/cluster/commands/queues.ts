@@ -1,9 +1,16 @@
 import type { Command, Outcome } from '../../model/command.js';
-import { NO_LIMITS, QUEUE_SETTINGS, type QueueSettings } from '../../model/queue.js';
+import type { Task } from '../../model/model.js';
+import { isHeld } from '../state/graph.js';
+import { NO_LIMITS, QUEUE_SETTINGS, queueOf, type QueueSettings } from '../../model/queue.js';
 import { sameFields } from '../codec/fields.js';
 import type { QueueEntry } from '../state/entries.js';
 import { setGroupBucket, touchGroup } from '../state/queues/groups.js';
-import { checkQueueCount, getOrCreateQueue, markQueue } from '../state/queues/queue-table.js';
+import {
+  checkQueueCount,
+  getOrCreateQueue,
+  getQueueSettings,
+  markQueue,
+} from '../state/queues/queue-table.js';
 import { convertBucket } from '../../model/rate.js';
 import { QUEUE_BYTES } from '../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
@@ -19,13 +26,27 @@ export function upsertQueue(
     ? null
     : (checkQueueCount(queues, name) ?? checkSpace(state, QUEUE_BYTES));
   if (error !== null) return error;
-  const queue = getOrCreateQueue(queues, name);
-  setSettings(
-    state,
-    queue,
-    patch(QUEUE_SETTINGS, merge ? queue.settings : QUEUE_SETTINGS, settings),
-  );
+  const current = getQueueSettings(queues, name);
+  const next = patch(QUEUE_SETTINGS, merge ? current : QUEUE_SETTINGS, settings);
+  const waiting = next.ordered && !current.ordered ? countWaitingInGroups(state, name) : 0;
+  if (waiting > 0) return { code: 'orderConflict', queue: name, waiting };
+  setSettings(state, getOrCreateQueue(queues, name), next);
   return { code: 'ok', revision: index };
+}
+
+/**
+ * The grouped tasks of a queue that wait for others, or are yet to be created. What they wait for
+ * may be behind them in their group, so that under `ordered` neither would ever run.
+ */
+function countWaitingInGroups({ graph, tasks }: ClusterState, queue: string): number {
+  let count = 0;
+  for (const node of graph.nodes.values()) {
+    const unexpanded = node.workflow?.record.unexpanded ?? 0;
+    if (node.workflow === null ? !isHeld(node) : unexpanded === 0) continue;
+    const task = node.workflow?.spec?.template ?? (tasks.get(node.id) as Task).spec;
+    if (task.group && queueOf(task) === queue) count += unexpanded || 1;
+  }
+  return count;
 }
 
 /** Removes the settings of a queue. Its tasks stay. */

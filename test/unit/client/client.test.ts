@@ -1,7 +1,8 @@
 import t from 'tap';
 import { QuorateClient, QuorateError, WaitTimeoutError } from '../../../src/client/index.js';
-import { SubmitBatcher, estimateBytes } from '../../../src/client/submit-batcher.js';
+import { SubmitBatcher, estimateBytes, prepareTask } from '../../../src/client/submit-batcher.js';
 import { Managers } from '../../../src/client/managers.js';
+import { stringifyJson } from '../../../src/model/json-numbers.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
 import { FakeCluster, refusal } from './fake-cluster.js';
@@ -46,6 +47,17 @@ function outcome<T>(promise: Promise<T>): {
   );
   return seen;
 }
+
+t.test('a large input is serialized at the call, and sent exactly', async (t) => {
+  const input = { id: 2n ** 63n + 1n, tiny: Number.MIN_VALUE, text: '"5e-324 '.repeat(500) };
+  const request: TaskRequest = { id: 'a', run: { type: 'handler', name: 'work', input } };
+  const expected = stringifyJson([request, request]);
+  const { task, bytes } = prepareTask(request);
+  input.text = 'changed';
+  t.equal(stringifyJson([task, task]), expected);
+  t.same(JSON.parse(JSON.stringify([task, task])), JSON.parse(expected), 'for other transports');
+  t.ok(Math.abs(bytes - expected.length / 2) < 100, `${bytes} bytes`);
+});
 
 t.test(
   'submit: a burst becomes one ordered request; a few tasks are sent concurrently, and further ones are batched',

@@ -265,6 +265,25 @@ t.test('a restart does not repeat the forced cancel of an exclusive member', asy
   t.equal(c.stateOf('a'), 'cancelled');
 });
 
+t.test('a queue does not become ordered while a task waits for one behind it', async (t) => {
+  const c = new Cluster();
+  const dependent = specFromRequest({ run: handler, group: 'g' }, taskId('b'));
+  const links = { run: handler, dependsOn: ['a', 'other'] };
+  const order: Command = {
+    type: 'upsertQueue',
+    name: handler.name,
+    merge: true,
+    settings: { ordered: true },
+  };
+  c.apply(submit('a', { group: 'g' }), submit('other'), linked('ungrouped', links));
+  c.apply({ type: 'submit', task: withLinks(dependent, links, null) });
+  // The retry puts `a` behind `b`.
+  c.apply(cancel('a'), retry('a'));
+  t.same(c.apply(order), [{ code: 'orderConflict', queue: handler.name, waiting: 1 }]);
+  t.equal(c.state.queues.byName.get(handler.name)?.settings.ordered, false);
+  t.has(c.apply(cancel('b'), order), [{ code: 'ok' }, { code: 'ok' }]);
+});
+
 t.test('retries in any order cannot close a cycle through an ordered group', async (t) => {
   const c = new Cluster();
   const last = specFromRequest({ run: handler, group: 'g' }, taskId('c'));

@@ -913,6 +913,7 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'credentialRevoked'
       | 'stateFull'
       | 'queueFull'
+      | 'orderConflict'
       | 'tooManyQueues'
       | 'taskNotFinished'
       | 'taskNotPending'

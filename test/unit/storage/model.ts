@@ -77,12 +77,20 @@ export async function modelOf(storage: Storage): Promise<Model> {
   });
 }
 
-/** Returns a random batch, and the model after it. */
+/** Repeats of a number of ten digits: up to four blocks of LevelDB's log. */
+const PAYLOAD_REPEATS = [1, 1, 1, 1, 200, 1600, 13_000];
+
+/** Returns a random batch, and the model after it. `hasPayloads` adds entries and records to 128 KiB. */
 export function draw(
   before: Model,
   random: Random,
+  hasPayloads = false,
 ): { readonly batch: StorageBatch; readonly after: Model } {
   const after = before.clone();
+  const drawText = (repeats: number): string =>
+    `${random.uint32()}`.repeat(
+      hasPayloads ? (PAYLOAD_REPEATS[random.uint32() % PAYLOAD_REPEATS.length] as number) : repeats,
+    );
   const writes = [];
   for (let count = random.uint32() % 3; count >= 0; count -= 1) {
     if (random.uint32() % 4 === 0) {
@@ -97,11 +105,7 @@ export function draw(
         : null;
     if (cut !== null) after.log = after.log.slice(0, cut - after.base - 1);
     const entries = Array.from({ length: random.uint32() % 5 }, (_, at) =>
-      entry(
-        after.last + 1 + at,
-        Math.max(after.term, 1),
-        `${random.uint32()}`.repeat(1 + (random.uint32() % 30)),
-      ),
+      entry(after.last + 1 + at, Math.max(after.term, 1), drawText(1 + (random.uint32() % 30))),
     );
     after.log.push(...entries);
     writes.push(
@@ -123,7 +127,7 @@ export function draw(
         delete after.state[key];
         changes.push({ key, value: null });
       } else {
-        after.state[key] = `${random.uint32()}`;
+        after.state[key] = drawText(1);
         changes.push(put(key, after.state[key]));
       }
     }

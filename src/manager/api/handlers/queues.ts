@@ -33,6 +33,11 @@ export function queueHandlers({ replica }: HandlersOptions): QueueHandlers {
     const leadership = requireLeadership(replica);
     const outcome = await proposeOne(replica, command, caller, COMMAND_BYTES);
     if (outcome.code === 'tooManyQueues') throw queueError('the settings', outcome);
+    if (outcome.code === 'orderConflict')
+      throw new QuorateError(
+        outcome.code,
+        `queue ${outcome.queue} cannot become ordered now: ${outcome.waiting} of its tasks with a group wait for other tasks, and could block their groups for ever. Nothing was changed: wait until they have started, or cancel them`,
+      );
     if (outcome.code === 'stateFull') throw stateFullError(`queue ${command.name}`, outcome);
     if (outcome.code !== 'ok') throw unexpected(outcome);
     return leadership.describeQueue(command.name);

@@ -15,7 +15,7 @@ export interface DependencyResult<Value = unknown> {
   readonly error: string | null;
 }
 
-/** The second argument of a handler: a plain object, which can be spread. */
+/** The second argument of a handler: a read-only object, which can be spread. */
 export interface HandlerContext {
   readonly taskId: string;
   /** The name of the handler. */

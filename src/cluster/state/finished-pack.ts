@@ -85,6 +85,8 @@ export class FinishedPack {
     header.finishedAt.push(task.finishedAt as ClusterTime);
     header.heldUntil.push(heldUntil);
     addHashes(header.hashes, task);
+    // PERF: it lives until its write, and V8 collects the whole heap for each 64 MiB of old buffers.
+    if (this.full) this.#bytes = Buffer.from(this.lines);
   }
 
   /** The slot must hold a task, or be `deleted`. */

@@ -30,7 +30,8 @@ export function decodeHandoff(payload: Uint8Array): HandoffState | null {
     !raw.silent.every(isCount)
   )
     return null;
-  return { term: raw.term as Term, at: raw.at, silent: raw.silent as Session[] };
+  const handoff = { term: raw.term as Term, at: raw.at, silent: raw.silent as Session[] };
+  return isCount(raw.lagMs) ? { ...handoff, lagMs: raw.lagMs } : handoff;
 }
 
 const isDigest = (digest: Partial<StateDigest> | null): boolean =>

@@ -21,6 +21,8 @@ export interface HandoffState {
   readonly at: ClusterTime;
   /** The sessions of the nodes that the leader has not heard from lately. */
   readonly silent: readonly Session[];
+  /** How many milliseconds the leader sent this late. Absent if it was on time. */
+  readonly lagMs?: number;
 }
 
 /** The digest of a manager's logical state at one revision. Hashes are 32 hex digits. */

@@ -23,12 +23,19 @@ export class HeartbeatDelay {
   }
 
   record({ from, term }: Pick<Message, 'from' | 'term'>, nowMs: number): void {
-    const { tickMs, heartbeatTicks, electionTicks } = this.#timing;
+    const { tickMs, heartbeatTicks } = this.#timing;
     if (term !== this.#term) this.#receivedAt.clear();
     this.#term = term;
-    // Up to one tick is the usual jitter of timers.
-    const lateTicks = (nowMs - (this.#receivedAt.get(from) ?? nowMs)) / tickMs - heartbeatTicks - 1;
+    const gapMs = nowMs - (this.#receivedAt.get(from) ?? nowMs);
     this.#receivedAt.set(from, nowMs);
+    this.recordLag(gapMs - heartbeatTicks * tickMs, nowMs);
+  }
+
+  /** Also for the leader's timers. Its heartbeats go first, so they hide most of its overload. */
+  recordLag(lateMs: number, nowMs: number): void {
+    const { tickMs, electionTicks } = this.#timing;
+    // Up to one tick is the usual jitter of timers.
+    const lateTicks = lateMs / tickMs - 1;
     const maxTicks = MAX_GRACE_TIMEOUTS * electionTicks;
     const ticks = Math.min(SAFETY_FACTOR * lateTicks, maxTicks);
     const wasOutage = lateTicks > maxTicks + electionTicks;

@@ -36,6 +36,8 @@ export interface LeaderRoleOptions {
   /** Proposes commands of the leader itself, which no limit rejects. */
   readonly propose: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
   readonly handOver: () => void;
+  /** Called with the lag that the leader reports, on the leader too. */
+  readonly onLag: (lagMs: number) => void;
 }
 
 /** Begins and ends the leaderships of this manager, and keeps what outlives them. */
@@ -109,6 +111,7 @@ export class LeaderRole {
   /** Takes a handoff state of the current leader, from which the next leadership here begins. */
   receive(handoff: HandoffState): void {
     this.#handoffCache.receive(handoff, this.#options.clock.nowMs());
+    if (handoff.lagMs !== undefined) this.#options.onLag(handoff.lagMs);
   }
 
   /** Uses Raft's connection: a new one could wait behind thousands of workers that connect. */

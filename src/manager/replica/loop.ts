@@ -291,6 +291,7 @@ export class Loop {
       voters: () => this.core.status().configuration.voters,
       propose: (commands, bytes) => this.propose(commands, bytes, 'internal'),
       handOver: () => void this.handOver(),
+      onLag: (lagMs) => this.#heartbeatDelay.recordLag(lagMs, clock.nowMs()),
     });
     this.#effectRunner = new EffectRunner({
       storage,

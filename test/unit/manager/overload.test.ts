@@ -69,6 +69,26 @@ t.test(
   },
 );
 
+t.test('a leader whose timers run late survives a pause, but not a hang', async (t) => {
+  const { sim } = await setUp();
+  const { leader, followers } = sim;
+  const { term } = leader.replica.status();
+  const getTerms = () => followers.map(({ replica }) => replica.status().term);
+  // Its heartbeats are on time, so only its own report shows that it is overloaded.
+  leader.process.pause();
+  for (let elapsedMs = 0; elapsedMs < 700; elapsedMs += 20) {
+    leader.replica.work.add('worker', () => {});
+    await sim.elapse(20);
+  }
+  leader.process.resume();
+  await sim.elapse(300);
+  leader.process.pause();
+  await sim.elapse(1500);
+  t.same(getTerms(), [term, term]);
+  await sim.elapse(1500);
+  t.ok(getTerms().every((later) => later > term));
+});
+
 t.test('leases do not count the time by which the leader runs late', async (t) => {
   const { sim } = await setUp();
   const { leader } = sim;

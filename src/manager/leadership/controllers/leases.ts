@@ -32,11 +32,20 @@ export function leaseController(context: ControllerContext): Controller {
   };
 }
 
-/** Sends the other managers what the next leader needs: the time and the silent nodes. */
-export const handoffController = ({ host, term, liveness }: ControllerContext): Controller => ({
-  intervalMs: 250,
-  reconcile(_, now) {
-    host.sendHandoff({ term, at: now.cluster, silent: liveness.silent(now.monotonic) });
-    return [];
-  },
-});
+const HANDOFF_INTERVAL_MS = 250;
+
+/** Sends the other managers what the next leader needs, and how late this leader runs. */
+export function handoffController({ host, term, liveness }: ControllerContext): Controller {
+  let dueAt = Number.POSITIVE_INFINITY;
+  return {
+    intervalMs: HANDOFF_INTERVAL_MS,
+    reconcile(_, now) {
+      // It runs with the first tick after its time.
+      const lagMs = Math.round(now.monotonic - dueAt - host.config.timing.tickMs);
+      dueAt = now.monotonic + HANDOFF_INTERVAL_MS;
+      const handoff = { term, at: now.cluster, silent: liveness.silent(now.monotonic) };
+      host.sendHandoff(lagMs > 0 ? { ...handoff, lagMs } : handoff);
+      return [];
+    },
+  };
+}

@@ -1,5 +1,7 @@
 /** Settings that are part of the replicated state, so that `apply` can enforce them. */
 export interface ClusterSettings {
+  /** For people; empty for none. */
+  readonly name: string;
   /** The operator's limit for the size of the state (state/usage.ts). */
   readonly maxStateBytes: number;
   /** The limit for the large inputs of unfinished tasks, which are on disk. */
@@ -12,6 +14,7 @@ export interface ClusterSettings {
 }
 
 export const DEFAULT_SETTINGS: ClusterSettings = {
+  name: '',
   maxStateBytes: 2 ** 30,
   maxPayloadStorageBytes: 16 * 2 ** 30,
   heapCapacityBytes: null,

@@ -626,6 +626,7 @@ export type ClusterVersionView = Static<typeof ClusterVersionSchema>;
 
 export const ClusterViewSchema = Type.Object({
   clusterId: Type.String(),
+  clusterName: Type.Optional(Type.String({ description: 'Absent if it has none' })),
   serverId: Type.Integer(),
   role: Type.String(),
   term: Type.Integer(),
@@ -684,6 +685,11 @@ export const ClusterViewSchema = Type.Object({
 export type ClusterView = Static<typeof ClusterViewSchema>;
 
 const SettingsSchema = Type.Object({
+  name: Type.String({
+    pattern: '^[^\\x00-\\x1f\\x7f-\\x9f]*$',
+    maxLength: 64,
+    description: 'The name of the cluster, for people. Empty for none',
+  }),
   maxStateBytes: Type.Integer({
     minimum: 2 ** 20,
     maximum: 2 ** 40,

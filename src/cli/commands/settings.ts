@@ -6,10 +6,15 @@ import { parseMemoryMiB } from '../lib/parse.js';
 const MIB = 1 << 20;
 const size = (bytes: number): string => formatMemory(Math.round(bytes / MIB));
 
-type Flags = ClusterFlags & { readonly maxStateSize?: string; readonly maxPayloadStorage?: string };
+type Flags = ClusterFlags & {
+  readonly name?: string;
+  readonly maxStateSize?: string;
+  readonly maxPayloadStorage?: string;
+};
 
 export const command = (): Command =>
   createClusterCommand('settings', 'Show or change the settings that all managers share.')
+    .option('--name <name>', 'the name of the cluster, for people')
     .option(
       '--max-state-size <size>',
       'the limit for all unfinished tasks, schedules and unique keys, such as 512MiB; beyond it submits are rejected',
@@ -19,8 +24,9 @@ export const command = (): Command =>
       'the limit for the large inputs of all unfinished tasks, which are on disk, such as 64GiB',
     )
     .action(async (flags: Flags) => {
-      const { maxStateSize, maxPayloadStorage } = flags;
+      const { name, maxStateSize, maxPayloadStorage } = flags;
       const changes = {
+        ...(name !== undefined && { name }),
         ...(maxStateSize !== undefined && {
           maxStateBytes: parseMemoryMiB(maxStateSize, '--max-state-size') * MIB,
         }),
@@ -33,6 +39,7 @@ export const command = (): Command =>
           ? client.getSettings()
           : client.updateSettings(changes));
         if (flags.json === true) return printJson(view);
+        if (view.name) print(`name            ${view.name}`);
         print(`max-state-size  ${size(view.maxStateBytes)}`);
         if (view.stateLimitBytes < view.maxStateBytes)
           print(

@@ -139,7 +139,7 @@ function formatStatus(best: ClusterView, statuses: readonly ManagerStatus[]): st
   });
   const parts = [
     formatFields([
-      ['cluster', best.clusterId],
+      ['cluster', best.clusterName ? `${best.clusterName} (${best.clusterId})` : best.clusterId],
       ['leader', leader],
       ['tasks', formatTaskCounts(best.tasks)],
       ['nodes', formatNodeCounts(best.nodes)],

@@ -73,7 +73,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
       if (Object.keys(body).length === 0)
         throw new QuorateError(
           'invalidRequest',
-          'body: give maxStateBytes, maxPayloadStorageBytes or both',
+          'body: give name, maxStateBytes or maxPayloadStorageBytes',
         );
       const { maxStateBytes = replica.state.settings.maxStateBytes } = body;
       const settings = {
@@ -128,6 +128,7 @@ function requireVerification({ verifier }: Replica, id: string): Verification {
 }
 
 const settingsView = (state: ClusterState): SettingsView => ({
+  name: state.settings.name,
   maxStateBytes: state.settings.maxStateBytes,
   stateLimitBytes: getStateLimit(state.settings),
   stateBytes: stateBytes(state),
@@ -150,7 +151,7 @@ async function witnessView(
   input: RequestInput<'getCluster'>,
   context: CallContext,
 ): Promise<ClusterView> {
-  const { tasks, nodes, paused, revision, warnings, clusterVersion } = await forward(
+  const { tasks, nodes, paused, revision, warnings, clusterVersion, clusterName } = await forward(
     options,
     'getCluster',
     input,
@@ -160,6 +161,7 @@ async function witnessView(
   const own = clusterView(options, context.caller?.queues);
   return {
     ...own,
+    ...(clusterName === undefined ? null : { clusterName }),
     tasks,
     nodes,
     paused,
@@ -238,6 +240,7 @@ export function clusterView(
     warnings.push(`${tasks.pending} tasks are pending, and no node is ready: start a worker.`);
   return {
     clusterId: config.clusterId,
+    ...(replica.state.settings.name === '' ? null : { clusterName: replica.state.settings.name }),
     serverId: config.serverId,
     role: getRole(replica, status),
     term: status.term,

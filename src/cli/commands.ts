@@ -87,6 +87,16 @@ export const COMMANDS: readonly CommandEntry[] = [
     load: () => import('./commands/workflows.js'),
   },
   {
+    name: 'apply',
+    summary: 'create or change the services, queues and schedules of a file',
+    load: () => import('./commands/services/apply.js'),
+  },
+  {
+    name: 'services',
+    summary: 'list, scale, restart, roll back or remove services',
+    load: () => import('./commands/services/services.js'),
+  },
+  {
     name: 'queues',
     summary: 'list queues with their counts, or set their limits',
     load: () => import('./commands/queues.js'),

@@ -1,3 +1,12 @@
+import type {
+  ApplyResult,
+  Manifest,
+  ServiceDefinition,
+  ServiceEndpoint,
+  ServiceSummary,
+  ServiceView,
+} from '../protocol/service-schemas.js';
+import { type RolloutOptions, waitForRollout } from './services.js';
 import { type Clock, systemClock } from '../clock.js';
 import { type DrainOptions, waitUntilDrained } from './drain.js';
 import { type VerifyOptions, verifyState } from './verify.js';
@@ -461,6 +470,81 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /** Activates the newest cluster version that all managers know. There is no downgrade then. */
   finishUpgrade(): Promise<ResponseOf<'finishUpgrade'>> {
     return this.#request('finishUpgrade', { params: {}, query: {}, body: null });
+  }
+
+  /**
+   * Creates or changes services, queues and schedules, and returns what differed. Nothing is applied
+   * if any part is invalid. It does not wait for rollouts: see `waitForService`.
+   *
+   * @throws QuorateError invalidRequest (with the path of the field), permissionDenied,
+   * serviceConflict, upgradeUnfinished, stateFull.
+   */
+  async apply(
+    manifest: Manifest,
+    options: { readonly dryRun?: boolean | undefined } = {},
+  ): Promise<ApplyResult> {
+    const query = options.dryRun ? ({ dryRun: 'true' } as const) : {};
+    return this.#request('apply', { params: {}, query, body: checkFinite(manifest) });
+  }
+
+  /** Like `apply`, for one service. Needs the role execute. */
+  async upsertService(id: string, definition: ServiceDefinition): Promise<ServiceView> {
+    await this.apply({ services: { [id]: definition } });
+    return this.getService(id);
+  }
+
+  /** All services, sorted by id. */
+  async listServices(): Promise<ServiceSummary[]> {
+    return (await this.#request('listServices', { params: {}, query: {}, body: null })).services;
+  }
+
+  /** A service with its instances. Throws QuorateError serviceNotFound. */
+  getService(id: string): Promise<ServiceView> {
+    return this.#request('getService', { params: { id }, query: {}, body: null });
+  }
+
+  /** The addresses of a service's healthy instances. */
+  async listEndpoints(id: string): Promise<ServiceEndpoint[]> {
+    return (await this.#request('listEndpoints', { params: { id }, query: {}, body: null }))
+      .endpoints;
+  }
+
+  /** Sets the number of replicas. Throws QuorateError serviceConflict for a global service. */
+  scaleService(id: string, replicas: number): Promise<ServiceView> {
+    return this.#request('scaleService', { params: { id }, query: {}, body: { replicas } });
+  }
+
+  /** Replaces all instances by a rollout of the same definition. */
+  restartService(id: string): Promise<ServiceView> {
+    const body = { requestId: randomString(this.#context.random, 16) };
+    return this.#request('restartService', { params: { id }, query: {}, body });
+  }
+
+  /** Rolls out an earlier version, by default the last that completed. Throws serviceConflict. */
+  rollbackService(id: string, version?: number): Promise<ServiceView> {
+    const requestId = randomString(this.#context.random, 16);
+    const body = version === undefined ? { requestId } : { version, requestId };
+    return this.#request('rollbackService', { params: { id }, query: {}, body });
+  }
+
+  /** Begins to stop its instances. The service is deleted when they have ended. */
+  async removeService(id: string): Promise<void> {
+    const result = await this.#execute('removeService', { params: { id }, query: {}, body: null });
+    // An earlier attempt without a response may have removed it.
+    if (
+      result.kind === 'rejected' &&
+      !(result.ambiguous && result.problem.code === 'serviceNotFound')
+    )
+      throw toError(result.problem);
+  }
+
+  /**
+   * Resolves when the service has exactly its desired instances, healthy and of one version.
+   *
+   * @throws RolloutError rolloutFailed, rolloutIncomplete; the signal's reason.
+   */
+  waitForService(id: string, options: RolloutOptions = {}): Promise<ServiceView> {
+    return waitForRollout(() => this.getService(id), this.#clock, options);
   }
 
   /** The queues that have settings, a pause or tasks, sorted by name. Reads all pages. */

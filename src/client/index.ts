@@ -54,3 +54,13 @@ export type {
   WorkflowTask,
   WorkflowView,
 } from '../protocol/workflow-schemas.js';
+export { RolloutError, type RolloutOptions } from './services.js';
+export type {
+  ApplyResult,
+  InstanceView,
+  Manifest,
+  ServiceDefinition,
+  ServiceEndpoint,
+  ServiceSummary,
+  ServiceView,
+} from '../protocol/service-schemas.js';

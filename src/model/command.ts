@@ -1,3 +1,4 @@
+import type { InstanceStatus, InstanceTemplate, ServiceSettings, ServiceStep } from './service.js';
 import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
 import type { RetryHints } from './attempts.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
@@ -130,6 +131,30 @@ type CommandBody =
       readonly missedRuns: number;
       readonly nextDueAt: number | null;
     }
+  /** The commands of services need SERVICES_VERSION (service.ts). */
+  | {
+      readonly type: 'upsertService';
+      readonly settings: ServiceSettings;
+      readonly template: InstanceTemplate;
+      readonly tokenId: string;
+    }
+  | { readonly type: 'scaleService'; readonly id: string; readonly replicas: number }
+  | { readonly type: 'restartService'; readonly id: string; readonly requestId: string }
+  /** With null, to the last version before the current one whose rollout completed. */
+  | {
+      readonly type: 'rollbackService';
+      readonly id: string;
+      readonly version: number | null;
+      readonly requestId: string;
+    }
+  | { readonly type: 'removeService'; readonly id: string }
+  /** Only if the service still has this revision. */
+  | {
+      readonly type: 'reconcileService';
+      readonly id: string;
+      readonly revision: Revision;
+      readonly step: ServiceStep;
+    }
   | { readonly type: 'putToken'; readonly token: Token }
   | { readonly type: 'removeToken'; readonly id: string }
   | { readonly type: 'login'; readonly tokenId: string; readonly login: Login }
@@ -183,6 +208,8 @@ export type ReportItem =
       readonly progress: Progress | null;
       /** Set if the code runs beyond its stop timeout: the output so far. */
       readonly stuck?: AttemptResult;
+      /** For an instance of a service. Ignored beside `stuck`. */
+      readonly instance?: InstanceStatus;
     }
   | ({
       readonly taskId: TaskId;
@@ -275,6 +302,8 @@ export type Outcome =
       readonly submitted: readonly TaskSpec[];
       readonly revision: Revision;
     }
+  | { readonly code: 'serviceNotFound'; readonly id: string }
+  | { readonly code: 'serviceConflict'; readonly id: string; readonly reason: string }
   | { readonly code: 'tokenNotFound'; readonly id: string }
   /** No other admin token would be left that is valid for a day. */
   | { readonly code: 'lastAdmin'; readonly name: string }

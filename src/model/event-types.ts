@@ -1,3 +1,4 @@
+import { ROLLOUT_STATES } from './service.js';
 import { ROLES } from './access.js';
 import { TASK_STATE_CODES } from './event.js';
 import type { Command } from './command.js';
@@ -11,6 +12,8 @@ const STATES = {
   queue: ['active', 'paused', 'changed'],
   cluster: ['active', 'paused', 'changed'],
   schedule: ['active', 'paused', 'skipped', 'changed', 'removed'],
+  service: [...ROLLOUT_STATES, 'changed', 'removed'],
+  instance: ['starting', 'healthy', 'unhealthy', 'stopping'],
   token: [...ROLES, 'changed', 'removed'],
   manager: ['changed'],
   certificate: ['issued'],
@@ -73,6 +76,12 @@ const ACTIONS: Readonly<Record<EventAction, true>> = {
   runSchedule: true,
   triggerSchedule: true,
   catchUpSchedule: true,
+  upsertService: true,
+  scaleService: true,
+  restartService: true,
+  rollbackService: true,
+  removeService: true,
+  reconcileService: true,
   putToken: true,
   removeToken: true,
   login: true,

@@ -16,7 +16,12 @@ export interface Versions {
   readonly results: { readonly [Name in keyof AttemptResult]?: number };
 }
 
-export const VERSIONS: Versions = { releases: ['0.1.0'], options: {}, nodeSpecs: {}, results: {} };
+export const VERSIONS: Versions = {
+  releases: ['0.1.0', '0.2.0'],
+  options: {},
+  nodeSpecs: {},
+  results: {},
+};
 
 export const getNewestVersion = ({ releases }: Versions): number => releases.length;
 

@@ -39,6 +39,7 @@ export const MAX_DURATIONS = {
   olderThan: '36500d',
   startWithin: '365d',
   retention: '36500d',
+  service: '1h',
   stopTimeout: '1h',
   timeout: '365d',
   ttl: '36500d',

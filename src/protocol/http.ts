@@ -61,6 +61,18 @@ import {
   ScheduleViewSchema,
   TriggerScheduleBodySchema,
 } from './schedule-schemas.js';
+import {
+  ApplyResultSchema,
+  EndpointsResponseSchema,
+  ManifestSchema,
+  RestartServiceBodySchema,
+  RollbackServiceBodySchema,
+  ScaleServiceBodySchema,
+  ServicesResponseSchema,
+  ServiceTargetsQuerySchema,
+  ServiceViewSchema,
+  TraefikConfigSchema,
+} from './service-schemas.js';
 import type { RouteName } from './routes.js';
 import {
   ResultsResponseSchema,
@@ -272,6 +284,48 @@ export const contracts = {
     body: TriggerScheduleBodySchema,
     response: Type.Object({ taskId: Type.String() }),
   },
+  apply: {
+    params: none,
+    query: Type.Object(
+      {
+        dryRun: Type.Optional(
+          Type.Enum(['true', 'false'], { description: 'Only say what would change' }),
+        ),
+      },
+      closed,
+    ),
+    body: ManifestSchema,
+    response: ApplyResultSchema,
+  },
+  listServices: { params: none, query: read, body: null, response: ServicesResponseSchema },
+  getService: { params: byId, query: read, body: null, response: ServiceViewSchema },
+  scaleService: {
+    params: byId,
+    query: none,
+    body: ScaleServiceBodySchema,
+    response: ServiceViewSchema,
+  },
+  restartService: {
+    params: byId,
+    query: none,
+    body: RestartServiceBodySchema,
+    response: ServiceViewSchema,
+  },
+  rollbackService: {
+    params: byId,
+    query: none,
+    body: RollbackServiceBodySchema,
+    response: ServiceViewSchema,
+  },
+  removeService: { params: byId, query: none, body: null, response: RevisionSchema },
+  listEndpoints: { params: byId, query: none, body: null, response: EndpointsResponseSchema },
+  listServiceTargets: {
+    params: none,
+    query: ServiceTargetsQuerySchema,
+    body: null,
+    response: TargetsResponseSchema,
+  },
+  getTraefikConfig: { params: none, query: none, body: null, response: TraefikConfigSchema },
   getCalendar: { params: none, query: read, body: null, response: CalendarSchema },
   listNodes: {
     params: none,

@@ -28,7 +28,7 @@ export const QueuePatterns = Type.Unsafe<readonly string[]>(
       'The queues and handlers to which it is limited: names, or prefixes like billing-*',
   }),
 );
-const Label = Type.String({
+export const Label = Type.String({
   minLength: 1,
   maxLength: 128,
   pattern: '^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$',
@@ -99,7 +99,7 @@ const Environment = Type.Record(
 const AbsolutePath = Type.String({ pattern: '^/', maxLength: 4096 });
 
 /** The schemas of the options of a container (CONTAINER_OPTIONS in model/model.ts). */
-const ContainerSchemas = {
+export const ContainerSchemas = {
   command: Type.Array(Type.String({ maxLength: 131_072 }), {
     maxItems: 4096,
     description: 'Replaces the command of the image, but not its entry point',
@@ -184,7 +184,7 @@ const OnConflict = Type.Enum(['reject', 'ignore', 'replace', 'coalesce'], {
 });
 
 /** The schemas of the options of a task (TASK_OPTIONS in model/model.ts). */
-const OptionSchemas = {
+export const OptionSchemas = {
   queue: Type.String({
     pattern: ID_PATTERN,
     maxLength: 128,
@@ -284,8 +284,11 @@ const OptionSchemas = {
 /** The same options in a view, where all defaults are filled in. */
 const OptionViewSchemas = {
   ...OptionSchemas,
+  priority: Type.Integer({ description: 'Higher first. 1001 for an instance of a service' }),
   resources: ResourcesSchema,
-  constraints: Type.Unsafe<readonly Constraint[]>(Type.Array(ConstraintSchema)),
+  constraints: Type.Unsafe<readonly Constraint[]>(
+    Type.Array(Type.Object({ ...ConstraintSchema.properties, label: Type.String() })),
+  ),
   runAt: Type.Integer(),
   delay: Type.Integer(),
   backoff: Type.Object({ delay: Type.Integer(), maxDelay: Type.Integer(), jitter: Type.Number() }),
@@ -531,6 +534,7 @@ export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
 export const CapabilitiesSchema = Type.Object({
   programs: Type.Boolean(),
   containers: Type.Optional(Type.Boolean()),
+  services: Type.Optional(Type.Boolean()),
   handlers: Type.Array(Id, { maxItems: 10_000 }),
   concurrency: Type.Optional(
     Type.Record(Id, Type.Integer({ minimum: 1, maximum: 100_000 }), {

@@ -59,6 +59,21 @@ export const AssignmentSchema = Type.Object({
       { description: 'If it has a trace: how many dependencies it has, and the traces of some' },
     ),
   ),
+  instance: Type.Optional(
+    Type.Object(
+      {
+        service: Type.String(),
+        version: Type.Integer(),
+        ports: Type.Array(
+          Type.Object({ name: Type.String(), containerPort: Nullable(Type.Integer()) }),
+        ),
+        healthCheck: Nullable(Type.Record(Type.String(), Type.Unknown())),
+        healthyDeadline: Type.Integer(),
+        shutdownDelay: Type.Integer(),
+      },
+      { description: 'Set if it is an instance of a service. Durations are milliseconds' },
+    ),
+  ),
 } satisfies Record<keyof Assignment, TSchema>);
 
 export const StopRequestSchema = Type.Object({

@@ -1,3 +1,5 @@
+import type { InstanceOptions } from '../model/service.js';
+import { InstanceStatusSchema } from './service-schemas.js';
 import type { DependencyTraces } from './handlers.js';
 import { type Static, Type } from 'typebox';
 import { MAX_POSTPONE_MS, type StopCause } from '../model/attempts.js';
@@ -86,6 +88,8 @@ export const ReportItemSchema = Type.Union([
     progress: Nullable(ProgressSchema),
     /** Set if the code runs beyond its stop timeout: the output so far. */
     stuck: Type.Optional(ReportedResultSchema),
+    /** For an instance of a service, whenever it changes. It replaces `progress`. */
+    instance: Type.Optional(InstanceStatusSchema),
   }),
   Type.Object({
     taskId: Id,
@@ -154,6 +158,8 @@ export interface Assignment extends RunOptions {
   /** It has dependencies, whose results are at GET /v1/nodes/{id}/results. */
   readonly hasResults?: boolean;
   readonly dependencyTraces?: DependencyTraces;
+  /** Missing unless it is an instance of a service. */
+  readonly instance?: InstanceOptions;
 }
 /**
  * A line of GET /v1/nodes/{id}/assignments (NDJSON). A worker ignores a line whose (term, revision)

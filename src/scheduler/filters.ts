@@ -1,3 +1,4 @@
+import { NODE_ID_LABEL, SERVICES_LABEL } from '../model/service.js';
 import type { Requirements } from '../cluster/state/entries.js';
 import {
   findQuarantinedTask,
@@ -56,10 +57,15 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
   capabilityMissing: (_, { run }) => missingCapability(run),
   labelMismatch: (node, { constraints }) =>
     constraints
-      .filter((constraint) => !satisfies(node.labels, constraint))
+      .filter((constraint) => !satisfies(node, constraint))
       .map((constraint) => ({
         code: 'labelMismatch',
-        detail: `wanted ${formatConstraint(constraint)}, ${formatLabel(node, constraint.label)}`,
+        detail:
+          constraint.label === SERVICES_LABEL
+            ? 'its worker cannot run services: upgrade it'
+            : constraint.label === NODE_ID_LABEL
+              ? `the instance belongs on node ${constraint.values[0]}`
+              : `wanted ${formatConstraint(constraint)}, ${formatLabel(node, constraint.label)}`,
       })),
   secretMissing: (node, { secrets }) =>
     secrets

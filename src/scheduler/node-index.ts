@@ -1,3 +1,4 @@
+import { NODE_ID_LABEL } from '../model/service.js';
 import { pickFields } from '../cluster/codec/fields.js';
 import type { NodeEntry, NodeLoad, Requirements } from '../cluster/state/entries.js';
 import {
@@ -298,6 +299,11 @@ export class NodeIndex {
 
   /** PERF: forms all groups again, but at most twice for each label. */
   #groupBy(label: string): void {
+    // Every node has it, so the groups stay as they are.
+    if (label === NODE_ID_LABEL) {
+      this.#labels.set(label, 'presence');
+      return;
+    }
     const values = this.#state.labels.get(label)?.size ?? 0;
     const by = values > MAX_GROUPING_VALUES ? 'presence' : 'value';
     const current = this.#labels.get(label);

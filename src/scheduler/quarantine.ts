@@ -1,3 +1,4 @@
+import { hasInstances } from '../cluster/queries/services.js';
 import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
 import { excludesNode } from '../cluster/queries/avoid.js';
 import { findQuarantinedTask, canEverFit } from '../cluster/state/fit.js';
@@ -41,7 +42,10 @@ export function planQuarantined(
     )
       continue;
     const feasible = [...candidatesOf(schedulingClass, taken), ...taken].filter(
-      (node) => canEverFit(node, schedulingClass) && !excludesNode(state, task, node),
+      (node) =>
+        canEverFit(node, schedulingClass) &&
+        !excludesNode(state, task, node) &&
+        !hasInstances(state, node),
     );
     const empty = fewestTasks(
       feasible,

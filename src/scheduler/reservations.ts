@@ -1,3 +1,4 @@
+import { getInstanceLoad } from '../cluster/queries/services.js';
 import type { NodeEntry, Requirements } from '../cluster/state/entries.js';
 import { excludesNode } from '../cluster/queries/avoid.js';
 import { canPlace, NO_LOAD } from '../cluster/state/fit.js';
@@ -154,8 +155,14 @@ export class Reservations {
     const holders = this.all.filter(({ spec }) => spec.priority >= priority);
     if (holders.length >= MAX_RESERVATIONS) return null;
     const rivals = [...holders.map((each) => each.requirements), ...ahead];
+    // The emptiest nodes may be those whose instances never leave enough room.
+    const accepts = (node: NodeEntry): boolean =>
+      (query.accepts?.(node) ?? true) && canPlace(node, requirements, getInstanceLoad(node));
     const best = this.#nodes
-      .findFeasible(query, SAMPLE_SIZE)
+      .findFeasible(
+        this.#state.services.instances.size > 0 ? { ...query, accepts } : query,
+        SAMPLE_SIZE,
+      )
       .filter((indexed) => !holders.some((each) => each.indexed === indexed))
       .filter((indexed) => !rivals.some((rival) => this.#waitsFor(rival, indexed)))
       .filter((indexed) => this.#waitsFor(requirements, indexed))
@@ -226,7 +233,9 @@ export class Reservations {
   /** Whether nothing but the resources of other tasks keeps such a task off the node. */
   #waitsFor(requirements: Requirements, { node, load, isClosed }: IndexedNode): boolean {
     if (isClosed || !this.#isConnected(node.id)) return false;
-    const { used, usedDevices } = NO_LOAD;
+    // Instances of services do not end.
+    const { used, usedDevices } =
+      this.#state.services.instances.size > 0 ? getInstanceLoad(node) : NO_LOAD;
     return canPlace(node, requirements, { ...load, used, usedDevices });
   }
 
@@ -265,6 +274,7 @@ export class Reservations {
   #guessDrainMs(indexed: IndexedNode, holder: Requirements): number {
     const nowMs = this.#nowMs;
     const fitsAt = computeFitTime(indexed, holder, (task) => {
+      if (this.#state.services.instances.has(task.spec.id)) return Number.POSITIVE_INFINITY;
       const endsAt = latestEnd(task.spec, startOf(task));
       const guess = 2 * nowMs - startOf(task);
       return endsAt > nowMs ? Math.min(endsAt, guess) : guess;

@@ -1,3 +1,4 @@
+import { isIPv6 } from 'node:net';
 import { checkOptions } from '../client/check-options.js';
 import type { Clock } from '../clock.js';
 import type { Endpoint } from '../endpoint.js';
@@ -64,6 +65,11 @@ export interface WorkerOptions {
   readonly isolation?: Isolation;
   /** Serves `/metrics`, `/healthz` and `/readyz` if set. For port 0, see `Worker.metricsPort`. */
   readonly listenMetrics?: Endpoint;
+  /**
+   * The name or IP address at which others reach the instances of services on this machine.
+   * Default: the address from which it reaches the managers.
+   */
+  readonly advertise?: string;
   /** For tests: replaces the WebSockets, which run in a thread. */
   readonly connection?: ConnectionPort;
   readonly clock?: Clock;
@@ -88,6 +94,10 @@ export interface WorkerOptions {
   readonly executors?: Executors;
 }
 
+/** Whether it is a name or an IP address, without a port or brackets. */
+export const isHost = (text: string): boolean =>
+  /^[A-Za-z0-9._-]{1,253}$/.test(text) || (isIPv6(text) && !text.includes('%'));
+
 /** Throws `invalidRequest` for an unknown option. */
 export function checkWorkerOptions(options: WorkerOptions): void {
   checkOptions('Worker', options, {
@@ -108,6 +118,7 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     dockerHost: true,
     isolation: true,
     listenMetrics: true,
+    advertise: true,
     connection: true,
     clock: true,
     random: true,
@@ -117,7 +128,9 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     identity: true,
     executors: true,
   });
-  const { capacity = {} } = options;
+  const { capacity = {}, advertise } = options;
+  if (advertise !== undefined && !isHost(advertise))
+    throw new RangeError(`advertise: expected a name or IP address, got ${advertise}`);
   checkOptions('Worker capacity', capacity, { slots: true, cpuMillis: true, memoryMiB: true });
 }
 

@@ -44,6 +44,7 @@ import {
 import { Outbox } from './task/reports.js';
 import { Secrets } from './resources/secrets.js';
 import { WorkerSession, type SessionStats } from './connection/session.js';
+import { findOwnAddress, PortPool } from './services/ports.js';
 import { closeOnSignals } from './signals.js';
 import type { Capabilities, Resources } from '../model/model.js';
 
@@ -174,6 +175,11 @@ export class Worker {
         clock: this.#clock,
       }),
       onDevicesChanged: () => this.#session.reregister(),
+      instanceHost: {
+        ports: new PortPool(this.#random),
+        getAddress: async () => options.advertise ?? findOwnAddress(options.managers),
+        clock: this.#clock,
+      },
     });
     this.#registered = new Promise((resolve, reject) => {
       this.#settleRegistered = { resolve, reject };
@@ -204,6 +210,7 @@ export class Worker {
         return {
           programs: executors.exec !== undefined,
           containers: worker.runsContainers,
+          ...((executors.exec !== undefined || worker.runsContainers) && { services: true }),
           ...worker.#handlerCapabilities,
         };
       },

@@ -9,8 +9,8 @@ import { packageRoot } from '../package-root.js';
 const CHANGES: readonly (readonly [file: string, text: string, changed: string])[] = [
   [
     'dist/src/model/versions.js',
-    "releases: ['0.1.0'], options: {}",
-    "releases: ['0.1.0', '0.2.0'], options: { trial: 2 }",
+    "releases: ['0.1.0', '0.2.0'], options: {}",
+    "releases: ['0.1.0', '0.2.0', '0.3.0'], options: { trial: 3 }",
   ],
   ['dist/src/model/model.js', '    priority: 0,\n', "    priority: 0,\n    trial: '',\n"],
   [
@@ -18,7 +18,7 @@ const CHANGES: readonly (readonly [file: string, text: string, changed: string])
     '    priority: Type.Integer({ minimum',
     '    trial: Type.String(),\n    priority: Type.Integer({ minimum',
   ],
-  ['package.json', '"version": "0.1.0"', '"version": "0.2.0"'],
+  ['package.json', '"version": "0.2.0"', '"version": "0.3.0"'],
 ];
 
 /** Makes a copy of this build that supports one more cluster version. Returns its folder. */

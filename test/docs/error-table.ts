@@ -139,6 +139,26 @@ export const ERRORS: Record<CliCode, Entry> = {
     '10,000 queues have settings or unfinished tasks',
     'Use groups for tenants, or `quorate queues reset` unused queues',
   ],
+  serviceNotFound: [
+    'api',
+    'No service has this name, or it is outside the queues of the token',
+    '`quorate services` lists them',
+  ],
+  serviceConflict: [
+    'api',
+    'The service is global, exclusive or being removed, or has no such version; or there are too many services',
+    'The message says which, and what to do',
+  ],
+  rolloutFailed: [
+    'api',
+    'The new version of a service did not become healthy, or another has replaced it',
+    'Read the output of the failed instance, and apply a corrected version',
+  ],
+  rolloutIncomplete: [
+    'api',
+    'The wait for a rollout timed out; the rollout continues',
+    '`quorate services` shows what it waits for',
+  ],
   orderConflict: [
     'api',
     'Grouped tasks of the queue wait for dependencies, and could block their groups under `ordered`',

@@ -1,3 +1,4 @@
+import { isHost } from '../../worker/options.js';
 import { existsSync, readdirSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { isAbsolute, resolve } from 'node:path';
@@ -53,6 +54,7 @@ interface Flags {
   drainTimeout: string;
   maxBlock: string;
   listenMetrics?: string;
+  advertise?: string;
   logLevel: 'debug' | 'info' | 'warn' | 'error';
   json?: boolean;
   withParent?: boolean;
@@ -150,6 +152,10 @@ const worker = (): Command =>
       'how long a handler without a timeout may compute without an await, before the worker ends',
       '5m',
     )
+    .option(
+      '--advertise <host>',
+      'where others reach the instances of services here (default: the address from which it reaches the managers)',
+    )
     .option('--listen-metrics <host:port>', 'serve /metrics, /healthz and /readyz here')
     .option(
       '--drain-timeout <duration>',
@@ -240,6 +246,7 @@ function parseWorkerFlags(flags: Flags) {
       ...(flags.listenMetrics === undefined
         ? {}
         : { listenMetrics: parseEndpointFlag(flags.listenMetrics, '--listen-metrics') }),
+      ...(flags.advertise === undefined ? {} : { advertise: parseHost(flags.advertise) }),
       ...(flags.dataDir === undefined ? {} : { dataDir: flags.dataDir }),
       ...(flags.maxLogSize === undefined
         ? {}
@@ -392,4 +399,9 @@ async function serve(
     { event: 'stopped', node, reason },
     `worker ${node} stopped (${reason})`,
   );
+}
+
+function parseHost(text: string): string {
+  if (isHost(text)) return text;
+  throw new UsageError(`--advertise ${text}: expected a name or IP address, without a port`);
 }

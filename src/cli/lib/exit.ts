@@ -70,6 +70,7 @@ export function toExitCode(error: unknown): number {
     case 'nodeNotFound':
     case 'tokenNotFound':
     case 'managerNotFound':
+    case 'serviceNotFound':
     case 'verificationNotFound':
     case 'routeNotFound':
       return EXIT.notFound;
@@ -79,6 +80,7 @@ export function toExitCode(error: unknown): number {
     case 'taskNotPending':
     case 'retryRejected':
     case 'orderConflict':
+    case 'serviceConflict':
     case 'deadlineExceeded':
     case 'uniqueConflict':
     case 'tooManyPauses':

@@ -1,3 +1,4 @@
+import type { InstanceStatus } from '../../model/service.js';
 import { asBuffer, CodecError, encodeVersioned, parseVersioned } from './bytes.js';
 import { pickHints, type RetryHints } from '../../model/attempts.js';
 import type { CommandBatch, Command, ReportItem } from '../../model/command.js';
@@ -16,7 +17,7 @@ import {
   TabbedTexts,
 } from './packing.js';
 
-/** Incremented with every change of the format. An entry of another version is rejected. */
+/** Frozen, like RECORD_VERSION. An entry of another version is rejected. */
 const BATCH_VERSION = 13;
 /** No text contains this byte. After it come the records of payloads, each behind its length. */
 const END_OF_TEXT = 0;
@@ -135,6 +136,12 @@ const OBJECT_COMMANDS: ReadonlySet<unknown> = new Set<
   'runSchedule',
   'triggerSchedule',
   'catchUpSchedule',
+  'upsertService',
+  'scaleService',
+  'restartService',
+  'rollbackService',
+  'removeService',
+  'reconcileService',
   'putToken',
   'removeToken',
   'login',
@@ -186,6 +193,7 @@ function packItem(item: ReportItem): unknown[] {
     return hints === null ? packed : [...packed, hints];
   }
   if (item.stuck !== undefined) return [taskId, epoch, state, packResult(item.stuck)];
+  if (item.instance !== undefined) return [taskId, epoch, state, null, null, item.instance];
   if (item.progress === null) return [taskId, epoch, state];
   assertJson(item.progress.fraction, 'fraction');
   return [taskId, epoch, state, item.progress.fraction, item.progress.message];
@@ -199,6 +207,8 @@ function unpackItem(packed: readonly unknown[]): ReportItem {
     const item = { taskId, epoch, state, result: unpackResult(packed[3]) };
     return packed.length === 4 ? item : { ...item, ...(packed[4] as RetryHints) };
   }
+  if (packed.length === 6)
+    return { taskId, epoch, state, progress: null, instance: packed[5] as InstanceStatus };
   if (packed.length === 4)
     return { taskId, epoch, state, progress: null, stuck: unpackResult(packed[3]) };
   return {

@@ -1,3 +1,4 @@
+import type { Instance, Service } from '../../model/service.js';
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
 import type { ClockSegment } from '../../model/dates.js';
 import { encodeVersioned, parseVersioned } from './bytes.js';
@@ -28,8 +29,8 @@ import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js'
 import type { WorkflowRecord } from '../../model/workflow.js';
 
 /**
- * Incremented with every change of the format. A directory of another version is rejected. Never 9,
- * 10 or 13, which separate the parts of a record.
+ * Frozen with release 0.1.0: additions come with a cluster version (model/versions.ts). A directory
+ * of another version is rejected. Never 9, 10 or 13, which separate the parts of a record.
  */
 export const RECORD_VERSION = 14;
 
@@ -45,6 +46,8 @@ export const retainedKeyKey = (queuedSeq: number): string => `u/${formatSeq(queu
 export const scheduleKey = (id: ScheduleId): string => `s/${id}`;
 /** The key of the changing part of an unfinished workflow. */
 export const workflowKey = (id: TaskId): string => `g/${id}`;
+export const serviceKey = (id: string): string => `v/${id}`;
+export const instanceKey = (id: TaskId): string => `vi/${id}`;
 export const queueKey = (name: string): string => `q/${name}`;
 /** A group may be any text, so it is encoded. */
 export const groupKey = (queue: string, group: string): string =>
@@ -344,6 +347,16 @@ export const decodeWorkflow = (value: Uint8Array): WorkflowRecord =>
 export const encodeSchedule = (schedule: Schedule): Uint8Array => encodeRecord(schedule);
 export const decodeSchedule = (value: Uint8Array): Schedule =>
   parseVersioned(value, RECORD_VERSION, 'record of a schedule') as Schedule;
+
+/** The value of `v/`. */
+export const encodeService = (service: Service): Uint8Array => encodeRecord(service);
+export const decodeService = (value: Uint8Array): Service =>
+  parseVersioned(value, RECORD_VERSION, 'record of a service') as Service;
+
+/** The value of `vi/`. */
+export const encodeInstance = (instance: Instance): Uint8Array => encodeRecord(instance);
+export const decodeInstance = (value: Uint8Array): Instance =>
+  parseVersioned(value, RECORD_VERSION, 'record of an instance') as Instance;
 
 /** The value of `a`. */
 export interface AccessRecord {

@@ -1,3 +1,4 @@
+import { changeService, reconcileService, upsertService } from './services.js';
 import {
   addCa,
   addLogin,
@@ -136,6 +137,15 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
       return catchUpSchedule(context, command);
     case 'runSchedule':
       return runSchedule(context, command);
+    case 'upsertService':
+      return upsertService(context, command);
+    case 'scaleService':
+    case 'restartService':
+    case 'rollbackService':
+    case 'removeService':
+      return changeService(context, command);
+    case 'reconcileService':
+      return reconcileService(context, command);
     case 'login':
       return addLogin(context, command.tokenId, command.login);
     case 'logout':

@@ -14,7 +14,10 @@ import {
  * Rejects a command whose target is beyond its `scope` or `handlersOnly`, else returns null. The API
  * cannot decide this, because an earlier command in the log may still create or replace the target.
  */
-export function checkPermission({ state, lookup }: ApplyContext, command: Command): Outcome | null {
+export function checkPermission(
+  { state, lookup }: Pick<ApplyContext, 'state' | 'lookup'>,
+  command: Command,
+): Outcome | null {
   const { scope, handlersOnly } = command;
   const check = (
     kind: 'task' | 'schedule',
@@ -54,6 +57,20 @@ export function checkPermission({ state, lookup }: ApplyContext, command: Comman
     case 'triggerSchedule': {
       const { id } = command;
       return check('schedule', id, state.schedules.get(id)?.task, { code: 'scheduleNotFound', id });
+    }
+    case 'upsertService': {
+      const { id, queue } = command.settings;
+      const existing = state.services.byId.get(id);
+      const isForeign = existing !== undefined && !inScope(scope, existing.queue);
+      return isForeign ? outOfScope(`the existing service ${id}`) : checkQueue(scope, queue);
+    }
+    case 'scaleService':
+    case 'restartService':
+    case 'rollbackService':
+    case 'removeService': {
+      const { id } = command;
+      const service = state.services.byId.get(id);
+      return service && inScope(scope, service.queue) ? null : { code: 'serviceNotFound', id };
     }
     case 'pause':
     case 'resume':

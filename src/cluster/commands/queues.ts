@@ -16,21 +16,34 @@ import { QUEUE_BYTES } from '../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { checkSpace } from '../state/usage.js';
 
-/** Replaces or changes the settings of a queue. A pause and a hold are not settings, and stay. */
-export function upsertQueue(
-  { state, index }: ApplyContext,
-  { name, settings, merge }: Extract<Command, { type: 'upsertQueue' }>,
-): Outcome {
+type Upsert = Extract<Command, { type: 'upsertQueue' }>;
+
+/** The settings that the queue has after the command. */
+export const resolveSettings = (
+  { queues }: ClusterState,
+  { name, settings, merge }: Upsert,
+): QueueSettings =>
+  patch(QUEUE_SETTINGS, merge ? getQueueSettings(queues, name) : QUEUE_SETTINGS, settings);
+
+/** Returns why the command would be rejected, or null. */
+export function checkQueueSettings(state: ClusterState, command: Upsert): Outcome | null {
   const { queues } = state;
-  const error = queues.byName.has(name)
-    ? null
-    : (checkQueueCount(queues, name) ?? checkSpace(state, QUEUE_BYTES));
+  const { name } = command;
+  if (!queues.byName.has(name)) {
+    const error = checkQueueCount(queues, name) ?? checkSpace(state, QUEUE_BYTES);
+    if (error !== null) return error;
+  }
+  const isOrdering =
+    resolveSettings(state, command).ordered && !getQueueSettings(queues, name).ordered;
+  const waiting = isOrdering ? countWaitingInGroups(state, name) : 0;
+  return waiting > 0 ? { code: 'orderConflict', queue: name, waiting } : null;
+}
+
+/** Replaces or changes the settings of a queue. A pause and a hold are not settings, and stay. */
+export function upsertQueue({ state, index }: ApplyContext, command: Upsert): Outcome {
+  const error = checkQueueSettings(state, command);
   if (error !== null) return error;
-  const current = getQueueSettings(queues, name);
-  const next = patch(QUEUE_SETTINGS, merge ? current : QUEUE_SETTINGS, settings);
-  const waiting = next.ordered && !current.ordered ? countWaitingInGroups(state, name) : 0;
-  if (waiting > 0) return { code: 'orderConflict', queue: name, waiting };
-  setSettings(state, getOrCreateQueue(queues, name), next);
+  setSettings(state, getOrCreateQueue(state.queues, command.name), resolveSettings(state, command));
   return { code: 'ok', revision: index };
 }
 

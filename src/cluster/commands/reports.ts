@@ -1,3 +1,4 @@
+import { reportInstance } from './instances.js';
 import { markTask } from '../state/dirty-set.js';
 import { hasUntriedNode, variantOf } from '../queries/avoid.js';
 import { holdQueue } from '../state/queues/queue-table.js';
@@ -87,6 +88,7 @@ function applyToCurrent(
     case 'running':
       markRunning(context, task, item.progress);
       if (item.stuck !== undefined) markStuck(context, task, { ...item.stuck, error: null });
+      else if (item.instance !== undefined) reportInstance(context, task, item.instance);
       break;
     case 'succeeded':
       recordSuccess(context, task, node);

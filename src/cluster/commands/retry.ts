@@ -1,3 +1,4 @@
+import { serviceOf } from '../../model/service.js';
 import { markTask } from '../state/dirty-set.js';
 import { isOverdue, nextDeadline } from '../state/deadlines.js';
 import { findFinished, findRemains } from '../state/finished.js';
@@ -159,6 +160,9 @@ function waitsInOrderedGroup({ tasks, graph, queues }: ClusterState, ids: TaskId
 function checkRetry(context: ApplyContext, finished: Task): Outcome | null {
   const { state } = context;
   const { id } = finished.spec;
+  const service = serviceOf(finished.spec);
+  if (service !== null)
+    return rejected(id, `it was an instance of service ${service}, which replaces it`);
   const retried: Task = { ...finished, state: 'pending', finishedAt: null, result: null };
   if (isOverdue(retried, state.nowMs))
     return {

@@ -1,3 +1,4 @@
+import { onInstanceFinished } from './instances.js';
 import { markTask } from '../state/dirty-set.js';
 import { excludesNode } from '../queries/avoid.js';
 import { recordStart } from './health.js';
@@ -419,6 +420,7 @@ export function finishTask(
   state.deadlines.remove(task);
   state.schedules.onFinished(task);
   state.recorder.recordTask(task);
+  onInstanceFinished(context, task);
   const next = state.uniqueKeys.release(task, state.nowMs);
   const { links } = task.spec;
   state.graph.onFinished(task);

@@ -171,6 +171,16 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       uniqueKeys.retained.map((retained) => [retained.queuedSeq, retained]),
     load: ({ uniqueKeys }, value) => uniqueKeys.retain(codec.decodeRetainedKey(value)),
   }),
+  collection({ gte: 'v/', lt: 'v0' }, codec.serviceKey, codec.encodeService, {
+    dirty: ({ services }) => services.dirty,
+    entries: ({ services }) => services.byId,
+    load: ({ services }, value) => services.put(codec.decodeService(value)),
+  }),
+  collection({ gte: 'vi/', lt: 'vi0' }, codec.instanceKey, codec.encodeInstance, {
+    dirty: ({ services }) => services.dirtyInstances,
+    entries: ({ services }) => services.instances,
+    load: ({ services }, value) => services.putInstance(codec.decodeInstance(value)),
+  }),
 ];
 
 type Load = (state: ClusterState, value: Uint8Array) => void;

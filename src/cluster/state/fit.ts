@@ -1,3 +1,4 @@
+import { NODE_ID_LABEL, SERVICES_LABEL } from '../../model/service.js';
 import type { RunKind, Requirements, NodeEntry, NodeLoad, TaskEntry } from './entries.js';
 import { findStreak, isDegraded } from './health.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -10,18 +11,28 @@ import {
 } from '../../model/model.js';
 import { findOutOfScope } from '../../model/scope.js';
 
-/** Whether labels satisfy a constraint. A missing label is in no set: `in` fails, `notIn` holds. */
-export function satisfies(
-  labels: { readonly [label: string]: string },
-  { label, operator, values }: Constraint,
-): boolean {
+type Labelled = Pick<NodeEntry, 'id' | 'labels' | 'capabilities'>;
+
+/** The value of a node's label, including those that it need not declare. */
+export function getLabel(
+  { id, labels, capabilities }: Labelled,
+  label: string,
+): string | undefined {
+  if (label === NODE_ID_LABEL) return id;
+  if (label === SERVICES_LABEL) return capabilities?.services === true ? 'true' : undefined;
   // A label may be called `constructor`.
-  const has = Object.hasOwn(labels, label);
+  return Object.hasOwn(labels, label) ? labels[label] : undefined;
+}
+
+/** Whether a node satisfies a constraint. A missing label is in no set: `in` fails, `notIn` holds. */
+export function satisfies(node: Labelled, { label, operator, values }: Constraint): boolean {
+  const value = getLabel(node, label);
+  const has = value !== undefined;
   switch (operator) {
     case 'in':
-      return has && values.includes(labels[label] as string);
+      return has && values.includes(value);
     case 'notIn':
-      return !has || !values.includes(labels[label] as string);
+      return !has || !values.includes(value);
     case 'exists':
       return has;
     case 'notExists':
@@ -29,11 +40,8 @@ export function satisfies(
   }
 }
 
-export function satisfiesAll(
-  labels: { readonly [label: string]: string },
-  constraints: readonly Constraint[],
-): boolean {
-  for (const constraint of constraints) if (!satisfies(labels, constraint)) return false;
+export function satisfiesAll(node: Labelled, constraints: readonly Constraint[]): boolean {
+  for (const constraint of constraints) if (!satisfies(node, constraint)) return false;
   return true;
 }
 
@@ -192,7 +200,7 @@ export const NODE_CHECKS = [
   {
     code: 'labelMismatch',
     kind: 'spec',
-    fails: (node, { constraints }) => !satisfiesAll(node.labels, constraints),
+    fails: (node, { constraints }) => !satisfiesAll(node, constraints),
   },
   {
     code: 'secretMissing',

@@ -1,3 +1,4 @@
+import { NODE_ID_LABEL } from '../../model/service.js';
 import type { RunKind, LabelIndex, NodeEntry } from './entries.js';
 import type { Constraint } from '../../model/model.js';
 
@@ -23,10 +24,11 @@ const ANY_HANDLER = '\0any';
 
 /** The pairs of label and value that the index has for a node. */
 export function indexedPairs({
+  id,
   labels,
   capabilities,
 }: NodeEntry): [label: string, value: string][] {
-  const pairs: [string, string][] = Object.entries(labels);
+  const pairs: [string, string][] = [...Object.entries(labels), [NODE_ID_LABEL, id]];
   for (const name of capabilities === null ? [ANY_HANDLER] : capabilities.handlers)
     pairs.push([HANDLER, name]);
   return pairs;

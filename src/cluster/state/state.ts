@@ -1,3 +1,4 @@
+import { Services } from './services/services.js';
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
 import { NodeHealth } from './health.js';
 import type { StopCause } from '../../model/attempts.js';
@@ -73,6 +74,7 @@ export interface ClusterState {
   readonly uniqueKeys: UniqueKeys;
   readonly graph: TaskGraph;
   readonly schedules: Schedules;
+  readonly services: Services;
   /** Paused queues, and since when. ALL_TASKS pauses every task. */
   readonly paused: Map<string, ClusterTime>;
   readonly finished: FinishedTasks;
@@ -190,6 +192,7 @@ export function createState(hotTasks?: number, retention?: Retention): ClusterSt
     uniqueKeys: new UniqueKeys(),
     graph: new TaskGraph(),
     schedules: new Schedules(),
+    services: new Services(),
     paused: new Map(),
     finished: createFinishedTasks(),
     dirty: {

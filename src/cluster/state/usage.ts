@@ -6,6 +6,7 @@ import {
   expandedBytes,
   expandedPayloadBytes,
   SCHEDULING_CLASS_BYTES,
+  specBytes,
   STREAK_BYTES,
   TASK_BYTES,
 } from './sizes.js';
@@ -17,13 +18,21 @@ const MIN_NODE_LIMIT_BYTES = 8 << 20;
 /** More than the id and the deadline of any scheduled task. */
 const RUN_BYTES = 640;
 
-/** The size of the unfinished tasks, queues, schedules and the unique keys of finished tasks. */
-export const stateBytes = ({ usage, queues, schedules, uniqueKeys, graph }: ClusterState): number =>
+/** The size of the unfinished tasks, queues, schedules, services and the unique keys of finished tasks. */
+export const stateBytes = ({
+  usage,
+  queues,
+  schedules,
+  services,
+  uniqueKeys,
+  graph,
+}: ClusterState): number =>
   usage.taskBytes +
   graph.reservedBytes +
   queues.classes.size * SCHEDULING_CLASS_BYTES +
   queues.bytes +
   schedules.bytes +
+  services.bytes +
   uniqueKeys.retainedBytes;
 
 /** Roughly the bytes written if all unfinished tasks finish, without their results. */
@@ -86,3 +95,7 @@ export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | 
     bytes,
     getNodeLimit(state),
   );
+
+/** Instances may exceed the limit by a tenth, so that a backlog cannot keep them from starting. */
+export const hasRoomForInstance = (state: ClusterState, spec: TaskSpec): boolean =>
+  stateBytes(state) + specBytes(spec) <= 1.1 * getStateLimit(state.settings);

@@ -1,3 +1,5 @@
+import { getVersion, type Service } from '../../model/service.js';
+import type { Services } from '../../cluster/state/services/services.js';
 import { LazyHandlerRun } from '../../cluster/queries/views.js';
 import { MAX_JSON_DEPTH } from '../../protocol/schemas.js';
 import type { Assignment, AssignmentUpdate } from '../../protocol/worker-schemas.js';
@@ -24,14 +26,14 @@ export function serializeUpdate(update: AssignmentUpdate): string {
   }
 }
 
-/** Adds what depends on more than the task: its rate limits, and its place in a graph. */
+/** Adds what depends on more than the task: its rate limits, and its graph or service. */
 export function withContext(
   assignment: Assignment,
   spec: TaskSpec,
   { state, lookup }: Reader,
 ): Assignment {
   const limited = withRateLimits(assignment, spec, state.queues);
-  if (spec.links === null) return limited;
+  if (spec.links === null) return withInstance(limited, spec, state.services);
   const arrayIndex = getArrayIndex(spec);
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
   return {
@@ -39,6 +41,21 @@ export function withContext(
     ...(arrayIndex === null ? null : { arrayIndex }),
     ...(hasResults(state, spec) ? { hasResults: true } : null),
     ...(dependencyTraces && { dependencyTraces }),
+  };
+}
+
+function withInstance(assignment: Assignment, { id }: TaskSpec, services: Services): Assignment {
+  const instance = services.instances.size > 0 ? services.instances.get(id) : undefined;
+  if (instance === undefined || instance.failedAt > 0) return assignment;
+  const { serviceId, version } = instance;
+  const service = services.byId.get(serviceId) as Service;
+  const { task: _, ...options } = getVersion(service, version).template;
+  const { healthyDeadline } = service.update;
+  return {
+    ...assignment,
+    // That of the task includes the delay, so that the leader does not take it for stuck.
+    stopTimeout: assignment.stopTimeout - options.shutdownDelay,
+    instance: { ...options, service: serviceId, version, healthyDeadline },
   };
 }
 

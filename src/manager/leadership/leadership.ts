@@ -1,3 +1,4 @@
+import { serviceController } from './controllers/services.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Term } from '../../../raft/ids.js';
 import type { Command, ReportItem } from '../../model/command.js';
@@ -49,6 +50,7 @@ const CONTROLLERS = [
   rateLimitController,
   workflowController,
   scheduleController,
+  serviceController,
   timeoutController,
   revocationController,
   taskRetentionController,

@@ -35,7 +35,15 @@ export interface RunningAttempt {
 /** Reads the page of results at `cursor`, or with null the first. Rejects if the attempt is stopped. */
 export type ResultReader = (cursor: string | null) => Promise<ResultsPage>;
 
+/** Runs a health check beside an attempt. `error` is null if it has succeeded. */
+export type CommandRunner = (
+  argv: readonly string[],
+  signal: AbortSignal,
+) => Promise<{ readonly error: string | null; readonly output: string }>;
+
 export interface ExecutorHooks {
+  /** Called once when a container runs. */
+  onStarted?(runCommand: CommandRunner): void;
   progress(fraction: number | null, message: string | null): void;
   /** Receives what the attempt writes. */
   readonly output: AttemptOutput;

@@ -8,6 +8,14 @@ export interface AttemptLease {
   onRenewed: () => void;
 }
 
+/** A port of an instance. It listens on `port`, and others reach it at `host` and `hostPort`. */
+export interface PortBinding {
+  readonly name: string;
+  readonly port: number;
+  readonly host: string;
+  readonly hostPort: number;
+}
+
 /** The devices and secrets that an attempt has while it runs. */
 export interface AttemptResources {
   /** The ids of its devices, by kind. No other attempt uses them. */
@@ -16,22 +24,27 @@ export interface AttemptResources {
   readonly secrets: { readonly [name: string]: string };
   /** Only for an exclusive attempt. */
   readonly lease?: AttemptLease;
+  /** Only for an instance of a service. */
+  readonly ports?: readonly PortBinding[];
+  /** It is the health check of the attempt, and runs beside it. */
+  readonly isCheck?: true;
 }
 
 export const NO_ATTEMPT_RESOURCES: AttemptResources = { devices: {}, secrets: {} };
 
 /** `QUORATE_DEVICE_GPU` */
-export const deviceVariable = (kind: string): string =>
-  `QUORATE_DEVICE_${kind.toUpperCase().replaceAll('-', '_')}`;
+export const deviceVariable = (kind: string): string => `QUORATE_DEVICE_${toUpperName(kind)}`;
+const toUpperName = (name: string): string => name.toUpperCase().replaceAll('-', '_');
 
 /** Secrets under their names, devices as `QUORATE_DEVICE_GPU=0,1`, and GPUs also for CUDA. */
 export function toEnvironment(
-  { devices, secrets }: AttemptResources,
+  { devices, secrets, ports = [] }: AttemptResources,
   inherited: NodeJS.ProcessEnv = {},
 ): Record<string, string> {
   const variables: Record<string, string> = { ...secrets };
   for (const [kind, ids] of Object.entries(devices))
     variables[deviceVariable(kind)] = ids.join(',');
+  for (const { name, port } of ports) variables[`QUORATE_PORT_${toUpperName(name)}`] = String(port);
   if (devices['gpu'] !== undefined)
     Object.assign(variables, toGpuVariables(devices['gpu'], inherited));
   return variables;

@@ -22,6 +22,7 @@ import {
   safeString,
 } from '../executors/executor.js';
 import { NO_DEVICES } from '../../model/model.js';
+import type { InstanceStatus } from '../../model/service.js';
 import { Lease, Leases } from './leases.js';
 import { RateGuard } from './rate-guard.js';
 import type { Devices } from '../resources/devices.js';
@@ -30,6 +31,7 @@ import type { TaskLogs } from './logs.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { SecretMask } from './mask.js';
 import type { Secrets } from '../resources/secrets.js';
+import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
 import type { Outbox } from './reports.js';
 import { fetchResults, type ResultSource } from './results.js';
 
@@ -89,8 +91,10 @@ export interface AttemptsOptions {
   /** Called when the worker offers other devices than before. */
   readonly onDevicesChanged: () => void;
   readonly resultSource: () => ResultSource;
+  readonly instanceHost: InstanceHost;
 }
 
+const MAX_HEALTH_CHARS = 500;
 const LEASE_EXPIRED = 'its lease could not be renewed: the worker did not reach a quorum in time';
 
 /** To the task's code, a drain is a shutdown. */
@@ -132,6 +136,7 @@ export class Attempts {
   readonly #secrets: () => Pick<Secrets, 'read'> | null;
   readonly #onDevicesChanged: () => void;
   readonly #resultSource: () => ResultSource;
+  readonly #instanceHost: InstanceHost;
   /** Attempts that wait for devices, oldest first. */
   #deviceQueue: Attempt[] = [];
   readonly #idleWaiters: (() => void)[] = [];
@@ -150,6 +155,7 @@ export class Attempts {
     this.#secrets = options.secrets;
     this.#onDevicesChanged = options.onDevicesChanged;
     this.#resultSource = options.resultSource;
+    this.#instanceHost = options.instanceHost;
   }
 
   get size(): number {
@@ -160,7 +166,7 @@ export class Attempts {
   get stopTimeoutMs(): number {
     let longest = 0;
     for (const { assignment } of this.#byEpoch.values())
-      longest = Math.max(longest, assignment.stopTimeout);
+      longest = Math.max(longest, assignment.stopTimeout + (assignment.instance?.shutdownDelay ?? 0));
     return longest;
   }
 
@@ -237,7 +243,9 @@ export class Attempts {
       attempt.stopWaiting?.();
     }
     if (run !== null) {
-      run.stop(reason, Math.min(assignment.stopTimeout, this.#maxGraceMs));
+      const graceMs = Math.min(assignment.stopTimeout, this.#maxGraceMs);
+      if (run instanceof InstanceAttempt) run.unlistAndStop(reason, graceMs, this.#maxGraceMs);
+      else run.stop(reason, graceMs);
       attempt.reading?.abort();
       return;
     }
@@ -461,7 +469,7 @@ export class Attempts {
       else
         attempt.run =
           secretsFailure === null
-            ? executor.start(assignment, hooks, attempt.resources)
+            ? this.#execute(attempt, executor, hooks)
             : finishedAttempt(secretsFailure);
     } catch (error) {
       // Executors must not throw. If one does, only this attempt fails, not the worker.
@@ -477,6 +485,19 @@ export class Attempts {
       (error) =>
         this.#onFinished(attempt, failure(`the ${run.type} executor failed: ${safeString(error)}`)),
     );
+  }
+
+  #execute(attempt: Attempt, executor: Executor, hooks: ExecutorHooks): RunningAttempt {
+    const { assignment, resources, mask } = attempt;
+    const { taskId, epoch, instance: options } = assignment;
+    if (options === undefined) return executor.start(assignment, hooks, resources);
+    const report = ({ message, ...status }: InstanceStatus): void => {
+      const masked = message && (mask?.text(message) ?? message).slice(0, MAX_HEALTH_CHARS);
+      if (attempt.reason !== 'superseded')
+        this.#outbox.health(taskId, epoch, { ...status, message: masked });
+    };
+    const launch = { assignment, options, executor, hooks, resources, report };
+    return new InstanceAttempt(launch, this.#instanceHost);
   }
 
   /** Reads the attempt's secrets. Returns a failure if one is missing, otherwise null. */

@@ -2,6 +2,7 @@ import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { ReportedResult } from '../executors/executor.js';
 import type { ReportsBody, ReportsResponse } from '../../protocol/worker-schemas.js';
 import type { Progress } from '../../model/model.js';
+import type { InstanceStatus } from '../../model/service.js';
 
 export type PendingReport = ReportsBody['items'][number];
 export type OutcomeItem = Exclude<PendingReport, { readonly state: 'running' }>;
@@ -61,6 +62,16 @@ export class Outbox {
       bytes: RUNNING_BYTES + (progress?.message?.length ?? 0),
     });
     this.onItem(progress === null);
+  }
+
+  /** Reports the health of a service's instance. */
+  health(taskId: string, epoch: number, instance: InstanceStatus): void {
+    if (this.#outcomes.has(epoch)) return;
+    this.#pending.set(epoch, {
+      item: { taskId, epoch, state: 'running', progress: null, instance },
+      bytes: RUNNING_BYTES + JSON.stringify(instance).length,
+    });
+    this.onItem(true);
   }
 
   /** Reports that the code runs beyond its stop timeout. `bytes` is the size of `stuck`. */

@@ -914,6 +914,8 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'stateFull'
       | 'queueFull'
       | 'orderConflict'
+      | 'serviceNotFound'
+      | 'serviceConflict'
       | 'tooManyQueues'
       | 'taskNotFinished'
       | 'taskNotPending'

@@ -63,13 +63,30 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
     input: { body: { maxStateBytes: 2 ** 28 } },
     told: 'updateSettings settings.changed ',
   },
-  finishUpgrade: { input: {}, told: 'setVersion version.changed 1' },
+  finishUpgrade: { input: {}, told: 'setVersion version.changed 2' },
   startVerification: { input: {}, told: 'verify cluster.changed ' },
   pause: { input: { body: { queue: 'work' } }, told: 'pause queue.paused work' },
   resume: { input: { body: { queue: 'work' } }, told: 'resume queue.active work' },
   upsertQueue: { input: { ...named('q'), body: {} }, told: 'upsertQueue queue.changed q' },
   updateQueue: { input: { ...named('q'), body: {} }, told: 'upsertQueue queue.changed q' },
   resetQueue: { input: named('q'), told: 'resetQueue queue.changed q' },
+  apply: {
+    input: { body: { services: { api: { command: ['true'], replicas: 0 } } } },
+    told: 'apply service.progressing api',
+  },
+  scaleService: {
+    input: { ...named('api'), body: { replicas: 1 } },
+    told: 'scaleService service.complete api',
+  },
+  restartService: {
+    input: { ...named('api'), body: {} },
+    told: 'restartService service.progressing api',
+  },
+  rollbackService: {
+    input: { ...named('api'), body: { version: 1 } },
+    told: 'rollbackService service.progressing api',
+  },
+  removeService: { input: named('api'), told: 'removeService service.removing api' },
   upsertSchedule: {
     input: { body: { id: 's', every: '1h', task: { run: work, delay: '1h' } } },
     told: 'upsertSchedule schedule.active s',

@@ -46,6 +46,10 @@ t.test(
         submitWorkflow: { tasks: [{ ...TASK, id: 'a' }] },
         updateTask: { priority: 1 },
         triggerSchedule: {},
+        apply: {},
+        scaleService: { replicas: 1 },
+        restartService: {},
+        rollbackService: {},
         upsertQueue: { concurrency: 2 },
         updateQueue: { concurrency: null },
         registerNode: {

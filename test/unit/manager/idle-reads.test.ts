@@ -46,6 +46,13 @@ const getRequests = (
     () =>
       sim.call(manager, 'listResults', { params: { id: 'never' }, query: { task: 'a', epoch: 1 } }),
   ],
+  listServices: eachConsistency((query) => sim.call(manager, 'listServices', { query })),
+  getService: eachConsistency((query) =>
+    sim.call(manager, 'getService', { params: { id: 'never' }, query }),
+  ),
+  listEndpoints: [() => sim.call(manager, 'listEndpoints', { params: { id: 'never' } })],
+  listServiceTargets: [() => sim.call(manager, 'listServiceTargets', {})],
+  getTraefikConfig: [() => sim.call(manager, 'getTraefikConfig', {})],
   listQueues: [() => sim.call(manager, 'listQueues', {})],
   getQueue: [() => sim.call(manager, 'getQueue', { params: { id: 'work' } })],
   listSchedules: eachConsistency((query) => sim.call(manager, 'listSchedules', { query })),

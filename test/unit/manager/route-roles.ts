@@ -4,6 +4,7 @@ import type { RouteName } from '../../../src/protocol/routes.js';
 
 const SEE = ['read', 'submit', 'execute', 'operate', 'admin'] as const;
 const SUBMIT = ['submit', 'execute', 'operate', 'admin'] as const;
+const EXECUTE = ['execute', 'operate', 'admin'] as const;
 const OPERATE = ['operate', 'admin'] as const;
 /** Managers forward the calls of workers. */
 export const WORK = ['worker', 'manager', 'admin'] as const;
@@ -39,6 +40,16 @@ export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
   triggerSchedule: SUBMIT,
   resumeSchedule: SUBMIT,
   getCalendar: SEE,
+  apply: SUBMIT,
+  listServices: SEE,
+  getService: SEE,
+  scaleService: EXECUTE,
+  restartService: EXECUTE,
+  rollbackService: EXECUTE,
+  removeService: EXECUTE,
+  listEndpoints: SEE,
+  listServiceTargets: ['metrics', ...SEE],
+  getTraefikConfig: ['metrics', ...SEE],
   listNodes: SEE,
   getNode: SEE,
   registerNode: WORK,
@@ -132,4 +143,14 @@ export const SCOPED_ROUTES: readonly RouteName[] = [
   'getWorkflow',
   'listWorkflowTasks',
   'listResults',
+  'apply',
+  'listServices',
+  'getService',
+  'scaleService',
+  'restartService',
+  'rollbackService',
+  'removeService',
+  'listEndpoints',
+  'listServiceTargets',
+  'getTraefikConfig',
 ];

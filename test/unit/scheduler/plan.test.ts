@@ -189,15 +189,16 @@ t.test('label constraints match according to their operators', async (t) => {
     ['toString', 'exists', [], false],
     ['toString', 'notExists', [], true],
   ];
+  const node = { id: 'n' as NodeId, labels, capabilities: null };
   for (const [label, operator, values, kept] of table)
     t.equal(
-      satisfies(labels, { label, operator, values }),
+      satisfies(node, { label, operator, values }),
       kept,
       `${label} ${operator} [${values}]`,
     );
-  t.equal(satisfiesAll(labels, []), true);
+  t.equal(satisfiesAll(node, []), true);
   t.equal(
-    satisfiesAll(labels, [
+    satisfiesAll(node, [
       { label: 'zone', operator: 'exists', values: [] },
       { label: 'gpu', operator: 'exists', values: [] },
     ]),

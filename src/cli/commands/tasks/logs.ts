@@ -69,11 +69,11 @@ export const command = (): Command =>
 
 /** A manager returns at most this much of the end of a log, so it cannot have more lines either. */
 const MAX_TAIL_BYTES = 65_536;
-const MAX_LINES = MAX_TAIL_BYTES;
+export const MAX_LINES = MAX_TAIL_BYTES;
 const NEWLINE = 0x0a;
 
 /** Returns the last lines of the current output, and with `follow` everything after them. */
-async function* tail(
+export async function* tail(
   client: Client,
   task: string,
   lines: number,

@@ -100,3 +100,9 @@ export const formatTooEarly = (
   { number }: ClusterVersion,
 ): string =>
   `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when, quorate upgrade finish finishes it now`;
+
+export const orderConflict = (outcome: Extract<Outcome, { code: 'orderConflict' }>): QuorateError =>
+  new QuorateError(
+    outcome.code,
+    `queue ${outcome.queue} cannot become ordered now: ${outcome.waiting} of its tasks with a group wait for other tasks, and could block their groups for ever. Nothing was changed: wait until they have started, or cancel them`,
+  );

@@ -1,3 +1,4 @@
+import { serviceHandlers } from './services/services.js';
 import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
 import { type JsonRoute, type Route, routes } from '../../../protocol/routes.js';
 import { divergedError } from '../../replica/errors.js';
@@ -32,6 +33,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...workflowHandlers(options),
     ...logHandlers(options),
     ...scheduleHandlers(options),
+    ...serviceHandlers(options),
     ...calendarHandlers(options),
     ...nodeHandlers(options),
     ...workerHandlers(options),

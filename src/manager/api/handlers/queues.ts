@@ -9,7 +9,7 @@ import type { TaskRequest } from '../../../protocol/schemas.js';
 import type { Replica } from '../../replica/replica.js';
 import type { ApiHandlers, CallContext } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
-import { queueError, stateFullError } from './errors.js';
+import { orderConflict, queueError, stateFullError } from './errors.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership } from './reads.js';
@@ -33,11 +33,7 @@ export function queueHandlers({ replica }: HandlersOptions): QueueHandlers {
     const leadership = requireLeadership(replica);
     const outcome = await proposeOne(replica, command, caller, COMMAND_BYTES);
     if (outcome.code === 'tooManyQueues') throw queueError('the settings', outcome);
-    if (outcome.code === 'orderConflict')
-      throw new QuorateError(
-        outcome.code,
-        `queue ${outcome.queue} cannot become ordered now: ${outcome.waiting} of its tasks with a group wait for other tasks, and could block their groups for ever. Nothing was changed: wait until they have started, or cancel them`,
-      );
+    if (outcome.code === 'orderConflict') throw orderConflict(outcome);
     if (outcome.code === 'stateFull') throw stateFullError(`queue ${command.name}`, outcome);
     if (outcome.code !== 'ok') throw unexpected(outcome);
     return leadership.describeQueue(command.name);
@@ -75,7 +71,7 @@ export function queueHandlers({ replica }: HandlersOptions): QueueHandlers {
 }
 
 /** Converts durations, and checks what the schema cannot. Throws QuorateError invalidRequest. */
-function toPatch(replica: Replica, options: QueueOptions): QueuePatch {
+export function toPatch(replica: Replica, options: QueueOptions): QueuePatch {
   const { perGroup, retention, defaults } = options;
   return {
     ...parseLimits(options, ''),

@@ -18,6 +18,7 @@ export function splitReport(
   items: readonly Reported[],
   maxValueBytes: number,
   allowed: (result: AttemptResult) => AttemptResult,
+  allowsServices = true,
 ): { items: ReportItem[]; bytes: number }[] {
   const batches: { items: ReportItem[]; bytes: number }[] = [];
   let batch: { items: ReportItem[]; bytes: number } = { items: [], bytes: 0 };
@@ -31,6 +32,11 @@ export function splitReport(
       const stuck = allowed(normalizeResult({ ...item.stuck, value: null }, 0, maxValueBytes));
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, stuck };
       bytes += measureJson(stuck, MAX_JSON_DEPTH);
+    } else if (item.state === 'running' && item.instance !== undefined && allowsServices) {
+      const { health, message, host, ports } = item.instance;
+      const instance = { health, message, host, ports };
+      stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, instance };
+      bytes += measureJson(instance, MAX_JSON_DEPTH);
     } else if (item.state === 'running')
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: item.progress };
     else {

@@ -8,6 +8,7 @@ import {
   RUN_ID_LENGTH,
   toTriggerTime,
   type Schedule,
+  type ScheduleSpec,
   type Trigger,
 } from '../../../model/schedule.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
@@ -50,7 +51,8 @@ const MIN_INTERVAL_MS = 1000;
 /** A change is repeated if the schedule came due meanwhile. */
 const MAX_TRIES = 5;
 
-export function scheduleHandlers({ replica, config, random }: HandlersOptions): ScheduleHandlers {
+export function scheduleHandlers(options: HandlersOptions): ScheduleHandlers {
+  const { replica, random } = options;
   const requireSchedule = (id: string, caller: Caller | null | undefined): Schedule => {
     const schedule = replica.state.schedules.get(scheduleId(id));
     if (schedule === undefined || !canSee(caller?.queues, schedule.task))
@@ -103,20 +105,11 @@ export function scheduleHandlers({ replica, config, random }: HandlersOptions): 
     },
 
     upsertSchedule: async ({ body }, { caller = null }) => {
-      const id = scheduleId(body.id);
-      const trigger = parseTrigger(body);
-      const { overlap = 'allow', catchUp = 'latest' } = body;
-      const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes };
-      const { task, bytes } = await toScheduledTask(deps, body, caller);
-      if (workflowOf(task) !== undefined && body.startWithin !== undefined)
-        throw invalidField('startWithin', 'a workflow or array cannot expire: remove it');
-      const startWithin = parseStartWithin(body, task.delay);
-      await change(id, caller, bytes + COMMAND_BYTES, () => ({
-        type: 'upsertSchedule',
-        schedule: { id, trigger, overlap, catchUp, startWithin, task },
-        dueAt: firstDue(replica, id, trigger),
-      }));
-      return getView(id, caller);
+      const { schedule, bytes } = await parseSchedule(options, body, caller);
+      await change(body.id, caller, bytes + COMMAND_BYTES, () =>
+        toUpsertCommand(replica, schedule),
+      );
+      return getView(body.id, caller);
     },
 
     removeSchedule: async ({ params }, { caller }) => {
@@ -157,6 +150,30 @@ export function scheduleHandlers({ replica, config, random }: HandlersOptions): 
     },
   };
 }
+
+/** Validates a request, and returns its schedule and its size. Throws QuorateError. */
+export async function parseSchedule(
+  { replica, config }: HandlersOptions,
+  body: ScheduleBody,
+  caller: Caller | null,
+): Promise<{ schedule: ScheduleSpec; bytes: number }> {
+  const id = scheduleId(body.id);
+  const trigger = parseTrigger(body);
+  const { overlap = 'allow', catchUp = 'latest' } = body;
+  const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes };
+  const { task, bytes } = await toScheduledTask(deps, body, caller);
+  if (workflowOf(task) !== undefined && body.startWithin !== undefined)
+    throw invalidField('startWithin', 'a workflow or array cannot expire: remove it');
+  const startWithin = parseStartWithin(body, task.delay);
+  return { schedule: { id, trigger, overlap, catchUp, startWithin, task }, bytes };
+}
+
+/** Depends on the current state. Throws QuorateError if the trigger never comes due. */
+export const toUpsertCommand = (replica: Replica, schedule: ScheduleSpec): Command => ({
+  type: 'upsertSchedule',
+  schedule,
+  dueAt: firstDue(replica, schedule.id, schedule.trigger),
+});
 
 const getTriggerTime = (replica: Replica, trigger: Trigger): number =>
   toTriggerTime(trigger, replica.state.clockSegments, requireLeadership(replica).time.nowMs());

@@ -1,3 +1,4 @@
+import { serviceOf } from '../../../model/service.js';
 import { taskId as toTaskId } from '../../../model/ids.js';
 import { FINISHED } from '../../../model/model.js';
 import { toWallTime, toClusterTime } from '../../../model/dates.js';
@@ -209,6 +210,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const task = replica.state.tasks.get(toTaskId(id));
       if (task && workflowOf(task.spec) && canSee(caller?.queues, task.spec))
         throw new QuorateError('invalidRequest', `${id} is a workflow or array: update its tasks`);
+      if (task && serviceOf(task.spec) !== null && canSee(caller?.queues, task.spec))
+        throw new QuorateError('invalidRequest', `${id} is an instance: change its service`);
       const outcome = await proposeOne(
         replica,
         {

@@ -1,3 +1,4 @@
+import { SERVICES_VERSION } from '../../../model/service.js';
 import { formatWorkerActor } from '../../../model/event.js';
 import type { Command, HeldAttempt, Outcome, ReportDecision } from '../../../model/command.js';
 import {
@@ -120,7 +121,12 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       leadership.recordHeartbeat(node.id, node.session);
       if (body.items.length === 0) return { verdicts: [], revision: replica.state.revision };
       const outcomes = await Promise.all(
-        splitReport(body.items, config.limits.maxTaskBytes, allowedResult).map(({ items, bytes }) =>
+        splitReport(
+          body.items,
+          config.limits.maxTaskBytes,
+          allowedResult,
+          replica.state.version.number >= SERVICES_VERSION,
+        ).map(({ items, bytes }) =>
           replica.propose(
             [{ type: 'report', nodeId: node.id, session: toSession(body.session), items }],
             bytes,

@@ -4,6 +4,7 @@ import type { Clock, Timer } from '../../../clock.js';
 import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import type { Logger } from '../../../logger.js';
 import type { Assignment } from '../../../protocol/worker-schemas.js';
+import type { PortBinding } from '../../resources/attempt-resources.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import {
   type ExecutionOutcome,
@@ -47,6 +48,7 @@ export interface AttemptContext {
   readonly limits: { readonly maxMemoryMiB: number; readonly maxProcesses: number };
   /** Environment variables for its devices and secrets. */
   readonly variables: { readonly [name: string]: string };
+  readonly ports: readonly PortBinding[];
   /** null unless the attempt is exclusive. */
   readonly watchdog: Watchdog | null;
   /** Resolves when the engine responds again. */
@@ -81,6 +83,7 @@ export class ContainerAttempt implements RunningAttempt {
   #survivorId: string | null = null;
   #pulled = false;
   #isGuarded = false;
+  #hasStarted = false;
   #exited = false;
   #finished = false;
   #stopReason: StopReason | null = null;
@@ -235,6 +238,10 @@ export class ContainerAttempt implements RunningAttempt {
       if (this.#stopReason !== null) return this.#stoppedOutcome();
       await docker.start(id);
     }
+    if (state !== 'exited' && !this.#hasStarted) {
+      this.#hasStarted = true;
+      this.#hooks.onStarted?.((argv, signal) => docker.exec(id, argv, signal));
+    }
     if (this.#stopReason !== null) void this.#requestStop();
     await docker.wait(id);
     this.#exited = true;
@@ -321,8 +328,15 @@ export class ContainerAttempt implements RunningAttempt {
     const { memoryMiB = 0, cpuMillis = 0 } = resources ?? {};
     const memory =
       Math.max(memoryMiB || this.#context.limits.maxMemoryMiB, MIN_MEMORY_MIB) * 2 ** 20;
+    const published = run.network === 'host' ? [] : this.#context.ports;
+    const bindings: Record<string, object[]> = {};
+    for (const { port, host, hostPort } of published) {
+      const binding = { HostIp: /^127\.|^::1$/.test(host) ? host : '', HostPort: String(hostPort) };
+      bindings[`${port}/tcp`] = [...(bindings[`${port}/tcp`] ?? []), binding];
+    }
     return {
       Image: run.image,
+      ExposedPorts: Object.fromEntries(Object.keys(bindings).map((port) => [port, {}])),
       // For the engine, one empty string clears the entry point.
       ...(run.entrypoint == null
         ? {}
@@ -357,6 +371,7 @@ export class ContainerAttempt implements RunningAttempt {
           ReadOnly: readOnly,
         })),
         ...(run.network == null ? {} : { NetworkMode: run.network }),
+        PortBindings: bindings,
         SecurityOpt: ['no-new-privileges'],
         LogConfig: logConfig,
       },

@@ -5,8 +5,9 @@ import { addAbortSignal, type Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import type Docker from 'dockerode';
-import { systemClock, type Timer } from '../../../clock.js';
+import { sleep, systemClock, type Timer } from '../../../clock.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
+import type { CommandRunner } from '../executor.js';
 import { signalNumber } from '../signals.js';
 import { findContextHost, type RegistryLogin } from './docker-config.js';
 import type { WallTime } from '../../../model/time.js';
@@ -74,6 +75,7 @@ export interface PullEvent {
 
 /** The default timeout. To remove a large container takes seconds on a slow disk. */
 const TIMEOUT_MS = 60_000;
+const MAX_EXEC_CHARS = 65_536;
 const MAX_LINE_BYTES = 16 << 20;
 
 /** A client for Docker or Podman. Methods reject with DockerApiError or DockerUnavailableError. */
@@ -162,6 +164,25 @@ export class DockerClient {
     return (
       children.length > 0 && children.every(([, , mask]) => (BigInt(`0x${mask}`) & bit) !== 0n)
     );
+  }
+
+  /** Runs a command in a container. The engine cannot kill it: `signal` only ends the wait. */
+  async exec(id: string, argv: readonly string[], signal: AbortSignal): ReturnType<CommandRunner> {
+    const options = { Cmd: [...argv], AttachStdout: true, AttachStderr: true, Tty: true };
+    return this.#request(async (docker) => {
+      const exec = await docker.getContainer(id).exec({ ...options, abortSignal: signal });
+      let output = '';
+      const stream = await exec.start({ Tty: true, abortSignal: signal });
+      for await (const chunk of addAbortSignal(signal, stream))
+        output = `${output}${chunk}`.slice(-MAX_EXEC_CHARS);
+      let state = await exec.inspect({ abortSignal: signal });
+      // The output can end before the engine has the exit code.
+      while (state.Running) {
+        await sleep(systemClock, 20);
+        state = await exec.inspect({ abortSignal: signal });
+      }
+      return { error: state.ExitCode === 0 ? null : `exited with code ${state.ExitCode}`, output };
+    }, null);
   }
 
   async kill(id: string): Promise<void> {

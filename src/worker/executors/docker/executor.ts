@@ -65,7 +65,7 @@ const LAST_SWEEP_MS = 10_000;
 export class ContainerExecutor implements Executor {
   readonly #options: ContainerExecutorOptions;
   readonly #docker: DockerClient;
-  readonly #context: Omit<AttemptContext, 'defaults' | 'variables' | 'watchdog'>;
+  readonly #context: Omit<AttemptContext, 'defaults' | 'variables' | 'ports' | 'watchdog'>;
   /** Containers of an earlier process of this worker, by epoch. */
   readonly #recoveredIds = new Map<number, string>();
   /** null until the first container is started. */
@@ -165,6 +165,7 @@ export class ContainerExecutor implements Executor {
       ...this.#context,
       defaults: { ...inherited, ...(this.#options.hasGpus() ? toGpuVariables([], inherited) : {}) },
       variables: toEnvironment(resources, inherited),
+      ports: resources.ports ?? [],
       watchdog: lease === undefined ? null : new Watchdog(assignment, lease, this.#options.clock),
     });
     void attempt.done.then(() => this.#sweepWithin(SWEEP_SOON_MS));

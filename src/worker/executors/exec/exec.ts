@@ -143,7 +143,8 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       let group: AttemptCgroup | null;
       let scratch: string;
       try {
-        group = options.limits?.create(assignment.epoch, resources) ?? null;
+        const key = allocated.isCheck ? -assignment.epoch : assignment.epoch;
+        group = options.limits?.create(key, resources) ?? null;
       } catch (error) {
         return finishedAttempt(
           failure(

@@ -1,0 +1,227 @@
+import type { Command } from 'commander';
+import type { Client } from '../../../client/client.js';
+import { sleep, systemClock } from '../../../clock.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import type { InstanceView, ServiceView } from '../../../protocol/service-schemas.js';
+import { MAX_REPLICAS } from '../../../model/service.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  forEachId,
+  mergeFlags,
+  withClient,
+} from '../../lib/command.js';
+import { clusterNowMs } from '../../lib/date.js';
+import { formatDuration, formatTime, print, printJson, printStderr } from '../../lib/output.js';
+import { parseId, parseInteger } from '../../lib/parse.js';
+import { formatFields, formatTable } from '../../lib/table.js';
+import { sanitize } from '../../lib/text.js';
+import { MAX_LINES, tail } from '../tasks/logs.js';
+import {
+  addRolloutOptions,
+  followRollout,
+  parseRolloutFlags,
+  type RolloutFlags,
+} from './rollout.js';
+
+export const command = (): Command =>
+  createClusterCommand(
+    'services',
+    'List services, or show one with its instances. quorate apply creates and changes them.',
+  )
+    .argument('[name]', 'show this one')
+    .action((id: string | undefined, flags: ClusterFlags) =>
+      withClient(flags, async (client) => {
+        if (id === undefined) return list(client, flags);
+        const service = await client.getService(parseId(id, 'service'));
+        if (flags.json === true) printJson(service);
+        else print(formatService(service));
+      }),
+    )
+    .addCommand(
+      createChange('scale', 'Set the number of instances.')
+        .argument('<replicas>', 'how many')
+        .action((id: string, text: string, _: unknown, self: Command) => {
+          const replicas = parseInteger(text, 'replicas', 0, MAX_REPLICAS);
+          return change(self, (client) => client.scaleService(parseId(id, 'service'), replicas));
+        }),
+    )
+    .addCommand(
+      createChange('restart', 'Replace all instances, as an update does.').action(
+        (id: string, _: unknown, self: Command) =>
+          change(self, (client) => client.restartService(parseId(id, 'service'))),
+      ),
+    )
+    .addCommand(
+      createChange('rollback', 'Roll out an earlier version.')
+        .option('--to <version>', 'default: the last one whose rollout completed')
+        .action((id: string, { to }: { to?: string }, self: Command) => {
+          const version = to === undefined ? to : parseInteger(to, '--to', 1, 2 ** 31);
+          return change(self, (client) => client.rollbackService(parseId(id, 'service'), version));
+        }),
+    )
+    .addCommand(
+      createClusterCommand('remove', 'Stop the instances of services, and delete them.')
+        .argument('<name...>', 'the services')
+        .action((ids: string[], _: unknown, self: Command) => remove(ids, mergeFlags(self))),
+    )
+    .addCommand(
+      createClusterCommand('logs', 'Print the output of the instances, each line with its id.')
+        .argument('<name>', 'the service')
+        .option('-f, --follow', 'follow the output, also of new instances, until Ctrl-C')
+        .option('-n, --tail <lines>', 'the last lines of each instance', '20')
+        .action((id: string, own: { follow?: boolean; tail: string }, self: Command) => {
+          const lines = parseInteger(own.tail, '--tail', 0, MAX_LINES);
+          const flags = mergeFlags(self);
+          const options = { lines, follow: own.follow === true, json: flags.json === true };
+          return withClient(flags, (client) => printLogs(client, parseId(id, 'service'), options));
+        }),
+    );
+
+const createChange = (name: string, description: string): Command =>
+  addRolloutOptions(createClusterCommand(name, description).argument('<name>', 'the service'));
+
+function change(self: Command, act: (client: Client) => Promise<ServiceView>): Promise<void> {
+  const flags = mergeFlags(self);
+  const timeoutMs = parseRolloutFlags(self.opts<RolloutFlags>());
+  return withClient(flags, async (client) => {
+    const begun = await act(client);
+    const service =
+      timeoutMs === null ? begun : await followRollout(client, begun.id, begun.version, timeoutMs);
+    if (flags.json === true) printJson(service);
+    else print(`service ${service.id} is ${service.state}, at version ${service.version}`);
+  });
+}
+
+const remove = (ids: readonly string[], flags: ClusterFlags): Promise<void> =>
+  withClient(flags, (client) =>
+    forEachId(ids, async (id) => {
+      await client.removeService(parseId(id, 'service'));
+      if (flags.json === true) printJson({ id, state: 'removing' });
+      else print(`service ${id} is deleted when its instances have ended`);
+    }),
+  );
+
+async function list(client: Client, { json }: ClusterFlags): Promise<void> {
+  const services = await client.listServices();
+  if (json === true) for (const service of services) printJson(service);
+  else if (services.length === 0) printStderr('no services yet: quorate apply FILE creates them');
+  else
+    print(
+      formatTable(
+        [
+          { title: 'NAME' },
+          { title: 'STATE' },
+          { title: 'HEALTHY', align: 'right' },
+          { title: 'VERSION', align: 'right' },
+          { title: 'ROLLOUT' },
+          { title: 'DETAIL', shrinks: true },
+        ],
+        services.map(({ id, state, counts, version, rollout, blocked }) => [
+          id,
+          state,
+          `${counts.healthy}/${counts.desired}`,
+          String(version),
+          rollout.state,
+          sanitize(blocked ?? rollout.failure?.reason ?? '-'),
+        ]),
+      ),
+    );
+}
+
+function formatAddresses({ host, ports }: InstanceView): string {
+  const prefix = host?.includes(':') ? `[${host}]` : host;
+  return Object.entries(ports)
+    .map(([name, port]) => `${name}=${prefix}:${port}`)
+    .join(' ');
+}
+
+function formatService(service: ServiceView): string {
+  const { id, state, mode, counts, version, versions, rollout, blocked, failures } = service;
+  const rows: (readonly [string, string])[] = [
+    ['service', id],
+    ['state', `${state}: ${counts.healthy} of ${counts.desired} healthy (${mode})`],
+    ['rollout', `${rollout.state}, begun ${formatTime(rollout.startedAt)}`],
+    ...(blocked === null ? [] : [['blocked', blocked] as const]),
+    ...versions.map(
+      ({ number, runs }) =>
+        [`version ${number}`, number === version ? `${runs} (current)` : runs] as const,
+    ),
+    ...failures.map(
+      ({ at, instanceId, reason }) =>
+        ['failure', `${formatTime(at)} ${instanceId}: ${reason}`] as const,
+    ),
+  ];
+  const fields = formatFields(rows.map(([name, text]) => [name, sanitize(text)]));
+  if (service.instances.length === 0) return fields;
+  const table = formatTable(
+    [
+      { title: 'INSTANCE' },
+      { title: 'VERSION', align: 'right' },
+      { title: 'STATE' },
+      { title: 'NODE' },
+      { title: 'AGE', align: 'right' },
+      { title: 'DETAIL', shrinks: true },
+    ],
+    service.instances.map((each) => [
+      each.id,
+      String(each.version),
+      each.state,
+      each.nodeId ?? '-',
+      formatDuration(clusterNowMs() - each.createdAt),
+      sanitize(each.message ?? (formatAddresses(each) || '-')),
+    ]),
+  );
+  return `${fields}\n\n${table}`;
+}
+
+interface LogOptions {
+  readonly lines: number;
+  readonly follow: boolean;
+  readonly json: boolean;
+}
+
+const NEW_INSTANCES_MS = 1000;
+const MAX_LINE_CHARS = 65_536;
+
+async function printLogs(client: Client, id: string, options: LogOptions): Promise<void> {
+  const seen = new Set<string>();
+  let { lines } = options;
+  for (;;) {
+    const { instances } = await client.getService(id);
+    for (const { id: instance, state } of instances) {
+      if (seen.has(instance) || state === 'pending') continue;
+      seen.add(instance);
+      const printing = printInstanceLog(client, instance, { ...options, lines });
+      if (options.follow)
+        printing.catch((error: Error) => printStderr(`${instance}: ${sanitize(error.message)}`));
+      else await printing;
+    }
+    if (!options.follow) return;
+    lines = MAX_LINES;
+    await sleep(systemClock, NEW_INSTANCES_MS);
+  }
+}
+
+async function printInstanceLog(
+  client: Client,
+  instance: string,
+  { lines, follow, json }: LogOptions,
+): Promise<void> {
+  const createReader = () => ({ decoder: new TextDecoder(), rest: '' });
+  const readers = { stdout: createReader(), stderr: createReader() };
+  const printLine = (stream: string, text: string): void =>
+    json ? printJson({ instance, stream, text }) : print(`${instance} | ${sanitize(text)}`);
+  try {
+    for await (const { stream, bytes } of tail(client, instance, lines, follow)) {
+      const reader = readers[stream];
+      const parts = (reader.rest + reader.decoder.decode(bytes, { stream: true })).split('\n');
+      reader.rest = (parts.at(-1) as string).length > MAX_LINE_CHARS ? '' : (parts.pop() as string);
+      for (const text of parts) printLine(stream, text);
+    }
+  } catch (error) {
+    // It was replaced and deleted meanwhile.
+    if (!(error instanceof QuorateError && error.code === 'taskNotFound')) throw error;
+  }
+  for (const [stream, { rest }] of Object.entries(readers)) if (rest !== '') printLine(stream, rest);
+}

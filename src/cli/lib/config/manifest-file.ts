@@ -1,0 +1,74 @@
+import { readFileSync } from 'node:fs';
+import { QuorateError } from '../../../protocol/errors.js';
+import type { Manifest } from '../../../protocol/service-schemas.js';
+import { UsageError } from '../exit.js';
+import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from './yaml.js';
+
+export interface ManifestFile {
+  readonly manifest: Manifest;
+  /** Adds the file and line to an error of the API that names a field. */
+  locate(error: unknown): unknown;
+}
+
+/** Where YAML's numbers and booleans are meant as text: [sleep, 1.50], `DEBUG: true`. */
+const TEXT_FIELDS = ['command', 'entrypoint', 'argv', 'env', 'labels'];
+
+/** Reads YAML or JSON; `-` is stdin. The manager checks the content. Throws UsageError. */
+export function readManifestFile(path: string): ManifestFile {
+  const lineCounter = new LineCounter();
+  const name = path === '-' ? 'stdin' : path;
+  const fail = (offset: number, text: string): UsageError =>
+    new UsageError(
+      `${name}:${lineCounter.linePos(offset).line}: ${text}; nothing was applied`,
+      'invalidRequest',
+    );
+  const options = { lineCounter, merge: true, intAsBigInt: true, prettyErrors: false };
+  const document = parseDocument(readText(path), options);
+  const [problem] = [...document.errors, ...document.warnings];
+  if (problem !== undefined) throw fail(problem.pos[0], problem.message);
+  const root = document.contents;
+  if (!isMap(root)) throw fail(0, 'expected services, queues or schedules');
+  for (const [, section] of listChildren(root))
+    for (const [, definition] of listChildren(section)) keepText(definition);
+  const reviver = (_: unknown, value: unknown): unknown =>
+    typeof value === 'bigint' && Number.isSafeInteger(Number(value)) ? Number(value) : value;
+  return {
+    manifest: document.toJS({ reviver, maxAliasCount: 100_000 }),
+    locate(error) {
+      if (!(error instanceof QuorateError) || error.code !== 'invalidRequest') return error;
+      const text = error.message.replace(/^body\.?:? ?/, '');
+      return text === error.message ? error : fail(findOffset(root, text, 0), text);
+    },
+  };
+}
+
+function readText(path: string): string {
+  try {
+    return readFileSync(path === '-' ? 0 : path, 'utf8');
+  } catch (error) {
+    throw new UsageError(`${path} cannot be read: ${(error as Error).message}`);
+  }
+}
+
+function listChildren(node: unknown): (readonly [key: string, value: unknown, offset: number])[] {
+  const offsetOf = (each: unknown): number => (each as Node | null)?.range?.[0] ?? 0;
+  if (isSeq(node)) return node.items.map((item, index) => [String(index), item, offsetOf(item)]);
+  return isMap(node) ? node.items.map(({ key, value }) => [String(key), value, offsetOf(key)]) : [];
+}
+
+function keepText(node: unknown): void {
+  for (const [key, value] of listChildren(node))
+    if (TEXT_FIELDS.includes(key)) {
+      for (const [, word] of listChildren(value))
+        if (isScalar(word)) word.value = word.source ?? word.value;
+    } else if (key !== 'input') keepText(value);
+}
+
+/** Follows the path at the beginning of `text` as far as the file has it. Keys may contain dots. */
+function findOffset(node: unknown, text: string, offset: number): number {
+  const rest = text.replace(/^[.[\]]+/, '');
+  const [match] = listChildren(node)
+    .filter(([key]) => rest.startsWith(key) && /^[.[\]: ]/.test(rest.slice(key.length)))
+    .sort(([a], [b]) => b.length - a.length);
+  return match === undefined ? offset : findOffset(match[1], rest.slice(match[0].length), match[2]);
+}

@@ -1,0 +1,83 @@
+import { type Clock, sleep } from '../clock.js';
+import { QuorateError } from '../protocol/errors.js';
+import type { ServiceView } from '../protocol/service-schemas.js';
+import { parseDurationOption } from './duration.js';
+
+export interface RolloutOptions {
+  /** The version to wait for, as `apply` returned it. Default: that of the latest rollout. */
+  readonly version?: number | undefined;
+  /** How long to wait (`'10m'`, or milliseconds). Default: no limit. */
+  readonly timeout?: number | string | undefined;
+  readonly signal?: AbortSignal | undefined;
+  /** Called with each state that was read. */
+  readonly onProgress?: ((service: ServiceView) => void) | undefined;
+}
+
+/** A rollout has failed, was replaced by another, or did not end in time. */
+export class RolloutError extends QuorateError {
+  /** The service at that time. `rollout.failure` has the output of the instance that failed. */
+  readonly service: ServiceView;
+
+  constructor(code: 'rolloutFailed' | 'rolloutIncomplete', service: ServiceView, text: string) {
+    super(code, `service ${service.id}: ${text}`);
+    this.service = service;
+  }
+}
+
+const POLL_MS = 250;
+/** The rollout continues after a failover, so the wait does too. */
+const TRANSIENT_CODES: readonly string[] = ['noLeader', 'overloaded', 'shuttingDown'];
+
+export async function waitForRollout(
+  getService: () => Promise<ServiceView>,
+  clock: Clock,
+  { version: given, timeout, signal, onProgress }: RolloutOptions,
+): Promise<ServiceView> {
+  const deadline =
+    clock.nowMs() +
+    (timeout === undefined ? Number.POSITIVE_INFINITY : parseDurationOption('timeout', timeout));
+  let service = await getService();
+  const version = given ?? service.rollout.failure?.version ?? service.version;
+  for (;;) {
+    signal?.throwIfAborted();
+    onProgress?.(service);
+    if (hasEnded(service, version)) return service;
+    if (clock.nowMs() >= deadline) {
+      const { counts, blocked } = service;
+      const text = `${counts.updated} of ${counts.desired} instances of version ${service.version} are healthy after the timeout, and the cluster keeps trying`;
+      throw new RolloutError('rolloutIncomplete', service, blocked ? `${text}; ${blocked}` : text);
+    }
+    await sleep(clock, POLL_MS);
+    const last = service;
+    service = await getService().catch((error: unknown) => {
+      if (error instanceof QuorateError && TRANSIENT_CODES.includes(error.code)) return last;
+      throw error;
+    });
+  }
+}
+
+/** Throws RolloutError if it has ended badly. */
+function hasEnded(service: ServiceView, version: number): boolean {
+  const { rollout, counts, state } = service;
+  const { failure } = rollout;
+  if (state === 'removing') throw new RolloutError('rolloutFailed', service, 'it is being removed');
+  if (failure?.version === version) {
+    const isBack = rollout.state === 'rolledBack';
+    // A rollback that is itself in trouble is not waited for.
+    const isStuck =
+      service.blocked !== null ||
+      service.instances.some((each) => each.state === 'failed' && each.version === service.version);
+    if (rollout.state === 'rollingBack' && !isStuck) return false;
+    const outcome =
+      rollout.state === 'failed'
+        ? 'there is no earlier version, so it is tried on'
+        : `it ${isBack ? 'was' : 'is being'} rolled back to version ${service.version}`;
+    const text = `version ${version} has failed, and ${outcome}. Instance ${failure.instanceId}: ${failure.reason}`;
+    throw new RolloutError('rolloutFailed', service, text);
+  }
+  if (service.version !== version) {
+    const text = `version ${service.version} has replaced version ${version} meanwhile`;
+    throw new RolloutError('rolloutFailed', service, text);
+  }
+  return state === 'ready' && counts.total === counts.desired;
+}

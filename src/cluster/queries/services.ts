@@ -1,0 +1,85 @@
+import { getStopCause } from '../../model/attempts.js';
+import type { NodeId } from '../../model/ids.js';
+import type { Task } from '../../model/model.js';
+import {
+  getVersion,
+  type Instance,
+  type Service,
+  serviceOf,
+  toInstanceSpec,
+} from '../../model/service.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { NodeLoad, Requirements } from '../state/entries.js';
+import { addUsage, createLoad, isSuitable } from '../state/fit.js';
+import type { ClusterState, NodeEntry } from '../state/state.js';
+
+/** Only `healthy` instances are listed for discovery. failed: it waits for its replacement. */
+export const INSTANCE_STATES = [
+  'pending',
+  'starting',
+  'healthy',
+  'unhealthy',
+  'stopping',
+  'failed',
+] as const;
+export type InstanceState = (typeof INSTANCE_STATES)[number];
+
+/** An instance with what follows from its task. */
+export interface ObservedInstance {
+  readonly instance: Instance;
+  readonly state: InstanceState;
+  /** Where it runs, or must run; null if that is open. */
+  readonly nodeId: NodeId | null;
+}
+
+export function observe({ tasks }: ClusterState, instance: Instance): ObservedInstance {
+  if (instance.failedAt > 0) return { instance, state: 'failed', nodeId: instance.nodeId };
+  const task = tasks.get(instance.id) as Task;
+  return { instance, state: getState(instance, task), nodeId: task.nodeId ?? instance.nodeId };
+}
+
+function getState({ status }: Instance, task: Task): InstanceState {
+  if (task.state === 'pending') return 'pending';
+  if (task.revocation !== null || getStopCause(task) !== null) return 'stopping';
+  return status?.epoch === task.epoch ? status.health : 'starting';
+}
+
+/** In no particular order. */
+export const observeAll = (state: ClusterState, id: string): ObservedInstance[] =>
+  Array.from(state.services.instancesOf(id).values(), (instance) => observe(state, instance));
+
+/** Its instances must be replaced elsewhere. */
+export const isLeaving = (node: NodeEntry | undefined): boolean =>
+  node === undefined || node.state !== 'ready' || node.stopping;
+
+/** The nodes that may get new instances, if they have room. */
+export const findEligibleNodes = ({ nodes }: ClusterState, needed: Requirements): NodeEntry[] =>
+  [...nodes.values()].filter((node) => !isLeaving(node) && isSuitable(node, needed));
+
+/** How many instances the service should have. PERF: O(nodes) for a global one. */
+export function countDesired(state: ClusterState, service: Service): number {
+  if (service.isRemoving) return 0;
+  const spec = toInstanceSpec(service, getVersion(service));
+  if (service.replicas === null) return findEligibleNodes(state, spec).length;
+  return spec.exclusive ? Math.min(1, service.replicas) : service.replicas;
+}
+
+/** The part of a node's load that stays when its ordinary tasks have ended. */
+export function getInstanceLoad(node: NodeEntry, exceptService?: string): NodeLoad {
+  const load = createLoad(node);
+  for (const { spec, schedulingClass } of node.assigned.values()) {
+    const service = serviceOf(spec);
+    if (service !== null && service !== exceptService) addUsage(load, schedulingClass, 1);
+  }
+  return load;
+}
+
+export const hasInstances = ({ services }: ClusterState, node: NodeEntry): boolean =>
+  services.instances.size > 0 && [...node.assigned.keys()].some((id) => services.instances.has(id));
+
+const MIN_BACKOFF_MS = 1000;
+const MAX_BACKOFF_MS = 60_000;
+
+/** When a failed instance is replaced. */
+export const getRestartTime = ({ failedAt, restarts }: Instance): ClusterTime =>
+  failedAt + Math.min(MIN_BACKOFF_MS * 2 ** Math.min(restarts, 16), MAX_BACKOFF_MS);

@@ -1,0 +1,63 @@
+import type { TaskId } from '../../../model/ids.js';
+import type { Instance, Service } from '../../../model/service.js';
+
+/** With its status, whose size the API bounds. */
+const INSTANCE_BYTES = 2048;
+const SERVICE_BYTES = 2048;
+const NO_INSTANCES: ReadonlyMap<TaskId, Instance> = new Map();
+
+/** What a service, or a part of one, counts towards the limit of the state. */
+export const serviceBytes = (value: object): number =>
+  SERVICE_BYTES + 2 * JSON.stringify(value).length;
+
+/** All services and their instances. Both are replaced, never changed. */
+export class Services {
+  readonly byId = new Map<string, Service>();
+  readonly instances = new Map<TaskId, Instance>();
+  readonly #byService = new Map<string, Map<TaskId, Instance>>();
+  readonly #sizes = new Map<string, number>();
+  /** Records to write or, with null, to delete. */
+  readonly dirty = new Map<string, Service | null>();
+  readonly dirtyInstances = new Map<TaskId, Instance | null>();
+  #serviceBytes = 0;
+
+  get bytes(): number {
+    return this.#serviceBytes + this.instances.size * INSTANCE_BYTES;
+  }
+
+  /** Their order differs after a restart, so no outcome may depend on it. */
+  instancesOf(id: string): ReadonlyMap<TaskId, Instance> {
+    return this.#byService.get(id) ?? NO_INSTANCES;
+  }
+
+  put(service: Service): void {
+    const bytes = serviceBytes(service);
+    this.#serviceBytes += bytes - (this.#sizes.get(service.id) ?? 0);
+    this.#sizes.set(service.id, bytes);
+    this.byId.set(service.id, service);
+    this.dirty.set(service.id, service);
+  }
+
+  remove(id: string): void {
+    this.#serviceBytes -= this.#sizes.get(id) ?? 0;
+    this.#sizes.delete(id);
+    this.byId.delete(id);
+    this.dirty.set(id, null);
+  }
+
+  putInstance(instance: Instance): void {
+    const { id, serviceId } = instance;
+    const siblings = this.#byService.get(serviceId) ?? new Map<TaskId, Instance>();
+    this.#byService.set(serviceId, siblings.set(id, instance));
+    this.instances.set(id, instance);
+    this.dirtyInstances.set(id, instance);
+  }
+
+  removeInstance({ id, serviceId }: Instance): void {
+    const siblings = this.#byService.get(serviceId);
+    siblings?.delete(id);
+    if (siblings?.size === 0) this.#byService.delete(serviceId);
+    this.instances.delete(id);
+    this.dirtyInstances.set(id, null);
+  }
+}

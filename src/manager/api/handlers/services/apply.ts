@@ -1,0 +1,255 @@
+import { checkQueueSettings, resolveSettings } from '../../../../cluster/commands/queues.js';
+import { checkPermission } from '../../../../cluster/commands/permissions.js';
+import { checkService } from '../../../../cluster/commands/services.js';
+import { sameJson } from '../../../../cluster/codec/json.js';
+import { findEligibleNodes, getInstanceLoad } from '../../../../cluster/queries/services.js';
+import { scheduledTaskView } from '../../../../cluster/queries/views.js';
+import type { NodeLoad } from '../../../../cluster/state/entries.js';
+import { addUsage, canPlace } from '../../../../cluster/state/fit.js';
+import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
+import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
+import type { Command, Outcome } from '../../../../model/command.js';
+import type { Json } from '../../../../model/model.js';
+import { QUEUE_SETTINGS } from '../../../../model/queue.js';
+import type { ScheduleSpec } from '../../../../model/schedule.js';
+import { getVersion, serviceOf, toInstanceSpec } from '../../../../model/service.js';
+import { workflowOf } from '../../../../model/workflow.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import type { QueueOptions } from '../../../../protocol/queue-schemas.js';
+import type { ScheduleBody } from '../../../../protocol/schedule-schemas.js';
+import type {
+  ApplyResult,
+  Manifest,
+  ServiceDefinition,
+} from '../../../../protocol/service-schemas.js';
+import { fitInstances } from '../../../../scheduler/services/spread.js';
+import { measureJson } from '../../../shared/json-size.js';
+import { allows, type Caller, permissionDenied } from '../../access/roles.js';
+import type { HandlersOptions } from '../options.js';
+import { withCaller } from '../outcomes.js';
+import { toPatch } from '../queues.js';
+import { requireLeadership } from '../reads.js';
+import { parseSchedule, toUpsertCommand } from '../schedules.js';
+import { type ParsedService, parseService, toDefinition } from './definition.js';
+import { diff } from './diff.js';
+import { requireServices, toServiceError } from './errors.js';
+
+type Change = ApplyResult['changes'][number];
+
+/** The whole file goes into one log entry. */
+const MAX_MANIFEST_BYTES = 4 << 20;
+
+interface Item {
+  readonly change: Change;
+  readonly command: Command;
+  /** What would reject the command in the current state. */
+  readonly rejection: Outcome | null;
+}
+
+/** Checks everything first, and then proposes what differs as one log entry. */
+export async function applyManifest(
+  options: HandlersOptions,
+  manifest: Manifest,
+  isDryRun: boolean,
+  caller: Caller | null,
+): Promise<ApplyResult> {
+  const { replica } = options;
+  await replica.read();
+  const loads = new Map<NodeEntry, NodeLoad>();
+  const items: Item[] = [];
+  async function add<Value>(
+    section: keyof Manifest,
+    values: Readonly<Record<string, Value>> | undefined,
+    toItem: (id: string, value: Value) => Item | Promise<Item>,
+  ): Promise<void> {
+    for (const [id, value] of Object.entries(values ?? {})) {
+      await replica.work.resume('request');
+      requireLeadership(replica);
+      try {
+        const item = await toItem(id, value);
+        const context = { state: replica.state, lookup: replica.finished };
+        const rejection =
+          checkPermission(context, withCaller(item.command, caller)) ??
+          (item.change.action === 'none' ? null : item.rejection);
+        if (rejection !== null) throw toServiceError(rejection, caller);
+        items.push(item);
+      } catch (error) {
+        throw error instanceof QuorateError
+          ? withPath(`body.${section}.${id}`, value, error)
+          : error;
+      }
+    }
+  }
+  await add('queues', manifest.queues, (id, value) => planQueue(options, id, value, caller));
+  await add('services', manifest.services, (id, value) =>
+    planService(options, id, value, caller, loads),
+  );
+  await add('schedules', manifest.schedules, (id, value) =>
+    planSchedule(options, { ...value, id }, caller),
+  );
+  const changed = items.filter(({ change }) => change.action !== 'none');
+  const commands = changed.map(({ command }) => withCaller(command, caller));
+  const bytes = measureJson(commands, Number.POSITIVE_INFINITY);
+  if (bytes > MAX_MANIFEST_BYTES)
+    throw new QuorateError(
+      'bodyTooLarge',
+      `body: its changes have about ${bytes} bytes, and at most ${MAX_MANIFEST_BYTES} are allowed: split it`,
+    );
+  const outcomes = isDryRun || commands.length === 0 ? [] : await replica.propose(commands, bytes);
+  const failed = outcomes.findIndex(({ code }) => code !== 'ok');
+  if (failed >= 0) {
+    const { kind, id } = (changed[failed] as Item).change;
+    const { code, message } = toServiceError(outcomes[failed] as Outcome, caller);
+    throw new QuorateError(
+      code,
+      `body.${kind}s.${id}: ${message}. The cluster changed meanwhile, and other parts were applied: apply it again`,
+    );
+  }
+  const { services, revision } = replica.state;
+  const changes = items.map(({ change }) => {
+    const service = change.kind === 'service' && !isDryRun && services.byId.get(change.id);
+    return service ? { ...change, version: service.version } : change;
+  });
+  return { changes, revision };
+}
+
+/** Begins the message with the path of the field that it names, or else of the whole item. */
+function withPath(path: string, value: unknown, { code, message }: QuorateError): QuorateError {
+  const text = message.replace(/^schedule\./, '');
+  const field = /^\w+/.exec(text)?.[0] ?? '';
+  const isField = /^[\w.[\]]+:/.test(text) || Object.hasOwn(value as object, field);
+  const isInvalid = code === 'invalidRequest' && !text.startsWith('task ');
+  return new QuorateError(code, `${path}${isInvalid && isField ? '.' : ': '}${text}`);
+}
+
+function describe(kind: Change['kind'], id: string, before: unknown, after: unknown): Change {
+  const fields = diff(before, after);
+  const action = before === null ? 'create' : fields.length > 0 ? 'update' : 'none';
+  return { kind, id, action, fields };
+}
+
+function planQueue(
+  { replica }: HandlersOptions,
+  name: string,
+  options: QueueOptions,
+  caller: Caller | null,
+): Item {
+  if (caller !== null && !allows(caller.role, 'operate')) throw permissionDenied(caller, 'operate');
+  const { state } = replica;
+  const settings = toPatch(replica, options);
+  const command = { type: 'upsertQueue', name, settings, merge: false } as const;
+  const before = getQueueSettings(state.queues, name);
+  const change = describe('queue', name, before, resolveSettings(state, command));
+  const isNew = change.action === 'update' && sameJson(before as never, QUEUE_SETTINGS as never);
+  const rejection = checkQueueSettings(state, command);
+  return { change: isNew ? { ...change, action: 'create' } : change, command, rejection };
+}
+
+async function planSchedule(
+  options: HandlersOptions,
+  body: ScheduleBody,
+  caller: Caller | null,
+): Promise<Item> {
+  const { replica } = options;
+  const { schedule } = await parseSchedule(options, body, caller);
+  const toFields = ({ trigger, overlap, catchUp, startWithin, task }: ScheduleSpec) => {
+    const { submittedBy: _, tokenId: _token, ...view } = scheduledTaskView(task, replica.readInput);
+    const workflow = workflowOf(task)?.digest;
+    return { trigger, overlap, catchUp, startWithin, task: view, workflow };
+  };
+  const existing = replica.state.schedules.get(schedule.id);
+  const change = describe(
+    'schedule',
+    body.id,
+    existing ? toFields(existing) : null,
+    toFields(schedule),
+  );
+  // A new schedule shows only what its file says.
+  const fields = existing ? change.fields : diff(null, { ...body, id: null });
+  const command = toUpsertCommand(replica, schedule);
+  return { change: { ...change, fields }, command, rejection: null };
+}
+
+function planService(
+  { replica }: HandlersOptions,
+  id: string,
+  definition: ServiceDefinition,
+  caller: Caller | null,
+  loads: Map<NodeEntry, NodeLoad>,
+): Item {
+  if (caller !== null && !allows(caller.role, 'execute')) throw permissionDenied(caller, 'execute');
+  const { state } = replica;
+  requireServices(state);
+  const parsed = parseService(replica, id, definition, caller);
+  const command = { type: 'upsertService', ...parsed, tokenId: caller?.token ?? '' } as const;
+  const existing = state.services.byId.get(id);
+  const template = existing && getVersion(existing).template;
+  const before = existing && template && toDefinition({ settings: existing, template });
+  const replacesInstances =
+    template !== undefined && !sameJson(template as never as Json, parsed.template as never);
+  const change = describe(
+    'service',
+    id,
+    before && !existing.isRemoving ? before : null,
+    toDefinition(parsed),
+  );
+  return {
+    change: {
+      ...change,
+      ...(replacesInstances && change.action === 'none' ? { action: 'update' } : null),
+      replacesInstances,
+      fit: checkFit(state, parsed, replacesInstances, loads),
+    },
+    command,
+    rejection: checkService(state, command),
+  };
+}
+
+/** `loads` has the services that come before this one in the file. */
+function checkFit(
+  state: ClusterState,
+  { settings, template }: ParsedService,
+  replacesInstances: boolean,
+  loads: Map<NodeEntry, NodeLoad>,
+): NonNullable<Change['fit']> {
+  const { id, replicas, update } = settings;
+  const spec = toInstanceSpec(settings, { template, tokenId: '' });
+  const nodes = findEligibleNodes(state, spec);
+  const desired = replicas ?? nodes.length;
+  if (nodes.length === 0 && replicas !== 0)
+    return {
+      fits: false,
+      detail:
+        'no ready node can run it: check its constraints and secrets, and what the workers allow',
+    };
+  const getLoad = (node: NodeEntry): NodeLoad => loads.get(node) ?? getInstanceLoad(node);
+  const hasRoom = (node: NodeEntry): boolean => canPlace(node, spec, getLoad(node));
+  const canSurge = replicas === null ? nodes.every(hasRoom) : nodes.some(hasRoom);
+  const instances = state.services.instancesOf(id);
+  for (const { id: instanceId } of instances.values()) {
+    const task = state.tasks.get(instanceId);
+    const node = task?.nodeId && !task.revocation && state.nodes.get(task.nodeId);
+    if (!node || serviceOf(task.spec) !== id) continue;
+    loads.set(node, getLoad(node));
+    addUsage(getLoad(node), task.spec, -1);
+  }
+  const count = fitInstances(nodes, spec, loads, desired, replicas === null ? 1 : desired);
+  if (count < desired)
+    return {
+      fits: false,
+      detail: `only ${count} of ${desired} instances fit on the matching nodes: add a node, or ask for less`,
+    };
+  if (
+    replacesInstances &&
+    update.maxUnavailable === 0 &&
+    instances.size <= desired &&
+    instances.size > 0 &&
+    !canSurge
+  )
+    return {
+      fits: false,
+      detail:
+        'there is no room for a new instance beside the old ones: add a node, or set update.maxUnavailable to 1',
+    };
+  return { fits: true, detail: `${desired} of ${desired} instances fit` };
+}

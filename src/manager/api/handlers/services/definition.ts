@@ -1,0 +1,274 @@
+import { nonDefaultFields } from '../../../../cluster/codec/fields.js';
+import type { TaskId } from '../../../../model/ids.js';
+import { CONTAINER_OPTIONS, TASK_OPTIONS, type TaskSpecOptions } from '../../../../model/model.js';
+import {
+  DEFAULT_UPDATE,
+  type HealthCheck,
+  type InstanceTemplate,
+  type Port,
+  type Service,
+  type ServiceSettings,
+} from '../../../../model/service.js';
+import { MAX_DURATIONS, toMilliseconds } from '../../../../protocol/durations.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import type { TaskRequest } from '../../../../protocol/schemas.js';
+import type { ServiceDefinition } from '../../../../protocol/service-schemas.js';
+import { parseBytes } from '../../../../protocol/sizes.js';
+import type { Replica } from '../../../replica/replica.js';
+import type { Caller } from '../../access/roles.js';
+import { toTaskSpec, validateTask } from '../submit.js';
+
+/* Converts between the definition of a service in a request, and what is stored. */
+
+/** Each instance has a copy of it. */
+const MAX_TEMPLATE_BYTES = 64 << 10;
+const DEFAULT_CHECK = { interval: 5000, timeout: 2000, failureThreshold: 3 };
+const MIN_CHECK_MS = 100;
+/** Traefik polls every 5 s by default, and applies a change within 2 s. */
+const DEFAULT_SHUTDOWN_DELAY_MS = 10_000;
+const MAX_MEMORY_MIB = 100_000_000;
+const PROGRAM_FIELDS: readonly string[] = ['command', 'env', 'cwd', 'stopSignal'];
+
+export interface ParsedService {
+  readonly settings: ServiceSettings;
+  readonly template: InstanceTemplate;
+}
+
+/** Its message begins with the field, relative to the service. */
+const invalid = (field: string, text: string): QuorateError =>
+  new QuorateError('invalidRequest', `${field}: ${text}`);
+
+function parseDuration(
+  field: string,
+  value: number | string | undefined,
+  fallback: number,
+  min = 0,
+) {
+  const ms = toMilliseconds(value ?? fallback);
+  if (ms >= min && ms <= toMilliseconds(MAX_DURATIONS.service)) return ms;
+  throw invalid(
+    field,
+    `${JSON.stringify(value)} is not a duration from ${min}ms to ${MAX_DURATIONS.service}: write it like 500ms, 30s or 5m`,
+  );
+}
+
+/** Fills in the defaults, and checks what the schema cannot. Throws QuorateError. */
+export function parseService(
+  replica: Replica,
+  id: string,
+  definition: ServiceDefinition,
+  caller: Caller | null,
+): ParsedService {
+  const existing = replica.state.services.byId.get(id);
+  const { queue = existing?.queue ?? id, route = null, spreadBy = null } = definition;
+  const ports = parsePorts(definition);
+  if (route !== null) requirePort(ports, route.port, 'route');
+  if (spreadBy !== null && definition.mode === 'global')
+    throw invalid('spreadBy', 'a global service runs on every matching node: remove it');
+  const defaultDelayMs = ports.length > 0 && !definition.exclusive ? DEFAULT_SHUTDOWN_DELAY_MS : 0;
+  const replicas = parseReplicas(definition, existing);
+  return {
+    settings: { id, queue, replicas, spreadBy, update: parseUpdate(definition), route },
+    template: {
+      task: parseTask(replica, id, queue, definition, caller),
+      ports,
+      healthCheck: parseHealthCheck(definition, ports),
+      shutdownDelay: parseDuration('shutdownDelay', definition.shutdownDelay, defaultDelayMs),
+    },
+  };
+}
+
+function parseReplicas({ mode, replicas, exclusive }: ServiceDefinition, existing?: Service) {
+  if (mode === 'global') {
+    if (replicas !== undefined)
+      throw invalid('replicas', 'a global service has one instance on each node: remove it');
+    if (exclusive) throw invalid('exclusive', 'a global service has many instances: remove one');
+    return null;
+  }
+  if (exclusive && (replicas ?? 1) > 1)
+    throw invalid('replicas', 'an exclusive service has one replica: remove it');
+  return replicas ?? Math.min(existing?.replicas ?? 1, exclusive ? 1 : Number.POSITIVE_INFINITY);
+}
+
+function parseUpdate({ update = {}, exclusive }: ServiceDefinition): ServiceSettings['update'] {
+  if (exclusive && update.maxSurge)
+    throw invalid(
+      'update.maxSurge',
+      'an exclusive instance stops before its replacement starts: remove it',
+    );
+  const {
+    maxSurge = exclusive ? 0 : DEFAULT_UPDATE.maxSurge,
+    maxUnavailable = maxSurge === 0 ? 1 : DEFAULT_UPDATE.maxUnavailable,
+    maxFailures = DEFAULT_UPDATE.maxFailures,
+  } = update;
+  if (maxSurge + maxUnavailable === 0)
+    throw invalid(
+      'update.maxUnavailable',
+      'with a maxSurge of 0 no update could begin: give 1 or more',
+    );
+  const duration = (name: 'minHealthyTime' | 'healthyDeadline', min: number): number =>
+    parseDuration(`update.${name}`, update[name], DEFAULT_UPDATE[name], min);
+  return {
+    maxSurge,
+    maxUnavailable,
+    minHealthyTime: duration('minHealthyTime', 0),
+    healthyDeadline: duration('healthyDeadline', MIN_CHECK_MS),
+    maxFailures,
+  };
+}
+
+function parsePorts({ ports = [], image, network }: ServiceDefinition): Port[] {
+  if (ports.length > 0 && network === 'none')
+    throw invalid('ports', 'a container without a network has none: remove ports or network');
+  const parsed = ports.map((port) =>
+    typeof port === 'string'
+      ? { name: port, containerPort: null }
+      : { name: port.name, containerPort: port.containerPort ?? null },
+  );
+  for (const [index, { name, containerPort }] of parsed.entries()) {
+    const earlier = parsed.slice(0, index);
+    if (earlier.some((port) => port.name === name))
+      throw invalid(`ports[${index}]`, `two ports are named ${name}: rename one`);
+    if (containerPort === null) continue;
+    const field = `ports[${index}].containerPort`;
+    if (image === undefined || network === 'host')
+      throw invalid(field, 'only a container with a network of its own has one: remove it');
+    if (earlier.some((port) => port.containerPort === containerPort))
+      throw invalid(field, `two ports have the number ${containerPort}: remove one`);
+  }
+  return parsed;
+}
+
+/** Returns the name of the port, by default the first. */
+function requirePort(ports: readonly Port[], name: string | undefined, section: string): string {
+  const port = name === undefined ? ports[0] : ports.find((each) => each.name === name);
+  if (port !== undefined) return port.name;
+  throw name === undefined
+    ? invalid(section, 'it needs a port: add one, as in ports: [http]')
+    : invalid(`${section}.port`, `the service has no port ${name}: add it to ports`);
+}
+
+function parseHealthCheck(
+  { healthCheck }: ServiceDefinition,
+  ports: readonly Port[],
+): HealthCheck | null {
+  if (healthCheck === undefined && ports.length === 0) return null;
+  const { http, tcp, command, port, ...rest } = healthCheck ?? {};
+  if ([http, tcp, command].filter((kind) => kind !== undefined).length > 1)
+    throw invalid('healthCheck', 'give only one of http, tcp and command');
+  const duration = (name: 'interval' | 'timeout'): number =>
+    parseDuration(`healthCheck.${name}`, rest[name], DEFAULT_CHECK[name], MIN_CHECK_MS);
+  const timing = {
+    interval: duration('interval'),
+    timeout: duration('timeout'),
+    failureThreshold: rest.failureThreshold ?? DEFAULT_CHECK.failureThreshold,
+  };
+  if (command === undefined) {
+    const target = { ...timing, port: requirePort(ports, port, 'healthCheck') };
+    return http === undefined
+      ? { ...target, type: 'tcp' }
+      : { ...target, type: 'http', path: http };
+  }
+  if (port !== undefined) throw invalid('healthCheck.port', 'a command has no port: remove it');
+  if (command[0] === '' || command.some((word) => word.includes('\0')))
+    throw invalid('healthCheck.command', 'it must name a program, and have no NUL character');
+  return { ...timing, type: 'command', argv: command };
+}
+
+const pick = (from: object, names: readonly string[]): object =>
+  Object.fromEntries(Object.entries(from).filter(([name]) => names.includes(name)));
+
+/** The options that a definition and a task write alike. */
+const TASK_FIELDS = [
+  'constraints',
+  'devices',
+  'secrets',
+  'labels',
+  'stopTimeout',
+  'logRetention',
+  'exclusive',
+  'leaseDuration',
+] as const satisfies readonly (keyof ServiceDefinition & keyof TaskSpecOptions)[];
+
+function parseRun(definition: ServiceDefinition): TaskRequest['run'] {
+  const { image } = definition;
+  const options: ServiceDefinition = pick(definition, Object.keys(CONTAINER_OPTIONS));
+  if (image !== undefined) return { ...options, type: 'container', image };
+  const { command: argv, ...rest } = options;
+  if (argv === undefined) throw invalid('command', 'give a command, an image, or both');
+  const other = Object.keys(options).find((name) => !PROGRAM_FIELDS.includes(name));
+  if (other !== undefined) throw invalid(other, 'it is for containers: add an image, or remove it');
+  return { ...rest, type: 'exec', argv };
+}
+
+function parseTask(
+  replica: Replica,
+  id: string,
+  queue: string,
+  definition: ServiceDefinition,
+  caller: Caller | null,
+): InstanceTemplate['task'] {
+  const { cpu = 0, memory = '0MiB', slots = 1 } = definition.resources ?? {};
+  const memoryMiB = Math.ceil(parseBytes(memory) / 2 ** 20);
+  if (!(memoryMiB <= MAX_MEMORY_MIB))
+    throw invalid(
+      'resources.memory',
+      `${JSON.stringify(memory)} is not a size: write 256MiB or 2G`,
+    );
+  if ((definition.labels?.['service'] ?? id) !== id)
+    throw invalid('labels.service', 'it is set to the name of the service: use another label');
+  const request: TaskRequest = {
+    ...pick(definition, TASK_FIELDS),
+    run: parseRun(definition),
+    resources: { cpuMillis: Math.round(cpu * 1000), memoryMiB, slots },
+  };
+  const deps = { replica, maxTaskBytes: Number.POSITIVE_INFINITY };
+  const size = validateTask(deps, { ...request, queue }, id as TaskId, caller);
+  if (typeof size !== 'number') {
+    const text = size.detail.replace(/^task \S+: (run\.|run: )?/, '').replace(/^argv/, 'command');
+    throw new QuorateError(size.code, text);
+  }
+  if (size > MAX_TEMPLATE_BYTES)
+    throw new QuorateError(
+      'bodyTooLarge',
+      `it has about ${size} bytes, and at most ${MAX_TEMPLATE_BYTES} are allowed: put the data into a file`,
+    );
+  const spec = toTaskSpec(replica, request, '' as TaskId, null);
+  return { id: spec.id, run: spec.run, ...nonDefaultFields<TaskSpecOptions>(TASK_OPTIONS, spec) };
+}
+
+/** The definition that gives this service, with its defaults spelled out. */
+export function toDefinition({ settings, template }: ParsedService): ServiceDefinition {
+  const { queue, replicas, spreadBy, update, route } = settings;
+  const { task, ports, healthCheck, shutdownDelay } = template;
+  const { run, resources } = task;
+  const runs =
+    run.type === 'exec'
+      ? { command: run.argv, env: run.env, cwd: run.cwd, stopSignal: run.stopSignal }
+      : pick(run, ['image', ...Object.keys(CONTAINER_OPTIONS)]);
+  const fields = {
+    ...runs,
+    ...(replicas === null ? { mode: 'global' } : { replicas }),
+    resources: resources && {
+      cpu: resources.cpuMillis / 1000,
+      memory: `${resources.memoryMiB}MiB`,
+      slots: resources.slots,
+    },
+    ports: ports.length > 0 ? ports.map((port) => (port.containerPort ? port : port.name)) : null,
+    healthCheck: healthCheck && {
+      ...(healthCheck.type === 'command'
+        ? { command: healthCheck.argv }
+        : healthCheck.type === 'http'
+          ? { http: healthCheck.path, port: healthCheck.port }
+          : { tcp: true, port: healthCheck.port }),
+      ...pick(healthCheck, Object.keys(DEFAULT_CHECK)),
+    },
+    spreadBy,
+    update,
+    shutdownDelay,
+    route,
+    queue,
+    ...pick(task, TASK_FIELDS),
+  };
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value != null));
+}

@@ -1,0 +1,139 @@
+import type { Command } from '../../../../model/command.js';
+import { inScope } from '../../../../model/scope.js';
+import { getVersion, type Service } from '../../../../model/service.js';
+import { formatEndpoint } from '../../../shared/config.js';
+import { randomString } from '../../../../random.js';
+import type { Caller } from '../../access/roles.js';
+import type { ApiHandlers } from '../../api.js';
+import type { HandlersOptions } from '../options.js';
+import { proposeOne } from '../outcomes.js';
+import { untilConsistent } from '../reads.js';
+import { applyManifest } from './apply.js';
+import { serviceNotFound, toServiceError } from './errors.js';
+import { listEndpoints, toSummary, toView } from './views.js';
+
+type ServiceHandlers = Pick<
+  ApiHandlers,
+  | 'apply'
+  | 'listServices'
+  | 'getService'
+  | 'scaleService'
+  | 'restartService'
+  | 'rollbackService'
+  | 'removeService'
+  | 'listEndpoints'
+  | 'listServiceTargets'
+  | 'getTraefikConfig'
+>;
+
+const REQUEST_ID_LENGTH = 16;
+
+export function serviceHandlers(options: HandlersOptions): ServiceHandlers {
+  const { replica, random, config } = options;
+  const requireService = (id: string, caller: Caller | null): Service => {
+    const service = replica.state.services.byId.get(id);
+    if (service === undefined || !inScope(caller?.queues, service.queue)) throw serviceNotFound(id);
+    return service;
+  };
+  const listVisible = (caller: Caller | null): Service[] =>
+    [...replica.state.services.byId.values()]
+      .filter(({ queue }) => inScope(caller?.queues, queue))
+      .sort((a, b) => (a.id < b.id ? -1 : 1));
+  /** No such command may reach the log before its cluster version, and no service exists before. */
+  const change = async (command: Command & { readonly id: string }, caller: Caller | null) => {
+    await replica.read();
+    requireService(command.id, caller);
+    const outcome = await proposeOne(replica, command, caller);
+    if (outcome.code !== 'ok') throw toServiceError(outcome, caller);
+    return outcome.revision;
+  };
+  const changeAndView = async (...[command, caller]: Parameters<typeof change>) => {
+    await change(command, caller);
+    return toView(replica, requireService(command.id, caller), caller);
+  };
+  const toRequestId = (given?: string): string => given ?? randomString(random, REQUEST_ID_LENGTH);
+
+  return {
+    apply: ({ body, query }, { caller = null }) =>
+      applyManifest(options, body, query.dryRun === 'true', caller),
+
+    listServices: async ({ query }, { caller = null }) => {
+      await untilConsistent(replica, query.consistency);
+      const services = listVisible(caller).map((service) => toSummary(replica, service));
+      return { services, revision: replica.state.revision };
+    },
+
+    getService: async ({ params, query }, { caller = null }) => {
+      await untilConsistent(replica, query.consistency);
+      return toView(replica, requireService(params.id, caller), caller);
+    },
+
+    scaleService: ({ params: { id }, body: { replicas } }, { caller = null }) =>
+      changeAndView({ type: 'scaleService', id, replicas }, caller),
+
+    restartService: ({ params: { id }, body }, { caller = null }) =>
+      changeAndView({ type: 'restartService', id, requestId: toRequestId(body.requestId) }, caller),
+
+    rollbackService: ({ params: { id }, body: { version = null, requestId } }, { caller = null }) =>
+      changeAndView(
+        { type: 'rollbackService', id, version, requestId: toRequestId(requestId) },
+        caller,
+      ),
+
+    removeService: async ({ params: { id } }, { caller = null }) => ({
+      revision: await change({ type: 'removeService', id }, caller),
+    }),
+
+    // Discovery fails without a quorum. An empty or stale list would remove or misdirect traffic.
+    listEndpoints: async ({ params }, { caller = null }) => {
+      await replica.read();
+      return { endpoints: listEndpoints(replica, requireService(params.id, caller).id) };
+    },
+
+    listServiceTargets: async ({ query }, { caller = null }) => {
+      await replica.read();
+      return listVisible(caller)
+        .filter(({ id }) => (query.service ?? id) === id)
+        .flatMap(({ id: service }) =>
+          listEndpoints(replica, service).flatMap(({ id, version, nodeId, host, ports }) =>
+            Object.entries(ports)
+              .filter(([name]) => (query.port ?? name) === name)
+              .map(([name, port]) => ({
+                targets: [formatEndpoint({ host, port })],
+                labels: {
+                  cluster: config.clusterId,
+                  service,
+                  node: nodeId,
+                  port: name,
+                  __meta_quorate_instance: id,
+                  __meta_quorate_version: String(version),
+                },
+              })),
+          ),
+        );
+    },
+
+    // Traefik rejects a document with an empty map, and then keeps its old routes.
+    getTraefikConfig: async (_input, { caller = null }) => {
+      await replica.read();
+      const routers: Record<string, unknown> = {};
+      const services: Record<string, unknown> = {};
+      for (const service of listVisible(caller)) {
+        const { id, route } = service;
+        const { port: named, ...router } = route ?? {};
+        const servers = listEndpoints(replica, id).flatMap(({ version, host, ports }) => {
+          // An older version may have other ports.
+          const [first] = getVersion(service, version).template.ports;
+          const port =
+            new Map(Object.entries(ports)).get(named ?? '') ?? (first && ports[first.name]);
+          return port === undefined ? [] : [{ url: `http://${formatEndpoint({ host, port })}` }];
+        });
+        if (servers.length === 0 && getVersion(service).template.ports.length === 0) continue;
+        services[id] = { loadBalancer: { servers } };
+        if (route !== null) routers[id] = { ...router, service: id };
+      }
+      if (Object.keys(services).length === 0) return {};
+      return { http: Object.keys(routers).length === 0 ? { services } : { routers, services } };
+    },
+  };
+}

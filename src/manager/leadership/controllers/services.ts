@@ -1,0 +1,45 @@
+import type { Command } from '../../../model/command.js';
+import type { Service } from '../../../model/service.js';
+import { planService } from '../../../scheduler/services/reconcile.js';
+import type { ServiceContext } from '../../../scheduler/services/spread.js';
+import type { Controller, ControllerContext } from './controller.js';
+
+/** A pass ends once it has looked at this many instances and nodes. The next one continues. */
+const MAX_VISITS = 5000;
+const BYTES_PER_CHANGE = 128;
+
+/** Starts and stops the instances of services. It writes nothing while all are as they should be. */
+export function serviceController({ watches }: ControllerContext): Controller {
+  let cursor: Iterator<Service> | null = null;
+  return {
+    intervalMs: 100,
+    *reconcile(state, now) {
+      const { services, nodes } = state;
+      if (services.byId.size === 0) return;
+      const context: ServiceContext = {
+        state,
+        nowMs: now.cluster,
+        isConnected: (nodeId) => watches.get(nodeId) !== undefined,
+        loads: new Map(),
+      };
+      const commands: Command[] = [];
+      let changes = 0;
+      cursor ??= services.byId.values();
+      for (let visits = 0; visits < MAX_VISITS; ) {
+        const { value: service, done } = cursor.next();
+        if (done === true) {
+          cursor = null;
+          break;
+        }
+        const { id, revision, replicas } = service;
+        const step = planService(context, service);
+        visits += 10 + services.instancesOf(id).size + (replicas === null ? nodes.size : 0);
+        if (step === null) continue;
+        commands.push({ type: 'reconcileService', id, revision, step });
+        changes += 1 + step.start.length + step.stop.length + step.forget.length;
+        visits += step.start.length * (10 + nodes.size / 10);
+      }
+      if (commands.length > 0) yield { commands, bytes: changes * BYTES_PER_CHANGE };
+    },
+  };
+}

@@ -1,0 +1,244 @@
+import type { Epoch, NodeId, Revision, TaskId } from './ids.js';
+import type { Constraint, TaskSpec, TaskTemplate } from './model.js';
+import type { ClusterTime } from './time.js';
+import { fromTemplate } from './workflow.js';
+
+/** The cluster version that brought services. */
+export const SERVICES_VERSION = 2;
+export const MAX_SERVICES = 1000;
+export const MAX_REPLICAS = 10_000;
+/** Valid as a DNS label, and as a name in Traefik. */
+export const SERVICE_ID_PATTERN = '^[A-Za-z0-9][A-Za-z0-9-]{0,62}$';
+/** No `_`: the name becomes part of an environment variable's name, where `_` replaces `-`. */
+export const PORT_NAME_PATTERN = '^[a-z][a-z0-9-]{0,31}$';
+
+/** Above that of any task, so that no backlog starves a service. */
+export const INSTANCE_PRIORITY = 1001;
+/** Labels that every node has without declaring them: its id, and whether it can run instances. */
+export const NODE_ID_LABEL = '@node';
+export const SERVICES_LABEL = '@services';
+
+/** The worker picks a free port of its machine. */
+export interface Port {
+  readonly name: string;
+  /** Where a container listens; null for the number that the worker has picked. */
+  readonly containerPort: number | null;
+}
+
+/** Durations are milliseconds. `port` is the name of a Port. */
+export type HealthCheck = {
+  readonly interval: number;
+  readonly timeout: number;
+  /** A healthy instance is unhealthy after this many failures in a row. */
+  readonly failureThreshold: number;
+} & (
+  | { readonly type: 'http'; readonly port: string; readonly path: string }
+  | { readonly type: 'tcp'; readonly port: string }
+  | { readonly type: 'command'; readonly argv: readonly string[] }
+);
+
+/** What instances are made from. A change of it replaces them. */
+export interface InstanceTemplate {
+  readonly task: TaskTemplate;
+  readonly ports: readonly Port[];
+  /** null: it is healthy once it has started. */
+  readonly healthCheck: HealthCheck | null;
+  /** Milliseconds between unlisting an instance and signalling it. */
+  readonly shutdownDelay: number;
+}
+
+/** What a worker needs, beside the task, to run an instance. */
+export interface InstanceOptions extends Omit<InstanceTemplate, 'task'> {
+  readonly service: string;
+  readonly version: number;
+  /** It is unhealthy unless it becomes healthy within this many milliseconds of its start. */
+  readonly healthyDeadline: number;
+}
+
+/** What a worker reports about a running instance, whenever it changes. */
+export interface InstanceStatus {
+  /** stopping: its worker stops it of its own accord. */
+  readonly health: 'starting' | 'healthy' | 'unhealthy' | 'stopping';
+  /** Why the last check failed, or null. */
+  readonly message: string | null;
+  /** Where others reach it: a name or an IP address without brackets, and ports by name. */
+  readonly host: string;
+  readonly ports: { readonly [name: string]: number };
+}
+
+export const DEFAULT_UPDATE = {
+  /** How many instances may exist beyond `replicas`. Those on draining nodes do not count. */
+  maxSurge: 1,
+  /** How many fewer than `replicas` an update may leave available. */
+  maxUnavailable: 0,
+  /** A new instance is available once it has been healthy for this many milliseconds. */
+  minHealthyTime: 10_000,
+  healthyDeadline: 60_000,
+  /** An update is rolled back when more of its instances have failed. */
+  maxFailures: 1,
+};
+
+/** A router of Traefik. */
+export interface ServiceRoute {
+  readonly rule: string;
+  readonly port?: string;
+  readonly entryPoints?: readonly string[];
+  readonly middlewares?: readonly string[];
+  readonly tls?: { readonly certResolver?: string };
+}
+
+/** The settings of a service that apply to all its versions. */
+export interface ServiceSettings {
+  readonly id: string;
+  /** The queue of its instances. Never changes. */
+  readonly queue: string;
+  /** null for one instance on each matching node. */
+  readonly replicas: number | null;
+  /** The label over whose values instances are spread, or null. */
+  readonly spreadBy: string | null;
+  readonly update: Readonly<typeof DEFAULT_UPDATE>;
+  readonly route: ServiceRoute | null;
+}
+
+export interface ServiceVersion {
+  readonly number: number;
+  readonly template: InstanceTemplate;
+  /** The token that created it, which may see its `env`. */
+  readonly tokenId: string;
+  readonly createdAt: ClusterTime;
+}
+
+/** failed: there was no version to roll back to. It is tried on, and may still complete. */
+export const ROLLOUT_STATES = [
+  'progressing',
+  'complete',
+  'rollingBack',
+  'rolledBack',
+  'failed',
+] as const;
+export type RolloutState = (typeof ROLLOUT_STATES)[number];
+
+/** An instance that ended although nobody stopped it, or that was unhealthy. */
+export interface InstanceFailure {
+  readonly instanceId: TaskId;
+  readonly version: number;
+  readonly nodeId: NodeId | null;
+  readonly at: ClusterTime;
+  readonly reason: string;
+}
+
+export interface Rollout {
+  readonly state: RolloutState;
+  readonly startedAt: ClusterTime;
+  /** How many instances of the new version have failed. */
+  readonly failures: number;
+  /** The failure that ended it, with the end of that instance's output; or null. */
+  readonly failure: (InstanceFailure & { readonly output: string }) | null;
+}
+
+export interface Service extends ServiceSettings {
+  /** The version that instances should have. */
+  readonly version: number;
+  /** The version whose rollout completed last, and the one before it; or null. */
+  readonly stableVersion: number | null;
+  readonly previousVersion: number | null;
+  /** Oldest first. The newest is always kept, so that no number is used twice. */
+  readonly versions: readonly ServiceVersion[];
+  readonly rollout: Rollout;
+  /** The latest, oldest first. */
+  readonly failures: readonly InstanceFailure[];
+  /** How many there were in all. */
+  readonly failureCount: number;
+  /** The ids of the latest restarts and rollbacks, so that a repeated request changes nothing. */
+  readonly requestIds: readonly string[];
+  /** It is deleted when its instances have ended. */
+  readonly isRemoving: boolean;
+  readonly createdAt: ClusterTime;
+  /** The revision of its last change. Reports of health are none. */
+  readonly revision: Revision;
+}
+
+/** Where a new instance may run. */
+export interface InstancePlacement {
+  /** null for any node. */
+  readonly nodeId: NodeId | null;
+  /** The value of the `spreadBy` label, which is empty for a node without it. null for any. */
+  readonly zone: string | null;
+  /** How many instances in a row have failed in its place. */
+  readonly restarts: number;
+}
+
+/** Belongs to the task with the same id. After a failure it stays until it is replaced. */
+export interface Instance extends InstancePlacement {
+  readonly id: TaskId;
+  readonly serviceId: string;
+  readonly version: number;
+  readonly createdAt: ClusterTime;
+  /** The last report, with the attempt that it is about, and since when `health` has held. */
+  readonly status: (InstanceStatus & { readonly epoch: Epoch; readonly since: ClusterTime }) | null;
+  /** Why it is being stopped as a failure, or null. */
+  readonly failure: string | null;
+  /** When its task ended in a failure, or 0. */
+  readonly failedAt: ClusterTime;
+}
+
+/** One step of the controller. */
+export interface ServiceStep {
+  readonly stop: readonly {
+    readonly id: TaskId;
+    readonly reason: string;
+    readonly isFailure?: true;
+  }[];
+  /** A healthy instance is stopped only if this many others are still healthy by then. */
+  readonly minHealthy: number;
+  /** Failed instances to delete. */
+  readonly forget: readonly TaskId[];
+  readonly start: readonly InstancePlacement[];
+  /** The rollout or the removal has ended. */
+  readonly isDone: boolean;
+}
+
+export const getVersion = (service: Service, number = service.version): ServiceVersion =>
+  service.versions.find((version) => version.number === number) as ServiceVersion;
+
+export const isRollingOut = ({ rollout: { state } }: Service): boolean =>
+  state === 'progressing' || state === 'rollingBack';
+
+/** The name of a token has no space, so no caller can submit a task with this. */
+const SUBMITTER_PREFIX = 'service ';
+
+/** The service of which the task is or was an instance, or null. */
+export const serviceOf = ({ submittedBy }: TaskSpec): string | null =>
+  submittedBy.startsWith(SUBMITTER_PREFIX) ? submittedBy.slice(SUBMITTER_PREFIX.length) : null;
+
+const ANYWHERE: InstancePlacement = { nodeId: null, zone: null, restarts: 0 };
+
+/** The task of an instance. It has one attempt, because the controller replaces it. */
+export function toInstanceSpec(
+  { id: service, queue, spreadBy }: ServiceSettings,
+  { template, tokenId }: Pick<ServiceVersion, 'template' | 'tokenId'>,
+  { nodeId, zone }: InstancePlacement = ANYWHERE,
+  id = '' as TaskId,
+): TaskSpec {
+  const spec = fromTemplate(template.task);
+  const constraints: Constraint[] = [
+    ...spec.constraints,
+    { label: SERVICES_LABEL, operator: 'exists', values: [] },
+  ];
+  if (nodeId !== null) constraints.push({ label: NODE_ID_LABEL, operator: 'in', values: [nodeId] });
+  else if (zone && spreadBy !== null)
+    constraints.push({ label: spreadBy, operator: 'in', values: [zone] });
+  return {
+    ...spec,
+    id,
+    queue: queue === 'default' ? '' : queue,
+    constraints,
+    priority: INSTANCE_PRIORITY,
+    placement: 'spread',
+    maxAttempts: 1,
+    stopTimeout: spec.stopTimeout + template.shutdownDelay,
+    labels: { ...spec.labels, service },
+    submittedBy: SUBMITTER_PREFIX + service,
+    tokenId,
+  };
+}

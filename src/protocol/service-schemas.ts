@@ -1,0 +1,296 @@
+import { type Static, type TSchema, Type } from 'typebox';
+import { INSTANCE_STATES } from '../cluster/queries/services.js';
+import { ID_PATTERN } from '../model/ids.js';
+import {
+  MAX_REPLICAS,
+  MAX_SERVICES,
+  PORT_NAME_PATTERN,
+  ROLLOUT_STATES,
+  SERVICE_ID_PATTERN,
+} from '../model/service.js';
+import { MAX_IMAGE_CHARS } from './image-name.js';
+import { QueueOptionsSchema } from './queue-schemas.js';
+import { ScheduleBodySchema } from './schedule-schemas.js';
+import { ContainerSchemas, Duration, Id, Label, Nullable, OptionSchemas } from './schemas.js';
+
+const closed = { additionalProperties: false } as const;
+const MAX_PORTS = 16;
+
+const Optional = <Fields extends Record<string, TSchema>>(fields: Fields, description: string) =>
+  Type.Partial(Type.Object(fields), { ...closed, description });
+const Count = (minimum: number, maximum: number, description: string) =>
+  Type.Integer({ minimum, maximum, description });
+const PortName = Type.String({ pattern: PORT_NAME_PATTERN });
+const PortNumber = Type.Integer({ minimum: 1, maximum: 65_535 });
+const Names = Type.Array(Type.String({ minLength: 1, maxLength: 128 }), {
+  minItems: 1,
+  maxItems: 32,
+});
+const Words = (description: string) =>
+  Type.Array(Type.String({ maxLength: 32_768 }), { minItems: 1, maxItems: 4096, description });
+
+const { constraints, devices, secrets, labels, stopTimeout, logRetention, leaseDuration } =
+  OptionSchemas;
+
+export const ServiceDefinitionSchema = Optional(
+  {
+    image: Type.String({
+      minLength: 1,
+      maxLength: MAX_IMAGE_CHARS,
+      description: 'Runs containers of this image. Without it, `command` is a program of the node',
+    }),
+    ...ContainerSchemas,
+    command: Words('The program and its arguments, or the command of the container'),
+    replicas: Count(0, MAX_REPLICAS, 'How many instances. Default: as many as now, at first 1'),
+    mode: Type.Enum(['replicated', 'global'], {
+      description: 'global: one instance on each matching node',
+    }),
+    resources: Optional(
+      {
+        cpu: Type.Number({ minimum: 0, maximum: 10_000, description: 'Cores, such as 0.5' }),
+        memory: Type.String({ maxLength: 32, description: 'A size, such as 256MiB' }),
+        slots: Count(0, 100_000, 'Default: 1'),
+      },
+      'What each instance needs',
+    ),
+    ports: Type.Array(
+      Type.Union([
+        PortName,
+        Type.Object({ name: PortName, containerPort: Type.Optional(PortNumber) }, closed),
+      ]),
+      {
+        maxItems: MAX_PORTS,
+        description: 'The worker picks a free port for each name: http is QUORATE_PORT_HTTP',
+      },
+    ),
+    healthCheck: Optional(
+      {
+        http: Type.String({
+          pattern: '^/[\\x21-\\x7e]{0,1023}$',
+          description: 'A path that must respond with a status from 200 to 399',
+        }),
+        tcp: Type.Literal(true, { description: 'The port must accept a connection' }),
+        command: Words('Must end with exit code 0. Runs in the container, if there is one'),
+        port: Type.String({ pattern: PORT_NAME_PATTERN, description: 'Default: the first port' }),
+        interval: Duration('service', 'The time between checks (default: 5s)'),
+        timeout: Duration('service', 'How long one check may take (default: 2s)'),
+        failureThreshold: Count(1, 100, 'Failures in a row that make it unhealthy. Default: 3'),
+      },
+      'One of http, tcp and command. Default: tcp if there is a port, else none',
+    ),
+    spreadBy: { ...Label, description: 'A label of nodes, such as zone' } as typeof Label,
+    update: Optional(
+      {
+        maxSurge: Count(0, MAX_REPLICAS, 'Instances beyond `replicas`. Default: 1'),
+        maxUnavailable: Count(0, MAX_REPLICAS, 'Default: 0, or 1 if maxSurge is 0'),
+        minHealthyTime: Duration(
+          'service',
+          'How long a new instance must be healthy (default: 10s)',
+        ),
+        healthyDeadline: Duration(
+          'service',
+          'How long it may take to become healthy (default: 1m)',
+        ),
+        maxFailures: Count(0, MAX_REPLICAS, 'More failed instances roll back. Default: 1'),
+      },
+      'How instances are replaced',
+    ),
+    shutdownDelay: Duration(
+      'service',
+      'The time between unlisting an instance and signalling it (default: 10s with ports, else 0)',
+    ),
+    exclusive: Type.Boolean({ description: 'Its one instance never overlaps with another' }),
+    route: Type.Object(
+      {
+        rule: Type.String({
+          minLength: 1,
+          maxLength: 1024,
+          description: 'Such as Host(`a.example`)',
+        }),
+        port: Type.Optional(PortName),
+        entryPoints: Type.Optional(Names),
+        middlewares: Type.Optional(Names),
+        tls: Type.Optional(
+          Optional({ certResolver: Type.String({ maxLength: 128 }) }, 'Serves TLS'),
+        ),
+      },
+      { ...closed, description: 'A router for Traefik' },
+    ),
+    queue: Type.String({
+      pattern: ID_PATTERN,
+      description: 'The queue of its instances, for the scopes of tokens. Default: its name',
+    }),
+    constraints,
+    devices,
+    secrets,
+    labels,
+    stopTimeout,
+    logRetention,
+    leaseDuration,
+  },
+  'Programs or containers that are kept running',
+);
+/** A service as it is written in a file (docs/services.md). */
+export type ServiceDefinition = Static<typeof ServiceDefinitionSchema>;
+
+const ByName = <Value extends TSchema>(pattern: string, value: Value) =>
+  Type.Unsafe<Readonly<Record<string, Static<Value>>>>(
+    Type.Record(Type.String({ pattern }), value, { maxProperties: MAX_SERVICES, ...closed }),
+  );
+const { id: _, ...ScheduleFields } = ScheduleBodySchema.properties;
+
+/** The file of `quorate apply`. */
+export const ManifestSchema = Optional(
+  {
+    services: ByName(SERVICE_ID_PATTERN, ServiceDefinitionSchema),
+    queues: ByName(ID_PATTERN, QueueOptionsSchema),
+    schedules: ByName('^[A-Za-z0-9][A-Za-z0-9._:-]{0,95}$', Type.Object(ScheduleFields, closed)),
+  },
+  'Services, queues and schedules, by name',
+);
+/** Services, queues and schedules, by name. */
+export type Manifest = Static<typeof ManifestSchema>;
+
+const ChangeSchema = Type.Object({
+  kind: Type.Enum(['service', 'queue', 'schedule']),
+  id: Type.String(),
+  action: Type.Enum(['create', 'update', 'none']),
+  fields: Type.Array(
+    Type.Object({ field: Type.String(), before: Type.Unknown(), after: Type.Unknown() }),
+    { description: 'What differs; null for an absent value. The values of `env` are hidden' },
+  ),
+  replacesInstances: Type.Optional(Type.Boolean()),
+  fit: Type.Optional(
+    Type.Object(
+      { fits: Type.Boolean(), detail: Type.String() },
+      { description: 'Whether the nodes can hold the service, once ordinary tasks have ended' },
+    ),
+  ),
+  version: Type.Optional(Type.Integer({ description: 'The version that is rolled out' })),
+});
+export const ApplyResultSchema = Type.Object({
+  changes: Type.Array(ChangeSchema),
+  revision: Type.Integer(),
+});
+/** What `apply` has changed, or would change. */
+export type ApplyResult = Static<typeof ApplyResultSchema>;
+
+export const InstanceStatusSchema = Type.Object({
+  health: Type.Enum(['starting', 'healthy', 'unhealthy', 'stopping']),
+  message: Nullable(Type.String({ maxLength: 512 })),
+  host: Type.String({ pattern: '^[A-Za-z0-9._:-]{1,253}$' }),
+  ports: Type.Record(PortName, PortNumber, { maxProperties: MAX_PORTS, ...closed }),
+});
+
+const Ports = Type.Record(Type.String(), Type.Integer());
+const InstanceViewSchema = Type.Object({
+  id: Type.String({ description: 'The id of its task' }),
+  version: Type.Integer(),
+  state: Type.Enum(INSTANCE_STATES),
+  nodeId: Nullable(Type.String()),
+  host: Nullable(Type.String()),
+  ports: Ports,
+  message: Nullable(Type.String({ description: 'Why its last check failed' })),
+  restarts: Type.Integer({ description: 'How many instances in a row have failed in its place' }),
+  createdAt: Type.Number(),
+  restartAt: Nullable(Type.Number({ description: 'When a failed instance is replaced' })),
+});
+/** One instance of a service. */
+export type InstanceView = Static<typeof InstanceViewSchema>;
+
+const FailureFields = {
+  instanceId: Type.String(),
+  version: Type.Integer(),
+  nodeId: Nullable(Type.String()),
+  at: Type.Number(),
+  reason: Type.String(),
+};
+
+const ServiceSummarySchema = Type.Object({
+  id: Type.String(),
+  queue: Type.String(),
+  mode: Type.Enum(['replicated', 'global']),
+  state: Type.Enum(['ready', 'updating', 'degraded', 'removing'], {
+    description: 'degraded: fewer instances are healthy than desired, outside of a rollout',
+  }),
+  version: Type.Integer({ description: 'The version that instances should have' }),
+  counts: Type.Object({
+    desired: Type.Integer(),
+    healthy: Type.Integer(),
+    updated: Type.Integer({ description: 'Healthy, and of the desired version' }),
+    total: Type.Integer({ description: 'With those that wait, start or stop' }),
+  }),
+  blocked: Nullable(Type.String({ description: 'Why an instance cannot start, and what to do' })),
+  rollout: Type.Object({
+    state: Type.Enum(ROLLOUT_STATES),
+    startedAt: Type.Number(),
+    failures: Type.Integer(),
+    failure: Nullable(Type.Object({ ...FailureFields, output: Type.String() })),
+  }),
+  failureCount: Type.Integer(),
+  createdAt: Type.Number(),
+  revision: Type.Integer(),
+});
+/** The state of a service, without its instances. */
+export type ServiceSummary = Static<typeof ServiceSummarySchema>;
+
+export const ServiceViewSchema = Type.Object({
+  ...ServiceSummarySchema.properties,
+  definition: ServiceDefinitionSchema,
+  versions: Type.Array(
+    Type.Object({ number: Type.Integer(), createdAt: Type.Number(), runs: Type.String() }),
+  ),
+  instances: Type.Array(InstanceViewSchema),
+  failures: Type.Array(Type.Object(FailureFields), { description: 'The latest, oldest first' }),
+});
+/** A service with its definition, instances and latest failures. */
+export type ServiceView = Static<typeof ServiceViewSchema>;
+
+export const ServicesResponseSchema = Type.Object({
+  services: Type.Array(ServiceSummarySchema),
+  revision: Type.Integer(),
+});
+
+const EndpointSchema = Type.Object({
+  id: Type.String(),
+  version: Type.Integer(),
+  nodeId: Type.String(),
+  host: Type.String(),
+  ports: Ports,
+});
+/** Where a healthy instance listens. */
+export type ServiceEndpoint = Static<typeof EndpointSchema>;
+export const EndpointsResponseSchema = Type.Object({ endpoints: Type.Array(EndpointSchema) });
+
+/** A dynamic configuration of Traefik, for its HTTP provider. */
+export const TraefikConfigSchema = Type.Object({
+  http: Type.Optional(
+    Type.Object({
+      routers: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
+      services: Type.Record(Type.String(), Type.Unknown()),
+    }),
+  ),
+});
+
+const RequestId = Type.Optional({
+  ...Id,
+  description: 'A repeated request with the same id changes nothing',
+} as typeof Id);
+export const ScaleServiceBodySchema = Type.Object(
+  { replicas: Count(0, MAX_REPLICAS, 'How many instances') },
+  closed,
+);
+export const RestartServiceBodySchema = Type.Object({ requestId: RequestId }, closed);
+export const RollbackServiceBodySchema = Type.Object(
+  {
+    version: Type.Optional(
+      Count(1, Number.MAX_SAFE_INTEGER, 'Default: the last one that completed'),
+    ),
+    requestId: RequestId,
+  },
+  closed,
+);
+export const ServiceTargetsQuerySchema = Type.Object(
+  { service: Type.Optional(Id), port: Type.Optional(PortName) },
+  closed,
+);

@@ -1,0 +1,336 @@
+import {
+  findEligibleNodes,
+  getRestartTime,
+  isLeaving,
+  type ObservedInstance,
+  observeAll,
+} from '../../cluster/queries/services.js';
+import { findHold } from '../../cluster/state/queues/holds.js';
+import type { NodeEntry } from '../../cluster/state/state.js';
+import { hasRoomForInstance } from '../../cluster/state/usage.js';
+import type { NodeId, TaskId } from '../../model/ids.js';
+import type { Task, TaskSpec } from '../../model/model.js';
+import {
+  getVersion,
+  type InstancePlacement,
+  type Service,
+  type ServiceStep,
+  toInstanceSpec,
+} from '../../model/service.js';
+import { type ServiceContext, Spread } from './spread.js';
+
+/** Limits of one step. Each start looks at every node. */
+const MAX_CHANGES = 256;
+const MAX_NODE_VISITS = 50_000;
+/** An instance that has not started on its node, or in its zone, by then is placed again. */
+const NODE_PATIENCE_MS = 2000;
+const ZONE_PATIENCE_MS = 5000;
+/** For this long, new instances avoid a node on which one has failed. */
+const AVOID_MS = 300_000;
+
+/**
+ * The next step towards what a service should be (docs/services.md), or null if there is none now.
+ * It follows from the state alone, so a new leader continues a rollout. PERF: O(instances), and
+ * O(nodes) for a global service or a start.
+ */
+export function planService(context: ServiceContext, service: Service): ServiceStep | null {
+  return new Planner(context, service).plan();
+}
+
+class Planner {
+  readonly #context: ServiceContext;
+  readonly #service: Service;
+  readonly #spec: TaskSpec;
+  readonly #all: readonly ObservedInstance[];
+  readonly #stop = new Map<ObservedInstance, ServiceStep['stop'][number]>();
+  readonly #forget: TaskId[] = [];
+  readonly #start: InstancePlacement[] = [];
+  readonly #maxStarts: number;
+  /** How many must stay healthy, if that many are. */
+  #minHealthy = 0;
+
+  constructor(context: ServiceContext, service: Service) {
+    const { state } = context;
+    this.#context = context;
+    this.#service = service;
+    this.#spec = toInstanceSpec(service, getVersion(service));
+    this.#all = observeAll(state, service.id);
+    this.#maxStarts = hasRoomForInstance(state, this.#spec)
+      ? Math.min(MAX_CHANGES, Math.ceil(MAX_NODE_VISITS / state.nodes.size))
+      : 0;
+  }
+
+  plan(): ServiceStep | null {
+    const { isRemoving, replicas, rollout } = this.#service;
+    for (const each of this.#all)
+      if (each.state === 'unhealthy')
+        this.#stopInstance(each, `it is unhealthy: ${each.instance.status?.message}`, true);
+      else if (each.state === 'failed' && (isRemoving || !this.#isCurrent(each)))
+        this.#forget.push(each.instance.id);
+    let isDone: boolean;
+    if (isRemoving) {
+      for (const each of this.#active()) this.#stopInstance(each, 'its service is being removed');
+      isDone = this.#all.length === 0;
+    } else {
+      const isAtGoal = replicas === null ? this.#planGlobal() : this.#planReplicated(replicas);
+      isDone = isAtGoal && rollout.state !== 'complete' && rollout.state !== 'rolledBack';
+    }
+    if (!isDone && this.#stop.size + this.#forget.length + this.#start.length === 0) return null;
+    const healthy = this.#active().filter(({ state }) => state === 'healthy').length;
+    return {
+      stop: [...this.#stop.values()],
+      minHealthy: Math.min(this.#minHealthy, healthy),
+      forget: this.#forget,
+      start: this.#start,
+      isDone,
+    };
+  }
+
+  /** Returns whether the service is as it should be. */
+  #planReplicated(replicas: number): boolean {
+    const { update, spreadBy } = this.#service;
+    // An exclusive instance never exists beside another, whichever of the two is the exclusive one.
+    const isExclusive =
+      this.#spec.exclusive ||
+      this.#live().some(
+        ({ instance }) => getVersion(this.#service, instance.version).template.task.exclusive,
+      );
+    const desired = isExclusive ? Math.min(1, replicas) : replicas;
+    const spread = new Spread(this.#context, this.#spec, spreadBy);
+    this.#minHealthy = isExclusive ? 0 : Math.max(0, desired - update.maxUnavailable);
+
+    const avoided = new Set<NodeId | null>();
+    /** The `restarts` that the next instances inherit. */
+    const inherited: number[] = [];
+    for (const each of this.#active())
+      if (each.state === 'pending' && this.#isMisplaced(each, spread)) {
+        this.#stopInstance(each, 'it is placed again');
+        avoided.add(each.nodeId);
+        inherited.push(each.instance.restarts);
+      }
+
+    const isKept = (each: ObservedInstance) => this.#isCurrent(each) && !this.#isMoving(each);
+    const kept = this.#active().filter(isKept);
+    const failed = this.#all.filter((each) => each.state === 'failed' && this.#isCurrent(each));
+    for (const { instance } of failed.splice(Math.max(0, desired - kept.length)))
+      this.#forget.push(instance.id);
+    this.#scaleDown(kept, kept.length - desired);
+    this.#stopOutdated(
+      this.#active().filter((each) => !isKept(each)),
+      desired,
+      isExclusive,
+    );
+
+    const due = failed.filter(({ instance }) => getRestartTime(instance) <= this.#context.nowMs);
+    const counted = this.#live().filter((each) => isExclusive || !this.#isMoving(each)).length;
+    // The place of an instance that is stopped as unhealthy is kept for its backoff.
+    const failing = this.#all.filter(
+      (each) =>
+        each.state !== 'failed' &&
+        this.#isCurrent(each) &&
+        (each.state === 'unhealthy' || each.instance.failure !== null),
+    ).length;
+    const starts = Math.min(
+      desired - kept.length - failing - (failed.length - due.length),
+      desired + (isExclusive ? 0 : update.maxSurge) - counted,
+      this.#maxStarts,
+    );
+    if (starts > 0) {
+      for (const { instance, nodeId } of kept) spread.add(nodeId, instance.zone);
+      for (const { nodeId, at } of this.#service.failures)
+        if (this.#context.nowMs - at < AVOID_MS) avoided.add(nodeId);
+      for (const { instance } of due.slice(0, starts)) {
+        this.#forget.push(instance.id);
+        inherited.push(instance.restarts + 1);
+      }
+      while (this.#start.length < starts)
+        this.#start.push({ ...spread.place(avoided), restarts: inherited.pop() ?? 0 });
+    }
+    return (
+      this.#all.length === desired &&
+      this.#all.every((each) => this.#isCurrent(each) && this.#isAvailable(each))
+    );
+  }
+
+  /** Stops those that serve least, and then those in the most crowded places. */
+  #scaleDown(kept: ObservedInstance[], count: number): void {
+    if (count <= 0) return;
+    const rank = (each: ObservedInstance): number =>
+      this.#isAvailable(each) ? 3 : ['pending', 'starting', 'healthy'].indexOf(each.state);
+    const spread = this.#count(kept);
+    for (let left = Math.min(count, MAX_CHANGES); left > 0; left--)
+      this.#stopInstance(this.#takeFirst(kept, spread, rank), 'its service has too many instances');
+  }
+
+  #stopOutdated(outdated: ObservedInstance[], desired: number, isExclusive: boolean): void {
+    if (outdated.length === 0) return;
+    const getReason = (each: ObservedInstance): string =>
+      this.#isMoving(each) ? `node ${each.nodeId} is draining` : this.#updateReason;
+    for (const each of outdated)
+      if (isExclusive || each.state !== 'healthy') this.#stopInstance(each, getReason(each));
+    const serving = outdated.filter((each) => !this.#stop.has(each));
+    const healthy = this.#active().filter(({ state }) => state === 'healthy');
+    let available = healthy.filter(
+      (each) => !this.#isCurrent(each) || this.#isMoving(each) || this.#isAvailable(each),
+    ).length;
+    const spread = this.#count(healthy);
+    const moving = serving.filter((each) => this.#isMoving(each));
+    const old = serving.filter((each) => !this.#isMoving(each));
+    // A drain leaves none unavailable, whatever an update may.
+    for (const [candidates, min] of [
+      [moving, desired],
+      [old, this.#minHealthy],
+    ] as const)
+      for (
+        ;
+        candidates.length > 0 && available > min && this.#stop.size < MAX_CHANGES;
+        available--
+      ) {
+        const each = this.#takeFirst(candidates, spread, () => 0);
+        this.#stopInstance(each, getReason(each));
+      }
+  }
+
+  #count(instances: readonly ObservedInstance[]): Spread {
+    const spread = new Spread(this.#context, this.#spec, this.#service.spreadBy);
+    for (const { instance, nodeId } of instances) spread.add(nodeId, instance.zone);
+    return spread;
+  }
+
+  /** Removes the instance of the lowest rank; among those, the newest in the most crowded place. */
+  #takeFirst(
+    instances: ObservedInstance[],
+    spread: Spread,
+    rank: (each: ObservedInstance) => number,
+  ): ObservedInstance {
+    const first = instances.reduce((a, b) =>
+      (rank(a) - rank(b) ||
+        spread.compare(b.nodeId, a.nodeId) ||
+        b.instance.createdAt - a.instance.createdAt) <= 0
+        ? a
+        : b,
+    );
+    instances.splice(instances.indexOf(first), 1);
+    spread.add(first.nodeId, first.instance.zone, -1);
+    return first;
+  }
+
+  #isMisplaced({ instance }: ObservedInstance, spread: Spread): boolean {
+    const { state, nowMs } = this.#context;
+    if (instance.nodeId !== null && isLeaving(state.nodes.get(instance.nodeId))) return true;
+    if (findHold(state, state.tasks.get(instance.id) as Task, nowMs) !== null) return false;
+    const waitedMs = nowMs - instance.createdAt;
+    if (instance.nodeId !== null) return waitedMs >= NODE_PATIENCE_MS;
+    if (instance.zone === null || waitedMs < ZONE_PATIENCE_MS) return false;
+    return !spread.feasibleZones.includes(instance.zone) || spread.findNode(new Set()) !== null;
+  }
+
+  /** Returns whether the service is as it should be. */
+  #planGlobal(): boolean {
+    const { state, nowMs } = this.#context;
+    const { maxSurge, maxUnavailable } = this.#service.update;
+    const byNode = new Map<NodeId | null, ObservedInstance[]>(
+      findEligibleNodes(state, this.#spec).map(({ id }) => [id, []]),
+    );
+    const strays: ObservedInstance[] = [];
+    for (const each of this.#all) (byNode.get(each.nodeId) ?? strays).push(each);
+    const isServing = (each: ObservedInstance): boolean =>
+      this.#isCurrent(each) ? this.#isAvailable(each) : each.state === 'healthy';
+    let surge = 0;
+    let unavailable = 0;
+    for (const instances of byNode.values()) {
+      surge += Math.max(0, this.#live(instances).length - 1);
+      if (!instances.some(isServing)) unavailable++;
+    }
+    this.#minHealthy = Math.max(0, byNode.size - maxUnavailable);
+    let updated = 0;
+    for (const [nodeId, instances] of byNode) {
+      const [current, ...extra] = this.#active(instances)
+        .filter((each) => this.#isCurrent(each))
+        .sort((a, b) => Number(this.#isAvailable(b)) - Number(this.#isAvailable(a)));
+      const isUpdated = current !== undefined && this.#isAvailable(current);
+      const failed = instances.find((each) => each.state === 'failed' && this.#isCurrent(each));
+      if (isUpdated) updated++;
+      for (const each of extra) this.#stopInstance(each, 'its node has another instance');
+      for (const each of this.#active(instances)) {
+        if (this.#isCurrent(each)) continue;
+        const isSpare = isUpdated || each.state !== 'healthy';
+        if (!isSpare && unavailable >= maxUnavailable) continue;
+        if (!isSpare) unavailable++;
+        this.#stopInstance(each, this.#updateReason);
+      }
+      if (current !== undefined) {
+        if (failed !== undefined) this.#forget.push(failed.instance.id);
+        continue;
+      }
+      const live = this.#live(instances);
+      const mustWait =
+        (failed !== undefined && getRestartTime(failed.instance) > nowMs) ||
+        live.some((each) => this.#isCurrent(each)) ||
+        (live.length > 0 && surge >= maxSurge) ||
+        this.#start.length >= (this.#maxStarts && MAX_CHANGES);
+      if (mustWait) continue;
+      if (live.length > 0) surge++;
+      if (failed !== undefined) this.#forget.push(failed.instance.id);
+      this.#start.push({ nodeId, zone: null, restarts: (failed?.instance.restarts ?? -1) + 1 });
+    }
+    const isComplete = updated === byNode.size;
+    for (const each of strays) this.#planStray(each, isComplete && updated > 0);
+    return isComplete && this.#all.every((each) => this.#isCurrent(each));
+  }
+
+  /** An instance of a global service on a node that should have none. */
+  #planStray(each: ObservedInstance, isUpdated: boolean): void {
+    const { nodes, services } = this.#context.state;
+    const node = nodes.get(each.nodeId as NodeId);
+    const isGlobal = (id: TaskId): boolean =>
+      services.byId.get(services.instances.get(id)?.serviceId ?? '')?.replicas === null;
+    if (each.state === 'failed') {
+      if (this.#isCurrent(each)) this.#forget.push(each.instance.id);
+    } else if (each.state === 'stopping') return;
+    else if (each.state !== 'healthy') this.#stopInstance(each, 'its node does not match any more');
+    // It may serve the other tasks of its node, as a log shipper does.
+    else if (isLeaving(node)) {
+      if ([...(node as NodeEntry).assigned.keys()].every(isGlobal))
+        this.#stopInstance(each, `node ${each.nodeId} is draining`);
+    } else if (isUpdated || this.#isCurrent(each))
+      this.#stopInstance(each, 'its node does not match any more');
+  }
+
+  get #updateReason(): string {
+    return `version ${this.#service.version} replaces it`;
+  }
+
+  #stopInstance(each: ObservedInstance, reason: string, isFailure = false): void {
+    if (this.#stop.has(each) || this.#stop.size >= 2 * MAX_CHANGES) return;
+    const { id } = each.instance;
+    this.#stop.set(each, isFailure ? { id, reason, isFailure } : { id, reason });
+  }
+
+  /** Those with an unfinished task, after this step. A pending task ends at once when it is stopped. */
+  #live(instances = this.#all): ObservedInstance[] {
+    return instances.filter(
+      (each) => each.state !== 'failed' && !(each.state === 'pending' && this.#stop.has(each)),
+    );
+  }
+
+  /** Those that nobody stops. */
+  #active(instances = this.#all): ObservedInstance[] {
+    return instances.filter(
+      (each) => each.state !== 'failed' && each.state !== 'stopping' && !this.#stop.has(each),
+    );
+  }
+
+  #isCurrent({ instance }: ObservedInstance): boolean {
+    return instance.version === this.#service.version;
+  }
+
+  #isMoving({ nodeId }: ObservedInstance): boolean {
+    return nodeId !== null && isLeaving(this.#context.state.nodes.get(nodeId));
+  }
+
+  #isAvailable({ state, instance }: ObservedInstance): boolean {
+    const healthyMs = this.#context.nowMs - (instance.status?.since ?? 0);
+    return state === 'healthy' && healthyMs >= this.#service.update.minHealthyTime;
+  }
+}

@@ -1,0 +1,137 @@
+import { findEligibleNodes, getInstanceLoad } from '../../cluster/queries/services.js';
+import type { NodeLoad } from '../../cluster/state/entries.js';
+import {
+  addLoad,
+  addUsage,
+  canPlace,
+  createLoad,
+  findQuarantinedTask,
+  getLabel,
+} from '../../cluster/state/fit.js';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import type { NodeId } from '../../model/ids.js';
+import type { TaskSpec } from '../../model/model.js';
+import type { InstancePlacement } from '../../model/service.js';
+
+/** What the leader knows beside the state, for one pass over the services. */
+export interface ServiceContext {
+  readonly state: ClusterState;
+  readonly nowMs: number;
+  isConnected(nodeId: NodeId): boolean;
+  /** The loads of the nodes that this pass has chosen so far. */
+  readonly loads: Map<NodeEntry, NodeLoad>;
+}
+
+/** Counts instances by zone and by node, and chooses the place of the next one. */
+export class Spread {
+  readonly #context: ServiceContext;
+  readonly #spec: TaskSpec;
+  readonly #label: string | null;
+  readonly #byZone = new Map<string, number>();
+  readonly #byNode = new Map<NodeId, number>();
+  #eligible: NodeEntry[] | null = null;
+  #feasibleZones: string[] | null = null;
+
+  constructor(context: ServiceContext, spec: TaskSpec, spreadBy: string | null) {
+    this.#context = context;
+    this.#spec = spec;
+    this.#label = spreadBy;
+  }
+
+  get #nodes(): NodeEntry[] {
+    this.#eligible ??= findEligibleNodes(this.#context.state, this.#spec);
+    return this.#eligible;
+  }
+
+  /** The zones in which an instance fits once ordinary tasks have ended. */
+  get feasibleZones(): readonly string[] {
+    this.#feasibleZones ??= [
+      ...new Set(
+        this.#nodes
+          .filter((node) => canPlace(node, this.#spec, getInstanceLoad(node)))
+          .map((node) => this.#zoneOf(node.id)),
+      ),
+    ].sort();
+    return this.#feasibleZones;
+  }
+
+  add(nodeId: NodeId | null, zone: string | null, count = 1): void {
+    const name = nodeId === null ? (zone ?? '') : this.#zoneOf(nodeId);
+    this.#byZone.set(name, (this.#byZone.get(name) ?? 0) + count);
+    if (nodeId !== null) this.#byNode.set(nodeId, (this.#byNode.get(nodeId) ?? 0) + count);
+  }
+
+  /** Negative if the first node is the less crowded one. */
+  compare(a: NodeId | null, b: NodeId | null): number {
+    const inZone = (id: NodeId | null): number => this.#byZone.get(this.#zoneOf(id)) ?? 0;
+    const onNode = (id: NodeId | null): number => (id && this.#byNode.get(id)) || 0;
+    return inZone(a) - inZone(b) || onNode(a) - onNode(b);
+  }
+
+  /** The least crowded node that has room now, or null. It avoids some, if it has a choice. */
+  findNode(avoided: ReadonlySet<NodeId | null>): NodeEntry | null {
+    const { loads, isConnected, nowMs } = this.#context;
+    const slots = (node: NodeEntry): number => (loads.get(node) ?? node).used.slots;
+    const compare = (a: NodeEntry, b: NodeEntry): number =>
+      Number(avoided.has(a.id)) - Number(avoided.has(b.id)) ||
+      this.compare(a.id, b.id) ||
+      slots(a) / a.capacity.slots - slots(b) / b.capacity.slots ||
+      a.session - b.session;
+    let best: NodeEntry | null = null;
+    for (const node of this.#nodes)
+      if (
+        (best === null || compare(node, best) < 0) &&
+        canPlace(node, this.#spec, loads.get(node)) &&
+        isConnected(node.id) &&
+        findQuarantinedTask(node, nowMs) === null
+      )
+        best = node;
+    return best;
+  }
+
+  /** Without room anywhere, it takes the first capacity that becomes free in its zone. */
+  place(avoided: ReadonlySet<NodeId | null>): Omit<InstancePlacement, 'restarts'> {
+    const node = this.findNode(avoided);
+    if (node !== null) {
+      const load = createLoad(node);
+      addLoad(load, this.#context.loads.get(node) ?? node);
+      addUsage(load, this.#spec, 1);
+      this.#context.loads.set(node, load);
+      this.add(node.id, null);
+      return { nodeId: node.id, zone: null };
+    }
+    const count = (zone: string): number => this.#byZone.get(zone) ?? 0;
+    const zones = this.#label === null ? [] : this.feasibleZones;
+    const zone = zones.reduce((a, b) => (count(b) < count(a) ? b : a), zones[0] ?? '') || null;
+    this.add(null, zone);
+    return { nodeId: null, zone };
+  }
+
+  #zoneOf(id: NodeId | null): string {
+    const node = id === null ? undefined : this.#context.state.nodes.get(id);
+    return (node && this.#label !== null && getLabel(node, this.#label)) || '';
+  }
+}
+
+/**
+ * How many such instances fit beside those of other services, up to `max`, and at most `perNode` on
+ * a node. Ordinary tasks do not count, because they end. Adds the instances to `loads`.
+ */
+export function fitInstances(
+  nodes: readonly NodeEntry[],
+  spec: TaskSpec,
+  loads: Map<NodeEntry, NodeLoad>,
+  max: number,
+  perNode = max,
+): number {
+  let count = 0;
+  for (const node of nodes) {
+    const load = loads.get(node) ?? getInstanceLoad(node);
+    loads.set(node, load);
+    for (let here = 0; here < perNode && count < max && canPlace(node, spec, load); here++) {
+      addUsage(load, spec, 1);
+      count++;
+    }
+  }
+  return count;
+}

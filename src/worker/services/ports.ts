@@ -1,0 +1,73 @@
+import { createSocket } from 'node:dgram';
+import { lookup } from 'node:dns/promises';
+import { once } from 'node:events';
+import { createServer } from 'node:net';
+import type { Random } from '../../random.js';
+
+/** Nomad's range. It lies below the ports that Linux gives to outgoing connections. */
+const FIRST_PORT = 20_000;
+const PORT_COUNT = 12_001;
+
+/** Hands out free ports in turn, so that a proxy with an old list does not reach a new instance. */
+export class PortPool {
+  readonly #inUse = new Set<number>();
+  readonly #random: Random;
+  #next: number | null = null;
+
+  constructor(random: Random) {
+    this.#random = random;
+  }
+
+  /** Rejects if no port of the range is free. */
+  async take(): Promise<number> {
+    // Several workers on one machine begin at different ports.
+    this.#next ??= this.#random.uint32();
+    for (let tried = 0; tried < PORT_COUNT; tried++) {
+      const port = FIRST_PORT + (this.#next++ % PORT_COUNT);
+      if (this.#inUse.has(port)) continue;
+      this.#inUse.add(port);
+      if (await canListen(port)) return port;
+      this.#inUse.delete(port);
+    }
+    throw new Error(`no port from ${FIRST_PORT} to ${FIRST_PORT + PORT_COUNT - 1} is free`);
+  }
+
+  /** For a container that an earlier process of the worker has started. */
+  keep(port: number): number {
+    this.#inUse.add(port);
+    return port;
+  }
+
+  release(port: number): void {
+    this.#inUse.delete(port);
+  }
+}
+
+function canListen(port: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const server = createServer((socket) => socket.destroy());
+    server.once('error', () => resolve(false));
+    server.listen(port, () => server.close(() => resolve(true)));
+  });
+}
+
+/** The address from which this machine reaches the first manager that it has a route to. */
+export async function findOwnAddress(managers: readonly string[]): Promise<string> {
+  for (const manager of managers) {
+    const host = new URL(manager).hostname.replace(/^\[|\]$/g, '');
+    const target = await lookup(host).catch(() => null);
+    if (target === null) continue;
+    // Connecting a UDP socket chooses the route, and sends nothing.
+    const socket = createSocket(target.family === 6 ? 'udp6' : 'udp4');
+    try {
+      socket.connect(9, target.address);
+      await once(socket, 'connect');
+      return socket.address().address;
+    } catch {
+      // There is no route to this one.
+    } finally {
+      socket.close();
+    }
+  }
+  throw new Error('the address of this machine is unknown: start its worker with --advertise HOST');
+}

@@ -166,7 +166,10 @@ export class Attempts {
   get stopTimeoutMs(): number {
     let longest = 0;
     for (const { assignment } of this.#byEpoch.values())
-      longest = Math.max(longest, assignment.stopTimeout + (assignment.instance?.shutdownDelay ?? 0));
+      longest = Math.max(
+        longest,
+        assignment.stopTimeout + (assignment.instance?.shutdownDelay ?? 0),
+      );
     return longest;
   }
 

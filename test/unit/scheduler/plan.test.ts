@@ -1,4 +1,5 @@
 /** Where tasks are placed, and why some are not. */
+import type { NodeId } from '../../../src/model/ids.js';
 import assert from 'node:assert/strict';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
@@ -191,11 +192,7 @@ t.test('label constraints match according to their operators', async (t) => {
   ];
   const node = { id: 'n' as NodeId, labels, capabilities: null };
   for (const [label, operator, values, kept] of table)
-    t.equal(
-      satisfies(node, { label, operator, values }),
-      kept,
-      `${label} ${operator} [${values}]`,
-    );
+    t.equal(satisfies(node, { label, operator, values }), kept, `${label} ${operator} [${values}]`);
   t.equal(satisfiesAll(node, []), true);
   t.equal(
     satisfiesAll(node, [

@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { stringifyJson } from '../../../model/json.js';
+import { stringifyJson } from '../../../model/json-numbers.js';
 import type { ApplyResult } from '../../../protocol/service-schemas.js';
 import {
   type ClusterFlags,

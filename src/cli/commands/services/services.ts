@@ -223,5 +223,6 @@ async function printInstanceLog(
     // It was replaced and deleted meanwhile.
     if (!(error instanceof QuorateError && error.code === 'taskNotFound')) throw error;
   }
-  for (const [stream, { rest }] of Object.entries(readers)) if (rest !== '') printLine(stream, rest);
+  for (const [stream, { rest }] of Object.entries(readers))
+    if (rest !== '') printLine(stream, rest);
 }

@@ -182,6 +182,17 @@ export interface Instance extends InstancePlacement {
   readonly failedAt: ClusterTime;
 }
 
+/** Only `healthy` instances are listed for discovery. failed: it waits for its replacement. */
+export const INSTANCE_STATES = [
+  'pending',
+  'starting',
+  'healthy',
+  'unhealthy',
+  'stopping',
+  'failed',
+] as const;
+export type InstanceState = (typeof INSTANCE_STATES)[number];
+
 /** One step of the controller. */
 export interface ServiceStep {
   readonly stop: readonly {

@@ -1,7 +1,7 @@
 import { type Static, type TSchema, Type } from 'typebox';
-import { INSTANCE_STATES } from '../cluster/queries/services.js';
 import { ID_PATTERN } from '../model/ids.js';
 import {
+  INSTANCE_STATES,
   MAX_REPLICAS,
   MAX_SERVICES,
   PORT_NAME_PATTERN,

@@ -4,6 +4,7 @@ import type { Task } from '../../model/model.js';
 import {
   getVersion,
   type Instance,
+  type InstanceState,
   type Service,
   serviceOf,
   toInstanceSpec,
@@ -12,17 +13,6 @@ import type { ClusterTime } from '../../model/time.js';
 import type { NodeLoad, Requirements } from '../state/entries.js';
 import { addUsage, createLoad, isSuitable } from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
-
-/** Only `healthy` instances are listed for discovery. failed: it waits for its replacement. */
-export const INSTANCE_STATES = [
-  'pending',
-  'starting',
-  'healthy',
-  'unhealthy',
-  'stopping',
-  'failed',
-] as const;
-export type InstanceState = (typeof INSTANCE_STATES)[number];
 
 /** An instance with what follows from its task. */
 export interface ObservedInstance {

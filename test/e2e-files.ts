@@ -25,6 +25,7 @@ export const E2E_FILES: readonly string[] = [
   'restore-drill',
   'sdk',
   'scheduling',
+  'services',
   'sizes',
   'startup-errors',
   'tls',

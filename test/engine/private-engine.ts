@@ -42,8 +42,17 @@ export class PrivateEngine {
       : "dockerd is not installed (Debian's package docker.io)";
   }
 
-  private constructor() {
-    const apart = ['--net', '--pid', '--fork', '--kill-child', '--mount-proc'];
+  readonly #hasBridge: boolean;
+
+  private constructor(hasBridge: boolean) {
+    this.#hasBridge = hasBridge;
+    const apart = [
+      ...(hasBridge ? [] : ['--net']),
+      '--pid',
+      '--fork',
+      '--kill-child',
+      '--mount-proc',
+    ];
     this.#home = spawn(
       'unshare',
       [...apart, 'docker-init', '--', 'sh', '-c', 'ip link set lo up; echo up; exec cat'],
@@ -53,9 +62,12 @@ export class PrivateEngine {
     );
   }
 
-  /** Starts an engine that has the image IMAGE. Rejects if it does not respond within a minute. */
-  static async start(): Promise<PrivateEngine> {
-    const engine = new PrivateEngine();
+  /**
+   * Starts an engine that has the image IMAGE. Rejects if it does not respond within a minute. With
+   * `hasBridge` it changes the network of this process, which must have a namespace of its own.
+   */
+  static async start({ hasBridge = false } = {}): Promise<PrivateEngine> {
+    const engine = new PrivateEngine(hasBridge);
     try {
       await new Promise((resolve, reject) =>
         engine.#home.stdout
@@ -84,7 +96,11 @@ export class PrivateEngine {
       '--host',
       `unix://${this.socket}`,
     ];
-    const alone = ['--iptables=false', '--ip6tables=false', '--bridge=none'];
+    const alone = [
+      '--iptables=false',
+      '--ip6tables=false',
+      ...(this.#hasBridge ? [] : ['--bridge=none']),
+    ];
     // A killed engine leaves its pid file behind, and would then refuse to start.
     rmSync(at('pid'), { force: true });
     await this.#inside([

@@ -100,6 +100,11 @@ export const PARTS: readonly Part[] = [
     env: { TAP_TIMEOUT: '400' },
   },
   {
+    name: 'traefik',
+    what: 'services behind a real Traefik, as programs and as containers',
+    args: [...TEST, 'dist/test/e2e/traefik.long.js'],
+  },
+  {
     name: 'leader-kills',
     what: `${size(6, 20)} leaders are killed under load`,
     args: [...TEST, 'dist/test/e2e/leader-kills.test.js'],

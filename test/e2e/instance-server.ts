@@ -1,0 +1,17 @@
+/**
+ * An instance of a service. It listens before it is ready, and has no graceful shutdown, so any
+ * request that reaches it too early or too late fails. VERSION is its response, or how it is broken.
+ */
+import { existsSync } from 'node:fs';
+import { createServer } from 'node:http';
+
+const { VERSION, QUORATE_PORT_HTTP, QUORATE_TASK_ID, SICK_DIR } = process.env;
+const WARM_UP_SECONDS = 1;
+
+process.stdout.write(`version ${VERSION} starts\n`);
+if (VERSION === 'exits') throw new Error('DATABASE_URL is not set');
+createServer((_, response) => {
+  const isSick = VERSION === 'neverReady' || existsSync(`${SICK_DIR}/${QUORATE_TASK_ID}`);
+  response.statusCode = isSick || process.uptime() < WARM_UP_SECONDS ? 500 : 200;
+  response.end(VERSION);
+}).listen(Number(QUORATE_PORT_HTTP));

@@ -1,0 +1,128 @@
+/** Services through the command line, with real programs. traefik.long.ts adds load and containers. */
+import { rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t from 'tap';
+import { temporary, TestCluster, waitFor } from './cluster.js';
+import { BLOCKS } from './pages.js';
+
+t.setTimeout(0);
+
+const SERVER = join(import.meta.dirname, 'instance-server.js');
+
+t.test('services on real workers', { timeout: 0 }, async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workerArgs: ['--allow', 'exec'] });
+  const { client } = cluster;
+  const folder = temporary(t);
+  const apply = (text: string, ...flags: string[]) => {
+    writeFileSync(join(folder, 'shop.yaml'), text);
+    return cluster.cli('apply', join(folder, 'shop.yaml'), ...flags);
+  };
+  const api = (version: string): string => `services:
+  api:
+    command: [${process.execPath}, ${SERVER}]
+    env: { VERSION: ${version}, SICK_DIR: ${folder} }
+    replicas: 2
+    ports: [http]
+    healthCheck: { http: /healthz, interval: 200ms }
+    shutdownDelay: 0s
+    update: { minHealthyTime: 200ms, maxSurge: 2, maxFailures: 0 }
+`;
+  const ask = async (): Promise<string[]> =>
+    Promise.all(
+      (await client.listEndpoints('api')).map(async ({ host, ports }) =>
+        (await fetch(`http://${host}:${ports['http']}/`)).text(),
+      ),
+    );
+
+  await t.test('the example of the guide is valid, and needs containers', async (t) => {
+    const example = BLOCKS.find(({ page }) => page === 'docs/services.md')?.text as string;
+    t.match(await apply(example, '--dry-run'), {
+      code: 1,
+      stdout: /\+ service api.*does not fit.*\+ queue sendEmail.*\+ schedule cleanup/s,
+    });
+    t.same(await client.listServices(), []);
+  });
+
+  await t.test('an error names line and field, and nothing is applied', async (t) => {
+    for (const [from, to, expected] of [
+      ['replicas: 2', 'replicas: two', /shop\.yaml:5: services\.api\.replicas/],
+      ['replicas: 2', 'replica: 2', /shop\.yaml:5: services\.api.*replica/],
+      ['200ms }', 'soon }', /shop\.yaml:7: services\.api\.healthCheck\.interval/],
+      ['ports: [http]', 'ports: [http, http]', /shop\.yaml:6: services\.api\.ports\[1\]/],
+      ['replicas: 2', 'ports: []', /shop\.yaml:6: .*unique/],
+    ] as const)
+      t.match(await apply(`${api('1').replace(from, to)}queues: { q: {} }`), {
+        code: 2,
+        stderr: expected,
+      });
+    t.same([await client.listServices(), await client.listQueues()], [[], []]);
+  });
+
+  await t.test('apply starts it, and the same file changes nothing', async (t) => {
+    t.match(await apply(api('1.10')), { code: 0, stdout: /^\+ service api/ });
+    t.same(await ask(), ['1.10', '1.10']);
+    const { revision } = await client.getService('api');
+    t.match(await apply(api('1.10')), { code: 0, stdout: '= service api (unchanged)\n' });
+    t.match(await client.getService('api'), { revision });
+    t.match((await cluster.cli('services')).stdout, /api +ready +2\/2 +1 +complete/);
+    t.match((await cluster.cli('services', 'api')).stdout, /healthy +w\d .*http=127\.0\.0\.1:\d+/);
+    t.match((await cluster.cli('services', 'logs', 'api')).stdout, /\| version 1\.10 starts/);
+  });
+
+  await t.test('S1: a version that exits is rolled back, with its output', async (t) => {
+    const before = await client.listEndpoints('api');
+    t.match(await apply(api('exits')), {
+      code: 1,
+      stderr: /DATABASE_URL is not set.*error \[rolloutFailed\].*rolled back to version 1/s,
+    });
+    t.strictSame(await client.listEndpoints('api'), before);
+  });
+
+  await t.test('an unhealthy instance is replaced, on another port', async (t) => {
+    const [sick] = await client.listEndpoints('api');
+    writeFileSync(join(folder, sick?.id as string), '');
+    const endpoints = await waitFor('its replacement', async () => {
+      const found = await client.listEndpoints('api');
+      return found.length === 2 && found.every(({ id }) => id !== sick?.id) && found;
+    });
+    t.notOk(endpoints.some(({ ports }) => ports['http'] === sick?.ports['http']));
+    t.match((await client.getService('api')).failures.at(-1), { reason: /healthz: status 500/ });
+  });
+
+  await t.test('update, rollback, scale, restart and remove', async (t) => {
+    t.match(await apply(api('2')), { code: 0, stdout: /~ service api \(replaces/ });
+    t.same(await ask(), ['2', '2']);
+    t.match(await cluster.cli('services', 'rollback', 'api'), { code: 0 });
+    t.same(await ask(), ['1.10', '1.10']);
+    t.match(await cluster.cli('services', 'scale', 'api', '1'), { code: 0 });
+    const [before] = await client.listEndpoints('api');
+    t.match(await cluster.cli('services', 'restart', 'api'), { code: 0 });
+    t.same(await ask(), ['1.10']);
+    t.not((await client.listEndpoints('api'))[0]?.id, before?.id);
+    t.match(await cluster.cli('services', 'remove', 'api', 'other'), { code: 4 });
+    await waitFor('its removal', async () => (await client.listServices()).length === 0);
+  });
+
+  await t.test('a command checks a global service, and is killed at its timeout', async (t) => {
+    const ready = join(folder, 'ready');
+    writeFileSync(ready, '');
+    await client.upsertService('agent', {
+      command: ['sleep', '1000'],
+      env: { READY: ready },
+      mode: 'global',
+      healthCheck: {
+        command: ['sh', '-c', 'test -e $READY || sleep 1000'],
+        interval: '100ms',
+        failureThreshold: 1,
+      },
+      update: { minHealthyTime: 0 },
+    });
+    t.match(await client.waitForService('agent'), { counts: { healthy: 2 }, failureCount: 0 });
+    rmSync(ready);
+    const failure = await waitFor(
+      'a failure',
+      async () => (await client.getService('agent')).failures[0],
+    );
+    t.match(failure.reason, /no response within 2000 ms/);
+  });
+});

@@ -38,7 +38,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     const example = BLOCKS.find(({ page }) => page === 'docs/services.md')?.text as string;
     t.match(await apply(example, '--dry-run'), {
       code: 1,
-      stdout: /\+ service api.*does not fit.*\+ queue sendEmail.*\+ schedule cleanup/s,
+      stdout: /\+ queue sendEmail.*\+ service api.*does not fit.*\+ schedule cleanup/s,
     });
     t.same(await client.listServices(), []);
   });

@@ -21,9 +21,10 @@ const NO_ENGINE = PrivateEngine.missing() ?? false;
 async function startTraefik(t: Test, cluster: TestCluster): Promise<string> {
   const folder = temporary(t);
   t.match(await cluster.cli('prometheus', folder), { code: 0 });
-  const [web, own] = [await freePort(), await freePort()];
+  const taken = new Set<number>();
+  const [web, own] = [await freePort(taken, null), await freePort(taken, null)];
   for (const name of ['traefik.yml', 'managers.yml']) {
-    const text = (BLOCKS.find(({ text }) => text.startsWith(`# ${name}`))?.text as string)
+    const text = (BLOCKS.find(({ text }) => text.startsWith(`# ${name}`))?.text ?? '')
       .replace(':80', `127.0.0.1:${web}`)
       .replaceAll(':7100', `:${own}`)
       .replace('TOKEN', readFileSync(join(folder, 'quorate-token'), 'utf8').trim())
@@ -96,7 +97,7 @@ async function checkRollouts(t: Test, run: ServiceDefinition, workerArgs: string
   });
   await deploy('2');
 
-  await client.drainNode('w1');
+  t.match(await cluster.cli('nodes', 'drain', 'w1'), { code: 0 });
   await waitFor('the drain', async () => {
     const { instances } = await client.getService('api');
     return instances.length === 6 && instances.every(({ nodeId }) => nodeId !== 'w1');
@@ -121,7 +122,7 @@ async function checkContainers(t: Test): Promise<void> {
     command: [process.execPath, '/server.mjs'],
     mounts: [...mounts, { source: SERVER, target: '/server.mjs', readOnly: true }],
   };
-  const workerArgs = ['--allow', 'containers', '--docker-host', engine.socket];
+  const workerArgs = ['--allow', 'container', '--docker-host', engine.socket];
   for (const { source } of run.mounts ?? []) workerArgs.push('--allow-mount', source);
 
   await t.test('updates and a drain', { timeout: 0 }, (t) => checkRollouts(t, run, workerArgs));

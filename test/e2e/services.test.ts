@@ -75,6 +75,9 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       code: 1,
       stderr: /DATABASE_URL is not set.*error \[rolloutFailed\].*rolled back to version 1/s,
     });
+    await t.rejects(client.waitForService('api'), { code: 'rolloutFailed' });
+    t.match(await apply(api('1.10')), { code: 0 });
+    t.match(await client.waitForService('api'), { rollout: { state: 'complete', failure: null } });
     t.strictSame(await client.listEndpoints('api'), before);
   });
 

@@ -64,13 +64,21 @@ export function upsertService(context: ApplyContext, command: Upsert): Outcome {
   const { settings, template, tokenId } = command;
   const existing = state.services.byId.get(settings.id);
   const isCurrent = existing !== undefined && isSame(getVersion(existing).template, template);
-  if (isCurrent && !existing.isRemoving && isSame(pickSettings(existing), settings))
+  // The version to which it was rolled back is now the desired one, so nothing has failed.
+  const acceptsRollback = isCurrent && existing.rollout.state === 'rolledBack';
+  if (
+    isCurrent &&
+    !acceptsRollback &&
+    !existing.isRemoving &&
+    isSame(pickSettings(existing), settings)
+  )
     return { code: 'ok', revision: existing.revision };
   const error = checkService(state, command);
   if (error !== null) return error;
   const service: Service = {
     ...(existing ?? createService(context)),
     ...pickSettings(settings),
+    ...(acceptsRollback && { rollout: { ...beginRollout(context), state: 'complete' } }),
     isRemoving: false,
   };
   const { stableVersion } = service;

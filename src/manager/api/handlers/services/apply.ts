@@ -187,11 +187,14 @@ function planService(
   const before = existing && template && toDefinition({ settings: existing, template });
   const replacesInstances =
     template !== undefined && !sameJson(template as never as Json, parsed.template as never);
+  const acceptsRollback = !replacesInstances && existing?.rollout.state === 'rolledBack';
   const change = describe(
     'service',
     id,
-    before && !existing.isRemoving ? before : null,
-    toDefinition(parsed),
+    before && !existing.isRemoving
+      ? { ...before, ...(acceptsRollback && { rollout: 'rolledBack' }) }
+      : null,
+    { ...toDefinition(parsed), ...(acceptsRollback && { rollout: 'complete' }) },
   );
   return {
     change: {

@@ -116,7 +116,9 @@ screenshots: build ## update the dashboard screenshots in docs/images
 chaos: build ## kill, partition and pause real managers, and check linearizability (SECONDS_OF_CHAOS=60)
 	node dist/test/chaos/history.js --seconds $(SECONDS_OF_CHAOS) $(if $(CHAOS_SEED),--seed $(CHAOS_SEED)) $(if $(HISTORY),--history $(HISTORY))
 
-upgrade-test: build ## upgrade a cluster from BASE=revision to this build and back, under load
+# Release 0.1.0, the last with cluster version 1.
+upgrade-test: BASE = 40ca8724
+upgrade-test: build ## upgrade a cluster from release 0.1.0, or BASE=revision, to this build and back, under load
 	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make upgrade-test BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
 	rm -rf .out/base && mkdir -p .out/base
 	git archive '$(BASE_REVISION)' | tar -x -C .out/base --exclude biome.json

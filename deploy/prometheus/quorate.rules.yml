@@ -188,6 +188,54 @@ groups:
           summary: '{{ humanizePercentage $value }} of the tasks of cluster {{ $labels.cluster }} fail'
           runbook_url: docs/runbook.md#quoratehightaskfailurerate
 
+  - name: quorate-services
+    rules:
+      - alert: QuorateServiceDown
+        expr: >-
+          max by (cluster, service) (quorate_service_healthy_instances) == 0
+          and max by (cluster, service) (quorate_service_desired_instances) > 0
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: 'Service {{ $labels.service }} of cluster {{ $labels.cluster }} has no healthy instance'
+          runbook_url: docs/runbook.md#quorateservicedown
+      - alert: QuorateServiceDegraded
+        expr: >-
+          (max by (cluster, service) (quorate_service_healthy_instances) > 0)
+          < max by (cluster, service) (quorate_service_desired_instances)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Service {{ $labels.service }} of cluster {{ $labels.cluster }} has only {{ $value }} healthy instances, fewer than it should'
+          runbook_url: docs/runbook.md#quorateservicedegraded
+      - alert: QuorateServiceBlocked
+        expr: >-
+          max by (cluster, service) (quorate_service_blocked) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Service {{ $labels.service }} of cluster {{ $labels.cluster }} cannot start an instance that it needs'
+          runbook_url: docs/runbook.md#quorateserviceblocked
+      - alert: QuorateServiceRolloutFailed
+        # A completed rollback is reported for an hour.
+        expr: >-
+          max by (cluster, service) (quorate_service_rollout_state{state=~"failed|rollingBack"})
+          or time() - max by (cluster, service) (quorate_service_rollout_failure_timestamp_seconds > 0) < 3600
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The rollout of service {{ $labels.service }} of cluster {{ $labels.cluster }} has failed'
+          runbook_url: docs/runbook.md#quorateservicerolloutfailed
+      - alert: QuorateServiceCrashLooping
+        # One lost node is out of the window before the alert fires.
+        expr: >-
+          max by (cluster, service) (increase(quorate_service_instance_failures_total[10m])) > 3
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Instances of service {{ $labels.service }} of cluster {{ $labels.cluster }} keep failing'
+          runbook_url: docs/runbook.md#quorateservicecrashlooping
+
   - name: quorate-workers
     rules:
       # A node whose worker was stopped is not counted: only silence makes a node lost.

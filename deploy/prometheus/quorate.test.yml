@@ -478,6 +478,63 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="QuorateScheduleFailing", alertstate="firing", cluster="c", schedule="nightly", severity="warning"}', value: 1 }
 
+  - name: services lack instances, for long or for a moment, and one is scaled to zero
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_service_desired_instances{cluster="c", name="m1", service="down"}', values: '2x60' }
+      - { series: 'quorate_service_healthy_instances{cluster="c", name="m1", service="down"}', values: '0x60' }
+      - { series: 'quorate_service_desired_instances{cluster="c", name="m1", service="short"}', values: '3x60' }
+      - { series: 'quorate_service_healthy_instances{cluster="c", name="m1", service="short"}', values: '2x60' }
+      - { series: 'quorate_service_desired_instances{cluster="c", name="m1", service="recovers"}', values: '3x60' }
+      - { series: 'quorate_service_healthy_instances{cluster="c", name="m1", service="recovers"}', values: '0x3 2x8 3x50' }
+      - { series: 'quorate_service_desired_instances{cluster="c", name="m1", service="off"}', values: '0x60' }
+      - { series: 'quorate_service_healthy_instances{cluster="c", name="m1", service="off"}', values: '0x60' }
+      - { series: 'quorate_service_blocked{cluster="c", name="m1", service="short"}', values: '1x60' }
+      - { series: 'quorate_service_blocked{cluster="c", name="m1", service="recovers"}', values: '1x6 0x50' }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 2m, exp_samples: [] }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 4m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateServiceDown", alertstate="firing", cluster="c", service="down", severity="critical"}', value: 1 }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 11m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateServiceDown", alertstate="firing", cluster="c", service="down", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateServiceDegraded", alertstate="firing", cluster="c", service="short", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateServiceBlocked", alertstate="firing", cluster="c", service="short", severity="warning"}', value: 1 }
+
+  - name: a rollout fails, another is rolled back, and a third completes
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_service_rollout_state{cluster="c", name="m1", service="first", state="failed"}', values: '1x60' }
+      - { series: 'quorate_service_rollout_state{cluster="c", name="m1", service="good", state="complete"}', values: '1x60' }
+      - { series: 'quorate_service_rollout_failure_timestamp_seconds{cluster="c", name="m1", service="good"}', values: '0x60' }
+      - { series: 'quorate_service_rollout_state{cluster="c", name="m1", service="back", state="rolledBack"}', values: '1x130' }
+      - { series: 'quorate_service_rollout_failure_timestamp_seconds{cluster="c", name="m1", service="back"}', values: '1x130' }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 2m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateServiceRolloutFailed", alertstate="firing", cluster="c", service="first", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateServiceRolloutFailed", alertstate="firing", cluster="c", service="back", severity="warning"}', value: 1 }
+      - { expr: 'ALERTS{alertname="QuorateServiceRolloutFailed"}', eval_time: 62m, exp_samples: [] }
+
+  - name: instances of one service keep failing, and another loses many at once
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_service_instance_failures_total{cluster="c", name="m1", service="loop"}', values: '0+1x60' }
+      - { series: 'quorate_service_instance_failures_total{cluster="c", name="m1", service="once"}', values: '0x4 20x56' }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 14m, exp_samples: [] }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 20m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateServiceCrashLooping", alertstate="firing", cluster="c", service="loop", severity="warning"}', value: 1 }
+
   - name: workers and a manager are taken away
     interval: 30s
     input_series:

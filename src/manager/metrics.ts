@@ -8,6 +8,7 @@ import { longestWaitSinceMs } from '../cluster/state/walk.js';
 import { createHistogram, MetricsPage, type Sample } from '../metrics/page.js';
 import type { HttpStats } from './api/http/server.js';
 import { addQueueMetrics } from './queue-metrics.js';
+import { addServiceMetrics } from './service-metrics.js';
 import type { BackupSchedule } from './backup/schedule.js';
 import type { DiskWatch } from './disk-watch.js';
 import type { TcpTransport } from './peers/peers.js';
@@ -83,6 +84,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     },
   );
   addQueueMetrics(page, replica);
+  addServiceMetrics(page, replica);
   gauge('nodes', 'Nodes by state; none on a witness', ['state'], () => {
     if (lacksState()) return [];
     const counts = { ready: 0, draining: 0, lost: 0 };

@@ -8,18 +8,22 @@ import type { Replica } from './replica/replica.js';
 const MAX_QUEUE_LABELS = 100;
 const OTHERS = '(others)';
 
-/** Adds the gauges by queue. Only the leader exports them, as only it has the scheduler. */
-export function addQueueMetrics({ gauge }: MetricsPage, replica: Replica): void {
-  let cached: ReturnType<typeof readQueues> | null = null;
-  // A scrape collects all gauges before the next microtask, so they share one reading.
-  const read = () => {
+/** A scrape collects all gauges before the next microtask, so they can share one reading. */
+export function oncePerScrape<Value extends object>(read: () => Value): () => Value {
+  let cached: Value | null = null;
+  return () => {
     if (cached === null)
       queueMicrotask(() => {
         cached = null;
       });
-    cached ??= readQueues(replica);
+    cached ??= read();
     return cached;
   };
+}
+
+/** Adds the gauges by queue. Only the leader exports them, as only it has the scheduler. */
+export function addQueueMetrics({ gauge }: MetricsPage, replica: Replica): void {
+  const read = oncePerScrape(() => readQueues(replica));
   const sumBy = (label: string, field: 'counts' | 'pendingReasons') => (): Sample[] =>
     read().flatMap(([queue, views]) => {
       const sums = new Map<string, number>();

@@ -7,11 +7,8 @@ import { packageRoot } from '../package-root.js';
  * Text replacements in the compiled files that add a task field, `trial`, as a later release might.
  */
 const CHANGES: readonly (readonly [file: string, text: string, changed: string])[] = [
-  [
-    'dist/src/model/versions.js',
-    "releases: ['0.1.0', '0.2.0'], options: {}",
-    "releases: ['0.1.0', '0.2.0', '0.3.0'], options: { trial: 3 }",
-  ],
+  ['dist/src/model/versions.js', "'0.2.0']", "'0.2.0', '0.3.0']"],
+  ['dist/src/model/versions.js', 'options: {}', 'options: { trial: 3 }'],
   ['dist/src/model/model.js', '    priority: 0,\n', "    priority: 0,\n    trial: '',\n"],
   [
     'dist/src/protocol/schemas.js',

@@ -4,6 +4,9 @@ import { devNull } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs, promisify } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
+import { SERVICES_VERSION } from '../../src/model/service.js';
+import { VERSIONS } from '../../src/model/versions.js';
+import { routes } from '../../src/protocol/routes.js';
 import { packageRoot } from '../package-root.js';
 import { waitFor } from '../e2e/cluster.js';
 import { fetchWith } from '../e2e/http.js';
@@ -21,6 +24,7 @@ interface Build {
   readonly name: string;
   /** The entry point of its CLI. */
   readonly main: string;
+  readonly release: string;
 }
 
 const OPERATIONS = 25;
@@ -28,13 +32,14 @@ const EXIT_OUT = 78;
 const MANAGERS = [1, 2, 3];
 
 export const buildIn = (name: string, folder: string): Build => {
-  const { bin } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as {
+  const { bin, version } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as {
+    readonly version: string;
     readonly bin: { readonly quorate: string };
   };
   const main = join(folder, bin.quorate);
   if (!existsSync(main))
     throw new Error(`${folder} holds no build (${bin.quorate}): run npm run build there`);
-  return { name, main };
+  return { name, main, release: version };
 };
 
 /** Tracks which build each process runs. */
@@ -177,29 +182,55 @@ const rolling = (fleet: Fleet): Step[] => [
   },
 ];
 
-/**
- * The newer build has an extra field. Once the upgrade is finished, the field is accepted and the
- * older build is refused.
- */
-const finishing = (fleet: Fleet): Step => {
+/** Something that needs the cluster version of the newer build. */
+interface Feature {
+  readonly name: string;
+  readonly path: string;
+  readonly body: object;
+  /** Checks that it works, once it was accepted. */
+  readonly check?: (client: QuorateClient) => Promise<void>;
+}
+
+const NEW_FIELD: Feature = {
+  name: 'the new field',
+  path: '/v1/tasks',
+  body: { id: 'trial', trial: 'new', run: { type: 'exec', argv: ['true'] } },
+};
+
+const SERVICE: Feature = {
+  name: 'a service',
+  path: routes.apply.path,
+  body: {
+    services: { api: { command: ['sleep', '3600'], replicas: 2, update: { minHealthyTime: 0 } } },
+  },
+  async check(client) {
+    await waitFor('the service to be ready', async () => {
+      const { state, counts } = await client.getService('api');
+      return state === 'ready' && counts.healthy === 2;
+    });
+    // The older worker has as much room, but cannot run instances.
+    const nodes = (await client.listEndpoints('api')).map(({ nodeId }) => nodeId);
+    expect('the nodes of the instances', nodes.join(), 'after,after');
+    await client.removeService('api');
+    await waitFor('its removal', async () => (await client.listServices()).length === 0);
+  },
+};
+
+/** The feature is accepted only once the upgrade is finished, and the older build only before. */
+const finishing = (fleet: Fleet, feature: Feature, tell: (line: string) => void): Step => {
   return async (stage) => {
     const { cluster } = stage;
-    const body = JSON.stringify({
-      id: 'trial',
-      trial: 'new',
-      run: { type: 'exec', argv: ['true'] },
-    });
     const submit = async (): Promise<string> => {
       const address = cluster.addressOf(await stage.leaderAmong(MANAGERS));
-      const response = await fetchWith(cluster.credentials, `${address}/v1/tasks`, {
+      const response = await fetchWith(cluster.credentials, `${address}${feature.path}`, {
         method: 'POST',
         headers: { 'content-type': 'application/json' },
-        body,
+        body: JSON.stringify(feature.body),
       });
       const output = (await response.json()) as { readonly code?: string };
       return output.code ?? 'taken';
     };
-    expect('the new field before the upgrade is finished', await submit(), 'upgradeUnfinished');
+    expect(`${feature.name} before the upgrade is finished`, await submit(), 'upgradeUnfinished');
     const status = await quorate(fleet.after, cluster, ['status']);
     expect(
       'the output of status',
@@ -209,8 +240,15 @@ const finishing = (fleet: Fleet): Step => {
     );
     const finished = await quorate(fleet.after, cluster, ['upgrade', 'finish']);
     expect('quorate upgrade finish', finished.code, 0, finished.stderr);
-    await waitFor('the new field to be accepted', async () => (await submit()) === 'taken');
+    await waitFor(`${feature.name} to be accepted`, async () => (await submit()) === 'taken');
     await fleet.everybodyWorks(stage);
+    const client = new QuorateClient({ managers: cluster.addresses, ...cluster.credentials });
+    try {
+      await feature.check?.(client);
+    } finally {
+      await client.close();
+    }
+    tell(`${feature.name}: rejected before the upgrade was finished, and accepted after it`);
 
     const child = cluster.managers.get(3);
     if (child === undefined) throw new Error('manager 3 is not running');
@@ -220,7 +258,7 @@ const finishing = (fleet: Fleet): Step => {
     expect('the older build', exit.code, EXIT_OUT, rejected.lastLines());
     expect(
       'its final error message',
-      rejected.lastLines().includes('Start Quorate 0.2.0 or a newer release'),
+      rejected.lastLines().includes(`Start Quorate ${fleet.after.release} or a newer release`),
       true,
       rejected.lastLines(),
     );
@@ -240,7 +278,8 @@ export function runUpgrade(
   before: Build,
   after: Build,
   options: {
-    readonly finish: boolean;
+    /** null if both builds have the same cluster version. */
+    readonly feature: Feature | null;
     readonly seed: number;
     readonly tell: (line: string) => void;
   },
@@ -248,7 +287,11 @@ export function runUpgrade(
   const fleet = new Fleet(before, after, options.tell);
   return runHistory({
     plan: {
-      steps: [startWorkers, ...rolling(fleet), ...(options.finish ? [finishing(fleet)] : [])],
+      steps: [
+        startWorkers,
+        ...rolling(fleet),
+        ...(options.feature ? [finishing(fleet, options.feature, options.tell)] : []),
+      ],
     },
     seed: options.seed,
     tell: options.tell,
@@ -267,16 +310,18 @@ async function main(): Promise<number> {
   const own = buildIn('this build', packageRoot());
   const seed = Number(values.seed);
   const next = makeNextBuild();
-  const pairs: readonly (readonly [Build, Build, boolean])[] = [
-    ...(values.base === undefined
-      ? []
-      : [[buildIn('base', resolve(values.base)), own, false] as const]),
-    [own, buildIn('the next build', next), true],
+  const base = values.base === undefined ? null : buildIn('base', resolve(values.base));
+  const lacksServices = VERSIONS.releases
+    .slice(0, SERVICES_VERSION - 1)
+    .includes(base?.release ?? '');
+  const pairs: readonly (readonly [Build, Build, Feature | null])[] = [
+    ...(base === null ? [] : [[base, own, lacksServices ? SERVICE : null] as const]),
+    [own, buildIn('the next build', next), NEW_FIELD],
   ];
   let wrong = 0;
-  for (const [before, after, finish] of pairs) {
+  for (const [before, after, feature] of pairs) {
     process.stdout.write(`upgrade: ${before.name} to ${after.name} and back, --seed ${seed}\n`);
-    const run = await runUpgrade(before, after, { finish, seed, tell });
+    const run = await runUpgrade(before, after, { feature, seed, tell });
     for (const fault of [
       ...run.faults,
       ...run.unclean.map((name) => `${name} did not end cleanly`),

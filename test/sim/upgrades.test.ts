@@ -3,7 +3,7 @@
  * in virtual time.
  */
 import t from 'tap';
-import type { ClusterVersion } from '../../src/model/versions.js';
+import { type ClusterVersion, getNewestVersion } from '../../src/model/versions.js';
 import type { SimManager } from './box.js';
 import { NEXT_BUILD, THIS_BUILD } from './builds.js';
 import { PROFILES } from './profiles.js';
@@ -13,6 +13,7 @@ import { Scenario } from './story.js';
 t.setTimeout(0);
 
 const AFTER_MS = 700;
+const CURRENT = getNewestVersion(THIS_BUILD);
 
 t.test(
   'managers are upgraded one by one, rolled back and upgraded again; then the cluster version rises and the old build is refused',
@@ -68,15 +69,15 @@ t.test(
       await change(m3, NEXT_BUILD);
       t.equal(await news('b'), 'upgradeUnfinished');
       await scenario.until('all managers support the newer version', () => version().next !== null);
-      t.equal(version().number, 1);
+      t.equal(version().number, CURRENT);
 
       await change(m2, THIS_BUILD);
       await scenario.until('one manager has been rolled back', () => version().next === null);
       await world.scheduler.sleep(3 * AFTER_MS);
-      t.equal(version().number, 1, 'so nothing changes');
+      t.equal(version().number, CURRENT, 'so nothing changes');
 
       await change(m2, NEXT_BUILD);
-      await scenario.until('the cluster version has risen', () => version().number === 2);
+      await scenario.until('the cluster version has risen', () => version().number === CURRENT + 1);
       t.equal(await news('c'), 'taken');
 
       t.equal(world.stats.tooOld, 0);
@@ -86,7 +87,7 @@ t.test(
       await scenario.until('it is refused', () => world.stats.tooOld === 1);
       await scenario.until(
         'its operator has started the newer build',
-        () => m3.replica?.state.version.number === 2,
+        () => m3.replica?.state.version.number === CURRENT + 1,
       );
     });
   },

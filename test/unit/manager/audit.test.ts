@@ -72,21 +72,21 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   resetQueue: { input: named('q'), told: 'resetQueue queue.changed q' },
   apply: {
     input: { body: { services: { api: { command: ['true'], replicas: 0 } } } },
-    told: 'apply service.progressing api',
+    told: 'upsertService service.progressing api',
   },
   scaleService: {
     input: { ...named('api'), body: { replicas: 1 } },
-    told: 'scaleService service.complete api',
+    told: 'scaleService service.changed api',
   },
   restartService: {
     input: { ...named('api'), body: {} },
-    told: 'restartService service.progressing api',
+    told: 'restartService service.changed api',
   },
   rollbackService: {
     input: { ...named('api'), body: { version: 1 } },
-    told: 'rollbackService service.progressing api',
+    told: 'rollbackService service.changed api',
   },
-  removeService: { input: named('api'), told: 'removeService service.removing api' },
+  removeService: { input: named('api'), told: 'removeService service.changed api' },
   upsertSchedule: {
     input: { body: { id: 's', every: '1h', task: { run: work, delay: '1h' } } },
     told: 'upsertSchedule schedule.active s',

@@ -123,6 +123,8 @@ async function readAll(
 ): Promise<void> {
   const expected: Partial<Record<ReadRoute, string>> = {
     getSchedule: 'scheduleNotFound',
+    getService: 'serviceNotFound',
+    listEndpoints: 'serviceNotFound',
     getVerification: 'verificationNotFound',
     getWorkflow: 'workflowNotFound',
     listWorkflowTasks: 'workflowNotFound',

@@ -152,6 +152,41 @@ t.test('problems that need attention are listed worst first', async (t) => {
     },
   };
   t.same(computeAlerts(well), []);
+  const service = (id: string, healthy: number, fields: object = {}) =>
+    ({
+      id,
+      state: healthy < 2 ? 'degraded' : 'ready',
+      counts: { desired: 2, healthy },
+      blocked: null,
+      rollout: { state: 'complete', failure: null },
+      ...fields,
+    }) as never;
+  const ended = (state: string, at: number) => ({
+    rollout: { state, failure: { at, version: 3, reason: 'exit code 1', instanceId: 'x:1' } },
+  });
+  const ofServices = (...services: never[]): string[] =>
+    computeAlerts(well, undefined, services).map(({ level, text }) => `${level} ${text}`);
+  t.same(
+    ofServices(
+      service('well', 2),
+      service('new', 0, { state: 'updating' }),
+      service('leaving', 0, { state: 'removing', ...ended('failed', 0) }),
+      service('long-ago', 2, ended('rolledBack', -3_600_000)),
+      service('back', 2, ended('rolledBack', -1000)),
+      service('full', 2, { state: 'updating', blocked: 'no room' }),
+      service('short', 1),
+      service('broken', 0, ended('failed', -3_600_000)),
+    ),
+    [
+      'bad Service broken has 0 of 2 instances healthy. Version 3 failed: exit code 1',
+      'bad Service short has 1 of 2 instances healthy: see quorate services short.',
+      'warn Service back has 2 of 2 instances healthy. Version 3 failed and was rolled back: exit code 1',
+      'warn Service full has 2 of 2 instances healthy, and is blocked: no room.',
+    ],
+  );
+  t.same(ofServices(...[...'abcdefg'].map((id) => service(id, 0))).slice(5), [
+    'bad 2 more services need attention: see quorate services.',
+  ]);
   const bad = computeAlerts(
     {
       ...well,

@@ -47,7 +47,7 @@ export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
   restartService: EXECUTE,
   rollbackService: EXECUTE,
   removeService: EXECUTE,
-  listEndpoints: SEE,
+  listEndpoints: ['metrics', ...SEE],
   listServiceTargets: ['metrics', ...SEE],
   getTraefikConfig: ['metrics', ...SEE],
   listNodes: SEE,

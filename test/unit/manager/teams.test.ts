@@ -9,6 +9,7 @@ import { loginHeader } from '../../../src/manager/keys/login.js';
 import type { Role } from '../../../src/model/access.js';
 import { type JsonRoute, type RouteName, routes } from '../../../src/protocol/routes.js';
 import { Worker } from '../../../src/worker/index.js';
+import { fetchWith } from '../../e2e/http.js';
 import { until } from './process-helpers.js';
 import { ALLOWED_ROLES } from './route-roles.js';
 import { startTlsCluster } from './tls-cluster.js';
@@ -124,12 +125,34 @@ t.test("no route shows or changes another team's work", async (t) => {
     { timeoutMs: 60_000 },
   );
   const login = loginHeader(created.kind === 'ok' ? created.response.credential : '');
+  // No node runs programs, so it is blocked and needs attention.
+  await admin.upsertService(FOREIGN, { command: ['true'], mode: 'global', queue: FOREIGN });
+  const service = () => m1.replica.state.services.byId.get(FOREIGN);
+  await until(() => service() !== undefined, 'the service is applied');
+  const { token: metricsToken } = await admin.createToken({ name: 'prometheus', role: 'metrics' });
+  const pages = await Promise.all(
+    managers.map(async ({ apiAddress }) =>
+      (await fetchWith({ token: metricsToken }, `${apiAddress}/metrics`)).text(),
+    ),
+  );
+  t.same(
+    pages.join('').match(/^quorate_service_(desired|healthy|blocked|instance).*/gm),
+    [
+      `quorate_service_desired_instances{service="${FOREIGN}"} 0`,
+      `quorate_service_healthy_instances{service="${FOREIGN}"} 0`,
+      `quorate_service_blocked{service="${FOREIGN}"} 1`,
+      `quorate_service_instance_failures_total{service="${FOREIGN}"} 0`,
+    ],
+    'only the leader exports the metrics of services',
+  );
   const before = dump();
   const bodies = (id: string): Partial<Record<RouteName, object>> => ({
     submitTasks: { id: 'new', run: handler(id) },
     submitWorkflow: { id: 'new', tasks: [{ id: 'a', run: handler(id) }] },
     updateTask: { priority: 1 },
     upsertSchedule: { id: 'new', every: '1h', task: { run: handler(id) } },
+    apply: { services: { new: { command: ['true'], queue: id } } },
+    scaleService: { replicas: 1 },
     purgeTasks: { olderThan: 0 },
     pause: { queue: id },
     resume: { queue: `${id}-paused` },

@@ -1,7 +1,9 @@
 import type { RunKind } from '../../../../cluster/state/entries.js';
 import type { Overview } from '../../../../protocol/overview-schemas.js';
+import type { ServiceSummary } from '../../../../protocol/service-schemas.js';
 
 const MAX_NAMED_NODES = 5;
+const MAX_NAMED_SERVICES = 5;
 const HOUR_MS = 3_600_000;
 /** A disk with a smaller share of free space is reported. */
 const MIN_FREE_DISK_SHARE = 0.1;
@@ -21,12 +23,15 @@ export interface UnschedulableGroup {
 export const MAX_LISTED_GROUPS = 3;
 const KINDS = { exec: 'programs', container: 'containers' } as const;
 
+type Alert = Overview['alerts'][number];
+
 const NO_GROUPS = { listed: [], more: 0 };
 
 /** Lists the problems that need a person, worst first. */
 export function computeAlerts(
-  { cluster, managers, nodes, finished }: Omit<Overview, 'alerts'>,
+  { at, cluster, managers, nodes, finished }: Omit<Overview, 'alerts'>,
   stuck: { readonly listed: readonly UnschedulableGroup[]; readonly more: number } = NO_GROUPS,
+  services: readonly ServiceSummary[] = [],
 ): Overview['alerts'] {
   const alerts: Overview['alerts'] = [];
   for (const { name, role, silentMs } of managers ?? [])
@@ -45,6 +50,8 @@ export function computeAlerts(
       about: null,
     });
   }
+  const ofServices = computeServiceAlerts(services, at);
+  alerts.push(...ofServices.filter(({ level }) => level === 'bad'));
   if (cluster.nodes.ready > 0) {
     for (const { tasks, run, id, help } of stuck.listed) {
       const subject =
@@ -62,6 +69,7 @@ export function computeAlerts(
       alerts.push({ level: 'bad', text, about: 'tasks?state=pending' });
     }
   }
+  alerts.push(...ofServices.filter(({ level }) => level !== 'bad'));
   for (const text of cluster.warnings)
     if (managers === null || !text.endsWith(UNRESPONSIVE_WARNING))
       alerts.push({ level: 'warn', text, about: null });
@@ -82,4 +90,39 @@ export function computeAlerts(
       about: 'failures',
     });
   return alerts;
+}
+
+/** At most one for each service, worst first. `at` is the date. */
+function computeServiceAlerts(services: readonly ServiceSummary[], at: number): Alert[] {
+  const all = services
+    .flatMap((service) => findServiceAlert(service, at) ?? [])
+    .sort((a, b) => a.level.localeCompare(b.level) || a.text.localeCompare(b.text));
+  const more = all.splice(MAX_NAMED_SERVICES);
+  if (more[0] === undefined) return all;
+  const text = `${more.length} more ${more.length === 1 ? 'service needs' : 'services need'} attention: see quorate services.`;
+  return [...all, { level: more[0].level, text, about: null }];
+}
+
+function findServiceAlert(service: ServiceSummary, at: number): Alert | null {
+  const { id, state, counts, blocked, rollout } = service;
+  if (state === 'removing') return null;
+  const { failure } = rollout;
+  const isShort = counts.healthy < counts.desired;
+  const health = `Service ${id} has ${counts.healthy} of ${counts.desired} instances healthy`;
+  if (blocked !== null)
+    return {
+      level: isShort ? 'bad' : 'warn',
+      text: `${health}, and is blocked: ${blocked}.`,
+      about: null,
+    };
+  // A rollback stays the latest rollout until the next update, which may never come.
+  if (failure !== null && (rollout.state !== 'rolledBack' || at - failure.at < HOUR_MS))
+    return {
+      level: isShort || rollout.state === 'failed' ? 'bad' : 'warn',
+      text: `${health}. Version ${failure.version} failed${rollout.state === 'failed' ? '' : ' and was rolled back'}: ${failure.reason}`,
+      about: `tasks/${encodeURIComponent(failure.instanceId)}`,
+    };
+  return state === 'degraded'
+    ? { level: 'bad', text: `${health}: see quorate services ${id}.`, about: null }
+    : null;
 }

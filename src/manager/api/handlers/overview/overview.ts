@@ -10,6 +10,7 @@ import { FinishedCounts } from './finished-counts.js';
 import { managerHandlers } from '../managers.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
+import { toSummary } from '../services/views.js';
 import { MAX_LISTED_GROUPS, type UnschedulableGroup, computeAlerts } from './alerts.js';
 import { NO_INPUT } from '../../../shared/calls.js';
 import { inScope, isWithin, type Scope } from '../../../../model/scope.js';
@@ -42,7 +43,13 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
       nodes: nodeColumns([...state.nodes.values()].filter((node) => isWithin(node.queues, scope))),
       finished: finished.read(state, replica.finished, at),
     };
-    return { ...summary, alerts: computeAlerts(summary, findUnschedulable(state, scope)) };
+    const services = [...state.services.byId.values()]
+      .filter(({ queue }) => inScope(scope, queue))
+      .map((service) => toSummary(replica, service));
+    return {
+      ...summary,
+      alerts: computeAlerts(summary, findUnschedulable(state, scope), services),
+    };
   };
 
   return {

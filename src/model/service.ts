@@ -199,6 +199,8 @@ export interface ServiceStep {
     readonly id: TaskId;
     readonly reason: string;
     readonly isFailure?: true;
+    /** The step counts on it to end at once, and is void if it has been assigned since. */
+    readonly isPending?: true;
   }[];
   /** A healthy instance is stopped only if this many others are still healthy by then. */
   readonly minHealthy: number;

@@ -27,6 +27,7 @@ import { EventChecker } from './checkers/events.js';
 import { Ledger } from './checkers/ledger.js';
 import { ReadChecker } from './checkers/reads.js';
 import { ScheduleChecker } from './checkers/schedules.js';
+import { isInstanceId, ServiceChecker } from './checkers/services.js';
 import { SimFailure } from './failure.js';
 import { RecordDigest, type Share, getShare } from './record-digest.js';
 import { getSlot } from '../../src/cluster/state/pack-header.js';
@@ -47,6 +48,7 @@ export class Oracle {
   readonly schedules = new ScheduleChecker();
   readonly queues = new QueueChecker();
   readonly workflows = new WorkflowChecker();
+  readonly services = new ServiceChecker();
   readonly events = new EventChecker();
   /** The records that a disk must hold, including those of finished tasks. */
   readonly records = new Map<string, Uint8Array>();
@@ -108,6 +110,7 @@ export class Oracle {
       const plain = withoutWorkflows(block, outcomes);
       this.workflows.batch(block, outcomes);
       this.ledger.block(...plain, entry.index);
+      this.services.batch(block, this.state);
       this.queues.batch(block, outcomes);
       this.schedules.block(block, outcomes, entry.index);
       this.asked.block(...plain, entry.index);
@@ -120,7 +123,8 @@ export class Oracle {
           this.events.committed(change);
           this.queues.event(change);
           this.workflows.event(change);
-          if (change.kind === 'task' && isWorkflowId(change.id)) touched.add(change.id);
+          if (change.kind === 'task' && (isWorkflowId(change.id) || isInstanceId(change.id)))
+            touched.add(change.id);
         }
       }
       const { changes, writeSeq: mark } = takeChanges(this.state);
@@ -183,7 +187,7 @@ export class Oracle {
 
   #changed(id: TaskId, index: number): void {
     const stored = findTask(this.state, id, this.finished);
-    if (isWorkflowId(id)) {
+    if (isWorkflowId(id) || isInstanceId(id)) {
       this.reads.changed(
         id,
         stored?.revision ?? index,

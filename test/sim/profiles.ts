@@ -229,6 +229,8 @@ export interface Plan {
   readonly hurried: string | null;
   /** Workers run programs, and clients submit exclusive ones. */
   readonly exclusive: boolean;
+  /** The first client keeps changing services. */
+  readonly services: boolean;
 }
 
 /**
@@ -291,6 +293,7 @@ export function getPlan(
     // Leases allow for clocks that differ by a tenth.
     clockDrift: random.pick([0, 0.001, exclusive ? 0.04 : 0.01]),
     exclusive,
+    services: false,
     hurried:
       name !== 'slow' && !exclusive && new SimRandom(seed, 'hurried').chance(0.07) ? 'm1' : null,
   };

@@ -146,6 +146,7 @@ function getCounts(world: World, nemesis: Nemesis): Record<string, number> {
   take('tasks.', oracle.ledger.stats);
   take('queues.', oracle.queues.stats);
   take('workflows.', oracle.workflows.stats);
+  take('services.', oracle.services.stats);
   take('asked.', oracle.asked.stats);
   take('reads.', oracle.reads.stats);
   take('schedules.', oracle.schedules.stats);

@@ -4,6 +4,9 @@ import { ALL_TASKS } from '../../src/cluster/state/queues/paused.js';
 import { getNewestVersion } from '../../src/model/versions.js';
 import type { Verification } from '../../src/protocol/manager-schemas.js';
 import { NEXT_BUILD } from './builds.js';
+import { findDeviation } from './checkers/services.js';
+import { SimRandom } from './random.js';
+import { isGoodVersion, ServiceWorkload } from './services.js';
 import { checkState } from './checkers/states.js';
 import { LIMITED_QUEUES } from './queue-settings.js';
 import { fail } from './failure.js';
@@ -14,6 +17,8 @@ import type { World } from './world.js';
 const ELECTION_LIMIT_MS = 8000;
 /** How late a schedule may fire. Allows for a few ticks, a commit and a stalled manager. */
 const LATE_MS = 3000;
+/** Allows for the longest backoff of an instance, and for tasks that hold its slot. */
+const CONVERGENCE_LIMIT_MS = 150_000;
 /** Covers the longest stall, the slowest clean stop and the longest restart delay combined. */
 const LINGERING_LIMIT_MS = 30_000;
 /**
@@ -75,6 +80,7 @@ export async function settle(world: World): Promise<void> {
     () =>
       `operations that never end: ${world.clients.flatMap((client) => [...client.underWay.values()].map((operation) => operation.what)).join('; ')}`,
   );
+  if (world.plan.services) await endServices(world);
   await until(
     world,
     'liveness',
@@ -231,6 +237,40 @@ async function endSchedules(world: World): Promise<void> {
     fail('liveness', `schedules are overdue in a healed cluster: ${late.join('; ')}`);
   for (const { id } of [...state.schedules.values()])
     await operate(world, (client) => client.removeSchedule(id), ['scheduleNotFound']);
+}
+
+/** Checks that every service converges, then removes them all so that the cluster becomes idle. */
+async function endServices(world: World): Promise<void> {
+  const { state } = world.oracle;
+  const list = () => [...state.services.byId.values()];
+  const converge = (find: () => (string | null)[]): Promise<void> =>
+    until(
+      world,
+      'services converge',
+      CONVERGENCE_LIMIT_MS,
+      () => find().every((deviation) => deviation === null),
+      () => find().filter(Boolean).join('; '),
+    );
+  // A bad version is rolled back, unless there is nothing to return to, or it has no instances.
+  await converge(() =>
+    list().map((service) =>
+      isGoodVersion(service) ||
+      service.isRemoving ||
+      (service.rollout.state === 'progressing' && service.stableVersion !== service.version)
+        ? findDeviation(state, service)
+        : null,
+    ),
+  );
+  const random = new SimRandom(world.plan.seed, 'repairs');
+  for (const { id } of list().filter((service) => !isGoodVersion(service)))
+    await operate(
+      world,
+      (client) => new ServiceWorkload(client, random, world.plan.workers).apply(id, 'good'),
+      [],
+    );
+  await converge(() => list().map((service) => findDeviation(state, service)));
+  for (const { id } of list()) await operate(world, (client) => client.removeService(id), []);
+  await converge(() => list().map(({ id }) => `${id} is not removed`));
 }
 
 function converged({ oracle, managers }: World): boolean {

@@ -10,7 +10,8 @@ import { type WorkerIdentity, createIdentity } from '../../src/worker/identity.j
 import { createHandlerExecutor } from '../../src/worker/executors/handler/handler.js';
 import { simulatePrograms } from './programs.js';
 import { SimFailure } from './failure.js';
-import type { SimRandom } from './random.js';
+import { SimRandom } from './random.js';
+import { simulateServers } from './services.js';
 import type { Process } from './scheduler.js';
 import type { WorkInput } from './workload.js';
 import type { World } from './world.js';
@@ -83,7 +84,8 @@ export class SimWorker {
         capacity: { cpuMillis: 4000, memoryMiB: 2048, slots: 6 },
         devices: { gpu: ['0', '1', '2'] },
         handlers,
-        ...(world.plan.exclusive && {
+        advertise: this.nodeId,
+        ...((world.plan.exclusive || world.plan.services) && {
           executors: {
             handler: createHandlerExecutor({
               handlers,
@@ -91,7 +93,11 @@ export class SimWorker {
               logger: world.logger(process),
               maxBlockMs: 300_000,
             }),
-            exec: simulatePrograms(world, process, this.nodeId, this.#random.fork('programs')),
+            exec: simulateServers(
+              process,
+              new SimRandom(world.plan.seed, `servers of ${this.nodeId}`),
+              simulatePrograms(world, process, this.nodeId, this.#random.fork('programs')),
+            ),
           },
         }),
         connection: world.lines(process, this.nodeId, this.#random.fork('lines')),

@@ -16,6 +16,7 @@ import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { World } from './world.js';
 import { TEAM } from './calls.js';
+import { ServiceWorkload } from './services.js';
 import { GraphWorkload } from './graphs.js';
 
 /** The input of the `work` handler that every worker has. */
@@ -174,6 +175,11 @@ export class Workload {
     this.#changeQueues(300);
     const random = new SimRandom(this.#world.plan.seed, `graphs of ${this.name}`);
     this.#keepGraphs(new GraphWorkload(this.name, this.client, random), random);
+    const { plan, clients } = this.#world;
+    if (plan.services && clients[0] === this) {
+      const random = new SimRandom(plan.seed, 'services');
+      this.#keepServices(new ServiceWorkload(this.client, random, plan.workers), random);
+    }
     if (this.#world.plan.profile.name === 'upgrades') this.#tryNewFeature();
     if (this.#world.plan.exclusive)
       this.#submitExclusive(
@@ -294,6 +300,15 @@ export class Workload {
       if (this.stopped || this.#world.healthySinceMs !== null) return;
       this.#operation('submit', () => graphs.operate());
       this.#keepGraphs(graphs, random);
+    });
+  }
+
+  /** In the background, changes services until the cluster is healed. */
+  #keepServices(services: ServiceWorkload, random: SimRandom): void {
+    this.process.at(random.exponential(900 / this.#world.plan.haste), 'client', () => {
+      if (this.stopped || this.#world.healthySinceMs !== null) return;
+      this.#operation('submit', () => services.operate());
+      this.#keepServices(services, random);
     });
   }
 

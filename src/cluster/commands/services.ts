@@ -174,6 +174,11 @@ export function reconcileService(
   const { services } = state;
   if (services.byId.get(id)?.revision !== revision)
     return { code: 'stale', reason: `service ${id} has changed` };
+  const assigned = step.stop.find(
+    (each) => each.isPending && (state.tasks.get(each.id)?.state ?? 'pending') !== 'pending',
+  );
+  if (assigned !== undefined)
+    return { code: 'stale', reason: `instance ${assigned.id} has been assigned` };
   stopInstances(context, id, step);
   const service = services.byId.get(id) as Service;
   for (const failed of step.forget) {

@@ -304,7 +304,12 @@ class Planner {
   #stopInstance(each: ObservedInstance, reason: string, isFailure = false): void {
     if (this.#stop.has(each) || this.#stop.size >= 2 * MAX_CHANGES) return;
     const { id } = each.instance;
-    this.#stop.set(each, isFailure ? { id, reason, isFailure } : { id, reason });
+    this.#stop.set(each, {
+      id,
+      reason,
+      ...(isFailure && { isFailure }),
+      ...(each.state === 'pending' && { isPending: true }),
+    });
   }
 
   /** Those with an unfinished task, after this step. A pending task ends at once when it is stopped. */

@@ -4,6 +4,7 @@ import type { Event } from '../../../src/model/event.js';
 import type { TaskId } from '../../../src/model/ids.js';
 import type { TaskLinks } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
+import { isInstanceId } from './services.js';
 
 /** The other checkers know nothing of tasks that the cluster creates or ends by itself. */
 export const isWorkflowId = (id: string): boolean => id.startsWith('wf-');
@@ -196,7 +197,8 @@ export function withoutWorkflows(
   { at, commands }: CommandBatch,
   outcomes: readonly Outcome[],
 ): [CommandBatch, Outcome[]] {
-  const isPlain = ({ taskId }: { readonly taskId: string }): boolean => !isWorkflowId(taskId);
+  const isPlain = ({ taskId }: { readonly taskId: string }): boolean =>
+    !(isWorkflowId(taskId) || isInstanceId(taskId));
   const kept = commands.flatMap((command, index): [typeof command, Outcome][] => {
     const outcome = outcomes[index] as Outcome;
     if (command.type === 'assign' && outcome.code === 'assigned') {
@@ -221,7 +223,7 @@ export function withoutWorkflows(
       return [[command, { ...outcome, keep: outcome.keep.filter(isPlain) }]];
     const id =
       command.type === 'submit' ? command.task.id : 'taskId' in command ? command.taskId : '';
-    return isWorkflowId(id) ? [] : [[command, outcome]];
+    return isWorkflowId(id) || isInstanceId(id) ? [] : [[command, outcome]];
   });
   return [{ at, commands: kept.map(([command]) => command) }, kept.map(([, outcome]) => outcome)];
 }

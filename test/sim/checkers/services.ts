@@ -1,0 +1,128 @@
+import type { ClusterState } from '../../../src/cluster/state/state.js';
+import type { CommandBatch } from '../../../src/model/command.js';
+import type { TaskId } from '../../../src/model/ids.js';
+import { getVersion, type Service } from '../../../src/model/service.js';
+import { fail } from '../failure.js';
+
+export const isInstanceId = (id: string): boolean => id.startsWith('svc-');
+
+/** An instance whose task has not finished. */
+interface Live {
+  readonly id: TaskId;
+  readonly version: number;
+  readonly nodeId: string | null;
+  readonly isExclusive: boolean;
+  readonly isHealthy: boolean;
+  readonly isOnLeavingNode: boolean;
+}
+
+/** Reads the tasks, and uses none of the controller's queries. */
+function listLive({ tasks, nodes, services }: ClusterState, serviceId: string): Live[] {
+  return [...services.instancesOf(serviceId).values()].flatMap(({ id, version, ...instance }) => {
+    const task = tasks.get(id);
+    if (task === undefined) return [];
+    const nodeId = task.nodeId ?? instance.nodeId;
+    const node = nodeId === null ? undefined : nodes.get(nodeId);
+    const isHealthy =
+      task.state === 'running' &&
+      !task.cancelRequested &&
+      task.revocation === null &&
+      instance.status?.epoch === task.epoch &&
+      instance.status.health === 'healthy';
+    const isOnLeavingNode = nodeId !== null && (node?.state !== 'ready' || node.stopping);
+    return [{ id, version, nodeId, isExclusive: task.spec.exclusive, isHealthy, isOnLeavingNode }];
+  });
+}
+
+/** Returns what keeps a service from being as it should be, or null. */
+export function findDeviation(state: ClusterState, service: Service): string | null {
+  const { id, version, rollout, replicas, isRemoving } = service;
+  const live = listLive(state, id);
+  const isSettled =
+    !isRemoving &&
+    (rollout.state === 'complete' || rollout.state === 'rolledBack') &&
+    live.length === (replicas ?? state.nodes.size) &&
+    live.length === state.services.instancesOf(id).size &&
+    (replicas !== null || new Set(live.map(({ nodeId }) => nodeId)).size === live.length) &&
+    live.every((each) => each.isHealthy && each.version === version);
+  return isSettled
+    ? null
+    : `${id} (${replicas ?? 'global'}, version ${version}, ${rollout.state}) has ${JSON.stringify(live)}`;
+}
+
+/** Checks each step of the controller against `maxSurge` and `maxUnavailable`. */
+export class ServiceChecker {
+  readonly stats = { starts: 0, stops: 0, atMaxSurge: 0, atMaxUnavailable: 0, rollbacks: 0 };
+  #last = new Map<string, { readonly service: Service; readonly live: readonly Live[] }>();
+
+  /** Called after the batch has been applied. */
+  batch({ commands }: CommandBatch, state: ClusterState): void {
+    const last = this.#last;
+    this.#last = new Map();
+    for (const [id, service] of state.services.byId) {
+      const live = listLive(state, id);
+      this.#last.set(id, { service, live });
+      if (live.length > 1 && live.some(({ isExclusive }) => isExclusive))
+        fail('maxSurge', `an exclusive instance is not alone: ${JSON.stringify(live)}`);
+      const before = last.get(id);
+      if (before === undefined) continue;
+      if (service.rollout.state === 'rolledBack' && before.service.rollout.state === 'rollingBack')
+        this.stats.rollbacks++;
+      // It is unknown which limits applied to the step.
+      if (getLimits(before.service) !== getLimits(service)) continue;
+      const stopped = commands.flatMap((command) =>
+        command.type === 'reconcileService' && command.id === id ? command.step.stop : [],
+      );
+      this.#checkStarts(service, before.live, live);
+      this.#checkStops(service, before.live, live, new Set(stopped.map((each) => each.id)));
+    }
+  }
+
+  #checkStarts({ id, replicas, update }: Service, before: readonly Live[], after: Live[]): void {
+    const started = after.filter((each) => !before.some((old) => old.id === each.id));
+    if (started.length === 0) return;
+    this.stats.starts += started.length;
+    const counted = after.filter(
+      (each) =>
+        !each.isOnLeavingNode && !before.some((old) => old.id === each.id && old.isOnLeavingNode),
+    );
+    const isBeside = (each: Live): boolean =>
+      counted.some((other) => other !== each && other.nodeId === each.nodeId);
+    if (replicas === null && !started.some(isBeside)) return;
+    const surge = counted.length - (replicas ?? new Set(counted.map((each) => each.nodeId)).size);
+    if (surge > update.maxSurge)
+      fail('maxSurge', `${id} has ${surge} extra instances, and may have ${update.maxSurge}`);
+    if (surge === update.maxSurge) this.stats.atMaxSurge++;
+  }
+
+  #checkStops(service: Service, before: readonly Live[], after: Live[], ids: Set<TaskId>): void {
+    const { id, replicas, update, isRemoving } = service;
+    const stopped = before.filter(
+      (old) =>
+        old.isHealthy &&
+        ids.has(old.id) &&
+        !after.some((each) => each.id === old.id && each.isHealthy),
+    );
+    this.stats.stops += stopped.length;
+    if (stopped.length === 0 || isRemoving || getVersion(service).template.task.exclusive) return;
+    if (stopped.some(({ isExclusive }) => isExclusive)) return;
+    // What failed in the same batch may have done so after the step.
+    const left = [...before, ...after].filter((each) => each.isHealthy && !stopped.includes(each));
+    const unavailable =
+      replicas === null
+        ? stopped.filter(
+            ({ nodeId, isOnLeavingNode }) =>
+              !isOnLeavingNode && !left.some((each) => each.nodeId === nodeId),
+          ).length
+        : replicas - new Set(left.map((each) => each.id)).size;
+    if (unavailable > update.maxUnavailable)
+      fail(
+        'maxUnavailable',
+        `${id} lacks ${unavailable} instances after a stop, and may lack ${update.maxUnavailable}`,
+      );
+    if (unavailable === update.maxUnavailable) this.stats.atMaxUnavailable++;
+  }
+}
+
+const getLimits = ({ replicas, update, isRemoving }: Service): string =>
+  JSON.stringify([replicas, update, isRemoving]);

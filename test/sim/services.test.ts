@@ -1,0 +1,25 @@
+/** Services under the usual faults (checkers/services.ts). */
+import t from 'tap';
+import type { ProfileName } from './profiles.js';
+import { runSeed } from './run.js';
+
+t.setTimeout(0);
+
+const PROFILES: readonly ProfileName[] = ['quiet', 'workers', 'storm', 'crashes', 'partitions'];
+const FIRST = Number(process.env['FIRST_SEED'] ?? 1);
+const SEEDS = Number(process.env['SERVICE_SEEDS'] ?? 5);
+
+t.test('services keep their limits, and converge', async (t) => {
+  const sums = { starts: 0, stops: 0, atMaxSurge: 0, atMaxUnavailable: 0, rollbacks: 0 };
+  for (let seed = FIRST; seed < FIRST + SEEDS; seed++) {
+    const profile = PROFILES[seed % PROFILES.length] as ProfileName;
+    const { failure, counts } = await runSeed(seed, {
+      profile,
+      change: (plan) => ({ ...plan, services: true, thinkMs: 1000, clients: 1 }),
+    });
+    t.equal(failure?.message, undefined, `seed ${seed}, ${profile}`);
+    for (const name of Object.keys(sums) as (keyof typeof sums)[])
+      sums[name] += counts[`services.${name}`] ?? 0;
+  }
+  for (const [name, sum] of Object.entries(sums)) t.ok(sum > 0, `${name}: ${sum}`);
+});

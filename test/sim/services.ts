@@ -1,0 +1,127 @@
+import { type QuorateClient, QuorateError } from '../../src/client/index.js';
+import { getVersion, type Service } from '../../src/model/service.js';
+import type { ServiceDefinition } from '../../src/protocol/service-schemas.js';
+import {
+  createOutcome,
+  type ExecutionOutcome,
+  type Executor,
+  stoppedState,
+} from '../../src/worker/executors/executor.js';
+import { exclusiveProgram } from './programs.js';
+import type { SimRandom } from './random.js';
+import type { Process } from './scheduler.js';
+
+const EXPECTED = /^(serviceNotFound|serviceConflict|upgradeUnfinished)$/;
+const IDS = { 'svc-replicated': 4, 'svc-global': 1, 'svc-exclusive': 1 };
+const CRASH_MS = 150;
+const FOREVER_MS = 3_600_000;
+
+/** good: runs until it is stopped. crash: exits soon. sick: fails every health check. */
+type Fate = 'good' | 'crash' | 'sick';
+
+export const isGoodVersion = (service: Service): boolean =>
+  getVersion(service).template.task.labels?.['fate'] === 'good';
+
+/** Adds the programs of services, and their health checks, to an executor. */
+export function simulateServers(process: Process, random: SimRandom, others: Executor): Executor {
+  return {
+    start(assignment, hooks, resources) {
+      const [program, fate] = assignment.run.type === 'exec' ? assignment.run.argv : [];
+      if (program !== 'serve' && program !== 'check')
+        return others.start(assignment, hooks, resources);
+      let resolve: (outcome: ExecutionOutcome) => void;
+      const done = new Promise<ExecutionOutcome>((settle) => {
+        resolve = settle;
+      });
+      const endAfter = (ms: number, state: ExecutionOutcome['state']): void =>
+        void process.clock.after(ms, () => resolve(createOutcome(state, {})));
+      if (program === 'check')
+        endAfter(random.real(1, 50), fate === 'sick' ? 'failed' : 'succeeded');
+      else if (fate === 'crash') endAfter(CRASH_MS, 'failed');
+      return {
+        done,
+        stop: (reason, graceMs) => endAfter(random.real(0, graceMs), stoppedState(reason)),
+      };
+    },
+  };
+}
+
+/** Applies good and bad versions, and scales, restarts, rolls back and removes services. */
+export class ServiceWorkload {
+  readonly #client: QuorateClient;
+  readonly #random: SimRandom;
+  /** With its surge, the replicated service fits on the workers. */
+  readonly #maxReplicas: number;
+
+  constructor(client: QuorateClient, random: SimRandom, workers: number) {
+    this.#client = client;
+    this.#random = random;
+    this.#maxReplicas = workers + 2;
+  }
+
+  async operate(): Promise<void> {
+    try {
+      await this.#operate();
+    } catch (error) {
+      if (!(error instanceof QuorateError && EXPECTED.test(error.code))) throw error;
+    }
+  }
+
+  #operate(): Promise<unknown> {
+    const [client, random] = [this.#client, this.#random];
+    const id = random.weighted(IDS);
+    const what = random.weighted({
+      apply: 10,
+      scale: 2,
+      restart: 2,
+      rollback: 2,
+      remove: 1,
+      get: 1,
+    });
+    if (what === 'apply')
+      return this.apply(id, random.weighted<Fate>({ good: 4, crash: 1, sick: 1 }));
+    if (what === 'scale') return client.scaleService(id, random.between(0, this.#maxReplicas));
+    if (what === 'restart') return client.restartService(id);
+    if (what === 'rollback') return client.rollbackService(id);
+    return what === 'remove' ? client.removeService(id) : client.getService(id);
+  }
+
+  apply(id: string, fate: Fate): Promise<unknown> {
+    return this.#client.apply({ services: { [id]: this.#draw(id, fate) } });
+  }
+
+  #draw(id: string, fate: Fate): ServiceDefinition {
+    const random = this.#random;
+    const maxSurge = random.between(0, 2);
+    // A version that crashes never becomes available.
+    const update = { minHealthyTime: 600, healthyDeadline: 500, maxFailures: random.between(0, 1) };
+    const common = {
+      labels: { fate, build: String(random.between(1, 3)) },
+      stopTimeout: random.pick([20, 300]),
+      shutdownDelay: random.pick([0, 200]),
+      resources: { slots: id === 'svc-replicated' ? 1 : 0 },
+      ...((fate === 'sick' || random.chance(0.5)) && {
+        healthCheck: { command: ['check', fate], interval: 1000 },
+      }),
+    };
+    if (id === 'svc-exclusive') {
+      const { run, ...lease } = exclusiveProgram(
+        id,
+        fate === 'crash' ? CRASH_MS : FOREVER_MS,
+        3000,
+      );
+      return { ...common, ...lease, command: run.argv, update };
+    }
+    return {
+      ...common,
+      command: ['serve', fate],
+      update: { ...update, maxSurge, maxUnavailable: random.between(maxSurge === 0 ? 1 : 0, 1) },
+      ...(id === 'svc-global'
+        ? { mode: 'global' }
+        : {
+            replicas: random.between(1, this.#maxReplicas),
+            ...(random.chance(0.5) && { spreadBy: 'zone' }),
+          }),
+    };
+  }
+}

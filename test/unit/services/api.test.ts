@@ -1,0 +1,82 @@
+import t from 'tap';
+import { callerOf, ServiceCluster } from './helpers.js';
+
+const MANIFEST = {
+  queues: { mail: { concurrency: 2 } },
+  services: { api: { command: ['serve'], env: { A: '1' }, ports: ['http'], replicas: 2 } },
+  schedules: { nightly: { every: '1h', task: { run: { type: 'handler', name: 'work' } } } },
+};
+
+t.test('the same file again changes nothing', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const apply = async () =>
+    (await c.call('apply', { body: MANIFEST })).changes.map(({ action }) => action);
+  t.same(await apply(), ['create', 'create', 'create']);
+  await c.until('api', ({ state }) => state === 'ready');
+  const { revision } = c.state;
+  t.same(await apply(), ['none', 'none', 'none']);
+  t.equal(c.state.revision, revision);
+});
+
+t.test('nothing of an invalid file is applied', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const { revision } = c.state;
+  const bad = { command: ['serve'], healthCheck: { http: '/' } };
+  await t.rejects(
+    c.call('apply', { body: { ...MANIFEST, services: { ...MANIFEST.services, bad } } }),
+    {
+      code: 'invalidRequest',
+      message: /^body\.services\.bad\.healthCheck: /,
+    },
+  );
+  const schedules = { bad: { ...MANIFEST.schedules.nightly, every: 'often' } };
+  await t.rejects(c.call('apply', { body: { ...MANIFEST, schedules } }), /body\.schedules\.bad/);
+  t.equal(c.state.revision, revision);
+});
+
+t.test('a token that is limited to queues sees and changes only their services', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const team = callerOf('execute', ['team*']);
+  await c.deploy('other', { ports: ['http'] });
+  await c.apply('team-api', {}, team);
+  await t.rejects(c.apply('new', {}, team), /queue new/);
+  await t.rejects(c.apply('other', { queue: 'team' }, team), /existing service other/);
+  const { services } = await c.call('listServices', {}, team);
+  t.same(
+    services.map(({ id }) => id),
+    ['team-api'],
+  );
+  t.strictSame(await c.call('getTraefikConfig', {}, team), {});
+  t.strictSame(await c.call('listServiceTargets', {}, team), []);
+  const input = { params: { id: 'other' }, body: { replicas: 0 } };
+  for (const route of [
+    'getService',
+    'listEndpoints',
+    'scaleService',
+    'restartService',
+    'rollbackService',
+    'removeService',
+  ] as const)
+    await t.rejects<unknown>(c.call(route, input, team), { code: 'serviceNotFound' }, route);
+});
+
+t.test('each part of a file needs its role, and others do not see env', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const denied = { code: 'permissionDenied' };
+  await t.rejects(c.apply('api', {}, callerOf('submit')), denied);
+  await t.rejects(c.call('apply', { body: MANIFEST }, callerOf('execute')), denied);
+  await c.call('apply', { body: MANIFEST }, callerOf('operate'));
+  const getEnv = async (role: 'read' | 'operate') =>
+    (await c.call('getService', { params: { id: 'api' } }, callerOf(role))).definition.env?.['A'];
+  t.equal(await getEnv('operate'), '1');
+  t.not(await getEnv('read'), '1');
+});
+
+t.test('a version that exits is rolled back while the old instances serve', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b']);
+  const { instances } = await c.deploy('api', { replicas: 3 });
+  await c.apply('api', { command: ['crash'] });
+  const view = await c.until('api', ({ rollout }) => rollout.state === 'rolledBack');
+  t.same(view.instances, instances);
+  t.match(view, { version: 1, rollout: { failure: { version: 2, output: 'boom' } } });
+});

@@ -1,0 +1,76 @@
+import t from 'tap';
+import { VirtualCluster } from '../manager/helpers.js';
+import { ServiceCluster } from './helpers.js';
+
+const WEB = { ports: ['http'], route: { rule: 'Host(`a.example`)' } };
+
+/** How many instances each kind of discovery lists. */
+async function countListed(c: ServiceCluster): Promise<number[]> {
+  const traefik = JSON.stringify(await c.call('getTraefikConfig'));
+  return [
+    (await c.call('listEndpoints', { params: { id: 'api' } })).endpoints.length,
+    (await c.call('listServiceTargets')).length,
+    traefik.split('"url"').length - 1,
+  ];
+}
+
+t.test('an instance is listed only while it is healthy', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.apply('api', { ...WEB, command: ['slow'] });
+  const { instances } = await c.until('api', ({ instances }) => instances[0]?.host === 'w1');
+  t.same(await countListed(c), [0, 0, 0]);
+  await c.setHealth(instances[0]?.id as string, 'healthy');
+  t.same(await countListed(c), [1, 1, 1]);
+  await c.setHealth(instances[0]?.id as string, 'unhealthy');
+  t.same(await countListed(c), [0, 0, 0]);
+});
+
+t.test('an instance is unlisted while it still runs', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('api', { ...WEB, shutdownDelay: '7s', stopTimeout: '3s' });
+  c.holdsStops = true;
+  await c.call('scaleService', { params: { id: 'api' }, body: { replicas: 0 } });
+  await c.until('api', () => c.workers.get('w1')?.stopping.size === 1);
+  t.same(await countListed(c), [0, 0, 0]);
+  t.match(
+    [...(c.workers.get('w1')?.attempts.values() ?? [])],
+    [{ stopTimeout: 3000, instance: { shutdownDelay: 7000 } }],
+  );
+});
+
+t.test("Traefik's document has no empty map", async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const services = { api: { loadBalancer: { servers: [] } } };
+  await c.deploy('api', { ports: ['http'], replicas: 0 });
+  t.strictSame(await c.call('getTraefikConfig'), { http: { services } });
+  await c.deploy('api', { ...WEB, replicas: 0 });
+  const routers = { api: { ...WEB.route, service: 'api' } };
+  t.strictSame(await c.call('getTraefikConfig'), { http: { routers, services } });
+  await c.call('removeService', { params: { id: 'api' } });
+  await c.elapse(1000);
+  t.strictSame(await c.call('getTraefikConfig'), {});
+});
+
+t.test('the same instances give the same bytes, also after a restart', async (t) => {
+  const c = await ServiceCluster.open(['a', 'b']);
+  await c.deploy('web', { ...WEB, replicas: 12 });
+  await c.deploy('api', { ...WEB, replicas: 3 });
+  const read = async () => JSON.stringify(await c.call('getTraefikConfig'));
+  const before = await read();
+  await c.deploy('unrelated', {});
+  t.equal(await read(), before);
+  const { leader } = c.sim;
+  c.sim.crash(leader);
+  await c.sim.wait(c.sim.boot(leader));
+  await c.sim.until(() => c.sim.leading !== null, 'there is a leader');
+  t.equal(await read(), before);
+});
+
+t.test('without a quorum, discovery fails instead of listing nothing', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const { leader } = sim;
+  for (const follower of sim.followers) sim.crash(follower);
+  await sim.elapse(5000);
+  for (const route of ['getTraefikConfig', 'listServiceTargets', 'listEndpoints'] as const)
+    t.equal(await sim.codeOf(sim.call(leader, route, { params: { id: 'api' } })), 'noLeader');
+});

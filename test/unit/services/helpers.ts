@@ -1,0 +1,169 @@
+import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
+import type { Caller } from '../../../src/manager/api/access/roles.js';
+import type { Role } from '../../../src/model/access.js';
+import type { ServiceDefinition, ServiceView } from '../../../src/protocol/service-schemas.js';
+import type { Assignment } from '../../../src/protocol/worker-schemas.js';
+import { type Reader, running, VirtualCluster } from '../manager/helpers.js';
+
+const STEP_MS = 50;
+const HEARTBEAT_MS = 1000;
+
+/** A worker whose attempts do what the test says. Only instances react to a stop. */
+export interface FakeWorker {
+  readonly id: string;
+  readonly session: number;
+  readonly reader: Reader;
+  /** By epoch. */
+  readonly attempts: Map<number, Assignment>;
+  readonly stopping: Set<number>;
+  reportedAt: number;
+}
+
+export const callerOf = (role: Role, queues?: string[]): Partial<CallContext> => {
+  const caller: Caller = { name: role, role, boundTo: null, token: role, authorization: null };
+  return { caller: { ...caller, ...(queues && { queues }) } };
+};
+
+/**
+ * One manager and fake workers, on virtual time. The program `crash` exits at once, `slow` stays
+ * in the state `starting`, and any other is healthy.
+ */
+export class ServiceCluster {
+  readonly sim: VirtualCluster;
+  readonly workers = new Map<string, FakeWorker>();
+  /** When each instance started. */
+  readonly startTimes: number[] = [];
+  /** Stopped instances do not end while this is set. */
+  holdsStops = false;
+
+  private constructor(sim: VirtualCluster) {
+    this.sim = sim;
+  }
+
+  /** Starts a worker in each of `zones`, named w1, w2, ... */
+  static async open(zones: readonly string[], slots = 10): Promise<ServiceCluster> {
+    const cluster = new ServiceCluster(await VirtualCluster.open());
+    await cluster.sim.until(() => cluster.state.version.number > 1, 'the cluster has services');
+    for (const [index, zone] of zones.entries()) await cluster.join(`w${index + 1}`, zone, slots);
+    return cluster;
+  }
+
+  get state() {
+    return this.sim.leader.replica.state;
+  }
+
+  get nowMs(): number {
+    return this.sim.scheduler.nowMs;
+  }
+
+  call<Name extends Parameters<VirtualCluster['call']>[1]>(
+    name: Name,
+    input: Parameters<VirtualCluster['call']>[2] = {},
+    context: Partial<CallContext> = {},
+  ): ReturnType<ApiHandlers[Name]> {
+    return this.sim.wait(this.sim.call(this.sim.leader, name, input, context) as never) as never;
+  }
+
+  async join(id: string, zone: string, slots = 10): Promise<void> {
+    const { session } = await this.call('registerNode', {
+      body: {
+        id,
+        labels: { zone },
+        capabilities: { programs: true, services: true, handlers: ['work'] },
+        capacity: { cpuMillis: 0, memoryMiB: 0, slots },
+        incarnation: 'i1',
+        held: [],
+      },
+    });
+    const reader = await this.sim.watch(this.sim.leader, id, session);
+    void reader.drain();
+    const attempts = new Map<number, Assignment>();
+    this.workers.set(id, { id, session, reader, attempts, stopping: new Set(), reportedAt: 0 });
+  }
+
+  /** The worker falls silent, and its connection stays open. */
+  kill(id: string): void {
+    this.workers.delete(id);
+  }
+
+  apply(id: string, definition: ServiceDefinition, context: Partial<CallContext> = {}) {
+    const body = { services: { [id]: { command: ['serve'], ...definition } } };
+    return this.call('apply', { body }, context);
+  }
+
+  get(id: string): Promise<ServiceView> {
+    return this.call('getService', { params: { id } });
+  }
+
+  /** Applies a definition, and waits for its rollout. */
+  async deploy(id: string, definition: ServiceDefinition): Promise<ServiceView> {
+    await this.apply(id, { ...definition, update: { minHealthyTime: 500, ...definition.update } });
+    return this.until(id, ({ state }) => state === 'ready');
+  }
+
+  async until(id: string, isDone: (view: ServiceView) => boolean, withinMs = 30_000) {
+    for (const deadline = this.nowMs + withinMs; ; await this.elapse(STEP_MS)) {
+      const view = await this.get(id);
+      if (isDone(view)) return view;
+      if (this.nowMs > deadline)
+        throw new Error(`not within ${withinMs} ms: ${JSON.stringify(view).slice(0, 3000)}`);
+    }
+  }
+
+  async elapse(ms: number): Promise<void> {
+    for (const deadline = this.nowMs + ms; this.nowMs < deadline; await this.sim.elapse(STEP_MS))
+      for (const worker of this.workers.values()) await this.#step(worker);
+  }
+
+  async report(worker: FakeWorker, items: unknown[]): Promise<void> {
+    worker.reportedAt = this.nowMs;
+    await this.sim.wait(this.sim.report(this.sim.leader, worker.id, worker.session, items));
+  }
+
+  async setHealth(instanceId: string, health: string): Promise<void> {
+    for (const worker of this.workers.values())
+      for (const each of worker.attempts.values())
+        if (each.taskId === instanceId) await this.report(worker, [toHealth(worker, each, health)]);
+  }
+
+  async #step(worker: FakeWorker): Promise<void> {
+    const { reader, attempts, stopping } = worker;
+    const items: unknown[] = [];
+    for (const line of reader.lines.splice(0)) {
+      if (line.type !== 'set' && line.type !== 'change') continue;
+      for (const assignment of line.type === 'set' ? line.assignments : line.start) {
+        const { taskId, epoch, run } = assignment;
+        if (run.type === 'exec') this.startTimes.push(this.nowMs);
+        if (run.type === 'exec' && run.argv[0] === 'crash') {
+          items.push({ taskId, epoch, state: 'failed', result: { exitCode: 3, output: 'boom' } });
+          continue;
+        }
+        attempts.set(epoch, assignment);
+        if (run.type !== 'exec') items.push(running(taskId, epoch));
+        else
+          items.push(toHealth(worker, assignment, run.argv[0] === 'slow' ? 'starting' : 'healthy'));
+      }
+      for (const { epoch } of line.stop) stopping.add(epoch);
+    }
+    for (const epoch of this.holdsStops ? [] : stopping) {
+      const taskId = attempts.get(epoch)?.taskId;
+      if (taskId !== undefined) items.push({ taskId, epoch, state: 'cancelled' });
+      attempts.delete(epoch);
+      stopping.delete(epoch);
+    }
+    if (items.length > 0 || this.nowMs - worker.reportedAt >= HEARTBEAT_MS)
+      await this.report(worker, items);
+  }
+}
+
+function toHealth({ id }: FakeWorker, { taskId, epoch, instance }: Assignment, health: string) {
+  const ports = Object.fromEntries(
+    (instance?.ports ?? []).map(({ name }) => [name, 20_000 + epoch]),
+  );
+  const status = { health, message: null, host: id, ports };
+  return { taskId, epoch, state: 'running', progress: null, instance: status };
+}
+
+/** The nodes of the healthy instances, sorted. */
+export const nodesOf = ({ instances }: ServiceView): string[] =>
+  instances.flatMap(({ state, nodeId }) => (state === 'healthy' ? [nodeId as string] : [])).sort();

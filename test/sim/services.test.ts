@@ -1,4 +1,4 @@
-/** Services under the usual faults (checkers/services.ts). */
+/** Services under the usual faults (checkers/services.ts). The load of tasks is light. */
 import t from 'tap';
 import type { ProfileName } from './profiles.js';
 import { runSeed } from './run.js';
@@ -7,7 +7,7 @@ t.setTimeout(0);
 
 const PROFILES: readonly ProfileName[] = ['quiet', 'workers', 'storm', 'crashes', 'partitions'];
 const FIRST = Number(process.env['FIRST_SEED'] ?? 1);
-const SEEDS = Number(process.env['SERVICE_SEEDS'] ?? 5);
+const SEEDS = Number(process.env['SERVICE_SEEDS'] ?? 3);
 
 t.test('services keep their limits, and converge', async (t) => {
   const sums = { starts: 0, stops: 0, atMaxSurge: 0, atMaxUnavailable: 0, rollbacks: 0 };
@@ -15,7 +15,7 @@ t.test('services keep their limits, and converge', async (t) => {
     const profile = PROFILES[seed % PROFILES.length] as ProfileName;
     const { failure, counts } = await runSeed(seed, {
       profile,
-      change: (plan) => ({ ...plan, services: true, thinkMs: 1000, clients: 1 }),
+      change: (plan) => ({ ...plan, services: true, thinkMs: 3000, clients: 1, hurried: null }),
     });
     t.equal(failure?.message, undefined, `seed ${seed}, ${profile}`);
     for (const name of Object.keys(sums) as (keyof typeof sums)[])

@@ -430,8 +430,9 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Sets the cluster's name, and the limits for the size of the state and of large inputs (1 MiB to 1 TiB each, else
-   * `invalidRequest`). Beyond them, submits are rejected with `stateFull`. Needs the admin role.
+   * Sets the cluster's name, and the limits for the size of the state and of large inputs (1 MiB to
+   * 1 TiB each, else `invalidRequest`). Beyond them, submits are rejected with `stateFull`. Needs
+   * the admin role.
    */
   updateSettings(settings: {
     readonly name?: string;

@@ -88,7 +88,7 @@ export class PeerLink {
     this.#sendUnlessBusy('workerHeartbeats', encodeWorkerHeartbeats(heartbeats));
   }
 
-  /** Drops the frame if the link is down or full: the next one of its type supersedes it. */
+  /** Drops the frame if the link is down or full: what it tells is sent again periodically. */
   #sendUnlessBusy(type: FrameType, payload: Uint8Array): void {
     const connection = this.#connection;
     if (

@@ -284,6 +284,17 @@ t.test('a queue does not become ordered while a task waits for one behind it', a
   t.has(c.apply(cancel('b'), order), [{ code: 'ok' }, { code: 'ok' }]);
 });
 
+t.test('nor while an array has grouped elements that are yet to be created', async (t) => {
+  const c = new Cluster();
+  const spec = specFromRequest({ run: handler, group: 'g' }, taskId('array'));
+  const size = 2 * MAX_STEPS_PER_BATCH;
+  const links = { run: handler, array: { from: 1, to: size }, dependsOn: ['a'] };
+  const settings = { ordered: true };
+  const order: Command = { type: 'upsertQueue', name: handler.name, merge: true, settings };
+  c.apply(submit('a'), { type: 'submit', task: withLinks(spec, links, null) });
+  t.same(c.apply(order), [{ code: 'orderConflict', queue: handler.name, waiting: size }]);
+});
+
 t.test('retries in any order cannot close a cycle through an ordered group', async (t) => {
   const c = new Cluster();
   const last = specFromRequest({ run: handler, group: 'g' }, taskId('c'));

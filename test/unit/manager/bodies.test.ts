@@ -4,6 +4,7 @@ import type { ServerResponse } from 'node:http';
 import t from 'tap';
 import { JsonBody, PART_BYTES } from '../../../src/manager/api/http/bodies.js';
 import { ParseBudget } from '../../../src/manager/api/http/parse-budget.js';
+import { MAX_TEXT_DEPTH } from '../../../src/manager/api/http/validate.js';
 import { stringifyJson } from '../../../src/model/json-numbers.js';
 
 const createResponse = () => Object.assign(new EventEmitter(), { destroyed: false });
@@ -68,4 +69,11 @@ t.test('the heap budget holds the whole array, and is freed if the caller leaves
     await parse(text, { budget });
     await t.rejects(parse(text, { budget }), { code: 'overloaded' });
   }
+});
+
+t.test('a large body that nests too deeply is rejected, whole or in parts', async (t) => {
+  const text = `[${LARGE},${LARGE},${'['.repeat(MAX_TEXT_DEPTH)}${']'.repeat(MAX_TEXT_DEPTH)}]`;
+  const body = new JsonBody(Buffer.from(text), new ParseBudget(1 << 30));
+  t.throws(() => body.parse(createResponse() as ServerResponse), /nests deeper/);
+  await t.rejects(parse(text), /nests deeper/);
 });

@@ -423,3 +423,14 @@ t.test('heartbeats from many lines are forwarded in one call', async (t) => {
   t.equal(calls.length, 1);
   t.equal(calls[0]?.length, 50);
 });
+
+t.test('only the latest heartbeat of a connection is forwarded', async (t) => {
+  const calls: (readonly unknown[])[] = [];
+  const { clock, connect } = setUp({}, { onHeartbeats: (heartbeats) => calls.push(heartbeats) });
+  const { say } = connect();
+  const other = { nodeId: 'n', session: 2, blockedMs: 0 };
+  connect().say({ heartbeat: other });
+  for (const blockedMs of [1, 2, 3]) say({ heartbeat: { nodeId: 'n', session: 1, blockedMs } });
+  await clock.advance(1000);
+  t.strictSame(calls, [[other, { nodeId: 'n', session: 1, blockedMs: 3 }]]);
+});

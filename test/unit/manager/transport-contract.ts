@@ -268,6 +268,7 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
           term: term(3),
           at: 1_700_000_000_123,
           silent: [session(7), session(2 ** 40)],
+          lagMs: 300,
         };
         a.sendHandoff(serverId(99), handoff);
         a.sendHandoff(B, handoff);

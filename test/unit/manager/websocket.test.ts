@@ -10,6 +10,8 @@ import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
 import { acceptWorkerConnections } from '../../../src/manager/api/workers/websocket.js';
 import { WorkQueue } from '../../../src/manager/shared/work-queue.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
+import { WorkerKeys } from '../../../src/worker/connection/keys.js';
+import { createDialer } from '../../../src/worker/connection/websocket.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { serve } from './http-helpers.js';
 import { until } from './process-helpers.js';
@@ -202,4 +204,21 @@ t.test('long calls are rejected while others fill the heap budget', async (t) =>
   t.ok(await isAccepted(0), 'a short call');
   for (const respond of held) respond();
   t.ok(await isAccepted(500_000), 'responses release the budget');
+});
+
+t.test('a worker learns that its connection was accepted before it is open', async (t) => {
+  const { port } = await setUp(t);
+  const seen: string[] = [];
+  const keys = new WorkerKeys({ nodeId: 'n', token: null, file: null }, systemClock);
+  t.teardown(() => keys.close());
+  const events = {
+    onAccepted: () => seen.push('accepted'),
+    onOpen: () => seen.push('open'),
+    onClosed: () => seen.push('closed'),
+    onText() {},
+  };
+  const socket = createDialer(keys, null)(`http://127.0.0.1:${port}`, events, null);
+  t.teardown(() => socket.close());
+  await until(() => seen.some((event) => event !== 'accepted'), 'the handshake');
+  t.strictSame(seen, ['accepted', 'open']);
 });

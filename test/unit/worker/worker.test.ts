@@ -1,9 +1,10 @@
 import t from 'tap';
 import { failure as failed } from '../../../src/worker/executors/executor.js';
-import type { ExecutionOutcome, Executor } from '../../../src/worker/index.js';
+import type { HeartbeatConfig } from '../../../src/worker/connection/port.js';
+import { type ExecutionOutcome, type Executor, Worker } from '../../../src/worker/index.js';
 import { problem } from '../../../src/protocol/errors.js';
 import { refusal } from '../client/fake-cluster.js';
-import { settle } from '../../manual-clock.js';
+import { ManualClock, settle } from '../../manual-clock.js';
 import { assignment, handler, setUp, started } from './helpers.js';
 
 t.test(
@@ -605,4 +606,27 @@ t.test('an executor that breaks its contract fails only its own attempt', async 
   t.match(cluster.ends('rejects'), [{ state: 'failed', result: { error: /cannot end/ } }]);
   t.equal(worker.stats.running, 1, 'the other attempt keeps running');
   t.equal(failure.error, null);
+});
+
+t.test('heartbeats begin while the registration waits for its response', async (t) => {
+  const configs: (HeartbeatConfig | null)[] = [];
+  let incarnation: unknown;
+  const connection = {
+    findLeader: async () => 'http://m1:1',
+    setHeartbeat: (config: HeartbeatConfig | null) => configs.push(config),
+    call(_address: string, _route: string, { body }: { body: { incarnation: string } }) {
+      incarnation = body.incarnation;
+      return new Promise(() => {});
+    },
+  };
+  void new Worker({
+    nodeId: 'n1',
+    managers: ['http://m1:1'],
+    executors: {},
+    clock: new ManualClock(),
+    connection: connection as never,
+  }).start();
+  await settle();
+  t.type(incarnation, 'string');
+  t.match(configs.at(-1), { nodeId: 'n1', session: 0, incarnation, intervalMs: 1500 });
 });

@@ -114,7 +114,8 @@ export class WorkerGateway {
   readonly #registering = new Set<Connection>();
   #reportWaitingAt = 0;
   #leader: LeaderInfo = { term: 0, address: null, ready: false };
-  #heartbeats: WorkerHeartbeat[] = [];
+  /** The latest of each connection, so that no worker can fill Raft's connection with them. */
+  #heartbeats = new Map<Connection, WorkerHeartbeat>();
   #notifying = false;
   #pollTimer: Timer;
   #isClosed = false;
@@ -308,10 +309,12 @@ export class WorkerGateway {
       return;
     }
     if (this.#options.isWitness === true) void this.#recheck(connection);
-    if (this.#heartbeats.push(heartbeat) > 1) return;
+    const isFirst = this.#heartbeats.size === 0;
+    this.#heartbeats.set(connection, heartbeat);
+    if (!isFirst) return;
     this.#clock.after(HEARTBEAT_BATCH_MS, () => {
-      const heartbeats = this.#heartbeats;
-      this.#heartbeats = [];
+      const heartbeats = [...this.#heartbeats.values()];
+      this.#heartbeats = new Map();
       this.#options.onHeartbeats(heartbeats);
     });
   }

@@ -44,9 +44,15 @@ class Journal {
       : [];
   }
 
-  /** Waits until an attempt that is newer than all before has written for a while. */
-  async untilNextAttempt(): Promise<void> {
-    const newest = Math.max(0, ...this.epochs);
+  get newest(): number {
+    return Math.max(0, ...this.epochs);
+  }
+
+  /**
+   * Waits until a newer attempt has written for a while. After an `await` that attempt may have
+   * begun already, so read `newest` before it.
+   */
+  async untilNextAttempt(newest = this.newest): Promise<void> {
     await waitFor('another attempt', () => this.epochs.filter((each) => each > newest).length >= 8);
   }
 
@@ -148,7 +154,7 @@ t.test('cut links', { timeout: 0, skip: NO_NAMESPACES }, async (t) => {
   const relay = await startBehindRelay(t, cluster, 'cut');
   const flags = ['--exclusive', '--lease-duration', '5s', '--id', 'cut', '--constraint', 'cut'];
   t.match(await cluster.cli('submit', ...flags, '--', ...journal.argv), { code: 0 });
-  await journal.untilNextAttempt();
+  await journal.untilNextAttempt(0);
   await local.startWorker('other', ['--allow', 'exec', '--label', 'cut=']).ready;
 
   process.kill(relay, 'SIGSTOP');
@@ -187,7 +193,7 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
       const args = ['--allow', 'exec', '--isolation', isolation];
       const first = await startWorker(`${id}-1`, id, args);
       await client.submit(toRequest(id, { type: 'exec', argv: journal.argv }));
-      await journal.untilNextAttempt();
+      await journal.untilNextAttempt(0);
       const second = await startWorker(`${id}-2`, id, args);
       process.kill(-first.pid, 'SIGSTOP');
       await journal.untilNextAttempt();
@@ -195,8 +201,9 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
 
       await local.kill(first);
       await local.kill(second);
+      const killed = journal.newest;
       const third = await startWorker(`${id}-2`, id, args);
-      await journal.untilNextAttempt();
+      await journal.untilNextAttempt(killed);
       t.equal(journal.overlaps, 0, 'a killed worker that registers again');
 
       for (const pid of childrenOf(third.pid, 'quorate-supervisor')) process.kill(pid, 'SIGKILL');
@@ -218,7 +225,7 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
     await client.submit({ ...toRequest(id, { ...run, command: ['id'] }), id: 'short' });
     t.match(await client.waitFor('short'), { state: 'succeeded' });
     await client.submit(toRequest(id, { ...run, command: journal.argv }));
-    await journal.untilNextAttempt();
+    await journal.untilNextAttempt(0);
     const second = await startWorker('container-2', id, args);
     process.kill(-first.pid, 'SIGSTOP');
     await journal.untilNextAttempt();
@@ -228,9 +235,10 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
     process.kill(-second.pid, 'SIGSTOP');
     await engine.end('SIGKILL');
     await end(id);
+    const ended = journal.newest;
     await startWorker('container-3', 'after', ['--allow', 'exec']);
     await client.submit(toRequest('after', { type: 'exec', argv: journal.argv }));
-    await journal.untilNextAttempt();
+    await journal.untilNextAttempt(ended);
     t.equal(journal.overlaps, 0, 'a frozen worker whose engine has crashed');
     await engine.begin();
     await local.kill(second);

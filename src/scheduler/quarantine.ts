@@ -17,6 +17,9 @@ export interface QuarantinePlan {
 
 export const EMPTY_PLAN: QuarantinePlan = { pairs: [], reserved: null };
 
+/** A class waits behind this many tasks that exclude all empty nodes. That bounds a plan. */
+const MAX_SKIPPED_TASKS = 512;
+
 /** `candidatesOf` returns the emptiest connected nodes, and those that a quarantine has closed. */
 export function planQuarantined(
   state: ClusterState,
@@ -30,7 +33,10 @@ export function planQuarantined(
   const pairs: QuarantinePlan['pairs'][number][] = [];
   const taken = new Set<NodeEntry>();
   const unavailable = new Set<SchedulingClass>();
+  let skipped = 0;
   let reserved: QuarantinePlan['reserved'] = null;
+  const isEmpty = (node: NodeEntry): boolean =>
+    node.assigned.size === 0 && inFlight.usedBy(node) === null && !taken.has(node);
   for (const task of byAge(quarantined.items)) {
     const { schedulingClass } = task;
     if (pairs.length >= maxPairs) break;
@@ -40,19 +46,18 @@ export function planQuarantined(
       findHold(state, task, nowMs) !== null
     )
       continue;
-    const feasible = [...candidatesOf(schedulingClass, taken), ...taken].filter(
-      (node) => canEverFit(node, schedulingClass) && !excludesNode(state, task, node),
+    const ofClass = [...candidatesOf(schedulingClass, taken), ...taken].filter((node) =>
+      canEverFit(node, schedulingClass),
     );
-    const empty = fewestTasks(
-      feasible,
-      (node) => node.assigned.size === 0 && inFlight.usedBy(node) === null && !taken.has(node),
-    );
+    const feasible = ofClass.filter((node) => !excludesNode(state, task, node));
+    const empty = fewestTasks(feasible, isEmpty);
     if (empty !== null) {
       pairs.push({ task, node: empty });
       taken.add(empty);
       continue;
     }
-    unavailable.add(schedulingClass);
+    // The next task of the class may accept a node that this one excludes.
+    if (!ofClass.some(isEmpty) || ++skipped >= MAX_SKIPPED_TASKS) unavailable.add(schedulingClass);
     // Prefers a node where another quarantined task runs alone, or will. Any other gets no more
     // tasks, so the next plan chooses it again.
     const next =

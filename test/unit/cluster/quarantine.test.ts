@@ -3,7 +3,7 @@ import t from 'tap';
 import { nodeId, session } from '../../../src/model/ids.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { Cluster } from './helpers.js';
+import { Cluster, item } from './helpers.js';
 
 /** A node with four slots whose worker crashed while running these tasks, and has restarted. */
 function afterDeath(ids: readonly string[], ranMs = 1000): Cluster {
@@ -212,3 +212,26 @@ t.test(
     t.equal(c.stateOf('b'), 'cancelled');
   },
 );
+
+t.test('a task that excludes the only empty node does not keep others from it', async (t) => {
+  const c = new Cluster();
+  const options = { backoff: { delay: 0 }, maxAttempts: 4 };
+  dies(c, 'other');
+  for (const id of ['a', 'b']) c.submit(id, options);
+  c.place();
+  dies(c);
+  const items = ['a', 'b'].map((id) => ({
+    ...item(id, c.task(id).epoch, 'failed'),
+    rejected: true as const,
+  }));
+  const { id: other, session: current } = c.node('other');
+  c.one({ type: 'report', nodeId: other, session: current, items }, 'reported');
+  goesSilent(c, 'other');
+  c.submit('c', options);
+  t.same(c.place(), { a: 'n', b: 'n', c: 'n' });
+  for (const id of ['a', 'b', 'c']) c.report(id, 'running');
+  c.wait(1000);
+  dies(c);
+  dies(c, 'other');
+  t.same(c.place(), { a: 'n', c: 'other' });
+});

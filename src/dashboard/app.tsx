@@ -1,19 +1,15 @@
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
 import type { EventView } from '../protocol/events.js';
 import type { Overview } from '../protocol/overview-schemas.js';
+import { PAGES } from '../protocol/pages.js';
+import { Page } from './page.js';
 import { linkTo, useLocation } from './router.js';
 import { callApi, type ApiError, request } from './api.js';
 import { follow } from './follow.js';
 import { useQuery, usePolling } from './hooks.js';
 import type { ViewProps } from './view-props.js';
-import { Queues } from './views/queues.js';
 import { duration, syncClock } from './text.js';
 import { Login } from './views/login.js';
-import { Failures } from './views/failures.js';
-import { OverviewPage } from './views/overview.js';
-import { Schedules } from './views/schedules.js';
-import { Task } from './views/task.js';
-import { Tasks } from './views/tasks.js';
 
 const POLL_MS = 2000;
 const MAX_EVENTS = 30;
@@ -27,14 +23,6 @@ const AUTH_ERRORS: ReadonlySet<string> = new Set([
   'tokenWrongCluster',
   'permissionDenied',
 ]);
-
-const VIEWS = [
-  { name: 'Overview', path: [] },
-  { name: 'Tasks', path: ['tasks'] },
-  { name: 'Failures', path: ['failures'] },
-  { name: 'Queues', path: ['queues'] },
-  { name: 'Schedules', path: ['schedules'] },
-] as const;
 
 export function App() {
   const route = useLocation();
@@ -58,10 +46,11 @@ export function App() {
         <p role="status">{error === null ? 'Loading…' : `No response yet: ${error.message}`}</p>
       </main>
     );
-  const [view = '', id] = route.path;
+  const [view = ''] = route.path;
   const props: ViewProps = {
     overview,
     events,
+    query: route.query,
     role: caller.response?.role ?? (caller.response === null ? 'read' : null),
     name: caller.response?.name ?? '',
   };
@@ -83,13 +72,9 @@ export function App() {
           <span>{overview.cluster.clusterId}</span>
         </a>
         <nav aria-label="Views">
-          {VIEWS.map(({ name, path }) => (
-            <a
-              key={name}
-              href={linkTo(path)}
-              aria-current={(path[0] ?? '') === view ? 'page' : undefined}
-            >
-              {name}
+          {PAGES.map(({ title, path }) => (
+            <a key={path} href={`/${path}`} aria-current={path === view ? 'page' : undefined}>
+              {title}
             </a>
           ))}
         </nav>
@@ -107,17 +92,7 @@ export function App() {
       </header>
       <StaleBanner error={error} since={since} managers={overview.cluster.managers} />
       <main id="content" tabIndex={-1}>
-        {view === '' && <OverviewPage {...props} />}
-        {view === 'tasks' && id === undefined && <Tasks {...props} query={route.query} />}
-        {view === 'tasks' && id !== undefined && <Task {...props} id={id} key={id} />}
-        {view === 'failures' && <Failures {...props} query={route.query} />}
-        {view === 'queues' && <Queues {...props} />}
-        {view === 'schedules' && <Schedules {...props} />}
-        {!['', 'tasks', 'failures', 'queues', 'schedules'].includes(view) && (
-          <p>
-            There is no such view. <a href={linkTo([])}>Overview</a>
-          </p>
-        )}
+        <Page {...props} path={route.path} />
       </main>
     </>
   );
@@ -163,7 +138,7 @@ function StaleBanner({
             <>
               Other managers:{' '}
               {others.map(({ name, address }) => (
-                <a key={name} href={`${address}/${location.hash}`}>
+                <a key={name} href={`${address}${location.pathname}${location.search}`}>
                   {name}
                 </a>
               ))}

@@ -1,22 +1,36 @@
 import { useEffect, useState } from 'preact/hooks';
+import { PAGES } from '../protocol/pages.js';
 
-/** The view and its filters, stored in the URL fragment so that links can be shared. */
-export interface HashLocation {
+export type Query = { readonly [name: string]: string };
+
+/** The view and its filters, which are stored in the address so that links can be shared. */
+export interface PageLocation {
   /** For example `tasks`, or `tasks` and an id. */
   readonly path: readonly string[];
-  readonly query: { readonly [name: string]: string };
+  readonly query: Query;
 }
 
-const read = (): HashLocation => {
-  const [path = '', query = ''] = location.hash.replace(/^#\/?/, '').split('?', 2);
+/** An address that somebody typed may have a stray percent sign. */
+function decode(part: string): string {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
+}
+
+function read(): PageLocation {
+  // Release 0.1.0 had its addresses after `#/`.
+  if (location.pathname === '/' && /^#\/[a-z]/.test(location.hash))
+    history.replaceState(null, '', location.hash.slice(1));
   return {
-    path: path
+    path: location.pathname
       .split('/')
       .filter((part) => part !== '')
-      .map(decodeURIComponent),
-    query: Object.fromEntries(new URLSearchParams(query)),
+      .map(decode),
+    query: Object.fromEntries(new URLSearchParams(location.search)),
   };
-};
+}
 
 export function linkTo(
   path: readonly string[],
@@ -25,15 +39,40 @@ export function linkTo(
   const input = Object.entries(query).filter(
     (each): each is [string, string] => each[1] !== undefined && each[1] !== '',
   );
-  return `#/${path.map(encodeURIComponent).join('/')}${input.length === 0 ? '' : `?${new URLSearchParams(input)}`}`;
+  return `/${path.map(encodeURIComponent).join('/')}${input.length === 0 ? '' : `?${new URLSearchParams(input)}`}`;
 }
 
-export function useLocation(): HashLocation {
+/** Goes to an address from `linkTo` without loading the page again. */
+export function navigate(address: string): void {
+  const before = location.pathname;
+  if (address !== before + location.search) history.pushState(null, '', address);
+  dispatchEvent(new PopStateEvent('popstate'));
+  if (location.pathname !== before) scrollTo(0, 0);
+}
+
+/** Follows a link to a page of the dashboard, unless the user asks for another tab. */
+function onClick(event: MouseEvent): void {
+  const { ctrlKey, metaKey, shiftKey, altKey, button, defaultPrevented, target } = event;
+  if (ctrlKey || metaKey || shiftKey || altKey || button !== 0 || defaultPrevented) return;
+  const href = (target as Element).closest('a')?.getAttribute('href');
+  if (href == null) return;
+  const { origin, pathname, search } = new URL(href, location.href);
+  if (origin !== location.origin || !PAGES.some(({ path }) => path === pathname.split('/')[1]))
+    return;
+  event.preventDefault();
+  navigate(pathname + search);
+}
+
+export function useLocation(): PageLocation {
   const [route, setRoute] = useState(read);
   useEffect(() => {
     const onChange = (): void => setRoute(read());
-    addEventListener('hashchange', onChange);
-    return () => removeEventListener('hashchange', onChange);
+    addEventListener('popstate', onChange);
+    addEventListener('click', onClick);
+    return () => {
+      removeEventListener('popstate', onChange);
+      removeEventListener('click', onClick);
+    };
   }, []);
   return route;
 }

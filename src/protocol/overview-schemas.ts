@@ -15,7 +15,7 @@ export const OverviewSchema = Type.Object({
       level: Type.Enum(['bad', 'warn']),
       text: Type.String(),
       about: Type.Union([Type.String(), Type.Null()], {
-        description: 'The page of the dashboard with details: the part of its address after #/',
+        description: 'The page of the dashboard with details: its address without the first slash',
       }),
     }),
     { description: 'Problems that need a person, worst first' },

@@ -134,7 +134,7 @@ t.test('every view of a busy cluster', async (t) => {
     const { page, wrong } = await openPage(browser, 'about:blank', { colorScheme });
     await drawHours(page);
     const show = async (place: string, seen: string): Promise<void> => {
-      await page.goto(`${address}/#/${place}`);
+      await page.goto(`${address}/${place}`);
       await page.getByText(seen).first().waitFor();
     };
     const taken = (name: string): Promise<unknown> =>
@@ -176,19 +176,19 @@ t.test('every view of a busy cluster', async (t) => {
     ['queues', 'Backlog'],
     ['schedules', 'nightly-report'],
   ] as const) {
-    await page.goto(`${address}/#/${place}`);
+    await page.goto(`${address}/${place}`);
     await page.getByText(seen).first().waitFor();
     const wide = Number(await page.evaluate('document.documentElement.scrollWidth'));
     t.ok(wide <= 320, `${place || 'overview'} fits a screen of 320 px: ${wide}`);
     await screenshot(page, `small-${place.replace('/', '-') || 'overview'}`);
   }
-  await page.goto(`${address}/#/queues`);
+  await page.goto(`${address}/queues`);
   await page.getByText('Backlog').waitFor();
   await page.getByRole('button', { name: 'Pause' }).first().click();
   await page.getByRole('button', { name: 'Resume' }).click();
   await page.getByRole('button', { name: 'Resume' }).waitFor({ state: 'detached' });
   // By keyboard alone.
-  await page.goto(`${address}/#/failures`);
+  await page.goto(`${address}/failures`);
   const retry = page.getByRole('button', { name: 'Try all 6 again' });
   await retry.focus();
   await page.keyboard.press('Enter');
@@ -262,7 +262,7 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
     { ...EMPTY_INPUT, body: { id: 'a', run: { type: 'handler', name: 'x' } } },
     { timeoutMs: 60_000 },
   );
-  const { page, wrong } = await openPage(browser, `${trio.at(1).apiAddress}/#/tasks/a`);
+  const { page, wrong } = await openPage(browser, `${trio.at(1).apiAddress}/tasks/a`);
   await page.getByLabel('Token').fill('letmein');
   await page.keyboard.press('Enter');
   await page.getByRole('alert').getByText('this is not a valid token').waitFor();
@@ -339,7 +339,7 @@ t.test(
     for (let round = 0; round < 3 && least > FRAME_MS; round++) {
       await page.evaluate('long.length = 0');
       for (const place of ['tasks', 'tasks/t99999', 'failures', 'schedules', '']) {
-        await page.goto(`${address}/#/${place}`);
+        await page.goto(`${address}/${place}`);
         await page.waitForTimeout(2500);
         await page.mouse.move(300 + round, 600);
       }

@@ -1,6 +1,6 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import type { Overview } from '../../protocol/overview-schemas.js';
-import { linkTo } from '../router.js';
+import { linkTo, navigate } from '../router.js';
 import { pluralize } from '../text.js';
 
 interface Tile {
@@ -87,8 +87,7 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
         }}
         onPointerLeave={() => setChosen(null)}
         onClick={() =>
-          tile !== undefined &&
-          location.assign(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }))
+          tile !== undefined && navigate(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }))
         }
         onKeyDown={(event) => {
           const by = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -columns, ArrowDown: columns }[
@@ -96,7 +95,7 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
           ];
           if (by !== undefined) move(by);
           else if (event.key === 'Enter' && tile !== undefined)
-            location.assign(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }));
+            navigate(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }));
           else return;
           event.preventDefault();
         }}

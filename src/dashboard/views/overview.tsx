@@ -27,7 +27,7 @@ export function OverviewPage({ overview, events }: ViewProps) {
           <ul class="alerts">
             {alerts.map(({ level, text, about }) => (
               <li key={text} class={level}>
-                {text} {about !== null && <a href={`#/${about}`}>See why</a>}
+                {text} {about !== null && <a href={`/${about}`}>See why</a>}
               </li>
             ))}
           </ul>

@@ -2,7 +2,7 @@ import { useState } from 'preact/hooks';
 import { attemptLimit } from '../../model/attempts.js';
 import type { TaskView } from '../../protocol/schemas.js';
 import type { QueryOf } from '../../protocol/http.js';
-import { linkTo } from '../router.js';
+import { linkTo, navigate } from '../router.js';
 import type { ViewProps } from '../view-props.js';
 import { callApi } from '../api.js';
 import { useAction, useQuery } from '../hooks.js';
@@ -37,7 +37,7 @@ export function Tasks({
         key={JSON.stringify(requested)}
         onSubmit={(event) => {
           event.preventDefault();
-          location.assign(
+          navigate(
             linkTo(
               ['tasks'],
               Object.fromEntries(

@@ -5,14 +5,21 @@ import { gzipSync } from 'node:zlib';
 import type { FastifyInstance } from 'fastify';
 import { packageRoot } from '../../../package.js';
 import { QuorateError } from '../../../protocol/errors.js';
+import { PAGES } from '../../../protocol/pages.js';
 
 /** The output of the build of src/dashboard. */
 const FOLDER = join(packageRoot(), 'dist/src/dashboard');
 
+const PAGE_PATHS = PAGES.flatMap(({ path, detail }) =>
+  detail ? [`/${path}`, `/${path}/:id`] : [`/${path}`],
+);
+
 export const DASHBOARD_FILES: {
   readonly [path: string]: { readonly file: string; readonly type: string };
 } = {
-  '/': { file: 'index.html', type: 'text/html; charset=utf-8' },
+  ...Object.fromEntries(
+    PAGE_PATHS.map((path) => [path, { file: 'index.html', type: 'text/html; charset=utf-8' }]),
+  ),
   '/app.js': { file: 'app.js', type: 'text/javascript; charset=utf-8' },
   '/app.css': { file: 'app.css', type: 'text/css; charset=utf-8' },
   '/icon.svg': { file: 'icon.svg', type: 'image/svg+xml' },

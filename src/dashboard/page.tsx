@@ -1,0 +1,47 @@
+import type { FunctionComponent } from 'preact';
+import { PAGES, type PagePath } from '../protocol/pages.js';
+import { linkTo } from './router.js';
+import type { DetailProps, ViewProps } from './view-props.js';
+import { Failures } from './views/failures.js';
+import { Node } from './views/node.js';
+import { Nodes } from './views/nodes.js';
+import { OverviewPage } from './views/overview.js';
+import { Queue } from './views/queue.js';
+import { Queues } from './views/queues.js';
+import { Schedules } from './views/schedules.js';
+import { Service } from './views/service.js';
+import { Services } from './views/services.js';
+import { Task } from './views/task.js';
+import { Tasks } from './views/tasks.js';
+import { Workflow } from './views/workflow.js';
+import { Workflows } from './views/workflows.js';
+
+interface Views {
+  readonly List: FunctionComponent<ViewProps>;
+  readonly Detail?: FunctionComponent<DetailProps>;
+}
+
+const VIEWS: { readonly [Path in PagePath]: Views } = {
+  '': { List: OverviewPage },
+  queues: { List: Queues, Detail: Queue },
+  tasks: { List: Tasks, Detail: Task },
+  failures: { List: Failures },
+  workflows: { List: Workflows, Detail: Workflow },
+  services: { List: Services, Detail: Service },
+  schedules: { List: Schedules },
+  nodes: { List: Nodes, Detail: Node },
+};
+
+/** The view for an address. */
+export function Page({ path, ...props }: ViewProps & { readonly path: readonly string[] }) {
+  const [first = '', id] = path;
+  const page = PAGES.find((each) => each.path === first);
+  const { List, Detail }: Partial<Views> = page === undefined ? {} : VIEWS[page.path];
+  if (id === undefined && List !== undefined) return <List {...props} />;
+  if (id !== undefined && Detail !== undefined) return <Detail {...props} id={id} key={id} />;
+  return (
+    <p>
+      There is no such view. <a href={linkTo([])}>Overview</a>
+    </p>
+  );
+}

@@ -1,0 +1,1 @@
+export const Nodes = () => <h1>Nodes</h1>;

@@ -1,0 +1,3 @@
+import type { DetailProps } from '../view-props.js';
+
+export const Queue = ({ id }: DetailProps) => <h1>{id}</h1>;

@@ -1,0 +1,1 @@
+export const Workflows = () => <h1>Workflows</h1>;

@@ -1,0 +1,15 @@
+/**
+ * The pages of the dashboard, in the order of its navigation. `path` is the first part of the
+ * address. With `detail`, an id may follow it. Managers respond to all of them with the same file.
+ */
+export const PAGES = [
+  { path: '', title: 'Overview', detail: false },
+  { path: 'queues', title: 'Queues', detail: true },
+  { path: 'tasks', title: 'Tasks', detail: true },
+  { path: 'failures', title: 'Failures', detail: false },
+  { path: 'workflows', title: 'Workflows', detail: true },
+  { path: 'services', title: 'Services', detail: true },
+  { path: 'schedules', title: 'Schedules', detail: false },
+  { path: 'nodes', title: 'Nodes', detail: true },
+] as const;
+export type PagePath = (typeof PAGES)[number]['path'];

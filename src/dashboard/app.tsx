@@ -1,17 +1,19 @@
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
 import type { EventView } from '../protocol/events.js';
 import type { Overview } from '../protocol/overview-schemas.js';
-import { PAGES } from '../protocol/pages.js';
+import { Frame } from './frame.js';
 import { Page } from './page.js';
-import { linkTo, useLocation } from './router.js';
-import { callApi, type ApiError, request } from './api.js';
+import { useLocation } from './router.js';
+import { callApi, type ApiError } from './api.js';
 import { follow } from './follow.js';
 import { useQuery, usePolling } from './hooks.js';
 import type { ViewProps } from './view-props.js';
-import { duration, syncClock } from './text.js';
+import { syncClock } from './text.js';
 import { Login } from './views/login.js';
 
 const POLL_MS = 2000;
+/** The first request may fail, and another tab may log in with another token. */
+const CALLER_POLL_MS = 10_000;
 const MAX_EVENTS = 30;
 /** The event types that are listed. Ordinary task events can come by the thousand per second. */
 const EVENT_TYPES =
@@ -27,7 +29,7 @@ const AUTH_ERRORS: ReadonlySet<string> = new Set([
 export function App() {
   const route = useLocation();
   const { overview, error, since, refresh } = useOverview();
-  const caller = useQuery('whoAmI', {}, 0);
+  const caller = useQuery('whoAmI', {}, CALLER_POLL_MS);
   const loggedIn = overview !== null;
   const { events, live } = useRecentEvents(loggedIn);
   if (error !== null && AUTH_ERRORS.has(error.code))
@@ -40,118 +42,32 @@ export function App() {
         }}
       />
     );
-  if (overview === null)
+  // A view must not ask for something before it is known what the token may see.
+  const awaitsCaller =
+    caller.response === null && (caller.error === null || AUTH_ERRORS.has(caller.error.code));
+  if (overview === null || awaitsCaller)
     return (
       <main class="alone">
         <p role="status">{error === null ? 'Loading…' : `No response yet: ${error.message}`}</p>
       </main>
     );
-  const [view = ''] = route.path;
   const props: ViewProps = {
     overview,
     events,
     query: route.query,
-    role: caller.response?.role ?? (caller.response === null ? 'read' : null),
+    role: caller.response === null ? 'read' : caller.response.role,
     name: caller.response?.name ?? '',
+    scope: caller.response?.queues,
   };
-  const leader = overview.cluster.managers.find(
-    ({ serverId }) => serverId === overview.cluster.leader,
-  );
   return (
-    <>
-      <button
-        type="button"
-        class="skip"
-        onClick={() => document.getElementById('content')?.focus()}
-      >
-        Skip to content
-      </button>
-      <header>
-        <a class="name" href={linkTo([])}>
-          <img src="/icon.svg" alt="" width="20" height="20" />{' '}
-          <span>{overview.cluster.clusterId}</span>
-        </a>
-        <nav aria-label="Views">
-          {PAGES.map(({ title, path }) => (
-            <a key={path} href={`/${path}`} aria-current={path === view ? 'page' : undefined}>
-              {title}
-            </a>
-          ))}
-        </nav>
-        <span class={`state ${error === null && live ? 'good' : 'warn'}`}>
-          <i aria-hidden="true" />
-          {error !== null
-            ? 'not live'
-            : live
-              ? leader === undefined
-                ? 'live, no leader'
-                : `live, ${leader.name} leads`
-              : 'connecting'}
-        </span>
-        {caller.response?.role != null && <LogoutButton name={caller.response.name} />}
-      </header>
-      <StaleBanner error={error} since={since} managers={overview.cluster.managers} />
-      <main id="content" tabIndex={-1}>
-        <Page {...props} path={route.path} />
-      </main>
-    </>
-  );
-}
-
-function LogoutButton({ name }: { readonly name: string }) {
-  return (
-    <button
-      type="button"
-      class="plain"
-      title="End this login"
-      onClick={() =>
-        void request('DELETE', '/session').then(
-          () => location.reload(),
-          (error: Error) => alert(`You are still logged in: ${error.message}`),
-        )
-      }
+    <Frame
+      cluster={overview.cluster}
+      path={route.path}
+      login={caller.response?.role == null ? null : caller.response.name}
+      connection={{ error, since, live }}
     >
-      {name}: log out
-    </button>
-  );
-}
-
-/** Warns that the page shows old data. */
-function StaleBanner({
-  error,
-  since,
-  managers,
-}: {
-  readonly error: ApiError | null;
-  readonly since: number;
-  readonly managers: Overview['cluster']['managers'];
-}) {
-  if (error === null) return <div role="status" />;
-  const old = `What you see is ${duration(Date.now() - since)} old.`;
-  const others = managers.filter(({ address }) => new URL(address).host !== location.host);
-  return (
-    <div role="status" class="trouble">
-      {error.code === 'unreachable' ? (
-        <>
-          <b>This manager does not respond.</b> {old} The page reconnects by itself.{' '}
-          {others.length > 0 && (
-            <>
-              Other managers:{' '}
-              {others.map(({ name, address }) => (
-                <a key={name} href={`${address}${location.pathname}${location.search}`}>
-                  {name}
-                </a>
-              ))}
-            </>
-          )}
-        </>
-      ) : (
-        <>
-          <b>There is no leader.</b> {old} An election takes about a second. Running tasks continue,
-          and nothing is lost. {error.code === 'noLeader' ? '' : error.message}
-        </>
-      )}
-    </div>
+      <Page {...props} path={route.path} />
+    </Frame>
   );
 }
 

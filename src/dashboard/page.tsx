@@ -1,5 +1,6 @@
 import type { FunctionComponent } from 'preact';
 import { PAGES, type PagePath } from '../protocol/pages.js';
+import { OutOfScope } from './components/out-of-scope.js';
 import { linkTo } from './router.js';
 import type { DetailProps, ViewProps } from './view-props.js';
 import { Failures } from './views/failures.js';
@@ -37,11 +38,18 @@ export function Page({ path, ...props }: ViewProps & { readonly path: readonly s
   const [first = '', id] = path;
   const page = PAGES.find((each) => each.path === first);
   const { List, Detail }: Partial<Views> = page === undefined ? {} : VIEWS[page.path];
+  if (page?.path === 'nodes' && props.scope !== undefined)
+    return (
+      <OutOfScope title={page.title} scope={props.scope} what="nodes, which all queues share" />
+    );
   if (id === undefined && List !== undefined) return <List {...props} />;
   if (id !== undefined && Detail !== undefined) return <Detail {...props} id={id} key={id} />;
   return (
-    <p>
-      There is no such view. <a href={linkTo([])}>Overview</a>
-    </p>
+    <>
+      <h1>Not found</h1>
+      <p>
+        There is no such view. <a href={linkTo([])}>Go to the overview</a>
+      </p>
+    </>
   );
 }

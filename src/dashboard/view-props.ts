@@ -1,4 +1,5 @@
 import type { Role } from '../model/access.js';
+import type { Scope } from '../model/scope.js';
 import type { EventView } from '../protocol/events.js';
 import type { Overview } from '../protocol/overview-schemas.js';
 import type { Query } from './router.js';
@@ -12,6 +13,8 @@ export interface ViewProps {
   /** Null if the managers require no tokens. */
   readonly role: Role | null;
   readonly name: string;
+  /** The queues to which the token is limited (model/scope.ts), or undefined for all. */
+  readonly scope: Scope;
 }
 
 /** For the page of one queue, task, workflow, service or node. */

@@ -45,6 +45,22 @@ t.test(
   },
 );
 
+t.test('the address of every page can be loaded, and no other', async (t) => {
+  const { server, base } = await serve();
+  t.teardown(() => server.close());
+  const { text } = await sendRequest(base, 'GET', '/');
+  t.notMatch(text, /(?:src|href)="[^/]/, 'its files are found from any address');
+  const pages = ['/queues', '/queues/mail.eu', '/tasks?state=failed', '/tasks/a%2Fb:1', '/nodes/n'];
+  for (const path of pages) {
+    const response = await sendRequest(base, 'GET', path);
+    t.match(response, { status: 200, headers: { 'content-security-policy': /'none'/ } }, path);
+    t.equal(response.text, text);
+  }
+  for (const path of ['/queue', '/schedules/a', '/tasks/a/b', '/v1/queue'])
+    isProblem(t, await sendRequest(base, 'GET', path), 'routeNotFound', /there is no GET/);
+  isProblem(t, await sendRequest(base, 'POST', '/queues/a'), 'methodNotAllowed', /use GET, HEAD/);
+});
+
 async function compressed(base: string, path: string, text: string): Promise<number> {
   const zipped = await new Promise<Buffer>((resolve, reject) => {
     const requested = get(
@@ -80,6 +96,7 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
   const base = trio.at(1).apiAddress;
   const { token } = created.response;
+  t.equal((await sendRequest(base, 'GET', '/tasks/a')).status, 200, 'a page needs no login');
   isProblem(t, await sendRequest(base, 'GET', '/v1/overview'), 'tokenMissing', /requires a token/);
   isProblem(
     t,

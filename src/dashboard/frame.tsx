@@ -1,0 +1,140 @@
+import type { ComponentChildren } from 'preact';
+import { useEffect, useRef } from 'preact/hooks';
+import { PAGES } from '../protocol/pages.js';
+import type { ClusterView } from '../protocol/schemas.js';
+import { type ApiError, request } from './api.js';
+import { linkTo } from './router.js';
+import { duration } from './text.js';
+
+interface Connection {
+  /** Why the last poll failed, or null. */
+  readonly error: ApiError | null;
+  /** When the last poll succeeded, by the clock of this machine. */
+  readonly since: number;
+  /** Whether the stream of events is open. */
+  readonly live: boolean;
+}
+
+/** What surrounds every view: the title, the cluster's name, the navigation and the connection. */
+export function Frame({
+  cluster,
+  path,
+  login,
+  connection,
+  children,
+}: {
+  readonly cluster: ClusterView;
+  readonly path: readonly string[];
+  /** The name of the token, or null if there is nothing to log out of. */
+  readonly login: string | null;
+  readonly connection: Connection;
+  readonly children: ComponentChildren;
+}) {
+  const [view = '', id] = path;
+  const clusterName = cluster.clusterName ?? cluster.clusterId;
+  const pageTitle = PAGES.find((page) => page.path === view)?.title ?? 'Not found';
+  const title = [id, pageTitle, clusterName, 'Quorate'].filter(Boolean).join(' · ');
+  useEffect(() => {
+    document.title = title;
+  }, [title]);
+  const main = useFocusOnChange(linkTo(path));
+  return (
+    <>
+      <header class="top">
+        <button type="button" class="skip" onClick={() => main.current?.focus()}>
+          Skip to content
+        </button>
+        <a class="name" href={linkTo([])} title={`Cluster ${cluster.clusterId}`}>
+          <img src="/icon.svg" alt="" width="20" height="20" /> <span>{clusterName}</span>
+        </a>
+        <nav aria-label="Views">
+          {PAGES.map(({ title, path }) => (
+            <a key={path} href={`/${path}`} aria-current={path === view ? 'page' : undefined}>
+              {title}
+            </a>
+          ))}
+        </nav>
+        <span class={`state ${connection.error === null && connection.live ? 'good' : 'warn'}`}>
+          <i aria-hidden="true" />
+          <span>{describeConnection(connection, cluster)}</span>
+        </span>
+        {login !== null && <LogoutButton name={login} />}
+      </header>
+      <StaleBanner {...connection} managers={cluster.managers} />
+      <main ref={main} tabIndex={-1} aria-label={id ?? pageTitle}>
+        {children}
+      </main>
+    </>
+  );
+}
+
+/** Focuses an element when the page changes, so that keyboard and screen reader continue there. */
+function useFocusOnChange(address: string) {
+  const element = useRef<HTMLElement>(null);
+  const shown = useRef(address);
+  useEffect(() => {
+    if (shown.current !== address) element.current?.focus({ preventScroll: true });
+    shown.current = address;
+  }, [address]);
+  return element;
+}
+
+function describeConnection({ error, live }: Connection, cluster: ClusterView): string {
+  if (error !== null) return 'not live';
+  if (!live) return 'connecting';
+  const leader = cluster.managers.find(({ serverId }) => serverId === cluster.leader);
+  return leader === undefined ? 'live, no leader' : `live, ${leader.name} leads`;
+}
+
+function LogoutButton({ name }: { readonly name: string }) {
+  return (
+    <button
+      type="button"
+      class="plain"
+      title="End this login"
+      onClick={() =>
+        void request('DELETE', '/session').then(
+          () => location.reload(),
+          (error: Error) => alert(`You are still logged in: ${error.message}`),
+        )
+      }
+    >
+      {name}: log out
+    </button>
+  );
+}
+
+/** Warns that the page shows old data. */
+function StaleBanner({
+  error,
+  since,
+  managers,
+}: Connection & { readonly managers: ClusterView['managers'] }) {
+  if (error === null) return <div role="status" />;
+  const old = `What you see is ${duration(Date.now() - since)} old.`;
+  const others = managers.filter(({ address }) => new URL(address).host !== location.host);
+  return (
+    <div role="status" class="trouble">
+      {error.code === 'unreachable' ? (
+        <>
+          <b>This manager does not respond.</b> {old} The page reconnects by itself.{' '}
+          {others.length > 0 && (
+            <>
+              Other managers:{' '}
+              {others.map(({ name, address }) => (
+                <a key={name} href={`${address}${location.pathname}${location.search}`}>
+                  {name}
+                </a>
+              ))}
+            </>
+          )}
+        </>
+      ) : (
+        <>
+          <b>There is no leader.</b> {old} An election takes about a second. Running tasks continue,
+          and nothing is lost. {error.code === 'noLeader' ? '' : error.message}
+        </>
+      )}
+    </div>
+  );
+}

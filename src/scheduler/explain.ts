@@ -1,6 +1,7 @@
 import { canEverFit } from '../cluster/state/fit.js';
 import { excludesNode } from '../cluster/queries/avoid.js';
 import { attemptLimit, getStopCause, type StopCause } from '../model/attempts.js';
+import { summarizeError } from '../model/error-text.js';
 import { findHold, type Hold } from '../cluster/state/queues/holds.js';
 import { findCompetition } from './competition.js';
 import { findPendingReason } from './pending-reason.js';
@@ -224,7 +225,7 @@ function stateSummary(task: Task): string {
 }
 
 const formatReason = (reason: string | null | undefined): string =>
-  reason === null || reason === undefined || reason === '' ? '' : ` (${reason})`;
+  reason === null || reason === undefined || reason === '' ? '' : ` (${summarizeError(reason)})`;
 
 /** What delays a pending task until `dueAt`. */
 function describeDelay(task: Task): string {

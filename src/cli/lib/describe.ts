@@ -10,7 +10,7 @@ import {
 } from './output.js';
 import type { WallTime } from '../../model/time.js';
 import { type Column, formatFields, formatTable } from './table.js';
-import { sanitize, shellQuote } from './text.js';
+import { formatErrorLine, sanitize, shellQuote } from './text.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 
 /** Formats tasks and nodes for people. */
@@ -193,7 +193,7 @@ function formatAttemptTable(task: TaskView): string {
       each.nodeId,
       each.outcome ?? (each.startedAt === null ? 'assigned' : 'running'),
       each.finishedAt === null ? '-' : formatDuration(each.finishedAt - each.assignedAt),
-      sanitize(each.reason ?? ''),
+      formatErrorLine(each.reason ?? ''),
     ]),
   );
 }

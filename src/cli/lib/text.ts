@@ -1,4 +1,5 @@
 /** Makes untrusted text safe for a terminal. */
+import { summarizeError } from '../../model/error-text.js';
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what must not reach the terminal
 const ESCAPES = /\u001b\[[0-9;?]*[ -/]*[@-~]|[\u0000-\u001f\u007f-\u009f]/g;
@@ -6,8 +7,8 @@ const ESCAPES = /\u001b\[[0-9;?]*[ -/]*[@-~]|[\u0000-\u001f\u007f-\u009f]/g;
 /** Replaces control characters and escape sequences, including colours, with spaces. */
 export const sanitize = (text: string): string => text.replace(ESCAPES, ' ');
 
-/** The first line, which in a stack is the message. */
-export const firstLine = (text: string): string => sanitize(/^[^\r\n]*/.exec(text)?.[0] ?? '');
+/** The error of a task on one line, without its stack. */
+export const formatErrorLine = (text: string): string => sanitize(summarizeError(text));
 
 /** Quotes a word for the shell if necessary. */
 export const shellQuote = (word: string): string =>

@@ -5,6 +5,7 @@ import type { ViewProps } from '../view-props.js';
 import { callApi, type ApiError } from '../api.js';
 import { usePolling } from '../hooks.js';
 import { Ago, ErrorMessage, TaskLink, ConfirmButton } from '../components/common.js';
+import { ErrorView } from '../components/error-view.js';
 import { count, pluralize, clusterNow, hasRole } from '../text.js';
 
 const POLL_MS = 10_000;
@@ -188,7 +189,7 @@ function GroupCard({
             )}
             <Ago at={group.lastSeenAt} />
           </summary>
-          <p>{group.sample}</p>
+          <ErrorView error={group.sample} />
           <ul>
             {group.ids.slice(0, SHOWN).map((id) => (
               <li key={id}>

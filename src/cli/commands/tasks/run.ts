@@ -19,7 +19,7 @@ import {
 } from '../../lib/output.js';
 import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../../lib/task-flags.js';
 import { printLog } from './logs.js';
-import { firstLine } from '../../lib/text.js';
+import { formatErrorLine } from '../../lib/text.js';
 import { getSuccessor, isSharedTask } from '../../../client/join.js';
 import type { WorkflowRequest } from '../../../protocol/workflow-schemas.js';
 import { readWorkflowFile } from '../../lib/workflow-file.js';
@@ -312,7 +312,7 @@ export function formatTaskState(task: TaskView): string {
   if (task.pendingReason === 'dependency' && task.dependsOn !== undefined)
     return `${task.id} waits for ${formatDependencies(task.dependsOn)}`;
   if (before === undefined || before.outcome === null) return formatPending(task.id);
-  return `${task.id} pending again: attempt ${before.attempt} ended as ${before.outcome}${before.reason === null ? '' : ` (${firstLine(before.reason)})`}`;
+  return `${task.id} pending again: attempt ${before.attempt} ended as ${before.outcome}${before.reason === null ? '' : ` (${formatErrorLine(before.reason)})`}`;
 }
 
 /** The reason in a few words. `quorate tasks ID` has the whole stack of a handler. */
@@ -320,9 +320,9 @@ export function formatFailure(task: TaskView): string {
   const result = task.result;
   const last = task.attempts.at(-1);
   if (last?.outcome === 'timedOut') return `timed out after ${formatDuration(task.timeout)}`;
-  if (result === null) return firstLine(last?.reason ?? last?.outcome ?? 'no result');
+  if (result === null) return formatErrorLine(last?.reason ?? last?.outcome ?? 'no result');
   if (result.signal !== null && result.errors.length === 0) return `ended by ${result.signal}`;
-  if (result.error !== null) return firstLine(result.error);
+  if (result.error !== null) return formatErrorLine(result.error);
   return `exit code ${result.exitCode ?? '?'}`;
 }
 

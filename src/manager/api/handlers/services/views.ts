@@ -9,6 +9,7 @@ import { HIDDEN } from '../../../../model/access.js';
 import { toWallTime } from '../../../../model/dates.js';
 import {
   getVersion,
+  type InstanceFailure,
   isRollingOut,
   type Service,
   type ServiceVersion,
@@ -20,6 +21,7 @@ import type {
   ServiceSummary,
   ServiceView,
 } from '../../../../protocol/service-schemas.js';
+import { summarizeError } from '../../../../model/error-text.js';
 import { findPendingReason } from '../../../../scheduler/pending-reason.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
@@ -63,7 +65,7 @@ export function toSummary(
     rollout: {
       ...rollout,
       startedAt: toDate(replica, rollout.startedAt),
-      failure: failure && { ...failure, at: toDate(replica, failure.at) },
+      failure: failure && failureView(replica, failure),
     },
     failureCount,
     createdAt: toDate(replica, service.createdAt),
@@ -122,7 +124,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
       runs: describeRun(version),
     })),
     instances: all.map((each) => toInstanceView(replica, each)),
-    failures: service.failures.map((failure) => ({ ...failure, at: toDate(replica, failure.at) })),
+    failures: service.failures.map((failure) => failureView(replica, failure)),
   };
 }
 
@@ -154,3 +156,10 @@ export const listEndpoints = (replica: Replica, serviceId: string): ServiceEndpo
         ? [{ id, version, nodeId: nodeId as string, host: status.host, ports: status.ports }]
         : [],
   );
+
+/** `reason` is used in sentences. The stack stays with the instance's task. */
+const failureView = <T extends InstanceFailure>(replica: Replica, failure: T) => ({
+  ...failure,
+  at: toDate(replica, failure.at),
+  reason: summarizeError(failure.reason),
+});

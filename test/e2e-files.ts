@@ -6,6 +6,7 @@ export const E2E_FILES: readonly string[] = [
   'attempts',
   'backlog',
   'cli',
+  'completion',
   'connections',
   'contract',
   'credentials',

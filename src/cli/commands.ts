@@ -2,203 +2,235 @@ import type { Command } from 'commander';
 
 export interface CommandEntry {
   readonly name: string;
+  /** Other names. The help shows the first. */
+  readonly aliases?: readonly string[];
   readonly summary: string;
   load(): Promise<{ command(): Command }>;
 }
 
-/** Only the command that is used is loaded. */
-export const COMMANDS: readonly CommandEntry[] = [
-  {
-    name: 'dev',
-    summary: 'run a whole cluster on this machine, until Ctrl-C',
-    load: () => import('./commands/dev.js'),
-  },
-  {
-    name: 'init',
-    summary: 'prepare a manager that bootstraps a new cluster',
-    load: () => import('./commands/init.js'),
-  },
-  {
-    name: 'join',
-    summary: 'prepare a manager that joins a cluster',
-    load: () => import('./commands/join.js'),
-  },
-  { name: 'manager', summary: 'run a manager', load: () => import('./commands/manager.js') },
-  { name: 'worker', summary: 'run a worker', load: () => import('./commands/worker.js') },
-  {
-    name: 'config',
-    summary: 'check the configuration of a manager or worker',
-    load: () => import('./commands/config.js'),
-  },
-  {
-    name: 'backup',
-    summary: 'write the state of the cluster into one file',
-    load: () => import('./commands/backup.js'),
-  },
-  {
-    name: 'restore',
-    summary: 'start again from a backup',
-    load: () => import('./commands/restore.js'),
-  },
-  {
-    name: 'recover',
-    summary: 'start again from one manager when the majority is gone',
-    load: () => import('./commands/recover.js'),
-  },
-  {
-    name: 'submit',
-    summary: 'submit one task or many',
-    load: () => import('./commands/tasks/submit.js'),
-  },
-  {
-    name: 'run',
-    summary: 'submit a task, follow it, exit with its code',
-    load: () => import('./commands/tasks/run.js'),
-  },
-  {
-    name: 'tasks',
-    summary: 'list tasks, or show one',
-    load: () => import('./commands/tasks/list.js'),
-  },
-  {
-    name: 'logs',
-    summary: 'show the output of a task',
-    load: () => import('./commands/tasks/logs.js'),
-  },
-  { name: 'cancel', summary: 'cancel tasks', load: () => import('./commands/tasks/cancel.js') },
-  {
-    name: 'retry',
-    summary: 'run failed tasks again',
-    load: () => import('./commands/tasks/retry.js'),
-  },
-  {
-    name: 'update',
-    summary: 'change the priority or start time of pending tasks',
-    load: () => import('./commands/tasks/update.js'),
-  },
-  {
-    name: 'delete',
-    summary: 'delete single finished tasks',
-    load: () => import('./commands/tasks/delete.js'),
-  },
-  {
-    name: 'workflows',
-    summary: 'list workflows and arrays, or show one',
-    load: () => import('./commands/workflows.js'),
-  },
-  {
-    name: 'apply',
-    summary: 'create or change the services, queues and schedules of a file',
-    load: () => import('./commands/services/apply.js'),
-  },
-  {
-    name: 'services',
-    summary: 'list, scale, restart, roll back or remove services',
-    load: () => import('./commands/services/services.js'),
-  },
-  {
-    name: 'queues',
-    summary: 'list queues with their counts, or set their limits',
-    load: () => import('./commands/queues.js'),
-  },
-  {
-    name: 'schedules',
-    summary: 'run tasks at certain times: list, add, remove, pause or resume',
-    load: () => import('./commands/schedules.js'),
-  },
-  {
-    name: 'purge',
-    summary: 'delete finished tasks, to free disk space',
-    load: () => import('./commands/tasks/purge.js'),
-  },
-  {
-    name: 'pause',
-    summary: 'stop starting tasks, of one queue or all',
-    load: () => import('./commands/tasks/pause.js'),
-  },
-  {
-    name: 'resume',
-    summary: 'start tasks again',
-    load: () => import('./commands/tasks/resume.js'),
-  },
-  {
-    name: 'nodes',
-    summary: 'list, drain, undrain or remove nodes',
-    load: () => import('./commands/nodes.js'),
-  },
-  {
-    name: 'managers',
-    summary: 'list, remove, promote, demote or move managers',
-    load: () => import('./commands/managers.js'),
-  },
-  {
-    name: 'verify',
-    summary: 'check that all managers have the same state',
-    load: () => import('./commands/verify.js'),
-  },
-  {
-    name: 'settings',
-    summary: 'show or change the size limit of the cluster state',
-    load: () => import('./commands/settings.js'),
-  },
-  {
-    name: 'upgrade',
-    summary: 'finish an upgrade of the managers',
-    load: () => import('./commands/upgrade.js'),
-  },
-  {
-    name: 'login',
-    summary: 'store the address and token of a cluster',
-    load: () => import('./commands/login.js'),
-  },
-  { name: 'logout', summary: 'delete a stored login', load: () => import('./commands/logout.js') },
-  {
-    name: 'tokens',
-    summary: 'list, create or revoke tokens',
-    load: () => import('./commands/tokens.js'),
-  },
-  {
-    name: 'ca',
-    summary: 'show or rotate the certificate authority',
-    load: () => import('./commands/ca.js'),
-  },
-  {
-    name: 'prometheus',
-    summary: 'write a configuration for Prometheus',
-    load: () => import('./commands/prometheus.js'),
-  },
-  {
-    name: 'status',
-    summary: 'show the state of the cluster and its managers',
-    load: () => import('./commands/status.js'),
-  },
-  {
-    name: 'dashboard',
-    summary: 'open the dashboard in a browser',
-    load: () => import('./commands/dashboard.js'),
-  },
-  {
-    name: 'top',
-    summary: 'show the live state of the cluster in the terminal',
-    load: () => import('./commands/top.js'),
-  },
-  {
-    name: 'events',
-    summary: 'show the events of the cluster',
-    load: () => import('./commands/events.js'),
-  },
-  {
-    name: 'audit',
-    summary: 'show who did what, and when',
-    load: () => import('./commands/audit.js'),
-  },
-  {
-    name: 'explain',
-    summary: 'show why a task does not run',
-    load: () => import('./commands/tasks/explain.js'),
-  },
-];
+/** The commands, by what users do with them. Only the command that is used is loaded. */
+export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
+  'Get started:': [
+    {
+      name: 'dev',
+      summary: 'run a whole cluster on this machine, until Ctrl-C',
+      load: () => import('./commands/dev.js'),
+    },
+    {
+      name: 'login',
+      summary: 'store the address and token of a cluster',
+      load: () => import('./commands/login.js'),
+    },
+    {
+      name: 'logout',
+      summary: 'delete a stored login',
+      load: () => import('./commands/logout.js'),
+    },
+    {
+      name: 'completion',
+      summary: 'print a completion script for bash, zsh or fish',
+      load: () => import('./commands/completion.js'),
+    },
+  ],
+  'Run work:': [
+    {
+      name: 'run',
+      summary: 'submit a task, follow it, exit with its code',
+      load: () => import('./commands/tasks/run.js'),
+    },
+    {
+      name: 'submit',
+      summary: 'submit one task or many',
+      load: () => import('./commands/tasks/submit.js'),
+    },
+    {
+      name: 'apply',
+      summary: 'create or change the services, queues and schedules of a file',
+      load: () => import('./commands/services/apply.js'),
+    },
+  ],
+  'See what happens:': [
+    {
+      name: 'status',
+      summary: 'show the state of the cluster and its managers',
+      load: () => import('./commands/status.js'),
+    },
+    {
+      name: 'dashboard',
+      summary: 'open the dashboard in a browser',
+      load: () => import('./commands/dashboard.js'),
+    },
+    {
+      name: 'top',
+      summary: 'show the live state of the cluster in the terminal',
+      load: () => import('./commands/top.js'),
+    },
+    {
+      name: 'tasks',
+      aliases: ['ls', 'list'],
+      summary: 'list tasks, or show one',
+      load: () => import('./commands/tasks/list.js'),
+    },
+    {
+      name: 'logs',
+      summary: 'show the output of a task',
+      load: () => import('./commands/tasks/logs.js'),
+    },
+    {
+      name: 'explain',
+      summary: 'show why a task does not run',
+      load: () => import('./commands/tasks/explain.js'),
+    },
+    {
+      name: 'events',
+      summary: 'show the events of the cluster',
+      load: () => import('./commands/events.js'),
+    },
+    {
+      name: 'audit',
+      summary: 'show who did what, and when',
+      load: () => import('./commands/audit.js'),
+    },
+  ],
+  'Change tasks:': [
+    { name: 'cancel', summary: 'cancel tasks', load: () => import('./commands/tasks/cancel.js') },
+    {
+      name: 'retry',
+      summary: 'run failed tasks again',
+      load: () => import('./commands/tasks/retry.js'),
+    },
+    {
+      name: 'update',
+      summary: 'change the priority or start time of pending tasks',
+      load: () => import('./commands/tasks/update.js'),
+    },
+    {
+      name: 'delete',
+      aliases: ['rm'],
+      summary: 'delete single finished tasks',
+      load: () => import('./commands/tasks/delete.js'),
+    },
+    {
+      name: 'purge',
+      summary: 'delete finished tasks, to free disk space',
+      load: () => import('./commands/tasks/purge.js'),
+    },
+    {
+      name: 'pause',
+      summary: 'stop starting tasks, of one queue or all',
+      load: () => import('./commands/tasks/pause.js'),
+    },
+    {
+      name: 'resume',
+      summary: 'start tasks again',
+      load: () => import('./commands/tasks/resume.js'),
+    },
+  ],
+  'Manage work:': [
+    {
+      name: 'workflows',
+      summary: 'list workflows and arrays, or show one',
+      load: () => import('./commands/workflows.js'),
+    },
+    {
+      name: 'services',
+      summary: 'list, scale, restart, roll back or remove services',
+      load: () => import('./commands/services/services.js'),
+    },
+    {
+      name: 'queues',
+      summary: 'list queues with their counts, or set their limits',
+      load: () => import('./commands/queues.js'),
+    },
+    {
+      name: 'schedules',
+      summary: 'run tasks at certain times: list, add, remove, pause or resume',
+      load: () => import('./commands/schedules.js'),
+    },
+  ],
+  'Set up a cluster:': [
+    {
+      name: 'init',
+      summary: 'prepare a manager that bootstraps a new cluster',
+      load: () => import('./commands/init.js'),
+    },
+    {
+      name: 'join',
+      summary: 'prepare a manager that joins a cluster',
+      load: () => import('./commands/join.js'),
+    },
+    { name: 'manager', summary: 'run a manager', load: () => import('./commands/manager.js') },
+    { name: 'worker', summary: 'run a worker', load: () => import('./commands/worker.js') },
+    {
+      name: 'config',
+      summary: 'check the configuration of a manager or worker',
+      load: () => import('./commands/config.js'),
+    },
+    {
+      name: 'prometheus',
+      summary: 'write a configuration for Prometheus',
+      load: () => import('./commands/prometheus.js'),
+    },
+  ],
+  'Operate a cluster:': [
+    {
+      name: 'nodes',
+      summary: 'list, drain, undrain or remove nodes',
+      load: () => import('./commands/nodes.js'),
+    },
+    {
+      name: 'managers',
+      summary: 'list, remove, promote, demote or move managers',
+      load: () => import('./commands/managers.js'),
+    },
+    {
+      name: 'tokens',
+      summary: 'list, create or revoke tokens',
+      load: () => import('./commands/tokens.js'),
+    },
+    {
+      name: 'ca',
+      summary: 'show or rotate the certificate authority',
+      load: () => import('./commands/ca.js'),
+    },
+    {
+      name: 'settings',
+      summary: 'show or change the size limit of the cluster state',
+      load: () => import('./commands/settings.js'),
+    },
+    {
+      name: 'upgrade',
+      summary: 'finish an upgrade of the managers',
+      load: () => import('./commands/upgrade.js'),
+    },
+  ],
+  'Protect the data:': [
+    {
+      name: 'backup',
+      summary: 'write the state of the cluster into one file',
+      load: () => import('./commands/backup.js'),
+    },
+    {
+      name: 'restore',
+      summary: 'start again from a backup',
+      load: () => import('./commands/restore.js'),
+    },
+    {
+      name: 'recover',
+      summary: 'start again from one manager when the majority is gone',
+      load: () => import('./commands/recover.js'),
+    },
+    {
+      name: 'verify',
+      summary: 'check that all managers have the same state',
+      load: () => import('./commands/verify.js'),
+    },
+  ],
+};
 
+export const COMMANDS: readonly CommandEntry[] = Object.values(GROUPS).flat();
+
+export const HELP_GROUP = 'Learn more:';
 export const DESCRIPTION = 'A Raft-replicated, consistent cluster manager.';
 export const VERSION_HELP = 'print the version';
 
@@ -206,6 +238,10 @@ export const VERSION_HELP = 'print the version';
 export function overview(): string {
   const rows = (lines: readonly (readonly [string, string])[]): string =>
     lines.map(([term, text]) => `  ${term.padEnd(WIDTH)}  ${text}\n`).join('');
+  const groups = Object.entries(GROUPS).map(
+    ([title, commands]) =>
+      `${title}\n${rows(commands.map(({ name, aliases, summary }) => [aliases === undefined ? name : `${name}|${aliases[0]}`, summary]))}`,
+  );
   return `Usage: quorate [options] [command]
 
 ${DESCRIPTION}
@@ -215,8 +251,9 @@ ${rows([
   ['-V, --version', VERSION_HELP],
   ['-h, --help', 'display help for command'],
 ])}
-Commands:
-${rows([...COMMANDS.map(({ name, summary }) => [name, summary] as const), [HELP_COMMAND, 'display help for command']])}
+${groups.join('\n')}
+${HELP_GROUP}
+${rows([[HELP_COMMAND, 'display help for command']])}
 ${HELP_FOOTER}`;
 }
 

@@ -1,7 +1,8 @@
 #!/usr/bin/env node
 /**
  * The entry point. Most of the time of a command goes into loading modules, so each command loads
- * only what it needs. `--version` and `--help` are handled here, everything else by program.ts.
+ * only what it needs. `--version`, `--help` and the requests of completion scripts are handled
+ * here, everything else by program.ts.
  * test/unit/cli/loading.test.ts checks which command loads what.
  */
 const [first, ...rest] = process.argv.slice(2);
@@ -10,6 +11,8 @@ if (first === '--version' || first === '-V')
   write(`${(await import('../package.js')).packageVersion()}\n`);
 else if (rest.length === 0 && (first === '--help' || first === '-h' || first === 'help'))
   write((await import('./commands.js')).overview());
+else if (first === '__complete')
+  write(await (await import('./complete.js')).complete(rest[0] ?? ''));
 else await (await import('./program.js')).run(process.argv.slice(2));
 
 function write(text: string): void {

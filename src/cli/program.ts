@@ -2,7 +2,7 @@ import { Command, CommanderError } from 'commander';
 import { EXIT, ExitError, formatError, toExitCode } from './lib/exit.js';
 import { guardOutput } from './lib/output.js';
 import { packageVersion } from '../package.js';
-import { DESCRIPTION, overview, COMMANDS, VERSION_HELP } from './commands.js';
+import { DESCRIPTION, GROUPS, HELP_GROUP, overview, VERSION_HELP } from './commands.js';
 
 /** Creates the commander program. Only the command that `argv` names is loaded. */
 export async function program(argv: readonly string[]): Promise<Command> {
@@ -16,18 +16,22 @@ export async function program(argv: readonly string[]): Promise<Command> {
     .enablePositionalOptions()
     .showSuggestionAfterError();
   const requested = argv[0] === 'help' ? argv[1] : argv[0];
-  for (const command of COMMANDS)
-    top.addCommand(
-      command.name === requested
-        ? (await command.load()).command()
-        : new Command(command.name).description(command.summary),
-    );
+  for (const [title, entries] of Object.entries(GROUPS))
+    for (const { name, aliases = [], summary, load } of entries) {
+      const isRequested = [name, ...aliases].some((each) => each === requested);
+      const command = isRequested
+        ? (await load()).command()
+        : new Command(name).description(summary);
+      top.addCommand(command.aliases(aliases).helpGroup(title));
+    }
+  top.commandsGroup(HELP_GROUP).helpCommand(true);
   configure(top);
   return top;
 }
 
-/** Keeps commander from ending the process, and gives its errors our format. */
+/** Keeps commander from ending the process, and gives its errors our format, and adds `rm`. */
 function configure(command: Command): void {
+  if (command.name() === 'remove') command.alias('rm');
   command.exitOverride();
   command.configureOutput({
     outputError: (text, write) =>

@@ -735,8 +735,8 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
     ],
     [['nodes', 'n1', 'n2'], /^error \[usage\]: too many arguments/],
     [
-      ['schedules', 'rm', 'nightly'],
-      /^error \[usage\]: unknown command 'rm' \(Did you mean remove\?\)\n$/,
+      ['schedules', 'delete', 'nightly'],
+      /^error \[usage\]: unknown command 'delete' \(Did you mean remove\?\)\n$/,
     ],
     [['submit', '--timeout', '5', '--', 'true'], /^error \[usage\]: --timeout 5: not a duration/],
     [['submit', '--bogus', '--', 'true'], /^error \[usage\]: unknown option '--bogus'/],

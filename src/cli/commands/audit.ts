@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander';
 import type { EventAction } from '../../model/event-types.js';
 import type { AuditEvent } from '../../protocol/event-schemas.js';
 import { clusterNowMs } from '../lib/date.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
 import { printStderr, colorizeState, print, printJson, formatTime } from '../lib/output.js';
 import { parseDurationFlag, parseId, parseInteger } from '../lib/parse.js';
 import { type Column, formatTable } from '../lib/table.js';
@@ -19,7 +19,7 @@ interface Flags extends ClusterFlags {
 }
 
 export const command = (): Command =>
-  createClusterCommand(
+  createListCommand(
     'audit',
     'Show who did what, newest first. Without a filter: everything that users did, except submits.',
   )

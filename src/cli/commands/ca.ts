@@ -6,6 +6,7 @@ import { parseToken } from '../../protocol/token.js';
 import {
   type ClusterFlags,
   createClusterCommand,
+  createListCommand,
   resolveTarget,
   mergeFlags,
   withClient,
@@ -16,7 +17,7 @@ import { formatTable } from '../lib/table.js';
 import type { Credentials } from '../lib/token-file.js';
 
 export function command(): Command {
-  const ca = createClusterCommand(
+  const ca = createListCommand(
     'ca',
     'Show the CAs that sign the certificates of managers and workers.',
   ).action((flags: ClusterFlags) => show(flags, (client) => client.getCa()));

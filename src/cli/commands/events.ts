@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import type { EventType } from '../../model/event-types.js';
 import type { EventView } from '../../protocol/events.js';
 import { clusterNowMs } from '../lib/date.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
 import { colorizeState, print, printJson, formatTime } from '../lib/output.js';
 import { parseDurationFlag, parseId } from '../lib/parse.js';
 import { sanitize } from '../lib/text.js';
@@ -21,7 +21,7 @@ interface Flags extends ClusterFlags {
 const SINCE = '10m';
 
 export const command = (): Command =>
-  createClusterCommand(
+  createListCommand(
     'events',
     'Show the events of the last minutes, or with -f new ones as they happen.',
   )

@@ -1,9 +1,10 @@
-import { Command, Option } from 'commander';
+import { type Command, Option } from 'commander';
 import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { jsonOption } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
 import { pluralize, printStderr, print, printJson } from '../lib/output.js';
+import { ListCommand } from '../lib/list-command.js';
 import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/parse.js';
 import { formatTable } from '../lib/table.js';
 import { type Contexts, readContexts, writeContexts } from '../lib/contexts.js';
@@ -17,7 +18,7 @@ interface Flags {
 }
 
 export const command = (): Command =>
-  new Command('login')
+  new ListCommand('login')
     .description(
       'Store the address and token of a cluster, which commands use from now on. Without an address: list the stored clusters.',
     )

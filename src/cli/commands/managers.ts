@@ -6,6 +6,7 @@ import type { ManagersResponse, ManagerView } from '../../protocol/manager-schem
 import {
   type ClusterFlags,
   createClusterCommand,
+  createListCommand,
   resolveTarget,
   mergeFlags,
   withClient,
@@ -20,7 +21,7 @@ import { formatTable } from '../lib/table.js';
 const POLL_MS = 200;
 
 export function command(): Command {
-  const managers = createClusterCommand(
+  const managers = createListCommand(
     'managers',
     'List the managers of the cluster, or change one.',
   ).action(async (flags: ClusterFlags) => {

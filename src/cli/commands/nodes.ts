@@ -6,6 +6,7 @@ import { clusterNowMs } from '../lib/date.js';
 import {
   type ClusterFlags,
   createClusterCommand,
+  createListCommand,
   forEachId,
   mergeFlags,
   withClient,
@@ -15,7 +16,7 @@ import { printStderr, continueOnOutputError, pluralize, print, printJson } from 
 import { parseDurationFlag, parseId } from '../lib/parse.js';
 
 export function command(): Command {
-  const nodes = createClusterCommand('nodes', 'List nodes, or change one.')
+  const nodes = createListCommand('nodes', 'List nodes, or change one.')
     .argument('[id]', 'only this node')
     .action(async (nodeId: string | undefined, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {

@@ -1,7 +1,13 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { QueueOptions, QueueView } from '../../protocol/queue-schemas.js';
-import { type ClusterFlags, createClusterCommand, mergeFlags, withClient } from '../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  createListCommand,
+  mergeFlags,
+  withClient,
+} from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
 import { parseDurationMs } from '../../protocol/durations.js';
 import {
@@ -82,7 +88,7 @@ export function command(): Command {
     subcommand(action, description, (client, name) =>
       client[action](name).then(() => client.getQueue(name)),
     );
-  return createClusterCommand('queues', 'List queues with their counts, show one, or change it.')
+  return createListCommand('queues', 'List queues with their counts, show one, or change it.')
     .argument('[name]', 'show this one, with its settings and the reasons of its pending tasks')
     .action((name: string | undefined, flags: ClusterFlags) =>
       withClient(flags, async (client) => {

@@ -4,6 +4,7 @@ import type { ScheduleBody, ScheduleView } from '../../protocol/schedule-schemas
 import {
   type ClusterFlags,
   createClusterCommand,
+  createListCommand,
   forEachId,
   mergeFlags,
   withClient,
@@ -28,7 +29,7 @@ import { TIME_OPTION_NAMES } from '../../model/model.js';
 import { readWorkflowFile } from '../lib/workflow-file.js';
 
 export function command(): Command {
-  const schedules = createClusterCommand('schedules', 'List schedules, show one, or change them.')
+  const schedules = createListCommand('schedules', 'List schedules, show one, or change them.')
     .argument('[id]', 'show this one, with its next due times')
     .action(async (scheduleId: string | undefined, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {

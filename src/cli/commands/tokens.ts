@@ -10,6 +10,7 @@ import { createTokenFile, outOption } from '../lib/token-file.js';
 import {
   type ClusterFlags,
   createClusterCommand,
+  createListCommand,
   collect,
   mergeFlags,
   withClient,
@@ -29,7 +30,7 @@ interface CreateFlags {
 }
 
 export function command(): Command {
-  const tokens = createClusterCommand(
+  const tokens = createListCommand(
     'tokens',
     'List the tokens of the cluster, create one, or revoke one.',
   ).action(async (flags: ClusterFlags) => {

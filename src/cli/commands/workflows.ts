@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { WorkflowView } from '../../protocol/workflow-schemas.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
 import { formatDependencies, formatLabels } from '../lib/describe.js';
 import {
@@ -23,7 +23,7 @@ interface Flags extends ClusterFlags {
 }
 
 export const command = (): Command =>
-  createClusterCommand(
+  createListCommand(
     'workflows',
     'List workflows and arrays, or show one with its tasks. cancel, retry, explain and delete take their ids.',
   )

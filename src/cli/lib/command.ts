@@ -3,6 +3,7 @@ import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { systemClock } from '../../clock.js';
 import { EXIT, ExitError, formatError, toExitCode } from './exit.js';
+import { ListCommand } from './list-command.js';
 import { printStderr } from './output.js';
 import { readDate } from './date.js';
 import { parseDurationFlag, parseManagerAddresses } from './parse.js';
@@ -28,9 +29,15 @@ export const managersOption = (defaultValue = DEFAULT_MANAGERS): Option =>
 export const jsonOption = (): Option => new Option('--json', 'print one JSON value per line');
 
 /** Creates a command that talks to a cluster, with the common flags. */
-export function createClusterCommand(name: string, description: string): Command {
-  return new Command(name)
-    .description(description)
+export const createClusterCommand = (name: string, description: string): Command =>
+  addClusterOptions(new Command(name).description(description));
+
+/** Like `createClusterCommand`, for a command that lists things: see `ListCommand`. */
+export const createListCommand = (name: string, description: string): Command =>
+  addClusterOptions(new ListCommand(name).description(description));
+
+function addClusterOptions(command: Command): Command {
+  return command
     .addOption(managersOption(currentContext()?.managers.join(',')))
     .addOption(tokenFileOption())
     .addOption(jsonOption())

@@ -7,6 +7,7 @@ import { MAX_REPLICAS } from '../../../model/service.js';
 import {
   type ClusterFlags,
   createClusterCommand,
+  createListCommand,
   forEachId,
   mergeFlags,
   withClient,
@@ -25,7 +26,7 @@ import {
 } from './rollout.js';
 
 export const command = (): Command =>
-  createClusterCommand(
+  createListCommand(
     'services',
     'List services, or show one with its instances. quorate apply creates and changes them.',
   )

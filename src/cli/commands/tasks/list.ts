@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 import type { TaskView } from '../../../protocol/schemas.js';
 import { clusterNowMs } from '../../lib/date.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+import { type ClusterFlags, createListCommand, withClient } from '../../lib/command.js';
 import { formatTaskDetail, formatTaskTable } from '../../lib/describe.js';
 import { parseId, parseInteger } from '../../lib/parse.js';
 import { printStderr, print, printJson } from '../../lib/output.js';
@@ -14,7 +14,7 @@ interface Flags extends ClusterFlags, FilterFlags {
 
 export const command = (): Command =>
   addFilterOptions(
-    createClusterCommand(
+    createListCommand(
       'tasks',
       'List tasks, unfinished ones first, then newest first. Or show one task with its attempts and output.',
     ),

@@ -1,0 +1,95 @@
+/** Answers the scripts of `quorate completion`, from the definitions that `--help` uses. */
+import type { Argument, Command, Option } from 'commander';
+import { program } from './program.js';
+
+interface Candidate {
+  readonly word: string;
+  readonly description?: string;
+}
+
+/** Asks the script to add file names. */
+const FILES: Candidate = { word: ':files' };
+/** Matches the placeholder of a value that is a path, or of a task's command and its arguments. */
+const PATH = /\b(?:file|directory|path|command)\b/;
+/** A word of a shell, whose last quote may still be open. */
+const WORD = /(?:'[^']*'?|"(?:\\.|[^"])*"?|\\.|[^\s'"])+/gs;
+
+/**
+ * Returns what can replace the last word of `line`, a command line up to the cursor. Each line of
+ * the result is a word, a tab and a description, or `:files`. After `--flag=` the words are only
+ * the values.
+ */
+export async function complete(line: string): Promise<string> {
+  // The extra letter makes a word of the empty text after a space.
+  const words = (`${line}x`.match(WORD) ?? []).slice(1);
+  const current = words.pop()?.slice(0, -1) ?? '';
+  const top = await program(words);
+  return findCandidates(top, words[0] === 'help' ? words.slice(1) : words, current)
+    .map(({ word, description = '' }) => `${word}\t${firstSentence(description)}`.trim())
+    .map((candidate) => `${candidate}\n`)
+    .join('');
+}
+
+function findCandidates(top: Command, words: readonly string[], current: string): Candidate[] {
+  const { command, position, awaited, acceptsOptions } = walk(top, words);
+  if (awaited !== undefined) return valuesOf(awaited, current);
+  const help = command.createHelp();
+  if (acceptsOptions && current.startsWith('-')) {
+    const [, flag, value] = /^(--[^=]+)=(.*)$/s.exec(current) ?? [];
+    if (flag !== undefined) return valuesOf(findOption(command, flag), value ?? '');
+    return help
+      .visibleOptions(command)
+      .map(({ long = '', description }) => ({ word: long, description }))
+      .filter(({ word }) => word.startsWith(current));
+  }
+  const subcommands = (position === 0 ? help.visibleCommands(command) : []).flatMap((child) => {
+    const word = [child.name(), ...child.aliases()].find((name) => name.startsWith(current));
+    return word === undefined ? [] : [{ word, description: child.description() }];
+  });
+  return [...subcommands, ...valuesOf(argumentAt(command, position), current)];
+}
+
+interface Cursor {
+  command: Command;
+  /** The number of arguments of `command` before the cursor. */
+  position: number;
+  /** The option whose value comes next. */
+  awaited: Option | undefined;
+  acceptsOptions: boolean;
+}
+
+function walk(top: Command, words: readonly string[]): Cursor {
+  const cursor: Cursor = { command: top, position: 0, awaited: undefined, acceptsOptions: true };
+  for (const word of words) {
+    const { command, position, awaited, acceptsOptions } = cursor;
+    const child = command.commands.find((each) => [each.name(), ...each.aliases()].includes(word));
+    if (awaited !== undefined) cursor.awaited = undefined;
+    else if (acceptsOptions && word === '--') cursor.acceptsOptions = false;
+    else if (acceptsOptions && word.startsWith('-')) {
+      const option = findOption(command, word);
+      if (option?.required === true) cursor.awaited = option;
+    } else if (position === 0 && child !== undefined) cursor.command = child;
+    else {
+      // Flags after the first word of a task's command are its own.
+      if (argumentAt(command, position)?.name() === 'command') cursor.acceptsOptions = false;
+      cursor.position += 1;
+    }
+  }
+  return cursor;
+}
+
+const findOption = (command: Command, flag: string): Option | undefined =>
+  command.options.find(({ long, short }) => flag === long || flag === short);
+
+const argumentAt = ({ registeredArguments }: Command, position: number): Argument | undefined =>
+  registeredArguments[position] ?? registeredArguments.find(({ variadic }) => variadic);
+
+function valuesOf(target: Argument | Option | undefined, prefix: string): Candidate[] {
+  if (target === undefined) return [];
+  if (target.argChoices !== undefined)
+    return target.argChoices.filter((word) => word.startsWith(prefix)).map((word) => ({ word }));
+  const placeholder = 'flags' in target ? /[<[].*/.exec(target.flags)?.[0] : target.name();
+  return PATH.test(placeholder ?? '') ? [FILES] : [];
+}
+
+const firstSentence = (text: string): string => text.replace(/\.(?:\s.*)?$/s, '');

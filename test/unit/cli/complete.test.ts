@@ -1,0 +1,59 @@
+/** What completion offers. test/e2e/completion.test.ts presses Tab in real shells. */
+import type { Command } from 'commander';
+import t from 'tap';
+import { COMMANDS } from '../../../src/cli/commands.js';
+import { complete } from '../../../src/cli/complete.js';
+
+const wordsFor = async (line: string): Promise<string[]> =>
+  (await complete(`quorate ${line}`)).match(/^[^\t\n]+/gm) ?? [];
+
+t.test('the words depend on what stands before the cursor', async (t) => {
+  const cases: Record<string, string[]> = {
+    sta: ['status'],
+    'help sta': ['status'],
+    li: ['list'],
+    'nodes ': ['ls', 'show', 'drain', 'undrain', 'remove'],
+    'nodes --managers drain --json un': ['undrain'],
+    'nodes n1 ': [],
+    'nodes drain n1 --w': ['--wait'],
+    'nodes rm --j': ['--json'],
+    'ls --order ': ['newest', 'oldest'],
+    'tasks ls --order=o': ['oldest'],
+    'tasks --order=oldest --li': ['--limit'],
+    'tasks --limit ': [],
+    'logs -n ': [],
+    'completion ': ['bash', 'zsh', 'fish'],
+    'completion bash ': [],
+    'apply ': [':files'],
+    'backup ': ['inspect', 'key', ':files'],
+    'status --token-file ': [':files'],
+    "submit --constraint 'zone in a,b' --pul": ['--pull', '--pull-timeout'],
+    'submit -- ls --pul': [':files'],
+    'run ls --pul': [':files'],
+    'nonsense ': [],
+  };
+  for (const [line, words] of Object.entries(cases)) t.same(await wordsFor(line), words, line);
+  t.equal(await complete('quorate nodes dr'), 'drain\tAssign no new tasks to the node\n');
+});
+
+t.test('every command, subcommand, flag and choice is offered', async (t) => {
+  const missing: string[] = [];
+  const expect = async (line: string, words: readonly string[]): Promise<void> => {
+    const offered = await wordsFor(line);
+    missing.push(...words.filter((word) => !offered.includes(word)).map((word) => line + word));
+  };
+  const visit = async (command: Command, before: string): Promise<void> => {
+    const line = `${before}${command.name()} `;
+    const options = command.options.filter(({ hidden }) => !hidden);
+    await expect(before, [command.name()]);
+    await expect(
+      `${line}-`,
+      options.map(({ long }) => long as string),
+    );
+    for (const { long, argChoices } of options)
+      if (argChoices !== undefined) await expect(`${line}${long} `, argChoices);
+    for (const child of command.commands) await visit(child, line);
+  };
+  for (const { load } of COMMANDS) await visit((await load()).command(), '');
+  t.same(missing, []);
+});

@@ -73,6 +73,9 @@ test-times: build ## rank the quick tests by CPU time (FILES='dist/test/unit/raf
 test-e2e: build ## run the tests that start many processes, which `make test` leaves out
 	node dist/test/long/main.js e2e
 
+test-dashboard: build ## use every view of the dashboard in Chromium, and write .out/screenshots (VIEWS='queues tasks' selects)
+	VIEWS='$(VIEWS)' node dist/test/long/main.js dashboard
+
 test-long: build ## run the long checks: simulation, kills under load, deployments, installs (ONLY='name name' selects parts, LONG=1 runs them at full size)
 	LONG=$(LONG) node dist/test/long/main.js $(ONLY)
 

@@ -6,6 +6,8 @@ import type { Part } from './run.js';
 /** The timeout only catches hangs. */
 const TEST = ['--test', '--test-reporter=./dist/test/reporter.js', '--test-timeout=900000'];
 
+const DASHBOARD_TEST = 'browser/demo.long.js';
+
 const LONG = process.env['LONG'] === '1';
 /** Picks the smallest size that still finds bugs, or the full size before a release. */
 const size = (usual: number, long: number): string => String(LONG ? long : usual);
@@ -169,8 +171,13 @@ export const PARTS: readonly Part[] = [
     env: { GARBAGE: size(4000, 20_000) },
   },
   {
+    name: 'dashboard',
+    what: 'every view and action of the dashboard in Chromium, against the cluster of `quorate dev --demo`',
+    args: [...TEST, `dist/test/${DASHBOARD_TEST}`],
+  },
+  {
     name: 'long-tests',
-    what: 'every test file whose name ends in .long.ts',
+    what: 'every other test file whose name ends in .long.ts',
     args: [...TEST, ...longTests()],
     env: { ROUNDS: size(1, 12) },
   },
@@ -205,6 +212,6 @@ export const PARTS: readonly Part[] = [
 function longTests(): string[] {
   const folder = join(import.meta.dirname, '..');
   return readdirSync(folder, { recursive: true, encoding: 'utf8' })
-    .filter((name) => name.endsWith('.long.js'))
+    .filter((name) => name.endsWith('.long.js') && name !== DASHBOARD_TEST)
     .map((name) => join(folder, name));
 }

@@ -14,6 +14,7 @@ import {
   managerArgs,
   allocateManagers,
 } from '../lib/local/children.js';
+import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.js';
 import { currentContext } from '../lib/contexts.js';
 import { DEFAULT_MANAGERS } from '../lib/command.js';
 import { EXIT, ExitError, formatErrorMessage, UsageError } from '../lib/exit.js';
@@ -38,6 +39,7 @@ interface Flags {
   dataDir?: string;
   port: string;
   handlers: string;
+  demo?: boolean;
   json?: boolean;
   logs?: boolean;
 }
@@ -68,6 +70,12 @@ export const command = (): Command =>
       '--handlers <file>',
       'the module with the handlers of the workers',
       join(packageRoot(), 'dist/src/cli/lib/local/sample-handlers.js'),
+    )
+    .addOption(
+      new Option(
+        '--demo',
+        'fill the cluster with live tasks, workflows, schedules and services, some of them failing',
+      ).conflicts(['workers', 'handlers']),
     )
     .option('--logs', 'print the logs of the processes')
     .addOption(new Option('--json', 'events as JSON lines'))
@@ -141,6 +149,7 @@ class DevCluster {
   readonly #workers: Child[] = [];
   readonly #startedAt = systemClock.nowMs();
   #client: QuorateClient | null = null;
+  readonly #demo = new AbortController();
   #ending = false;
   #printedTasks = '';
   #printedAt = Number.NEGATIVE_INFINITY;
@@ -166,7 +175,10 @@ class DevCluster {
     });
     for (const member of members)
       this.#managers.push(
-        this.#start(`manager ${member.serverId}`, managerArgs(members, member.serverId)),
+        this.#start(`manager ${member.serverId}`, [
+          ...managerArgs(members, member.serverId),
+          ...(this.#flags.demo === true ? DEMO_MANAGER_ARGS : []),
+        ]),
       );
     await Promise.all(this.#managers.map((child) => child.ready));
     for (const [index, member] of members.entries()) {
@@ -183,20 +195,17 @@ class DevCluster {
     const view = await this.#waitForLeader(this.#client);
     if (view === null || this.#ending) return;
     this.#reportLeader(view, systemClock.nowMs() - this.#startedAt);
-    for (let index = 1; index <= workers; index += 1) {
+    for (const [node, args] of this.#workerFlags(workers)) {
       this.#workers.push(
-        this.#start(`worker node-${index}`, [
+        this.#start(`worker ${node}`, [
           'worker',
           '--node',
-          `node-${index}`,
+          node,
           '--managers',
           addresses.join(','),
           '--data-dir',
           this.#directory,
-          '--handlers',
-          this.#flags.handlers,
-          '--label',
-          `zone=${'ab'[(index - 1) % 2]}`,
+          ...args,
           // Short, because a person waits at the terminal.
           '--drain-timeout',
           '2s',
@@ -213,6 +222,22 @@ class DevCluster {
     if (this.#ending) return;
     this.#printUsage(members);
     void this.#watch(this.#client, view);
+    if (this.#flags.demo !== true) return;
+    const { runDemo } = await import('../lib/demo/demo.js');
+    void runDemo(this.#client, this.#demo.signal, ({ message }) =>
+      this.report('notice', `notice  the demo tries again: ${message}`, { notice: message }),
+    );
+  }
+
+  /** The workers by node id, each with its own flags. */
+  #workerFlags(count: number): ReadonlyMap<string, readonly string[]> {
+    if (this.#flags.demo === true) return DEMO_WORKERS;
+    return new Map(
+      Array.from({ length: count }, (_, index) => [
+        `node-${index + 1}`,
+        ['--handlers', this.#flags.handlers, '--label', `zone=${'ab'[index % 2]}`],
+      ]),
+    );
   }
 
   #start(name: string, args: readonly string[]): Child {
@@ -276,6 +301,19 @@ class DevCluster {
       addresses.split(',')[0] === DEFAULT_MANAGERS && currentContext() === null
         ? ''
         : `\n  export QUORATE_MANAGERS=${addresses}`;
+    if (this.#flags.demo === true) {
+      print(`
+Open the dashboard: ${members[0]?.address ?? ''}
+The cluster fills within a few seconds. Then try to find out:
+  Why is mail late?
+  Which node is broken?
+  Why did the deploy stop?
+Or ask from another terminal:${exportHint}
+  quorate status
+Kill a manager (kill -9 PID) and watch; each of them serves the dashboard. Ctrl-C ends everything.
+`);
+      return;
+    }
     print(`
 Talk to it from another terminal:${exportHint}
   quorate status
@@ -312,7 +350,8 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
         { nodes: view.nodes },
       );
     }
-    this.#reportTasks(view.tasks);
+    // In the demo they change all the time, and would push the address off the screen.
+    if (this.#flags.demo !== true) this.#reportTasks(view.tasks);
     for (const warning of view.warnings)
       if (!before.warnings.includes(warning))
         this.report('notice', `notice  ${warning}`, { notice: warning });
@@ -337,6 +376,7 @@ Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
   /** Stops workers, then managers, which accept their last reports. True if all exited cleanly. */
   async end(): Promise<boolean> {
     this.#ending = true;
+    this.#demo.abort();
     await this.#client?.close();
     let clean = true;
     for (const group of [this.#workers, this.#managers]) {

@@ -1,0 +1,103 @@
+import { setTimeout as pause } from 'node:timers/promises';
+import type { QuorateClient } from '../../../client/index.js';
+import {
+  CRASHING_CHECKOUT,
+  importRows,
+  MANIFEST,
+  release,
+  STREAMS,
+  taskOf,
+  type WorkflowDefinition,
+} from './workload.js';
+
+const ROUND_MS = 3000;
+const MINUTE_MS = 60_000;
+/** With more pending tasks in their queue, as during a pause, no workflow is added. */
+const MAX_PENDING_STEPS = 600;
+
+/**
+ * Fills a cluster that has the workers of machines.ts, and keeps it busy until `signal` aborts. It
+ * can run again on the same data. A step that fails, as without a quorum, is reported and repeated.
+ */
+export async function runDemo(
+  client: QuorateClient,
+  signal: AbortSignal,
+  onError: (error: Error) => void,
+): Promise<void> {
+  const wait = (ms: number) => pause(ms, undefined, { signal }).catch(() => {});
+  const persist = async (step: () => Promise<unknown>): Promise<void> => {
+    while (!signal.aborted) {
+      try {
+        await step();
+        return;
+      } catch (error) {
+        if (!signal.aborted) onError(error as Error);
+        await wait(ROUND_MS);
+      }
+    }
+  };
+  const repeat = async (everyMs: number, step: () => Promise<unknown>): Promise<void> => {
+    while (!signal.aborted) {
+      await persist(step);
+      await wait(everyMs);
+    }
+  };
+  await persist(() => configure(client));
+  const nextImport = workflowSeries(client, 'import', importRows);
+  await Promise.all([
+    repeat(ROUND_MS, taskRounds(client)),
+    repeat(5 * MINUTE_MS, workflowSeries(client, 'release', release)),
+    persist(nextImport).then(() => repeat(10 * MINUTE_MS, nextImport)),
+    // The alert about a rollback lasts an hour.
+    repeat(45 * MINUTE_MS, () => deployCrashingVersion(client, signal)),
+  ]);
+}
+
+async function configure(client: QuorateClient): Promise<void> {
+  await client.updateSettings({ name: 'demo' });
+  await client.pause('reports');
+  await client.apply(MANIFEST);
+  // So that they have outcomes from the start. A run that is left from the last start rejects this.
+  for (const id of ['heartbeat', 'sync-crm']) await client.runSchedule(id).catch(() => {});
+}
+
+/** Returns a step that adds tasks to each queue that has room for them. */
+function taskRounds(client: QuorateClient): () => Promise<void> {
+  const submitted = new Map<string, number>();
+  return async () => {
+    const queues = await client.listQueues();
+    const tasks = STREAMS.flatMap((stream) => {
+      const { queue, maxPending, perRound } = stream;
+      const room = maxPending - (queues.find(({ name }) => name === queue)?.counts.pending ?? 0);
+      const first = submitted.get(queue);
+      const length = Math.max(0, first === undefined ? room : Math.min(room, perRound));
+      submitted.set(queue, (first ?? 0) + length);
+      return Array.from({ length }, (_, index) => taskOf(stream, (first ?? 0) + index));
+    });
+    if (tasks.length > 0) await client.submitMany(tasks);
+  };
+}
+
+/** Returns a step that submits the workflow `NAME-N`, with the next N that is not in use. */
+function workflowSeries(
+  client: QuorateClient,
+  name: string,
+  define: (n: number) => WorkflowDefinition,
+): () => Promise<void> {
+  let last = 0;
+  return async () => {
+    if ((await client.getQueue('default')).counts.pending > MAX_PENDING_STEPS) return;
+    for (let existing = true; existing; ) {
+      last++;
+      ({ existing } = await client.submitWorkflow({ ...define(last), id: `${name}-${last}` }));
+    }
+  };
+}
+
+async function deployCrashingVersion(client: QuorateClient, signal: AbortSignal): Promise<void> {
+  const checkout = (await client.listServices()).find(({ id }) => id === 'checkout');
+  if (checkout === undefined) return;
+  // A rollback needs a version that has completed.
+  await client.waitForService('checkout', { version: checkout.version, signal });
+  await client.upsertService('checkout', CRASHING_CHECKOUT);
+}

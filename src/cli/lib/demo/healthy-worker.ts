@@ -1,0 +1,3 @@
+import { createHandlers } from './jobs.js';
+
+export default createHandlers({ isDiskFull: false });

@@ -1,0 +1,32 @@
+import { join } from 'node:path';
+import { packageRoot } from '../../../package.js';
+
+/** The folder of the demo's handlers and of the program of its services. */
+export const DEMO_DIRECTORY = join(packageRoot(), 'dist/src/cli/lib/demo');
+
+/** Its disk is full. */
+export const BROKEN_NODE = 'worker-7d9f8c6b5-x2k4p';
+
+/** More flags for each manager. They bound the history. */
+export const DEMO_MANAGER_ARGS = ['--task-retention', '2h', '--event-retention', '1d,32MiB'];
+
+/** The workers by node id, each with its flags. */
+export const DEMO_WORKERS: ReadonlyMap<string, readonly string[]> = new Map([
+  worker('worker-7d9f8c6b5-b8wzn', 'a'),
+  worker('worker-7d9f8c6b5-m5tqd', 'b'),
+  worker(BROKEN_NODE, 'a'),
+  worker('worker-gpu-59c4d7f88-h7rvl', 'b', '--device', 'gpu=0,1'),
+]);
+
+function worker(node: string, zone: string, ...more: string[]): [string, string[]] {
+  const handlers = node === BROKEN_NODE ? 'broken-worker.js' : 'healthy-worker.js';
+  return [
+    node,
+    [
+      ...['--handlers', join(DEMO_DIRECTORY, handlers), '--allow', 'exec'],
+      ...['--cpu', '4', '--memory', '8GiB', '--slots', '10'],
+      ...['--label', `zone=eu-west-1${zone}`, '--label', 'pool=general'],
+      ...more,
+    ],
+  ];
+}

@@ -1,0 +1,166 @@
+import type { TaskRequest } from '../../../protocol/schemas.js';
+import type { Manifest, ServiceDefinition } from '../../../protocol/service-schemas.js';
+import type { QuorateClient } from '../../../client/index.js';
+import { DEMO_DIRECTORY } from './machines.js';
+
+/* What the demo submits. demo.ts decides when. */
+
+const CUSTOMERS = ['acme', 'globex', 'initech', 'umbrella', 'hooli'];
+const PEOPLE = ['ann', 'bo', 'carla', 'dev', 'emil', 'fatima', 'gus'];
+const TEMPLATES = ['welcome', 'receipt', 'password-reset'];
+const EVENTS = ['order.created', 'order.paid', 'refund.issued'];
+const STATUSES = [401, 200, 404, 200, 429, 200, 503, 200, ...Array<number>(15).fill(200)];
+
+const pick = <T>(values: readonly T[], n: number): T => values[n % values.length] as T;
+const run = (name: string, input: unknown = null) => ({ type: 'handler' as const, name, input });
+const retention = { succeeded: '30m', failed: '2h', cancelled: '2h' };
+
+export const service = (release: string, env: Record<string, string> = {}): ServiceDefinition => ({
+  command: [process.execPath, 'server.js'],
+  cwd: DEMO_DIRECTORY,
+  env: { RELEASE: release, ...env },
+  replicas: 2,
+  resources: { cpu: 0.25, memory: '256MiB' },
+  ports: ['http'],
+  healthCheck: { http: '/healthz', interval: '10s', timeout: '5s' },
+  spreadBy: 'zone',
+  update: { minHealthyTime: '1s' },
+  shutdownDelay: 0,
+});
+
+export const CRASHING_CHECKOUT = service('2.4.0', { NEW_PAYMENTS: 'on' });
+
+export const MANIFEST: Manifest = {
+  services: { api: service('1.18.2'), checkout: service('2.3.1') },
+  queues: {
+    mail: { rateLimit: { max: 60, per: '1m', burst: 10 }, retention },
+    images: { concurrency: 20, retention },
+    reports: { concurrency: 2, retention },
+    billing: { retention },
+    webhooks: { perGroup: { concurrency: 2 }, retention },
+    default: { retention },
+  },
+  schedules: {
+    heartbeat: { every: '10s', overlap: 'skip', task: { run: run('heartbeat'), queue: 'default' } },
+    'sync-crm': {
+      every: '30s',
+      overlap: 'skip',
+      task: { run: run('syncCrm'), queue: 'default', maxAttempts: 1 },
+    },
+    'nightly-report': {
+      cron: '30 2 * * *',
+      timeZone: 'Europe/Berlin',
+      overlap: 'skip',
+      task: { run: run('renderReport', { report: 'nightly' }), queue: 'reports' },
+    },
+  },
+};
+
+/** The tasks that keep arriving in one queue. */
+export interface Stream {
+  readonly queue: string;
+  /** How many tasks the first round submits. No round leaves more than this pending. */
+  readonly maxPending: number;
+  /** How many tasks each later round submits. */
+  readonly perRound: number;
+  /** Returns the nth task. */
+  readonly task: (n: number) => TaskRequest;
+}
+
+export const STREAMS: readonly Stream[] = [
+  {
+    queue: 'images',
+    maxPending: 32,
+    perRound: 1,
+    task: (n) => ({
+      run: run('resizeImage', {
+        path: `uploads/photo-${4100 + n}.jpg`,
+        widths: [320, 640, 1280, 2560],
+        // The first ones are short, so that the cluster soon has evidence against the broken node.
+        ms: n < 28 ? 400 : pick([9000, 14_000, 24_000], n),
+      }),
+      resources: { cpuMillis: 1000, memoryMiB: 1536 },
+      placement: 'spread',
+    }),
+  },
+  {
+    queue: 'mail',
+    maxPending: 400,
+    perRound: 4,
+    task: (n) => ({
+      run: run('sendEmail', {
+        to: `${pick(PEOPLE, n)}${n}@${[1, 4, 7].includes(n % 50) ? 'old' : pick(CUSTOMERS, n)}.example`,
+        template: pick(TEMPLATES, n),
+      }),
+    }),
+  },
+  {
+    queue: 'webhooks',
+    maxPending: 2 * STATUSES.length,
+    perRound: 1,
+    task: (n) => ({
+      run: run('deliverWebhook', { event: pick(EVENTS, n), respondWith: pick(STATUSES, n) }),
+      group: pick(CUSTOMERS, n),
+      maxAttempts: 2,
+      backoff: { delay: 2000 },
+    }),
+  },
+  {
+    queue: 'reports',
+    maxPending: 24,
+    perRound: 1,
+    task: (n) => ({ run: run('renderReport', { report: `usage-${pick(CUSTOMERS, n)}` }) }),
+  },
+  {
+    queue: 'billing',
+    maxPending: 3000,
+    perRound: 20,
+    task: (n) => ({
+      run: run('chargeInvoice', { invoice: `INV-${20_000 + n}`, cents: 900 + 500 * (n % 9) }),
+      delay: '3d',
+    }),
+  },
+];
+
+export const taskOf = ({ queue, task }: Stream, n: number): TaskRequest => ({
+  ...task(n),
+  queue,
+  labels: { customer: pick(CUSTOMERS, n) },
+});
+
+export type WorkflowDefinition = Omit<Parameters<QuorateClient['submitWorkflow']>[0], 'id'>;
+
+const step = (id: string, ms: number, ...dependsOn: string[]) => ({
+  id,
+  run: run('runStep', { step: id, ms }),
+  queue: 'default',
+  dependsOn,
+});
+
+/** A diamond. `migrate` fails, so `deploy` never runs. */
+export const release = (): WorkflowDefinition => ({
+  labels: { team: 'platform' },
+  tasks: [
+    step('build', 1500),
+    step('test', 3000, 'build'),
+    step('migrate', 1500, 'build'),
+    step('deploy', 2000, 'test', 'migrate'),
+  ],
+});
+
+/** The first ends at once. The others take minutes, and every second one has broken rows. */
+export const importRows = (n: number): WorkflowDefinition => ({
+  labels: { customer: pick(CUSTOMERS, n) },
+  tasks: [
+    step('download', 500),
+    {
+      id: 'rows',
+      run: run('importRow', { ms: n === 1 ? 0 : 2000, brokenRows: n % 2 === 0 ? [2, 137] : [] }),
+      queue: 'default',
+      maxAttempts: 1,
+      array: { from: 1, to: 500, maxParallel: n === 1 ? 50 : 2 },
+      dependsOn: ['download'],
+    },
+    step('index', 500, 'rows'),
+  ],
+});

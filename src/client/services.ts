@@ -17,10 +17,18 @@ export interface RolloutOptions {
 export class RolloutError extends QuorateError {
   /** The service at that time. `rollout.failure` has the output of the instance that failed. */
   readonly service: ServiceView;
+  /** The instance whose failure has ended the wait, or null. */
+  readonly instanceId: string | null;
 
-  constructor(code: 'rolloutFailed' | 'rolloutIncomplete', service: ServiceView, text: string) {
+  constructor(
+    code: 'rolloutFailed' | 'rolloutIncomplete',
+    service: ServiceView,
+    text: string,
+    instanceId: string | null = null,
+  ) {
     super(code, `service ${service.id}: ${text}`);
     this.service = service;
+    this.instanceId = instanceId;
   }
 }
 
@@ -38,10 +46,12 @@ export async function waitForRollout(
     (timeout === undefined ? Number.POSITIVE_INFINITY : parseDurationOption('timeout', timeout));
   let service = await getService();
   const version = given ?? service.rollout.failure?.version ?? service.version;
+  const { failureCount } = service;
   for (;;) {
     signal?.throwIfAborted();
     onProgress?.(service);
     if (hasEnded(service, version)) return service;
+    if (service.failureCount > failureCount) rejectCrashLoop(service);
     if (clock.nowMs() >= deadline) {
       const { counts, blocked } = service;
       const text = `${counts.updated} of ${counts.desired} instances of version ${service.version} are healthy after the timeout, and the cluster keeps trying`;
@@ -70,14 +80,28 @@ function hasEnded(service: ServiceView, version: number): boolean {
     if (rollout.state === 'rollingBack' && !isStuck) return false;
     const outcome =
       rollout.state === 'failed'
-        ? 'there is no earlier version, so it is tried on'
+        ? 'there is no earlier version to return to, so the cluster keeps starting it'
         : `it ${isBack ? 'was' : 'is being'} rolled back to version ${service.version}`;
     const text = `version ${version} has failed, and ${outcome}. Instance ${failure.instanceId}: ${failure.reason}`;
-    throw new RolloutError('rolloutFailed', service, text);
+    throw new RolloutError('rolloutFailed', service, text, failure.instanceId);
   }
   if (service.version !== version) {
     const text = `version ${service.version} has replaced version ${version} meanwhile`;
     throw new RolloutError('rolloutFailed', service, text);
   }
-  return state === 'ready' && counts.total === counts.desired;
+  return state === 'ready' && counts.total === counts.desired && counts.available === counts.total;
+}
+
+/** Outside of a rollout no `maxFailures` applies, so two failures in a row end the wait. */
+function rejectCrashLoop(service: ServiceView): void {
+  if (service.state !== 'degraded') return;
+  const failure = service.failures.findLast(({ instanceId }) =>
+    service.instances.some(
+      ({ id, state, restarts }) => id === instanceId && state === 'failed' && restarts > 0,
+    ),
+  );
+  if (failure === undefined) return;
+  const { instanceId, reason } = failure;
+  const text = `its instances keep failing, and the cluster keeps starting them. Instance ${instanceId}: ${reason}; quorate logs ${instanceId} has its output`;
+  throw new RolloutError('rolloutFailed', service, text, instanceId);
 }

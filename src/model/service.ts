@@ -41,7 +41,7 @@ export type HealthCheck = {
 export interface InstanceTemplate {
   readonly task: TaskTemplate;
   readonly ports: readonly Port[];
-  /** null: it is healthy once it has started. */
+  /** null: it is healthy once it has run for half a second. */
   readonly healthCheck: HealthCheck | null;
   /** Milliseconds between unlisting an instance and signalling it. */
   readonly shutdownDelay: number;
@@ -108,7 +108,7 @@ export interface ServiceVersion {
   readonly createdAt: ClusterTime;
 }
 
-/** failed: there was no version to roll back to. It is tried on, and may still complete. */
+/** failed: there was no version to roll back to. Its instances are still restarted, and it may still complete. */
 export const ROLLOUT_STATES = [
   'progressing',
   'complete',

@@ -217,6 +217,7 @@ const ServiceSummarySchema = Type.Object({
   counts: Type.Object({
     desired: Type.Integer(),
     healthy: Type.Integer(),
+    available: Type.Integer({ description: 'Healthy for at least update.minHealthyTime' }),
     updated: Type.Integer({ description: 'Healthy, and of the desired version' }),
     total: Type.Integer({ description: 'With those that wait, start or stop' }),
   }),

@@ -71,6 +71,9 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
 
   await t.test('S1: a version that exits is rolled back, with its output', async (t) => {
     const before = await client.listEndpoints('api');
+    t.match(await apply(`${api('1.10')}    queue: other`), {
+      stderr: /serviceConflict.*shop\.yaml:2: services\.api: .*queue api cannot change/,
+    });
     t.match(await apply(api('exits')), {
       code: 1,
       stderr: /DATABASE_URL is not set.*error \[rolloutFailed\].*rolled back to version 1/s,
@@ -104,6 +107,31 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     t.not((await client.listEndpoints('api'))[0]?.id, before?.id);
     t.match(await cluster.cli('services', 'remove', 'api', 'other'), { code: 4 });
     await waitFor('its removal', async () => (await client.listServices()).length === 0);
+  });
+
+  await t.test('a program that cannot start is never healthy', async (t) => {
+    await client.upsertService('typo', { command: ['no-such-program'] });
+    await t.rejects(client.waitForService('typo'), { code: 'rolloutFailed' });
+    const { stdout } = await cluster.cli('audit', '--all', '--limit', '0', '--json');
+    const healthy = stdout.split('\n').filter((line) => line.includes('instance.healthy'));
+    t.match(healthy.join(), /api:\d+/);
+    t.notMatch(healthy.join(), /typo/);
+    await client.removeService('typo');
+  });
+
+  await t.test('scale fails if the new instances crash after they were healthy', async (t) => {
+    const broken = join(folder, 'broken');
+    await client.upsertService('loop', {
+      command: ['sh', '-c', `test -e ${broken} && sleep 1 && exit 3; exec sleep 1000`],
+      update: { minHealthyTime: '3s' },
+    });
+    await client.waitForService('loop');
+    writeFileSync(broken, '');
+    t.match(await cluster.cli('services', 'scale', 'loop', '2'), {
+      code: 1,
+      stderr: /rolloutFailed.*keep failing.*exited with code 3/,
+    });
+    await client.removeService('loop');
   });
 
   await t.test('a command checks a global service, and is killed at its timeout', async (t) => {

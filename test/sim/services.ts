@@ -27,6 +27,7 @@ export function simulateServers(process: Process, random: SimRandom, others: Exe
   return {
     start(assignment, hooks, resources) {
       const [program, fate] = assignment.run.type === 'exec' ? assignment.run.argv : [];
+      if (hooks.onStarted !== undefined) process.clock.soon(hooks.onStarted);
       if (program !== 'serve' && program !== 'check')
         return others.start(assignment, hooks, resources);
       let resolve: (outcome: ExecutionOutcome) => void;

@@ -5,6 +5,7 @@ import {
   TASK_BY_ORDINAL,
   TASK_BY_ID,
   OTHER,
+  OTHER_ON_NODE,
   POSITION,
   SUBMITTED,
   WORKER_OF_NODE,
@@ -92,16 +93,16 @@ export class EventReader {
     } else if (opcode === ACTOR) {
       this.#actor = this.#internedString();
       this.#action = this.#internedString() ?? '';
-    } else if (opcode === OTHER) {
+    } else if (opcode === OTHER || opcode === OTHER_ON_NODE) {
       const kind = this.#internedString() ?? '';
       this.#add({
         kind,
         id: this.#text(),
-        node: null,
         handler: null,
         queue: this.#internedString(),
         before: this.#internedString(),
         after: this.#internedString(),
+        node: opcode === OTHER ? null : this.#internedString(),
       });
     } else throw damaged(this.#bytes);
   }

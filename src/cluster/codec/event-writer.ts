@@ -16,6 +16,7 @@ import type { TaskState } from '../../model/model.js';
  *   a position 0xc0 revision and time since the last position, index
  *   who does what          0xc1                          actor, action
  *   another entity changed  0xc2                          kind, id, queue, before, after
+ *   the same, on a node    0xc3 (cluster version 2)      the same, node
  */
 export const EVENTS_VERSION = 2;
 export const SUBMITTED = 0;
@@ -24,6 +25,7 @@ export const TASK_BY_ID = 0x80;
 export const POSITION = 0xc0;
 export const ACTOR = 0xc1;
 export const OTHER = 0xc2;
+export const OTHER_ON_NODE = 0xc3;
 
 /** A value of `actor`: the worker of the node that the event names. */
 export const WORKER_OF_NODE = '*';
@@ -145,15 +147,17 @@ export class EventWriter {
     queue: string | null,
     before: string | null,
     after: string | null,
+    node: string | null = null,
   ): void {
     this.#index++;
     this.#reserve(1);
-    this.#bytes[this.#offset++] = OTHER;
+    this.#bytes[this.#offset++] = node === null ? OTHER : OTHER_ON_NODE;
     this.#internedString(kind);
     this.#text(id);
     this.#internedString(queue);
     this.#internedString(before);
     this.#internedString(after);
+    if (node !== null) this.#internedString(node);
   }
 
   #internedString(text: string | null): void {

@@ -33,7 +33,7 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   });
   const { queue } = services.byId.get(instance.serviceId) as Service;
   if (last?.health !== health)
-    recorder.record('instance', instance.id, last?.health ?? null, health, queue);
+    recorder.record('instance', instance.id, last?.health ?? null, health, queue, task.nodeId);
 }
 
 /** Called for every task that finishes. */

@@ -59,13 +59,13 @@ export function checkService(state: ClusterState, { settings, template }: Upsert
 }
 
 /** Creates or changes a service. Only another template starts a rollout. */
-export function upsertService(context: ApplyContext, command: Upsert): Outcome {
+export function upsertService(context: ApplyContext, command: Upsert, isScale = false): Outcome {
   const { state, index } = context;
   const { settings, template, tokenId } = command;
   const existing = state.services.byId.get(settings.id);
   const isCurrent = existing !== undefined && isSame(getVersion(existing).template, template);
   // The version to which it was rolled back is now the desired one, so nothing has failed.
-  const acceptsRollback = isCurrent && existing.rollout.state === 'rolledBack';
+  const acceptsRollback = isCurrent && !isScale && existing.rollout.state === 'rolledBack';
   if (
     isCurrent &&
     !acceptsRollback &&
@@ -79,6 +79,9 @@ export function upsertService(context: ApplyContext, command: Upsert): Outcome {
     ...(existing ?? createService(context)),
     ...pickSettings(settings),
     ...(acceptsRollback && { rollout: { ...beginRollout(context), state: 'complete' } }),
+    // Nothing fails any more, and the next instances get a new chance.
+    ...(existing?.rollout.state === 'failed' &&
+      settings.replicas === 0 && { rollout: beginRollout(context) }),
     isRemoving: false,
   };
   const { stableVersion } = service;
@@ -150,7 +153,7 @@ export function changeService(
     if (replicas > 1 && template.task.exclusive === true)
       return conflict(id, 'it is exclusive, and can have at most one replica');
     const settings = { ...pickSettings(existing), replicas };
-    return upsertService(context, { type: 'upsertService', settings, template, tokenId });
+    return upsertService(context, { type: 'upsertService', settings, template, tokenId }, true);
   }
   if (existing.requestIds.includes(command.requestId)) return ok;
   const requestIds = [...existing.requestIds, command.requestId].slice(-MAX_REQUEST_IDS);
@@ -162,6 +165,11 @@ export function changeService(
   const { stableVersion, previousVersion, versions } = service;
   const version =
     command.version ?? (stableVersion === service.version ? previousVersion : stableVersion);
+  if (command.version === null && ['rollingBack', 'rolledBack'].includes(service.rollout.state))
+    return conflict(
+      id,
+      `it was already rolled back to version ${service.version}: name a version to go further back`,
+    );
   if (version === null) return conflict(id, 'no earlier version has completed: apply one');
   if (!versions.some(({ number }) => number === version))
     return conflict(

@@ -73,3 +73,10 @@ const MAX_BACKOFF_MS = 60_000;
 /** When a failed instance is replaced. */
 export const getRestartTime = ({ failedAt, restarts }: Instance): ClusterTime =>
   failedAt + Math.min(MIN_BACKOFF_MS * 2 ** Math.min(restarts, 16), MAX_BACKOFF_MS);
+
+/** Whether it has been healthy for the `minHealthyTime` of its service. */
+export const isAvailable = (
+  { update }: Service,
+  { state, instance }: ObservedInstance,
+  nowMs: number,
+): boolean => state === 'healthy' && nowMs - (instance.status?.since ?? 0) >= update.minHealthyTime;

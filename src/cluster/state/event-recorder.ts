@@ -101,10 +101,11 @@ export class EventRecorder {
     before: string | null,
     after: string | null,
     queue = kind === 'queue' ? id : null,
+    node: string | null = null,
   ): void {
     this.#begin();
-    this.all.writer.other(kind, id, queue, before, after);
-    if (this.#byUser) this.users.writer.other(kind, id, queue, before, after);
+    this.all.writer.other(kind, id, queue, before, after, node);
+    if (this.#byUser) this.users.writer.other(kind, id, queue, before, after, node);
   }
 
   /** The records to write. */

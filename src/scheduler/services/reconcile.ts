@@ -1,6 +1,7 @@
 import {
   findEligibleNodes,
   getRestartTime,
+  isAvailable,
   isLeaving,
   type ObservedInstance,
   observeAll,
@@ -61,7 +62,7 @@ class Planner {
   }
 
   plan(): ServiceStep | null {
-    const { isRemoving, replicas, rollout } = this.#service;
+    const { isRemoving, replicas, rollout, version, stableVersion } = this.#service;
     for (const each of this.#all)
       if (each.state === 'unhealthy')
         this.#stopInstance(each, `it is unhealthy: ${each.instance.status?.message}`, true);
@@ -73,7 +74,9 @@ class Planner {
       isDone = this.#all.length === 0;
     } else {
       const isAtGoal = replicas === null ? this.#planGlobal() : this.#planReplicated(replicas);
-      isDone = isAtGoal && rollout.state !== 'complete' && rollout.state !== 'rolledBack';
+      // A version without an instance has shown nothing, and must not become the stable one.
+      const hasRun = this.#all.length > 0 || stableVersion === version;
+      isDone = isAtGoal && hasRun && rollout.state !== 'complete' && rollout.state !== 'rolledBack';
     }
     if (!isDone && this.#stop.size + this.#forget.length + this.#start.length === 0) return null;
     const healthy = this.#active().filter(({ state }) => state === 'healthy').length;
@@ -334,8 +337,7 @@ class Planner {
     return nodeId !== null && isLeaving(this.#context.state.nodes.get(nodeId));
   }
 
-  #isAvailable({ state, instance }: ObservedInstance): boolean {
-    const healthyMs = this.#context.nowMs - (instance.status?.since ?? 0);
-    return state === 'healthy' && healthyMs >= this.#service.update.minHealthyTime;
+  #isAvailable(each: ObservedInstance): boolean {
+    return isAvailable(this.#service, each, this.#context.nowMs);
   }
 }

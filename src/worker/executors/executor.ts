@@ -42,8 +42,8 @@ export type CommandRunner = (
 ) => Promise<{ readonly error: string | null; readonly output: string }>;
 
 export interface ExecutorHooks {
-  /** Called once when a container runs. */
-  onStarted?(runCommand: CommandRunner): void;
+  /** Called once when a container runs, or when a program is launched, which may still fail. */
+  onStarted?(runInContainer?: CommandRunner): void;
   progress(fraction: number | null, message: string | null): void;
   /** Receives what the attempt writes. */
   readonly output: AttemptOutput;

@@ -122,12 +122,12 @@ export class InstanceAttempt implements RunningAttempt {
       });
     const resources = { ...this.#launch.resources, ports };
     const started = { ...assignment, hostPorts: this.#ports };
-    const onStarted = (runCommand: CommandRunner): void =>
+    const runProgram: CommandRunner = (argv, signal) =>
+      this.#runProgram({ ...run, argv } as Assignment['run'], resources, signal);
+    const onStarted = (runCommand = runProgram): void =>
       void this.#watchHealth(runCommand, isPublished);
     this.#run = executor.start(started, { ...hooks, onStarted }, resources);
     if (this.#stopReason !== null) this.#run.stop(this.#stopReason, assignment.stopTimeout);
-    if (run.type === 'exec')
-      onStarted((argv, signal) => this.#runProgram({ ...run, argv }, resources, signal));
     return this.#run.done;
   }
 
@@ -150,6 +150,8 @@ export class InstanceAttempt implements RunningAttempt {
     const { clock } = this.#host;
     const { signal } = this.#checking;
     if (check === null) {
+      // By then a program that cannot start has ended.
+      await pause(clock, STARTING_INTERVAL_MS, signal);
       if (!signal.aborted) this.#setHealth('healthy', null);
       return;
     }

@@ -40,7 +40,7 @@ export function findDeviation(state: ClusterState, service: Service): string | n
   const live = listLive(state, id);
   const isSettled =
     !isRemoving &&
-    (rollout.state === 'complete' || rollout.state === 'rolledBack') &&
+    (rollout.state === 'complete' || rollout.state === 'rolledBack' || replicas === 0) &&
     live.length === (replicas ?? state.nodes.size) &&
     live.length === state.services.instancesOf(id).size &&
     (replicas !== null || new Set(live.map(({ nodeId }) => nodeId)).size === live.length) &&

@@ -80,3 +80,57 @@ t.test('a version that exits is rolled back while the old instances serve', asyn
   t.same(view.instances, instances);
   t.match(view, { version: 1, rollout: { failure: { version: 2, output: 'boom' } } });
 });
+
+t.test('after a rollback, only an apply forgets the failure', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('api', { command: ['one'] });
+  await c.deploy('api', { command: ['two'] });
+  await c.apply('api', { command: ['crash'] });
+  await c.until('api', ({ rollout }) => rollout.state === 'rolledBack');
+  const params = { id: 'api' };
+  await t.rejects(
+    c.call('rollbackService', { params, body: {} }),
+    /already rolled back to version 2/,
+  );
+  const scaled = await c.call('scaleService', { params, body: { replicas: 2 } });
+  t.match(scaled.rollout, { state: 'rolledBack', failure: { version: 3 } });
+  t.match(await c.deploy('api', { command: ['two'] }), { rollout: { failure: null } });
+});
+
+t.test('a version that was applied without replicas is no target of a rollback', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('api', {});
+  await c.deploy('api', { command: ['crash'], replicas: 0 });
+  await c.elapse(3000);
+  await c.call('scaleService', { params: { id: 'api' }, body: { replicas: 1 } });
+  t.match(await c.until('api', ({ rollout }) => rollout.state === 'rolledBack'), {
+    version: 1,
+    counts: { healthy: 1 },
+  });
+});
+
+t.test('a first version that has failed is at rest without replicas', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.apply('api', { command: ['crash'] });
+  await c.until('api', ({ rollout }) => rollout.state === 'failed');
+  await c.call('scaleService', { params: { id: 'api' }, body: { replicas: 0 } });
+  t.match(await c.until('api', ({ state }) => state === 'ready'), { rollout: { failure: null } });
+});
+
+t.test('a restarted instance makes its service ready only once it is available', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const [first] = (await c.deploy('api', { update: { minHealthyTime: 5000 } })).instances;
+  await c.setHealth(first?.id as string, 'unhealthy');
+  const restarted = await c.until('api', ({ counts }) => counts.healthy === 1);
+  t.match(restarted, { state: 'degraded', counts: { available: 0 } });
+  t.match(await c.until('api', ({ state }) => state === 'ready'), { counts: { available: 1 } });
+});
+
+t.test('the events of an instance name its node and worker', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('api', {});
+  const query = { type: 'instance', node: 'w1' };
+  t.match((await c.call('listAuditEvents', { query })).events, [
+    { type: 'instance.healthy', node: 'w1', actor: 'worker w1' },
+  ]);
+});

@@ -31,7 +31,8 @@ export async function followRollout(
   const onProgress = ({ counts, rollout, blocked, version: wanted }: ServiceView): void => {
     const parts = [
       `${counts.updated} of ${counts.desired} instances of version ${wanted} are healthy`,
-      counts.total > counts.updated && `${counts.total - counts.updated} other`,
+      counts.total > counts.updated &&
+        `${counts.total - counts.updated} more are old, starting or stopping`,
       rollout.state === 'rollingBack' && 'rolling back',
       blocked,
     ];
@@ -43,7 +44,7 @@ export async function followRollout(
     return await client.waitForService(id, { version, timeout, onProgress });
   } catch (error) {
     const failure = error instanceof RolloutError ? error.service.rollout.failure : null;
-    if (failure?.output) {
+    if (failure?.output && failure.instanceId === (error as RolloutError).instanceId) {
       printStderr(`the last output of ${failure.instanceId}:`);
       for (const line of failure.output.trimEnd().split('\n')) printStderr(`  ${sanitize(line)}`);
     }

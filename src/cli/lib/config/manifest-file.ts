@@ -17,11 +17,9 @@ const TEXT_FIELDS = ['command', 'entrypoint', 'argv', 'env', 'labels'];
 export function readManifestFile(path: string): ManifestFile {
   const lineCounter = new LineCounter();
   const name = path === '-' ? 'stdin' : path;
+  const position = (offset: number): string => `${name}:${lineCounter.linePos(offset).line}`;
   const fail = (offset: number, text: string): UsageError =>
-    new UsageError(
-      `${name}:${lineCounter.linePos(offset).line}: ${text}; nothing was applied`,
-      'invalidRequest',
-    );
+    new UsageError(`${position(offset)}: ${text}; nothing was applied`, 'invalidRequest');
   const options = { lineCounter, merge: true, intAsBigInt: true, prettyErrors: false };
   const document = parseDocument(readText(path), options);
   const [problem] = [...document.errors, ...document.warnings];
@@ -35,9 +33,12 @@ export function readManifestFile(path: string): ManifestFile {
   return {
     manifest: document.toJS({ reviver, maxAliasCount: 100_000 }),
     locate(error) {
-      if (!(error instanceof QuorateError) || error.code !== 'invalidRequest') return error;
+      if (!(error instanceof QuorateError)) return error;
       const text = error.message.replace(/^body\.?:? ?/, '');
-      return text === error.message ? error : fail(findOffset(root, text, 0), text);
+      if (text === error.message) return error;
+      const offset = findOffset(root, text, 0);
+      if (error.code === 'invalidRequest') return fail(offset, text);
+      return new QuorateError(error.code, `${position(offset)}: ${text}`);
     },
   };
 }

@@ -109,7 +109,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
     isolation: launchers.isolation,
     start(
       assignment: Assignment,
-      { output, readResults }: ExecutorHooks,
+      { output, readResults, onStarted }: ExecutorHooks,
       allocated: AttemptResources = NO_ATTEMPT_RESOURCES,
     ): RunningAttempt {
       const { run } = assignment;
@@ -186,7 +186,13 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         assignment,
         program,
         settings,
-        { output, group, watchdog, prepared: readResults && prepareResults(readResults, scratch) },
+        {
+          output,
+          onStarted,
+          group,
+          watchdog,
+          prepared: readResults && prepareResults(readResults, scratch),
+        },
         options,
         launchers,
         () => {
@@ -242,6 +248,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #launchers: LauncherPool;
+  readonly #onStarted: ExecutorHooks['onStarted'];
   readonly #onFinished: () => void;
   readonly #group: AttemptCgroup | null;
   readonly #output: AttemptOutput;
@@ -269,11 +276,13 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     settings: ProgramOptions,
     {
       output,
+      onStarted,
       group,
       watchdog,
       prepared,
     }: {
       readonly output: AttemptOutput;
+      readonly onStarted: ExecutorHooks['onStarted'];
       readonly group: AttemptCgroup | null;
       readonly watchdog: Watchdog | null;
       /** The program starts after this. */
@@ -290,6 +299,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.#clock = options.clock;
     this.#logger = options.logger;
     this.#launchers = launchers;
+    this.#onStarted = onStarted;
     this.#onFinished = onFinished;
     this.#group = group;
     this.#watchdog = watchdog;
@@ -394,6 +404,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     }
     this.#launcher = launcher;
     launcher.run(this.#program, this);
+    this.#onStarted?.();
   }
 
   /** Signals each process once, and kills after `graceMs`. Later calls can only shorten that. */

@@ -1,6 +1,7 @@
 import {
   countDesired,
   getRestartTime,
+  isAvailable,
   type ObservedInstance,
   observeAll,
 } from '../../../../cluster/queries/services.js';
@@ -45,20 +46,26 @@ export function toSummary(
 ): ServiceSummary {
   const { id, queue, version, rollout, failureCount, revision } = service;
   const healthy = all.filter(({ state }) => state === 'healthy');
+  const nowMs = replica.clusterMs();
+  const unproven = healthy.filter((each) => !isAvailable(service, each, nowMs));
   const counts = {
     desired: countDesired(replica.state, service),
     healthy: healthy.length,
+    available: healthy.length - unproven.length,
     updated: healthy.filter(({ instance }) => instance.version === version).length,
     total: all.filter(({ state }) => state !== 'failed').length,
   };
-  const isDegraded = counts.healthy < counts.desired || rollout.state === 'failed';
+  // An instance in a crash loop can be healthy for a moment.
+  const restarted = unproven.filter(({ instance }) => instance.restarts > 0).length;
+  const isDegraded = counts.healthy - restarted < counts.desired || rollout.state === 'failed';
+  const isUpdating = isRollingOut(service) && counts.desired + counts.total > 0;
   const settled = isDegraded ? 'degraded' : 'ready';
   const { failure } = rollout;
   return {
     id,
     queue,
     mode: service.replicas === null ? 'global' : 'replicated',
-    state: service.isRemoving ? 'removing' : isRollingOut(service) ? 'updating' : settled,
+    state: service.isRemoving ? 'removing' : isUpdating ? 'updating' : settled,
     version,
     counts,
     blocked: service.isRemoving ? null : findObstacle(replica, service, all, counts),

@@ -11,6 +11,7 @@ import { OVERLOAD } from './overload-mutants.js';
 import { RAFT } from './raft-mutants.js';
 import { SDK } from './sdk-mutants.js';
 import { SCHEDULER } from './scheduler-mutants.js';
+import { SERVICES } from './service-mutants.js';
 import { SHELL } from './shell-mutants.js';
 import { UPGRADE } from './upgrade-mutants.js';
 import { WORKFLOWS } from './workflow-mutants.js';
@@ -31,4 +32,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...DASHBOARD,
   ...UPGRADE,
   ...WORKFLOWS,
+  ...SERVICES,
 ];

@@ -14,7 +14,7 @@ async function countListed(c: ServiceCluster): Promise<number[]> {
   ];
 }
 
-t.test('an instance is listed only while it is healthy', async (t) => {
+t.test('S2, S5: an instance is listed only while it is healthy', async (t) => {
   const c = await ServiceCluster.open(['a']);
   await c.apply('api', { ...WEB, command: ['slow'] });
   const { instances } = await c.until('api', ({ instances }) => instances[0]?.host === 'w1');
@@ -38,7 +38,7 @@ t.test('an instance is unlisted while it still runs', async (t) => {
   );
 });
 
-t.test("Traefik's document has no empty map", async (t) => {
+t.test("S3: Traefik's document has no empty map", async (t) => {
   const c = await ServiceCluster.open(['a']);
   const services = { api: { loadBalancer: { servers: [] } } };
   await c.deploy('api', { ports: ['http'], replicas: 0 });
@@ -51,7 +51,7 @@ t.test("Traefik's document has no empty map", async (t) => {
   t.strictSame(await c.call('getTraefikConfig'), {});
 });
 
-t.test('the same instances give the same bytes, also after a restart', async (t) => {
+t.test('S5: the same instances give the same bytes, also after a restart', async (t) => {
   const c = await ServiceCluster.open(['a', 'b']);
   await c.deploy('web', { ...WEB, replicas: 12 });
   await c.deploy('api', { ...WEB, replicas: 3 });
@@ -66,7 +66,7 @@ t.test('the same instances give the same bytes, also after a restart', async (t)
   t.equal(await read(), before);
 });
 
-t.test('without a quorum, discovery fails instead of listing nothing', async (t) => {
+t.test('S4: without a quorum, discovery fails instead of listing nothing', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const { leader } = sim;
   for (const follower of sim.followers) sim.crash(follower);

@@ -229,5 +229,12 @@ bench-scheduler: build ## replay production traces from TRACES=folder; draws the
 bench-start: build ## CPU time of short commands (status, tasks, --help, ...), against node -e 0
 	node dist/bench/start.js
 
+pack: $(NODE_MODULES) ## compile from scratch, write quorate-VERSION.tgz, and try the package (docs/releasing.md)
+	@test -z "$$(git status --porcelain)" || { echo 'error: there are uncommitted changes; commit them first' >&2; exit 2; }
+	@grep -qxF "## $$(node -p 'require("./package.json").version')" CHANGELOG.md || { echo 'error: CHANGELOG.md has no section for the version in package.json' >&2; exit 2; }
+	rm -rf dist
+	npm pack
+	node dist/test/install/main.js
+
 clean: ## remove the build output
 	rm -rf dist .out

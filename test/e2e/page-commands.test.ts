@@ -21,7 +21,8 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/deploy/systemd-cases.ts': /^docs\/deploy.md, A worker without root:/,
   'run by test/e2e/runbook.long.ts':
     /^docs\/runbook.md, Quorate(NoLeader|ManagerDown|StateDiverged|DiskFull|HighQueueLatency):/,
-  'not run: they build and test this repository': /^README.md, Two commands:/,
+  'not run: they build, test and publish this repository':
+    /^(README.md, Two commands:|docs\/releasing.md,)/,
   'not run: a global install changes the machine (test/install/ installs into a project)':
     /npm install --global/,
   'not run: they need a running systemd (test/deploy/systemd.test.ts checks the units)':
@@ -113,7 +114,21 @@ t.test(
     };
     const page = (path: string): Promise<string> => follow(terminal, path, { replace });
 
-    t.match(await page('README.md'), /^hello$/m);
+    const readme = (heading: string): Promise<string> =>
+      follow(terminal, 'README.md', { heading, replace });
+    for (const { text } of BLOCKS.filter((block) => block.page === 'README.md')) {
+      const name = /^# (\w+\.yaml)\n/.exec(text)?.[1];
+      if (name !== undefined) writeFileSync(join(terminal.home, name), text);
+    }
+    t.match(await readme('Three examples'), /^hello$/m);
+    await readme('A workflow');
+    t.match(await terminal.run('quorate ls'), /:publish +succeeded/);
+    const instances = new Set((await readme('A service')).match(/127\.0\.0\.1:\d+/g));
+    t.same(await Promise.all([...instances].map((address) => terminal.run(`curl -s ${address}`))), [
+      'hello',
+      'hello',
+    ]);
+    await terminal.run('quorate services rm web');
     await terminal.run('quorate run --id example -- echo output');
     t.match(await page('docs/logs.md'), /^made test\n(output\n){3}\{.*"output":"output\\n"/);
     t.match(await page('docs/schedules.md'), /Europe\/Berlin/);
@@ -130,6 +145,16 @@ t.test(
     t.match(await page('docs/tasks.md'), /^GPUs \d,\d, password \*\*\*\n$/);
   },
 );
+
+t.test('the demo of README.md starts, with a dashboard and tasks', async (t) => {
+  const port = await freePort(new Set(), null);
+  const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
+  await follow(terminal, 'README.md', {
+    heading: 'A cluster on your machine',
+    replace: { 'quorate dev': `quorate dev --port ${port}` },
+  });
+  await t.resolves(waitFor('tasks', async () => (await terminal.run('quorate ls --json')) !== ''));
+});
 
 t.test(
   'a cluster with TLS is set up, monitored, backed up and restored as the pages say',

@@ -108,8 +108,8 @@ t.test('the YAML examples are valid configurations of Prometheus or Quorate', as
   const file = join(terminal.home, 'example.yaml');
   await terminal.run('quorate init --data-dir unused --out manager-token');
   for (const { page, text } of blocksIn('yaml')) {
-    // page-commands.test.ts runs it.
-    if (page === 'docs/workflows.md') continue;
+    // page-commands.test.ts, services.test.ts and traefik.long.ts run these.
+    if (['README.md', 'docs/workflows.md', 'docs/services.md'].includes(page)) continue;
     writeFileSync(file, text.replace(/\/(var\/lib|etc)\/quorate\b/g, terminal.home));
     if (page === 'docs/metrics.md') promtool(t, ['check', 'config', '--syntax-only', file]);
     else await t.resolves(terminal.run('quorate config check example.yaml'), page);

@@ -1,0 +1,191 @@
+/** Draws the chart of README.md from bench/results/ and bench/README.md. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Series } from '../../bench/support/report.js';
+import { packageRoot } from '../package-root.js';
+
+type Spread = Pick<Series, 'median' | 'lowest' | 'highest'>;
+type Figures = readonly [ours: Spread, theirs: Spread, oursOverTheirs: Spread];
+
+interface Row {
+  readonly label: string;
+  /** `/s` for a rate, of which more is better, or `ms` for a time. */
+  readonly unit: '/s' | 'ms';
+  readonly figures: Figures;
+  readonly isOld: boolean;
+}
+
+interface Result {
+  readonly at: string;
+  readonly machine: { readonly cores: number; readonly node: string };
+}
+type Sides<Each> = Record<'quorate' | 'bullmq' | 'ratio', Each>;
+
+/** The time of revision c072a71. Later builds are slower: see "The baseline" in bench/README.md. */
+const OLD_BUILDS_UNTIL = '2026-12-25T02:46';
+
+const read = (path: string): string => readFileSync(join(packageRoot(), 'bench', path), 'utf8');
+const readResult = <Rest>(name: string): Result & Rest => JSON.parse(read(`results/${name}.json`));
+
+const lifecycle = readResult<{ results: Record<string, Sides<Spread>> }>('lifecycle');
+const latency = readResult<{ results: Record<string, Sides<{ p50Ms: Spread }>> }>('latency');
+const payloads = readResult<{ results: { row: string; cells: Spread[] }[] }>('payloads');
+const workflows = readResult<{ rows: (Sides<Spread> & { shape: string })[] }>('workflows');
+
+function required<Value>(value: Value | undefined, name: string): Value {
+  if (value === undefined) throw new Error(`the results in bench/ have no figure "${name}"`);
+  return value;
+}
+
+const toRow = (label: string, unit: Row['unit'], { at }: Result, figures: Figures): Row => ({
+  label,
+  unit,
+  figures,
+  isOld: at < OLD_BUILDS_UNTIL,
+});
+
+function lifecycleRow(label: string, name: string): Row {
+  const { quorate, bullmq, ratio } = required(lifecycle.results[name], name);
+  return toRow(label, '/s', lifecycle, [quorate, bullmq, ratio]);
+}
+
+function latencyRow(label: string, name: string): Row {
+  const { quorate, bullmq, ratio } = required(latency.results[name], name);
+  return toRow(label, 'ms', latency, [quorate.p50Ms, bullmq.p50Ms, ratio.p50Ms]);
+}
+
+function payloadRow(label: string, name: string): Row {
+  const cells = payloads.results.find(({ row }) => row === name)?.cells;
+  // The other cells are those with TLS.
+  const cell = (at: number): Spread => required(cells?.[at], name);
+  return toRow(label, name.endsWith('ms') ? 'ms' : '/s', payloads, [cell(0), cell(2), cell(3)]);
+}
+
+function workflowRow(label: string, name: string): Row {
+  const found = workflows.rows.find(({ shape }) => shape === name);
+  const { quorate, bullmq, ratio } = required(found, name);
+  return toRow(label, '/s', workflows, [quorate, bullmq, ratio]);
+}
+
+/** This bench has no result file. Its cells read `8,741 (8,527 .. 9,584)`. */
+function pgBossRow(label: string, name: string): Row {
+  const cells = new RegExp(`^\\| ${name} \\|(.*)`, 'm').exec(read('README.md'))?.[1]?.split('|');
+  const cell = (at: number): Spread => {
+    const numbers = cells?.[at]?.replaceAll(',', '').match(/\d+(?:\.\d+)?/g);
+    const number = (index: number): number => Number(required(numbers?.[index], name));
+    return { median: number(0), lowest: number(1), highest: number(2) };
+  };
+  return { label, unit: '/s', figures: [cell(0), cell(1), cell(2)], isOld: false };
+}
+
+const PEERS: Readonly<Record<string, readonly Row[]>> = {
+  BullMQ: [
+    lifecycleRow('Small tasks in batches, 50 workers', '50 workers, 10 slots, arrays of 100'),
+    payloadRow('Submit and await, 64 callers', 'run/s, 64 callers'),
+    lifecycleRow('Small tasks in batches, 200 workers', '200 workers, 10 slots, arrays of 100'),
+    workflowRow('Workflow: fan-in of 10,000 tasks', 'fanIn'),
+    lifecycleRow('Small tasks one by one, 50 workers', '50 workers, 10 slots, single adds'),
+    latencyRow('Submit to start, one caller', 'one caller with pauses'),
+    payloadRow('Tasks with 2 KiB of input', 'tasks/s, 2 KiB'),
+    payloadRow('Tasks with 16 KiB of input', 'tasks/s, 16 KiB'),
+    payloadRow(
+      'Submit to start, new managers',
+      "submit to start in the managers' first minute, ms",
+    ),
+    payloadRow('Tasks with 128 KiB of input', 'tasks/s, 128 KiB'),
+    payloadRow('Submit and await, one caller', 'run/s, one caller'),
+    workflowRow('Workflow: chain of 150 tasks', 'chain'),
+  ],
+  'pg-boss': [
+    pgBossRow('Group limits, 50 workers of 10 slots', '50 x 10'),
+    pgBossRow('Group limits, 1 worker of 500 slots', '1 x 500'),
+    pgBossRow('Group limits, 5 workers of 100 slots', '5 x 100'),
+  ],
+};
+
+const WIDTH = 860;
+const LINE = 24;
+const COLUMN = { label: 16, ours: 346, theirs: 426, ratio: WIDTH - 16 };
+const TICKS = [0.25, 0.5, 1, 2, 4];
+/** A logarithmic scale, on which half and twice the speed are equally far from the middle. */
+const x = (speed: number): number => Math.round(640 + 66 * Math.log2(speed));
+
+const text = (left: number, y: number, classes: string, content: string): string =>
+  `<text x="${left}" y="${y}" class="${classes}">${content}</text>`;
+
+const formatValue = ({ median }: Spread, unit: Row['unit']): string =>
+  unit === 'ms' ? `${median.toFixed(1)} ms` : `${Math.round(median).toLocaleString('en-US')}/s`;
+
+function drawRow({ label, unit, figures: [ours, theirs, ratio], isOld }: Row, y: number): string {
+  const toSpeed = (value: number): number => (unit === 'ms' ? 1 / value : value);
+  const speed = toSpeed(ratio.median);
+  const [from, to] = [x(toSpeed(ratio.lowest)), x(toSpeed(ratio.highest))];
+  return [
+    text(COLUMN.label, y, '', `${label}${isOld ? ' †' : ''}`),
+    text(COLUMN.ours, y, 'end', formatValue(ours, unit)),
+    text(COLUMN.theirs, y, 'end', formatValue(theirs, unit)),
+    `<path d="M${x(1)} ${y - 5}H${x(speed)}" class="${speed < 1 ? 'slower' : 'faster'}"/>`,
+    `<path d="M${from} ${y - 9}v8m0-4H${to}m0-4v8" class="range"/>`,
+    text(COLUMN.ratio, y, 'end bold', `${speed.toFixed(2)}×`),
+  ].join('');
+}
+
+function drawPeer(peer: string, rows: readonly Row[], top: number): string {
+  const height = rows.length * LINE;
+  return [
+    text(COLUMN.label, top, 'bold', `Against ${peer}`),
+    text(COLUMN.ours, top, 'end muted', 'Quorate'),
+    text(COLUMN.theirs, top, 'end muted', peer),
+    ...TICKS.map(
+      (tick) =>
+        `${text(x(tick), top, 'middle muted', `${tick}×`)}<path d="M${x(tick)} ${top + 7}v${height}" class="${tick === 1 ? 'axis' : 'grid'}"/>`,
+    ),
+    ...rows.map((row, at) => drawRow(row, top + (at + 1) * LINE)),
+  ].join('\n');
+}
+
+const STYLE = `svg { --page: #fff; --text: #1f2328; --muted: #59636e; --grid: #d1d9e0; --faster: #79b8ff; --slower: #ffb066 }
+@media (prefers-color-scheme: dark) { svg { --page: #0d1117; --text: #f0f6fc; --muted: #9198a1; --grid: #3d444d; --faster: #1f6feb; --slower: #bd561d } }
+rect { fill: var(--page, #fff) } text { fill: var(--text, #000) } path { fill: none }
+.muted { fill: var(--muted, #000) } .bold { font-weight: bold } .end { text-anchor: end } .middle { text-anchor: middle }
+.grid { stroke: var(--grid, #ccc) } .axis { stroke: var(--muted, #000) } .range { stroke: var(--text, #000) }
+.faster { stroke: var(--faster, #79b8ff); stroke-width: 15 } .slower { stroke: var(--slower, #ffb066); stroke-width: 15 }`;
+
+function listConditions(): string[] {
+  const machines = new Set(
+    [lifecycle, latency, payloads, workflows].map(
+      ({ machine }) => `${machine.cores} cores, Node.js ${machine.node.slice(1)}`,
+    ),
+  );
+  return [
+    'Bars: the median of the ratios of alternating rounds, on a logarithmic scale. Whiskers: the lowest and highest round.',
+    `Servers, workers and callers share one machine (${[...machines].join('; ')}). Handlers do no work. No TLS.`,
+    'Quorate has three managers. BullMQ has one Redis that syncs every write, and pg-boss one PostgreSQL, without replicas.',
+    '† Measured on an older build of Quorate. Later builds were slower with small tasks.',
+  ];
+}
+
+export function drawSpeedChart(): string {
+  const parts = [
+    text(COLUMN.label, 28, 'bold', "Quorate's speed, relative to other job queues"),
+    text(x(1) - 10, 28, 'end', '← Quorate is slower'),
+    text(x(1) + 10, 28, '', 'Quorate is faster →'),
+  ];
+  let y = 58;
+  for (const [peer, rows] of Object.entries(PEERS)) {
+    parts.push(drawPeer(peer, rows, y));
+    y += (rows.length + 1.5) * LINE;
+  }
+  for (const line of listConditions()) {
+    parts.push(text(COLUMN.label, y, 'muted', line));
+    y += 18;
+  }
+  return `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${y}" width="${WIDTH}" font-family="Helvetica, Arial, sans-serif" font-size="13">
+<!-- Generated from test/docs/ by make docs. Do not edit. -->
+<title>Quorate's speed, relative to BullMQ and pg-boss</title>
+<style>${STYLE}</style>
+<rect width="100%" height="100%" rx="6"/>
+${parts.join('\n')}
+</svg>
+`;
+}

@@ -28,7 +28,7 @@ RUN_TESTS := node --test --test-reporter=./dist/test/reporter.js
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-18s %s\n", $$1, $$2}'
 
-$(NODE_MODULES): package.json package-lock.json
+$(NODE_MODULES): package-lock.json
 	@command -v npm >/dev/null || { echo 'error: npm is not installed; Quorate needs Node.js 20.19 or newer with npm' >&2; exit 1; }
 	npm ci --no-audit --no-fund --loglevel=error
 	@touch $@

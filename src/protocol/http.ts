@@ -1,4 +1,5 @@
 import { type Static, type TSchema, Type } from 'typebox';
+import { PENDING_FILTERS } from '../model/queue.js';
 import {
   ClusterVersionSchema,
   ClusterViewSchema,
@@ -110,6 +111,12 @@ const When = Type.Optional(
 const TaskQuerySchema = Type.Object(
   {
     state: Type.Optional(TaskStateSchema),
+    pendingReason: Type.Optional(
+      Type.Enum([...PENDING_FILTERS], {
+        description:
+          'Only pending tasks with this reason. backlog: paused, limit, capacity or noSuchNode',
+      }),
+    ),
     nodeId: Type.Optional(Id),
     handler: Type.Optional(Id),
     queue: Type.Optional(Id),

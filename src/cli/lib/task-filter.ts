@@ -2,6 +2,7 @@ import { type Command, Option } from 'commander';
 import type { Client, TaskFilter } from '../../client/client.js';
 import type { TaskView } from '../../protocol/schemas.js';
 import { UsageError } from './exit.js';
+import { PENDING_FILTERS, type PendingFilter } from '../../model/queue.js';
 import type { WallTime } from '../../model/time.js';
 import { formatTime } from './output.js';
 import { parseDurationFlag, parseId } from './parse.js';
@@ -10,6 +11,7 @@ import { ProgressBar } from './progress.js';
 /** The flags that select tasks, for `tasks`, `retry` and `cancel`. */
 export interface FilterFlags {
   state?: TaskView['state'];
+  pendingReason?: PendingFilter;
   node?: string;
   handler?: string;
   queue?: string;
@@ -22,8 +24,15 @@ export interface FilterFlags {
 }
 
 export function addFilterOptions(command: Command, states: readonly TaskView['state'][]): Command {
+  command.addOption(new Option('--state <state>', 'only tasks in this state').choices(states));
+  if (states.includes('pending'))
+    command.addOption(
+      new Option(
+        '--pending-reason <reason>',
+        'only pending tasks that wait for this reason; backlog: all that are due',
+      ).choices(PENDING_FILTERS),
+    );
   return command
-    .addOption(new Option('--state <state>', 'only tasks in this state').choices(states))
     .option('--node <id>', 'only tasks on this node')
     .option('--handler <name>', 'only tasks of this handler')
     .option('--queue <name>', 'only tasks of this queue')
@@ -45,11 +54,13 @@ export function parseFilter(
   flags: FilterFlags,
   wallMs: WallTime,
 ): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
-  const { state, node, handler, queue, group, key, label, since, until, text } = flags;
+  const { state, pendingReason, node, handler, queue, group, key, label, since, until, text } =
+    flags;
   if (label !== undefined && label.indexOf('=') < 1)
     throw new UsageError(`--label ${label}: write it as NAME=VALUE`);
   return {
     ...(state === undefined ? {} : { state }),
+    ...(pendingReason === undefined ? {} : { pendingReason }),
     ...(node === undefined ? {} : { nodeId: parseId(node, '--node') }),
     ...(handler === undefined ? {} : { handler: parseId(handler, '--handler') }),
     ...(queue === undefined ? {} : { queue: parseId(queue, '--queue') }),

@@ -262,3 +262,33 @@ t.test('pages of schedules and nodes end at a size, and the next one has the res
     t.equal(rest.cursor, null);
   }
 });
+
+t.test('pendingReason tells the backlog from tasks that are not due, across pages', async (t) => {
+  const sim = await VirtualCluster.open();
+  const { leader } = sim;
+  const run = { type: 'handler', name: 'mail' };
+  const body = [
+    { id: 'due', run },
+    ...Array.from({ length: 5 }, (_, at) => ({ id: `later${at}`, run, delay: '1h' })),
+    { id: 'held', run, queue: 'reports' },
+    { id: 'gone', run },
+  ];
+  await sim.wait(sim.call(leader, 'pause', { body: { queue: 'reports' } }));
+  await sim.wait(sim.call(leader, 'submitTasks', { body }));
+  await sim.wait(
+    sim.call(leader, 'submitTasks', { body: { id: 'next', run, dependsOn: ['due'] } }),
+  );
+  await sim.wait(sim.call(leader, 'cancelTask', { params: { id: 'gone' }, body: {} }));
+  const list = async (query: object, cursor?: string): Promise<string[]> => {
+    const page: ResponseOf<'listTasks'> = await sim.wait(
+      sim.call(leader, 'listTasks', { query: { ...query, limit: 2, ...(cursor && { cursor }) } }),
+    );
+    const rest = page.cursor === null ? [] : await list(query, page.cursor);
+    return [...page.tasks.map(({ id }) => id), ...rest];
+  };
+  t.same(await list({ pendingReason: 'backlog' }), ['due', 'held']);
+  t.same(await list({ pendingReason: 'paused', state: 'pending' }), ['held']);
+  t.same(await list({ pendingReason: 'dependency' }), ['next']);
+  t.equal((await list({ pendingReason: 'scheduled' })).length, 5);
+  await t.rejects(list({ pendingReason: 'backlog', state: 'failed' }), { code: 'invalidRequest' });
+});

@@ -66,6 +66,8 @@ export const createListSource = (replica: Replica, clock: Clock): ListSource => 
 
 export interface TaskPageOptions {
   readonly filter: TaskQuery;
+  /** A further condition, for facts that are not stored with the task. */
+  readonly accepts?: (task: Task) => boolean;
   readonly limit: number;
   /** Null: unfinished tasks in submission order, then finished ones newest first. */
   readonly order: 'newest' | 'oldest' | null;
@@ -167,9 +169,9 @@ class Page {
   add(task: Task): void {
     this.checked += 1;
     this.lastScannedAt = getTaskTime(task);
-    const { filter } = this.options;
+    const { filter, accepts } = this.options;
     const { readInput } = this.#source;
-    if (!matches(filter, task)) return;
+    if (!matches(filter, task) || accepts?.(task) === false) return;
     if (filter.text !== null) {
       this.#searchedBytes += payloadBytes(task.spec);
       if (!containsText(task, filter.text, readInput)) return;

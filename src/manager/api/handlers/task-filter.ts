@@ -8,13 +8,14 @@ import type { Scope } from '../../../model/scope.js';
 
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
 export function taskFilter(
-  { state, nodeId, handler, queue, group, key, label, since, until, text }: QueryOf<'listTasks'>,
+  query: QueryOf<'listTasks'>,
   clockSegments: readonly ClockSegment[],
   scope: Scope,
 ): TaskQuery {
+  const { nodeId, handler, queue, group, key, label, since, until, text } = query;
   return {
     scope,
-    state: state ?? null,
+    state: parseState(query),
     nodeId: nodeId ?? null,
     handler: handler ?? null,
     queue: queue ?? null,
@@ -31,6 +32,16 @@ export function taskFilter(
         : toClusterTime(clockSegments, parseDate(until, 'until')),
     text: text ?? null,
   };
+}
+
+function parseState({ state, pendingReason }: QueryOf<'listTasks'>): TaskQuery['state'] {
+  if (pendingReason === undefined) return state ?? null;
+  if (state !== undefined && state !== 'pending')
+    throw new QuorateError(
+      'invalidRequest',
+      `query.state is ${state}, but only pending tasks have a pendingReason: leave out one of them`,
+    );
+  return 'pending';
 }
 
 function parseLabel(text: string): TaskQuery['label'] {

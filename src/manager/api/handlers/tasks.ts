@@ -1,6 +1,7 @@
 import { serviceOf } from '../../../model/service.js';
 import { taskId as toTaskId } from '../../../model/ids.js';
 import { FINISHED } from '../../../model/model.js';
+import { matchesPendingFilter, type PendingReason } from '../../../model/queue.js';
 import { toWallTime, toClusterTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
 import { type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
@@ -11,7 +12,7 @@ import { type Caller, redactFor } from '../access/roles.js';
 import type { ApiHandlers } from '../api.js';
 import type { ClusterTime, WallTime } from '../../../model/time.js';
 import { formatCursor, parseCursor } from './cursors.js';
-import { createListSource, readTaskPage } from './list-tasks.js';
+import { createListSource, readTaskPage, type TaskPageOptions } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE, requireTask } from './reads.js';
@@ -56,14 +57,16 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
   };
   const listSource = createListSource(replica, clock);
   const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
-  const toView = (caller: Caller | null | undefined, snapshot: TaskSnapshot): TaskView => {
+  const getPendingReason = (id: string): PendingReason => {
     const { state, leadership } = replica;
-    const view = taskWithDates(redactFor(caller, snapshot), state.clockSegments) as TaskView;
     const scheduler = leadership?.placement.scheduler ?? null;
     // A listed task may have got its node since it was read.
-    if (view.state === 'pending')
-      view.pendingReason =
-        findPendingReason(state, toTaskId(view.id), replica.clusterMs(), scheduler) ?? 'capacity';
+    return findPendingReason(state, toTaskId(id), replica.clusterMs(), scheduler) ?? 'capacity';
+  };
+  const toView = (caller: Caller | null | undefined, snapshot: TaskSnapshot): TaskView => {
+    const { clockSegments } = replica.state;
+    const view = taskWithDates(redactFor(caller, snapshot), clockSegments) as TaskView;
+    if (view.state === 'pending') view.pendingReason = getPendingReason(view.id);
     return view;
   };
   const getView = (caller: Caller | null | undefined, id: string): TaskView =>
@@ -88,8 +91,12 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         // One write serves any number of lists.
         await listSource.yieldLoop();
       }
-      const pageOptions = {
+      const { pendingReason } = query;
+      const pageOptions: TaskPageOptions = {
         filter: taskFilter(query, replica.state.clockSegments, caller?.queues),
+        ...(pendingReason && {
+          accepts: ({ spec }) => matchesPendingFilter(pendingReason, getPendingReason(spec.id)),
+        }),
         limit: query.limit ?? DEFAULT_PAGE_SIZE,
         order: query.order ?? null,
       };

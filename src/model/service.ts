@@ -221,7 +221,7 @@ export const isRollingOut = ({ rollout: { state } }: Service): boolean =>
 const SUBMITTER_PREFIX = 'service ';
 
 /** The service of which the task is or was an instance, or null. */
-export const serviceOf = ({ submittedBy }: TaskSpec): string | null =>
+export const serviceOf = ({ submittedBy }: Pick<TaskSpec, 'submittedBy'>): string | null =>
   submittedBy.startsWith(SUBMITTER_PREFIX) ? submittedBy.slice(SUBMITTER_PREFIX.length) : null;
 
 const ANYWHERE: InstancePlacement = { nodeId: null, zone: null, restarts: 0 };

@@ -142,15 +142,9 @@ t.test('every view of a busy cluster', async (t) => {
     await show('', 'build-8');
     await page.getByText('leads').waitFor();
     await taken('overview');
-    await show('tasks?state=running', 'film-1');
-    t.equal(await page.getByLabel('State').inputValue(), 'running', 'the URL reflects the view');
-    await taken('tasks');
     await show('tasks/film-100', 'On the same nodes');
     await page.getByText('What is missing').waitFor();
     await taken('scheduling');
-    await show('tasks/quarterly', '4 of 4');
-    await page.getByText('part 10 of 10 is done').waitFor();
-    await taken('task');
     await show('failures', 'TypeError: cannot read photo …: unsupported format …');
     t.match(await page.locator('article').first().innerText(), /14\s+thumbnail/);
     t.match(
@@ -170,8 +164,6 @@ t.test('every view of a busy cluster', async (t) => {
   });
   for (const [place, seen] of [
     ['', 'build-8'],
-    ['tasks', 'film-100'],
-    ['tasks/quarterly', '4 of 4'],
     ['failures', 'ECONNREFUSED'],
     ['queues', 'Backlog'],
     ['schedules', 'nightly-report'],

@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { LogPage, LogOffset } from '../../protocol/log-schemas.js';
-import { callApi } from '../api.js';
+import { type ApiError, callApi } from '../api.js';
 import { untilVisible } from '../hooks.js';
 import { count } from '../text.js';
 import { Section } from './common.js';
@@ -59,18 +59,21 @@ async function read(
   let last = 0;
   while (!signal.aborted) {
     await untilVisible();
-    const page: LogPage | null = await callApi('getLog', {
+    const page: LogPage | 'deleted' | null = await callApi('getLog', {
       params: { id },
       query: { ...position, wait: WAIT_MS },
-    }).catch(() => null);
-    if (signal.aborted) return;
+    }).catch(({ code }: ApiError) => (code === 'taskNotFound' ? 'deleted' : null));
+    if (signal.aborted || page === 'deleted') return;
     if (page !== null) {
       const { attempt, epoch, nodeId, from, output, missing, next } = page;
       const skipped = from - (epoch === position.epoch ? position.from : 0);
-      if (epoch !== last && last !== 0) add(`\n--- attempt ${attempt}, on ${nodeId}\n`);
+      if (epoch !== last && (output !== '' || skipped > 0)) {
+        if (last !== 0) add('\n');
+        if (last !== 0 || attempt > 1) add(`--- attempt ${attempt}, on ${nodeId}\n`);
+        last = epoch;
+      }
       if (skipped > 0) add(`--- ${count(skipped)} bytes before this are not available any more\n`);
       if (output !== '') add(output);
-      if (output !== '' || epoch !== position.epoch) last = epoch;
       onMissing(missing);
       if (next === null) return;
       const same = next.epoch === position.epoch && next.from === position.from;

@@ -1,30 +1,31 @@
+import type { TaskView } from '../../protocol/schemas.js';
 import { useQuery } from '../hooks.js';
-import { ErrorMessage, Section } from '../components/common.js';
+import { ErrorMessage, Section, TaskLink } from '../components/common.js';
+import { linkTo } from '../router.js';
+import { describeWait } from './tasks/facts.js';
 
 const SHOWN = 20;
-const WAITS_FOR = {
-  scheduled: 'its start time',
-  backoff: 'the end of its backoff',
-  paused: 'the end of a pause',
-  limit: 'a limit of its queue',
-  dependency: 'another task',
-  capacity: 'free capacity',
-  noSuchNode: 'a node that can run it',
-};
 
 /** Explains why a task waits: what is before it, and what is missing on each node. */
-export function Scheduling({ id }: { readonly id: string }) {
-  const { response, error } = useQuery('explainTask', { params: { id } }, 5000);
+export function Scheduling({ task }: { readonly task: TaskView }) {
+  const { response, error } = useQuery('explainTask', { params: { id: task.id } }, 5000);
   if (response === null) return <ErrorMessage error={error} />;
-  const { summary, unblock, nodes, facts, pendingReason } = response;
+  const { summary, unblock, nodes, facts, waitsFor = [] } = response;
+  const hasObstacles = nodes.some(({ fits }) => !fits);
   return (
     <Section title="Scheduling">
-      {pendingReason !== null && (
-        <p>
-          It waits for <b>{WAITS_FOR[pendingReason]}</b>.
+      <p>
+        <b>{describeWait(task)}.</b>
+      </p>
+      <p>{summary}</p>
+      {waitsFor.length > 0 && (
+        <p class="facts-line">
+          Waits for
+          {waitsFor.map((id) => (
+            <TaskLink key={id} id={id} />
+          ))}
         </p>
       )}
-      <p>{summary}</p>
       {facts.map((each) => (
         <p key={each}>{each}</p>
       ))}
@@ -33,7 +34,7 @@ export function Scheduling({ id }: { readonly id: string }) {
           {each}
         </p>
       ))}
-      {nodes.length > 0 && (
+      {hasObstacles && (
         <table>
           <thead>
             <tr>
@@ -44,18 +45,16 @@ export function Scheduling({ id }: { readonly id: string }) {
           <tbody>
             {nodes.slice(0, SHOWN).map(({ nodeId, fits, reasons }) => (
               <tr key={nodeId}>
-                <th scope="row">{nodeId}</th>
-                <td>
-                  {fits
-                    ? 'nothing: it can run here now'
-                    : reasons.map(({ detail }) => detail).join('; ')}
-                </td>
+                <th scope="row">
+                  <a href={linkTo(['nodes', nodeId])}>{nodeId}</a>
+                </th>
+                <td>{fits ? 'nothing' : reasons.map(({ detail }) => detail).join('; ')}</td>
               </tr>
             ))}
           </tbody>
         </table>
       )}
-      {nodes.length > SHOWN && (
+      {hasObstacles && nodes.length > SHOWN && (
         <p class="quiet">Only the {SHOWN} nodes that miss least are shown.</p>
       )}
     </Section>

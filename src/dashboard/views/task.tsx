@@ -1,239 +1,152 @@
-import { useEffect } from 'preact/hooks';
-import { attemptLimit } from '../../model/attempts.js';
-import type { TaskView } from '../../protocol/schemas.js';
-import { linkTo } from '../router.js';
-import type { ViewProps } from '../view-props.js';
-import { callApi } from '../api.js';
-import { follow } from '../follow.js';
-import { useAction, useQuery } from '../hooks.js';
-import { Log } from '../components/log.js';
-import { Ago, ErrorMessage, Section, State, ConfirmButton } from '../components/common.js';
-import {
-  formatTime,
-  pluralize,
-  clusterNow,
-  duration,
-  formatDateTime,
-  hasRole,
-  memory,
-  formatRun,
-} from '../text.js';
-import { Scheduling } from './scheduling.js';
+import { useEffect, useMemo } from 'preact/hooks';
 import { stringifyJson } from '../../model/json-numbers.js';
+import { serviceOf } from '../../model/service.js';
+import type { TaskView } from '../../protocol/schemas.js';
+import { ErrorMessage, Section, State } from '../components/common.js';
+import { ErrorView } from '../components/error-view.js';
+import { Log } from '../components/log.js';
+import { TextBlock } from '../components/text-block.js';
+import { follow } from '../follow.js';
+import { useQuery } from '../hooks.js';
+import { linkTo } from '../router.js';
+import { formatRun } from '../text.js';
+import type { DetailProps } from '../view-props.js';
+import { Scheduling } from './scheduling.js';
+import { Attempts } from './tasks/attempts.js';
+import { TaskButtons } from './tasks/buttons.js';
+import { Details } from './tasks/details.js';
+import { isWorkflow, runOf } from './tasks/facts.js';
 
 const POLL_MS = 5000;
-const SECONDS_BELOW_MS = 600_000;
-const FINISHED: ReadonlySet<string> = new Set(['succeeded', 'failed', 'cancelled']);
 
-export function Task({ id, role }: ViewProps & { readonly id: string }) {
+export function Task({ id, role, scope }: DetailProps) {
   const {
     response: task,
     error,
     refresh,
   } = useQuery('getTask', { params: { id }, query: {} }, POLL_MS);
-  const act = useAction(refresh);
+  const exists = task !== null && error?.code !== 'taskNotFound';
   useEffect(() => {
+    if (!exists) return;
     const controller = new AbortController();
     void follow({ task: id }, { onEvents: refresh, live: () => {} }, controller.signal);
     return () => controller.abort();
-  }, [id]);
-  if (task === null)
-    return error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />;
-  const canSubmit = hasRole(role, 'submit');
-  const params = { id };
-  const force = task.stuckAt > 0;
+  }, [id, exists]);
+  if (task === null && error === null) return <p role="status">Loading…</p>;
   return (
     <>
-      <div class="title">
+      <div class="task-heading">
         <h1 class="id">{id}</h1>
-        <State of={task.state} />
-        {canSubmit && !FINISHED.has(task.state) && (
-          <ConfirmButton
-            text={force ? 'Cancel by force' : 'Cancel'}
-            disabled={act.busy || (task.cancelRequested && !force)}
-            act={() =>
-              act.run(() =>
-                callApi('cancelTask', {
-                  params,
-                  body: { reason: 'cancelled in the dashboard', force },
-                }),
-              )
-            }
-          />
-        )}
-        {canSubmit && (task.state === 'failed' || task.state === 'cancelled') && (
-          <button
-            type="button"
-            class="first"
-            disabled={act.busy}
-            onClick={() => act.run(() => callApi('retryTask', { params }))}
-          >
-            Try again
-          </button>
-        )}
+        {task !== null && <State of={exists ? task.state : 'deleted'} />}
+        {exists && <TaskButtons task={task} caller={{ role, scope }} refresh={refresh} />}
       </div>
-      <ErrorMessage error={act.error} />
-      {force && (
-        <p role="status">Stuck: its code does not stop, and keeps its slots and its key.</p>
-      )}
-      <pre class="command">{formatRun(task.run)}</pre>
-      {task.state === 'pending' && <Scheduling id={id} />}
-      {task.attempts.length > 0 && (
-        <Section title="Attempts" aside={`${task.attempt} of ${attemptLimit(task)}`}>
-          <Attempts task={task} />
-        </Section>
-      )}
-      <Result task={task} />
-      {task.attempts.length > 0 && <Log id={id} key={task.retriedAt} />}
-      <Section title="Details">
-        <Details task={task} />
-      </Section>
-    </>
-  );
-}
-
-/** Shows the attempts over time, with a line for each node. */
-function Attempts({ task: { attempts, submittedAt, finishedAt } }: { readonly task: TaskView }) {
-  const until = finishedAt ?? clusterNow();
-  // Most of a long wait is left out, otherwise the attempts would be too thin to see.
-  const firstAssignedAt = attempts[0]?.assignedAt ?? submittedAt;
-  const startAt = Math.max(submittedAt, firstAssignedAt - (until - firstAssignedAt) / 4);
-  const spanMs = Math.max(1, until - startAt);
-  const nodes = [...new Set(attempts.map(({ nodeId }) => nodeId))];
-  const percent = (ms: number): string => `${Math.max(0, Math.min(100, (ms / spanMs) * 100))}%`;
-  return (
-    <>
-      <div class="line" aria-hidden="true">
-        {nodes.map((node) => (
-          <div key={node}>
-            <span>{node}</span>
-            <div>
-              {attempts
-                .filter(({ nodeId }) => nodeId === node)
-                .map(({ epoch, assignedAt, finishedAt, outcome }) => (
-                  <i
-                    key={epoch}
-                    class={outcome ?? 'running'}
-                    style={{
-                      left: percent(assignedAt - startAt),
-                      width: percent((finishedAt ?? until) - assignedAt),
-                    }}
-                  />
-                ))}
-            </div>
-          </div>
-        ))}
-        <p>
-          <span>{formatTime(startAt, spanMs < SECONDS_BELOW_MS)}</span>
-          <span>{finishedAt === null ? 'now' : formatTime(until, spanMs < SECONDS_BELOW_MS)}</span>
+      {error?.code === 'taskNotFound' ? (
+        <p role="status" class="task-notice">
+          {task === null
+            ? 'There is no such task. It was never submitted, or it was deleted after it finished.'
+            : `This task has been deleted. The page shows it as it was last seen: ${task.state}.`}{' '}
+          {task === null &&
+            scope !== undefined &&
+            `Or it is in another queue: your token is limited to ${scope.join(', ')}. `}
+          <a href={linkTo(['tasks'])}>All tasks</a>
         </p>
-      </div>
-      <table class="attempts">
-        <thead>
-          <tr>
-            <th class="number">Attempt</th>
-            <th>Node</th>
-            <th>End</th>
-            <th class="number">Took</th>
-            <th class="wide">Why</th>
-          </tr>
-        </thead>
-        <tbody>
-          {attempts.map(
-            ({ attempt, epoch, nodeId, outcome, startedAt, assignedAt, finishedAt, reason }) => (
-              <tr key={epoch}>
-                <td class="number">{attempt}</td>
-                <td>{nodeId}</td>
-                <td>
-                  <State of={outcome ?? (startedAt === null ? 'assigned' : 'running')} />
-                </td>
-                <td class="number">{duration((finishedAt ?? clusterNow()) - assignedAt)}</td>
-                <td class="wide">{reason}</td>
-              </tr>
-            ),
-          )}
-        </tbody>
-      </table>
+      ) : (
+        <ErrorMessage error={error} />
+      )}
+      {task !== null && <Body key={task.submittedRevision} task={task} exists={exists} />}
     </>
   );
 }
 
-function Result({ task: { result, progress, finishedAt } }: { readonly task: TaskView }) {
-  const { fraction = null, message = null } = (finishedAt === null ? progress : null) ?? {};
+function Body({ task, exists }: { readonly task: TaskView; readonly exists: boolean }) {
+  const hasRun = task.attempts.length > 0;
+  return (
+    <div class="task-page">
+      <div>
+        {exists && <Notices task={task} />}
+        {exists && task.state === 'pending' && !isWorkflow(task) && (
+          <Scheduling task={task} key={`${task.revision} ${task.pendingReason}`} />
+        )}
+        <Progress task={task} />
+        <Result task={task} />
+        {!isWorkflow(task) && <Input task={task} />}
+        {hasRun && <Attempts task={task} />}
+        {hasRun && <Log id={task.id} key={task.retriedAt} />}
+      </div>
+      <Details task={task} />
+    </div>
+  );
+}
+
+interface PartProps {
+  readonly task: TaskView;
+}
+
+function Notices({ task }: PartProps) {
+  const service = serviceOf(task);
+  const stopping =
+    task.stuckAt > 0
+      ? 'Stuck: its code does not stop, and keeps its slots and its key.'
+      : task.cancelRequested && 'It is being cancelled.';
   return (
     <>
-      {(fraction !== null || message !== null) && (
-        <Section title="Progress">
-          <p>
-            {fraction !== null && <progress value={fraction} max={1} />} {message}
-          </p>
-        </Section>
+      {task.finishedAt === null && stopping && (
+        <p role="status" class="task-notice">
+          {stopping}
+        </p>
       )}
-      {result !== null &&
-        (result.error !== null || (result.value !== null && result.value !== undefined)) && (
-          <Section title="Result">
-            {result.error !== null && <pre class="error">{result.error}</pre>}
-            {result.value !== null && result.value !== undefined && (
-              <pre>{stringifyJson(result.value, 2)}</pre>
-            )}
-          </Section>
-        )}
+      {isWorkflow(task) && (
+        <p class="task-notice">
+          This is a workflow or an array. <a href={linkTo(['workflows', task.id])}>See its tasks</a>
+        </p>
+      )}
+      {service !== null && (
+        <p class="task-notice">
+          This is an instance of the service <a href={linkTo(['services', service])}>{service}</a>,
+          which replaces instances that end.
+        </p>
+      )}
     </>
   );
 }
 
-function Details({ task }: { readonly task: TaskView }) {
-  const {
-    resources,
-    submittedAt,
-    submittedBy,
-    finishedAt,
-    priority,
-    timeout,
-    labels,
-    unique,
-    result,
-    devices,
-    secrets,
-  } = task;
-  const rows: [string, unknown][] = [
-    [
-      'Submitted',
-      <>
-        {formatDateTime(submittedAt)}, <Ago at={submittedAt} />
-        {submittedBy !== '' && ` by ${submittedBy}`}
-      </>,
-    ],
-  ];
-  if (finishedAt !== null)
-    rows.push([
-      'Ended',
-      `${formatDateTime(finishedAt)}, after ${duration(finishedAt - submittedAt)}`,
-    ]);
-  if (result !== null && (result.exitCode !== null || result.signal !== null))
-    rows.push(['Ended with', result.signal ?? `exit code ${result.exitCode}`]);
-  rows.push([
-    'Takes',
-    `${resources.cpuMillis / 1000} cores, ${memory(resources.memoryMiB)}, ${pluralize(resources.slots, 'slot')}`,
-  ]);
-  const requested = Object.entries(devices).map(([kind, count]) => `${count} ${kind}`);
-  if (requested.length > 0) rows.push(['Devices', requested.join(', ')]);
-  if (secrets.length > 0) rows.push(['Secrets', secrets.join(', ')]);
-  rows.push(['Queue', task.queue]);
-  if (task.group !== '') rows.push(['Group', task.group]);
-  if (priority !== 0) rows.push(['Priority', priority]);
-  if (timeout > 0) rows.push(['Time limit', duration(timeout)]);
-  if (unique !== null) rows.push(['Unique key', unique.key]);
-  for (const [name, value] of Object.entries(labels))
-    rows.push([name, name === 'schedule' ? <a href={linkTo(['schedules'])}>{value}</a> : value]);
+function Progress({ task: { progress, finishedAt } }: PartProps) {
+  const { fraction = null, message = null } = (finishedAt === null ? progress : null) ?? {};
+  if (fraction === null && message === null) return null;
   return (
-    <dl class="facts">
-      {rows.map(([name, value]) => (
-        <div key={name}>
-          <dt>{name}</dt>
-          <dd>{value as never}</dd>
-        </div>
-      ))}
-    </dl>
+    <Section title="Progress">
+      <p>
+        {fraction !== null && <progress value={fraction} max={1} aria-label="Done" />} {message}
+      </p>
+    </Section>
   );
+}
+
+function Result({ task }: PartProps) {
+  const { state, result, revision } = task;
+  const { error = null, value = null, errors = [] } = result ?? {};
+  // The cluster writes the values of workflows, and of tasks that end because of another.
+  const hasValue = value !== null && !isWorkflow(task) && task.causedBy === undefined;
+  const text = useMemo(() => (hasValue ? stringifyJson(value, 2) : null), [revision]);
+  return (
+    <>
+      {error !== null && (
+        <Section title={state === 'cancelled' ? 'Reason' : 'Error'}>
+          <ErrorView error={error} code={task.causedBy === undefined ? errors[0]?.code : null} />
+        </Section>
+      )}
+      {text !== null && <TextBlock title="Result" text={text} />}
+    </>
+  );
+}
+
+function Input({ task }: PartProps) {
+  const run = runOf(task);
+  // It never changes, and can be large.
+  const text = useMemo(() => {
+    if (run.type !== 'handler') return formatRun(run);
+    return run.input == null ? null : stringifyJson(run.input, 2);
+  }, []);
+  if (text === null) return null;
+  return <TextBlock title={run.type === 'handler' ? 'Input' : 'Command'} text={text} />;
 }

@@ -1,195 +1,117 @@
-import { useState } from 'preact/hooks';
-import { attemptLimit } from '../../model/attempts.js';
-import type { TaskView } from '../../protocol/schemas.js';
-import type { QueryOf } from '../../protocol/http.js';
-import { linkTo, navigate } from '../router.js';
+import { useMemo, useState } from 'preact/hooks';
+import { inScope } from '../../model/scope.js';
+import { ErrorMessage } from '../components/common.js';
+import { linkTo } from '../router.js';
+import { formatDateTime, pluralize } from '../text.js';
 import type { ViewProps } from '../view-props.js';
-import { callApi } from '../api.js';
-import { useAction, useQuery } from '../hooks.js';
-import { Ago, ErrorMessage, State, TaskLink } from '../components/common.js';
-import { count, duration, formatRun } from '../text.js';
+import type { Caller } from './tasks/actions.js';
+import { FilterForm, StateTabs } from './tasks/filter-form.js';
+import { type Filter, findFilterError, readFilter } from './tasks/filter.js';
+import { type TaskList, useTaskList } from './tasks/search.js';
+import { isEmpty, NO_SELECTION, SelectionBar } from './tasks/selection.js';
+import { TaskTable } from './tasks/table.js';
 
-const PAGE = 50;
-const STATES = ['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancelled'] as const;
-
-type Query = QueryOf<'listTasks'>;
-
-export function Tasks({
-  overview,
-  query,
-}: ViewProps & { readonly query: { readonly [name: string]: string } }) {
-  const { state, handler, queue, nodeId, text } = query;
-  const requested = {
-    ...(state === undefined ? {} : { state }),
-    ...(handler === undefined ? {} : { handler }),
-    ...(queue === undefined ? {} : { queue }),
-    ...(nodeId === undefined ? {} : { nodeId }),
-    ...(text === undefined ? {} : { text }),
-  };
-  const chosen = { ...requested, order: 'newest', limit: PAGE } as Query;
-  const { response, error } = useQuery('listTasks', { query: chosen }, 3000);
-  const { tasks } = overview.cluster;
+export function Tasks({ query, role, scope }: ViewProps) {
+  const address = linkTo(['tasks'], query);
+  const filter = useMemo(() => readFilter(query), [address]);
+  const error = findFilterError(filter);
+  const { queue } = filter;
   return (
     <>
-      <h1>Tasks</h1>
-      <form
-        class="filter"
-        key={JSON.stringify(requested)}
-        onSubmit={(event) => {
-          event.preventDefault();
-          navigate(
-            linkTo(
-              ['tasks'],
-              Object.fromEntries(
-                [...new FormData(event.currentTarget)].map(([name, value]) => [
-                  name,
-                  String(value).trim(),
-                ]),
-              ),
-            ),
-          );
-        }}
-      >
-        <label>
-          State
-          <select
-            name="state"
-            value={state ?? ''}
-            onChange={({ currentTarget }) => currentTarget.form?.requestSubmit()}
-          >
-            <option value="">all</option>
-            {STATES.map((each) => (
-              <option key={each} value={each}>
-                {each} ({count(tasks[each])})
-              </option>
-            ))}
-          </select>
-        </label>
-        <label>
-          Handler
-          <input name="handler" value={handler ?? ''} />
-        </label>
-        <label>
-          Queue
-          <input name="queue" value={queue ?? ''} />
-        </label>
-        <label>
-          Node
-          <input name="nodeId" value={nodeId ?? ''} />
-        </label>
-        <label>
-          Text
-          <input
-            name="text"
-            type="search"
-            value={text ?? ''}
-            placeholder="id, command, output, error"
-          />
-        </label>
-        <button type="submit">Show</button>
-      </form>
-      <ErrorMessage error={error} />
-      {response !== null && (
-        <More
-          key={JSON.stringify(requested)}
-          first={response.tasks}
-          cursor={response.cursor}
-          query={chosen}
+      <div class="task-heading">
+        <h1>Tasks</h1>
+        <StateTabs filter={filter} />
+      </div>
+      <FilterForm filter={filter} invalid={error?.name} />
+      {error !== null ? (
+        <p role="alert" class="task-notice">
+          <span class="error">{error.message}</span>{' '}
+          <a href={linkTo(['tasks'], { ...filter, [error.name]: '' })}>Remove this filter</a>
+        </p>
+      ) : queue !== undefined && !inScope(scope, queue) ? (
+        <p class="task-notice">
+          Your token is limited to {scope?.join(', ')}, so it cannot see the tasks of {queue}.
+        </p>
+      ) : (
+        <Results key={address} filter={filter} cursor={query['cursor']} caller={{ role, scope }} />
+      )}
+    </>
+  );
+}
+
+/** One page of the list. It stands still while the user points at it, is in it, or selects. */
+function Results({
+  filter,
+  cursor,
+  caller,
+}: {
+  readonly filter: Filter;
+  readonly cursor: string | undefined;
+  readonly caller: Caller;
+}) {
+  const [selection, select] = useState(NO_SELECTION);
+  const [hasPointer, setPointer] = useState(false);
+  const [focused, setFocused] = useState<Element | null>(null);
+  // An element that is removed while it has the focus gets no event.
+  const isHeld = hasPointer || focused?.matches(':focus-visible') === true || !isEmpty(selection);
+  const list = useTaskList(filter, cursor, isHeld);
+  const { tasks = [], cursor: next = null } = list.page ?? {};
+  const shared = { tasks, selection, select, caller };
+  return (
+    <div class="task-results">
+      <ErrorMessage error={list.error} />
+      <div class="task-status quiet">
+        <p>{describeList(list, isHeld, Object.keys(filter).length > 0 || cursor !== undefined)}</p>
+        {list.phase === 'searching' && next !== null && (
+          <button type="button" class="plain" onClick={list.stop}>
+            Stop searching
+          </button>
+        )}
+      </div>
+      {!isEmpty(selection) && (
+        <SelectionBar
+          {...shared}
+          filter={filter}
+          onChanged={() => {
+            select(NO_SELECTION);
+            list.reload();
+          }}
         />
       )}
-    </>
-  );
-}
-
-/** Shows pages of tasks. Only the first is kept up to date. */
-function More({
-  first,
-  cursor,
-  query,
-}: {
-  readonly first: readonly TaskView[];
-  readonly cursor: string | null;
-  readonly query: Query;
-}) {
-  const [later, setLater] = useState<{
-    readonly tasks: readonly TaskView[];
-    readonly cursor: string | null;
-  } | null>(null);
-  const more = useAction(() => {});
-  const next = later === null ? cursor : later.cursor;
-  const shown = new Set(first.map(({ id }) => id));
-  const tasks = [...first, ...(later?.tasks ?? []).filter(({ id }) => !shown.has(id))];
-  return (
-    <>
-      {tasks.length === 0 && (
-        <p class="quiet">
-          {next === null
-            ? 'No such tasks.'
-            : 'None among the newest tasks. Older ones have not been searched yet.'}
-        </p>
-      )}
-      {tasks.length > 0 && <TaskTable tasks={tasks} />}
-      {next !== null && (
-        <button
-          type="button"
-          disabled={more.busy}
-          onClick={() =>
-            more.run(async () => {
-              const page = await callApi('listTasks', { query: { ...query, cursor: next } });
-              setLater({ tasks: [...(later?.tasks ?? []), ...page.tasks], cursor: page.cursor });
-            })
-          }
+      {tasks.length > 0 && (
+        <div
+          onPointerMove={() => setPointer(true)}
+          onPointerLeave={() => setPointer(false)}
+          onFocusIn={({ target }) => setFocused(target as Element)}
+          onFocusOut={() => setFocused(null)}
         >
-          {more.busy ? 'Loading…' : 'Older tasks'}
-        </button>
+          <TaskTable {...shared} onChanged={list.replace} />
+        </div>
       )}
-      <ErrorMessage error={more.error} />
-    </>
+      {(cursor !== undefined || next !== null) && list.phase !== 'searching' && (
+        <nav class="task-pages" aria-label="Pages" onClickCapture={() => scrollTo(0, 0)}>
+          {cursor !== undefined && <a href={linkTo(['tasks'], filter)}>Newest tasks</a>}
+          {next !== null && (
+            <a href={linkTo(['tasks'], { ...filter, cursor: next })}>Older tasks</a>
+          )}
+        </nav>
+      )}
+    </div>
   );
 }
 
-const TaskTable = ({ tasks }: { readonly tasks: readonly TaskView[] }) => (
-  <table class="tasks">
-    <thead>
-      <tr>
-        <th>Task</th>
-        <th>State</th>
-        <th class="wide">Runs</th>
-        <th class="wide">Node</th>
-        <th class="number wide">Took</th>
-        <th class="number">Submitted</th>
-      </tr>
-    </thead>
-    <tbody>
-      {tasks.map(({ id, state, run, nodeId, submittedAt, attempts, attempt, ...budget }) => {
-        const last = attempts.at(-1);
-        return (
-          <tr key={id}>
-            <th scope="row">
-              <TaskLink id={id} />
-            </th>
-            <td>
-              <State of={state} />
-              {attempt > 1 && (
-                <small>
-                  {' '}
-                  {attempt}/{attemptLimit(budget)}
-                </small>
-              )}
-            </td>
-            <td class="wide run">
-              <code>{formatRun(run)}</code>
-            </td>
-            <td class="wide">{nodeId ?? '–'}</td>
-            <td class="number wide">
-              {last?.finishedAt == null ? '–' : duration(last.finishedAt - last.assignedAt)}
-            </td>
-            <td class="number">
-              <Ago at={submittedAt} />
-            </td>
-          </tr>
-        );
-      })}
-    </tbody>
-  </table>
-);
+function describeList(
+  { page, phase, error }: TaskList,
+  isHeld: boolean,
+  isFiltered: boolean,
+): string {
+  if (page === null) return error === null ? 'Loading…' : '';
+  const { tasks, cursor, lastScannedAt } = page;
+  const found = pluralize(tasks.length, 'task');
+  const reached = lastScannedAt === null ? '' : ` back to ${formatDateTime(lastScannedAt)}`;
+  if (phase === 'searching' && cursor !== null) return `Searching${reached}: ${found} so far`;
+  if (phase === 'stopped') return `Searched${reached}: ${found}`;
+  if (tasks.length === 0 && cursor === null)
+    return isFiltered ? 'No tasks match.' : 'There are no tasks yet.';
+  return `${found}${cursor === null ? '' : ' on this page'}${isHeld ? ' · updates paused' : ''}`;
+}

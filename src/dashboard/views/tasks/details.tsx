@@ -1,0 +1,131 @@
+import type { ComponentChildren } from 'preact';
+import { serviceOf } from '../../../model/service.js';
+import type { TaskView } from '../../../protocol/schemas.js';
+import { Ago, Section, TaskLink } from '../../components/common.js';
+import { linkTo } from '../../router.js';
+import { count, duration, formatDateTime, memory, pluralize } from '../../text.js';
+import { dueAt, handlerOf, isDelayed, isWorkflow, runOf } from './facts.js';
+import type { Filter } from './filter.js';
+
+const MAX_DEPENDENCIES_SHOWN = 20;
+
+/** A row whose value is false, null, undefined or empty is left out. */
+type Row = readonly [name: string, value: ComponentChildren];
+
+const link = (page: string, id: string | null | undefined) =>
+  id && <a href={linkTo([page, id])}>{id}</a>;
+const filterLink = (filter: Filter, text: string | null | undefined) =>
+  text && (
+    <a key={text} href={linkTo(['tasks'], filter)}>
+      {text}
+    </a>
+  );
+const stack = (items: readonly ComponentChildren[]) =>
+  items.length > 0 && <div class="values">{items}</div>;
+const formatOptionalTime = (at: number) => at > 0 && formatDateTime(at);
+
+function getLinks(task: TaskView): Row[] {
+  const { queue, group, unique, labels, dependsOn = [] } = task;
+  const { schedule } = labels;
+  const handler = isWorkflow(task) ? '' : (handlerOf(task) ?? '');
+  const hidden = dependsOn.length - MAX_DEPENDENCIES_SHOWN;
+  return [
+    ['Queue', link('queues', queue)],
+    ['Handler', filterLink({ handler }, handler)],
+    ['Node', link('nodes', task.nodeId)],
+    ['Workflow', link('workflows', task.workflowId)],
+    ['Schedule', schedule && <a href={linkTo(['schedules'])}>{schedule}</a>],
+    ['Service', link('services', serviceOf(task))],
+    ['Group', filterLink({ queue, group }, group)],
+    ['Unique key', unique && filterLink({ queue, key: unique.key }, unique.key)],
+    [
+      'Labels',
+      stack(
+        Object.entries(labels)
+          .map(([name, value]) => `${name}=${value}`)
+          .map((label) => filterLink({ label }, label)),
+      ),
+    ],
+    [
+      'Depends on',
+      stack([
+        ...dependsOn.slice(0, MAX_DEPENDENCIES_SHOWN).map(({ id, on }) => (
+          <span key={id}>
+            <TaskLink id={id} /> {on !== 'succeeded' && <small>once it has {on}</small>}
+          </span>
+        )),
+        ...(hidden > 0 ? [`and ${count(hidden)} more`] : []),
+      ]),
+    ],
+    ['Caused by', link('tasks', task.causedBy)],
+    ['Replaced by', link('tasks', task.replacedBy)],
+  ];
+}
+
+function getTimes(task: TaskView): Row[] {
+  const { submittedAt, submittedBy, finishedAt, result } = task;
+  const exitCode = result?.exitCode ?? null;
+  return [
+    [
+      'Submitted',
+      <>
+        {formatDateTime(submittedAt)}
+        <small>
+          <Ago at={submittedAt} />
+          {submittedBy !== '' && `, by ${submittedBy}`}
+        </small>
+      </>,
+    ],
+    ['Retried', formatOptionalTime(task.retriedAt)],
+    ['Due', isDelayed(task) && formatDateTime(dueAt(task))],
+    ['Start deadline', formatOptionalTime(task.startDeadline)],
+    ['Deadline', formatOptionalTime(task.deadline)],
+    [
+      'Ended',
+      finishedAt && (
+        <>
+          {formatDateTime(finishedAt)}
+          <small>after {duration(finishedAt - submittedAt)}</small>
+        </>
+      ),
+    ],
+    ['Ended with', result?.signal ?? (exitCode !== null && `exit code ${exitCode}`)],
+  ];
+}
+
+function getOptions(task: TaskView): Row[] {
+  const { resources, devices, priority, timeout } = task;
+  const { cpuMillis, memoryMiB, slots } = resources;
+  const run = runOf(task);
+  const needs = [
+    cpuMillis > 0 && pluralize(cpuMillis / 1000, 'core'),
+    memoryMiB > 0 && memory(memoryMiB),
+    slots > 0 && pluralize(slots, 'slot'),
+    ...Object.entries(devices).map(([kind, number]) => `${number} ${kind}`),
+  ];
+  return [
+    ['Image', run.type === 'container' && run.image],
+    ['Directory', run.type !== 'handler' && run.cwd],
+    // Only the names, because a screen is often seen by others.
+    ['Environment', run.type !== 'handler' && Object.keys(run.env ?? {}).join(', ')],
+    ['Secrets', task.secrets.join(', ')],
+    ['Resources', needs.filter(Boolean).join(', ')],
+    ['Priority', priority],
+    ['Time limit', timeout > 0 && duration(timeout)],
+  ];
+}
+
+export const Details = ({ task }: { readonly task: TaskView }) => (
+  <Section title="Details">
+    <dl class="facts">
+      {[...getLinks(task), ...getTimes(task), ...(isWorkflow(task) ? [] : getOptions(task))]
+        .filter(([, value]) => value)
+        .map(([name, value]) => (
+          <div key={name}>
+            <dt>{name}</dt>
+            <dd>{value}</dd>
+          </div>
+        ))}
+    </dl>
+  </Section>
+);

@@ -1,0 +1,52 @@
+import type { PendingReason } from '../../../model/queue.js';
+import { WORKFLOW_HANDLER } from '../../../model/workflow.js';
+import type { Run } from '../../../model/model.js';
+import type { TaskView } from '../../../protocol/schemas.js';
+import { clusterNow, duration } from '../../text.js';
+
+export const runOf = ({ run }: TaskView): Run => run as Run;
+
+export function handlerOf(task: TaskView): string | null {
+  const run = runOf(task);
+  return run.type === 'handler' ? run.name : null;
+}
+
+/** Whether the task stands for a workflow or an array. */
+export const isWorkflow = (task: TaskView): boolean => handlerOf(task) === WORKFLOW_HANDLER;
+
+/** The time before which a pending task does not start. */
+export const dueAt = ({ runAt, delay, submittedAt, backoffUntil }: TaskView): number =>
+  Math.max(runAt, submittedAt + delay, backoffUntil);
+
+const WAITS: { readonly [Reason in PendingReason]: string } = {
+  scheduled: 'Due',
+  backoff: 'Next attempt',
+  paused: 'Waits for the end of a pause',
+  limit: 'Waits for a limit of its queue',
+  dependency: 'Waits for another task',
+  capacity: 'Waits for free capacity',
+  noSuchNode: 'No node can run it',
+};
+
+export const isDelayed = ({ pendingReason }: TaskView): boolean =>
+  pendingReason === 'scheduled' || pendingReason === 'backoff';
+
+/** Why a pending task waits or when it is due, in a few words. Null for other tasks. */
+export function describeWait(task: TaskView): string | null {
+  if (task.pendingReason === null) return null;
+  if (!isDelayed(task)) return isWorkflow(task) ? 'Waits for its tasks' : WAITS[task.pendingReason];
+  const remainingMs = dueAt(task) - clusterNow();
+  return `${WAITS[task.pendingReason]} ${remainingMs > 0 ? `in ${duration(remainingMs)}` : 'now'}`;
+}
+
+export const isFailure = (outcome: string | null): boolean =>
+  outcome === 'failed' || outcome === 'timedOut' || outcome === 'lost' || outcome === 'rejected';
+
+/** The error of a finished task, or that of the attempt that an unfinished one repeats. */
+export function errorOf({ finishedAt, result, attempts, retriedAt }: TaskView): string | null {
+  if (finishedAt !== null) return result?.error ?? null;
+  const last = attempts.findLast(({ outcome }) => outcome !== null);
+  return last !== undefined && last.assignedAt >= retriedAt && isFailure(last.outcome)
+    ? last.reason
+    : null;
+}

@@ -1,0 +1,116 @@
+import { isId } from '../../../model/ids.js';
+import { PENDING_FILTERS } from '../../../model/queue.js';
+import { parseDurationMs } from '../../../protocol/durations.js';
+import type { QueryOf } from '../../../protocol/http.js';
+import type { Query } from '../../router.js';
+import { clusterNow } from '../../text.js';
+
+/** The filters in the address, with their titles. All but `schedule` are named as in the API. */
+export const FILTER_TITLES = {
+  state: 'State',
+  pendingReason: 'Pending reason',
+  text: 'Text',
+  queue: 'Queue',
+  handler: 'Handler',
+  nodeId: 'Node',
+  schedule: 'Schedule',
+  label: 'Label',
+  since: 'Since',
+  until: 'Until',
+  group: 'Group',
+  key: 'Unique key',
+} as const;
+export type FilterName = keyof typeof FILTER_TITLES;
+export type Filter = { readonly [Name in FilterName]?: string };
+
+export const STATES = ['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancelled'];
+
+/** Returns the filter of an address. It may be invalid: see `findFilterError`. */
+export function readFilter({ cursor: _, ...query }: Query): Filter {
+  const filter = Object.fromEntries(Object.entries(query).filter(([, value]) => value !== ''));
+  return 'pendingReason' in filter ? { state: 'pending', ...filter } : filter;
+}
+
+const DATE = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[+-]\d\d:\d\d)?)?$/;
+
+/** Parses a date, which is local unless it has an offset, or milliseconds since 1970. Else NaN. */
+export function parseDate(text: string): number {
+  if (/^\d{12,14}$/.test(text)) return Number(text);
+  const [, day, time = '00:00', offset = ''] = DATE.exec(text) ?? [];
+  // Date.parse turns 31 February into March.
+  if (day === undefined || !new Date(day).toJSON()?.startsWith(day)) return Number.NaN;
+  return Date.parse(`${day}T${time}${offset}`);
+}
+
+/** Like `parseDate`, but `2h` means two hours ago. */
+function parseTime(text: string): number {
+  const agoMs = parseDurationMs(text);
+  return Math.max(0, Number.isNaN(agoMs) ? parseDate(text) : Math.floor(clusterNow() - agoMs));
+}
+
+type Rule = readonly [isValid: (value: string) => boolean, advice: string];
+const oneOf = (values: readonly string[]): Rule => [
+  (value) => values.includes(value),
+  `Use one of ${values.join(', ')}.`,
+];
+const atMost = (max: number): Rule => [
+  ({ length }) => length <= max,
+  `Use at most ${max} characters.`,
+];
+const NAME: Rule = [isId, 'Give the whole name, which has only letters, digits and . _ : -'];
+const TIME: Rule = [
+  (value) => !Number.isNaN(parseTime(value)),
+  'Give a time ago such as 15m, 2h or 7d, or a date such as 2026-12-24 18:00.',
+];
+const RULES: { readonly [Name in FilterName]: Rule } = {
+  state: oneOf(STATES),
+  pendingReason: oneOf(PENDING_FILTERS),
+  text: atMost(256),
+  queue: NAME,
+  handler: NAME,
+  nodeId: NAME,
+  schedule: NAME,
+  label: [(value) => value.indexOf('=') > 0, 'Write it as name=value, such as customer=acme.'],
+  since: TIME,
+  until: TIME,
+  group: atMost(128),
+  key: atMost(256),
+};
+
+export interface FilterError {
+  /** The filter without which the error goes away. */
+  readonly name: string;
+  readonly message: string;
+}
+
+/** An unknown filter is an error too: if it were ignored, a bulk action would change too much. */
+export function findFilterError(filter: Filter): FilterError | null {
+  for (const [name, value] of Object.entries(filter)) {
+    if (!Object.hasOwn(RULES, name))
+      return {
+        name,
+        message: `There is no filter “${name}”. Use one of ${Object.keys(RULES).join(', ')}.`,
+      };
+    const [isValid, advice] = RULES[name as FilterName];
+    if (!isValid(value))
+      return {
+        name,
+        message: `${FILTER_TITLES[name as FilterName]} “${value.slice(0, 80)}” is not valid. ${advice}`,
+      };
+  }
+  const { state, pendingReason, since, until } = filter;
+  if (pendingReason !== undefined && state !== 'pending')
+    return { name: 'pendingReason', message: 'Only pending tasks have a pending reason.' };
+  if (since !== undefined && until !== undefined && parseTime(since) > parseTime(until))
+    return { name: 'until', message: 'Since is later than Until, so no task can match.' };
+  return null;
+}
+
+/** The API takes one label, so `schedule` is left out if the filter has another. */
+export const toApiQuery = ({ schedule, since, until, ...rest }: Filter): QueryOf<'listTasks'> =>
+  ({
+    ...(schedule !== undefined && { label: `schedule=${schedule}` }),
+    ...(since !== undefined && { since: parseTime(since) }),
+    ...(until !== undefined && { until: parseTime(until) }),
+    ...rest,
+  }) as QueryOf<'listTasks'>;

@@ -1,0 +1,125 @@
+import { useEffect, useRef, useState } from 'preact/hooks';
+import type { QueryOf, ResponseOf } from '../../../protocol/http.js';
+import type { TaskView } from '../../../protocol/schemas.js';
+import { type ApiError, callApi } from '../../api.js';
+import { untilVisible } from '../../hooks.js';
+import { type Filter, toApiQuery } from './filter.js';
+
+export type TaskPage = Omit<ResponseOf<'listTasks'>, 'revision'>;
+
+export const sleep = (ms: number): Promise<void> =>
+  new Promise((resolve) => setTimeout(resolve, ms));
+
+/**
+ * Yields the pages of a search until the last one, or until `signal` aborts. A manager searches
+ * only briefly for each, so a page can be empty although more follow. Rejects with ApiError.
+ */
+export async function* scanTasks(
+  filter: Filter,
+  paging: Pick<QueryOf<'listTasks'>, 'order' | 'limit' | 'cursor'>,
+  signal: AbortSignal,
+): AsyncGenerator<TaskPage> {
+  const { schedule } = filter;
+  const query = { ...toApiQuery(filter), ...paging };
+  while (!signal.aborted) {
+    const page = await callApi('listTasks', { query });
+    if (signal.aborted) return;
+    const tasks = page.tasks.filter(
+      ({ labels }) => schedule === undefined || labels['schedule'] === schedule,
+    );
+    yield { ...page, tasks };
+    if (page.cursor === null) return;
+    query.cursor = page.cursor;
+  }
+}
+
+/** The search for a page of the list ends when it has found at least this many tasks. */
+const PAGE_SIZE = 50;
+const POLL_MS = 3000;
+/** A search of many requests is repeated less often, so that an open page adds little load. */
+const POLL_MS_PER_REQUEST = 1000;
+
+/** Yields what has been found for one page of the list, after each request. */
+async function* fillPage(
+  filter: Filter,
+  cursor: string | undefined,
+  signal: AbortSignal,
+): AsyncGenerator<TaskPage> {
+  // By id, because a task that finishes between two requests is found twice.
+  const found = new Map<string, TaskView>();
+  const paging = { order: 'newest', limit: PAGE_SIZE, ...(cursor && { cursor }) } as const;
+  for await (const page of scanTasks(filter, paging, signal)) {
+    for (const task of page.tasks) found.set(task.id, task);
+    yield { ...page, tasks: [...found.values()] };
+    if (found.size >= PAGE_SIZE) return;
+  }
+}
+
+export interface TaskList {
+  /** Null before the first response. */
+  readonly page: TaskPage | null;
+  readonly error: ApiError | null;
+  /** `searching` until the page is complete for the first time. `stopped`: the user ended that. */
+  readonly phase: 'searching' | 'stopped' | 'live';
+}
+
+const LOADING: TaskList = { page: null, error: null, phase: 'searching' };
+
+/** One page of tasks, which is kept up to date unless `isHeld`. */
+export function useTaskList(filter: Filter, cursor: string | undefined, isHeld: boolean) {
+  const [list, setList] = useState(LOADING);
+  const [controller, setController] = useState(() => new AbortController());
+  const held = useRef(isHeld);
+  held.current = isHeld;
+  useEffect(() => {
+    const { signal } = controller;
+    const update = (change: Partial<TaskList>): void => {
+      if (!signal.aborted) setList((before) => ({ ...before, ...change }));
+    };
+    /** Returns the number of its requests. */
+    const load = async (isFirst: boolean): Promise<number> => {
+      let requests = 0;
+      let page: TaskPage | null = null;
+      try {
+        for await (page of fillPage(filter, cursor, signal)) {
+          requests++;
+          if (isFirst) update({ page, error: null, phase: 'searching' });
+        }
+        if (isFirst || !held.current) update({ page, error: null, phase: 'live' });
+      } catch (error) {
+        if (isFirst || !held.current) update({ error: error as ApiError, phase: 'live' });
+      }
+      return requests;
+    };
+    const poll = async (): Promise<void> => {
+      for (let isFirst = true; !signal.aborted; isFirst = false) {
+        const requests = isFirst || !held.current ? await load(isFirst) : 0;
+        await sleep(Math.max(POLL_MS, requests * POLL_MS_PER_REQUEST));
+        await untilVisible();
+      }
+    };
+    void poll();
+    return () => controller.abort();
+  }, [filter, cursor, controller]);
+  return {
+    ...list,
+    reload(): void {
+      controller.abort();
+      setList(LOADING);
+      setController(new AbortController());
+    },
+    stop(): void {
+      controller.abort();
+      setList((before) => ({ ...before, phase: 'stopped' }));
+    },
+    /** Shows a change of one task in its row, without moving any row. */
+    replace: (task: TaskView): void =>
+      setList(({ page, ...rest }) => ({
+        ...rest,
+        page: page && {
+          ...page,
+          tasks: page.tasks.map((each) => (each.id === task.id ? task : each)),
+        },
+      })),
+  };
+}

@@ -1,0 +1,80 @@
+import { useState } from 'preact/hooks';
+import type { TaskView } from '../../../protocol/schemas.js';
+import { count } from '../../text.js';
+import {
+  CANCEL,
+  type Caller,
+  canApply,
+  narrow,
+  RETRY,
+  RUN_NOW,
+  type TaskAction,
+} from './actions.js';
+import { BulkDialog } from './bulk-dialog.js';
+import type { Filter } from './filter.js';
+
+/** The ids of the selected rows, or `all` for every task that matches the filter. */
+export type Selection = ReadonlySet<string> | 'all';
+export const NO_SELECTION: Selection = new Set();
+export const isEmpty = (selection: Selection): boolean =>
+  selection !== 'all' && selection.size === 0;
+
+/** The actions for a selection. It floats above the page, so that no row moves when it appears. */
+export function SelectionBar({
+  tasks,
+  selection,
+  select,
+  filter,
+  caller,
+  onChanged,
+}: {
+  readonly tasks: readonly TaskView[];
+  readonly selection: Selection;
+  readonly select: (selection: Selection) => void;
+  readonly filter: Filter;
+  readonly caller: Caller;
+  readonly onChanged: () => void;
+}) {
+  const [action, setAction] = useState<TaskAction | null>(null);
+  const rows = selection === 'all' ? null : tasks.filter(({ id }) => selection.has(id));
+  const actions = [RETRY, RUN_NOW, CANCEL].filter((each) =>
+    rows === null
+      ? narrow(each, filter).length > 0
+      : rows.some((task) => canApply(each, caller, task)),
+  );
+  return (
+    <section class="task-selection" aria-label="Selection">
+      <b role="status">{rows === null ? 'All that match' : `${count(rows.length)} selected`}</b>
+      <button
+        type="button"
+        class="plain"
+        onClick={() => select(rows === null ? new Set(tasks.map(({ id }) => id)) : 'all')}
+      >
+        {rows === null ? 'Select this page only' : 'Select all that match'}
+      </button>
+      <div class="buttons">
+        {actions.length === 0 && <span class="quiet">No action applies</span>}
+        {actions.map((each) => (
+          <button key={each.name} type="button" onClick={() => setAction(each)}>
+            {each.name}…
+          </button>
+        ))}
+      </div>
+      <button type="button" class="plain" onClick={() => select(NO_SELECTION)}>
+        Deselect
+      </button>
+      {action !== null && (
+        <BulkDialog
+          action={action}
+          rows={rows}
+          filter={filter}
+          caller={caller}
+          onClose={(hasRun) => {
+            setAction(null);
+            if (hasRun) onChanged();
+          }}
+        />
+      )}
+    </section>
+  );
+}

@@ -61,7 +61,7 @@ function Results({
     <div class="task-results">
       <ErrorMessage error={list.error} />
       <div class="task-status quiet">
-        <p>{describeList(list, isHeld, Object.keys(filter).length > 0 || cursor !== undefined)}</p>
+        <p>{describeList(list, isHeld, filter, cursor === undefined)}</p>
         {list.phase === 'searching' && next !== null && (
           <button type="button" class="plain" onClick={list.stop}>
             Stop searching
@@ -103,7 +103,8 @@ function Results({
 function describeList(
   { page, phase, error }: TaskList,
   isHeld: boolean,
-  isFiltered: boolean,
+  filter: Filter,
+  isFirstPage: boolean,
 ): string {
   if (page === null) return error === null ? 'Loading…' : '';
   const { tasks, cursor, lastScannedAt } = page;
@@ -111,7 +112,8 @@ function describeList(
   const reached = lastScannedAt === null ? '' : ` back to ${formatDateTime(lastScannedAt)}`;
   if (phase === 'searching' && cursor !== null) return `Searching${reached}: ${found} so far`;
   if (phase === 'stopped') return `Searched${reached}: ${found}`;
-  if (tasks.length === 0 && cursor === null)
-    return isFiltered ? 'No tasks match.' : 'There are no tasks yet.';
-  return `${found}${cursor === null ? '' : ' on this page'}${isHeld ? ' · updates paused' : ''}`;
+  const isWhole = isFirstPage && cursor === null;
+  if (tasks.length === 0 && isWhole)
+    return Object.keys(filter).length > 0 ? 'No tasks match.' : 'There are no tasks yet.';
+  return `${found}${isWhole ? '' : ' on this page'}${isHeld ? ' · updates paused' : ''}`;
 }

@@ -2,7 +2,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { TaskView } from '../../../protocol/schemas.js';
 import { ErrorMessage, TaskLink } from '../../components/common.js';
 import { count, pluralize } from '../../text.js';
-import { type Caller, canApply, RUN_NOW, type TaskAction } from './actions.js';
+import { CANCEL, type Caller, canApply, RUN_NOW, type TaskAction } from './actions.js';
 import {
   applyToAll,
   findTargets,
@@ -84,7 +84,12 @@ export function BulkDialog(props: BulkProps) {
       {'progress' in step && <Report action={action} {...step} />}
       <div class="buttons">
         {step.name === 'confirm' && total !== 0 && (
-          <button key="run" type="button" class="first" onClick={() => void run(step.plan)}>
+          <button
+            key="run"
+            type="button"
+            class={action === CANCEL ? 'sure' : 'first'}
+            onClick={() => void run(step.plan)}
+          >
             {title}
           </button>
         )}

@@ -61,7 +61,7 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
         throw new UsageError('give either task ids or flags that select tasks, not both');
       if (taskIds.length === 0 && flags.state === undefined)
         throw new UsageError(
-          `no task to be ${action.done}: give task ids, or select tasks with flags, such as ${action.example}`,
+          `no task to be ${action.done}: give task ids, or select tasks with --state and any other flags, as in ${action.example}`,
         );
       const requested = taskIds.map((each) => parseId(each, 'task'));
       await withClient(flags, async (client) => {

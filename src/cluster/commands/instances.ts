@@ -1,5 +1,6 @@
 import type { Task } from '../../model/model.js';
-import type { Instance, InstanceFailure, InstanceStatus, Service } from '../../model/service.js';
+import type { InstanceFailure, InstanceStatus, Service } from '../../model/service.js';
+import { wasStable } from '../queries/services.js';
 import type { ApplyContext } from '../state/state.js';
 
 /* What the tasks of instances do to their service. */
@@ -8,8 +9,6 @@ import type { ApplyContext } from '../state/state.js';
 export const MAX_FAILURES = 10;
 const MAX_REASON_CHARS = 512;
 const MAX_OUTPUT_CHARS = 4096;
-/** An instance that fails after it was healthy for this long is no part of a crash loop. */
-const STABLE_MS = 120_000;
 
 /** Stores a change of a service, with an event if its rollout has changed or a user asked. */
 export function putService({ state, index }: ApplyContext, service: Service, isEvent = true): void {
@@ -89,9 +88,3 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
     },
   });
 }
-
-/** One that was stopped as unhealthy counts if it has lasted that long. */
-const wasStable = ({ status, createdAt }: Instance, nowMs: number): boolean =>
-  status !== null &&
-  status.health !== 'starting' &&
-  nowMs - (status.health === 'unhealthy' ? createdAt : status.since) >= STABLE_MS;

@@ -82,6 +82,8 @@ export function upsertService(context: ApplyContext, command: Upsert, isScale = 
     // Nothing fails any more, and the next instances get a new chance.
     ...(existing?.rollout.state === 'failed' &&
       settings.replicas === 0 && { rollout: beginRollout(context) }),
+    // What was removed must not come back through a rollback.
+    ...(existing?.isRemoving && !isCurrent && { stableVersion: null, previousVersion: null }),
     isRemoving: false,
   };
   const { stableVersion } = service;

@@ -80,3 +80,12 @@ export const isAvailable = (
   { state, instance }: ObservedInstance,
   nowMs: number,
 ): boolean => state === 'healthy' && nowMs - (instance.status?.since ?? 0) >= update.minHealthyTime;
+
+/** An instance that fails after it was healthy for this long is no part of a crash loop. */
+const STABLE_MS = 120_000;
+
+/** One that was stopped as unhealthy counts if it has lasted that long. */
+export const wasStable = ({ status, createdAt }: Instance, nowMs: number): boolean =>
+  status !== null &&
+  status.health !== 'starting' &&
+  nowMs - (status.health === 'unhealthy' ? createdAt : status.since) >= STABLE_MS;

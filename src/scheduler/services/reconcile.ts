@@ -5,6 +5,7 @@ import {
   isLeaving,
   type ObservedInstance,
   observeAll,
+  wasStable,
 } from '../../cluster/queries/services.js';
 import { findHold } from '../../cluster/state/queues/holds.js';
 import type { NodeEntry } from '../../cluster/state/state.js';
@@ -126,15 +127,18 @@ class Planner {
 
     const due = failed.filter(({ instance }) => getRestartTime(instance) <= this.#context.nowMs);
     const counted = this.#live().filter((each) => isExclusive || !this.#isMoving(each)).length;
-    // The place of an instance that is stopped as unhealthy is kept for its backoff.
     const failing = this.#all.filter(
       (each) =>
         each.state !== 'failed' &&
         this.#isCurrent(each) &&
         (each.state === 'unhealthy' || each.instance.failure !== null),
+    );
+    // An unhealthy instance is replaced while it stops, unless it has to wait for a backoff.
+    const looping = failing.filter(
+      ({ instance }) => instance.restarts > 0 && !wasStable(instance, this.#context.nowMs),
     ).length;
     const starts = Math.min(
-      desired - kept.length - failing - (failed.length - due.length),
+      desired - kept.length - looping - (failed.length - due.length),
       desired + (isExclusive ? 0 : update.maxSurge) - counted,
       this.#maxStarts,
     );
@@ -146,6 +150,7 @@ class Planner {
         this.#forget.push(instance.id);
         inherited.push(instance.restarts + 1);
       }
+      for (let left = failing.length - looping; left > 0; left--) inherited.unshift(1);
       while (this.#start.length < starts)
         this.#start.push({ ...spread.place(avoided), restarts: inherited.pop() ?? 0 });
     }

@@ -5,6 +5,8 @@ import type { Endpoint } from '../../endpoint.js';
 
 /* Each check resolves with the reason of its failure, or with null. It ends when `signal` aborts. */
 
+const MAX_BODY_BYTES = 64 << 10;
+
 /** As in Kubernetes, a status from 200 to 399 is healthy. */
 export function checkHttp(
   { host, port }: Endpoint,
@@ -12,14 +14,25 @@ export function checkHttp(
   signal: AbortSignal,
 ): Promise<string | null> {
   return new Promise((resolve) => {
-    get({ host, port, path, signal, agent: false }, (response) => {
+    let problem: string | null = `GET ${path}: the connection ended without a response`;
+    let hasResponse = false;
+    const request = get({ host, port, path, signal, agent: false }, (response) => {
       const { statusCode = 0 } = response;
-      // The body is read, so that the instance sees no broken connection.
-      response.on('error', () => {}).resume();
-      response.on('close', () =>
-        resolve(statusCode >= 200 && statusCode < 400 ? null : `GET ${path}: status ${statusCode}`),
-      );
-    }).on('error', (error) => resolve(`GET ${path}: ${error.message}`));
+      hasResponse = true;
+      problem = statusCode >= 200 && statusCode < 400 ? null : `GET ${path}: status ${statusCode}`;
+      // A short body is read, so that the instance sees no broken connection.
+      let bytes = 0;
+      response.on('error', () => {});
+      response.on('data', (chunk: Buffer) => {
+        bytes += chunk.length;
+        if (bytes > MAX_BODY_BYTES) request.destroy();
+      });
+    });
+    request.on('error', (error) => {
+      if (!hasResponse) problem = `GET ${path}: ${error.message}`;
+    });
+    // The only event that every end has, also a switch of protocols.
+    request.on('close', () => resolve(problem));
   });
 }
 

@@ -174,3 +174,29 @@ t.test('a backlog of small tasks does not starve a large instance', async (t) =>
   }
   t.ok(ended <= 10, `it started after ${ended} tasks`);
 });
+
+t.test('an unhealthy instance is replaced while it stops, but not twice in a row', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const [first] = (await c.deploy('api', { update: { maxSurge: 2 } })).instances;
+  c.holdsStops = true;
+  await c.setHealth(first?.id as string, 'unhealthy');
+  const { instances } = await c.until('api', ({ counts }) => counts.healthy === 1, 3000);
+  t.match(instances, [{ state: 'stopping' }, { state: 'healthy', restarts: 1 }]);
+  await c.setHealth(instances[1]?.id as string, 'unhealthy');
+  await c.elapse(1000);
+  c.holdsStops = false;
+  t.equal(c.startTimes.length, 2);
+  t.match(await c.until('api', ({ state }) => state === 'ready'), { counts: { total: 1 } });
+});
+
+t.test('another definition inherits nothing from a service that is being removed', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('api', { replicas: 2 });
+  c.holdsStops = true;
+  await c.call('removeService', { params: { id: 'api' } });
+  await c.elapse(500);
+  await c.apply('api', { command: ['crash'] });
+  c.holdsStops = false;
+  const view = await c.until('api', ({ rollout }) => rollout.failure !== null);
+  t.match(view, { version: 2, rollout: { state: 'failed' }, counts: { desired: 1 } });
+});

@@ -1,4 +1,6 @@
 /** The worker's side of an instance, with an executor that the test controls. */
+import { once } from 'node:events';
+import { type AddressInfo, createServer } from 'node:net';
 import t from 'tap';
 import type { InstanceOptions } from '../../../src/model/service.js';
 import { systemRandom } from '../../../src/random.js';
@@ -9,6 +11,7 @@ import {
 } from '../../../src/worker/executors/executor.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-resources.js';
+import { checkHttp } from '../../../src/worker/services/checks.js';
 import { InstanceAttempt } from '../../../src/worker/services/instance.js';
 import { PortPool } from '../../../src/worker/services/ports.js';
 import { ManualClock } from '../../manual-clock.js';
@@ -91,3 +94,25 @@ t.test('S6: a port that was released is not the next one', async (t) => {
   pool.release(port);
   t.not(await pool.take(), port);
 });
+
+const OK = 'HTTP/1.1 200 OK\r\n';
+for (const [name, response, expected] of [
+  ['an empty body', `${OK}content-length: 0\r\n\r\n`, null],
+  ['a body without an end', `${OK}\r\n${'x'.repeat(100_000)}`, null],
+  ['an error', 'HTTP/1.1 503 Busy\r\ncontent-length: 2\r\n\r\nno', 'GET /: status 503'],
+  [
+    'a switch of protocols',
+    'HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n',
+    'GET /: the connection ended without a response',
+  ],
+] as const)
+  t.test(`an HTTP check ends after ${name}`, async (t) => {
+    const server = createServer((socket) => {
+      socket.on('error', () => {}).once('data', () => socket.write(response));
+    });
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    t.teardown(() => void server.close());
+    const { port } = server.address() as AddressInfo;
+    const { signal } = new AbortController();
+    t.equal(await checkHttp({ host: '127.0.0.1', port }, '/', signal), expected);
+  });

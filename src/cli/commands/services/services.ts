@@ -124,7 +124,12 @@ async function list(client: Client, { json }: ClusterFlags): Promise<void> {
           `${counts.healthy}/${counts.desired}`,
           String(version),
           rollout.state,
-          sanitize(blocked ?? rollout.failure?.reason ?? '-'),
+          sanitize(
+            blocked ??
+              (rollout.failure
+                ? `version ${rollout.failure.version} failed: ${rollout.failure.reason}`
+                : '-'),
+          ),
         ]),
       ),
     );

@@ -66,7 +66,7 @@ export function parseService(
   if (spreadBy !== null && definition.mode === 'global')
     throw invalid('spreadBy', 'a global service runs on every matching node: remove it');
   const defaultDelayMs = ports.length > 0 && !definition.exclusive ? DEFAULT_SHUTDOWN_DELAY_MS : 0;
-  const replicas = parseReplicas(definition, existing);
+  const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
   return {
     settings: { id, queue, replicas, spreadBy, update: parseUpdate(definition), route },
     template: {

@@ -17,7 +17,7 @@ import type { CreatedToken, CreateTokenBody } from '../protocol/access-schemas.j
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { ResponseOf, RequestInput, QueryOf } from '../protocol/http.js';
 import type { ManagersResponse, ManagerView, Verification } from '../protocol/manager-schemas.js';
-import type { Overview } from '../protocol/overview-schemas.js';
+import type { Overview, Throughput } from '../protocol/overview-schemas.js';
 import type { RouteName } from '../protocol/routes.js';
 import type { ScheduleBody, ScheduleView } from '../protocol/schedule-schemas.js';
 import type {
@@ -723,6 +723,15 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /** The state of the cluster as the dashboard's first page shows it. */
   overview(): Promise<Overview> {
     return this.#request('getOverview', { params: {}, query: {}, body: null });
+  }
+
+  /**
+   * How many tasks finished in each step of a range (default `1h`), in all queues or in one. It is
+   * counted from the finished tasks that are kept. A long history takes several calls: until then,
+   * `completeSince` is later than `startAt`.
+   */
+  throughput(query: QueryOf<'getThroughput'> = {}): Promise<Throughput> {
+    return this.#request('getThroughput', { params: {}, query, body: null });
   }
 
   /** The managers of the cluster, as its leader knows them. */

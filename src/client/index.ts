@@ -18,6 +18,7 @@ export type {
 } from '../protocol/schemas.js';
 export { InvalidInputError } from '../protocol/handlers.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schedule-schemas.js';
+export type { Throughput } from '../protocol/overview-schemas.js';
 export type { QueueOptions, QueueView } from '../protocol/queue-schemas.js';
 export type { Verification } from '../protocol/manager-schemas.js';
 export type { VerifyOptions } from './verify.js';

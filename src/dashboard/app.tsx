@@ -53,6 +53,7 @@ export function App() {
     );
   const props: ViewProps = {
     overview,
+    refreshOverview: () => void refresh(),
     events,
     query: route.query,
     role: caller.response === null ? 'read' : caller.response.role,
@@ -78,9 +79,12 @@ function useOverview() {
     readonly error: ApiError | null;
   }>({ overview: null, error: null });
   const since = useRef(Date.now());
+  const latest = useRef(0);
   const refresh = useCallback(async (): Promise<void> => {
+    const sequence = ++latest.current;
     try {
       const overview = await callApi('getOverview');
+      if (sequence !== latest.current) return;
       syncClock(overview.at);
       since.current = Date.now();
       setState({ overview, error: null });
@@ -89,7 +93,8 @@ function useOverview() {
       const stale = AUTH_ERRORS.has(error.code)
         ? null
         : await callApi('getOverview', { query: { consistency: 'stale' } }).catch(() => null);
-      setState((before) => ({ overview: stale ?? before.overview, error }));
+      if (sequence === latest.current)
+        setState((before) => ({ overview: stale ?? before.overview, error }));
     }
   }, []);
   usePolling(refresh, POLL_MS);

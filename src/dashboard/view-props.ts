@@ -6,6 +6,8 @@ import type { Query } from './router.js';
 
 export interface ViewProps {
   readonly overview: Overview;
+  /** Reads the overview again at once, after a change. */
+  readonly refreshOverview: () => void;
   /** Recent events, newest first. */
   readonly events: readonly EventView[];
   /** The filters in the address. */

@@ -70,6 +70,12 @@ export const QUEUE_SETTINGS = {
 };
 export type QueueSettings = Readonly<typeof QUEUE_SETTINGS>;
 
+/** Whether a queue rejects submits because of `maxPending`. */
+export const isFull = (queue: {
+  readonly counts: { readonly pending: number };
+  readonly settings: { readonly maxPending: number | null };
+}): boolean => queue.counts.pending >= (queue.settings.maxPending ?? Number.POSITIVE_INFINITY);
+
 type Patch<Table> = { readonly [Name in keyof Table]?: Table[Name] | null };
 type Section = 'perGroup' | 'retention' | 'defaults';
 /** Changes of settings. Sections are merged field by field, and null restores a default. */

@@ -58,3 +58,10 @@ export function formatDuration(ms: number): string {
   if (seconds < 172_800) return `${Math.round(seconds / 3600)} h`;
   return `${Math.round(seconds / 86_400)} d`;
 }
+
+/** A duration as it can be typed, without rounding. */
+export function formatExactDuration(ms: number): string {
+  if (ms === 0) return '0';
+  const unit = ['d', 'h', 'm', 's'].find((each) => ms % parseDurationMs(`1${each}`) === 0) ?? 'ms';
+  return `${ms / parseDurationMs(`1${unit}`)}${unit}`;
+}

@@ -54,7 +54,12 @@ import {
 import { EventFilterFields, AuditResponseSchema } from './event-schemas.js';
 import { QueueOptionsSchema, QueuesResponseSchema, QueueViewSchema } from './queue-schemas.js';
 import { LogPageSchema, LogQuerySchema } from './log-schemas.js';
-import { FailuresResponseSchema, OverviewSchema } from './overview-schemas.js';
+import {
+  FailuresResponseSchema,
+  OverviewSchema,
+  THROUGHPUT_RANGES,
+  ThroughputSchema,
+} from './overview-schemas.js';
 import {
   CalendarSchema,
   ScheduleBodySchema,
@@ -418,6 +423,19 @@ export const contracts = {
   finishUpgrade: { params: none, query: none, body: null, response: ClusterVersionSchema },
   getCluster: { params: none, query: none, body: null, response: ClusterViewSchema },
   getOverview: { params: none, query: read, body: null, response: OverviewSchema },
+  getThroughput: {
+    params: none,
+    query: Type.Object(
+      {
+        queue: Type.Optional(Id),
+        range: Type.Optional(Type.Enum(THROUGHPUT_RANGES)),
+        consistency: Consistency,
+      },
+      closed,
+    ),
+    body: null,
+    response: ThroughputSchema,
+  },
   listFailures: {
     params: none,
     query: Type.Object(

@@ -1,8 +1,48 @@
 import { type Static, Type } from 'typebox';
 import { ManagerViewSchema } from './manager-schemas.js';
+import { QueueViewSchema } from './queue-schemas.js';
 import { ClusterViewSchema } from './schemas.js';
 
 const Counts = Type.Array(Type.Integer());
+
+export const THROUGHPUT_RANGES = ['15m', '1h', '6h', '24h'] as const;
+export type ThroughputRange = (typeof THROUGHPUT_RANGES)[number];
+
+export const ThroughputSchema = Type.Object(
+  {
+    stepMs: Type.Integer(),
+    startAt: Type.Number({ description: 'The beginning of the first step' }),
+    completeSince: Type.Number({
+      description: 'Tasks that finished earlier are not counted yet: ask again',
+    }),
+    succeeded: Counts,
+    failed: Counts,
+    cancelled: Counts,
+  },
+  { description: 'How many tasks finished in each step. Deleted tasks may be missing' },
+);
+export type Throughput = Static<typeof ThroughputSchema>;
+
+const QueueSummarySchema = Type.Object({
+  total: Type.Integer(),
+  late: Type.Integer({
+    description: 'Queues in which a due task has waited for 30 s, or will because of a rate limit',
+  }),
+  pending: Type.Object(
+    {
+      backlog: Type.Integer({ description: 'Due, in queues that are not paused' }),
+      paused: Type.Integer({ description: 'Due, in paused queues' }),
+      delayed: Type.Integer({ description: 'Before their start time, or in backoff' }),
+      blocked: Type.Integer({ description: 'Waiting for other tasks' }),
+    },
+    { description: 'The pending tasks of all queues. Each counts once' },
+  ),
+  listed: Type.Array(QueueViewSchema, {
+    description:
+      'At most ten: the late ones first, then paused ones with a backlog, then the busiest',
+  }),
+});
+export type QueueSummary = Static<typeof QueueSummarySchema>;
 
 /**
  * The first page of the dashboard. The size of this response depends only on the number of nodes.
@@ -37,19 +77,9 @@ export const OverviewSchema = Type.Object({
     },
     { description: 'Columns, in the order of the ids' },
   ),
-  finished: Type.Object(
-    {
-      stepMs: Type.Integer(),
-      startAt: Type.Number({ description: 'The beginning of the first step' }),
-      completeSince: Type.Number({
-        description: 'Tasks that finished earlier are not counted yet, or were deleted',
-      }),
-      succeeded: Counts,
-      failed: Counts,
-      cancelled: Counts,
-    },
-    { description: 'How many tasks finished in each step' },
-  ),
+  finished: ThroughputSchema,
+  /** Release 0.1.0 omits it. */
+  queues: Type.Optional(QueueSummarySchema),
 });
 export type Overview = Static<typeof OverviewSchema>;
 

@@ -72,6 +72,43 @@ const LimitViewFields = {
   ),
 };
 
+const BottleneckSchema = Type.Object(
+  {
+    code: Type.Enum([
+      'clusterPaused',
+      'paused',
+      'postponed',
+      'concurrency',
+      'rateLimit',
+      'ordered',
+      'perGroup',
+      'capacity',
+      'noSuchNode',
+    ]),
+    detail: Type.String({ description: 'For people, such as "rate limit: 2 a second"' }),
+  },
+  { description: 'Its pause or postponement, or else what holds back most of its backlog' },
+);
+export type Bottleneck = Static<typeof BottleneckSchema>;
+
+const QueueActivitySchema = Type.Object(
+  {
+    windowMs: Type.Integer({
+      description: 'How far back it counts: about five minutes, but not before this leader began',
+    }),
+    started: Type.Integer({ description: 'Attempts that were assigned' }),
+    ...byName(OUTCOMES, () => Type.Integer()),
+    perMinute: Type.Number({ description: 'Tasks that succeeded or failed, per minute' }),
+    failureRate: Nullable(
+      Type.Number({ description: 'failed / (succeeded + failed). Retried attempts do not count' }),
+    ),
+    meanWaitMs: Nullable(Type.Integer({ description: 'From being due to being assigned' })),
+    maxWaitMs: Nullable(Type.Integer()),
+  },
+  { description: 'What happened in the last minutes, whatever the retention' },
+);
+export type QueueActivityView = Static<typeof QueueActivitySchema>;
+
 export const QueueViewSchema = Type.Object({
   name: Type.String(),
   settings: Type.Object(
@@ -100,6 +137,9 @@ export const QueueViewSchema = Type.Object({
     description: 'The longest wait in the backlog, up to a second too high; 0 without a backlog',
   }),
   groups: Type.Integer({ description: 'Groups with unfinished tasks or a partly used rate limit' }),
+  /** Release 0.1.0 has neither. */
+  bottleneck: Type.Optional(Nullable(BottleneckSchema)),
+  recent: Type.Optional(QueueActivitySchema),
 });
 export type QueueView = Static<typeof QueueViewSchema>;
 

@@ -586,6 +586,15 @@ export const routes = {
     summary:
       'The first page of the dashboard: managers, nodes and their tasks, and how many tasks ended in the last hours. Up to a second old',
   },
+  getThroughput: {
+    method: 'GET',
+    path: '/v1/throughput',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary:
+      'How many tasks finished in each step of a range (default 1h), in all queues or in one',
+  },
   listFailures: {
     method: 'GET',
     path: '/v1/failures',

@@ -26,7 +26,11 @@ export function findPendingReason(
 /** PERF: the tasks of a list often share their class. */
 const scans = new WeakMap<SchedulingClass, { revision: number; isFeasible: boolean }>();
 
-function scanNodes({ nodes, revision }: ClusterState, schedulingClass: SchedulingClass): boolean {
+/** Whether any node could run a task of the class, for a manager without a scheduler. */
+export function scanNodes(
+  { nodes, revision }: ClusterState,
+  schedulingClass: SchedulingClass,
+): boolean {
   const last = scans.get(schedulingClass);
   if (last?.revision === revision) return last.isFeasible;
   let isFeasible = false;

@@ -64,7 +64,7 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
   });
   t.has(await client.getQueue('mail'), { pendingReasons: { noSuchNode: 2 }, groups: 2 });
   await cli('queues pause mail');
-  t.match(await cli('queues'), /^mail +paused +0 +2 +0 /m);
+  t.match(await cli('queues'), /^mail +paused +0 +2 +0 +0 .* paused( by .*)?$/m);
   t.has(await client.resetQueue('mail'), { paused: true, settings: { maxPending: null } });
 });
 

@@ -1,5 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
+import { THROUGHPUT_RANGES, type ThroughputRange } from '../../protocol/overview-schemas.js';
 import type { QueueOptions, QueueView } from '../../protocol/queue-schemas.js';
 import {
   type ClusterFlags,
@@ -9,7 +10,7 @@ import {
   withClient,
 } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
-import { parseDurationMs } from '../../protocol/durations.js';
+import { formatExactDuration } from '../../protocol/durations.js';
 import {
   formatCount,
   formatDuration,
@@ -18,8 +19,15 @@ import {
   printJson,
   printStderr,
 } from '../lib/output.js';
+import { formatOldest, formatQueues, formatState, formatPercent } from '../lib/queue-table.js';
 import { parseDurationFlag, parseId, parseInteger, parseJson } from '../lib/parse.js';
 import { formatFields, formatTable } from '../lib/table.js';
+
+interface Flags extends ClusterFlags {
+  readonly history?: ThroughputRange;
+}
+
+const MAX_HISTORY_CALLS = 1000;
 
 type Parse = (text: string, flag: string) => unknown;
 const parseCount: Parse = (text, flag) => parseInteger(text, flag, 1, 1e9);
@@ -90,13 +98,19 @@ export function command(): Command {
     );
   return createListCommand('queues', 'List queues with their counts, show one, or change it.')
     .argument('[name]', 'show this one, with its settings and the reasons of its pending tasks')
-    .action((name: string | undefined, flags: ClusterFlags) =>
+    .addOption(
+      new Option('--history <range>', 'show how many tasks finished over this time').choices(
+        THROUGHPUT_RANGES,
+      ),
+    )
+    .action((name: string | undefined, flags: Flags) =>
       withClient(flags, async (client) => {
+        if (flags.history !== undefined) return showHistory(client, name, flags.history, flags);
         if (name !== undefined) return show(await client.getQueue(parseId(name, 'queue')), flags);
         const queues = await client.listQueues();
         if (flags.json === true) for (const queue of queues) printJson(queue);
         else if (queues.length === 0) printStderr('no queues yet; a submit creates its queue');
-        else print(formatTable(COLUMNS, queues.map(toRow)));
+        else print(formatQueues(queues));
       }),
     )
     .addCommand(set)
@@ -125,29 +139,6 @@ const subcommand = (
       );
     });
 
-const COLUMNS = [
-  { title: 'QUEUE' },
-  { title: 'STATE' },
-  ...['RUNNING', 'BACKLOG', 'LATER', 'SUCCEEDED', 'FAILED', 'OLDEST'].map(
-    (title) => ({ title, align: 'right' }) as const,
-  ),
-];
-
-const formatState = ({ paused, postponedUntil }: QueueView): string =>
-  paused
-    ? 'paused'
-    : postponedUntil === null
-      ? 'active'
-      : `postponed until ${formatTime(postponedUntil)}`;
-const formatOldest = ({ backlog, oldestDueAgeMs }: QueueView): string =>
-  backlog === 0 ? '-' : formatDuration(oldestDueAgeMs);
-
-function toRow(queue: QueueView): string[] {
-  const { pending, assigned, running, succeeded, failed } = queue.counts;
-  const counts = [assigned + running, queue.backlog, pending - queue.backlog, succeeded, failed];
-  return [queue.name, formatState(queue), ...counts.map(formatCount), formatOldest(queue)];
-}
-
 /** `a 1, b 2`, without the fields that have the value `omitted`. */
 const formatEach = (
   fields: Record<string, number | null>,
@@ -158,22 +149,55 @@ const formatEach = (
     .flatMap(([name, value]) => (value === omitted ? [] : [`${name} ${format(value as number)}`]))
     .join(', ') || '-';
 
-/** A duration as it can be typed, without rounding. */
-function formatExact(ms: number): string {
-  const unit = ['d', 'h', 'm', 's'].find((each) => ms % parseDurationMs(`1${each}`) === 0) ?? 'ms';
-  return `${ms / parseDurationMs(`1${unit}`)}${unit}`;
-}
-
 const formatLimits = ({
   concurrency,
   rateLimit: rate,
 }: QueueView['settings']['perGroup']): string =>
   [
     concurrency && `concurrency ${concurrency}`,
-    rate && `${rate.max} per ${formatExact(rate.per)}, burst ${rate.burst}`,
+    rate && `${rate.max} per ${formatExactDuration(rate.per)}, burst ${rate.burst}`,
   ]
     .filter(Boolean)
     .join('; ') || '-';
+
+function formatRecent({ recent }: QueueView): [string, string][] {
+  if (recent === undefined) return [];
+  const { windowMs, perMinute, failureRate, meanWaitMs, maxWaitMs } = recent;
+  const window = `in the last ${formatDuration(windowMs)}`;
+  const waits = `mean ${formatDuration(meanWaitMs ?? 0)}, longest ${formatDuration(maxWaitMs ?? 0)}`;
+  return [
+    ['throughput', `${formatCount(perMinute)} a minute ${window}`],
+    ['failure rate', failureRate === null ? '-' : `${formatPercent(failureRate)} ${window}`],
+    ['wait', meanWaitMs === null ? '-' : `${waits} ${window}`],
+  ];
+}
+
+async function showHistory(
+  client: Client,
+  name: string | undefined,
+  range: ThroughputRange,
+  { json }: ClusterFlags,
+): Promise<void> {
+  const query = { range, ...(name !== undefined && { queue: parseId(name, 'queue') }) };
+  let history = await client.throughput(query);
+  // Each call counts a further part of the past.
+  for (let calls = 1; history.completeSince > history.startAt && calls < MAX_HISTORY_CALLS; calls++)
+    history = await client.throughput(query);
+  if (json === true) return printJson(history);
+  const { startAt, stepMs, completeSince, succeeded, failed, cancelled } = history;
+  const rows = succeeded.flatMap((_, step) => {
+    const counts = [succeeded, failed, cancelled].map((column) => column[step] ?? 0);
+    return counts.some(Boolean)
+      ? [[formatTime(startAt + step * stepMs), ...counts.map(formatCount)]]
+      : [];
+  });
+  const columns = ['SUCCEEDED', 'FAILED', 'CANCELLED'].map(
+    (title) => ({ title, align: 'right' }) as const,
+  );
+  if (rows.length === 0) printStderr(`no task that is still kept finished in the last ${range}`);
+  else print(formatTable([{ title: `${formatExactDuration(stepMs)} FROM` }, ...columns], rows));
+  if (completeSince > startAt) printStderr(`not counted before ${formatTime(completeSince)}`);
+}
 
 function show(queue: QueueView, { json }: ClusterFlags): void {
   const { settings } = queue;
@@ -186,13 +210,15 @@ function show(queue: QueueView, { json }: ClusterFlags): void {
         ['tasks', formatEach(queue.counts)],
         ['pending', formatEach(queue.pendingReasons)],
         ['oldest due', formatOldest(queue)],
+        ['held back by', queue.bottleneck?.detail ?? '-'],
+        ...formatRecent(queue),
         ['groups', formatCount(queue.groups)],
         ['limits', formatLimits(settings)],
         ['per group', formatLimits(settings.perGroup)],
         ['ordered', settings.ordered ? 'yes' : 'no'],
         ['max pending', String(settings.maxPending ?? '-')],
         ['weight', String(settings.weight)],
-        ['retention', formatEach(settings.retention, formatExact, null)],
+        ['retention', formatEach(settings.retention, formatExactDuration, null)],
         ['defaults', JSON.stringify(settings.defaults)],
       ]),
     );

@@ -12,6 +12,7 @@ import {
   print,
   printJson,
 } from '../lib/output.js';
+import { formatQueuesBriefly } from '../lib/queue-table.js';
 import { formatTable } from '../lib/table.js';
 
 interface Flags extends ClusterFlags {
@@ -35,7 +36,7 @@ const REST_OF_SCREEN = '\u001b[J';
 export const command = (): Command =>
   createClusterCommand(
     'top',
-    'Show the live state of the cluster: problems, tasks, managers and nodes. q or Ctrl-C ends it.',
+    'Show the live state of the cluster: problems, tasks, managers, queues and nodes. q or Ctrl-C ends it.',
   )
     .option('--once', 'print the state once; the default if stdout is not a terminal')
     .action(async (flags: Flags) => {
@@ -109,7 +110,7 @@ const sum = (counts: readonly number[]): number => counts.reduce((all, each) => 
 
 /** The lines of the screen, with as many nodes as fit, fullest first. */
 export function formatTop(
-  { cluster, managers, nodes, finished, alerts }: Overview,
+  { cluster, managers, nodes, finished, alerts, queues }: Overview,
   width: number,
   rows: number,
 ): string[] {
@@ -118,9 +119,15 @@ export function formatTop(
   const leader = cluster.managers.find(({ serverId }) => serverId === cluster.leader)?.name;
   const { tasks } = cluster;
   const lines = [
-    `${bold(cluster.clusterId)}  ${leader === undefined ? colorize(process.stdout, 'red', 'no manager leads') : `${leader} leads ${formatCount(cluster.managers.length)} managers`}`,
+    `${bold(cluster.clusterName ?? cluster.clusterId)}  ${leader === undefined ? colorize(process.stdout, 'red', 'no manager leads') : `${leader} leads ${formatCount(cluster.managers.length)} managers`}`,
     '',
-    `running ${bold(formatCount(tasks.running + tasks.assigned))}   waiting ${bold(formatCount(tasks.pending))}   in the last hour: succeeded ${bold(formatCount(sum(finished.succeeded.slice(-HOUR_STEPS))))}, failed ${bold(formatCount(sum(finished.failed.slice(-HOUR_STEPS))))}`,
+    Object.entries({
+      running: tasks.running + tasks.assigned,
+      ...(queues?.pending ?? { pending: tasks.pending }),
+    })
+      .map(([name, count]) => `${name} ${bold(formatCount(count))}`)
+      .join('   '),
+    `in the last hour: succeeded ${bold(formatCount(sum(finished.succeeded.slice(-HOUR_STEPS))))}, failed ${bold(formatCount(sum(finished.failed.slice(-HOUR_STEPS))))}`,
     '',
     ...(alerts.length === 0
       ? [colorize(process.stdout, 'green', 'No problems.')]
@@ -143,6 +150,9 @@ export function formatTop(
     ),
     '',
   ].flatMap((line) => line.split('\n'));
+  // Queues get at most half of the rows that are left.
+  const listed = queues?.listed.slice(0, Math.max(0, (rows - lines.length - 4) >> 1)) ?? [];
+  if (listed.length > 0) lines.push(...formatQueuesBriefly(listed, columns).split('\n'), '');
   const fullest = nodes.ids.map((id, index) => ({
     id,
     state: nodes.states[index],

@@ -216,6 +216,7 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
     nodeId: node.id,
     taskId: task.spec.id,
     epoch: state.epoch,
+    queue: task.schedulingClass.queue,
     waitedMs,
   });
   return state.epoch;
@@ -438,6 +439,7 @@ export function finishTask(
     taskId: task.spec.id,
     outcome: finalState,
     handler: run.type === 'handler' ? run.name : null,
+    queue: task.schedulingClass.queue,
     ranMs,
   });
 }

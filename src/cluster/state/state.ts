@@ -118,6 +118,7 @@ export type ClusterEvent =
       readonly nodeId: NodeId;
       readonly taskId: TaskId;
       readonly epoch: Epoch;
+      readonly queue: string;
       readonly waitedMs: number;
     }
   | {
@@ -140,6 +141,7 @@ export type ClusterEvent =
       readonly taskId: TaskId;
       readonly outcome: 'succeeded' | 'failed' | 'cancelled';
       readonly handler: string | null;
+      readonly queue: string;
       readonly ranMs: number | null;
     }
   | { readonly type: 'nodeChanged'; readonly nodeId: NodeId; readonly session: Session }

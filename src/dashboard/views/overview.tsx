@@ -2,7 +2,9 @@ import type { EventView } from '../../protocol/events.js';
 import type { Overview } from '../../protocol/overview-schemas.js';
 import { linkTo } from '../router.js';
 import type { ViewProps } from '../view-props.js';
-import { FinishedChart } from '../components/finished-chart.js';
+import { Figure } from '../components/figure.js';
+import { BusiestQueues } from '../components/queues/busiest.js';
+import { FinishedTasks } from '../components/throughput.js';
 import { NodeGrid } from '../components/node-grid.js';
 import { Section, State, TaskLink } from '../components/common.js';
 import { formatTime, count, pluralize, describeEvent } from '../text.js';
@@ -11,62 +13,32 @@ const HOUR_STEPS = 60;
 const lastHour = (counts: readonly number[]): number =>
   counts.slice(-HOUR_STEPS).reduce((sum, each) => sum + each, 0);
 
-export function OverviewPage({ overview, events }: ViewProps) {
-  const { cluster, nodes, finished, alerts } = overview;
-  const { tasks } = cluster;
+export function OverviewPage(props: ViewProps) {
+  const { overview, events, query, scope } = props;
+  const { cluster, nodes } = overview;
   return (
     <>
       <h1 class="hidden">Overview</h1>
+      {scope !== undefined && (
+        <p class="quiet">Your token is limited to {scope.join(', ')}. Other queues are left out.</p>
+      )}
       <Section title="Needs attention">
-        {alerts.length === 0 ? (
-          <p class="well">
-            Nothing. {pluralize(cluster.managers.length, 'manager')} and{' '}
-            {pluralize(cluster.nodes.ready, 'node')} are healthy.
-          </p>
-        ) : (
-          <ul class="alerts">
-            {alerts.map(({ level, text, about }) => (
-              <li key={text} class={level}>
-                {text} {about !== null && <a href={`/${about}`}>See why</a>}
-              </li>
-            ))}
-          </ul>
-        )}
+        <Alerts overview={overview} />
       </Section>
-      <dl class="figures">
-        <Figure
-          name="Running"
-          value={tasks.running + tasks.assigned}
-          link={linkTo(['tasks'], { state: 'running' })}
-        />
-        <Figure
-          name="Waiting"
-          value={tasks.pending}
-          link={linkTo(['tasks'], { state: 'pending' })}
-        />
-        <Figure
-          name="Succeeded in the last hour"
-          value={lastHour(finished.succeeded)}
-          link={linkTo(['tasks'], { state: 'succeeded' })}
-        />
-        <Figure
-          name="Failed in the last hour"
-          value={lastHour(finished.failed)}
-          link={linkTo(['failures'])}
-        />
-      </dl>
-      <Section title="Finished tasks" aside="the last six hours">
-        <FinishedChart finished={finished} />
-      </Section>
-      <Section title="Nodes" aside={formatNodeCounts(cluster.nodes)}>
-        {nodes.ids.length === 0 ? (
-          <p class="quiet">
-            None yet. Start a worker: <code>quorate worker --managers {location.origin}</code>
-          </p>
-        ) : (
-          <NodeGrid nodes={nodes} />
-        )}
-      </Section>
+      <Figures overview={overview} />
+      <BusiestQueues {...props} title="Queues" />
+      <FinishedTasks query={query} />
+      {scope === undefined && (
+        <Section title="Nodes" aside={formatNodeCounts(cluster.nodes)}>
+          {nodes.ids.length === 0 ? (
+            <p class="quiet">
+              None yet. Start a worker: <code>quorate worker --managers {location.origin}</code>
+            </p>
+          ) : (
+            <NodeGrid nodes={nodes} />
+          )}
+        </Section>
+      )}
       <div class="beside">
         <Section title="Managers">
           <Managers overview={overview} />
@@ -83,22 +55,60 @@ export function OverviewPage({ overview, events }: ViewProps) {
   );
 }
 
-const Figure = ({
-  name,
-  value,
-  link,
-}: {
-  readonly name: string;
-  readonly value: number;
-  readonly link: string;
-}) => (
-  <div>
-    <dt>{name}</dt>
-    <dd>
-      <a href={link}>{count(value)}</a>
-    </dd>
-  </div>
-);
+const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview }) =>
+  alerts.length === 0 ? (
+    <p>
+      <span class="state good">
+        <i aria-hidden="true" />
+        Nothing.
+      </span>{' '}
+      {pluralize(cluster.managers.length, 'manager')} and {pluralize(cluster.nodes.ready, 'node')}{' '}
+      are healthy.
+    </p>
+  ) : (
+    <ul class="alerts">
+      {alerts.map(({ level, text, about }, index) => (
+        // The text has changing numbers: as the key, it would take the focus from the link.
+        <li key={index}>
+          <span class={`state ${level === 'bad' ? 'failed' : 'warn'}`}>
+            <i aria-hidden="true" />
+            {level === 'bad' ? 'Problem' : 'Warning'}
+          </span>
+          <p>
+            {text} {about !== null && <a href={`/${about}`}>See why</a>}
+          </p>
+        </li>
+      ))}
+    </ul>
+  );
+
+function Figures({ overview: { cluster, finished, queues } }: { readonly overview: Overview }) {
+  const { running, assigned, pending } = cluster.tasks;
+  const tasksIn = (state: string): string => linkTo(['tasks'], { state });
+  const waiting: FigureRow[] =
+    queues === undefined
+      ? [['Pending', 'not started', pending, tasksIn('pending')]]
+      : [
+          ['Backlog', 'due, not started', queues.pending.backlog, linkTo(['queues'])],
+          ['Paused', 'due, in paused queues', queues.pending.paused, linkTo(['queues'])],
+          ['Delayed', 'due later', queues.pending.delayed, tasksIn('pending')],
+          ['Blocked', 'by other tasks', queues.pending.blocked, tasksIn('pending')],
+        ];
+  const rows: FigureRow[] = [
+    ['Running', 'now', running + assigned, tasksIn('running')],
+    ...waiting,
+    ['Succeeded', 'in the last hour', lastHour(finished.succeeded), tasksIn('succeeded')],
+    ['Failed', 'in the last hour', lastHour(finished.failed), linkTo(['failures'])],
+  ];
+  return (
+    <dl class="figures">
+      {rows.map(([name, note, value, link]) => (
+        <Figure key={name} name={name} note={note} value={count(value)} link={link} />
+      ))}
+    </dl>
+  );
+}
+type FigureRow = readonly [name: string, note: string, value: number, link: string];
 
 const formatNodeCounts = ({ ready, draining, lost }: Overview['cluster']['nodes']): string =>
   [

@@ -1,3 +1,101 @@
+import { useState } from 'preact/hooks';
+import { inScope } from '../../model/scope.js';
+import type { QueueView } from '../../protocol/queue-schemas.js';
+import { ErrorMessage } from '../components/common.js';
+import { Figure } from '../components/figure.js';
+import { OutOfScope } from '../components/out-of-scope.js';
+import { QueueActions } from '../components/queues/actions.js';
+import { Cause, Settings, TaskCounts } from '../components/queues/details.js';
+import { LimitsDialog } from '../components/queues/limits-dialog.js';
+import {
+  countRunning,
+  formatFailureRate,
+  formatPerMinute,
+  formatWindow,
+  NONE,
+  QueueStatus,
+} from '../components/queues/status.js';
+import { FinishedTasks } from '../components/throughput.js';
+import { useQuery } from '../hooks.js';
+import { linkTo } from '../router.js';
+import { count, duration, hasRole } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 
-export const Queue = ({ id }: DetailProps) => <h1>{id}</h1>;
+const POLL_MS = 2000;
+
+export function Queue(props: DetailProps) {
+  const { id, scope } = props;
+  return scope === undefined || inScope(scope, id) ? (
+    <QueueInScope {...props} />
+  ) : (
+    <OutOfScope title={id} scope={scope} what="this queue" />
+  );
+}
+
+function QueueInScope({ id, role, scope, query }: DetailProps) {
+  const { response: queue, error, refresh } = useQuery('getQueue', { params: { id } }, POLL_MS);
+  const [isEditing, setEditing] = useState(false);
+  return (
+    <>
+      <div class="title queue-title">
+        <h1>{id}</h1>
+        {queue !== null && <QueueStatus queue={queue} />}
+        {queue !== null && hasRole(role, 'operate') && (
+          <QueueActions queue={queue} onChange={refresh} onEdit={() => setEditing(true)} />
+        )}
+      </div>
+      <ErrorMessage error={error} />
+      {queue !== null && (
+        <>
+          <Cause queue={queue} seesNodes={scope === undefined} />
+          <Figures queue={queue} />
+          <FinishedTasks queue={id} query={query} />
+          <div class="beside">
+            <TaskCounts queue={queue} />
+            <Settings queue={queue} />
+          </div>
+          {isEditing && (
+            <LimitsDialog queue={queue} onChange={refresh} onClose={() => setEditing(false)} />
+          )}
+        </>
+      )}
+    </>
+  );
+}
+
+function Figures({ queue }: { readonly queue: QueueView }) {
+  const { name, backlog, oldestDueAgeMs, recent } = queue;
+  const window = recent === undefined ? '' : `in ${formatWindow(recent)}`;
+  return (
+    <dl class="figures">
+      <Figure
+        name="Running"
+        value={count(countRunning(queue))}
+        link={linkTo(['tasks'], { queue: name, state: 'running' })}
+      />
+      <Figure
+        name="Backlog"
+        note="due, not started"
+        value={count(backlog)}
+        link={linkTo(['tasks'], { queue: name, state: 'pending' })}
+      />
+      <Figure
+        name="Longest wait"
+        note="in the backlog"
+        value={backlog === 0 ? NONE : duration(oldestDueAgeMs)}
+      />
+      <Figure
+        name="Mean wait"
+        note={window}
+        value={recent?.meanWaitMs == null ? NONE : duration(recent.meanWaitMs)}
+      />
+      <Figure name="Finished per minute" note={window} value={formatPerMinute(recent)} />
+      <Figure
+        name="Failure rate"
+        note={window}
+        value={formatFailureRate(recent)}
+        link={linkTo(['failures'], { queue: name })}
+      />
+    </dl>
+  );
+}

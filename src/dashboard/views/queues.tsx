@@ -1,83 +1,98 @@
+import { useState } from 'preact/hooks';
 import { callApi } from '../api.js';
-import { ErrorMessage, State } from '../components/common.js';
+import { ErrorMessage, Section } from '../components/common.js';
+import { BusiestQueues, NoQueues } from '../components/queues/busiest.js';
+import { QueueTable } from '../components/queues/table.js';
 import { useAction, useQuery } from '../hooks.js';
-import { linkTo } from '../router.js';
-import { count, duration, hasRole } from '../text.js';
+import { linkTo, navigate } from '../router.js';
+import { count, hasRole } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 
-const LIMIT = 500;
+const PAGE_SIZE = 50;
+const POLL_MS = 2000;
 
-export function Queues({ role, overview }: ViewProps) {
-  const { response, error, refresh } = useQuery('listQueues', { query: { limit: LIMIT } }, 3000);
-  const act = useAction(refresh);
-  const queues = response?.queues ?? [];
-  const allPaused = overview.cluster.paused.some(({ queue }) => queue === null);
+export function Queues(props: ViewProps) {
+  const { role, scope, overview, query, refreshOverview } = props;
+  const { cursor } = query;
+  const { response, error, refresh } = useQuery(
+    'listQueues',
+    { query: { limit: PAGE_SIZE, ...(cursor !== undefined && { cursor }) } },
+    POLL_MS,
+  );
+  const onChange = (): void => {
+    refresh();
+    refreshOverview();
+  };
+  const resume = useAction(onChange);
+  const canOperate = hasRole(role, 'operate');
+  const hasPages = cursor !== undefined || response?.cursor != null;
   return (
     <>
-      <h1>Queues</h1>
-      <ErrorMessage error={error ?? act.error} />
-      {allPaused && (
+      <div class="title queue-title">
+        <h1>Queues</h1>
+        {hasPages && <OpenQueue />}
+      </div>
+      <ErrorMessage error={error ?? resume.error} />
+      {overview.cluster.paused.some(({ queue }) => queue === null) && (
         <p>
-          The whole cluster is paused until <code>quorate resume</code>.
+          The whole cluster is paused: no task starts.{' '}
+          {canOperate && scope === undefined && (
+            <button type="button" onClick={() => resume.run(() => callApi('resume', { body: {} }))}>
+              Resume the cluster
+            </button>
+          )}
         </p>
       )}
-      {response !== null && queues.length === 0 && (
-        <p class="quiet">None yet. A submit creates its queue.</p>
+      {hasPages && cursor === undefined && (
+        <BusiestQueues {...props} title="Late and busy" refreshOverview={onChange} />
       )}
-      {queues.length > 0 && (
-        <table>
-          <thead>
-            <tr>
-              <th>Queue</th>
-              <th class="number wide">Running</th>
-              <th class="number">Backlog</th>
-              <th class="number wide">Longest wait</th>
-              <th class="wide">Pending by reason</th>
-              <th class="number wide">Failed</th>
-              <th>
-                <span class="hidden">Change</span>
-              </th>
-            </tr>
-          </thead>
-          <tbody>
-            {queues.map(({ name, paused, counts, backlog, oldestDueAgeMs, pendingReasons }) => (
-              <tr key={name}>
-                <th scope="row">
-                  <a href={linkTo(['tasks'], { queue: name })}>{name}</a>{' '}
-                  {paused && <State of="paused" />}
-                </th>
-                <td class="number wide">{count(counts.assigned + counts.running)}</td>
-                <td class="number">{count(backlog)}</td>
-                <td class="number wide">{backlog === 0 ? '–' : duration(oldestDueAgeMs)}</td>
-                <td class="wide">
-                  {Object.entries(pendingReasons)
-                    .flatMap(([reason, tasks]) => (tasks > 0 ? [`${reason} ${count(tasks)}`] : []))
-                    .join(', ')}
-                </td>
-                <td class="number wide">{count(counts.failed)}</td>
-                <td class="number">
-                  {hasRole(role, 'operate') && !allPaused && (
-                    <button
-                      type="button"
-                      disabled={act.busy}
-                      onClick={() =>
-                        act.run(() =>
-                          callApi(paused ? 'resume' : 'pause', { body: { queue: name } }),
-                        )
-                      }
-                    >
-                      {paused ? 'Resume' : 'Pause'}
-                    </button>
-                  )}
-                </td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
+      {response !== null && (
+        <Section
+          title={scope === undefined ? 'All queues' : 'Your queues'}
+          aside={overview.queues && count(overview.queues.total)}
+        >
+          {response.queues.length === 0 ? (
+            <NoQueues />
+          ) : (
+            <QueueTable queues={response.queues} canOperate={canOperate} onChange={onChange} />
+          )}
+        </Section>
       )}
-      {response?.cursor != null && (
-        <p class="quiet">Only the first {LIMIT} are shown: quorate queues lists all.</p>
+      {hasPages && (
+        <nav class="queue-pages" aria-label="Pages">
+          {cursor !== undefined && <a href={linkTo(['queues'])}>First page</a>}
+          {response?.cursor != null && (
+            <a
+              href={linkTo(['queues'], { cursor: response.cursor })}
+              onClick={() => scrollTo(0, 0)}
+            >
+              Next page
+            </a>
+          )}
+        </nav>
       )}
     </>
+  );
+}
+
+function OpenQueue() {
+  const [name, setName] = useState('');
+  return (
+    <form
+      class="queue-actions"
+      onSubmit={(event) => {
+        event.preventDefault();
+        navigate(linkTo(['queues', name.trim()]));
+      }}
+    >
+      <input
+        required
+        aria-label="Name of a queue"
+        placeholder="Name of a queue"
+        value={name}
+        onInput={({ currentTarget }) => setName(currentTarget.value)}
+      />
+      <button type="submit">Open</button>
+    </form>
   );
 }

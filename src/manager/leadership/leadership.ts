@@ -30,6 +30,9 @@ import { PlacementController } from './controllers/placement.js';
 import { ControllerRunner } from './controllers/runner.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controllers/controller.js';
 import { unreachable } from '../../model/invariant.js';
+import { QueueActivity } from './queues/activity.js';
+import { findBottleneck } from './queues/bottleneck.js';
+import { PauseActors } from './queues/pause-actors.js';
 import { stateLimitController } from './controllers/state-limit.js';
 import { workflowController } from './controllers/workflows.js';
 
@@ -75,7 +78,9 @@ export class Leadership implements ControllerContext {
   readonly stats = { planned: 0, ticks: 0 };
   readonly host: LeadershipHost;
   readonly placement: PlacementController;
+  readonly activity: QueueActivity;
   diskLevel: DiskLevel = 'ample';
+  readonly #pauseActors = new PauseActors();
   readonly #controllers: readonly Controller[];
   /** PERF: the controllers with `onEvent`. Each task causes several events. */
   readonly #listeners: readonly Controller[];
@@ -89,6 +94,7 @@ export class Leadership implements ControllerContext {
     const nowMs = clock.nowMs();
     this.startedAt = nowMs;
     this.time = new ClusterClock(clock, state.nowMs, handoffCache.clusterMs(nowMs));
+    this.activity = new QueueActivity(this.time.nowMs());
     this.liveness = new Liveness(livenessOptions(config.timing.leaseMs));
     this.watches = new Watches(
       {
@@ -121,6 +127,7 @@ export class Leadership implements ControllerContext {
         return;
       case 'assigned':
         this.host.counts.assigned(event.waitedMs);
+        this.activity.started(event.queue, event.waitedMs, this.host.state.nowMs);
         this.watches.assigned(event.nodeId, event.taskId, event.epoch);
         return;
       case 'stop':
@@ -132,6 +139,7 @@ export class Leadership implements ControllerContext {
         return;
       case 'finished':
         this.host.counts.finished(event.outcome, event.handler, event.ranMs);
+        this.activity.finished(event.queue, event.outcome, this.host.state.nowMs);
         return;
       case 'nodeChanged':
         this.#nodeChanged(event.nodeId, event.session, nowMs);
@@ -265,9 +273,17 @@ export class Leadership implements ControllerContext {
   }
 
   describeQueue(name: string): QueueView {
-    return queueView(this.host.state, name, this.time.nowMs(), (schedulingClass) =>
+    const { state, storage } = this.host;
+    const nowMs = this.time.nowMs();
+    const view = queueView(state, name, nowMs, (schedulingClass) =>
       this.placement.scheduler.isFeasible(schedulingClass),
     );
+    const pausedBy = this.#pauseActors.find(state, (key) => storage.getState(key), name, nowMs);
+    return {
+      ...view,
+      bottleneck: findBottleneck(state, view, nowMs, pausedBy),
+      recent: this.activity.summarize(name, nowMs),
+    };
   }
 
   warnings(): string[] {

@@ -82,6 +82,11 @@ t.test(
       { status: 200, text: /<title>Quorate/ },
       'it works although the first address in its list is not a manager',
     );
+    t.match(
+      await sendRequest(base, 'GET', '/queues/mail?range=6h', undefined, headers),
+      { status: 200, text: /<title>Quorate/ },
+      'the address of a page can be reloaded',
+    );
     const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
     t.match(await sendRequest(base, 'POST', '/v1/tasks', task, { ...headers, origin: base }), {
       status: 200,
@@ -145,6 +150,17 @@ t.test('top shows problems first, then as many of the fullest nodes as fit', asy
       tasks: { running: 40, assigned: 2, pending: 1234 },
     },
     managers: [{ name: 'm2', role: 'leader', lag: 0 }],
+    queues: {
+      pending: { backlog: 200, paused: 30, delayed: 1000, blocked: 4 },
+      listed: Array.from({ length: 10 }, (_, at) => ({
+        name: `mail-${at}`,
+        counts: { running: 1, assigned: 1 },
+        backlog: 20,
+        oldestDueAgeMs: 45_000,
+        recent: { perMinute: 120 },
+        bottleneck: { detail: 'rate limit: 2 a second' },
+      })),
+    },
     nodes: {
       ids: Array.from({ length: 50 }, (_, at) => `n${at}`),
       states: 'rrrl'.padEnd(50, 'r'),
@@ -161,11 +177,12 @@ t.test('top shows problems first, then as many of the fullest nodes as fit', asy
     },
   } as unknown as Overview;
   const lines = formatTop(overview, 80, 24);
+  t.match(lines.join('\n'), /\nmail-0 +2 +20 +120 +45 s +rate limit: 2 a second\n/);
   t.equal(lines.length <= 24, true, `${lines.length} lines`);
   const text = lines.join('\n');
   t.match(
     text,
-    /c {2}m2 leads.*running 42 {3}waiting 1,234.*!! A node is lost: n3\..*NODE.*\nn7 +ready +0 +90% +█████████░\nn0 .*\nand \d+ more$/s,
+    /c {2}m2 leads.*running 42 {3}backlog 200 {3}paused 30 {3}delayed 1,000 {3}blocked 4.*!! A node is lost: n3\..*NODE.*\nn7 +ready +0 +90% +█████████░\nn0 .*\nand \d+ more$/s,
   );
   t.ok(lines.every((line) => line.length <= 80));
 });

@@ -28,7 +28,9 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
   t.same(c.events, [{ type: 'nodeChanged', nodeId: 'n', session: 1 }, { type: 'placeable' }]);
   c.wait(5);
   t.same(c.place(), { a: 'n' });
-  t.same(c.events, [{ type: 'assigned', nodeId: 'n', taskId: 'a', epoch: 1, waitedMs: 5 }]);
+  t.same(c.events, [
+    { type: 'assigned', nodeId: 'n', taskId: 'a', epoch: 1, queue: 'work', waitedMs: 5 },
+  ]);
   t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 1 });
   t.same(JSON.parse(JSON.stringify(toAssignment(c.task('a'), readInline))), {
     taskId: 'a',
@@ -46,7 +48,14 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
   c.wait(5);
   t.equal(c.report('a', 'succeeded', { value: { rows: 3 } }), 'accepted');
   t.same(c.events, [
-    { type: 'finished', taskId: 'a', outcome: 'succeeded', handler: 'work', ranMs: 5 },
+    {
+      type: 'finished',
+      taskId: 'a',
+      outcome: 'succeeded',
+      handler: 'work',
+      queue: 'work',
+      ranMs: 5,
+    },
   ]);
   t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
   t.same(taskView(c.task('a'), readInline), {

@@ -61,6 +61,7 @@ const getRequests = (
   ),
   getCalendar: eachConsistency((query) => sim.call(manager, 'getCalendar', { query })),
   getOverview: eachConsistency((query) => sim.call(manager, 'getOverview', { query })),
+  getThroughput: eachConsistency((query) => sim.call(manager, 'getThroughput', { query })),
   listFailures: eachConsistency((query) => sim.call(manager, 'listFailures', { query })),
   listNodes: eachConsistency((query) => sim.call(manager, 'listNodes', { query })),
   getNode: eachConsistency((query) =>

@@ -91,6 +91,14 @@ t.test('a team works within its queues, and counts only them', async (t) => {
   await admin.overview();
   const overview = await team.overview();
   t.same([overview.cluster.tasks, (await team.cluster()).tasks], [tasks, tasks]);
+  t.same(overview.queues?.pending, { backlog: 0, paused: 0, delayed: 1, blocked: 0 });
+  t.same(
+    overview.queues?.listed.filter(({ name }) => !name.startsWith('billing-')),
+    [],
+  );
+  t.ok(Math.max(...(await admin.throughput()).failed) > 0);
+  t.equal(Math.max(...(await team.throughput()).failed), 0);
+  await t.rejects(team.throughput({ queue: 'other' }), DENIED);
   t.same([overview.nodes.ids, Math.max(...overview.finished.failed)], [['n2'], 0]);
   t.same(
     (await team.listTasks()).tasks.map(({ id }) => id),

@@ -15,7 +15,7 @@ import type { CallContext, ApiHandlers } from '../api.js';
 import { forward } from './forward.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
-import { listPauses } from './pauses.js';
+import { describePause, listPauses } from './pauses.js';
 import { getClusterRef, requireLeadership } from './reads.js';
 import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js';
 import { getStateLimit } from '../../../model/settings.js';
@@ -230,12 +230,7 @@ export function clusterView(
       warnings.push(`Manager ${replica.members.getName(server)} does not respond to the leader.`);
   const paused = listPauses(state, scope);
   const tasks = countTasks(state, scope);
-  for (const { queue } of paused)
-    warnings.push(
-      queue === null
-        ? 'Everything is paused: no task is started before quorate resume.'
-        : `Tasks of ${queue} are paused: quorate resume --queue ${queue}.`,
-    );
+  warnings.push(...paused.map(describePause));
   if (tasks.pending > 0 && nodes.ready === 0)
     warnings.push(`${tasks.pending} tasks are pending, and no node is ready: start a worker.`);
   return {

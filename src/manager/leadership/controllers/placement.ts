@@ -46,10 +46,7 @@ export class PlacementController implements Controller {
   onEvent(event: ClusterEvent): void {
     if (event.type === 'placeable') this.wake();
     else if (event.type === 'nodeChanged' || event.type === 'nodeRemoved') this.wake(event.nodeId);
-    else if (event.type === 'assigned') {
-      const task = this.scheduler.state.nodes.get(event.nodeId)?.assigned.get(event.taskId);
-      if (task !== undefined) this.waits.record(task.schedulingClass.queue, event.waitedMs);
-    }
+    else if (event.type === 'assigned') this.waits.record(event.queue, event.waitedMs);
   }
 
   *reconcile(state: ClusterState, now: Now): Iterable<Decision> {

@@ -1,6 +1,8 @@
 import type { RunKind } from '../../../../cluster/state/entries.js';
 import type { Overview } from '../../../../protocol/overview-schemas.js';
 import type { ServiceSummary } from '../../../../protocol/service-schemas.js';
+import { describePause } from '../pauses.js';
+import { computeQueueAlerts } from './queue-alerts.js';
 
 const MAX_NAMED_NODES = 5;
 const MAX_NAMED_SERVICES = 5;
@@ -29,7 +31,7 @@ const NO_GROUPS = { listed: [], more: 0 };
 
 /** Lists the problems that need a person, worst first. */
 export function computeAlerts(
-  { at, cluster, managers, nodes, finished }: Omit<Overview, 'alerts'>,
+  { at, cluster, managers, nodes, finished, queues }: Omit<Overview, 'alerts'>,
   stuck: { readonly listed: readonly UnschedulableGroup[]; readonly more: number } = NO_GROUPS,
   services: readonly ServiceSummary[] = [],
 ): Overview['alerts'] {
@@ -70,7 +72,10 @@ export function computeAlerts(
     }
   }
   alerts.push(...ofServices.filter(({ level }) => level !== 'bad'));
-  for (const text of cluster.warnings)
+  if (queues !== undefined) alerts.push(...computeQueueAlerts(queues, cluster.paused));
+  // Pauses have their own entries.
+  const pauses = new Set(queues === undefined ? [] : cluster.paused.map(describePause));
+  for (const text of cluster.warnings.filter((each) => !pauses.has(each)))
     if (managers === null || !text.endsWith(UNRESPONSIVE_WARNING))
       alerts.push({ level: 'warn', text, about: null });
   const { disk } = cluster;

@@ -3,7 +3,7 @@ import type { PackSummary } from '../../../../cluster/state/pack-header.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
 import type { ClusterState, RecordLookup } from '../../../../cluster/state/state.js';
 import { toWallTime, lastClockSegment } from '../../../../model/dates.js';
-import type { Overview } from '../../../../protocol/overview-schemas.js';
+import type { Throughput } from '../../../../protocol/overview-schemas.js';
 import { holdsTask } from '../../../../cluster/codec/records.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
 
@@ -12,34 +12,44 @@ export const STEP_MS = 60_000;
 export const STEPS = 360;
 /** PERF: a pack takes about 20 us to read, and this must not block other work for long. */
 const MAX_PACKS_PER_CALL = 250;
+/** A pack without tasks of the scope is not read. */
+const SKIPPED_PACK_COST = 0.05;
 /** If more tasks than this have finished since the last call, the count begins again. */
 const MAX_LAG_TASKS = 100_000;
+
+export interface Steps {
+  readonly stepMs: number;
+  readonly steps: number;
+}
 
 type Counts = { succeeded: number; failed: number; cancelled: number };
 
 /**
- * Counts how many tasks finished in each minute of the last hours. It reads the records of finished
+ * Counts how many tasks finished in each step of the last hours. It reads the records of finished
  * tasks on request, so there is no cost without readers, and every manager has the same counts.
  * Older records are added over several calls, newest first.
  */
 export class FinishedCounts {
-  /** By minutes since 1970. */
-  readonly #minutes = new Map<number, Counts>();
+  /** By steps since 1970. */
+  readonly #byStep = new Map<number, Counts>();
   /** The counted tasks: first <= finishedSeq <= last. Infinity before the first call. */
   #first = 1;
   #last = Number.POSITIVE_INFINITY;
   /** The wall clock offset with which they were counted. */
   #offsetMs = 0;
   readonly #scope: Scope;
+  readonly #steps: Steps;
 
-  constructor(scope?: Scope) {
+  constructor(scope?: Scope, steps: Steps = { stepMs: STEP_MS, steps: STEPS }) {
+    this.#steps = steps;
     this.#scope = scope;
   }
 
-  read(state: ClusterState, lookup: RecordLookup, nowMs: WallTime): Overview['finished'] {
+  read(state: ClusterState, lookup: RecordLookup, nowMs: WallTime): Throughput {
     const { finished, finishedSeq, clockSegments } = state;
-    const now = Math.floor(nowMs / STEP_MS);
-    const oldest = now - STEPS + 1;
+    const { stepMs, steps } = this.#steps;
+    const now = Math.floor(nowMs / stepMs);
+    const oldest = now - steps + 1;
     const { aheadMs } = lastClockSegment(clockSegments);
     if (
       aheadMs !== this.#offsetMs ||
@@ -47,23 +57,27 @@ export class FinishedCounts {
       finishedSeq - this.#last > MAX_LAG_TASKS
     ) {
       this.#offsetMs = aheadMs;
-      this.#minutes.clear();
+      this.#byStep.clear();
       this.#first = finishedSeq + 1;
       this.#last = finishedSeq;
     }
-    const count = ({ first, last }: PackSummary, from: number, to: number): void => {
+    let cost = 0;
+    const count = ({ first, last, groups }: PackSummary, from: number, to: number): void => {
+      const matters = groups.some(({ queue }) => inScope(this.#scope, queue));
+      cost += matters ? 1 : SKIPPED_PACK_COST;
+      if (!matters) return;
       const { states, queues, finishedAt } = readPack(finished, first, lookup).header;
       for (let taskSeq = Math.max(first, from); taskSeq <= Math.min(last, to); taskSeq++) {
         const outcome = states[taskSeq - first];
         if (!holdsTask(outcome) || !inScope(this.#scope, queues[taskSeq - first] as string))
           continue;
-        const minute = Math.floor(
-          toWallTime(clockSegments, finishedAt[taskSeq - first] as ClusterTime) / STEP_MS,
+        const step = Math.floor(
+          toWallTime(clockSegments, finishedAt[taskSeq - first] as ClusterTime) / stepMs,
         );
-        let counts = this.#minutes.get(minute);
+        let counts = this.#byStep.get(step);
         if (counts === undefined) {
           counts = { succeeded: 0, failed: 0, cancelled: 0 };
-          this.#minutes.set(minute, counts);
+          this.#byStep.set(step, counts);
         }
         counts[outcome]++;
       }
@@ -74,23 +88,26 @@ export class FinishedCounts {
       this.#last = head?.last ?? finishedSeq;
     }
     let isComplete = false;
-    for (let packs = 0; packs < MAX_PACKS_PER_CALL; packs++) {
+    let reachedAt = nowMs;
+    cost = 0;
+    while (cost < MAX_PACKS_PER_CALL) {
       const head = findHead(finished, this.#first - 1, -1);
-      if (head === null || toWallTime(clockSegments, head.untilMs) < oldest * STEP_MS) {
+      if (head === null || toWallTime(clockSegments, head.untilMs) < oldest * stepMs) {
         isComplete = true;
         break;
       }
       count(head, head.first, this.#first - 1);
       this.#first = head.first;
+      reachedAt = toWallTime(clockSegments, head.fromMs);
     }
-    for (const minute of this.#minutes.keys()) if (minute < oldest) this.#minutes.delete(minute);
+    for (const step of this.#byStep.keys()) if (step < oldest) this.#byStep.delete(step);
     const column = (name: keyof Counts): number[] =>
-      Array.from({ length: STEPS }, (_, index) => this.#minutes.get(oldest + index)?.[name] ?? 0);
-    const earliest = isComplete ? oldest : Math.min(now, ...this.#minutes.keys());
+      Array.from({ length: steps }, (_, index) => this.#byStep.get(oldest + index)?.[name] ?? 0);
+    const startAt = oldest * stepMs;
     return {
-      stepMs: STEP_MS,
-      startAt: oldest * STEP_MS,
-      completeSince: earliest * STEP_MS,
+      stepMs,
+      startAt,
+      completeSince: isComplete ? startAt : Math.max(startAt, reachedAt),
       succeeded: column('succeeded'),
       failed: column('failed'),
       cancelled: column('cancelled'),

@@ -1,5 +1,6 @@
 import { countDevices, canEverFit } from '../../../../cluster/state/fit.js';
 import { isPaused } from '../../../../cluster/state/queues/paused.js';
+import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import { firstWaiting } from '../../../../cluster/state/walk.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import type { Overview } from '../../../../protocol/overview-schemas.js';
@@ -7,6 +8,7 @@ import type { ApiHandlers } from '../../api.js';
 import { clusterView } from '../cluster.js';
 import { explain } from '../../../../scheduler/explain.js';
 import { FinishedCounts } from './finished-counts.js';
+import { summarizeQueues } from './queue-summary.js';
 import { managerHandlers } from '../managers.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
@@ -42,6 +44,7 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
       managers,
       nodes: nodeColumns([...state.nodes.values()].filter((node) => isWithin(node.queues, scope))),
       finished: finished.read(state, replica.finished, at),
+      queues: summarizeQueues(state, replica.leadership, scope),
     };
     const services = [...state.services.byId.values()]
       .filter(({ queue }) => inScope(scope, queue))
@@ -59,7 +62,10 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
       const scope = context.caller?.queues;
       const key = scope?.join() ?? '';
       const cache = caches.get(key);
-      if (cache !== undefined && nowMs - cache.createdAt < CACHE_TTL_MS) return cache.overview;
+      if (cache !== undefined && nowMs - cache.createdAt < CACHE_TTL_MS) {
+        const cached = await cache.overview;
+        if (!hasQueueChanged(cached, replica.state)) return cached;
+      }
       if (caches.size > MAX_CACHED_SCOPES) caches.clear();
       const finished = cache?.finished ?? new FinishedCounts(scope);
       const overview = compute(context, finished);
@@ -68,6 +74,14 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
     },
   };
 }
+
+/** A caller that has paused or configured a queue sees that at once. */
+const hasQueueChanged = (overview: Overview, { queues, paused }: ClusterState): boolean =>
+  (overview.queues?.listed ?? []).some(
+    (queue) =>
+      queue.paused !== isPaused(paused, queue.name) ||
+      queue.settings !== getQueueSettings(queues, queue.name),
+  );
 
 /** PERF: each kind of task is compared with every node. */
 const MAX_CLASSES = 100;

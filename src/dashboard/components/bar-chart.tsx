@@ -1,0 +1,192 @@
+import { useEffect, useRef, useState } from 'preact/hooks';
+import uPlot from 'uplot';
+import { count, formatTime } from '../text.js';
+
+export interface BarSeries {
+  readonly label: string;
+  /** Selects the colour `--bar-KIND` of styles/chart.css. */
+  readonly kind: string;
+  /** One for each step. */
+  readonly values: readonly number[];
+}
+
+interface Props {
+  readonly label: string;
+  /** The beginning of the first step, in milliseconds since 1970. */
+  readonly startAt: number;
+  readonly stepMs: number;
+  /** Stacked, with the first at the bottom. Their number and kinds must not change. */
+  readonly series: readonly BarSeries[];
+}
+
+const HEIGHT = 190;
+const MINUTE_MS = 60_000;
+const TIME_TICKS = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((each) => each * MINUTE_MS);
+const COUNT_TICKS = [0, 1, 2, 3, 4, 5, 6, 7].flatMap((power) =>
+  [1, 2, 5].map((digit) => digit * 10 ** power),
+);
+const COMPACT = new Intl.NumberFormat('en', { notation: 'compact' });
+
+/** Counts over time as stacked bars. The pointer and the arrow keys show the values of a step. */
+export function BarChart({ label, startAt, stepMs, series }: Props) {
+  const [chosen, setChosen] = useState<number | null>(null);
+  const { container, plot } = usePlot({ label, startAt, stepMs, series }, setChosen);
+  const last = (series[0]?.values.length ?? 1) - 1;
+  const step = Math.min(last, chosen ?? last);
+  const time = (index: number) => formatTime(startAt + index * stepMs, stepMs < MINUTE_MS);
+  const period = `${time(step)} to ${time(step + 1)}`;
+  const x = plot.current?.valToPos(startAt + (step + 0.5) * stepMs, 'x') ?? 0;
+  const choose = (index: number): void => {
+    const left = plot.current?.valToPos(startAt + (index + 0.5) * stepMs, 'x') ?? 0;
+    plot.current?.setCursor({ left, top: 0 });
+    setChosen(index);
+  };
+  const keys: { readonly [key: string]: number } = {
+    ArrowLeft: Math.max(0, step - 1),
+    ArrowRight: Math.min(last, step + 1),
+    Home: 0,
+    End: last,
+  };
+  const left = x + (plot.current?.over.offsetLeft ?? 0);
+  const width = plot.current?.width ?? 0;
+  return (
+    <div
+      class="chart"
+      role="slider"
+      tabIndex={0}
+      aria-label={label}
+      aria-valuemin={0}
+      aria-valuemax={last}
+      aria-valuenow={step}
+      aria-valuetext={`${period}: ${series.map((each) => `${count(each.values[step] ?? 0)} ${each.label}`).join(', ')}`}
+      onFocus={() => choose(step)}
+      onBlur={() => {
+        plot.current?.setCursor({ left: -10, top: -10 });
+        setChosen(null);
+      }}
+      onKeyDown={(event) => {
+        const index = keys[event.key];
+        if (index === undefined) return;
+        event.preventDefault();
+        choose(index);
+      }}
+    >
+      <div ref={container} />
+      {chosen !== null && (
+        <div
+          class="readout"
+          style={left < width / 2 ? { left: `${left + 8}px` } : { right: `${width - left + 8}px` }}
+        >
+          <small>{period}</small>
+          <Legend series={series} value={(values) => values[step] ?? 0} />
+        </div>
+      )}
+    </div>
+  );
+}
+
+/** A colour, a number and a word for each series. */
+export const Legend = ({
+  series,
+  value,
+}: {
+  readonly series: readonly BarSeries[];
+  readonly value: (values: readonly number[]) => number;
+}) => (
+  <ul class="legend">
+    {series.map(({ label, kind, values }) => (
+      <li key={kind} class={kind}>
+        <b>{count(value(values))}</b> {label}
+      </li>
+    ))}
+  </ul>
+);
+
+/** Keeps a plot in `container` up to date with the data, its width and the colour scheme. */
+function usePlot({ startAt, stepMs, series }: Props, onCursor: (step: number | null) => void) {
+  const container = useRef<HTMLDivElement>(null);
+  const plot = useRef<uPlot | null>(null);
+  useEffect(() => {
+    const element = container.current as HTMLDivElement;
+    const created = new uPlot(createOptions(element, series, onCursor), [[]], element);
+    plot.current = created;
+    const resize = new ResizeObserver(() =>
+      created.setSize({ width: element.clientWidth, height: HEIGHT }),
+    );
+    resize.observe(element);
+    const scheme = matchMedia('(prefers-color-scheme: dark)');
+    const redraw = (): void => created.redraw();
+    scheme.addEventListener('change', redraw);
+    return () => {
+      scheme.removeEventListener('change', redraw);
+      resize.disconnect();
+      created.destroy();
+    };
+  }, []);
+  useEffect(() => {
+    const times = (series[0]?.values ?? []).map((_, step) => startAt + (step + 0.5) * stepMs);
+    // Each bar reaches from the axis to its sum, and the lower ones are drawn over it.
+    let sums = times.map(() => 0);
+    const tops = series.map(({ values }) => {
+      sums = sums.map((sum, step) => sum + (values[step] ?? 0));
+      return sums.map((sum, step) => (values[step] ? sum : null));
+    });
+    plot.current?.setData([times, ...tops.reverse()]);
+  }, [startAt, stepMs, series]);
+  return { container, plot };
+}
+
+function createOptions(
+  element: HTMLElement,
+  series: readonly BarSeries[],
+  onCursor: (step: number | null) => void,
+): uPlot.Options {
+  const style = getComputedStyle(element);
+  const colour = (name: string) => () => style.getPropertyValue(`--${name}`);
+  const axis = { stroke: colour('quiet'), font: `12px ${style.fontFamily}` };
+  const line = { stroke: colour('line'), width: 1 };
+  const halfStep = ({ data: [times] }: uPlot): number => ((times[1] ?? 0) - (times[0] ?? 0)) / 2;
+  return {
+    width: element.clientWidth,
+    height: HEIGHT,
+    ms: 1,
+    padding: [10, 16, 0, 0],
+    legend: { show: false },
+    cursor: { y: false, points: { show: false }, drag: { x: false, y: false } },
+    scales: {
+      x: { range: (plot, min, max) => [min - halfStep(plot), max + halfStep(plot)] },
+      y: { range: (_plot, _min, max) => [0, Math.max(4, max * 1.05)] },
+    },
+    axes: [
+      {
+        ...axis,
+        size: 28,
+        space: 64,
+        incrs: TIME_TICKS,
+        grid: { show: false },
+        ticks: { ...line, size: 5 },
+        values: (_plot, ticks) => ticks.map((at) => formatTime(at)),
+      },
+      {
+        ...axis,
+        size: 40,
+        incrs: COUNT_TICKS,
+        grid: line,
+        ticks: { show: false },
+        values: (_plot, ticks) => ticks.map((value) => COMPACT.format(value)),
+      },
+    ],
+    series: [
+      {},
+      ...series.toReversed().map(({ kind }) => ({
+        fill: colour(`bar-${kind}`),
+        stroke: colour(`bar-${kind}`),
+        // The outline keeps one failure visible beside thousands of successes.
+        width: 1,
+        points: { show: false },
+        paths: (uPlot.paths.bars as uPlot.Series.BarsPathBuilderFactory)({ size: [0.8, 24] }),
+      })),
+    ],
+    hooks: { setCursor: [({ cursor }) => onCursor(cursor.idx ?? null)] },
+  };
+}

@@ -1,0 +1,144 @@
+import { isFull, type PendingReason, type RateLimit } from '../../../model/queue.js';
+import { formatExactDuration } from '../../../protocol/durations.js';
+import type { Bottleneck, QueueView } from '../../../protocol/queue-schemas.js';
+import { linkTo } from '../../router.js';
+import { count, duration, pluralize } from '../../text.js';
+import { Section } from '../common.js';
+
+const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
+  clusterPaused: 'No task starts until the cluster is resumed.',
+  paused: 'No task starts until the queue is resumed.',
+  postponed: 'Resuming the queue ends this early.',
+  concurrency: 'More workers would not help; a higher concurrency would.',
+  rateLimit: 'More workers would not help; a higher rate would.',
+  ordered: 'A slow or delayed task holds up the later ones of its group.',
+  perGroup: 'More workers would not help; a higher limit for each group would.',
+  capacity: 'More workers would help, or a higher weight than that of other queues.',
+  noSuchNode: 'The page of a pending task says what is missing.',
+};
+
+/** Why tasks wait, and what would help. Nothing if the queue keeps up. */
+export function Cause({
+  queue,
+  seesNodes,
+}: {
+  readonly queue: QueueView;
+  readonly seesNodes: boolean;
+}) {
+  const { name, bottleneck, backlog, oldestDueAgeMs, settings } = queue;
+  if (bottleneck == null && !isFull(queue)) return null;
+  const rate = bottleneck?.code === 'rateLimit' ? settings.rateLimit : null;
+  return (
+    <Section title="Why tasks wait">
+      {bottleneck != null && (
+        <p>
+          <b class="sentence">{bottleneck.detail}.</b>{' '}
+          {backlog > 0 &&
+            `${pluralize(backlog, 'task is', 'tasks are')} due, and the longest wait is ${duration(oldestDueAgeMs)}. `}
+          {rate !== null &&
+            `At this rate the last of them starts in about ${duration((backlog * rate.per) / rate.max)}. `}
+          {REMEDIES[bottleneck.code]}{' '}
+          {bottleneck.code === 'capacity' && seesNodes ? (
+            <a href={linkTo(['nodes'])}>Show the nodes</a>
+          ) : (
+            backlog > 0 && (
+              <a href={linkTo(['tasks'], { queue: name, state: 'pending' })}>Show the tasks</a>
+            )
+          )}
+        </p>
+      )}
+      {isFull(queue) && (
+        <p>
+          <b>The queue is full.</b> It rejects submits while it has{' '}
+          {pluralize(settings.maxPending ?? 0, 'pending task')} or more.
+        </p>
+      )}
+    </Section>
+  );
+}
+
+const REASONS: { readonly [Reason in PendingReason]: string } = {
+  limit: 'Backlog: held by a limit',
+  capacity: 'Backlog: no node has room',
+  noSuchNode: 'Backlog: no node can run them',
+  paused: 'Backlog: paused',
+  scheduled: 'Delayed: not due yet',
+  backoff: 'Delayed: before another attempt',
+  dependency: 'Blocked: waiting for other tasks',
+};
+
+export function TaskCounts({ queue }: { readonly queue: QueueView }) {
+  const { name, counts, pendingReasons } = queue;
+  const row = (state: keyof typeof counts, label: string) => (
+    <tr>
+      <th scope="row">
+        <a href={linkTo(['tasks'], { queue: name, state })}>{label}</a>
+      </th>
+      <td class="number">{count(counts[state])}</td>
+    </tr>
+  );
+  const reasons = (Object.keys(REASONS) as PendingReason[]).filter(
+    (reason) => pendingReasons[reason] > 0,
+  );
+  return (
+    <Section title="Tasks" aside="finished ones as long as they are kept">
+      <table>
+        <tbody>
+          {row('pending', 'Pending')}
+          {reasons.map((reason) => (
+            <tr key={reason} class="part">
+              <th scope="row">{REASONS[reason]}</th>
+              <td class="number">{count(pendingReasons[reason])}</td>
+            </tr>
+          ))}
+          {row('assigned', 'Assigned')}
+          {row('running', 'Running')}
+          {row('succeeded', 'Succeeded')}
+          {row('failed', 'Failed')}
+          {row('cancelled', 'Cancelled')}
+        </tbody>
+      </table>
+    </Section>
+  );
+}
+
+const formatLimit = (max: number | null): string => (max === null ? 'no limit' : count(max));
+const formatRate = (rate: RateLimit | null): string =>
+  rate === null
+    ? 'no limit'
+    : `${count(rate.max)} per ${formatExactDuration(rate.per)}, burst ${count(rate.burst)}`;
+
+export function Settings({ queue: { settings } }: { readonly queue: QueueView }) {
+  const retention = Object.entries(settings.retention).flatMap(([outcome, ms]) =>
+    ms === null ? [] : `${outcome} ${formatExactDuration(ms)}`,
+  );
+  const defaults = Object.entries(settings.defaults).map(
+    ([option, value]) => `${option} ${JSON.stringify(value)}`,
+  );
+  const rows = {
+    Concurrency: formatLimit(settings.concurrency),
+    Rate: formatRate(settings.rateLimit),
+    'Concurrency of a group': settings.ordered
+      ? 'one at a time, in order'
+      : formatLimit(settings.perGroup.concurrency),
+    'Rate of a group': formatRate(settings.perGroup.rateLimit),
+    'Max pending': formatLimit(settings.maxPending),
+    Weight: String(settings.weight),
+    Retention: retention.join(', ') || 'that of the cluster',
+    'Defaults of tasks': defaults.join(', ') || 'none',
+  };
+  return (
+    <Section title="Settings">
+      <table class="queue-settings">
+        <tbody>
+          {Object.entries(rows).map(([name, value]) => (
+            <tr key={name}>
+              <th scope="row">{name}</th>
+              <td>{value}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </Section>
+  );
+}

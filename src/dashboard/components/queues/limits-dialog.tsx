@@ -1,0 +1,139 @@
+import { useEffect, useRef, useState } from 'preact/hooks';
+import type { StartLimits } from '../../../model/queue.js';
+import { formatExactDuration } from '../../../protocol/durations.js';
+import type { QueueOptions, QueueView } from '../../../protocol/queue-schemas.js';
+import { callApi } from '../../api.js';
+import { useAction } from '../../hooks.js';
+import { ErrorMessage } from '../common.js';
+
+/** The text of each input, by the path of its setting. Empty means the default. */
+type Fields = { readonly [path: string]: string };
+
+/** Edits the limits of a queue. `queue` is read once, so that a poll does not overwrite the input. */
+export function LimitsDialog({
+  queue,
+  onChange,
+  onClose,
+}: {
+  readonly queue: QueueView;
+  readonly onChange: () => void;
+  readonly onClose: () => void;
+}) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  const [initial] = useState(() => toFields(queue.settings));
+  const [fields, setFields] = useState(initial);
+  const save = useAction(() => {
+    dialog.current?.close();
+    onChange();
+  });
+  useEffect(() => dialog.current?.showModal(), []);
+  const input = (path: string, label: string, placeholder: string) => (
+    <label>
+      {label}
+      <input
+        value={fields[path]}
+        placeholder={placeholder}
+        autocomplete="off"
+        onInput={({ currentTarget: { value } }) =>
+          setFields((before) => ({ ...before, [path]: value }))
+        }
+      />
+    </label>
+  );
+  const limits = (legend: string, prefix: string) => (
+    <fieldset>
+      <legend>{legend}</legend>
+      {input(`${prefix}concurrency`, 'Concurrency', 'no limit')}
+      {input(`${prefix}max`, 'Rate: starts', 'no limit')}
+      {input(`${prefix}per`, 'Per', '1s')}
+      {input(`${prefix}burst`, 'Burst', 'as starts')}
+    </fieldset>
+  );
+  return (
+    <dialog ref={dialog} class="limits" aria-labelledby="limits-title" onClose={onClose}>
+      <form
+        onSubmit={(event) => {
+          event.preventDefault();
+          const body = findChanges(toOptions(initial), toOptions(fields));
+          if (Object.keys(body).length === 0) dialog.current?.close();
+          else save.run(() => callApi('updateQueue', { params: { id: queue.name }, body }));
+        }}
+      >
+        <h2 id="limits-title">Limits of {queue.name}</h2>
+        {limits('The whole queue', '')}
+        {limits('Each group', 'perGroup.')}
+        <fieldset>
+          <legend>Submits and fairness</legend>
+          {input('maxPending', 'Max pending', 'no limit')}
+          {input('weight', 'Weight', '1')}
+        </fieldset>
+        <p class="quiet">
+          Changes apply at once to waiting tasks, and stop no running one. Write a period as 1s, 5m
+          or 1h.
+        </p>
+        <ErrorMessage error={save.error} />
+        <div class="queue-actions">
+          <button type="button" onClick={() => dialog.current?.close()}>
+            Cancel
+          </button>
+          <button type="submit" class="first">
+            Save
+          </button>
+        </div>
+      </form>
+    </dialog>
+  );
+}
+
+function toFields(settings: QueueView['settings']): Fields {
+  const limits = (prefix: string, { concurrency, rateLimit: rate }: StartLimits): Fields => ({
+    [`${prefix}concurrency`]: String(concurrency ?? ''),
+    [`${prefix}max`]: String(rate?.max ?? ''),
+    [`${prefix}per`]: rate === null ? '' : formatExactDuration(rate.per),
+    [`${prefix}burst`]: rate === null || rate.burst === rate.max ? '' : String(rate.burst),
+  });
+  return {
+    ...limits('', settings),
+    ...limits('perGroup.', settings.perGroup),
+    maxPending: String(settings.maxPending ?? ''),
+    weight: String(settings.weight),
+  };
+}
+
+/** Text that is no number is sent as it is, so that the API alone judges the input. */
+function toOptions(fields: Fields): Record<string, unknown> {
+  const text = (path: string): string => fields[path]?.trim() ?? '';
+  const number = (path: string): unknown => {
+    if (text(path) === '') return null;
+    return Number.isFinite(Number(text(path))) ? Number(text(path)) : text(path);
+  };
+  const limits = (prefix: string) => {
+    const max = number(`${prefix}max`);
+    const burst = number(`${prefix}burst`) ?? undefined;
+    return {
+      concurrency: number(`${prefix}concurrency`),
+      rateLimit: max === null ? null : { max, per: text(`${prefix}per`) || '1s', burst },
+    };
+  };
+  return {
+    ...limits(''),
+    perGroup: limits('perGroup.'),
+    maxPending: number('maxPending'),
+    weight: number('weight'),
+  };
+}
+
+/** Only these are sent, so that somebody else's change of another setting stays. */
+function findChanges(
+  before: Record<string, unknown>,
+  after: Record<string, unknown>,
+): QueueOptions {
+  return Object.fromEntries(
+    Object.entries(after)
+      .filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(before[name]))
+      .map(([name, value]) => [
+        name,
+        name === 'perGroup' ? findChanges(before[name] as never, value as never) : value,
+      ]),
+  );
+}

@@ -1,0 +1,44 @@
+import { isFull } from '../../../model/queue.js';
+import type { QueueActivityView, QueueView } from '../../../protocol/queue-schemas.js';
+import { count, duration } from '../../text.js';
+
+export const NONE = '–';
+
+export const countRunning = ({ counts }: QueueView): number => counts.assigned + counts.running;
+
+export const formatPerMinute = (recent?: QueueActivityView): string =>
+  recent === undefined
+    ? NONE
+    : count(recent.perMinute < 10 ? recent.perMinute : Math.round(recent.perMinute));
+
+export function formatFailureRate(recent?: QueueActivityView): string {
+  const rate = recent?.failureRate ?? null;
+  if (rate === null) return NONE;
+  return rate > 0 && rate < 0.01 ? '<1%' : `${Math.round(rate * 100)}%`;
+}
+
+/** The time that throughput, failure rate and mean wait cover. */
+export const formatWindow = ({ windowMs }: QueueActivityView): string =>
+  `the last ${duration(windowMs)}`;
+
+/** What holds a queue back, or else what it does, in words. */
+export function QueueStatus({ queue }: { readonly queue: QueueView }) {
+  const [kind, text] = describe(queue);
+  return (
+    <span class={`state queue-status ${kind}`}>
+      <i aria-hidden="true" />
+      <span>
+        {text}
+        {isFull(queue) && '; full'}
+      </span>
+    </span>
+  );
+}
+
+function describe(queue: QueueView): readonly [kind: string, text: string] {
+  const { bottleneck, recent, counts } = queue;
+  if (bottleneck != null)
+    return [bottleneck.code === 'noSuchNode' ? 'failed' : 'warn', bottleneck.detail];
+  if (countRunning(queue) > 0 || (recent?.started ?? 0) > 0) return ['good', 'no backlog'];
+  return ['', counts.pending > 0 ? 'nothing is due' : 'idle'];
+}

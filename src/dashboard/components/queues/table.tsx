@@ -1,0 +1,102 @@
+import { useState } from 'preact/hooks';
+import type { QueueView } from '../../../protocol/queue-schemas.js';
+import { linkTo } from '../../router.js';
+import { count, duration } from '../../text.js';
+import { QueueActions } from './actions.js';
+import { LimitsDialog } from './limits-dialog.js';
+import {
+  countRunning,
+  formatFailureRate,
+  formatPerMinute,
+  formatWindow,
+  NONE,
+  QueueStatus,
+} from './status.js';
+
+/** The title of each column of numbers, and its cell. */
+const COLUMNS: { readonly [title: string]: (queue: QueueView) => string } = {
+  Running: (queue) => count(countRunning(queue)),
+  Backlog: ({ backlog, paused }) =>
+    paused && backlog > 0 ? `${count(backlog)} paused` : count(backlog),
+  Delayed: ({ pendingReasons }) => count(pendingReasons.scheduled + pendingReasons.backoff),
+  Blocked: ({ pendingReasons }) => count(pendingReasons.dependency),
+  Wait: ({ backlog, oldestDueAgeMs, recent }) => {
+    const waitMs = backlog > 0 ? oldestDueAgeMs : recent?.meanWaitMs;
+    return waitMs == null ? NONE : duration(waitMs);
+  },
+  'Per minute': ({ recent }) => formatPerMinute(recent),
+  'Failure rate': ({ recent }) => formatFailureRate(recent),
+};
+
+/** Queues with their figures. On a small screen each row becomes a card. */
+export function QueueTable({
+  queues,
+  canOperate,
+  onChange,
+}: {
+  readonly queues: readonly QueueView[];
+  readonly canOperate: boolean;
+  readonly onChange: () => void;
+}) {
+  const [edited, setEdited] = useState<QueueView | null>(null);
+  const recent = queues[0]?.recent;
+  return (
+    <>
+      <table class="queues">
+        <thead>
+          <tr>
+            <th>Queue</th>
+            <th>Status</th>
+            {Object.keys(COLUMNS).map((title) => (
+              <th key={title} class="number">
+                {title}
+              </th>
+            ))}
+            {canOperate && (
+              <th>
+                <span class="hidden">Actions</span>
+              </th>
+            )}
+          </tr>
+        </thead>
+        <tbody>
+          {queues.map((queue) => (
+            <tr key={queue.name}>
+              <th scope="row">
+                <a href={linkTo(['queues', queue.name])}>{queue.name}</a>
+              </th>
+              <td>
+                <QueueStatus queue={queue} />
+              </td>
+              {Object.entries(COLUMNS).map(([title, format]) => (
+                <Cell key={title} title={title} text={format(queue)} />
+              ))}
+              {canOperate && (
+                <td>
+                  <QueueActions queue={queue} onChange={onChange} onEdit={() => setEdited(queue)} />
+                </td>
+              )}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      <p>
+        <small>
+          Wait is that of the oldest due task, or without a backlog the mean.
+          {recent !== undefined && ` Means and rates cover ${formatWindow(recent)}.`}
+        </small>
+      </p>
+      {edited !== null && (
+        <LimitsDialog queue={edited} onChange={onChange} onClose={() => setEdited(null)} />
+      )}
+    </>
+  );
+}
+
+const NOTHING = new Set(['0', '0%', NONE]);
+
+const Cell = ({ title, text }: { readonly title: string; readonly text: string }) => (
+  <td class={NOTHING.has(text) ? 'number quiet' : 'number'} data-title={title}>
+    {text}
+  </td>
+);

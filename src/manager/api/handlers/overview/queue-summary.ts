@@ -1,0 +1,85 @@
+import { queueView } from '../../../../cluster/queries/queues.js';
+import type { QueueEntry } from '../../../../cluster/state/entries.js';
+import { ALL_TASKS, isPaused } from '../../../../cluster/state/queues/paused.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import { inScope, type Scope } from '../../../../model/scope.js';
+import type { ClusterTime } from '../../../../model/time.js';
+import type { QueueSummary } from '../../../../protocol/overview-schemas.js';
+import type { QueueView } from '../../../../protocol/queue-schemas.js';
+import { scanNodes } from '../../../../scheduler/pending-reason.js';
+import type { Leadership } from '../../../leadership/leadership.js';
+import { findBottleneck } from '../../../leadership/queues/bottleneck.js';
+
+const MAX_LISTED_QUEUES = 10;
+/** A queue is late if a due task has waited this long, or its rate limit will make one do so. */
+const LATE_MS = 30_000;
+
+/** The queues of a scope, for the overview. PERF: O(queues), with views only of those listed. */
+export function summarizeQueues(
+  state: ClusterState,
+  leadership: Leadership | null,
+  scope: Scope,
+): QueueSummary {
+  const nowMs = leadership?.time.nowMs() ?? state.nowMs;
+  const { queues, paused, finished } = state;
+  const events = leadership?.activity.countEvents(nowMs) ?? new Map<string, number>();
+  const pending = { backlog: 0, paused: 0, delayed: 0, blocked: 0 };
+  const ranked: { readonly name: string; readonly rank: Rank }[] = [];
+  for (const name of new Set([
+    ...queues.byName.keys(),
+    ...paused.keys(),
+    ...finished.byQueue.keys(),
+    ...events.keys(),
+  ])) {
+    if (name === ALL_TASKS || !inScope(scope, name)) continue;
+    const queue = queues.byName.get(name);
+    ranked.push({ name, rank: rankQueue(state, name, events.get(name) ?? 0, nowMs) });
+    if (queue === undefined) continue;
+    const delayed = queue.counts.scheduled + queue.counts.backoff;
+    pending[isPaused(paused, name) ? 'paused' : 'backlog'] += queue.due.size;
+    pending.delayed += delayed;
+    pending.blocked += queue.counts.pending - delayed - queue.due.size;
+  }
+  ranked.sort(
+    (a, b) => b.rank[0] - a.rank[0] || b.rank[1] - a.rank[1] || (a.name < b.name ? -1 : 1),
+  );
+  return {
+    total: ranked.length,
+    late: ranked.filter(({ rank }) => rank[0] === Tier.late).length,
+    pending,
+    listed: ranked
+      .slice(0, MAX_LISTED_QUEUES)
+      .map(({ name }) => leadership?.describeQueue(name) ?? describeOnFollower(state, name)),
+  };
+}
+
+const Tier = { late: 4, paused: 3, busy: 2, waiting: 1, idle: 0 };
+/** A tier, and a weight within it. Higher ones come first. */
+type Rank = readonly [number, number];
+
+function rankQueue(state: ClusterState, name: string, events: number, nowMs: ClusterTime): Rank {
+  const queue = state.queues.byName.get(name);
+  const waitMs =
+    queue === undefined || isPaused(state.paused, name) ? 0 : longestWait(queue, nowMs);
+  if (waitMs >= LATE_MS) return [Tier.late, waitMs];
+  const due = queue?.due.size ?? 0;
+  if (state.paused.has(name) && due > 0) return [Tier.paused, due];
+  const work = due + (queue?.active ?? 0) + events;
+  if (work > 0 || state.paused.has(name)) return [Tier.busy, work];
+  const pending = queue?.counts.pending ?? 0;
+  if (pending > 0) return [Tier.waiting, pending];
+  return [Tier.idle, state.finished.byQueue.get(name)?.failed ?? 0];
+}
+
+/** The wait of the oldest due task so far, or the time that the rate limit needs for all. */
+function longestWait({ due, settings: { rateLimit } }: QueueEntry, nowMs: ClusterTime): number {
+  const drainMs =
+    rateLimit === null ? 0 : ((due.size - rateLimit.burst) * rateLimit.per) / rateLimit.max;
+  return Math.max(nowMs - (due.oldestAt ?? nowMs), drainMs);
+}
+
+/** Without the recent activity, which only a leader counts. */
+function describeOnFollower(state: ClusterState, name: string): QueueView {
+  const view = queueView(state, name, state.nowMs, (each) => scanNodes(state, each));
+  return { ...view, bottleneck: findBottleneck(state, view, state.nowMs, null) };
+}

@@ -1,0 +1,35 @@
+import type { ThroughputRange } from '../../../../protocol/overview-schemas.js';
+import type { ApiHandlers } from '../../api.js';
+import { requireQueueInScope } from '../../access/roles.js';
+import type { HandlersOptions } from '../options.js';
+import { untilConsistent } from '../reads.js';
+import { FinishedCounts, type Steps } from './finished-counts.js';
+
+const RANGES: { readonly [Range in ThroughputRange]: Steps } = {
+  '15m': { stepMs: 10_000, steps: 90 },
+  '1h': { stepMs: 60_000, steps: 60 },
+  '6h': { stepMs: 300_000, steps: 72 },
+  '24h': { stepMs: 900_000, steps: 96 },
+};
+/** Beyond this, the one that was read longest ago is dropped. */
+const MAX_COUNTERS = 200;
+
+export function throughputHandlers({
+  replica,
+}: HandlersOptions): Pick<ApiHandlers, 'getThroughput'> {
+  /** By range and scope, in the order of their last use. */
+  const counters = new Map<string, FinishedCounts>();
+  return {
+    getThroughput: async ({ query: { queue, range = '1h', consistency } }, { caller }) => {
+      if (queue !== undefined) requireQueueInScope(caller, queue);
+      await untilConsistent(replica, consistency);
+      const scope = queue === undefined ? caller?.queues : [queue];
+      const key = `${range} ${scope?.join() ?? ''}`;
+      const counter = counters.get(key) ?? new FinishedCounts(scope, RANGES[range]);
+      counters.delete(key);
+      counters.set(key, counter);
+      if (counters.size > MAX_COUNTERS) counters.delete(counters.keys().next().value as string);
+      return counter.read(replica.state, replica.finished, replica.dateMs());
+    },
+  };
+}

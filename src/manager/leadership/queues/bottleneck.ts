@@ -1,0 +1,62 @@
+import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
+import { findQueueHold } from '../../../cluster/state/queues/holds.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import type { RateLimit, StartLimits } from '../../../model/queue.js';
+import { rateOpensAt } from '../../../model/rate.js';
+import type { ClusterTime } from '../../../model/time.js';
+import { formatDuration, formatExactDuration } from '../../../protocol/durations.js';
+import type { Bottleneck, QueueView } from '../../../protocol/queue-schemas.js';
+
+/** A rate limit that binds is open from each refill to the next start. It counts for this long. */
+const RATE_OPEN_MS = 1000;
+
+/** What holds back most of a queue's backlog, or its pause; null if nothing does. */
+export function findBottleneck(
+  state: ClusterState,
+  { name, settings, backlog, pendingReasons }: QueueView,
+  nowMs: ClusterTime,
+  pausedBy: string | null,
+): Bottleneck | null {
+  if (state.paused.has(ALL_TASKS))
+    return { code: 'clusterPaused', detail: 'the whole cluster is paused' };
+  if (state.paused.has(name))
+    return { code: 'paused', detail: pausedBy === null ? 'paused' : `paused by ${pausedBy}` };
+  const queue = state.queues.byName.get(name);
+  if (queue === undefined) return null;
+  const hold = findQueueHold(state, queue, nowMs)?.limit;
+  if (hold === 'postponed') {
+    const detail = `postponed by a handler for another ${formatDuration(queue.heldUntil - nowMs)}`;
+    return { code: 'postponed', detail };
+  }
+  if (backlog === 0) return null;
+  const { concurrency, rateLimit, ordered, perGroup } = settings;
+  if (hold === 'concurrency')
+    return { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` };
+  const { limit, capacity, noSuchNode } = pendingReasons;
+  if (noSuchNode > Math.max(limit, capacity))
+    return { code: 'noSuchNode', detail: 'no node can run its tasks' };
+  const opensAt = rateOpensAt(queue.bucket, rateLimit);
+  const isThrottled = opensAt > 0 && opensAt > nowMs - RATE_OPEN_MS && capacity >= limit;
+  if (hold === 'rateLimit' || isThrottled)
+    return { code: 'rateLimit', detail: `rate limit: ${formatRate(rateLimit)}` };
+  if (capacity > limit) return { code: 'capacity', detail: 'no node has room' };
+  return ordered
+    ? { code: 'ordered', detail: 'order: one task at a time in each group' }
+    : { code: 'perGroup', detail: `limit for each group: ${formatLimits(perGroup)}` };
+}
+
+const PERIODS: { readonly [ms: number]: string } = {
+  1000: 'a second',
+  60000: 'a minute',
+  3600000: 'an hour',
+  86400000: 'a day',
+};
+
+const formatConcurrency = (max: number | null): string =>
+  max === null ? '' : `${max.toLocaleString('en')} at a time`;
+const formatRate = (rate: RateLimit | null): string =>
+  rate === null
+    ? ''
+    : `${rate.max.toLocaleString('en')} ${PERIODS[rate.per] ?? `every ${formatExactDuration(rate.per)}`}`;
+const formatLimits = ({ concurrency, rateLimit }: StartLimits): string =>
+  [formatConcurrency(concurrency), formatRate(rateLimit)].filter(Boolean).join(', ');

@@ -1,0 +1,51 @@
+import { EventReader, readEventPackHeader } from '../../../cluster/codec/event-reader.js';
+import { findEventPack, positionSince } from '../../../cluster/queries/events.js';
+import type { RecordLookup } from '../../../cluster/state/finished.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import { ANONYMOUS_ACTOR } from '../../../model/event.js';
+import type { ClusterTime } from '../../../model/time.js';
+
+/** PERF: a pack has up to 128 KiB of events, and a thousand queues can be paused. */
+const MAX_PACKS_PER_SECOND = 32;
+
+/** Finds in the event log who paused a queue. The state has only the time of a pause. */
+export class PauseActors {
+  /** By queue. An entry is valid while the queue's pause has the same time. */
+  readonly #known = new Map<string, { readonly at: ClusterTime; readonly actor: string | null }>();
+  #second = 0;
+  #packs = 0;
+
+  /** The name of a token. Null without a pause or tokens, or if the event is gone or not read yet. */
+  find(state: ClusterState, lookup: RecordLookup, queue: string, nowMs: ClusterTime) {
+    const at = state.paused.get(queue);
+    if (at === undefined) return null;
+    if (this.#known.get(queue)?.at !== at && this.#mayRead(nowMs)) {
+      for (const name of this.#known.keys()) if (!state.paused.has(name)) this.#known.delete(name);
+      this.#known.set(queue, { at, actor: null });
+      this.#readAround(state, lookup, at);
+    }
+    const known = this.#known.get(queue);
+    return known?.at === at && known.actor !== ANONYMOUS_ACTOR ? known.actor : null;
+  }
+
+  #mayRead(nowMs: ClusterTime): boolean {
+    const second = Math.floor(nowMs / 1000);
+    if (second !== this.#second) this.#packs = 0;
+    this.#second = second;
+    return this.#packs < MAX_PACKS_PER_SECOND;
+  }
+
+  /** Notes all current pauses in the packs that can have events of this time. */
+  #readAround({ recorder, paused }: ClusterState, lookup: RecordLookup, time: ClusterTime): void {
+    const log = recorder.users;
+    const first = findEventPack(log, positionSince(log, time, lookup).revision, lookup);
+    for (let number = first; number <= log.last; number++) {
+      const pack = log.pack(number, lookup);
+      if (pack === null || readEventPackHeader(pack).at > time) return;
+      this.#packs++;
+      for (const { kind, id, after, at, actor } of new EventReader().read(pack))
+        if (kind === 'queue' && after === 'paused' && paused.get(id) === at)
+          this.#known.set(id, { at, actor });
+    }
+  }
+}

@@ -1,0 +1,165 @@
+/** What the leader says about queues: what holds them back, their activity, and their alerts. */
+import t from 'tap';
+import { QueueActivity } from '../../../src/manager/leadership/queues/activity.js';
+import { taskId } from '../../../src/model/ids.js';
+import { MAX_QUEUES } from '../../../src/model/queue.js';
+import type { QueueOptions } from '../../../src/protocol/queue-schemas.js';
+import type { TaskRequest } from '../../../src/protocol/schemas.js';
+import { succeeded, VirtualCluster } from './helpers.js';
+
+const ANN = { caller: { name: 'ann', role: 'admin' } } as never;
+const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
+
+async function open(slots: number, managers = 1) {
+  const sim = await VirtualCluster.open({ managers });
+  const { session } = await sim.wait(sim.register(sim.leader, 'n', { slots }));
+  const call: typeof sim.call = (...args) => sim.wait(sim.call(...args) as never) as never;
+  return {
+    sim,
+    call,
+    session,
+    set: (id: string, body: QueueOptions) =>
+      call(sim.leader, 'updateQueue', { params: { id }, body }),
+    submit: (queue: string, count: number, more: Partial<TaskRequest> = {}) =>
+      sim.wait(
+        Promise.all(
+          Array.from({ length: count }, (_, at) =>
+            sim.submit(sim.leader, { id: `${queue}-${at}`, queue, ...more }),
+          ),
+        ),
+      ),
+    view: (id: string) => call(sim.leader, 'getQueue', { params: { id } }),
+    overview: () => call(sim.leader, 'getOverview', {}),
+  };
+}
+
+t.test('each queue names the limit that binds, and not one that is only set', async (t) => {
+  const { sim, call, set, submit, view } = await open(5);
+  const cases: [string, QueueOptions, Partial<TaskRequest>, string | null][] = [
+    ['rate', { concurrency: 9, rateLimit: { max: 1, per: '1m' } }, {}, 'rate limit: 1 a minute'],
+    [
+      'narrow',
+      { concurrency: 1, rateLimit: { max: 9, per: '1m' } },
+      {},
+      'concurrency limit: 1 at a time',
+    ],
+    [
+      'tenants',
+      { perGroup: { rateLimit: { max: 1, per: '90s' } } },
+      { group: 'g' },
+      'limit for each group: 1 every 90s',
+    ],
+    ['ordered', { ordered: true }, { group: 'g' }, 'order: one task at a time in each group'],
+    ['crowded', { rateLimit: { max: 9, per: '1m' } }, {}, 'no node has room'],
+    ['huge', { concurrency: 1 }, { resources: { slots: 99 } }, 'no node can run its tasks'],
+    ['later', { concurrency: 1 }, { delay: '3d' }, null],
+  ];
+  for (const [name, settings, options, detail] of cases) {
+    await set(name, settings);
+    await submit(name, 3, options);
+    t.equal((await view(name)).bottleneck?.detail ?? null, detail, name);
+  }
+  await call(sim.leader, 'pause', { body: {} });
+  t.equal((await view('rate')).bottleneck?.code, 'clusterPaused');
+});
+
+t.test('a rate limit is named also between its opening and the next start', async (t) => {
+  const { sim, set, submit, view } = await open(1);
+  await set('mail', { rateLimit: { max: 1, per: 200 } });
+  await submit('mail', 3);
+  await sim.elapse(400);
+  t.has(await view('mail'), { pendingReasons: { limit: 0 }, bottleneck: { code: 'rateLimit' } });
+  await sim.elapse(1000);
+  t.has(await view('mail'), { bottleneck: { code: 'capacity' } }, 'but not for long');
+});
+
+t.test('the overview splits the pending tasks, and names late and paused queues', async (t) => {
+  const { sim, call, set, submit, overview } = await open(1);
+  await set('mail', { rateLimit: { max: 1, per: '1m' }, maxPending: 3 });
+  await submit('mail', 1, { id: 'first' });
+  await submit('mail', 3);
+  await submit('billing', 7, { delay: '3d' });
+  await submit('after', 2, { dependsOn: ['first'] });
+  await submit('reports', 5);
+  for (let at = 0; at < 12; at++) await set(`idle-${at}`, { weight: 2 });
+  await overview();
+  await call(sim.leader, 'pause', { body: { queue: 'reports' } }, ANN);
+  const { queues, alerts } = await overview();
+  t.has(queues, { total: 16, late: 1, pending: { backlog: 3, paused: 5, delayed: 7, blocked: 2 } });
+  t.same(queues?.listed.map(({ name }) => name).slice(0, 4), [
+    'mail',
+    'reports',
+    'billing',
+    'after',
+  ]);
+  t.equal(queues?.listed.length, 10);
+  t.match(alerts, [
+    { text: /^Queue mail is late \(rate limit: 1 a minute\): 3 tasks wait/, about: 'queues/mail' },
+    { text: 'Queue mail is full with 3 pending tasks', about: 'queues/mail' },
+    { text: 'Queue reports is paused by ann, and 5 tasks wait.', about: 'queues/reports' },
+  ]);
+  t.equal(alerts.length, 3);
+
+  for (let at = 0; at < 12; at++) {
+    await submit(`busy-${at}`, 1);
+    await call(sim.leader, 'pause', { body: { queue: `idle-${at}` } });
+  }
+  t.equal((await overview()).queues?.late, 1, 'a short wait is not late');
+  await sim.elapse(31_000);
+  const texts = (await overview()).alerts.map(({ text }) => text);
+  t.ok(texts.includes('10 more queues are late.'), texts.join('\n'));
+  t.ok(texts.includes('10 more queues are paused.'));
+});
+
+t.test('figures ignore retention, and say how far they reach after a failover', async (t) => {
+  const { sim, call, session, set, submit, view } = await open(4, 3);
+  await set('gone', { retention: { succeeded: 0 } });
+  await submit('gone', 1);
+  await submit('kept', 3, { maxAttempts: 1 });
+  const items = ['gone-0', 'kept-0', 'kept-1', 'kept-2'].map((id) => ({
+    ...(succeeded(id, sim.leader.replica.state.tasks.get(taskId(id))?.epoch ?? 0) as object),
+    state: id === 'kept-2' ? 'failed' : 'succeeded',
+  }));
+  await sim.wait(sim.report(sim.leader, 'n', session, items));
+  await call(sim.leader, 'pause', { body: { queue: 'kept' } }, ANN);
+  await sim.elapse(10_000);
+  t.has(await view('gone'), { counts: { succeeded: 0 }, recent: { started: 1, succeeded: 1 } });
+  t.has((await view('kept')).recent, { started: 3, failed: 1, failureRate: 1 / 3 });
+
+  sim.crash(sim.leader);
+  await sim.until(() => sim.leading !== null, 'a new leader');
+  const { recent, bottleneck } = await view('kept');
+  t.has(recent, { succeeded: 0, failureRate: null, meanWaitMs: null });
+  t.ok((recent?.windowMs ?? Number.NaN) < 1000);
+  t.equal(bottleneck?.detail, 'paused by ann');
+  for (const range of ['15m', '1h', '6h', '24h']) {
+    const history = await call(sim.leader, 'getThroughput', { query: { queue: 'kept', range } });
+    t.same([sum(history.succeeded), sum(history.failed)], [2, 1], range);
+  }
+  const other = await call(sim.leader, 'getThroughput', { query: { queue: 'other' } });
+  t.equal(sum(other.succeeded), 0);
+
+  await call(sim.leader, 'resume', { body: { queue: 'kept' } });
+  await sim.elapse(10);
+  await call(sim.leader, 'pause', { body: { queue: 'kept' } });
+  t.equal((await view('kept')).bottleneck?.detail, 'paused', 'not by the actor of an older pause');
+});
+
+t.test('activity covers five minutes, and a bounded number of queues', async (t) => {
+  const activity = new QueueActivity(0);
+  activity.started('a', 100, 1000);
+  activity.started('a', 300, 40_000);
+  for (let at = 0; at < 6; at++)
+    activity.finished('a', at < 3 ? 'succeeded' : 'failed', at * 10_000);
+  t.has(activity.summarize('a', 120_000), {
+    windowMs: 120_000,
+    perMinute: 3,
+    failureRate: 0.5,
+    meanWaitMs: 200,
+    maxWaitMs: 300,
+  });
+  t.has(activity.summarize('a', 310_000), { windowMs: 280_000, succeeded: 0, meanWaitMs: 300 });
+  for (let at = 0; at <= MAX_QUEUES; at++) activity.finished(`q${at}`, 'failed', 310_000);
+  t.equal(activity.countEvents(311_000).size, 1);
+  t.has(activity.summarize('a', 311_000), { windowMs: 1000, failed: 0 });
+});

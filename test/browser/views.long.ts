@@ -1,6 +1,6 @@
 /**
- * The dashboard in Chromium: every view by mouse and keyboard, a small screen, a leader's death, a
- * read-only user, and a large cluster.
+ * The dashboard in Chromium, in clusters that the demo cannot be: a leader's death, a login, and a
+ * large cluster. demo.long.ts tests the views.
  */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -8,7 +8,6 @@ import type { Page } from 'playwright-core';
 import t from 'tap';
 import { createHttpTransport } from '../../src/client/http-call.js';
 import { readConsoleKey } from '../../src/manager/keys/console.js';
-import type { Overview } from '../../src/protocol/overview-schemas.js';
 import { TestCluster, waitFor } from '../e2e/cluster.js';
 import { packageRoot } from '../package-root.js';
 import { EMPTY_INPUT, Trio } from '../unit/manager/trio.js';
@@ -16,178 +15,10 @@ import { openBrowser, openPage } from './browser.js';
 
 t.setTimeout(600_000);
 
-/**
- * All screenshots go here for review. `make screenshots` puts some of them into the documentation.
- */
 const SCREENSHOTS = join(packageRoot(), '.out/screenshots');
-const IN_DOCS = join(packageRoot(), 'docs/images');
-const SHOWN = process.env['SCREENSHOTS']?.split(' ') ?? [];
 mkdirSync(SCREENSHOTS, { recursive: true });
 const screenshot = (page: Page, name: string): Promise<unknown> =>
-  page.screenshot({ path: join(SHOWN.includes(name) ? IN_DOCS : SCREENSHOTS, `${name}.png`) });
-
-const BUILDERS = [
-  'build-1',
-  'build-2',
-  'build-3',
-  'build-4',
-  'build-5',
-  'build-6',
-  'build-7',
-  'build-8',
-];
-
-/**
- * The cluster is only minutes old, so the earlier hours of its chart are filled with made-up data.
- */
-async function drawHours(page: Page): Promise<void> {
-  await page.route('**/v1/overview*', async (route) => {
-    const response = await route.fetch();
-    const overview = (await response.json()) as Overview;
-    const { succeeded, failed } = overview.finished;
-    for (let at = 0; at < succeeded.length - 5; at++) {
-      succeeded[at] = Math.round(
-        190 + 110 * Math.sin(at / 55) + 24 * Math.sin(at * 1.7) + (at > 150 && at < 185 ? 260 : 0),
-      );
-      failed[at] = at > 168 && at < 178 ? 6 : at % 47 === 0 && at < 280 ? 1 : 0;
-    }
-    await route.fulfill({ response, json: overview });
-  });
-}
-
-t.test('every view of a busy cluster', async (t) => {
-  const browser = await openBrowser(t);
-  if (browser === null) return;
-  const cluster = await TestCluster.start(t, {
-    plainText: 'the browser does not trust the CA',
-    workers: BUILDERS,
-    workerArgs: [
-      '--handlers',
-      join(import.meta.dirname, 'jobs.js'),
-      '--slots',
-      '4',
-      '--cpu',
-      '8',
-      '--memory',
-      '16GiB',
-    ],
-  });
-  const { client } = cluster;
-  const address = cluster.local.addresses[0] as string;
-  const task = (name: string, id: string, input: object, more: object = {}) => ({
-    id,
-    run: { type: 'handler' as const, name, input },
-    maxAttempts: 1,
-    ...more,
-  });
-  const resources = (cpuMillis: number, memoryMiB: number) => ({
-    resources: { cpuMillis, memoryMiB, slots: 1 },
-  });
-  await client.submitMany([
-    ...Array.from({ length: 40 }, (_, at) => task('thumbnail', `thumbnail-${at + 1}`, { ms: 20 })),
-    ...Array.from({ length: 30 }, (_, at) =>
-      task('transcode', `warm-${at + 1}`, { ms: 400 }, resources(2000, 3000)),
-    ),
-    ...Array.from({ length: 14 }, (_, at) =>
-      task('thumbnail', `photo-${at + 1}`, {
-        fail: `cannot read photo ${4100 + at}: unsupported format "heic"`,
-      }),
-    ),
-    ...Array.from({ length: 5 }, (_, at) =>
-      task('report', `month-${at + 1}`, { fail: `connect ECONNREFUSED 10.0.4.${at}:5432` }),
-    ),
-    task(
-      'report',
-      'quarterly',
-      { ms: 200, fail: 'connect ECONNREFUSED 10.0.4.9:5432' },
-      { maxAttempts: 4, backoff: { delay: 300 } },
-    ),
-  ]);
-  await cluster.settle();
-  await client.upsertSchedule({
-    id: 'nightly-report',
-    cron: '30 2 * * *',
-    timeZone: 'Europe/Berlin',
-    task: { run: { type: 'handler', name: 'report' } },
-  });
-  await client.upsertSchedule({
-    id: 'thumbnails',
-    cron: '*/15 7-19 * * 1-5',
-    task: { run: { type: 'handler', name: 'thumbnail' } },
-  });
-  await client.upsertSchedule({
-    id: 'clean-up',
-    cron: '0 4,12 * * 6',
-    task: { run: { type: 'handler', name: 'report' } },
-  });
-  await client.submitMany([
-    ...Array.from({ length: 26 }, (_, at) =>
-      task('transcode', `film-${at + 1}`, { ms: 300_000 }, resources(2000 + 500 * (at % 3), 3000)),
-    ),
-    ...Array.from({ length: 90 }, (_, at) =>
-      task('transcode', `film-${at + 27}`, { ms: 300_000 }, resources(2000, 3000)),
-    ),
-  ]);
-  await waitFor('films on all nodes', async () => (await client.cluster()).tasks.running >= 20);
-
-  for (const colorScheme of ['light', 'dark'] as const) {
-    const { page, wrong } = await openPage(browser, 'about:blank', { colorScheme });
-    await drawHours(page);
-    const show = async (place: string, seen: string): Promise<void> => {
-      await page.goto(`${address}/${place}`);
-      await page.getByText(seen).first().waitFor();
-    };
-    const taken = (name: string): Promise<unknown> =>
-      screenshot(page, colorScheme === 'light' ? name : `${name}-dark`);
-    await show('', 'build-8');
-    await page.getByText('leads').waitFor();
-    await taken('overview');
-    await show('tasks/film-100', 'On the same nodes');
-    await page.getByText('What is missing').waitFor();
-    await taken('scheduling');
-    await show('failures', 'TypeError: cannot read photo …: unsupported format …');
-    t.match(await page.locator('article').first().innerText(), /14\s+thumbnail/);
-    t.match(
-      await page.locator('article').nth(1).innerText(),
-      /6\s+report/,
-      'failures that differ only in an address are grouped',
-    );
-    await taken('failures');
-    await show('schedules', 'The longest time without a run');
-    await taken('schedules');
-    t.same(wrong, []);
-    await page.context().close();
-  }
-
-  const { page, wrong } = await openPage(browser, `${address}/`, {
-    viewport: { width: 320, height: 700 },
-  });
-  for (const [place, seen] of [
-    ['', 'build-8'],
-    ['failures', 'ECONNREFUSED'],
-    ['queues', 'Backlog'],
-    ['schedules', 'nightly-report'],
-  ] as const) {
-    await page.goto(`${address}/${place}`);
-    await page.getByText(seen).first().waitFor();
-    const wide = Number(await page.evaluate('document.documentElement.scrollWidth'));
-    t.ok(wide <= 320, `${place || 'overview'} fits a screen of 320 px: ${wide}`);
-    await screenshot(page, `small-${place.replace('/', '-') || 'overview'}`);
-  }
-  await page.goto(`${address}/queues`);
-  await page.getByText('Backlog').waitFor();
-  await page.getByRole('button', { name: 'Pause' }).first().click();
-  await page.getByRole('button', { name: 'Resume' }).click();
-  await page.getByRole('button', { name: 'Resume' }).waitFor({ state: 'detached' });
-  // By keyboard alone.
-  await page.goto(`${address}/failures`);
-  const retry = page.getByRole('button', { name: 'Try all 6 again' });
-  await retry.focus();
-  await page.keyboard.press('Enter');
-  await page.getByRole('button', { name: 'are you sure' }).press('Enter');
-  await page.getByText('6 of 6 wait for another try').waitFor();
-  t.same(wrong, []);
-});
+  page.screenshot({ path: join(SCREENSHOTS, `${name}.png`), fullPage: true });
 
 t.test(
   'when the leader dies, an open page reports it, continues with another manager, and misses nothing',
@@ -228,6 +59,10 @@ t.test(
     await cluster.restart(before);
     await direct.getByText(/live, .* leads/).waitFor();
     await direct.getByRole('link', { name: 'after' }).waitFor();
+    await passed.getByRole('link', { name: 'nowhere', exact: true }).click();
+    await passed.reload();
+    await passed.getByRole('listitem').getByText('1 failed').waitFor();
+    t.match(passed.url(), /\/queues\/nowhere$/, 'an address can be reloaded through the proxy');
     t.same(wrong, []);
   },
 );
@@ -261,7 +96,8 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   await screenshot(page, 'login');
   await page.getByLabel('Token').fill(created.response.token);
   await page.keyboard.press('Enter');
-  await page.getByText('Scheduling').waitFor();
+  await page.getByRole('heading', { name: 'Scheduling' }).waitFor();
+  t.match(page.url(), /\/tasks\/a$/, 'the address outlasts the login');
   t.equal(await page.getByRole('button', { name: 'Cancel' }).count(), 0);
   t.notMatch(
     String(await page.evaluate('document.cookie')),
@@ -275,10 +111,11 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
 
 const NODES = 5000;
 const PENDING = 100_000;
+const QUEUES = 5000;
 const FRAME_MS = 100;
 
 t.test(
-  `${NODES} nodes and ${PENDING} pending tasks: no frame takes longer than ${FRAME_MS} ms`,
+  `${NODES} nodes, ${QUEUES} queues and ${PENDING} pending tasks: no frame takes longer than ${FRAME_MS} ms`,
   async (t) => {
     const browser = await openBrowser(t);
     if (browser === null) return;
@@ -321,24 +158,46 @@ t.test(
           run: { type: 'handler' as const, name: 'x' },
         })),
       );
+    await cluster.client.submitMany(
+      Array.from({ length: QUEUES - 1 }, (_, at) => ({
+        queue: `tenant-${at}`,
+        run: { type: 'handler' as const, name: 'y' },
+        delay: '3d',
+      })),
+    );
     const { page, wrong } = await openPage(browser, `${address}/`);
     await page.getByRole('link', { name: '100,000' }).waitFor();
+    t.equal(await page.getByRole('region', { name: 'Queues' }).getByRole('rowheader').count(), 10);
     await page.getByText('100,000 tasks of x can run on no node.').waitFor();
-    await page.evaluate(`window.long = [];
-    new PerformanceObserver((list) => long.push(...list.getEntries().map(({ duration }) => duration))).observe({ type: 'longtask', buffered: true })`);
-    // The machine may be busy, so take the best of three rounds.
-    let least = Number.POSITIVE_INFINITY;
-    for (let round = 0; round < 3 && least > FRAME_MS; round++) {
-      await page.evaluate('long.length = 0');
-      for (const place of ['tasks', 'tasks/t99999', 'failures', 'schedules', '']) {
-        await page.goto(`${address}/${place}`);
-        await page.waitForTimeout(2500);
-        await page.mouse.move(300 + round, 600);
-      }
-      least = Math.min(least, Number(await page.evaluate('Math.max(0, ...long)')));
+    await page.getByRole('link', { name: '5,000 queues' }).click();
+    await page.getByRole('link', { name: 'Next page' }).click();
+    await page.getByRole('link', { name: 'tenant-1050', exact: true }).waitFor();
+    await page.getByLabel('Name of a queue').fill('tenant-77');
+    await page.keyboard.press('Enter');
+    await page.getByText('Delayed: not due yet').waitFor();
+    // The machine may be busy, so take the best of three visits of each page.
+    let least = 0;
+    for (const place of ['tasks', 'tasks/t99999', 'failures', 'queues', 'nodes', 'schedules', '']) {
+      let best = Number.POSITIVE_INFINITY;
+      for (let visit = 0; visit < 3 && best > FRAME_MS; visit++)
+        best = Math.min(best, await measureLongestTask(page, `${address}/${place}`));
+      t.comment(`/${place}: ${Math.round(best)} ms`);
+      least = Math.max(least, best);
     }
     t.ok(least <= FRAME_MS, `the longest took ${Math.round(least)} ms`);
     await screenshot(page, 'large');
     t.same(wrong, []);
   },
 );
+
+/** The longest that the page blocks its thread, from its load to its third overview. */
+async function measureLongestTask(page: Page, address: string): Promise<number> {
+  await page.goto(address);
+  await page.evaluate(`window.long = [];
+    new PerformanceObserver((list) => long.push(...list.getEntries().map(({ duration }) => duration))).observe({ type: 'longtask', buffered: true })`);
+  for (let polls = 0; polls < 2; polls++) {
+    await page.waitForResponse('**/v1/overview');
+    await page.mouse.move(300 + polls, 600);
+  }
+  return Number(await page.evaluate('Math.max(0, ...long)'));
+}

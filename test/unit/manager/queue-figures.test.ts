@@ -122,7 +122,7 @@ t.test('figures ignore retention, and say how far they reach after a failover', 
   }));
   await sim.wait(sim.report(sim.leader, 'n', session, items));
   await call(sim.leader, 'pause', { body: { queue: 'kept' } }, ANN);
-  await sim.elapse(10_000);
+  await sim.until(() => !sim.leader.replica.state.finished.byQueue.has('gone'), 'a purge', 120_000);
   t.has(await view('gone'), { counts: { succeeded: 0 }, recent: { started: 1, succeeded: 1 } });
   t.has((await view('kept')).recent, { started: 3, failed: 1, failureRate: 1 / 3 });
 
@@ -148,9 +148,8 @@ t.test('figures ignore retention, and say how far they reach after a failover', 
 t.test('activity covers five minutes, and a bounded number of queues', async (t) => {
   const activity = new QueueActivity(0);
   activity.started('a', 100, 1000);
+  for (let at = 0; at < 6; at++) activity.finished('a', at < 3 ? 'succeeded' : 'failed', at * 1000);
   activity.started('a', 300, 40_000);
-  for (let at = 0; at < 6; at++)
-    activity.finished('a', at < 3 ? 'succeeded' : 'failed', at * 10_000);
   t.has(activity.summarize('a', 120_000), {
     windowMs: 120_000,
     perMinute: 3,

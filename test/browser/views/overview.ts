@@ -1,0 +1,80 @@
+import type { Page } from 'playwright-core';
+import type { Test } from 'tap';
+import { PAGES } from '../../../src/protocol/pages.js';
+import type { Demo } from '../demo.js';
+
+const figure = async (page: Page, name: string): Promise<number> =>
+  Number(
+    (
+      await page
+        .locator('.figures > div', { hasText: new RegExp(`^${name}`) })
+        .locator('dd')
+        .innerText()
+    ).replaceAll(',', ''),
+  );
+
+/** The frame around all views, the first page, and its chart. */
+export default async (t: Test, demo: Demo): Promise<void> => {
+  const page = await demo.open('admin', '/');
+  const attention = page.getByRole('region', { name: 'Needs attention' });
+  const late = attention.getByRole('listitem').filter({ hasText: 'Queue mail is late' });
+  t.match(await late.innerText(), /rate limit: \d+ a /);
+  t.match(await attention.innerText(), /Queue reports is paused by \S+, and \d+ tasks wait/);
+  t.equal(await page.title(), 'Overview · demo · Quorate');
+  t.equal(await page.getByRole('banner').getByRole('link').first().innerText(), 'demo');
+  t.ok((await figure(page, 'Delayed')) >= 3000, 'tasks that are due in three days are delayed');
+  const backlog = await figure(page, 'Backlog');
+  t.ok(backlog > 0 && backlog < 3000, `and are not in the backlog of ${backlog}`);
+  t.equal(await figure(page, 'Paused'), (await demo.client.getQueue('reports')).backlog);
+
+  const chart = page.getByRole('slider', { name: 'Finished tasks over time' });
+  await chart.waitFor();
+  await demo.inspect(t, page, 'overview');
+  await readChart(t, page);
+
+  await late.getByRole('link').press('Enter');
+  await page.getByRole('heading', { name: 'mail', level: 1 }).waitFor();
+  await page.locator('main:focus').waitFor();
+  t.equal(await page.title(), 'mail · Queues · demo · Quorate');
+  await page.goBack();
+  await attention.waitFor();
+
+  await page.setViewportSize({ width: 320, height: 700 });
+  for (const { title } of PAGES) {
+    const link = page.getByRole('navigation', { name: 'Views' }).getByRole('link', { name: title });
+    const box = await link.boundingBox();
+    t.ok(box !== null && box.x >= 0 && box.x + box.width <= 320, `${title} is in reach at 320 px`);
+  }
+
+  const scoped = await demo.open('scoped', '/');
+  const queues = scoped.getByRole('region', { name: 'Queues' });
+  await queues.getByRole('button', { name: 'Pause mail' }).waitFor();
+  t.same(await queues.getByRole('rowheader').allInnerTexts(), ['mail']);
+  t.notMatch(await scoped.getByRole('main').innerText(), /reports|billing|webhooks/);
+  await scoped.getByRole('slider').waitFor();
+  await demo.inspect(t, scoped, 'overview-scoped');
+  await scoped.getByRole('link', { name: 'Nodes' }).click();
+  await scoped.getByText('Your token is limited to the queue mail.').waitFor();
+};
+
+async function readChart(t: Test, page: Page): Promise<void> {
+  const chart = page.getByRole('slider');
+  const readout = page.locator('.readout');
+  await page.getByRole('link', { name: '6 hours' }).click();
+  await page.getByText('One bar is 5 min').waitFor();
+  t.match(page.url(), /\/\?range=6h$/);
+  await chart.press('Home');
+  await page.locator('[aria-valuenow="0"]').waitFor();
+  t.match(await readout.innerText(), /^\d\d:\d[05] to \d\d:\d[05]\s+0 failed\s+0 succeeded/);
+  await chart.press('End');
+  await page.locator('[aria-valuenow="71"]').waitFor();
+  const newest = await chart.getAttribute('aria-valuetext');
+  await chart.press('ArrowLeft');
+  await page.locator('[aria-valuenow="70"]').waitFor();
+  t.match(`${newest} ${await chart.getAttribute('aria-valuetext')}`, / [1-9][\d,]* succeeded/);
+  await chart.blur();
+  await readout.waitFor({ state: 'detached' });
+  await page.locator('.u-over').hover();
+  await readout.waitFor();
+  t.match(await chart.getAttribute('aria-valuenow'), /^3[56]$/, 'the pointer is in the middle');
+}

@@ -1,0 +1,87 @@
+import type { Test } from 'tap';
+import type { Demo } from '../demo.js';
+
+export default async (t: Test, demo: Demo): Promise<void> => {
+  const { client } = demo;
+  const page = await demo.open('admin', '/queues');
+  const row = (name: string) =>
+    page.getByRole('row').filter({ has: page.getByRole('link', { name, exact: true }) });
+  t.match(await row('mail').innerText(), /rate limit: \d+ a /);
+  t.match(await row('reports').innerText(), /paused by \S+\s+0\s+\d+ paused/);
+  t.match(await row('billing').locator('[data-title=Delayed]').innerText(), /^3,0\d\d$/);
+  await demo.inspect(t, page, 'queues');
+
+  await row('mail').getByRole('link').click();
+  await page.reload();
+  const cause = page.getByRole('region', { name: 'Why tasks wait' });
+  t.match(await cause.innerText(), /rate limit: .*tasks are due.*a higher rate would/is);
+  await page.getByRole('slider').waitFor();
+  await demo.inspect(t, page, 'queue');
+
+  // On the first page, and by keyboard.
+  await page.goto(demo.address);
+  await page.getByRole('button', { name: 'Pause billing' }).press('Enter');
+  await row('billing').getByText('paused by').waitFor();
+  t.equal((await client.getQueue('billing')).paused, true);
+  await page.keyboard.press('Enter');
+  await page.getByRole('button', { name: 'Pause billing' }).waitFor();
+  t.equal((await client.getQueue('billing')).paused, false);
+
+  const before = (await client.getQueue('billing')).settings;
+  await page.getByRole('button', { name: 'Limits of billing' }).press('Enter');
+  const dialog = page.getByRole('dialog', { name: 'Limits of billing' });
+  const whole = dialog.getByRole('group', { name: 'The whole queue' });
+  await whole.getByLabel('Concurrency').fill('0');
+  await page.keyboard.press('Enter');
+  await dialog.getByRole('alert').getByText('concurrency').waitFor();
+  await demo.inspect(t, page, 'queue-limits');
+  await whole.getByLabel('Concurrency').fill('7');
+  await whole.getByLabel('Rate').fill('30');
+  await whole.getByLabel('Per').fill('soon');
+  await page.keyboard.press('Enter');
+  await dialog.getByRole('alert').getByText('rateLimit.per').waitFor();
+  t.same((await client.getQueue('billing')).settings, before, 'a rejected form changes nothing');
+  await whole.getByLabel('Per').fill('5m');
+  await client.updateQueue('billing', { weight: 3, perGroup: { concurrency: 2 } });
+  await page.keyboard.press('Enter');
+  await dialog.waitFor({ state: 'detached' });
+  t.has(
+    (await client.getQueue('billing')).settings,
+    {
+      concurrency: 7,
+      rateLimit: { max: 30, per: 300_000, burst: 30 },
+      weight: 3,
+      perGroup: { concurrency: 2 },
+    },
+    "somebody else's change stays",
+  );
+  await page.goto(`${demo.address}/queues/billing`);
+  await page.getByRole('button', { name: 'Limits of billing' }).click();
+  t.equal(await whole.getByLabel('Per').inputValue(), '5m');
+  await whole.getByLabel('Rate').fill('');
+  await dialog.getByRole('button', { name: 'Save' }).click();
+  await dialog.waitFor({ state: 'detached' });
+  t.has((await client.getQueue('billing')).settings, { concurrency: 7, rateLimit: null });
+  await client.upsertQueue('billing', before);
+
+  await client.pause();
+  await page.goto(`${demo.address}/queues`);
+  await page.getByRole('button', { name: 'Resume the cluster' }).click();
+  await page.getByRole('button', { name: 'Pause mail' }).waitFor();
+
+  const reader = await demo.open('read', '/');
+  for (const path of ['/', '/queues', '/queues/mail']) {
+    await reader.goto(demo.address + path);
+    await reader.locator('.queue-status').first().waitFor();
+    t.equal(await reader.getByRole('button', { name: /Pause|Resume|Limits/ }).count(), 0, path);
+  }
+
+  const scoped = await demo.open('scoped', '/queues');
+  await scoped.getByRole('button', { name: 'Pause mail' }).click();
+  await scoped.getByText('paused by mail-team').waitFor();
+  await scoped.getByRole('button', { name: 'Resume mail' }).click();
+  await scoped.getByRole('button', { name: 'Pause mail' }).waitFor();
+  t.same(await scoped.getByRole('rowheader').allInnerTexts(), ['mail']);
+  await scoped.goto(`${demo.address}/queues/billing`);
+  await scoped.getByText('It cannot see this queue.').waitFor();
+};

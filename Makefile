@@ -113,8 +113,8 @@ model: build ## model-check the Raft core over all orders of messages, crashes a
 mutants: build ## inject known bugs one at a time, and check that each is caught
 	node dist/test/mutants/main.js --write
 
-screenshots: build ## update the dashboard screenshots in docs/images
-	SCREENSHOTS='overview scheduling failures' node --test dist/test/browser/views.long.js
+screenshots: build ## take the screenshots in docs/images from the demo, after it has run for MINUTES=15
+	MINUTES=$(MINUTES) node dist/test/browser/screenshots.js
 
 chaos: build ## kill, partition and pause real managers, and check linearizability (SECONDS_OF_CHAOS=60)
 	node dist/test/chaos/history.js --seconds $(SECONDS_OF_CHAOS) $(if $(CHAOS_SEED),--seed $(CHAOS_SEED)) $(if $(HISTORY),--history $(HISTORY))

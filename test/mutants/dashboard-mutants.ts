@@ -19,6 +19,22 @@ export const DASHBOARD: readonly Mutant[] = [
     unit('the dashboard proxy admits only the browser that opened its link'),
   ),
   mutant(
+    'paused-in-backlog',
+    'the overview counts the tasks of paused queues as backlog',
+    'src/manager/api/handlers/overview/queue-summary.ts',
+    "isPaused(paused, name) ? 'paused' : 'backlog'",
+    "'backlog'",
+    unit('the overview splits the pending tasks'),
+  ),
+  mutant(
+    'throughput-of-all-teams',
+    'a token that is limited to queues gets the chart of all queues',
+    'src/manager/api/handlers/overview/throughput.ts',
+    'queue === undefined ? caller?.queues : [queue]',
+    'queue === undefined ? undefined : [queue]',
+    unit('a team works within its queues'),
+  ),
+  mutant(
     'ended-twice',
     'finished tasks are counted again on every request',
     'src/manager/api/handlers/overview/finished-counts.ts',

@@ -1,5 +1,7 @@
+import { WORKFLOW_HANDLER } from '../../model/workflow.js';
 import type { EventView } from '../../protocol/events.js';
 import type { Overview } from '../../protocol/overview-schemas.js';
+import { PAGES } from '../../protocol/pages.js';
 import { linkTo } from '../router.js';
 import type { ViewProps } from '../view-props.js';
 import { Figure } from '../components/figure.js';
@@ -9,6 +11,7 @@ import { NodeGrid } from '../components/node-grid.js';
 import { Section, State, TaskLink } from '../components/common.js';
 import { formatTime, count, pluralize, describeEvent } from '../text.js';
 
+const MAX_EVENTS = 6;
 const HOUR_STEPS = 60;
 const lastHour = (counts: readonly number[]): number =>
   counts.slice(-HOUR_STEPS).reduce((sum, each) => sum + each, 0);
@@ -47,7 +50,7 @@ export function OverviewPage(props: ViewProps) {
           {events.length === 0 ? (
             <p class="quiet">None.</p>
           ) : (
-            <EventList events={events.slice(0, 10)} />
+            <EventList events={events.slice(0, MAX_EVENTS)} />
           )}
         </Section>
       </div>
@@ -90,7 +93,7 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
       ? [['Pending', 'not started', pending, tasksIn('pending')]]
       : [
           ['Backlog', 'due, not started', queues.pending.backlog, linkTo(['queues'])],
-          ['Paused', 'due, in paused queues', queues.pending.paused, linkTo(['queues'])],
+          ['Paused', 'due, but paused', queues.pending.paused, linkTo(['queues'])],
           ['Delayed', 'due later', queues.pending.delayed, tasksIn('pending')],
           ['Blocked', 'by other tasks', queues.pending.blocked, tasksIn('pending')],
         ];
@@ -156,14 +159,7 @@ const EventList = ({ events }: { readonly events: readonly EventView[] }) => (
       <li key={`${event.revision}.${event.index}`}>
         <time dateTime={new Date(event.at).toISOString()}>{formatTime(event.at)}</time>
         <span>
-          {event.kind === 'task' ? (
-            <>
-              {event.handler ?? 'Task'} <TaskLink id={event.id} />
-            </>
-          ) : (
-            `${event.kind === 'cluster' ? 'The cluster' : `${event.kind[0]?.toUpperCase()}${event.kind.slice(1)} ${event.id}`}`
-          )}{' '}
-          {describeEvent(event)}
+          <Subject event={event} /> {describeEvent(event)}
           {event.kind === 'task' && event.node !== null && ` on ${event.node}`}
           {event.actor !== null &&
             event.kind !== 'task' &&
@@ -174,3 +170,22 @@ const EventList = ({ events }: { readonly events: readonly EventView[] }) => (
     ))}
   </ol>
 );
+
+/** What an event is about, with a link if that has a page. */
+function Subject({ event: { kind, id, handler } }: { readonly event: EventView }) {
+  if (kind === 'cluster') return <>The cluster</>;
+  const noun = handler === WORKFLOW_HANDLER ? 'workflow' : kind;
+  if (noun === 'task')
+    return (
+      <>
+        {handler ?? 'Task'} <TaskLink id={id} />
+      </>
+    );
+  const page = PAGES.find(({ path, detail }) => detail && path === `${noun}s`);
+  return (
+    <>
+      {noun.charAt(0).toUpperCase() + noun.slice(1)}{' '}
+      {page === undefined ? id : <a href={linkTo([page.path, id])}>{id}</a>}
+    </>
+  );
+}

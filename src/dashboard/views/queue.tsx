@@ -70,6 +70,7 @@ function Figures({ queue }: { readonly queue: QueueView }) {
     <dl class="figures">
       <Figure
         name="Running"
+        note="or assigned to a node"
         value={count(countRunning(queue))}
         link={linkTo(['tasks'], { queue: name, state: 'running' })}
       />

@@ -56,7 +56,7 @@ t.test('the address of every page can be loaded, and no other', async (t) => {
     t.match(response, { status: 200, headers: { 'content-security-policy': /'none'/ } }, path);
     t.equal(response.text, text);
   }
-  for (const path of ['/queue', '/schedules/a', '/tasks/a/b', '/v1/queue'])
+  for (const path of ['/queue', '/failures/a', '/tasks/a/b', '/v1/queue'])
     isProblem(t, await sendRequest(base, 'GET', path), 'routeNotFound', /there is no GET/);
   isProblem(t, await sendRequest(base, 'POST', '/queues/a'), 'methodNotAllowed', /use GET, HEAD/);
 });

@@ -68,8 +68,8 @@ export function QueueTable({
               <td>
                 <QueueStatus queue={queue} />
               </td>
-              {Object.entries(COLUMNS).map(([title, format]) => (
-                <Cell key={title} title={title} text={format(queue)} />
+              {Object.keys(COLUMNS).map((title) => (
+                <Cell key={title} title={title} queue={queue} />
               ))}
               {canOperate && (
                 <td>
@@ -94,9 +94,15 @@ export function QueueTable({
 }
 
 const NOTHING = new Set(['0', '0%', NONE]);
+/** A failure rate from this on stands out. */
+const HIGH_FAILURE_RATE = 0.1;
 
-const Cell = ({ title, text }: { readonly title: string; readonly text: string }) => (
-  <td class={NOTHING.has(text) ? 'number quiet' : 'number'} data-title={title}>
-    {text}
-  </td>
-);
+function Cell({ title, queue }: { readonly title: string; readonly queue: QueueView }) {
+  const text = COLUMNS[title]?.(queue) ?? NONE;
+  const isHigh = title === 'Failure rate' && (queue.recent?.failureRate ?? 0) >= HIGH_FAILURE_RATE;
+  return (
+    <td class={`number ${isHigh ? 'error' : NOTHING.has(text) ? 'quiet' : ''}`} data-title={title}>
+      {text}
+    </td>
+  );
+}

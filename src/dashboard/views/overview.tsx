@@ -88,14 +88,16 @@ const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview
 function Figures({ overview: { cluster, finished, queues } }: { readonly overview: Overview }) {
   const { running, assigned, pending } = cluster.tasks;
   const tasksIn = (state: string): string => linkTo(['tasks'], { state });
+  const waitingFor = (pendingReason: string): string =>
+    linkTo(['tasks'], { state: 'pending', pendingReason });
   const waiting: FigureRow[] =
     queues === undefined
       ? [['Pending', 'not started', pending, tasksIn('pending')]]
       : [
           ['Backlog', 'due, not started', queues.pending.backlog, linkTo(['queues'])],
-          ['Paused', 'due, but paused', queues.pending.paused, linkTo(['queues'])],
-          ['Delayed', 'due later', queues.pending.delayed, tasksIn('pending')],
-          ['Blocked', 'by other tasks', queues.pending.blocked, tasksIn('pending')],
+          ['Paused', 'due, but paused', queues.pending.paused, waitingFor('paused')],
+          ['Delayed', 'due later', queues.pending.delayed, waitingFor('scheduled')],
+          ['Blocked', 'by other tasks', queues.pending.blocked, waitingFor('dependency')],
         ];
   const rows: FigureRow[] = [
     ['Running', 'now', running + assigned, tasksIn('running')],

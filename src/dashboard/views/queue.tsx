@@ -78,7 +78,7 @@ function Figures({ queue }: { readonly queue: QueueView }) {
         name="Backlog"
         note="due, not started"
         value={count(backlog)}
-        link={linkTo(['tasks'], { queue: name, state: 'pending' })}
+        link={linkTo(['tasks'], { queue: name, state: 'pending', pendingReason: 'backlog' })}
       />
       <Figure
         name="Longest wait"

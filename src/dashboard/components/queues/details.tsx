@@ -42,7 +42,15 @@ export function Cause({
             <a href={linkTo(['nodes'])}>Show the nodes</a>
           ) : (
             backlog > 0 && (
-              <a href={linkTo(['tasks'], { queue: name, state: 'pending' })}>Show the tasks</a>
+              <a
+                href={linkTo(['tasks'], {
+                  queue: name,
+                  state: 'pending',
+                  pendingReason: 'backlog',
+                })}
+              >
+                Show the tasks
+              </a>
             )
           )}
         </p>
@@ -87,7 +95,13 @@ export function TaskCounts({ queue }: { readonly queue: QueueView }) {
           {row('pending', 'Pending')}
           {reasons.map((reason) => (
             <tr key={reason} class="part">
-              <th scope="row">{REASONS[reason]}</th>
+              <th scope="row">
+                <a
+                  href={linkTo(['tasks'], { queue: name, state: 'pending', pendingReason: reason })}
+                >
+                  {REASONS[reason]}
+                </a>
+              </th>
               <td class="number">{count(pendingReasons[reason])}</td>
             </tr>
           ))}

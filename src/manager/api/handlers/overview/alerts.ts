@@ -68,7 +68,7 @@ export function computeAlerts(
     }
     if (stuck.more > 0) {
       const text = `Tasks of ${stuck.more.toLocaleString('en')} more ${stuck.more === 1 ? 'kind' : 'kinds'} can run on no node.`;
-      alerts.push({ level: 'bad', text, about: 'tasks?state=pending' });
+      alerts.push({ level: 'bad', text, about: 'tasks?state=pending&pendingReason=noSuchNode' });
     }
   }
   alerts.push(...ofServices.filter(({ level }) => level !== 'bad'));

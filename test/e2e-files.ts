@@ -10,6 +10,7 @@ export const E2E_FILES: readonly string[] = [
   'connections',
   'contract',
   'credentials',
+  'demo',
   'disk-cure',
   'disk-damage',
   'events',

@@ -610,14 +610,18 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     });
   }
 
-  /** Reads all pages. */
-  async listNodes(): Promise<NodeView[]> {
+  /**
+   * Reads all pages. Each word of `text` must occur in the id, state or labels. `order` is `id` (the
+   * default), `state`, `utilization`, `tasks` or `failures`, with a minus for downwards.
+   */
+  async listNodes(filter: Pick<QueryOf<'listNodes'>, 'text' | 'order'> = {}): Promise<NodeView[]> {
+    checkOptions('listNodes', filter, { text: true, order: true });
     const nodes: NodeView[] = [];
     let cursor: string | null = null;
     do {
       const page: NodeList = await this.#request('listNodes', {
         params: {},
-        query: cursor === null ? {} : { cursor },
+        query: cursor === null ? filter : { ...filter, cursor },
         body: null,
       });
       for (const node of page.nodes) nodes.push(node);
@@ -626,14 +630,18 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return nodes;
   }
 
-  /** Reads all pages, sorted by id. */
-  async listSchedules(): Promise<ScheduleView[]> {
+  /** Reads all pages, sorted by id. With `failing`, only those that no longer succeed. */
+  async listSchedules(
+    filter: { readonly failing?: boolean | undefined } = {},
+  ): Promise<ScheduleView[]> {
+    checkOptions('listSchedules', filter, { failing: true });
+    const query = { limit: 1000, ...(filter.failing === true && { failing: 'true' as const }) };
     const schedules: ScheduleView[] = [];
     let cursor: string | null = null;
     do {
       const page: ResponseOf<'listSchedules'> = await this.#request('listSchedules', {
         params: {},
-        query: cursor === null ? { limit: 1000 } : { limit: 1000, cursor },
+        query: cursor === null ? query : { ...query, cursor },
         body: null,
       });
       for (const schedule of page.schedules) schedules.push(schedule);

@@ -9,6 +9,7 @@ import { Nodes } from './views/nodes.js';
 import { OverviewPage } from './views/overview.js';
 import { Queue } from './views/queue.js';
 import { Queues } from './views/queues.js';
+import { Schedule } from './views/schedule.js';
 import { Schedules } from './views/schedules.js';
 import { Service } from './views/service.js';
 import { Services } from './views/services.js';
@@ -29,7 +30,7 @@ const VIEWS: { readonly [Path in PagePath]: Views } = {
   failures: { List: Failures },
   workflows: { List: Workflows, Detail: Workflow },
   services: { List: Services, Detail: Service },
-  schedules: { List: Schedules },
+  schedules: { List: Schedules, Detail: Schedule },
   nodes: { List: Nodes, Detail: Node },
 };
 

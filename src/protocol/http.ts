@@ -1,5 +1,6 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { PENDING_FILTERS } from '../model/queue.js';
+import { NODE_ORDERS } from '../model/node-order.js';
 import {
   ClusterVersionSchema,
   ClusterViewSchema,
@@ -276,7 +277,15 @@ export const contracts = {
   resetQueue: { params: byId, query: none, body: null, response: QueueViewSchema },
   listSchedules: {
     params: none,
-    query: Type.Object({ limit: Limit, cursor: Cursor, consistency: Consistency }, closed),
+    query: Type.Object(
+      {
+        failing: Type.Optional(Type.Enum(['true'], { description: 'Only those that are failing' })),
+        limit: Limit,
+        cursor: Cursor,
+        consistency: Consistency,
+      },
+      closed,
+    ),
     body: null,
     response: SchedulesResponseSchema,
   },
@@ -341,10 +350,32 @@ export const contracts = {
   getCalendar: { params: none, query: read, body: null, response: CalendarSchema },
   listNodes: {
     params: none,
-    query: Type.Object({ limit: Limit, cursor: Cursor, consistency: Consistency }, closed),
+    query: Type.Object(
+      {
+        text: Type.Optional(
+          Type.String({
+            minLength: 1,
+            maxLength: 256,
+            description:
+              'Words that all occur in the id, the state (also degraded) or the labels as NAME=VALUE, in any case',
+          }),
+        ),
+        order: Type.Optional(
+          Type.Enum(NODE_ORDERS, {
+            description:
+              'Default: id. A minus sorts downwards. Nodes whose value changes between two pages can be missed or repeated',
+          }),
+        ),
+        limit: Limit,
+        cursor: Cursor,
+        consistency: Consistency,
+      },
+      closed,
+    ),
     body: null,
     response: Type.Object({
       nodes: Type.Array(NodeViewSchema),
+      total: Type.Optional(Type.Integer({ description: 'How many nodes match, on all pages' })),
       cursor: Type.Union([Type.String(), Type.Null()]),
       revision: Type.Integer(),
     }),

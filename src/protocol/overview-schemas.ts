@@ -74,6 +74,9 @@ export const OverviewSchema = Type.Object({
       utilization: Type.Array(Type.Integer(), {
         description: 'The highest usage of its cores, memory and slots, in per cent',
       }),
+      degraded: Type.Optional(
+        Type.Array(Type.String(), { description: 'Not a column: the ids of the degraded nodes' }),
+      ),
     },
     { description: 'Columns, in the order of the ids' },
   ),

@@ -9,7 +9,7 @@ export const PAGES = [
   { path: 'failures', title: 'Failures', detail: false },
   { path: 'workflows', title: 'Workflows', detail: true },
   { path: 'services', title: 'Services', detail: true },
-  { path: 'schedules', title: 'Schedules', detail: false },
+  { path: 'schedules', title: 'Schedules', detail: true },
   { path: 'nodes', title: 'Nodes', detail: true },
 ] as const;
 export type PagePath = (typeof PAGES)[number]['path'];

@@ -570,6 +570,38 @@ export const NodeViewSchema = Type.Object({
   degraded: Type.Array(Type.String(), {
     description: 'The kinds of work that it fails while other nodes complete them',
   }),
+  streaks: Type.Optional(
+    Type.Array(
+      Type.Object({
+        work: Type.String(),
+        tasks: Type.Integer({
+          description: 'How many different tasks failed since the last success',
+        }),
+        firstFailedAt: Type.Number(),
+        lastFailedAt: Type.Number(),
+        lastError: Nullable(Type.String({ description: 'If this leader has seen one' })),
+      }),
+      { description: 'The kinds of work of which it has failed at least three tasks in a row' },
+    ),
+  ),
+  recentFailures: Type.Optional(
+    Type.Integer({
+      description:
+        'Attempts that failed, timed out, were rejected or were lost here in the last 15 minutes. Only the leader knows, and a new one counts from zero',
+    }),
+  ),
+  lastFailures: Type.Optional(
+    Type.Array(
+      Type.Object({
+        taskId: Type.String(),
+        queue: Type.String(),
+        outcome: AttemptOutcomeSchema,
+        error: Nullable(Type.String({ description: 'One line, without the stack' })),
+        at: Type.Number(),
+      }),
+      { description: 'The last ten such attempts of any age, newest first. Not in lists' },
+    ),
+  ),
   drainDeadline: Type.Number({ description: 'When its remaining tasks will be stopped, or 0' }),
   stopping: Type.Boolean({ description: 'Whether its worker is shutting down' }),
   tasks: Type.Integer(),

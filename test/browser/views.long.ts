@@ -186,6 +186,14 @@ t.test(
     }
     t.ok(least <= FRAME_MS, `the longest took ${Math.round(least)} ms`);
     await screenshot(page, 'large');
+    await page.goto(`${address}/nodes?order=id`);
+    await page.getByRole('link', { name: 'rack-0-0', exact: true }).waitFor();
+    t.equal(await page.getByRole('rowheader').count(), 50, 'nodes come in pages');
+    await page.getByRole('link', { name: 'Next page' }).click();
+    await page.getByRole('link', { name: 'rack-1-19', exact: true }).waitFor();
+    await page.getByRole('searchbox').fill('rack-124-39');
+    await page.keyboard.press('Enter');
+    await page.getByRole('link', { name: 'rack-124-39' }).waitFor();
     t.same(wrong, []);
   },
 );

@@ -1,7 +1,8 @@
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import { waitUntilDrained } from '../../client/drain.js';
 import { systemClock } from '../../clock.js';
 import type { Client } from '../../client/client.js';
+import { NODE_ORDERS, type NodeOrder } from '../../model/node-order.js';
 import { clusterNowMs } from '../lib/date.js';
 import {
   type ClusterFlags,
@@ -11,22 +12,37 @@ import {
   mergeFlags,
   withClient,
 } from '../lib/command.js';
-import { formatNodeTable } from '../lib/describe.js';
+import { formatNodeFailures, formatNodeTable } from '../lib/describe.js';
 import { printStderr, continueOnOutputError, pluralize, print, printJson } from '../lib/output.js';
 import { parseDurationFlag, parseId } from '../lib/parse.js';
 
+interface ListFlags extends ClusterFlags {
+  readonly text?: string;
+  readonly order?: NodeOrder;
+}
+
 export function command(): Command {
   const nodes = createListCommand('nodes', 'List nodes, or change one.')
-    .argument('[id]', 'only this node')
-    .action(async (nodeId: string | undefined, flags: ClusterFlags) => {
+    .argument('[id]', 'only this node, with its latest failures')
+    .option('--text <words>', 'list only nodes with these words in their id, state or labels')
+    .addOption(
+      new Option('--order <key>', 'sort the list; a minus sorts downwards').choices(NODE_ORDERS),
+    )
+    .action(async (nodeId: string | undefined, flags: ListFlags) => {
+      const { text, order } = flags;
       await withClient(flags, async (client) => {
         const found =
           nodeId === undefined
-            ? await client.listNodes()
+            ? await client.listNodes({ ...(text && { text }), ...(order && { order }) })
             : [await client.getNode(parseId(nodeId, 'node'))];
         if (flags.json === true) for (const node of found) printJson(node);
-        else if (found.length === 0) printStderr("no nodes yet; start one with 'quorate worker'");
-        else print(formatNodeTable(found, clusterNowMs()));
+        else if (found.length === 0)
+          printStderr(text ? 'no node matches' : "no nodes yet; start one with 'quorate worker'");
+        else {
+          print(formatNodeTable(found, clusterNowMs()));
+          const failures = found[0]?.lastFailures ?? [];
+          if (failures.length > 0) print(`\n${formatNodeFailures(failures, clusterNowMs())}`);
+        }
       });
     });
   nodes.addCommand(drain());

@@ -31,18 +31,21 @@ import { readWorkflowFile } from '../lib/workflow-file.js';
 export function command(): Command {
   const schedules = createListCommand('schedules', 'List schedules, show one, or change them.')
     .argument('[id]', 'show this one, with its next due times')
-    .action(async (scheduleId: string | undefined, flags: ClusterFlags) => {
+    .option('--failing', 'list only those that no longer succeed')
+    .action(async (scheduleId: string | undefined, flags: ClusterFlags & { failing?: boolean }) => {
       await withClient(flags, async (client) => {
         const found =
           scheduleId === undefined
-            ? await client.listSchedules()
+            ? await client.listSchedules({ failing: flags.failing })
             : [await client.getSchedule(parseId(scheduleId, 'schedule'))];
         if (flags.json === true) for (const schedule of found) printJson(schedule);
         else if (scheduleId !== undefined)
           for (const schedule of found) print(formatSchedule(schedule));
         else if (found.length === 0)
           printStderr(
-            "no schedules yet; make one with quorate schedules add ID --cron '30 2 * * *' -- COMMAND",
+            flags.failing === true
+              ? 'no schedule is failing'
+              : "no schedules yet; make one with quorate schedules add ID --cron '30 2 * * *' -- COMMAND",
           );
         else
           print(

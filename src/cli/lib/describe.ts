@@ -215,12 +215,14 @@ const formatDevices = ({ devices, usedDevices }: NodeView): string =>
 
 export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): string {
   const anyDevices = nodes.some(({ devices }) => Object.keys(devices).length > 0);
+  const anyFailures = nodes.some(({ recentFailures = 0 }) => recentFailures > 0);
   const anyTokens = nodes.some(({ joinToken }) => joinToken !== null);
   return formatTable(
     [
       { title: 'NODE' },
       { title: 'STATE' },
       { title: 'TASKS', align: 'right' },
+      ...(anyFailures ? [{ title: 'FAILURES', align: 'right' } as const] : []),
       { title: 'SLOTS', align: 'right' },
       { title: 'CORES', align: 'right' },
       { title: 'MEMORY', align: 'right' },
@@ -233,6 +235,7 @@ export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): s
       node.id,
       `${colorizeState(node.state)}${node.degraded.length > 0 ? ', degraded' : ''}${(node.busyMs ?? 0) > 0 ? `, busy for ${formatDuration(node.busyMs ?? 0)}` : ''}`,
       String(node.tasks),
+      ...(anyFailures ? [formatCount(node.recentFailures ?? 0)] : []),
       `${node.used.slots}/${node.capacity.slots}`,
       `${node.used.cpuMillis / 1000}/${node.capacity.cpuMillis / 1000}`,
       `${formatMemory(node.used.memoryMiB)}/${formatMemory(node.capacity.memoryMiB)}`,
@@ -243,6 +246,25 @@ export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): s
     ]),
   );
 }
+
+export const formatNodeFailures = (
+  failures: NonNullable<NodeView['lastFailures']>,
+  wallMs: WallTime,
+): string =>
+  formatTable(
+    [
+      { title: 'AGO', align: 'right' },
+      { title: 'TASK' },
+      { title: 'OUTCOME' },
+      { title: 'ERROR', shrinks: true },
+    ],
+    failures.map(({ at, taskId, outcome, error }) => [
+      formatDuration(wallMs - at),
+      taskId,
+      outcome,
+      sanitize(error ?? '-'),
+    ]),
+  );
 
 export const formatLabels = (labels: NodeView['labels']): string =>
   Object.entries(labels)

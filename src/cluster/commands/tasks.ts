@@ -1,5 +1,6 @@
 import { onInstanceFinished } from './instances.js';
 import { markTask } from '../state/dirty-set.js';
+import { describeWork } from '../state/health.js';
 import { excludesNode } from '../queries/avoid.js';
 import { recordStart } from './health.js';
 import { attemptLimit, getStopCause, isFree, type StopCause } from '../../model/attempts.js';
@@ -317,6 +318,21 @@ export function endAttempt(
   // The worker has survived the attempt, so the task leaves quarantine.
   if (outcome !== 'lost' && outcome !== 'released' && outcome !== 'rejected')
     task.quarantinedUntil = 0;
+  if (
+    outcome === 'failed' ||
+    outcome === 'timedOut' ||
+    outcome === 'rejected' ||
+    outcome === 'lost'
+  )
+    context.events.push({
+      type: 'attemptFailed',
+      nodeId: attempt.nodeId,
+      taskId: task.spec.id,
+      queue: task.schedulingClass.queue,
+      work: describeWork(task.spec),
+      outcome,
+      reason: attempt.reason,
+    });
   const why = attempt.reason ?? outcome;
   if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
   else if (task.cancelRequested) finishTask(context, task, 'cancelled', result, why);

@@ -1,4 +1,5 @@
 import type { Task } from '../../model/model.js';
+import { canSee, isWithin, type Scope } from '../../model/scope.js';
 import { isDegraded } from '../state/health.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
@@ -16,23 +17,43 @@ export function findStuckTasks({ nodes }: ClusterState): Task[] {
 export const findDegradedNodes = ({ nodes }: ClusterState): NodeEntry[] =>
   [...nodes.values()].filter(({ state, streaks }) => state === 'ready' && streaks.some(isDegraded));
 
-/** Warnings for `quorate status` and the dashboard. */
-export function describeTrouble(state: ClusterState): string[] {
-  const degraded = describe(findDegradedNodes(state), 'degraded nodes', ({ id, streaks }) => {
+/** `id` is null for the line that counts what is not named. */
+export interface Trouble {
+  readonly kind: 'node' | 'task';
+  readonly id: string | null;
+  readonly text: string;
+}
+
+/** The degraded nodes and stuck tasks that a caller with this scope may see. */
+export function listTrouble(state: ClusterState, scope?: Scope): Trouble[] {
+  const nodes = findDegradedNodes(state).filter(({ queues }) => isWithin(queues, scope));
+  const degraded = describe(nodes, 'node', 'degraded nodes', ({ id, streaks }) => {
     const work = streaks.filter(isDegraded).map((streak) => streak.work);
-    return `Node ${id} is degraded for ${work.join(', ')}: it fails tasks that other nodes complete, and gets only probes until one succeeds. Check its worker's log.`;
+    return {
+      id,
+      text: `Node ${id} is degraded for ${work.join(', ')}: it fails tasks that other nodes complete, and gets only probes until one succeeds. Check its worker's log.`,
+    };
   });
-  const stuck = describe(
-    findStuckTasks(state),
-    'stuck tasks',
-    ({ spec, nodeId }) =>
-      `Task ${spec.id} is stuck on node ${nodeId}: its code does not stop. Restart that worker, or release the task's slot and key with: quorate cancel --force ${spec.id}`,
-  );
+  const tasks = findStuckTasks(state).filter(({ spec }) => canSee(scope, spec));
+  const stuck = describe(tasks, 'task', 'stuck tasks', ({ spec: { id }, nodeId }) => ({
+    id,
+    text: `Task ${id} is stuck on node ${nodeId}: its code does not stop. Restart that worker, or release the task's slot and key with: quorate cancel --force ${id}`,
+  }));
   return [...degraded, ...stuck];
 }
 
-function describe<Item>(items: Item[], noun: string, format: (item: Item) => string): string[] {
-  const warnings = items.slice(0, MAX_NAMED).map(format);
-  if (items.length > MAX_NAMED) warnings.push(`There are ${items.length} ${noun} in all.`);
-  return warnings;
+/** Warnings for `quorate status`. */
+export const describeTrouble = (state: ClusterState, scope?: Scope): string[] =>
+  listTrouble(state, scope).map(({ text }) => text);
+
+function describe<Item>(
+  items: Item[],
+  kind: Trouble['kind'],
+  noun: string,
+  format: (item: Item) => Omit<Trouble, 'kind'>,
+): Trouble[] {
+  const found = items.slice(0, MAX_NAMED).map((item) => ({ kind, ...format(item) }));
+  if (items.length > MAX_NAMED)
+    found.push({ kind, id: null, text: `There are ${items.length} ${noun} in all.` });
+  return found;
 }

@@ -144,6 +144,16 @@ export type ClusterEvent =
       readonly queue: string;
       readonly ranMs: number | null;
     }
+  | {
+      readonly type: 'attemptFailed';
+      readonly nodeId: NodeId;
+      readonly taskId: TaskId;
+      readonly queue: string;
+      /** As in a FailureStreak. */
+      readonly work: string;
+      readonly outcome: 'failed' | 'timedOut' | 'rejected' | 'lost';
+      readonly reason: string | null;
+    }
   | { readonly type: 'nodeChanged'; readonly nodeId: NodeId; readonly session: Session }
   | { readonly type: 'nodeRemoved'; readonly nodeId: NodeId };
 

@@ -1,17 +1,22 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { NODE_CONDITIONS, type NodeCondition, toCondition } from '../../model/node-order.js';
 import type { Overview } from '../../protocol/overview-schemas.js';
 import { linkTo, navigate } from '../router.js';
-import { pluralize } from '../text.js';
+import { count, pluralize } from '../text.js';
+import { State } from './common.js';
+import { Meter } from './meter.js';
 
 interface Tile {
   readonly id: string;
-  readonly state: 'ready' | 'draining' | 'lost';
+  readonly state: NodeCondition;
   readonly tasks: number;
   readonly utilization: number;
 }
 
 /** With more nodes there is no room for names. */
 const MAX_NAMED_NODES = 60;
+/** Of more nodes, only this many are named, and only those that are not ready. */
+const MAX_NAMED_UNREADY = 8;
 const STATES = { r: 'ready', d: 'draining', l: 'lost' } as const;
 const byName = new Intl.Collator('en', { numeric: true });
 
@@ -20,31 +25,50 @@ const text = ({ id, state, tasks, utilization }: Tile): string =>
 
 /** Shows each node as a tile, filled by its load. */
 export function NodeGrid({ nodes }: { readonly nodes: Overview['nodes'] }) {
+  const degraded = new Set(nodes.degraded);
   const tiles = nodes.ids.map(
     (id, index): Tile => ({
       id,
-      state: STATES[nodes.states[index] as keyof typeof STATES],
+      state: toCondition(STATES[nodes.states[index] as keyof typeof STATES], degraded.has(id)),
       tasks: nodes.tasks[index] ?? 0,
       utilization: nodes.utilization[index] ?? 0,
     }),
   );
-  if (tiles.length > MAX_NAMED_NODES) return <Canvas tiles={tiles} />;
-  tiles.sort((a, b) => byName.compare(a.id, b.id));
+  if (tiles.length <= MAX_NAMED_NODES) return <Tiles tiles={tiles.sort(worstFirst)} />;
+  const unready = tiles.filter(({ state }) => state !== 'ready').sort(worstFirst);
+  const more = unready.length - MAX_NAMED_UNREADY;
   return (
-    <ul class="nodes">
-      {tiles.map((tile) => (
-        <li key={tile.id} class={tile.state}>
-          <a href={linkTo(['tasks'], { nodeId: tile.id, state: 'running' })} title={text(tile)}>
-            <b>{tile.id}</b>
-            <span>{tile.state === 'ready' ? `${tile.utilization}%` : tile.state}</span>
-            <i aria-hidden="true" style={{ '--filled': `${tile.utilization}%` }} />
-            <small>{pluralize(tile.tasks, 'task')}</small>
-          </a>
-        </li>
-      ))}
-    </ul>
+    <>
+      {unready.length > 0 && <Tiles tiles={unready.slice(0, MAX_NAMED_UNREADY)} />}
+      {more > 0 && (
+        <p>
+          <a href={linkTo(['nodes'])}>{count(more)} more</a> {more === 1 ? 'is' : 'are'} not ready.
+        </p>
+      )}
+      <Canvas tiles={tiles} />
+    </>
   );
 }
+
+const worstFirst = (a: Tile, b: Tile): number =>
+  NODE_CONDITIONS.indexOf(b.state) - NODE_CONDITIONS.indexOf(a.state) || byName.compare(a.id, b.id);
+
+const Tiles = ({ tiles }: { readonly tiles: readonly Tile[] }) => (
+  <ul class="node-tiles">
+    {tiles.map(({ id, state, tasks, utilization }) => (
+      <li key={id} class={state}>
+        <a href={linkTo(['nodes', id])}>
+          <b>{id}</b>
+          <Meter percent={utilization} />
+          <State of={state} />
+          <small>
+            {pluralize(tasks, 'task')}, {utilization}% full
+          </small>
+        </a>
+      </li>
+    ))}
+  </ul>
+);
 
 const GAP = 2;
 const MAX_HEIGHT = 260;
@@ -73,12 +97,12 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
     setChosen(Math.min(tiles.length - 1, Math.max(0, (chosen ?? -1) + by)));
   const busy = tiles.filter(({ utilization }) => utilization >= 90).length;
   return (
-    <div class="field">
+    <div class="node-field">
       <canvas
         ref={canvas}
         role="img"
         tabIndex={0}
-        aria-label={`${pluralize(tiles.length, 'node')}, ${busy} of them at least 90% full. Use the arrow keys to select a node, and Enter to show its tasks.`}
+        aria-label={`${pluralize(tiles.length, 'node')}, ${busy} of them at least 90% full. Use the arrow keys to select a node, and Enter to open its page.`}
         onPointerMove={({ offsetX, offsetY }) => {
           const index =
             Math.floor(offsetY / (side + GAP)) * columns +
@@ -86,16 +110,14 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
           setChosen(index < tiles.length ? index : null);
         }}
         onPointerLeave={() => setChosen(null)}
-        onClick={() =>
-          tile !== undefined && navigate(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }))
-        }
+        onClick={() => tile !== undefined && navigate(linkTo(['nodes', tile.id]))}
         onKeyDown={(event) => {
           const by = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -columns, ArrowDown: columns }[
             event.key
           ];
           if (by !== undefined) move(by);
           else if (event.key === 'Enter' && tile !== undefined)
-            navigate(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }));
+            navigate(linkTo(['nodes', tile.id]));
           else return;
           event.preventDefault();
         }}
@@ -150,11 +172,12 @@ function draw(
   for (const [index, { state, utilization }] of tiles.entries()) {
     const x = (index % columns) * (side + GAP);
     const y = Math.floor(index / columns) * (side + GAP);
+    const isBroken = state === 'lost' || state === 'degraded';
     const barHeight = Math.round((side * utilization) / 100);
-    context.fillStyle = state === 'lost' ? lost : empty;
+    context.fillStyle = isBroken ? lost : empty;
     context.fillRect(x, y, side, side);
     context.fillStyle = state === 'draining' ? draining : full;
-    if (state !== 'lost') context.fillRect(x, y + side - barHeight, side, barHeight);
+    if (!isBroken) context.fillRect(x, y + side - barHeight, side, barHeight);
     if (index !== chosen) continue;
     context.strokeStyle = text;
     context.lineWidth = 2;

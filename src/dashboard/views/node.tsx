@@ -1,3 +1,94 @@
+import type { NodeView } from '../../protocol/schemas.js';
+import { Ago, ErrorMessage, Section } from '../components/common.js';
+import { FactList } from '../components/fact-list.js';
+import { Meter } from '../components/meter.js';
+import { useQuery } from '../hooks.js';
+import { linkTo } from '../router.js';
+import { hasRole } from '../text.js';
 import type { DetailProps } from '../view-props.js';
+import { NodeActions } from './nodes/actions.js';
+import { Labels, listUsage, NodeState } from './nodes/facts.js';
+import { Notices } from './nodes/notices.js';
+import { LastFailures, RunningWork } from './nodes/work.js';
 
-export const Node = ({ id }: DetailProps) => <h1>{id}</h1>;
+const MAX_HANDLERS = 30;
+
+export function Node({ id, role }: DetailProps) {
+  const { response, error, refresh } = useQuery('getNode', { params: { id } }, 2000);
+  const isGone = error?.code === 'nodeNotFound';
+  const node = isGone ? null : response;
+  return (
+    <>
+      <div class="node-heading">
+        <h1>{id}</h1>
+        {node !== null && <NodeState node={node} />}
+        {node !== null && hasRole(role, 'operate') && <NodeActions node={node} done={refresh} />}
+      </div>
+      {isGone ? (
+        <p>
+          There is no such node. A node is removed when its worker stops, or some time after it was
+          lost. <a href={linkTo(['nodes'])}>Show all nodes</a>
+        </p>
+      ) : (
+        <ErrorMessage error={error} />
+      )}
+      {node !== null && (
+        <>
+          <Notices node={node} />
+          <div class="beside">
+            <Resources node={node} />
+            <Worker node={node} />
+          </div>
+          <RunningWork node={node} />
+          <LastFailures node={node} />
+        </>
+      )}
+    </>
+  );
+}
+
+const Resources = ({ node }: { readonly node: NodeView }) => (
+  <Section title="Resources" aside="reserved by its tasks, not measured">
+    <dl class="node-resources">
+      {listUsage(node).map(({ name, text, percent }) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>
+            <Meter percent={percent} /> {text}
+          </dd>
+        </div>
+      ))}
+    </dl>
+  </Section>
+);
+
+function Worker({ node }: { readonly node: NodeView }) {
+  const { labels, capabilities, devices, secrets, queues, joinToken, metrics } = node;
+  const handlers = capabilities?.handlers ?? [];
+  const more = handlers.length - MAX_HANDLERS;
+  const kinds = (['programs', 'containers', 'services'] as const).filter(
+    (kind) => capabilities?.[kind] === true,
+  );
+  const facts = {
+    Labels: Object.keys(labels).length > 0 && <Labels labels={labels} />,
+    Devices: Object.entries(devices)
+      .map(([kind, ids]) => `${kind}: ${ids.join(', ')}`)
+      .join('; '),
+    Handlers: `${handlers.slice(0, MAX_HANDLERS).join(', ')}${more > 0 ? ` and ${more} more` : ''}`,
+    [handlers.length > 0 ? 'Also runs' : 'Runs']: kinds.join(', '),
+    'Only queues': queues?.join(', '),
+    Secrets: secrets.join(', '),
+    Metrics: metrics,
+    Registered: (
+      <>
+        <Ago at={node.registeredAt} />
+        {joinToken !== null && `, with the token ${joinToken.name}`}
+      </>
+    ),
+  };
+  return (
+    <Section title="Worker">
+      <FactList facts={facts} />
+    </Section>
+  );
+}

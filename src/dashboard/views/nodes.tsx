@@ -1,1 +1,160 @@
-export const Nodes = () => <h1>Nodes</h1>;
+import { useEffect, useState } from 'preact/hooks';
+import { NODE_ORDERS, type NodeOrder, type NodeSortKey } from '../../model/node-order.js';
+import type { NodeView } from '../../protocol/schemas.js';
+import { ErrorMessage } from '../components/common.js';
+import { Meter } from '../components/meter.js';
+import { Pager } from '../components/pager.js';
+import { useQuery } from '../hooks.js';
+import { linkTo, navigate } from '../router.js';
+import { count } from '../text.js';
+import type { ViewProps } from '../view-props.js';
+import { Labels, listUsage, NodeState } from './nodes/facts.js';
+
+const PAGE_SIZE = 50;
+const MAX_LABELS = 3;
+const DEFAULT_ORDER = '-state';
+
+/** `first` is the order after the first click. */
+const COLUMNS: readonly { key: NodeSortKey; title: string; first: NodeOrder; style?: string }[] = [
+  { key: 'id', title: 'Node', first: 'id' },
+  { key: 'state', title: 'State', first: '-state' },
+  { key: 'utilization', title: 'Usage', first: '-utilization' },
+  { key: 'tasks', title: 'Tasks', first: '-tasks', style: 'number' },
+  { key: 'failures', title: 'Failures, 15 min', first: '-failures', style: 'number' },
+];
+
+export function Nodes({ query }: ViewProps) {
+  const { text = '', cursor } = query;
+  const order = NODE_ORDERS.find((each) => each === query['order']) ?? DEFAULT_ORDER;
+  const { response, error } = useQuery(
+    'listNodes',
+    { query: { text, order, limit: PAGE_SIZE, ...(cursor !== undefined && { cursor }) } },
+    2000,
+  );
+  // The old rows stay until the new ones come, so that a heading keeps the focus.
+  const [shown, setShown] = useState(response);
+  useEffect(() => {
+    if (response !== null || error !== null) setShown(response);
+  }, [response, error]);
+  return (
+    <>
+      <div class="node-heading">
+        <h1>Nodes {shown?.total !== undefined && <small>{count(shown.total)}</small>}</h1>
+        <Search text={text} order={query['order']} />
+      </div>
+      <ErrorMessage error={error} />
+      {shown?.nodes.length === 0 && <Empty isSearch={text !== '' || cursor !== undefined} />}
+      {shown !== null && shown.nodes.length > 0 && (
+        <table class="node-list" aria-busy={response === null}>
+          <thead>
+            <tr>
+              {COLUMNS.map((column) => (
+                <SortHeading key={column.key} column={column} order={order} text={text} />
+              ))}
+              <th class="labels">Labels</th>
+            </tr>
+          </thead>
+          <tbody>
+            {shown.nodes.map((node) => (
+              <Row key={node.id} node={node} />
+            ))}
+          </tbody>
+        </table>
+      )}
+      <Pager page="nodes" query={query} next={response?.cursor ?? null} />
+    </>
+  );
+}
+
+function Search({ text, order }: { readonly text: string; readonly order: string | undefined }) {
+  const [typed, setTyped] = useState(text);
+  useEffect(() => setTyped(text), [text]);
+  return (
+    <form
+      onSubmit={(event) => {
+        event.preventDefault();
+        navigate(linkTo(['nodes'], { text: typed.trim(), order }));
+      }}
+    >
+      <input
+        type="search"
+        aria-label="Name, state or label"
+        placeholder="Name, state or label"
+        maxLength={256}
+        value={typed}
+        onInput={({ currentTarget }) => setTyped(currentTarget.value)}
+      />
+      <button type="submit">Search</button>
+    </form>
+  );
+}
+
+const Empty = ({ isSearch }: { readonly isSearch: boolean }) => (
+  <p class="quiet">
+    {isSearch ? (
+      <>
+        No node matches. <a href={linkTo(['nodes'])}>Show all</a>
+      </>
+    ) : (
+      <>
+        None yet. Start a worker: <code>quorate worker --managers {location.origin}</code>
+      </>
+    )}
+  </p>
+);
+
+function SortHeading({
+  column: { key, title, first, style },
+  order,
+  text,
+}: {
+  readonly column: (typeof COLUMNS)[number];
+  readonly order: NodeOrder;
+  readonly text: string;
+}) {
+  const direction = order === key ? 'ascending' : order === `-${key}` ? 'descending' : undefined;
+  const next = { ascending: `-${key}`, descending: key, none: first }[direction ?? 'none'];
+  return (
+    <th class={style} aria-sort={direction}>
+      <a href={linkTo(['nodes'], { text, order: next })}>
+        {title}
+        {direction && <span aria-hidden="true"> {direction === 'ascending' ? '↑' : '↓'}</span>}
+      </a>
+    </th>
+  );
+}
+
+function Row({ node }: { readonly node: NodeView }) {
+  const { id, tasks, recentFailures, labels } = node;
+  const [scarcest] = listUsage(node).sort((a, b) => b.percent - a.percent);
+  return (
+    <tr>
+      <th scope="row">
+        <a href={linkTo(['nodes', id])}>{id}</a>
+      </th>
+      <td>
+        <NodeState node={node} />
+      </td>
+      <td class="usage">
+        {scarcest !== undefined && (
+          <>
+            <Meter percent={scarcest.percent} /> {scarcest.percent}%{' '}
+            <small>of {scarcest.name.toLowerCase()}</small>
+          </>
+        )}
+      </td>
+      <Amount value={tasks} noun="task" />
+      <Amount value={recentFailures} noun="failure" />
+      <td class="labels">
+        <Labels labels={labels} max={MAX_LABELS} />
+      </td>
+    </tr>
+  );
+}
+
+/** On a small screen, there are no columns that would name the number. */
+const Amount = ({ value, noun }: { readonly value: number | undefined; readonly noun: string }) => (
+  <td class="number" data-noun={value === 1 ? noun : `${noun}s`}>
+    {value === undefined ? '–' : count(value)}
+  </td>
+);

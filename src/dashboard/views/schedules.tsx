@@ -1,102 +1,113 @@
+import { summarizeError } from '../../model/error-text.js';
 import type { ScheduleView } from '../../protocol/schedule-schemas.js';
-import type { ViewProps } from '../view-props.js';
-import { callApi } from '../api.js';
-import { useAction, useQuery } from '../hooks.js';
+import { ErrorMessage } from '../components/common.js';
+import { Pager } from '../components/pager.js';
 import { Week } from '../components/week.js';
-import { Ago, ErrorMessage, State, TaskLink } from '../components/common.js';
-import { count, clusterNow, duration, formatDateTime, hasRole, formatRun } from '../text.js';
+import { useQuery } from '../hooks.js';
+import { linkTo } from '../router.js';
+import type { ViewProps } from '../view-props.js';
+import { ScheduleActions } from './schedules/actions.js';
+import { Due, formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
+import { useRuns } from './schedules/runs.js';
 
-const LIMIT = 500;
+const PAGE_SIZE = 50;
+/** Each error takes a search. */
+const MAX_ERRORS = 10;
 
-export function Schedules({ role }: ViewProps) {
-  const { response, error, refresh } = useQuery('listSchedules', { query: { limit: LIMIT } }, 5000);
-  const act = useAction(refresh);
-  const schedules = [...(response?.schedules ?? [])].sort(
-    (a, b) => (a.next[0] ?? Number.POSITIVE_INFINITY) - (b.next[0] ?? Number.POSITIVE_INFINITY),
+export function Schedules(props: ViewProps) {
+  const { query, scope } = props;
+  const { cursor } = query;
+  const onlyFailing = query['failing'] === 'true';
+  const { response, error, refresh } = useQuery(
+    'listSchedules',
+    {
+      query: {
+        limit: PAGE_SIZE,
+        ...(onlyFailing && { failing: 'true' }),
+        ...(cursor !== undefined && { cursor }),
+      },
+    },
+    2000,
   );
+  const schedules = response?.schedules ?? [];
+  const withError = schedules.filter(({ failing }) => failing).slice(0, MAX_ERRORS);
   return (
     <>
-      <h1>Schedules</h1>
-      <ErrorMessage error={error ?? act.error} />
-      {response !== null && schedules.length === 0 && (
+      <div class="schedule-heading">
+        <h1>Schedules</h1>
+        <nav aria-label="Filter">
+          <a href={linkTo(['schedules'])} aria-current={onlyFailing ? undefined : 'true'}>
+            All
+          </a>
+          <a
+            href={linkTo(['schedules'], { failing: 'true' })}
+            aria-current={onlyFailing ? 'true' : undefined}
+          >
+            Failing
+          </a>
+        </nav>
+      </div>
+      <ErrorMessage error={error} />
+      {response?.schedules.length === 0 && (
         <p class="quiet">
-          None yet. Create one with <code>quorate schedules add</code>.
+          {onlyFailing ? (
+            'No schedule is failing.'
+          ) : (
+            <>
+              {scope === undefined ? 'None yet.' : 'None in the queues of your token.'} Create one
+              with <code>quorate schedules add</code>.
+            </>
+          )}
         </p>
       )}
       {schedules.length > 0 && (
-        <table>
+        <table class="schedule-list">
           <thead>
             <tr>
               <th>Schedule</th>
+              <th>State</th>
+              <th>Recent runs</th>
               <th>Next</th>
-              <th class="wide">When</th>
-              <th class="wide">Runs</th>
-              <th class="wide">Last task</th>
-              <th class="number wide">Tasks</th>
-              <th>
-                <span class="hidden">Change</span>
-              </th>
+              <td />
             </tr>
           </thead>
           <tbody>
-            {schedules.map((schedule) => {
-              const { id, next, paused, task, lastTaskId, lastDueAt, submitted } = schedule;
-              const params = { id };
-              return (
-                <tr key={id}>
-                  <th scope="row">{id}</th>
-                  <td>
-                    {paused ? (
-                      <State of="paused" />
-                    ) : next[0] === undefined ? (
-                      'over'
-                    ) : (
-                      <time title={formatDateTime(next[0])}>
-                        in {duration(next[0] - clusterNow())}
-                      </time>
-                    )}
-                  </td>
-                  <td class="wide">{formatTrigger(schedule)}</td>
-                  <td class="wide run">
-                    <code>{formatRun(task.run)}</code>
-                  </td>
-                  <td class="wide">
-                    {lastTaskId === null ? '–' : <TaskLink id={lastTaskId} />}{' '}
-                    {lastDueAt !== null && <Ago at={lastDueAt} />}
-                  </td>
-                  <td class="number wide">{count(submitted)}</td>
-                  <td class="number">
-                    {hasRole(role, 'submit') && (
-                      <button
-                        type="button"
-                        disabled={act.busy}
-                        onClick={() =>
-                          act.run(() =>
-                            callApi(paused ? 'resumeSchedule' : 'pauseSchedule', { params }),
-                          )
-                        }
-                      >
-                        {paused ? 'Resume' : 'Pause'}
-                      </button>
-                    )}
-                  </td>
-                </tr>
-              );
-            })}
+            {schedules.map((schedule) => (
+              <tr key={schedule.id}>
+                <th scope="row">
+                  <a href={linkTo(['schedules', schedule.id])}>{schedule.id}</a>
+                  <small>{formatTrigger(schedule)}</small>
+                </th>
+                <td>
+                  <ScheduleState schedule={schedule} />
+                </td>
+                <td class="runs">
+                  <Outcomes schedule={schedule} />
+                  {withError.includes(schedule) && <LastError schedule={schedule} />}
+                </td>
+                <td class="next">
+                  {schedule.next[0] !== undefined && <Due at={schedule.next[0]} />}
+                </td>
+                <td>
+                  <ScheduleActions schedule={schedule} caller={props} done={refresh} />
+                </td>
+              </tr>
+            ))}
           </tbody>
         </table>
       )}
-      {schedules.length > 0 && <Week />}
-      {response?.cursor != null && (
-        <p class="quiet">
-          Only the first {schedules.length} are shown: quorate schedules lists all.
-        </p>
-      )}
+      <Pager page="schedules" query={query} next={response?.cursor ?? null} />
+      {schedules.length > 0 && !onlyFailing && <Week />}
     </>
   );
 }
 
-function formatTrigger({ cron, timeZone, every, at }: ScheduleView): string {
-  if (cron !== null) return `${cron}${timeZone === 'UTC' ? ' UTC' : ` ${timeZone}`}`;
-  return every === null ? `once, ${formatDateTime(at ?? 0)}` : `every ${duration(every)}`;
+function LastError({ schedule }: { readonly schedule: ScheduleView }) {
+  const run = useRuns(schedule, 'failed').runs.find(({ state }) => state === 'failed');
+  if (run === undefined) return null;
+  return (
+    <a class="last-error" href={run.link}>
+      {summarizeError(run.error ?? 'The last failed run')}
+    </a>
+  );
 }

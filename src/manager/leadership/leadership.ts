@@ -26,6 +26,7 @@ import { revocationController } from './controllers/exclusive.js';
 import { diskController } from './controllers/disks.js';
 import { dateController, timerController } from './controllers/clocks.js';
 import { versionController } from './controllers/version.js';
+import { NodeFailures } from './node-failures.js';
 import { PlacementController } from './controllers/placement.js';
 import { ControllerRunner } from './controllers/runner.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controllers/controller.js';
@@ -75,6 +76,7 @@ export class Leadership implements ControllerContext {
   readonly busy = new BusyNodes();
   readonly handlerHistory = new HandlerHistory();
   readonly time: ClusterClock;
+  readonly nodeFailures = new NodeFailures();
   readonly stats = { planned: 0, ticks: 0 };
   readonly host: LeadershipHost;
   readonly placement: PlacementController;
@@ -141,6 +143,9 @@ export class Leadership implements ControllerContext {
         this.host.counts.finished(event.outcome, event.handler, event.ranMs);
         this.activity.finished(event.queue, event.outcome, this.host.state.nowMs);
         return;
+      case 'attemptFailed':
+        this.nodeFailures.add(event, this.host.state);
+        return;
       case 'nodeChanged':
         this.#nodeChanged(event.nodeId, event.session, nowMs);
         return;
@@ -148,6 +153,7 @@ export class Leadership implements ControllerContext {
         this.host.counts.skippedRuns[event.reason] += event.count;
         return;
       case 'nodeRemoved':
+        this.nodeFailures.remove(event.nodeId);
         this.liveness.remove(event.nodeId);
         this.watches.clearUnconfirmed(event.nodeId);
         this.busy.remove(event.nodeId);

@@ -1,8 +1,73 @@
+import type { Page } from 'playwright-core';
 import type { Test } from 'tap';
 import type { Demo } from '../demo.js';
 
+const row = (page: Page, id: string) =>
+  page.getByRole('row').filter({ has: page.getByRole('link', { name: id, exact: true }) });
+
 export default async (t: Test, demo: Demo): Promise<void> => {
-  const page = await demo.open('admin', '/schedules');
-  await page.getByText('nightly-report').first().waitFor();
+  const { client } = demo;
+  const page = await demo.open('admin', '/');
+  await page
+    .getByRole('listitem')
+    .filter({ hasText: 'sync-crm is failing' })
+    .getByRole('link')
+    .click();
+  await page
+    .getByRole('region', { name: 'Last error' })
+    .getByText('ECONNREFUSED')
+    .first()
+    .waitFor();
+  const run = page.getByRole('link', { name: /^sync-crm:/ }).first();
+  t.match(await run.getAttribute('href'), /^\/tasks\/sync-crm%3A/);
+  await demo.inspect(t, page, 'schedule');
+
+  await page.getByRole('link', { name: 'Schedules', exact: true }).click();
+  await row(page, 'sync-crm').getByRole('link', { name: 'ECONNREFUSED' }).waitFor();
+  t.match(await row(page, 'sync-crm').innerText(), /failing\s+\d+ failed/);
+  t.match(await row(page, 'heartbeat').innerText(), /active\s+.*\d+ succeeded/);
+  t.match(await row(page, 'nightly-report').innerText(), /30 2 \* \* \* Europe\/Berlin/);
+  await page.getByText('The next seven days').waitFor();
   await demo.inspect(t, page, 'schedules');
+  await page.getByRole('link', { name: 'Failing', exact: true }).click();
+  await row(page, 'sync-crm').waitFor();
+  await row(page, 'heartbeat').waitFor({ state: 'detached' });
+
+  // Its runs are arrays, whose elements are not listed as runs.
+  const array = { from: 1, to: 12 };
+  const yearly = { cron: '@yearly', overlap: 'skip' } as const;
+  await client.schedule('own', 'heartbeat', null, { ...yearly, queue: 'default', array });
+  await client.schedule('own-mail', 'mail', null, { ...yearly, delay: '1h' });
+  await client.schedule('own-handler', 'sendEmail', null, { ...yearly, queue: 'mail' });
+  await page.getByRole('link', { name: 'All', exact: true }).click();
+  await row(page, 'own').getByRole('button', { name: 'Pause' }).press('Enter');
+  await row(page, 'own').getByText('paused').waitFor();
+  t.equal((await client.getSchedule('own')).paused, true);
+  await page.keyboard.press('Enter');
+  await row(page, 'own').getByText('active').waitFor();
+  await row(page, 'own').getByRole('button', { name: 'Run now' }).click();
+  await row(page, 'own').getByText('1 succeeded').waitFor();
+  await page.getByRole('link', { name: 'own', exact: true }).click();
+  const runs = page.getByRole('link', { name: /^own:manual/ });
+  t.match(await runs.first().getAttribute('href'), /^\/workflows\//);
+  t.equal(await runs.count(), 1);
+
+  const reader = await demo.open('read', '/schedules');
+  await row(reader, 'sync-crm').waitFor();
+  t.equal(await reader.getByRole('main').getByRole('button').count(), 0, 'a reader has no button');
+
+  const scoped = await demo.open('scoped', '/schedules');
+  const runNow = row(scoped, 'own-mail').getByRole('button', { name: 'Run now' });
+  await runNow.click();
+  await scoped.getByRole('link', { name: 'Show the new run' }).waitFor();
+  await runNow.click();
+  await scoped.getByRole('alert').getByText('own-mail').waitFor();
+  t.equal(await row(scoped, 'sync-crm').count(), 0, 'only the schedules of its queues');
+  await row(scoped, 'own-handler').waitFor();
+  t.equal(await row(scoped, 'own-handler').getByRole('button').count(), 0, 'nor its handler');
+  await scoped.goto(`${demo.address}/schedules/sync-crm`);
+  await scoped.getByText('no such schedule in the queues of your token').waitFor();
+
+  await client.cancel((await client.getSchedule('own-mail')).lastTaskId as string);
+  for (const id of ['own', 'own-mail', 'own-handler']) await client.removeSchedule(id);
 };

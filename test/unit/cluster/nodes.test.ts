@@ -18,6 +18,18 @@ const lose = (id: string, of: number): Command => ({
 });
 const remove = (id: string): Command => ({ type: 'removeNode', nodeId: nodeId(id) });
 
+/** The events for the attempts of `busy()`. */
+const lostAttempts = (reason: string) =>
+  [...'abcd'].map((taskId) => ({
+    type: 'attemptFailed',
+    nodeId: 'n',
+    taskId,
+    queue: 'work',
+    work: 'handler work',
+    outcome: 'lost',
+    reason,
+  }));
+
 t.test('every registration gets a new session, and sets labels and capacity', async (t) => {
   const c = new Cluster();
   t.same(c.register('n', { labels: { zone: 'b', disk: 'ssd' } }), {
@@ -155,7 +167,11 @@ t.test('the tasks of a lost node run elsewhere, and the node returns empty', asy
   t.same(c.one(lose('m', 1), 'nodeNotFound'), { code: 'nodeNotFound', nodeId: 'm' });
   c.one(lose('n', 2), 'stale');
   c.one(lose('n', 1), 'ok');
-  t.same(c.events, [{ type: 'nodeChanged', nodeId: 'n', session: 1 }, { type: 'placeable' }]);
+  t.same(c.events, [
+    ...lostAttempts('node n was lost: silent for 6000 ms'),
+    { type: 'nodeChanged', nodeId: 'n', session: 1 },
+    { type: 'placeable' },
+  ]);
   t.equal(c.node('n').state, 'lost');
   t.equal(states(c), 'pending pending pending pending');
   c.one(lose('n', 1), 'stale');
@@ -247,7 +263,11 @@ t.test('a node that has long been lost is purged, unless it has returned meanwhi
 t.test('removing a node ends its attempts', async (t) => {
   const c = busy();
   c.one(remove('n'), 'ok');
-  t.same(c.events, [{ type: 'nodeRemoved', nodeId: 'n' }, { type: 'placeable' }]);
+  t.same(c.events, [
+    ...lostAttempts('node n was removed'),
+    { type: 'nodeRemoved', nodeId: 'n' },
+    { type: 'placeable' },
+  ]);
   t.equal(states(c), 'pending pending pending pending');
   t.match(c.task('a').attempts[0], { outcome: 'lost', reason: 'node n was removed' });
   t.same(c.one(remove('n'), 'nodeNotFound'), { code: 'nodeNotFound', nodeId: 'n' });

@@ -214,7 +214,7 @@ export function clusterView(
     warnings.push(
       'This manager knows no leader. An election takes about a second. If it takes longer, a majority of the managers cannot be reached.',
     );
-  warnings.push(...describeTrouble(state));
+  warnings.push(...describeTrouble(state, scope));
   const { minVoters } = replica.members.book;
   if (minVoters > 0)
     warnings.push(

@@ -14,7 +14,7 @@ import { forward } from './forward.js';
 import { logHandlers } from './logs.js';
 import { managerHandlers } from './managers.js';
 import { queueHandlers } from './queues.js';
-import { nodeHandlers } from './nodes.js';
+import { nodeHandlers } from './nodes/nodes.js';
 import type { HandlersOptions } from './options.js';
 import { failureHandlers } from './overview/failures.js';
 import { purgeHandlers } from './purge.js';

@@ -83,8 +83,11 @@ export function scheduleHandlers(options: HandlersOptions): ScheduleHandlers {
     listSchedules: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const limit = query.limit ?? DEFAULT_PAGE_SIZE;
+      const { schedules: all } = replica.state;
       const found = firstAfter(
-        [...replica.state.schedules.values()].filter(({ task }) => canSee(caller?.queues, task)),
+        [...(query.failing === undefined ? all.values() : all.failing)].filter(({ task }) =>
+          canSee(caller?.queues, task),
+        ),
         parseScheduleCursor(parseCursor(replica, query.cursor)),
         limit + 1,
       );

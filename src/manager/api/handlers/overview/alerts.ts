@@ -34,6 +34,7 @@ export function computeAlerts(
   { at, cluster, managers, nodes, finished, queues }: Omit<Overview, 'alerts'>,
   stuck: { readonly listed: readonly UnschedulableGroup[]; readonly more: number } = NO_GROUPS,
   services: readonly ServiceSummary[] = [],
+  ofState: readonly Alert[] = [],
 ): Overview['alerts'] {
   const alerts: Overview['alerts'] = [];
   for (const { name, role, silentMs } of managers ?? [])
@@ -49,9 +50,10 @@ export function computeAlerts(
     alerts.push({
       level: 'bad',
       text: `${lost.length === 1 ? 'A node is' : `${lost.length} nodes are`} lost: ${names}. What ran there runs elsewhere.`,
-      about: null,
+      about: lost.length === 1 ? `nodes/${encodeURIComponent(names)}` : 'nodes?text=lost',
     });
   }
+  alerts.push(...ofState.filter(({ level }) => level === 'bad'));
   const ofServices = computeServiceAlerts(services, at);
   alerts.push(...ofServices.filter(({ level }) => level === 'bad'));
   if (cluster.nodes.ready > 0) {
@@ -73,9 +75,13 @@ export function computeAlerts(
   }
   alerts.push(...ofServices.filter(({ level }) => level !== 'bad'));
   if (queues !== undefined) alerts.push(...computeQueueAlerts(queues, cluster.paused));
-  // Pauses have their own entries.
-  const pauses = new Set(queues === undefined ? [] : cluster.paused.map(describePause));
-  for (const text of cluster.warnings.filter((each) => !pauses.has(each)))
+  alerts.push(...ofState.filter(({ level }) => level !== 'bad'));
+  // These warnings have their own entries.
+  const listed = new Set([
+    ...(queues === undefined ? [] : cluster.paused.map(describePause)),
+    ...ofState.map(({ text }) => text),
+  ]);
+  for (const text of cluster.warnings.filter((each) => !listed.has(each)))
     if (managers === null || !text.endsWith(UNRESPONSIVE_WARNING))
       alerts.push({ level: 'warn', text, about: null });
   const { disk } = cluster;

@@ -1,4 +1,5 @@
 import { countDevices, canEverFit } from '../../../../cluster/state/fit.js';
+import { isDegraded } from '../../../../cluster/state/health.js';
 import { isPaused } from '../../../../cluster/state/queues/paused.js';
 import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import { firstWaiting } from '../../../../cluster/state/walk.js';
@@ -14,6 +15,7 @@ import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
 import { toSummary } from '../services/views.js';
 import { MAX_LISTED_GROUPS, type UnschedulableGroup, computeAlerts } from './alerts.js';
+import { computeStateAlerts } from './state-alerts.js';
 import { NO_INPUT } from '../../../shared/calls.js';
 import { inScope, isWithin, type Scope } from '../../../../model/scope.js';
 
@@ -51,7 +53,12 @@ export function overviewHandlers(options: HandlersOptions): Pick<ApiHandlers, 'g
       .map((service) => toSummary(replica, service));
     return {
       ...summary,
-      alerts: computeAlerts(summary, findUnschedulable(state, scope), services),
+      alerts: computeAlerts(
+        summary,
+        findUnschedulable(state, scope),
+        services,
+        computeStateAlerts(state, scope),
+      ),
     };
   };
 
@@ -127,6 +134,7 @@ function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
     states: nodes.map(({ state }) => state[0]).join(''),
     tasks: nodes.map(({ assigned }) => assigned.size),
     utilization: nodes.map(utilizationPercent),
+    degraded: nodes.filter(({ streaks }) => streaks.some(isDegraded)).map(({ id }) => id),
   };
 }
 

@@ -1,0 +1,131 @@
+import { summarizeError } from '../../model/error-text.js';
+import type { ScheduleView } from '../../protocol/schedule-schemas.js';
+import { Ago, ErrorMessage, Section, State } from '../components/common.js';
+import { ErrorView } from '../components/error-view.js';
+import { FactList } from '../components/fact-list.js';
+import { useQuery } from '../hooks.js';
+import { linkTo } from '../router.js';
+import { count, formatDateTime, formatRun, pluralize } from '../text.js';
+import type { DetailProps } from '../view-props.js';
+import { ScheduleActions } from './schedules/actions.js';
+import { formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
+import { labelOf, MAX_RUNS, useRuns } from './schedules/runs.js';
+
+const OVERLAPS = {
+  allow: 'Runs may overlap',
+  skip: 'A run is skipped while the last one is unfinished',
+  replace: 'A run replaces an unfinished one',
+};
+
+type Props = { readonly schedule: ScheduleView };
+
+export function Schedule(props: DetailProps) {
+  const { id, scope } = props;
+  const { response, error, refresh } = useQuery('getSchedule', { params: { id } }, 2000);
+  const isGone = error?.code === 'scheduleNotFound';
+  const schedule = isGone ? null : response;
+  return (
+    <>
+      <div class="schedule-heading">
+        <h1>{id}</h1>
+        {schedule !== null && (
+          <>
+            <ScheduleState schedule={schedule} />
+            <ScheduleActions schedule={schedule} caller={props} done={refresh} />
+          </>
+        )}
+      </div>
+      {isGone ? (
+        <p>
+          There is no such schedule{scope !== undefined && ' in the queues of your token'}.{' '}
+          <a href={linkTo(['schedules'])}>Show all schedules</a>
+        </p>
+      ) : (
+        <ErrorMessage error={error} />
+      )}
+      {schedule !== null && <Details schedule={schedule} />}
+    </>
+  );
+}
+
+function Details({ schedule }: Props) {
+  const { runs: all, error } = useRuns(schedule, 'all');
+  const runs = all.slice(0, MAX_RUNS);
+  const failed = (schedule.failing ? all : runs).find(({ state }) => state === 'failed');
+  return (
+    <>
+      {failed !== undefined && (
+        <Section title="Last error" aside={<Ago at={failed.finishedAt ?? 0} />}>
+          <ErrorView error={failed.error ?? 'The run failed.'} />
+        </Section>
+      )}
+      <Section title="Recent runs">
+        <p>
+          <Outcomes schedule={schedule} />
+        </p>
+        <ErrorMessage error={error} />
+        {runs.length > 0 && (
+          <table class="schedule-runs">
+            <thead>
+              <tr>
+                <th>Run</th>
+                <th>State</th>
+                <th>Submitted</th>
+                <th>Error</th>
+              </tr>
+            </thead>
+            <tbody>
+              {runs.map((run) => (
+                <tr key={run.id}>
+                  <th scope="row">
+                    <a class="id" href={run.link}>
+                      {run.id}
+                    </a>
+                  </th>
+                  <td>
+                    <State of={run.state} />
+                  </td>
+                  <td>
+                    <Ago at={run.submittedAt} />
+                  </td>
+                  <td>{summarizeError(run.error ?? '')}</td>
+                </tr>
+              ))}
+            </tbody>
+          </table>
+        )}
+        {schedule.submitted > 0 && (
+          <p>
+            <a href={linkTo(['tasks'], { label: labelOf(schedule) })}>
+              All runs that are still kept
+            </a>
+          </p>
+        )}
+      </Section>
+      <Definition schedule={schedule} />
+    </>
+  );
+}
+
+function Definition({ schedule }: Props) {
+  const { task, workflow, next, lastSucceededAt, submitted, skipped, missedRuns } = schedule;
+  const facts = {
+    When: formatTrigger(schedule),
+    Runs:
+      workflow === undefined ? (
+        <code>{formatRun(task.run)}</code>
+      ) : (
+        `a workflow of ${pluralize(workflow.tasks.length, 'task')}`
+      ),
+    Queue: task.queue && <a href={linkTo(['queues', task.queue])}>{task.queue}</a>,
+    Overlap: OVERLAPS[schedule.overlap],
+    'Last success': lastSucceededAt === null ? 'never' : <Ago at={lastSucceededAt} />,
+    'In all': `${count(submitted)} submitted, ${count(skipped)} skipped, ${count(missedRuns)} missed`,
+    Next: next.length > 0 && next.map((at) => <p key={at}>{formatDateTime(at)}</p>),
+  };
+  return (
+    <Section title="Details">
+      <FactList facts={facts} />
+    </Section>
+  );
+}

@@ -1,0 +1,61 @@
+import type { RunOutcome } from '../../../model/schedule.js';
+import type { ScheduleView } from '../../../protocol/schedule-schemas.js';
+import { State } from '../../components/common.js';
+import { clusterNow, count, duration, formatDateTime } from '../../text.js';
+
+type Props = { readonly schedule: ScheduleView };
+
+const OUTCOMES: { readonly [Outcome in RunOutcome]: string } = {
+  succeeded: 'succeeded',
+  failed: 'failed',
+  cancelled: 'cancelled',
+  overlap: 'skipped behind an earlier run',
+  paused: 'skipped in a pause',
+  missed: 'missed in an outage',
+  expired: 'skipped as too late',
+  rejected: 'rejected by a full queue',
+  changed: 'skipped after a change',
+};
+const MARKS: { readonly [Outcome in RunOutcome]?: string } = { succeeded: '✓', failed: '✕' };
+
+export const ScheduleState = ({ schedule: { failing, paused, next } }: Props) => (
+  <State of={failing ? 'failing' : paused ? 'paused' : next.length === 0 ? 'over' : 'active'} />
+);
+
+/** A mark for each of the last due times, newest last, and their counts in words. */
+export function Outcomes({ schedule: { recentOutcomes } }: Props) {
+  if (recentOutcomes.length === 0) return <span class="quiet">No run has ended yet</span>;
+  const counts = [...new Set(recentOutcomes)].map(
+    (outcome) => `${recentOutcomes.filter((each) => each === outcome).length} ${OUTCOMES[outcome]}`,
+  );
+  return (
+    <span class="outcomes">
+      <span aria-hidden="true">
+        {recentOutcomes.map((outcome, index) => (
+          <i
+            key={index}
+            class={outcome}
+            title={OUTCOMES[outcome]}
+            data-mark={MARKS[outcome] ?? '–'}
+          />
+        ))}
+      </span>
+      <small>{counts.join(', ')}</small>
+    </span>
+  );
+}
+
+export const Due = ({ at }: { readonly at: number }) => (
+  <time dateTime={new Date(at).toISOString()} title={formatDateTime(at)}>
+    {at > clusterNow() ? `in ${duration(at - clusterNow())}` : 'now'}
+  </time>
+);
+
+const UNITS = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1000 };
+
+export function formatTrigger({ cron, timeZone, every, at }: ScheduleView): string {
+  if (cron !== null) return `${cron} ${timeZone}`;
+  if (every === null) return `once, ${formatDateTime(at ?? 0)}`;
+  const [unit, ms] = Object.entries(UNITS).find(([, ms]) => every % ms === 0) ?? ['s', UNITS.s];
+  return `every ${count(every / ms)} ${unit}`;
+}

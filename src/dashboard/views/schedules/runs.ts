@@ -1,0 +1,89 @@
+import { useCallback, useState } from 'preact/hooks';
+import type { FinishedState } from '../../../model/model.js';
+import type { ScheduleView } from '../../../protocol/schedule-schemas.js';
+import type { TaskView } from '../../../protocol/schemas.js';
+import { callApi } from '../../api.js';
+import { usePolling } from '../../hooks.js';
+import { linkTo } from '../../router.js';
+import { errorOf } from '../tasks/facts.js';
+
+export const MAX_RUNS = 10;
+/** A page of a search can be empty. Older runs are left to the list of tasks. */
+const MAX_PAGES = 5;
+const POLL_MS = 10_000;
+
+/** A task or a workflow that a schedule has submitted. */
+export interface Run extends Pick<TaskView, 'id' | 'state' | 'submittedAt' | 'finishedAt'> {
+  readonly error: string | null;
+  readonly link: string;
+}
+
+export const labelOf = ({ id }: ScheduleView): string => `schedule=${id}`;
+
+const toRun = (task: TaskView): Run => ({
+  ...task,
+  error: errorOf(task),
+  link: linkTo(['tasks', task.id]),
+});
+
+/** Follows the cursors of a list until it has `limit` runs. */
+async function collect(
+  limit: number,
+  read: (query: { limit: number; cursor?: string }) => Promise<[Run[], string | null]>,
+): Promise<Run[]> {
+  let [runs, cursor] = await read({ limit });
+  for (let pages = 1; pages < MAX_PAGES && cursor !== null && runs.length < limit; pages++) {
+    const [more, next]: [Run[], string | null] = await read({ limit, cursor });
+    [runs, cursor] = [[...runs, ...more], next];
+  }
+  return runs;
+}
+
+/** With a state, the manager does not have to search the backlog. */
+const listTasks = (label: string, state: FinishedState, limit: number): Promise<Run[]> =>
+  collect(limit, async (page) => {
+    const { tasks, cursor } = await callApi('listTasks', { query: { ...page, label, state } });
+    return [tasks.map(toRun), cursor];
+  });
+
+const listWorkflows = (label: string): Promise<Run[]> =>
+  collect(MAX_RUNS, async (page) => {
+    const { workflows, cursor } = await callApi('listWorkflows', { query: { ...page, label } });
+    return [workflows.map((each) => ({ ...each, link: linkTo(['workflows', each.id]) })), cursor];
+  });
+
+/** Newest first. `failed` asks only for the last failure, and may return more. */
+async function listRuns(schedule: ScheduleView, which: 'all' | 'failed'): Promise<Run[]> {
+  const { workflow, task, lastTaskId: id } = schedule;
+  const label = labelOf(schedule);
+  if (workflow !== undefined || task.array !== undefined) return listWorkflows(label);
+  if (which === 'failed') return listTasks(label, 'failed', 1);
+  const lists = await Promise.all([
+    // It may be unfinished, or deleted.
+    id === null ? [] : callApi('getTask', { params: { id } }).then(toRun, () => []),
+    ...(['succeeded', 'failed', 'cancelled'] as const).map((state) =>
+      listTasks(label, state, MAX_RUNS),
+    ),
+  ]);
+  const unique = new Map(lists.flat().map((run) => [run.id, run]));
+  return [...unique.values()].sort((a, b) => b.submittedAt - a.submittedAt);
+}
+
+/** Reads the runs whenever one begins or ends, and now and then. */
+export function useRuns(
+  schedule: ScheduleView,
+  which: 'all' | 'failed',
+): { readonly runs: readonly Run[]; readonly error: Error | null } {
+  const [state, setState] = useState<ReturnType<typeof useRuns>>({ runs: [], error: null });
+  const { id, lastTaskId, recentOutcomes, lastSucceededAt } = schedule;
+  const refresh = useCallback(
+    () =>
+      listRuns(schedule, which).then(
+        (runs) => setState({ runs, error: null }),
+        (error: Error) => setState(({ runs }) => ({ runs, error })),
+      ),
+    [id, which, lastTaskId, recentOutcomes.join(), lastSucceededAt],
+  );
+  usePolling(refresh, POLL_MS);
+  return state;
+}

@@ -1,0 +1,128 @@
+import { nodeId as toNodeId } from '../../../../model/ids.js';
+import { requireDuration } from '../task-options.js';
+import { isSuspect } from '../../../../cluster/state/health.js';
+import { toWallTime } from '../../../../model/dates.js';
+import type { NodeEntry } from '../../../../cluster/state/state.js';
+import { nodeWithDates } from '../../../../cluster/queries/dates.js';
+import { nodeView } from '../../../../cluster/queries/views.js';
+import type { NodeView } from '../../../../protocol/schemas.js';
+import type { Replica } from '../../../replica/replica.js';
+import type { Caller } from '../../access/roles.js';
+import type { ApiHandlers } from '../../api.js';
+import { formatCursor, parseCursor } from '../cursors.js';
+import { formatNodePosition, selectNodes } from './list-nodes.js';
+import type { HandlersOptions } from '../options.js';
+import { getActor, proposeOne, unexpected } from '../outcomes.js';
+import { takePage } from '../../../shared/page-size.js';
+import { untilConsistent, requireLeadership, requireNode, DEFAULT_PAGE_SIZE } from '../reads.js';
+import { nodeNotFound } from '../errors.js';
+
+type NodeHandlers = Pick<
+  ApiHandlers,
+  'listNodes' | 'getNode' | 'drainNode' | 'undrainNode' | 'removeNode'
+>;
+
+export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers {
+  const countFailures = ({ id }: NodeEntry): number | undefined =>
+    replica.leadership?.nodeFailures.count(id, replica.leadership.time.nowMs());
+
+  /** Only the leader knows which workers are busy, and what has failed. */
+  const toView = (node: NodeEntry): NodeView => {
+    const { leadership } = replica;
+    const token = replica.state.access.nodeOwners.get(node.id)?.token;
+    const recentFailures = countFailures(node);
+    return {
+      ...nodeWithDates(nodeView(node), replica.state.clockSegments),
+      ...(node.queues && { queues: node.queues }),
+      ...(recentFailures !== undefined && { recentFailures }),
+      streaks: listStreaks(replica, node),
+      joinToken: token === undefined ? null : { id: token.id, name: token.name },
+      busyMs:
+        leadership === null ? null : leadership.busy.busyMs(node.id, node.session, clock.nowMs()),
+    };
+  };
+
+  const setDraining = async (
+    id: string,
+    draining: boolean,
+    caller: Caller | null | undefined,
+    deadline?: number | string,
+  ): Promise<NodeView> => {
+    const outcome = await proposeOne(
+      replica,
+      {
+        type: 'setDraining',
+        nodeId: toNodeId(id),
+        draining,
+        ...(deadline !== undefined && { deadlineMs: requireDuration('deadline', deadline) }),
+      },
+      caller,
+    );
+    if (outcome.code === 'nodeNotFound') throw nodeNotFound(id);
+    if (outcome.code !== 'ok') throw unexpected(outcome);
+    return toView(requireNode(replica, id));
+  };
+
+  return {
+    listNodes: async ({ query }) => {
+      await untilConsistent(replica, query.consistency);
+      const { state } = replica;
+      const limit = query.limit ?? DEFAULT_PAGE_SIZE;
+      const { rows, total } = selectNodes(
+        state.nodes.values(),
+        { ...query, after: parseCursor(replica, query.cursor) },
+        (node) => countFailures(node) ?? 0,
+      );
+      const nodes = takePage(rows, limit, ({ node }) => toView(node));
+      const last = rows.length > nodes.length ? rows[nodes.length - 1] : undefined;
+      return {
+        nodes,
+        total,
+        cursor: formatCursor(replica, last === undefined ? null : formatNodePosition(last)),
+        revision: state.revision,
+      };
+    },
+
+    getNode: async ({ params, query }) => {
+      await untilConsistent(replica, query.consistency);
+      const node = requireNode(replica, params.id);
+      const lastFailures = replica.leadership?.nodeFailures
+        .last(node.id)
+        .map((each) => ({ ...each, at: toWallTime(replica.state.clockSegments, each.at) }));
+      return { ...toView(node), ...(lastFailures && { lastFailures }) };
+    },
+
+    drainNode: ({ params, query }, { caller }) =>
+      setDraining(params.id, true, caller, query.deadline),
+    undrainNode: ({ params }, { caller }) => setDraining(params.id, false, caller),
+
+    removeNode: async ({ params }, { caller }) => {
+      const nodeId = toNodeId(params.id);
+      const outcome = (
+        await replica.propose(
+          [
+            ...requireLeadership(replica).releaseUnsent(nodeId),
+            { type: 'removeNode', nodeId, actor: getActor(caller) },
+          ],
+          256,
+        )
+      ).at(-1);
+      if (outcome?.code === 'nodeNotFound') throw nodeNotFound(params.id);
+      if (outcome?.code !== 'ok') throw unexpected(outcome);
+      return { revision: outcome.revision };
+    },
+  };
+}
+
+function listStreaks(
+  { state, leadership }: Replica,
+  node: NodeEntry,
+): NonNullable<NodeView['streaks']> {
+  return node.streaks.filter(isSuspect).map((streak) => ({
+    work: streak.work,
+    tasks: streak.tasks,
+    firstFailedAt: toWallTime(state.clockSegments, streak.firstFailedAt),
+    lastFailedAt: toWallTime(state.clockSegments, streak.lastFailedAt),
+    lastError: leadership?.nodeFailures.lastError(streak) ?? null,
+  }));
+}

@@ -1,0 +1,77 @@
+import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
+import { summarizeError } from '../../model/error-text.js';
+import type { NodeId } from '../../model/ids.js';
+import type { FailureStreak } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
+
+const STEP_MS = 60_000;
+/** A quarter of an hour, of which the last minute is incomplete. */
+const STEPS = 15;
+const MAX_KEPT_FAILURES = 10;
+
+type AttemptFailed = Extract<ClusterEvent, { type: 'attemptFailed' }>;
+
+export interface NodeFailure extends Pick<AttemptFailed, 'taskId' | 'queue' | 'outcome'> {
+  readonly at: ClusterTime;
+  readonly error: string | null;
+}
+
+interface History {
+  /** Oldest first, without the steps in which nothing failed. */
+  readonly steps: { readonly step: number; count: number }[];
+  /** Newest first. */
+  readonly last: NodeFailure[];
+}
+
+/**
+ * The attempts that failed on each node during this leadership. Lists of failed tasks lack most of
+ * those of a broken node, because its tasks succeed elsewhere.
+ */
+export class NodeFailures {
+  readonly #byNode = new Map<NodeId, History>();
+  readonly #streakErrors = new WeakMap<FailureStreak, string>();
+
+  add(
+    { nodeId, taskId, queue, work, outcome, reason }: AttemptFailed,
+    { nodes, nowMs }: Pick<ClusterState, 'nodes' | 'nowMs'>,
+  ): void {
+    const node = nodes.get(nodeId);
+    // An exclusive attempt can end after its node was removed.
+    if (node === undefined) return;
+    const history = this.#byNode.get(nodeId) ?? { steps: [], last: [] };
+    this.#byNode.set(nodeId, history);
+    const { steps, last } = history;
+    const step = Math.floor(nowMs / STEP_MS);
+    const current = steps.at(-1);
+    if (current?.step === step) current.count++;
+    else if (steps.push({ step, count: 1 }) > STEPS) steps.shift();
+    // Copied, because a slice would keep the whole stack trace in memory.
+    const error = reason === null ? null : Buffer.from(summarizeError(reason)).toString();
+    if (last.unshift({ taskId, queue, outcome, error, at: nowMs }) > MAX_KEPT_FAILURES) last.pop();
+    const streak = node.streaks.find((each) => each.work === work);
+    if (streak !== undefined && error !== null) this.#streakErrors.set(streak, error);
+  }
+
+  /** How many failed in the last quarter of an hour. */
+  count(nodeId: NodeId, nowMs: ClusterTime): number {
+    const oldest = Math.floor(nowMs / STEP_MS) - STEPS + 1;
+    let sum = 0;
+    for (const { step, count } of this.#byNode.get(nodeId)?.steps ?? [])
+      if (step >= oldest) sum += count;
+    return sum;
+  }
+
+  /** The latest failures of any age, newest first. */
+  last(nodeId: NodeId): readonly NodeFailure[] {
+    return this.#byNode.get(nodeId)?.last ?? [];
+  }
+
+  /** The last error of that kind of work, however much else has failed since. */
+  lastError(streak: FailureStreak): string | null {
+    return this.#streakErrors.get(streak) ?? null;
+  }
+
+  remove(nodeId: NodeId): void {
+    this.#byNode.delete(nodeId);
+  }
+}

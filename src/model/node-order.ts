@@ -1,0 +1,14 @@
+/** What a list of nodes can be sorted by. */
+export const NODE_SORT_KEYS = ['id', 'state', 'utilization', 'tasks', 'failures'] as const;
+export type NodeSortKey = (typeof NODE_SORT_KEYS)[number];
+
+/** A key sorts upwards, and with a minus before it downwards. */
+export type NodeOrder = NodeSortKey | `-${NodeSortKey}`;
+export const NODE_ORDERS = NODE_SORT_KEYS.flatMap((key): NodeOrder[] => [key, `-${key}`]);
+
+/** The states as users see them, from the best to the one that most needs a person. */
+export const NODE_CONDITIONS = ['ready', 'draining', 'lost', 'degraded'] as const;
+export type NodeCondition = (typeof NODE_CONDITIONS)[number];
+
+export const toCondition = (state: NodeCondition, isDegraded: boolean): NodeCondition =>
+  isDegraded && state !== 'lost' ? 'degraded' : state;

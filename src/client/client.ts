@@ -58,6 +58,7 @@ import { TaskWaiter, type WaitOptions } from './wait.js';
 import { getSuccessor } from './join.js';
 import type {
   SubmittedWorkflow,
+  WorkflowGraph,
   WorkflowRequest,
   WorkflowTask,
   WorkflowView,
@@ -411,9 +412,17 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     }
   }
 
+  /** A workflow as at most 60 steps. Throws QuorateError workflowNotFound. */
+  getWorkflowGraph(id: string): Promise<WorkflowGraph> {
+    return this.#request('getWorkflowGraph', { params: { id }, query: {}, body: null });
+  }
+
   /** Iterates over the tasks of a workflow or array, each after its dependencies. */
-  async *workflowTasks(id: string): AsyncIterable<WorkflowTask> {
-    for (let query: QueryOf<'listWorkflowTasks'> = { limit: 1000 }; ; ) {
+  async *workflowTasks(
+    id: string,
+    filter: Pick<QueryOf<'listWorkflowTasks'>, 'state' | 'step'> = {},
+  ): AsyncIterable<WorkflowTask> {
+    for (let query: QueryOf<'listWorkflowTasks'> = { ...filter, limit: 1000 }; ; ) {
       const page = await this.#request('listWorkflowTasks', { params: { id }, query, body: null });
       yield* page.tasks;
       if (page.cursor === null) return;
@@ -500,8 +509,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /** A service with its instances. Throws QuorateError serviceNotFound. */
-  getService(id: string): Promise<ServiceView> {
-    return this.#request('getService', { params: { id }, query: {}, body: null });
+  getService(id: string, query: QueryOf<'getService'> = {}): Promise<ServiceView> {
+    return this.#request('getService', { params: { id }, query, body: null });
   }
 
   /** The addresses of a service's healthy instances. */

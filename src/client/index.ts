@@ -52,6 +52,8 @@ export type {
 } from './workflow.js';
 export type {
   SubmittedWorkflow,
+  WorkflowGraph,
+  WorkflowStep,
   WorkflowTask,
   WorkflowView,
 } from '../protocol/workflow-schemas.js';

@@ -48,17 +48,27 @@ export function useQuery<Name extends JsonRoute>(
   input: ApiInput<Name>,
   everyMs: number,
 ): QueryState<ResponseOf<Name>> {
+  const load = useCallback((each: ApiInput<Name>) => callApi(name, each), [name]);
+  return useLoader(load, input, everyMs);
+}
+
+/** Like `useQuery`, for a function that makes several calls. It must be the same in each render. */
+export function useLoader<Input, Data>(
+  load: (input: Input) => Promise<Data>,
+  input: Input,
+  everyMs: number,
+): QueryState<Data> {
   const key = JSON.stringify(input);
   const [state, setState] = useState<{
     readonly key: string;
-    readonly response: ResponseOf<Name> | null;
+    readonly response: Data | null;
     readonly error: ApiError | null;
   }>({ key, response: null, error: null });
   const latest = useRef(0);
   const refresh = useCallback(async (): Promise<void> => {
     const sequence = ++latest.current;
     try {
-      const response = await callApi(name, JSON.parse(key) as ApiInput<Name>);
+      const response = await load(JSON.parse(key) as Input);
       if (sequence === latest.current) setState({ key, response, error: null });
     } catch (error) {
       if (sequence === latest.current)
@@ -68,7 +78,7 @@ export function useQuery<Name extends JsonRoute>(
           error: error as ApiError,
         }));
     }
-  }, [name, key]);
+  }, [load, key]);
   usePolling(refresh, everyMs);
   return {
     response: state.key === key ? state.response : null,

@@ -39,6 +39,10 @@ export const formatDayTime = (at: number): string =>
 export const formatDateTime = (at: number): string =>
   new Date(at).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });
 
+// biome-ignore lint/suspicious/noControlCharactersInRegex: terminal colours begin with one
+const COLOURS = /\u001b\[[0-9;?]*[ -/]*[@-~]/g;
+export const stripColours = (output: string): string => output.replace(COLOURS, '');
+
 /** Describes in one line what a task runs. */
 export function formatRun(run: unknown): string {
   const {

@@ -8,6 +8,7 @@ import {
   type Task,
   type TaskLinks,
   type TaskSpec,
+  type TaskState,
   type TaskTemplate,
   type WorkflowSpec,
 } from './model.js';
@@ -46,6 +47,29 @@ export const withId = (dependency: Dependency, id: string): Dependency =>
 
 /** How a task has ended. skipped: it was cancelled, because a failure that it waited for did not occur. */
 export type EndOutcome = FinishedState | 'skipped';
+
+/** The state of a member as workflows count it: one that is assigned is running. */
+export const MEMBER_STATES = [
+  'pending',
+  'running',
+  'succeeded',
+  'failed',
+  'cancelled',
+  'skipped',
+  'purged',
+] as const;
+export type MemberState = (typeof MEMBER_STATES)[number];
+
+export function getMemberState(member: {
+  readonly state: TaskState | null;
+  readonly skipped: boolean;
+}): MemberState {
+  if (member.skipped) return 'skipped';
+  return member.state === 'assigned' ? 'running' : (member.state ?? 'purged');
+}
+
+/** How many milliseconds a manager may reuse the graph of a workflow with `size` members. */
+export const getGraphMaxAge = (size: number): number => (size <= 500 ? 0 : size);
 
 export interface Ending {
   readonly outcome: EndOutcome;

@@ -83,9 +83,12 @@ import {
 import type { RouteName } from './routes.js';
 import {
   ResultsResponseSchema,
+  MemberStateSchema,
   SubmittedWorkflowSchema,
+  WorkflowGraphSchema,
   WorkflowRequestSchema,
   WorkflowsResponseSchema,
+  WorkflowStateSchema,
   WorkflowTasksResponseSchema,
   WorkflowViewSchema,
 } from './workflow-schemas.js';
@@ -237,9 +240,20 @@ export const contracts = {
   },
   listWorkflows: {
     params: none,
-    query: Type.Pick(
-      TaskQuerySchema,
-      ['queue', 'label', 'since', 'until', 'limit', 'cursor', 'consistency'],
+    query: Type.Object(
+      {
+        state: Type.Optional(WorkflowStateSchema),
+        ...Type.Pick(TaskQuerySchema, [
+          'queue',
+          'label',
+          'text',
+          'since',
+          'until',
+          'limit',
+          'cursor',
+          'consistency',
+        ]).properties,
+      },
       closed,
     ),
     body: null,
@@ -257,9 +271,19 @@ export const contracts = {
     body: null,
     response: WorkflowViewSchema,
   },
+  getWorkflowGraph: { params: byId, query: read, body: null, response: WorkflowGraphSchema },
   listWorkflowTasks: {
     params: byId,
-    query: Type.Object({ limit: Limit, cursor: Cursor, consistency: Consistency }, closed),
+    query: Type.Object(
+      {
+        state: Type.Optional(MemberStateSchema),
+        step: Type.Optional({ ...Id, description: 'The id of a step of its graph' } as typeof Id),
+        limit: Limit,
+        cursor: Cursor,
+        consistency: Consistency,
+      },
+      closed,
+    ),
     body: null,
     response: WorkflowTasksResponseSchema,
   },
@@ -319,7 +343,23 @@ export const contracts = {
     response: ApplyResultSchema,
   },
   listServices: { params: none, query: read, body: null, response: ServicesResponseSchema },
-  getService: { params: byId, query: read, body: null, response: ServiceViewSchema },
+  getService: {
+    params: byId,
+    query: Type.Object(
+      {
+        maxInstances: Type.Optional(
+          Type.Integer({
+            minimum: 1,
+            description: 'Return only this many instances, those that are not healthy first',
+          }),
+        ),
+        consistency: Consistency,
+      },
+      closed,
+    ),
+    body: null,
+    response: ServiceViewSchema,
+  },
   scaleService: {
     params: byId,
     query: none,

@@ -145,6 +145,15 @@ export const routes = {
     summary:
       'The state and counts of a workflow or array; `wait` holds the response until it is finished',
   },
+  getWorkflowGraph: {
+    method: 'GET',
+    path: '/v1/workflows/:id/graph',
+    where: 'any',
+    role: 'read',
+    scoped: 'filter',
+    summary:
+      'A workflow as at most 60 steps with edges, counts and times. Beyond 500 tasks it may be up to 1 ms old for each task',
+  },
   listWorkflowTasks: {
     method: 'GET',
     path: '/v1/workflows/:id/tasks',

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { MAX_WORKFLOW_TASKS } from '../model/workflow.js';
+import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../model/workflow.js';
 import {
   DependencyViewSchema,
   DependsOn,
@@ -48,22 +48,33 @@ const Count = Type.Integer();
 const TimeOrNull = Nullable(Type.Number());
 const CausedBy = Nullable(Type.String({ description: 'The task that is the root cause' }));
 
+const Counts = {
+  pending: Count,
+  running: Count,
+  succeeded: Count,
+  failed: Count,
+  cancelled: Count,
+  skipped: Count,
+};
+
+export const WorkflowStateSchema = Type.Enum([
+  'pending',
+  'running',
+  'succeeded',
+  'failed',
+  'cancelled',
+]);
+export const MemberStateSchema = Type.Enum(MEMBER_STATES);
+
 /** A workflow or an array. Times are milliseconds since 1970. */
 export const WorkflowViewSchema = Type.Object({
   id: Type.String(),
-  state: Type.Enum(['pending', 'running', 'succeeded', 'failed', 'cancelled']),
-  size: Type.Integer({ description: 'The number of its tasks. An array in it counts as one' }),
-  counts: Type.Object(
-    {
-      pending: Count,
-      running: Count,
-      succeeded: Count,
-      failed: Count,
-      cancelled: Count,
-      skipped: Count,
-    },
-    { description: 'They add up to `size`, whatever the retention' },
+  state: WorkflowStateSchema,
+  parent: Type.Optional(
+    Nullable(Type.String({ description: 'The workflow that contains this array' })),
   ),
+  size: Type.Integer({ description: 'The number of its tasks. An array in it counts as one' }),
+  counts: Type.Object(Counts, { description: 'They add up to `size`, whatever the retention' }),
   array: Nullable(Type.Object({ from: Count, to: Count, maxParallel: Nullable(Count) })),
   attached: Type.Record(Type.String(), Type.String(), {
     description: 'The names of tasks that were not created, with the holders of their unique keys',
@@ -72,6 +83,11 @@ export const WorkflowViewSchema = Type.Object({
   queue: Type.String(),
   labels: Type.Record(Type.String(), Type.String()),
   cancelRequested: Type.Boolean(),
+  canChange: Type.Optional(
+    Type.Boolean({
+      description: 'Whether the caller may cancel and retry it. Only when it is read by its id',
+    }),
+  ),
   causedBy: CausedBy,
   error: Nullable(Type.String()),
   notRetried: Type.Integer({ description: 'How many tasks its last retry could not run again' }),
@@ -103,6 +119,33 @@ export const WorkflowTaskSchema = Type.Object({
   finishedAt: TimeOrNull,
 });
 export type WorkflowTask = Static<typeof WorkflowTaskSchema>;
+
+const WorkflowStepSchema = Type.Object({
+  id: Type.String({ description: 'Of its task or array, or of the first task of a group' }),
+  lastId: Type.String({ description: 'Of the last task of a group; otherwise `id`' }),
+  type: Type.Enum(['task', 'array', 'group']),
+  handler: Nullable(Type.String({ description: 'If all its tasks have the same' })),
+  size: Type.Integer({ description: 'The number of its tasks. An array in a group counts as one' }),
+  counts: Type.Object({ ...Counts, purged: Count }, { description: 'They add up to `size`' }),
+  dependsOn: Type.Array(DependencyViewSchema, { description: 'Earlier steps of the graph' }),
+  failedTask: Nullable(
+    Type.String({ description: 'Its first task that has failed, and not because of another' }),
+  ),
+  readyAt: Nullable(
+    Type.Number({ description: 'Since when no other step holds back its first task' }),
+  ),
+  startedAt: Nullable(Type.Number({ description: 'Of a task, the start of its last attempt' })),
+  finishedAt: TimeOrNull,
+});
+/** A task, an array, or a group of tasks in a workflow's graph. Times are milliseconds since 1970. */
+export type WorkflowStep = Static<typeof WorkflowStepSchema>;
+
+export const WorkflowGraphSchema = Type.Object({
+  steps: Type.Array(WorkflowStepSchema, { description: 'At most 60, each after its dependencies' }),
+  at: Type.Number({ description: 'When it was computed' }),
+});
+/** A workflow of any size as a few steps, in which fan-outs and long chains are collapsed. */
+export type WorkflowGraph = Static<typeof WorkflowGraphSchema>;
 
 export const DependencyResultSchema = Type.Object({
   id: Type.String(),

@@ -1,9 +1,11 @@
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
-import type { WorkflowView } from '../../protocol/workflow-schemas.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
+import { MEMBER_STATES, type MemberState } from '../../model/workflow.js';
+import type { WorkflowStep, WorkflowView } from '../../protocol/workflow-schemas.js';
 import { clusterNowMs } from '../lib/date.js';
 import { formatDependencies, formatLabels } from '../lib/describe.js';
+import { UsageError } from '../lib/exit.js';
 import {
   colorizeState,
   formatCount,
@@ -20,6 +22,10 @@ import { countEnded, formatCounts, formatMemberState } from '../lib/workflow-pro
 
 interface Flags extends ClusterFlags {
   limit: string;
+  state?: MemberState;
+  text?: string;
+  step?: string;
+  graph?: boolean;
 }
 
 export const command = (): Command =>
@@ -29,6 +35,19 @@ export const command = (): Command =>
   )
     .argument('[id]', 'show this one; with --json, its tasks follow on further lines')
     .option('--limit <n>', 'the maximum number of workflows, or of its tasks; 0 for all', '50')
+    .addOption(
+      new Option('--state <state>', 'only workflows, or tasks of one, in this state').choices(
+        MEMBER_STATES,
+      ),
+    )
+    .option('--text <text>', 'only workflows with this text in their id, labels or error')
+    .addOption(
+      new Option('--graph', 'show its steps, with fan-outs and long chains collapsed').conflicts([
+        'state',
+        'step',
+      ]),
+    )
+    .option('--step <id>', 'only the tasks of this step of its graph')
     .action(async (id: string | undefined, flags: Flags) => {
       const max = parseInteger(flags.limit, '--limit', 0, 1_000_000_000);
       await withClient(flags, (client) =>
@@ -59,7 +78,11 @@ async function printFirst<Item>(
 }
 
 async function list(client: Client, max: number, flags: Flags): Promise<void> {
-  const count = await printFirst(client.workflows(), max, flags, (views) =>
+  const { state, text, step, graph } = flags;
+  if (state === 'skipped' || state === 'purged' || step !== undefined || graph === true)
+    throw new UsageError('this option is for the tasks of one workflow: give its id');
+  const filter = { ...(state && { state }), ...(text && { text }) };
+  const count = await printFirst(client.workflows(filter), max, flags, (views) =>
     formatTable(
       [
         { title: 'ID' },
@@ -77,14 +100,24 @@ async function list(client: Client, max: number, flags: Flags): Promise<void> {
       ]),
     ),
   );
-  if (count === 0 && flags.json !== true) printStderr('no workflows or arrays yet');
+  if (count === 0 && flags.json !== true)
+    printStderr((state ?? text) === undefined ? 'no workflows or arrays yet' : 'no such workflows');
 }
 
 async function show(client: Client, id: string, max: number, flags: Flags): Promise<void> {
+  const { state, step, text } = flags;
+  if (text !== undefined) throw new UsageError('--text is for the list of workflows: give no id');
   const view = await client.getWorkflow(id);
   if (flags.json === true) printJson(view);
   else print(`${formatWorkflow(view)}\n`);
-  await printFirst(client.workflowTasks(id), max, flags, (tasks) =>
+  if (flags.graph === true) {
+    const { steps } = await client.getWorkflowGraph(id);
+    if (flags.json === true) for (const each of steps) printJson(each);
+    else print(formatSteps(steps));
+    return;
+  }
+  const filter = { ...(state && { state }), ...(step && { step }) };
+  await printFirst(client.workflowTasks(id, filter), max, flags, (tasks) =>
     formatTable(
       [
         { title: 'ID' },
@@ -107,6 +140,22 @@ async function show(client: Client, id: string, max: number, flags: Flags): Prom
     ),
   );
 }
+
+const formatSteps = (steps: readonly WorkflowStep[]): string =>
+  formatTable(
+    [
+      { title: 'STEP' },
+      { title: 'TYPE' },
+      { title: 'TASKS' },
+      { title: 'DEPENDS ON', shrinks: true, maxWidth: 200 },
+    ],
+    steps.map((step) => [
+      step.id,
+      step.type,
+      formatCounts(step),
+      formatDependencies(step.dependsOn) || '-',
+    ]),
+  );
 
 function formatWorkflow(view: WorkflowView): string {
   const { array, finishedAt, submittedAt, error, notRetried } = view;

@@ -12,7 +12,7 @@ export const countEnded = ({ size, counts }: WorkflowView): number =>
   size - counts.pending - counts.running;
 
 /** `2 running, 5 succeeded` */
-export const formatCounts = ({ counts }: WorkflowView): string =>
+export const formatCounts = ({ counts }: Pick<WorkflowView, 'counts'>): string =>
   Object.entries(counts)
     .filter(([, count]) => count > 0)
     .map(([state, count]) => `${formatCount(count)} ${state}`)

@@ -15,6 +15,8 @@ import {
   dependencyId,
   getCause,
   getEnding,
+  getMemberState,
+  type MemberState,
   memberId,
   type Tally,
   workflowOf,
@@ -68,6 +70,7 @@ export function workflowView(state: ClusterState, task: Task, active: ReadonlyMa
   return {
     id,
     state: task.state === 'pending' && pending < size ? ('running' as const) : task.state,
+    parent: links?.parent ?? null,
     size,
     counts: { pending, running, succeeded, failed, cancelled, skipped },
     array: workflow.array ?? null,
@@ -124,6 +127,18 @@ export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
     startedAt: toDate(state, last?.startedAt ?? last?.assignedAt),
     finishedAt: toDate(state, task?.finishedAt),
   };
+}
+
+/** Unlike its task, an array is running once an element has started. `view` is its memberView. */
+export function getCountedState(
+  state: ClusterState,
+  task: Task | null,
+  view: ReturnType<typeof memberView>,
+  active: ReadonlyMap<TaskId, number>,
+): MemberState {
+  const isRunning =
+    task !== null && view.isArray && workflowView(state, task, active).state === 'running';
+  return isRunning ? 'running' : getMemberState(view);
 }
 
 /** The dependencies whose results an unfinished task gets. An element has those of its array. */

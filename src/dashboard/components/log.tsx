@@ -2,15 +2,13 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import type { LogPage, LogOffset } from '../../protocol/log-schemas.js';
 import { type ApiError, callApi } from '../api.js';
 import { untilVisible } from '../hooks.js';
-import { count } from '../text.js';
+import { count, stripColours } from '../text.js';
 import { Section } from './common.js';
 
 const WAIT_MS = 10_000;
 const RETRY_MS = 1000;
 /** Only the end of longer output is shown: `quorate logs` prints all of it. */
 const MAX_CHARS = 200_000;
-// biome-ignore lint/suspicious/noControlCharactersInRegex: terminal colours begin with one
-const COLOURS = /\u001b\[[0-9;?]*[ -/]*[@-~]/g;
 
 /** Shows the output of all attempts of a task, live. */
 export function Log({ id }: { readonly id: string }) {
@@ -21,7 +19,7 @@ export function Log({ id }: { readonly id: string }) {
   useEffect(() => {
     const controller = new AbortController();
     const add = (more: string): void =>
-      setText((before) => (before + more.replace(COLOURS, '')).slice(-MAX_CHARS));
+      setText((before) => (before + stripColours(more)).slice(-MAX_CHARS));
     void read(id, controller.signal, add, setMissing);
     return () => controller.abort();
   }, [id]);

@@ -1,3 +1,159 @@
+import { useState } from 'preact/hooks';
+import type { ServiceView } from '../../protocol/service-schemas.js';
+import { callApi } from '../api.js';
+import { Ago, ConfirmButton, ErrorMessage, Section } from '../components/common.js';
+import { FactList } from '../components/fact-list.js';
+import { History } from '../components/service/history.js';
+import { Instances } from '../components/service/instances.js';
+import { Rollout } from '../components/service/rollout.js';
+import { Health } from '../components/service/status.js';
+import { useAction, useQuery } from '../hooks.js';
+import { linkTo } from '../router.js';
+import { count, formatDateTime, hasRole } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 
-export const Service = ({ id }: DetailProps) => <h1>{id}</h1>;
+const POLL_MS = 2000;
+const MAX_INSTANCES = 50;
+
+interface Props {
+  readonly service: ServiceView;
+  /** Null if the service cannot be changed. */
+  readonly act: ReturnType<typeof useAction> | null;
+}
+
+export function Service({ id, role, scope }: DetailProps) {
+  const params = { id };
+  const query = { maxInstances: MAX_INSTANCES };
+  const { response: service, error, refresh } = useQuery('getService', { params, query }, POLL_MS);
+  const action = useAction(refresh);
+  if (service === null || error?.code === 'serviceNotFound')
+    return (
+      <>
+        <h1>{id}</h1>
+        {error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />}
+      </>
+    );
+  const act = hasRole(role, 'execute') && service.state !== 'removing' ? action : null;
+  return (
+    <>
+      <div class="title">
+        <h1>{id}</h1>
+        <Health of={service.state} />
+        {act !== null && (
+          <div class="service-actions">
+            {service.mode === 'replicated' && <Scale service={service} act={act} />}
+            <ConfirmButton
+              text="Restart"
+              disabled={act.busy}
+              act={() => act.run(() => callApi('restartService', { params, body: {} }))}
+            />
+          </div>
+        )}
+      </div>
+      <ErrorMessage error={action.error} />
+      <Rollout service={service} />
+      <Instances service={service} showsNodes={scope === undefined} />
+      <div class="beside service-beside">
+        <History service={service} />
+        <div>
+          <Versions service={service} act={act} />
+          <Details service={service} />
+        </div>
+      </div>
+    </>
+  );
+}
+
+function Scale({ service: { id, counts, definition }, act }: Props) {
+  const [typed, setTyped] = useState<string | null>(null);
+  const replicas = typed === null || typed === '' ? counts.desired : Number(typed);
+  const scale = (): void =>
+    act?.run(async () => {
+      await callApi('scaleService', { params: { id }, body: { replicas } });
+      setTyped(null);
+    });
+  const disabled = act?.busy === true || replicas === counts.desired;
+  return (
+    <form
+      onSubmit={(event) => {
+        event.preventDefault();
+        if (replicas > 0) scale();
+      }}
+    >
+      <label>
+        Replicas
+        <input
+          type="number"
+          required
+          min={0}
+          max={definition.exclusive ? 1 : undefined}
+          value={typed ?? counts.desired}
+          onInput={(event) => setTyped(event.currentTarget.value)}
+        />
+      </label>
+      {replicas === 0 && !disabled ? (
+        <ConfirmButton text="Stop all" act={scale} />
+      ) : (
+        <button type="submit" disabled={disabled}>
+          Scale
+        </button>
+      )}
+    </form>
+  );
+}
+
+function Versions({ service: { id, versions, version: current, rollout }, act }: Props) {
+  return (
+    <Section title="Versions">
+      <ol class="service-versions">
+        {versions.toReversed().map(({ number, createdAt, runs }) => (
+          <li key={number}>
+            <div>
+              <b>Version {number}</b> {number === current && <span class="tag">current</span>}
+              {number === rollout.failure?.version && <span class="tag error">failed</span>}{' '}
+              <small>
+                <Ago at={createdAt} />
+              </small>
+              <code>{runs}</code>
+            </div>
+            {act !== null && number !== current && (
+              <ConfirmButton
+                text={number < current ? `Roll back to ${number}` : `Roll out ${number} again`}
+                disabled={act.busy}
+                act={() =>
+                  act.run(() =>
+                    callApi('rollbackService', { params: { id }, body: { version: number } }),
+                  )
+                }
+              />
+            )}
+          </li>
+        ))}
+      </ol>
+    </Section>
+  );
+}
+
+function Details({ service }: Pick<Props, 'service'>) {
+  const { mode, queue, createdAt, failureCount, definition } = service;
+  const { healthCheck, spreadBy, route, exclusive } = definition;
+  return (
+    <Section title="Details">
+      <FactList
+        facts={{
+          Mode: mode === 'global' ? 'one instance on each matching node' : exclusive && 'exclusive',
+          Queue: <a href={linkTo(['queues', queue])}>{queue}</a>,
+          'Health check':
+            healthCheck &&
+            (healthCheck.http === undefined
+              ? (healthCheck.command?.join(' ') ?? 'TCP')
+              : `GET ${healthCheck.http}`),
+          'Spread by': spreadBy,
+          Route: route?.rule,
+          Failures: `${count(failureCount)} in all`,
+          Created: formatDateTime(createdAt),
+        }}
+      />
+    </Section>
+  );
+}

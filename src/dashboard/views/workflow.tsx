@@ -1,3 +1,202 @@
+import { useEffect, useRef } from 'preact/hooks';
+import { getGraphMaxAge } from '../../model/workflow.js';
+import type { WorkflowStep, WorkflowView } from '../../protocol/workflow-schemas.js';
+import { callApi } from '../api.js';
+import {
+  Ago,
+  ConfirmButton,
+  ErrorMessage,
+  Section,
+  State,
+  TaskLink,
+} from '../components/common.js';
+import { FactList } from '../components/fact-list.js';
+import { Cause, Holdup } from '../components/workflow/causes.js';
+import { WorkflowGraphView } from '../components/workflow/graph.js';
+import { Members } from '../components/workflow/members.js';
+import { Progress } from '../components/workflow/progress.js';
+import { formatCounts, stepName } from '../components/workflow/steps.js';
+import { Timeline } from '../components/workflow/timeline.js';
+import { useAction, useQuery } from '../hooks.js';
+import { linkTo } from '../router.js';
+import { count, duration, formatDateTime, pluralize } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 
-export const Workflow = ({ id }: DetailProps) => <h1>{id}</h1>;
+const POLL_MS = 2000;
+const MAX_SHOWN_DEPENDENCIES = 10;
+
+export function Workflow({ id, query, scope }: DetailProps) {
+  const {
+    response: workflow,
+    error,
+    refresh,
+  } = useQuery('getWorkflow', { params: { id }, query: {} }, POLL_MS);
+  const act = useAction(refresh);
+  if (workflow === null || error?.code === 'workflowNotFound')
+    return (
+      <>
+        <h1>{id}</h1>
+        {error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />}
+      </>
+    );
+  const { state, canChange, cancelRequested, finishedAt, counts, size, notRetried } = workflow;
+  const params = { id };
+  const body = { reason: 'cancelled in the dashboard' };
+  return (
+    <>
+      <div class="title">
+        <h1 class="id">{id}</h1>
+        <State of={cancelRequested && finishedAt === null ? 'cancelling' : state} />
+        {canChange && finishedAt === null && !cancelRequested && (
+          <ConfirmButton
+            text="Cancel"
+            disabled={act.busy}
+            act={() => act.run(() => callApi('cancelTask', { params, body }))}
+          />
+        )}
+        {canChange && (state === 'failed' || state === 'cancelled') && (
+          <button
+            type="button"
+            class="first"
+            title="Runs the tasks again that have failed or were cancelled"
+            disabled={act.busy}
+            onClick={() => act.run(() => callApi('retryTask', { params }))}
+          >
+            Retry
+          </button>
+        )}
+      </div>
+      <ErrorMessage error={act.error} />
+      <div class="flow-summary">
+        <Progress counts={counts} />
+        <p>
+          {pluralize(size, 'task')}: {formatCounts(counts)}
+          {notRetried > 0 &&
+            `. The last retry left out ${count(notRetried)}: retry one of them to see why.`}
+        </p>
+      </div>
+      <Steps workflow={workflow} opened={query['step']} showsNodes={scope === undefined} />
+      <Section title="Details">
+        <Details workflow={workflow} />
+      </Section>
+    </>
+  );
+}
+
+interface StepsProps {
+  readonly workflow: WorkflowView;
+  readonly showsNodes: boolean;
+}
+
+function Steps({
+  workflow,
+  opened,
+  showsNodes,
+}: StepsProps & { readonly opened: string | undefined }) {
+  const { id, size, array, counts, finishedAt } = workflow;
+  const maxAgeMs = array === null ? getGraphMaxAge(size) : 0;
+  const everyMs = finishedAt === null ? Math.max(POLL_MS, maxAgeMs) : 0;
+  const {
+    response: graph,
+    error,
+    refresh,
+  } = useQuery('getWorkflowGraph', { params: { id } }, everyMs);
+  // A finished workflow is read once: again after an error, or if a retry ended between two polls.
+  const readAt = useRef(finishedAt);
+  useEffect(() => {
+    const isOutdated = readAt.current !== null && readAt.current !== finishedAt;
+    if (finishedAt !== null && (isOutdated || error !== null)) refresh();
+    readAt.current = finishedAt;
+  }, [workflow]);
+  const steps = graph?.steps ?? [];
+  const cause =
+    steps.find(({ failedTask }) => failedTask !== null)?.failedTask ?? workflow.causedBy;
+  const step = steps.find((each) => each.id === opened && each.type !== 'task');
+  const isOld = graph !== null && finishedAt === null && maxAgeMs > POLL_MS;
+  return (
+    <>
+      {cause !== null && <Cause key={`${cause} ${finishedAt}`} workflow={workflow} id={cause} />}
+      {finishedAt === null && <Holdup workflow={workflow} />}
+      {array === null ? (
+        <Section
+          title="Graph"
+          aside={
+            isOld ? (
+              <>
+                as of <Ago at={graph.at} />
+              </>
+            ) : undefined
+          }
+        >
+          <ErrorMessage error={error} />
+          {graph === null && error === null && <p role="status">Loading…</p>}
+          {graph !== null && <WorkflowGraphView workflowId={id} steps={steps} opened={opened} />}
+        </Section>
+      ) : (
+        <Section title="Tasks">
+          <Members id={id} counts={counts} size={size} showsNodes={showsNodes} />
+        </Section>
+      )}
+      {step !== undefined && array === null && (
+        <OpenedStep key={step.id} workflow={workflow} step={step} showsNodes={showsNodes} />
+      )}
+      <Timeline workflowId={id} steps={steps} />
+    </>
+  );
+}
+
+function OpenedStep({ workflow, step, showsNodes }: StepsProps & { readonly step: WorkflowStep }) {
+  const title = `Tasks of ${stepName(workflow.id, step)}`;
+  const section = useRef<HTMLElement>(null);
+  useEffect(() => section.current?.focus(), []);
+  const source =
+    step.type === 'array'
+      ? { id: step.id, size: step.size }
+      : { id: workflow.id, step: step.id, size: workflow.size };
+  return (
+    <section class="flow-opened" aria-label={title} ref={section} tabIndex={-1}>
+      <h2>
+        {title} <a href={linkTo(['workflows', workflow.id])}>Close</a>
+      </h2>
+      <Members {...source} counts={step.counts} showsNodes={showsNodes} />
+    </section>
+  );
+}
+
+function Details({ workflow }: { readonly workflow: WorkflowView }) {
+  const { parent, array, submittedAt, submittedBy, finishedAt, dependsOn, labels, queue } =
+    workflow;
+  const links = (ids: readonly string[]) =>
+    ids.length > 0 && (
+      <>
+        {ids.slice(0, MAX_SHOWN_DEPENDENCIES).map((id) => (
+          <p key={id}>
+            <TaskLink id={id} />
+          </p>
+        ))}
+        {ids.length > MAX_SHOWN_DEPENDENCIES &&
+          `and ${count(ids.length - MAX_SHOWN_DEPENDENCIES)} more`}
+      </>
+    );
+  return (
+    <FactList
+      facts={{
+        'Part of': parent && <a href={linkTo(['workflows', parent])}>{parent}</a>,
+        Submitted: `${formatDateTime(submittedAt)}${submittedBy && ` by ${submittedBy}`}`,
+        Ended:
+          finishedAt !== null &&
+          `${formatDateTime(finishedAt)}, after ${duration(finishedAt - submittedAt)}`,
+        Reason: workflow.causedBy === null && workflow.error,
+        Indexes:
+          array &&
+          `${array.from} to ${array.to}${array.maxParallel === null ? '' : `, at most ${count(array.maxParallel)} at once`}`,
+        'Depends on': links(dependsOn.map(({ id }) => id)),
+        'Shared tasks': links(Object.values(workflow.attached)),
+        Queue: <a href={linkTo(['queues', queue])}>{queue}</a>,
+        Labels: Object.entries(labels)
+          .map((pair) => pair.join('='))
+          .join(', '),
+      }}
+    />
+  );
+}

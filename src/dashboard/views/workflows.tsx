@@ -1,1 +1,151 @@
-export const Workflows = () => <h1>Workflows</h1>;
+import type { QueryOf, ResponseOf } from '../../protocol/http.js';
+import type { WorkflowView } from '../../protocol/workflow-schemas.js';
+import { callApi } from '../api.js';
+import { Ago, ErrorMessage, State } from '../components/common.js';
+import { Pager } from '../components/pager.js';
+import { Progress } from '../components/workflow/progress.js';
+import { formatCounts, shortName } from '../components/workflow/steps.js';
+import { useLoader } from '../hooks.js';
+import { linkTo, navigate } from '../router.js';
+import { clusterNow, count, duration } from '../text.js';
+import type { ViewProps } from '../view-props.js';
+
+const PAGE = 50;
+const MAX_REQUESTS = 10;
+const POLL_MS = 3000;
+const STATES = ['pending', 'running', 'succeeded', 'failed', 'cancelled'] as const;
+
+type Query = QueryOf<'listWorkflows'>;
+type Found = ResponseOf<'listWorkflows'>;
+
+/** A manager ends a page when it has searched for a while, so several are read to fill the list. */
+async function readWorkflows(query: Query): Promise<Found> {
+  const workflows = new Map<string, WorkflowView>();
+  let cursor = query.cursor ?? null;
+  for (let requests = 0; requests < MAX_REQUESTS; requests++) {
+    const page = await callApi('listWorkflows', {
+      query: { ...query, ...(cursor && { cursor }), limit: PAGE - workflows.size },
+    });
+    for (const workflow of page.workflows) workflows.set(workflow.id, workflow);
+    cursor = page.cursor;
+    if (cursor === null || workflows.size === PAGE) break;
+  }
+  return { workflows: [...workflows.values()], cursor };
+}
+
+export function Workflows({ query, scope }: ViewProps) {
+  const { state, text, queue, label, cursor } = query;
+  const filter = { state, text, queue, label };
+  const { response, error } = useLoader(readWorkflows, { ...filter, cursor } as Query, POLL_MS);
+  const isFiltered = Object.values({ ...filter, cursor }).some(Boolean);
+  return (
+    <>
+      <h1>Workflows</h1>
+      <Filter key={JSON.stringify(filter)} {...filter} />
+      <ErrorMessage error={error} />
+      {response !== null && response.workflows.length > 0 && (
+        <Table workflows={response.workflows} />
+      )}
+      {response?.workflows.length === 0 && (
+        <p class="quiet">
+          {response.cursor !== null
+            ? 'None so far. Older ones have not been searched yet.'
+            : isFiltered
+              ? 'No such workflows.'
+              : `No workflows or arrays${scope === undefined ? '' : ' in your queues'} yet. Submit one with quorate submit --file FILE.`}
+        </p>
+      )}
+      <Pager page="workflows" query={query} next={response?.cursor ?? null} />
+    </>
+  );
+}
+
+const Filter = ({
+  state = '',
+  text = '',
+  queue = '',
+  label = '',
+}: {
+  readonly [name: string]: string | undefined;
+}) => (
+  <form
+    class="filter"
+    onSubmit={(event) => {
+      event.preventDefault();
+      const fields = [...new FormData(event.currentTarget)];
+      navigate(
+        linkTo(
+          ['workflows'],
+          Object.fromEntries(fields.map(([name, value]) => [name, String(value).trim()])),
+        ),
+      );
+    }}
+  >
+    <label>
+      State
+      <select
+        name="state"
+        value={state}
+        onChange={({ currentTarget }) => currentTarget.form?.requestSubmit()}
+      >
+        <option value="">all</option>
+        {STATES.map((each) => (
+          <option key={each} value={each}>
+            {each}
+          </option>
+        ))}
+      </select>
+    </label>
+    <label>
+      Text
+      <input name="text" type="search" defaultValue={text} placeholder="id or error" />
+    </label>
+    <label>
+      Queue
+      <input name="queue" defaultValue={queue} />
+    </label>
+    <label>
+      Label
+      <input name="label" defaultValue={label} placeholder="name=value" />
+    </label>
+    <button type="submit">Show</button>
+  </form>
+);
+
+const Table = ({ workflows }: { readonly workflows: readonly WorkflowView[] }) => (
+  <table class="flow-list stacked">
+    <thead>
+      <tr>
+        <th>Workflow</th>
+        <th>State</th>
+        <th>Progress</th>
+        <th class="number wide">Took</th>
+        <th class="number">Submitted</th>
+      </tr>
+    </thead>
+    <tbody>
+      {workflows.map(({ id, state, array, size, counts, causedBy, submittedAt, finishedAt }) => (
+        <tr key={id}>
+          <th scope="row">
+            <a class="id" href={linkTo(['workflows', id])}>
+              {id}
+            </a>{' '}
+            {array !== null && <small>array of {count(size)}</small>}
+          </th>
+          <td>
+            <State of={state} />{' '}
+            {state === 'failed' && causedBy !== null && <small>at {shortName(id, causedBy)}</small>}
+          </td>
+          <td class="full">
+            <Progress counts={counts} />
+            <small>{formatCounts(counts)}</small>
+          </td>
+          <td class="number wide">{duration((finishedAt ?? clusterNow()) - submittedAt)}</td>
+          <td class="number">
+            <Ago at={submittedAt} />
+          </td>
+        </tr>
+      ))}
+    </tbody>
+  </table>
+);

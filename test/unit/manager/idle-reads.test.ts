@@ -39,6 +39,9 @@ const getRequests = (
   getWorkflow: eachConsistency((query) =>
     sim.call(manager, 'getWorkflow', { params: { id: 'a' }, query }),
   ),
+  getWorkflowGraph: eachConsistency((query) =>
+    sim.call(manager, 'getWorkflowGraph', { params: { id: 'a' }, query }),
+  ),
   listWorkflowTasks: eachConsistency((query) =>
     sim.call(manager, 'listWorkflowTasks', { params: { id: 'a' }, query }),
   ),
@@ -128,6 +131,7 @@ async function readAll(
     listEndpoints: 'serviceNotFound',
     getVerification: 'verificationNotFound',
     getWorkflow: 'workflowNotFound',
+    getWorkflowGraph: 'workflowNotFound',
     listWorkflowTasks: 'workflowNotFound',
     listResults: 'nodeNotFound',
     ...others,

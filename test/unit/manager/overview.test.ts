@@ -184,6 +184,15 @@ t.test('problems that need attention are listed worst first', async (t) => {
       'warn Service full has 2 of 2 instances healthy, and is blocked: no room.',
     ],
   );
+  const troubled = [
+    service('a', 1),
+    service('b', 2, ended('rolledBack', -1000)),
+    service('c', 2, { blocked: 'no room' }),
+  ];
+  t.same(
+    computeAlerts(well, undefined, troubled).map(({ about }) => about),
+    ['services/a', 'services/b', 'services/c'],
+  );
   t.same(ofServices(...[...'abcdefg'].map((id) => service(id, 0))).slice(5), [
     'bad 2 more services need attention: see quorate services.',
   ]);

@@ -399,6 +399,79 @@ t.test('a handler submits a fan-out of its own, once, although it runs twice', a
   t.equal(started.length, 4);
 });
 
+t.test('the graph collapses a fan-out and an array, and names what has failed', async (t) => {
+  const { cluster, client, failing } = await start(t);
+  failing.add('w:part-7').add('w:rows:3');
+  const parts = Array.from({ length: 10 }, (_, index) => `part-${index}`);
+  await client.submitWorkflow({
+    id: 'w',
+    tasks: [
+      { id: 'split', run: { ...step, input: { sleep: '5s' } } },
+      ...parts.map((id) => ({ id, run: step, dependsOn: ['split'] })),
+      { id: 'rows', run: step, array: { from: 1, to: 4 }, delay: '8s', dependsOn: ['split'] },
+      { id: 'join', run: step, dependsOn: [...parts, 'rows'] },
+      { id: 'alarm', run: step, dependsOn: [{ id: 'join', on: 'failed' }] },
+    ],
+  });
+  const ids = async (items: AsyncIterable<{ id: string }>) =>
+    (await collect(items)).map(({ id }) => id);
+  t.has((await client.getWorkflowGraph('w')).steps.at(-1), { readyAt: null, startedAt: null });
+  t.strictSame(await ids(client.workflows({ state: 'pending' })), ['w:rows']);
+  t.strictSame(await ids(client.workflows({ state: 'running' })), ['w']);
+  await cluster.advance('10s');
+  const at = (seconds: number) => 2e12 + seconds * 1000;
+  const { steps } = await client.getWorkflowGraph('w');
+  t.has(steps, [
+    { id: 'w:split', type: 'task', readyAt: at(0), startedAt: at(0), finishedAt: at(5) },
+    {
+      id: 'w:part-0',
+      lastId: 'w:part-9',
+      type: 'group',
+      size: 10,
+      counts: { failed: 1, succeeded: 9 },
+      failedTask: 'w:part-7',
+    },
+    {
+      id: 'w:rows',
+      type: 'array',
+      counts: { failed: 1, succeeded: 3 },
+      failedTask: 'w:rows:3',
+      readyAt: at(5),
+      startedAt: at(8),
+    },
+    { id: 'w:join', counts: { failed: 1 }, failedTask: null, startedAt: null },
+    { id: 'w:alarm', counts: { succeeded: 1 }, dependsOn: [{ id: 'w:join', on: 'failed' }] },
+  ]);
+  t.strictSame(
+    steps[3]?.dependsOn.map(({ id }) => id),
+    ['w:part-0', 'w:rows'],
+  );
+  t.strictSame(await ids(client.workflowTasks('w', { step: 'w:part-0', state: 'failed' })), [
+    'w:part-7',
+  ]);
+  t.strictSame(await ids(client.workflowTasks('w:rows', { state: 'failed' })), ['w:rows:3']);
+  await t.rejects(ids(client.workflowTasks('w', { step: 'w:part-1' })), /has no step w:part-1/);
+  t.strictSame(await ids(client.workflows({ state: 'succeeded' })), []);
+});
+
+t.test('the graph of a large workflow is reused for a while, but not after its end', async (t) => {
+  const { cluster, client } = await start(t);
+  const tasks = Array.from({ length: 600 }, (_, index) => ({
+    id: `t${index}`,
+    run: step,
+    delay: '1h',
+  }));
+  await client.submitWorkflow({ id: 'w', tasks });
+  const cancelled = async () => (await client.getWorkflowGraph('w')).steps[0]?.counts.cancelled;
+  t.equal(await cancelled(), 0);
+  await client.cancel('w:t1');
+  t.equal(await cancelled(), 0);
+  await cluster.advance('1s');
+  t.equal(await cancelled(), 1);
+  await client.cancel('w');
+  t.equal(await cancelled(), 600);
+});
+
 t.test('results and lists come in pages', async (t) => {
   const { client } = await start(t);
   await client.submit('square', undefined, { id: 'a', array: { from: 1, to: 1100 } });

@@ -18,6 +18,20 @@ t.test('the same file again changes nothing', async (t) => {
   t.equal(c.state.revision, revision);
 });
 
+t.test('maxInstances keeps the instances that are not healthy, and all counts', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('api', { replicas: 3 });
+  await c.call('pause', { body: { queue: 'api' } });
+  await c.call('scaleService', { params: { id: 'api' }, body: { replicas: 4 } });
+  await c.until('api', ({ counts }) => counts.total === 4);
+  const view = await c.call('getService', { params: { id: 'api' }, query: { maxInstances: 2 } });
+  t.same(
+    view.instances.map(({ state }) => state),
+    ['pending', 'healthy'],
+  );
+  t.has(view.counts, { healthy: 3, total: 4 });
+});
+
 t.test('nothing of an invalid file is applied', async (t) => {
   const c = await ServiceCluster.open(['a']);
   const { revision } = c.state;

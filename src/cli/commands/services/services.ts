@@ -31,10 +31,16 @@ export const command = (): Command =>
     'List services, or show one with its instances. quorate apply creates and changes them.',
   )
     .argument('[name]', 'show this one')
-    .action((id: string | undefined, flags: ClusterFlags) =>
+    .option('--max-instances <n>', 'show only this many, those that are not healthy first')
+    .action((id: string | undefined, flags: ClusterFlags & { maxInstances?: string }) =>
       withClient(flags, async (client) => {
         if (id === undefined) return list(client, flags);
-        const service = await client.getService(parseId(id, 'service'));
+        const { maxInstances: max } = flags;
+        const query =
+          max === undefined
+            ? {}
+            : { maxInstances: parseInteger(max, '--max-instances', 1, 2 ** 31) };
+        const service = await client.getService(parseId(id, 'service'), query);
         if (flags.json === true) printJson(service);
         else print(formatService(service));
       }),

@@ -111,29 +111,30 @@ function computeServiceAlerts(services: readonly ServiceSummary[], at: number): 
   const more = all.splice(MAX_NAMED_SERVICES);
   if (more[0] === undefined) return all;
   const text = `${more.length} more ${more.length === 1 ? 'service needs' : 'services need'} attention: see quorate services.`;
-  return [...all, { level: more[0].level, text, about: null }];
+  return [...all, { level: more[0].level, text, about: 'services' }];
 }
 
 function findServiceAlert(service: ServiceSummary, at: number): Alert | null {
   const { id, state, counts, blocked, rollout } = service;
   if (state === 'removing') return null;
   const { failure } = rollout;
+  const about = `services/${id}`;
   const isShort = counts.healthy < counts.desired;
   const health = `Service ${id} has ${counts.healthy} of ${counts.desired} instances healthy`;
   if (blocked !== null)
     return {
       level: isShort ? 'bad' : 'warn',
       text: `${health}, and is blocked: ${blocked}.`,
-      about: null,
+      about,
     };
   // A rollback stays the latest rollout until the next update, which may never come.
   if (failure !== null && (rollout.state !== 'rolledBack' || at - failure.at < HOUR_MS))
     return {
       level: isShort || rollout.state === 'failed' ? 'bad' : 'warn',
       text: `${health}. Version ${failure.version} failed${rollout.state === 'failed' ? '' : ' and was rolled back'}: ${failure.reason}`,
-      about: `tasks/${encodeURIComponent(failure.instanceId)}`,
+      about,
     };
   return state === 'degraded'
-    ? { level: 'bad', text: `${health}: see quorate services ${id}.`, about: null }
+    ? { level: 'bad', text: `${health}: see quorate services ${id}.`, about }
     : null;
 }

@@ -65,7 +65,12 @@ export function serviceHandlers(options: HandlersOptions): ServiceHandlers {
 
     getService: async ({ params, query }, { caller = null }) => {
       await untilConsistent(replica, query.consistency);
-      return toView(replica, requireService(params.id, caller), caller);
+      const view = toView(replica, requireService(params.id, caller), caller);
+      if (query.maxInstances === undefined) return view;
+      const sorted = view.instances.toSorted(
+        (a, b) => Number(a.state === 'healthy') - Number(b.state === 'healthy'),
+      );
+      return { ...view, instances: sorted.slice(0, query.maxInstances) };
     },
 
     scaleService: ({ params: { id }, body: { replicas } }, { caller = null }) =>

@@ -2,20 +2,22 @@ import { ownsNode } from '../../../../cluster/commands/node-owners.js';
 import { findTask } from '../../../../cluster/queries/views.js';
 import {
   countActiveMembers,
+  getCountedState,
   listMembers,
   listResults,
   memberView,
   workflowView,
 } from '../../../../cluster/queries/workflows.js';
+import { toWallTime } from '../../../../model/dates.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
-import type { Task } from '../../../../model/model.js';
-import { canSee } from '../../../../model/scope.js';
+import type { Task, TaskSpec } from '../../../../model/model.js';
+import { canSee, findOutOfScope, runsOnlyHandlers } from '../../../../model/scope.js';
 import { MAX_WORKFLOW_BYTES, WORKFLOW_HANDLER, workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/workflow-schemas.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { ownershipError, toWorkerCredential } from '../../access/node-owners.js';
-import { type Caller, requireOwnNode } from '../../access/roles.js';
+import { allows, type Caller, requireOwnNode } from '../../access/roles.js';
 import type { ApiHandlers } from '../../api.js';
 import { formatCursor, invalidCursor, parseCursor } from '../cursors.js';
 import { createListSource, readTaskPage } from '../list-tasks.js';
@@ -25,11 +27,17 @@ import { submitSpec } from '../submit.js';
 import { taskFilter } from '../task-filter.js';
 import { TaskIds } from '../task-ids.js';
 import { requireDuration } from '../task-options.js';
+import { WorkflowGraphs } from './graphs.js';
 import { toWorkflowSpec } from './workflow-spec.js';
 
 type WorkflowHandlers = Pick<
   ApiHandlers,
-  'submitWorkflow' | 'listWorkflows' | 'getWorkflow' | 'listWorkflowTasks' | 'listResults'
+  | 'submitWorkflow'
+  | 'listWorkflows'
+  | 'getWorkflow'
+  | 'getWorkflowGraph'
+  | 'listWorkflowTasks'
+  | 'listResults'
 >;
 
 const MAX_RESULTS = 1000;
@@ -43,6 +51,12 @@ export function workflowHandlers(options: HandlersOptions): WorkflowHandlers {
   const listSource = createListSource(replica, clock);
   let ids: TaskIds | undefined;
   const createReader = () => ({ state: replica.state, lookup: replica.finished });
+  const graphs = new WorkflowGraphs({
+    clock,
+    createReader,
+    yieldLoop: listSource.yieldLoop,
+    now: () => toWallTime(replica.state.clockSegments, replica.clusterMs()),
+  });
 
   const findWorkflow = (id: string, caller: Caller | null | undefined): Task | null => {
     const task = findTask(replica.state, taskId(id), replica.finished);
@@ -59,20 +73,38 @@ export function workflowHandlers(options: HandlersOptions): WorkflowHandlers {
   const toView = (task: Task, active = countActiveMembers(replica.state)) =>
     workflowView(replica.state, task, active) as WorkflowView;
 
-  /** Returns the views of the first items, and the item with which the next page begins. */
+  /** Returns a test for the index of a member. */
+  async function selectStep(owner: Task, step: string | undefined) {
+    if (step === undefined) return () => true;
+    const { graph, stepIndexes } = await graphs.get(owner);
+    const wanted = graph.steps.findIndex(({ id }) => id === step);
+    if (wanted >= 0) return (index: number) => (stepIndexes[index] ?? 0) === wanted;
+    throw new QuorateError(
+      'invalidRequest',
+      `workflow ${owner.spec.id} has no step ${step}: take the id of a step from its graph`,
+    );
+  }
+
+  /**
+   * Returns the views of the first items, and the item with which the next page begins. `toItem`
+   * returns null to leave one out.
+   */
   function takePage<Item, View>(
     items: Iterable<Item>,
     limit: number,
-    toItem: (item: Item) => View,
+    toItem: (item: Item) => View | null,
   ) {
     const deadline = clock.nowMs() + MAX_PAGE_MS;
     const views: View[] = [];
     let bytes = 0;
+    let seen = 0;
     for (const item of items) {
-      const isLate = views.length > 0 && clock.nowMs() > deadline;
+      const isLate = seen++ > 0 && clock.nowMs() > deadline;
       if (views.length >= limit || bytes >= MAX_PAGE_BYTES || isLate) return { views, next: item };
-      views.push(toItem(item));
-      bytes += measureJson(views.at(-1), Number.POSITIVE_INFINITY);
+      const view = toItem(item);
+      if (view === null) continue;
+      views.push(view);
+      bytes += measureJson(view, Number.POSITIVE_INFINITY);
     }
     return { views, next: null };
   }
@@ -87,11 +119,16 @@ export function workflowHandlers(options: HandlersOptions): WorkflowHandlers {
       return { ...toView(requireWorkflow(id, caller)), existing };
     },
 
-    listWorkflows: async ({ query: { cursor, limit, consistency, ...rest } }, { caller }) => {
+    listWorkflows: async (
+      { query: { cursor, limit, consistency, state, ...rest } },
+      { caller },
+    ) => {
       await untilConsistent(replica, consistency);
       const { clockSegments, queuedSeq } = replica.state;
+      // The task of a workflow is pending until its end.
+      const ofTask = state && { state: state === 'running' ? ('pending' as const) : state };
       const filter = taskFilter(
-        { ...rest, handler: WORKFLOW_HANDLER },
+        { ...rest, ...ofTask, handler: WORKFLOW_HANDLER },
         clockSegments,
         caller?.queues,
       );
@@ -105,7 +142,8 @@ export function workflowHandlers(options: HandlersOptions): WorkflowHandlers {
       return {
         workflows: tasks
           .flatMap(({ id }) => findWorkflow(id, caller) ?? [])
-          .map((task) => toView(task, active)),
+          .map((task) => toView(task, active))
+          .filter((view) => (state ?? view.state) === view.state),
         cursor: formatCursor(replica, next),
       };
     },
@@ -120,16 +158,32 @@ export function workflowHandlers(options: HandlersOptions): WorkflowHandlers {
         await finished.wait(taskId(id), waitMs, signal);
         if (replica.isReplacing) await replica.read();
       }
-      return toView(requireWorkflow(id, caller));
+      const task = requireWorkflow(id, caller);
+      return { ...toView(task), canChange: canChange(caller ?? null, task.spec) };
+    },
+
+    getWorkflowGraph: async ({ params, query }, { caller }) => {
+      await untilConsistent(replica, query.consistency);
+      return (await graphs.get(requireWorkflow(params.id, caller))).graph;
     },
 
     listWorkflowTasks: async ({ params, query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const [from = 0] = parsePosition(parseCursor(replica, query.cursor));
+      const owner = requireWorkflow(params.id, caller);
+      const isInStep = await selectStep(owner, query.step);
+      const { state } = replica;
+      const active = query.state === undefined ? null : countActiveMembers(state);
       const { views, next } = takePage(
-        listMembers(createReader(), requireWorkflow(params.id, caller), from),
+        listMembers(createReader(), owner, from),
         query.limit ?? DEFAULT_PAGE_SIZE,
-        ({ id, task }) => memberView(replica.state, id, task),
+        ({ index, id, task }) => {
+          if (!isInStep(index)) return null;
+          const view = memberView(state, id, task);
+          return active === null || getCountedState(state, task, view, active) === query.state
+            ? view
+            : null;
+        },
       );
       return { tasks: views, cursor: formatCursor(replica, next && String(next.index)) };
     },
@@ -156,6 +210,12 @@ export function workflowHandlers(options: HandlersOptions): WorkflowHandlers {
     },
   };
 }
+
+/** Predicts the check of cluster/commands/permissions.ts, which decides. */
+const canChange = (caller: Caller | null, spec: TaskSpec): boolean =>
+  caller === null ||
+  (allows(caller.role, runsOnlyHandlers(spec) ? 'submit' : 'execute') &&
+    findOutOfScope(caller.queues, spec) === null);
 
 function parsePosition(position: string | null): number[] {
   if (position === null) return [];

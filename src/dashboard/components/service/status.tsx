@@ -1,0 +1,32 @@
+import type { ServiceSummary } from '../../../protocol/service-schemas.js';
+
+const TONES: { readonly [state: string]: string } = {
+  ready: 'good',
+  healthy: 'good',
+  updating: 'running',
+  starting: 'running',
+  degraded: 'failed',
+  unhealthy: 'failed',
+  failed: 'failed',
+  removing: 'warn',
+};
+
+/** The state of a service or an instance. */
+export const Health = ({ of }: { readonly of: string }) => (
+  <span class={`state ${TONES[of] ?? ''}`}>
+    <i aria-hidden="true" />
+    {of}
+  </span>
+);
+
+/** The latest rollout in a few words. */
+export function describeRollout({ rollout, version, blocked }: ServiceSummary): string {
+  const failed = `Version ${rollout.failure?.version ?? version} failed`;
+  return {
+    progressing: `${blocked === null ? 'Rolling out' : 'Stuck rolling out'} version ${version}`,
+    complete: `Version ${version} is rolled out`,
+    rollingBack: `${failed}, rolling back to version ${version}`,
+    rolledBack: `${failed} and was rolled back`,
+    failed: `${failed}, with no version to roll back to`,
+  }[rollout.state];
+}

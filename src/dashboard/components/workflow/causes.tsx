@@ -1,0 +1,72 @@
+import type { Explanation } from '../../../protocol/schemas.js';
+import type { WorkflowView } from '../../../protocol/workflow-schemas.js';
+import { useQuery } from '../../hooks.js';
+import { linkTo } from '../../router.js';
+import { ErrorView } from '../error-view.js';
+import { shortName } from './steps.js';
+
+const POLL_MS = 3000;
+
+interface Props {
+  readonly workflow: WorkflowView;
+}
+
+const StepLink = ({ workflow, id }: Props & { readonly id: string }) => (
+  <a href={linkTo(['tasks', id])}>{shortName(workflow.id, id)}</a>
+);
+
+/** Names the task because of which the workflow has failed, or will fail, with its error. */
+export function Cause({ workflow, id }: Props & { readonly id: string }) {
+  const { response: task, error } = useQuery('getTask', { params: { id }, query: {} }, 0);
+  if (task === null && error === null) return null;
+  const hasFailed = task === null ? workflow.state !== 'cancelled' : task.state === 'failed';
+  // It was retried since the graph was computed.
+  if (task !== null && !hasFailed && task.state !== 'cancelled') return null;
+  const text = task?.result?.error ?? task?.attempts.at(-1)?.reason ?? workflow.error;
+  return (
+    <section class={`callout ${hasFailed ? 'bad' : ''}`} aria-label="Cause">
+      <h2>
+        <StepLink workflow={workflow} id={id} /> {hasFailed ? 'failed' : 'was cancelled'}{' '}
+        {task?.nodeId != null && <small>on {task.nodeId}</small>}
+      </h2>
+      {text && <ErrorView error={text} code={task?.result?.errors[0]?.code} />}
+      {error !== null && <p class="quiet">Its details are not available: {error.message}</p>}
+    </section>
+  );
+}
+
+/** Names the task for which an unfinished workflow waits, and why that has not ended. */
+export function Holdup({ workflow }: Props) {
+  const { response } = useQuery('explainTask', { params: { id: workflow.id } }, POLL_MS);
+  if (response?.state !== 'pending') return null;
+  const id = response.waitsFor?.at(-1);
+  return (
+    <section class="callout" aria-label="What it waits for">
+      <h2>
+        Waiting{' '}
+        {id !== undefined && (
+          <>
+            for <StepLink workflow={workflow} id={id} />
+          </>
+        )}
+      </h2>
+      {id === undefined ? <Explained {...response} /> : <Holder id={id} />}
+    </section>
+  );
+}
+
+function Holder({ id }: { readonly id: string }) {
+  const { response } = useQuery('explainTask', { params: { id } }, POLL_MS);
+  return response && <Explained {...response} />;
+}
+
+const Explained = ({ summary, unblock }: Explanation) => (
+  <>
+    <p>{summary}</p>
+    {unblock.map((advice) => (
+      <p key={advice} class="quiet">
+        {advice}
+      </p>
+    ))}
+  </>
+);

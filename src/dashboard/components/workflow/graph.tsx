@@ -1,0 +1,177 @@
+import { Graph, layout, type Point } from '@dagrejs/dagre';
+import { useEffect, useMemo, useRef } from 'preact/hooks';
+import type { WorkflowStep } from '../../../protocol/workflow-schemas.js';
+import { clusterNow, count, duration } from '../../text.js';
+import { formatCounts, stepLink, stepName, stepState } from './steps.js';
+
+/** Sizes are in pixels. The width of a character is that of the monospaced names. */
+const CHAR_WIDTH = 7.6;
+const PADDING = 12;
+const MAX_NAME_CHARS = 30;
+const SIZES = {
+  task: { width: 156, height: 52 },
+  collapsed: { width: 212, height: 70 },
+} as const;
+const LABEL = { width: 76, height: 16 } as const;
+const CONDITIONS: { readonly [on: string]: string } = {
+  failed: 'on failure',
+  finished: 'on any end',
+};
+
+interface Props {
+  readonly workflowId: string;
+  readonly steps: readonly WorkflowStep[];
+  /** The id of the step whose tasks are shown. */
+  readonly opened: string | undefined;
+}
+
+interface Box extends Point {
+  readonly width: number;
+  readonly height: number;
+}
+
+const shorten = (name: string): string =>
+  name.length <= MAX_NAME_CHARS
+    ? name
+    : `${name.slice(0, MAX_NAME_CHARS / 2 - 1)}…${name.slice(-MAX_NAME_CHARS / 2)}`;
+
+function computeLayout(workflowId: string, steps: readonly WorkflowStep[]) {
+  const graph = new Graph();
+  graph.setGraph({ rankdir: 'LR', nodesep: 18, ranksep: 44, edgesep: 10, marginx: 8, marginy: 8 });
+  const keys = new Map(steps.map(({ id }, index) => [id, String(index)]));
+  for (const [index, step] of steps.entries()) {
+    const { width, height } = SIZES[step.type === 'task' ? 'task' : 'collapsed'];
+    const nameWidth = shorten(stepName(workflowId, step)).length * CHAR_WIDTH + 2 * PADDING;
+    graph.setNode(String(index), { width: Math.max(width, Math.ceil(nameWidth)), height });
+    for (const { id, on } of step.dependsOn)
+      graph.setEdge(keys.get(id) as string, String(index), {
+        text: CONDITIONS[on],
+        ...(on in CONDITIONS && { ...LABEL, labelpos: 'c' }),
+      });
+  }
+  layout(graph);
+  const { width = 0, height = 0 } = graph.graph();
+  return {
+    width,
+    height,
+    boxes: steps.map((_, index) => graph.node(String(index)) as Box),
+    edges: graph.edges().map((edge) => {
+      const { points, text, x, y } = graph.edge(edge);
+      const [from, to] = [edge.v, edge.w].map((key) => graph.node(key)) as [Box, Box];
+      return {
+        path: toPath(from, points.slice(1, -1), to),
+        text: text as string | undefined,
+        x,
+        y,
+      };
+    }),
+  };
+}
+
+/** A curve from the right side of one box to the left side of another, level at every point. */
+function toPath(from: Box, between: readonly Point[], to: Box): string {
+  let last = { x: from.x + from.width / 2, y: from.y };
+  let path = `M${last.x},${last.y}`;
+  for (const point of [...between, { x: to.x - to.width / 2 - 6, y: to.y }]) {
+    const middle = (last.x + point.x) / 2;
+    path += `C${middle},${last.y} ${middle},${point.y} ${point.x},${point.y}`;
+    last = point;
+  }
+  return path;
+}
+
+/** The steps as links, in the order of their dependencies. */
+export function WorkflowGraphView({ workflowId, steps, opened }: Props) {
+  const shape = JSON.stringify(steps.map(({ id, lastId, dependsOn }) => [id, lastId, dependsOn]));
+  const { width, height, boxes, edges } = useMemo(() => computeLayout(workflowId, steps), [shape]);
+  const area = useRef<HTMLDivElement>(null);
+  // A graph that does not fit begins at the step that matters.
+  useEffect(() => {
+    const failed = steps.findIndex(({ failedTask }) => failedTask !== null);
+    const box = boxes[failed >= 0 ? failed : steps.findIndex((step) => step.finishedAt === null)];
+    const { current } = area;
+    if (box !== undefined)
+      current?.scrollTo(box.x - current.clientWidth / 2, box.y - current.clientHeight / 2);
+  }, [shape]);
+  return (
+    <div class="flow-graph" ref={area}>
+      {/* biome-ignore lint/a11y/useSemanticElements: a fieldset cannot be drawn on */}
+      <svg width={width} height={height} role="group" aria-label="Steps and their dependencies">
+        <marker
+          id="flow-arrow"
+          markerUnits="userSpaceOnUse"
+          markerWidth="6"
+          markerHeight="8"
+          refY="4"
+        >
+          <path d="M0,0L6,4L0,8z" />
+        </marker>
+        {edges.map(({ path, text, x, y }) => (
+          <g key={path} class={text === undefined ? 'edge' : 'edge conditional'}>
+            <path d={path} marker-end="url(#flow-arrow)" />
+            {text !== undefined && (
+              <text x={x} y={y - 5}>
+                {text}
+              </text>
+            )}
+          </g>
+        ))}
+        {steps.map((step, index) => (
+          <Step key={step.id} {...{ workflowId, steps, opened, step }} box={boxes[index] as Box} />
+        ))}
+      </svg>
+    </div>
+  );
+}
+
+function Step({
+  workflowId,
+  steps,
+  opened,
+  step,
+  box: { x, y, width, height },
+}: Props & { readonly step: WorkflowStep; readonly box: Box }) {
+  const { type, size, counts, startedAt, finishedAt, dependsOn } = step;
+  const name = stepName(workflowId, step);
+  const { tone, word } = stepState(step);
+  const isCollapsed = type !== 'task';
+  const took = startedAt === null ? null : duration((finishedAt ?? clusterNow()) - startedAt);
+  const detail = { task: took, array: `array of ${count(size)}`, group: `${count(size)} tasks` }[
+    type
+  ];
+  const after = dependsOn.map(({ id, on }) => {
+    const other = stepName(workflowId, steps.find((each) => each.id === id) as WorkflowStep);
+    return on in CONDITIONS ? `${other} (${CONDITIONS[on]})` : other;
+  });
+  const label = [
+    `${name}: ${word}`,
+    detail,
+    isCollapsed && formatCounts(counts),
+    after.length > 0 && `after ${after.join(' and ')}`,
+  ].filter(Boolean);
+  return (
+    <a
+      href={stepLink(workflowId, step)}
+      class={`step ${tone}${step.failedTask === null ? '' : ' cause'}`}
+      aria-current={opened === step.id ? 'true' : undefined}
+    >
+      <title>{label.join(', ')}</title>
+      <g transform={`translate(${x - width / 2} ${y - height / 2})`}>
+        {isCollapsed && <rect x="4" y="4" width={width} height={height} rx="7" />}
+        <rect width={width} height={height} rx="7" />
+        <text class="id" x={PADDING} y="21">
+          {shorten(name)}
+        </text>
+        <circle cx={PADDING + 4} cy="36" r="4" />
+        <text x={PADDING + 14} y="40">
+          {word} <tspan class="detail">{detail !== null && `· ${detail}`}</tspan>
+        </text>
+        {isCollapsed && (
+          <text class="detail" x={PADDING} y="58">
+            {formatCounts(counts, 2)}
+          </text>
+        )}
+      </g>
+    </a>
+  );
+}

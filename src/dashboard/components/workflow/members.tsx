@@ -1,0 +1,168 @@
+import { useEffect, useState } from 'preact/hooks';
+import type { MemberState } from '../../../model/workflow.js';
+import type { WorkflowTask } from '../../../protocol/workflow-schemas.js';
+import { callApi } from '../../api.js';
+import { linkTo } from '../../router.js';
+import { clusterNow, count, duration } from '../../text.js';
+import { ErrorMessage, TaskLink } from '../common.js';
+import { type Counts, listCounts } from './steps.js';
+
+const PAGE = 25;
+/** Finding the tasks of one state may read all the others, so a longer list is not kept current. */
+const MAX_LIVE_TASKS = 1000;
+
+interface Props {
+  /** A workflow or an array. */
+  readonly id: string;
+  /** Limits the list to a step of the workflow. */
+  readonly step?: string;
+  readonly counts: Counts;
+  /** The number of tasks of the whole workflow or array. */
+  readonly size: number;
+  readonly showsNodes: boolean;
+}
+
+/** The tasks of an array or a group, one state at a time. The failed ones are shown first. */
+export function Members(props: Props) {
+  const [chosen, choose] = useState<MemberState | null>(null);
+  const states = listCounts(props.counts);
+  const [state, total] = states.find(([each]) => each === chosen) ?? states[0] ?? ['purged', 0];
+  return (
+    <>
+      <div class="flow-states">
+        {states.map(([each, tasks]) => (
+          <button
+            key={each}
+            type="button"
+            aria-pressed={each === state}
+            onClick={() => choose(each)}
+          >
+            <span class={`state ${each}`}>
+              <i aria-hidden="true" />
+              {count(tasks)} {each}
+            </span>
+          </button>
+        ))}
+      </div>
+      <MemberList key={state} {...props} state={state} total={total} />
+    </>
+  );
+}
+
+interface Found {
+  readonly tasks: readonly WorkflowTask[];
+  readonly cursor: string | null;
+}
+
+function MemberList({
+  id,
+  step,
+  size,
+  state,
+  total,
+  counts,
+  showsNodes,
+}: Props & { readonly state: MemberState; readonly total: number }) {
+  const [request, setRequest] = useState<{ readonly cursor: string | null }>({ cursor: null });
+  const [found, setFound] = useState<Found | null>(null);
+  const [error, setError] = useState<Error | null>(null);
+  const isLive = size <= MAX_LIVE_TASKS;
+  useEffect(() => {
+    let isCurrent = true;
+    const read = async (): Promise<void> => {
+      const tasks: WorkflowTask[] = [];
+      let { cursor } = request;
+      // A page ends early when the manager has searched for a while.
+      do {
+        const query = {
+          state,
+          limit: PAGE - tasks.length,
+          ...(step && { step }),
+          ...(cursor && { cursor }),
+        };
+        const page = await callApi('listWorkflowTasks', { params: { id }, query });
+        if (!isCurrent) return;
+        tasks.push(...page.tasks);
+        cursor = tasks.length < total ? page.cursor : null;
+      } while (cursor !== null && tasks.length < PAGE);
+      setFound({ tasks, cursor });
+      setError(null);
+    };
+    read().catch(setError);
+    return () => {
+      isCurrent = false;
+    };
+  }, [request, isLive && JSON.stringify(counts)]);
+  const go = (cursor: string | null) => () => setRequest({ cursor });
+  if (found === null && error === null) return <p role="status">Searching…</p>;
+  return (
+    <>
+      <ErrorMessage error={error} />
+      {found?.tasks.length === 0 && (
+        <p class="quiet">None found. They have moved on, or were deleted after their retention.</p>
+      )}
+      {found !== null && found.tasks.length > 0 && (
+        <MemberTable tasks={found.tasks} showsNodes={showsNodes} />
+      )}
+      <div class="flow-states">
+        {(request.cursor !== null || !isLive || error !== null) && (
+          <button type="button" onClick={go(null)}>
+            {request.cursor === null ? 'Refresh' : 'First tasks'}
+          </button>
+        )}
+        {found?.cursor != null && (
+          <button type="button" onClick={go(found.cursor)}>
+            Next tasks
+          </button>
+        )}
+      </div>
+    </>
+  );
+}
+
+const MemberTable = ({
+  tasks,
+  showsNodes,
+}: {
+  readonly tasks: readonly WorkflowTask[];
+  readonly showsNodes: boolean;
+}) => (
+  <table>
+    <thead>
+      <tr>
+        <th>Task</th>
+        <th>Where</th>
+        <th class="number wide">Attempts</th>
+        <th class="number">Took</th>
+      </tr>
+    </thead>
+    <tbody>
+      {tasks.map(({ id, isArray, nodeId, causedBy, attempt, startedAt, finishedAt, state }) => (
+        <tr key={id}>
+          <th scope="row">
+            <a class="id" href={linkTo([isArray ? 'workflows' : 'tasks', id])}>
+              {id}
+            </a>
+          </th>
+          <td>
+            {causedBy !== null ? (
+              <>
+                {isArray ? 'ended' : 'not run'} because of <TaskLink id={causedBy} />
+              </>
+            ) : nodeId !== null && showsNodes ? (
+              <a href={linkTo(['nodes', nodeId])}>{nodeId}</a>
+            ) : (
+              (nodeId ?? '–')
+            )}
+          </td>
+          <td class="number wide">{attempt}</td>
+          <td class="number">
+            {startedAt === null || state === 'pending'
+              ? '–'
+              : duration((finishedAt ?? clusterNow()) - startedAt)}
+          </td>
+        </tr>
+      ))}
+    </tbody>
+  </table>
+);

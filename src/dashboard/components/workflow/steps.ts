@@ -1,0 +1,54 @@
+import type { MemberState } from '../../../model/workflow.js';
+import type { WorkflowStep } from '../../../protocol/workflow-schemas.js';
+import { linkTo } from '../../router.js';
+import { count } from '../../text.js';
+
+export type Counts = { readonly [State in MemberState]?: number };
+
+/** What matters most comes first. */
+const ORDER: readonly MemberState[] = [
+  'failed',
+  'running',
+  'pending',
+  'cancelled',
+  'succeeded',
+  'skipped',
+  'purged',
+];
+
+/** The states that have tasks, failed first. */
+export const listCounts = (counts: Counts): [MemberState, number][] =>
+  ORDER.flatMap((state) => (counts[state] ? [[state, counts[state]]] : []));
+
+/** For example `2 failed, 498 succeeded`. */
+export const formatCounts = (counts: Counts, max = ORDER.length): string =>
+  listCounts(counts)
+    .slice(0, max)
+    .map(([state, tasks]) => `${count(tasks)} ${state}`)
+    .join(', ');
+
+/** The id of a task without that of its workflow. */
+export const shortName = (workflowId: string, id: string): string =>
+  id.startsWith(`${workflowId}:`) ? id.slice(workflowId.length + 1) : id;
+
+export const stepName = (workflowId: string, { id, lastId }: WorkflowStep): string =>
+  (id === lastId ? [id] : [id, lastId]).map((each) => shortName(workflowId, each)).join(' … ');
+
+/** A task has its own page. The tasks of other steps open on the page of the workflow. */
+export const stepLink = (workflowId: string, { id, type }: WorkflowStep): string =>
+  type === 'task' ? linkTo(['tasks', id]) : linkTo(['workflows', workflowId], { step: id });
+
+/** `tone` is a class of `.state`. */
+export function stepState(step: WorkflowStep): { readonly tone: string; readonly word: string } {
+  const { counts, size, failedTask, startedAt } = step;
+  const unfinished = counts.pending + counts.running;
+  const [[worst] = ['purged']] = listCounts(counts);
+  if (unfinished > 0) {
+    const word = counts.pending === size ? 'pending' : 'running';
+    return { tone: word, word };
+  }
+  // Only the cause of a failure is red, so that it stands out.
+  if (worst === 'failed' && failedTask === null && startedAt === null)
+    return { tone: 'cancelled', word: 'not run' };
+  return { tone: worst, word: worst };
+}

@@ -1,0 +1,231 @@
+import type { Clock } from '../../../../clock.js';
+import { collapse } from '../../../../cluster/queries/workflow-steps.js';
+import {
+  countActiveMembers,
+  getCountedState,
+  listMembers,
+  memberView,
+  type Reader,
+  workflowView,
+} from '../../../../cluster/queries/workflows.js';
+import { toWallTime } from '../../../../model/dates.js';
+import type { TaskId } from '../../../../model/ids.js';
+import type { Condition, Task, WorkflowSpec } from '../../../../model/model.js';
+import {
+  getGraphMaxAge,
+  type MemberState,
+  workflowOf,
+  workflowSize,
+} from '../../../../model/workflow.js';
+import type { WorkflowGraph, WorkflowStep } from '../../../../protocol/workflow-schemas.js';
+import type { ListSource } from '../list-tasks.js';
+
+const MAX_CACHED_GRAPHS = 16;
+/** The longest time without a pause for other work. */
+const TIME_SLICE_MS = 5;
+/** An array starts with its first elements, so only they are read for its start. */
+const FIRST_ELEMENTS = 8;
+
+const NO_COUNTS: Readonly<Record<MemberState, number>> = {
+  pending: 0,
+  running: 0,
+  succeeded: 0,
+  failed: 0,
+  cancelled: 0,
+  skipped: 0,
+  purged: 0,
+};
+
+export interface ComputedGraph {
+  readonly graph: WorkflowGraph;
+  /** For each member, the index of its step. Empty for an array, which is one step. */
+  readonly stepIndexes: readonly number[];
+}
+
+/** A member as a step of its own. */
+interface Member extends Omit<WorkflowStep, 'lastId' | 'readyAt'> {
+  /** The name of its handler, program or image. */
+  readonly kind: string;
+  /** What it counts as in a group, where an array is one task. */
+  readonly state: MemberState;
+  /** When it was submitted or retried. */
+  readonly queuedAt: number | null;
+}
+
+interface GraphSource extends Pick<ListSource, 'yieldLoop'> {
+  readonly clock: Clock;
+  readonly createReader: () => Reader;
+  /** The date of the cluster. */
+  readonly now: () => number;
+}
+
+/** Computes the graphs of workflows. That reads every member, so callers share a recent result. */
+export class WorkflowGraphs {
+  readonly #source: GraphSource;
+  /** Oldest first. */
+  readonly #cache = new Map<string, { atMs: number; result: Promise<ComputedGraph> }>();
+
+  constructor(source: GraphSource) {
+    this.#source = source;
+  }
+
+  /** A graph from before the workflow's end or retry is never returned after it. */
+  get(owner: Task): Promise<ComputedGraph> {
+    const workflow = workflowOf(owner.spec) as WorkflowSpec;
+    const maxAgeMs = workflow.array === undefined ? getGraphMaxAge(workflowSize(workflow)) : 0;
+    if (maxAgeMs === 0) return this.#compute(owner);
+    const key = [owner.spec.id, owner.submittedRevision, owner.queuedSeq, owner.finishedSeq].join();
+    const atMs = this.#source.clock.nowMs();
+    const cached = this.#cache.get(key);
+    if (cached !== undefined && atMs - cached.atMs < maxAgeMs) return cached.result;
+    const result = this.#compute(owner);
+    result.catch(() => this.#cache.delete(key));
+    this.#cache.delete(key);
+    this.#cache.set(key, { atMs, result });
+    const [oldest = ''] = this.#cache.keys();
+    if (this.#cache.size > MAX_CACHED_GRAPHS) this.#cache.delete(oldest);
+    return result;
+  }
+
+  async #compute(owner: Task): Promise<ComputedGraph> {
+    const { createReader, now, yieldLoop } = this.#source;
+    const at = now();
+    const isArray = workflowOf(owner.spec)?.array !== undefined;
+    const active = countActiveMembers(createReader().state);
+    const members = isArray
+      ? [readMember(createReader(), owner.spec.id, owner, active)]
+      : await this.#readMembers(owner, active);
+    const indexes = new Map(members.map(({ id }, index) => [id, index]));
+    const nodes = members.map(({ kind, dependsOn }) => ({
+      kind,
+      dependencies: dependsOn.flatMap(({ id }) => indexes.get(id) ?? []),
+    }));
+    await yieldLoop();
+    const stepIndexes = collapse(nodes);
+    await yieldLoop();
+    const groups: Member[][] = [];
+    for (const [index, step] of stepIndexes.entries()) {
+      groups[step] ??= [];
+      groups[step].push(members[index] as Member);
+    }
+    const find = (id: string): Placed | undefined => {
+      const index = indexes.get(id);
+      if (index === undefined) return undefined;
+      const stepId = groups[stepIndexes[index] as number]?.[0]?.id as string;
+      return { member: members[index] as Member, stepId };
+    };
+    const steps = groups.map((group) => toStep(group, find));
+    return { graph: { steps, at }, stepIndexes: isArray ? [] : stepIndexes };
+  }
+
+  async #readMembers(owner: Task, active: ReadonlyMap<TaskId, number>): Promise<Member[]> {
+    const { clock, createReader, yieldLoop } = this.#source;
+    const size = workflowSize(workflowOf(owner.spec) as WorkflowSpec);
+    const members: Member[] = [];
+    while (members.length < size) {
+      if (members.length > 0) await yieldLoop();
+      const reader = createReader();
+      const deadline = clock.nowMs() + TIME_SLICE_MS;
+      for (const { id, task } of listMembers(reader, owner, members.length)) {
+        members.push(readMember(reader, id, task, active));
+        if (clock.nowMs() > deadline) break;
+      }
+    }
+    return members;
+  }
+}
+
+function readMember(
+  reader: Reader,
+  id: TaskId,
+  task: Task | null,
+  active: ReadonlyMap<TaskId, number>,
+): Member {
+  const view = memberView(reader.state, id, task);
+  const state = getCountedState(reader.state, task, view, active);
+  const queuedAt =
+    task && toWallTime(reader.state.clockSegments, Math.max(task.submittedAt, task.retriedAt));
+  const member: Member = {
+    id,
+    type: 'task',
+    kind: view.handler ?? getProgram(task),
+    handler: view.handler,
+    state,
+    size: 1,
+    counts: { ...NO_COUNTS, [state]: 1 },
+    dependsOn: view.dependsOn,
+    failedTask: state === 'failed' && view.causedBy === null ? id : null,
+    queuedAt,
+    startedAt: state === 'pending' || view.causedBy !== null ? null : view.startedAt,
+    finishedAt: view.finishedAt,
+  };
+  if (task === null || !view.isArray) return member;
+  const array = workflowView(reader.state, task, active);
+  const hasFailed = array.counts.failed > 0 && array.causedBy?.startsWith(`${id}:`) === true;
+  return {
+    ...member,
+    type: 'array',
+    kind: `array of ${member.kind}`,
+    size: array.size,
+    counts: { ...NO_COUNTS, ...array.counts },
+    failedTask: hasFailed ? array.causedBy : null,
+    startedAt: findArrayStart(reader, task),
+  };
+}
+
+function getProgram(task: Task | null): string {
+  const run = task?.spec.run as { argv?: readonly string[]; image?: string } | undefined;
+  return run?.argv?.[0] ?? run?.image ?? '';
+}
+
+function findArrayStart(reader: Reader, array: Task): number | null {
+  const starts: (number | null)[] = [];
+  for (const { id, task } of listMembers(reader, array, 0))
+    if (starts.push(memberView(reader.state, id, task).startedAt) === FIRST_ELEMENTS) break;
+  return pickTime(starts, Math.min);
+}
+
+/** The earliest or latest of the times that are not null. */
+const pickTime = (times: readonly (number | null)[], pick: typeof Math.min): number | null =>
+  times.reduce((a, b) => (a === null || b === null ? (a ?? b) : pick(a, b)), null);
+
+interface Placed {
+  readonly member: Member;
+  readonly stepId: string;
+}
+
+/** `find` returns undefined for a task outside the workflow. */
+function toStep(group: readonly Member[], find: (id: string) => Placed | undefined): WorkflowStep {
+  const first = group[0] as Member;
+  const isGroup = group.length > 1;
+  const counts = { ...NO_COUNTS };
+  const conditions = new Map<string, Condition>();
+  const readyTimes: (number | null)[] = [];
+  for (const { state, dependsOn, queuedAt } of group) {
+    counts[state]++;
+    let readyAt = queuedAt;
+    for (const { id, on } of dependsOn) {
+      const { member, stepId } = find(id) ?? {};
+      if (member === undefined || stepId === undefined) continue;
+      if (stepId !== first.id && conditions.get(stepId) !== 'succeeded') conditions.set(stepId, on);
+      if (member.state === 'purged' || readyAt === null) continue;
+      readyAt = member.finishedAt === null ? null : Math.max(readyAt, member.finishedAt);
+    }
+    readyTimes.push(readyAt);
+  }
+  const timesOf = (name: 'startedAt' | 'finishedAt') => group.map((member) => member[name]);
+  return {
+    id: first.id,
+    lastId: (group.at(-1) as Member).id,
+    type: isGroup ? 'group' : first.type,
+    handler: group.every(({ handler }) => handler === first.handler) ? first.handler : null,
+    size: isGroup ? group.length : first.size,
+    counts: isGroup ? counts : first.counts,
+    dependsOn: Array.from(conditions, ([id, on]) => ({ id, on })),
+    failedTask: group.find(({ failedTask }) => failedTask !== null)?.failedTask ?? null,
+    readyAt: pickTime(readyTimes, Math.min),
+    startedAt: pickTime(timesOf('startedAt'), Math.min),
+    finishedAt:
+      counts.pending + counts.running > 0 ? null : pickTime(timesOf('finishedAt'), Math.max),
+  };
+}

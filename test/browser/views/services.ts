@@ -1,0 +1,92 @@
+import type { Page } from 'playwright-core';
+import type { Test } from 'tap';
+import { service } from '../../../src/cli/lib/demo/workload.js';
+import type { Demo } from '../demo.js';
+
+const region = (page: Page, name: string) => page.getByRole('region', { name, exact: true });
+const actions = (page: Page) =>
+  page
+    .getByRole('main')
+    .getByRole('button', { name: /^(Scale|Restart|Roll)/ })
+    .count();
+
+export default async (t: Test, demo: Demo): Promise<void> => {
+  await whyDidTheDeployStop(t, demo);
+  await change(t, demo);
+};
+
+async function whyDidTheDeployStop(t: Test, demo: Demo): Promise<void> {
+  const page = await demo.open('read', '/');
+  const alert = page.getByRole('listitem').filter({ hasText: /Service checkout .* rolled back/ });
+  await alert.getByRole('link').click();
+  await page.waitForURL(/\/services\/checkout$/);
+  const rollout = region(page, 'Rollout');
+  await rollout.getByRole('heading', { name: /Version 2 failed and was rolled back/ }).waitFor();
+  const { failure } = (await demo.client.getService('checkout')).rollout;
+  t.equal(await rollout.locator('pre').textContent(), failure?.output.trimEnd());
+  await region(page, 'Recent events').getByText('The rollback completed').waitFor();
+  const instances = region(page, 'Instances');
+  t.equal(await instances.locator('a[href^="/nodes/worker-"]').count(), 2);
+  t.match(await instances.innerText(), /http [\d.]+:\d+/);
+  t.equal(await actions(page), 0, 'a reader cannot change it');
+  await demo.inspect(t, page, 'service');
+  await instances.getByRole('link', { name: /^Logs/ }).first().click();
+  await page.waitForURL(/\/tasks\/checkout%3A/);
+
+  await page.getByRole('navigation').getByRole('link', { name: 'Services' }).click();
+  await page.getByRole('row', { name: /^api ready.*2 of 2/ }).waitFor();
+  t.same(await page.getByRole('rowheader').allInnerTexts(), ['checkout', 'api'], 'trouble first');
+  await demo.inspect(t, page, 'services');
+}
+
+async function change(t: Test, demo: Demo): Promise<void> {
+  const { client } = demo;
+  const id = 'browser-relay';
+  const definition = {
+    ...service('1.0.0'),
+    replicas: 1,
+    update: { minHealthyTime: 0 },
+  };
+  await client.upsertService(id, definition);
+  const page = await demo.open('admin', `/services/${id}`);
+  const heading = (name: RegExp) => region(page, 'Rollout').getByRole('heading', { name });
+  const confirm = async (name: string): Promise<void> => {
+    await page.getByRole('button', { name, exact: true }).click();
+    await page.getByRole('button', { name: `${name}: are you sure?` }).click();
+  };
+  await heading(/Version 1 is rolled out/).waitFor();
+  await confirm('Restart');
+  await heading(/Version 2 is rolled out/).waitFor();
+  await confirm('Roll back to 1');
+  await heading(/Version 1 is rolled out/).waitFor();
+  await page.getByLabel('Replicas').fill('2');
+  await page.keyboard.press('Enter');
+  await region(page, 'Instances').getByText('2 of 2 healthy').waitFor();
+  await region(page, 'Recent events')
+    .getByText(/It was scaled by/)
+    .waitFor();
+
+  const tooLarge = { resources: { cpu: 500 } };
+  await client.apply({
+    services: { [id]: { ...definition, ...tooLarge, replicas: 2 } },
+  });
+  await heading(/Stuck rolling out version 3/).waitFor();
+  t.match(await region(page, 'Rollout').innerText(), /Blocked: no room/);
+  await demo.inspect(t, page, 'service-blocked');
+  await page.getByLabel('Replicas').fill('0');
+  await confirm('Stop all');
+  await region(page, 'Instances').getByText('0 of 0 healthy').waitFor();
+  await client.removeService(id);
+  await page.getByRole('alert').getByText(`there is no service ${id}`).waitFor();
+
+  await client.upsertService('browser-mailer', { ...definition, queue: 'mail', replicas: 0 });
+  const scoped = await demo.open('scoped', '/services');
+  await scoped.getByRole('table').waitFor();
+  t.same(await scoped.getByRole('rowheader').allInnerTexts(), ['browser-mailer']);
+  await scoped.getByRole('link', { name: 'browser-mailer' }).click();
+  await region(scoped, 'Recent events').getByText('A definition was applied').waitFor();
+  t.equal(await actions(scoped), 2, 'a limited token can change the services of its queues');
+  await client.removeService('browser-mailer');
+  await scoped.goto(new URL('/services/api', demo.address).href);
+  await scoped.getByRole('alert').getByText('there is no service api').waitFor();
+}

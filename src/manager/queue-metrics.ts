@@ -65,7 +65,7 @@ function readQueues({ leadership, state }: Replica): (readonly [string, QueueVie
     settings === QUEUE_SETTINGS
       ? counts.pending + counts.assigned + counts.running
       : Number.MAX_VALUE;
-  const views = listQueueNames(state).map((name): QueueView => leadership.describeQueue(name));
+  const views = listQueueNames(state).map((name): QueueView => leadership.countQueue(name));
   const others = views.sort((a, b) => rank(b) - rank(a)).splice(MAX_QUEUE_LABELS);
   const labelled = views.map((view): [string, QueueView[]] => [view.name, [view]]);
   return others.length === 0 ? labelled : [...labelled, [OTHERS, others]];

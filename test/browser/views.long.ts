@@ -4,7 +4,7 @@
  */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Page } from 'playwright-core';
+import type { Browser, Page } from 'playwright-core';
 import t from 'tap';
 import { createHttpTransport } from '../../src/client/http-call.js';
 import { readConsoleKey } from '../../src/manager/keys/console.js';
@@ -175,16 +175,16 @@ t.test(
     await page.getByLabel('Name of a queue').fill('tenant-77');
     await page.keyboard.press('Enter');
     await page.getByText('Delayed: not due yet').waitFor();
-    // The machine may be busy, so take the best of three visits of each page.
-    let least = 0;
+    // The first visit of a page also compiles its code, so take the best of three.
+    let longest = 0;
     for (const place of ['tasks', 'tasks/t99999', 'failures', 'queues', 'nodes', 'schedules', '']) {
       let best = Number.POSITIVE_INFINITY;
       for (let visit = 0; visit < 3 && best > FRAME_MS; visit++)
-        best = Math.min(best, await measureLongestTask(page, `${address}/${place}`));
+        best = Math.min(best, await measureLongestTask(browser, page, `${address}/${place}`));
       t.comment(`/${place}: ${Math.round(best)} ms`);
-      least = Math.max(least, best);
+      longest = Math.max(longest, best);
     }
-    t.ok(least <= FRAME_MS, `the longest took ${Math.round(least)} ms`);
+    t.ok(longest <= FRAME_MS, `the longest took ${Math.round(longest)} ms`);
     await screenshot(page, 'large');
     await page.goto(`${address}/nodes?order=id`);
     await page.getByRole('link', { name: 'rack-0-0', exact: true }).waitFor();
@@ -198,14 +198,30 @@ t.test(
   },
 );
 
-/** The longest that the page blocks its thread, from its load to its third overview. */
-async function measureLongestTask(page: Page, address: string): Promise<number> {
+/**
+ * The most CPU time that a task of the page takes, from its load to its third overview, in
+ * milliseconds. Unlike the time on the clock, it hardly depends on the load of the machine.
+ */
+async function measureLongestTask(browser: Browser, page: Page, address: string): Promise<number> {
+  await browser.startTracing(page, { categories: ['disabled-by-default-devtools.timeline'] });
   await page.goto(address);
-  await page.evaluate(`window.long = [];
-    new PerformanceObserver((list) => long.push(...list.getEntries().map(({ duration }) => duration))).observe({ type: 'longtask', buffered: true })`);
   for (let polls = 0; polls < 2; polls++) {
     await page.waitForResponse('**/v1/overview');
     await page.mouse.move(300 + polls, 600);
   }
-  return Number(await page.evaluate('Math.max(0, ...long)'));
+  const { traceEvents } = JSON.parse(String(await browser.stopTracing())) as {
+    traceEvents: {
+      name: string;
+      pid: number;
+      tid: number;
+      tdur?: number;
+      args?: { name?: string };
+    }[];
+  };
+  const threads = traceEvents.filter(({ args }) => args?.name === 'CrRendererMain');
+  const longest = traceEvents
+    .filter(({ pid, tid }) => threads.some((thread) => thread.pid === pid && thread.tid === tid))
+    .reduce((max, { name, tdur = 0 }) => (name === 'RunTask' ? Math.max(max, tdur) : max), 0);
+  if (longest === 0) throw new Error('the trace has no CPU times');
+  return longest / 1000;
 }

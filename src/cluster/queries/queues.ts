@@ -9,12 +9,16 @@ import type { ClusterState } from '../state/state.js';
 /** Whether some ready node could run a task of the class once it is free. */
 export type IsFeasible = (schedulingClass: SchedulingClass) => boolean;
 
-/** The queues that have settings, a pause or tasks, sorted. */
-export function listQueueNames({ queues, paused, finished }: ClusterState): string[] {
+/** The queues that have settings, a pause or tasks. */
+export function collectQueueNames({ queues, paused, finished }: ClusterState): Set<string> {
   const names = new Set([...queues.byName.keys(), ...paused.keys(), ...finished.byQueue.keys()]);
   names.delete(ALL_TASKS);
-  return [...names].sort();
+  return names;
 }
+
+/** The same, sorted. */
+export const listQueueNames = (state: ClusterState): string[] =>
+  [...collectQueueNames(state)].sort();
 
 /** The QueueView (src/protocol) of any name. PERF: O(scheduling classes of the queue). */
 export function queueView(

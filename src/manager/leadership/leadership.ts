@@ -278,12 +278,17 @@ export class Leadership implements ControllerContext {
     this.liveness.deferLease(nodeId, this.host.clock.nowMs());
   }
 
+  /** The view of a queue without `bottleneck` and `recent`, which cost more. */
+  countQueue(name: string, nowMs = this.time.nowMs()): QueueView {
+    return queueView(this.host.state, name, nowMs, (schedulingClass) =>
+      this.placement.scheduler.isFeasible(schedulingClass),
+    );
+  }
+
   describeQueue(name: string): QueueView {
     const { state, storage } = this.host;
     const nowMs = this.time.nowMs();
-    const view = queueView(state, name, nowMs, (schedulingClass) =>
-      this.placement.scheduler.isFeasible(schedulingClass),
-    );
+    const view = this.countQueue(name, nowMs);
     const pausedBy = this.#pauseActors.find(state, (key) => storage.getState(key), name, nowMs);
     return {
       ...view,

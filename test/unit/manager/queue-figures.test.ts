@@ -159,6 +159,9 @@ t.test('activity covers five minutes, and a bounded number of queues', async (t)
   });
   t.has(activity.summarize('a', 310_000), { windowMs: 280_000, succeeded: 0, meanWaitMs: 300 });
   for (let at = 0; at <= MAX_QUEUES; at++) activity.finished(`q${at}`, 'failed', 310_000);
-  t.equal(activity.countEvents(311_000).size, 1);
+  t.same(
+    ['q0', `q${MAX_QUEUES}`].map((name) => activity.countEvents(name, 311_000)),
+    [0, 1],
+  );
   t.has(activity.summarize('a', 311_000), { windowMs: 1000, failed: 0 });
 });

@@ -43,13 +43,14 @@ export class QueueActivity {
     this.#getCounts(queue, nowMs)[outcome]++;
   }
 
-  /** The number of starts and ends of each queue that had any. */
-  countEvents(nowMs: ClusterTime): Map<string, number> {
-    const sums = new Map<string, number>();
-    for (const { byQueue } of this.#getSteps(nowMs))
-      for (const [queue, { started, succeeded, failed }] of byQueue)
-        sums.set(queue, (sums.get(queue) ?? 0) + started + succeeded + failed);
-    return sums;
+  /** A measure of how busy a queue is: its starts and ends in the last two steps. */
+  countEvents(queue: string, nowMs: ClusterTime): number {
+    let sum = 0;
+    for (const { step, byQueue } of this.#steps) {
+      const counts = (step + 2) * STEP_MS > nowMs ? byQueue.get(queue) : undefined;
+      if (counts !== undefined) sum += counts.started + counts.succeeded + counts.failed;
+    }
+    return sum;
   }
 
   summarize(queue: string, nowMs: ClusterTime): QueueActivityView {

@@ -1,6 +1,6 @@
-import { queueView } from '../../../../cluster/queries/queues.js';
+import { collectQueueNames, queueView } from '../../../../cluster/queries/queues.js';
 import type { QueueEntry } from '../../../../cluster/state/entries.js';
-import { ALL_TASKS, isPaused } from '../../../../cluster/state/queues/paused.js';
+import { isPaused } from '../../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
 import type { ClusterTime } from '../../../../model/time.js';
@@ -21,36 +21,44 @@ export function summarizeQueues(
   scope: Scope,
 ): QueueSummary {
   const nowMs = leadership?.time.nowMs() ?? state.nowMs;
-  const { queues, paused, finished } = state;
-  const events = leadership?.activity.countEvents(nowMs) ?? new Map<string, number>();
+  const { queues, paused } = state;
   const pending = { backlog: 0, paused: 0, delayed: 0, blocked: 0 };
-  const ranked: { readonly name: string; readonly rank: Rank }[] = [];
-  for (const name of new Set([
-    ...queues.byName.keys(),
-    ...paused.keys(),
-    ...finished.byQueue.keys(),
-    ...events.keys(),
-  ])) {
-    if (name === ALL_TASKS || !inScope(scope, name)) continue;
+  const first: Ranked[] = [];
+  let total = 0;
+  let late = 0;
+  for (const name of collectQueueNames(state)) {
+    if (!inScope(scope, name)) continue;
+    const rank = rankQueue(state, name, leadership?.activity.countEvents(name, nowMs) ?? 0, nowMs);
+    keepFirst(first, { name, rank });
+    total++;
+    if (rank[0] === Tier.late) late++;
     const queue = queues.byName.get(name);
-    ranked.push({ name, rank: rankQueue(state, name, events.get(name) ?? 0, nowMs) });
     if (queue === undefined) continue;
     const delayed = queue.counts.scheduled + queue.counts.backoff;
     pending[isPaused(paused, name) ? 'paused' : 'backlog'] += queue.due.size;
     pending.delayed += delayed;
     pending.blocked += queue.counts.pending - delayed - queue.due.size;
   }
-  ranked.sort(
-    (a, b) => b.rank[0] - a.rank[0] || b.rank[1] - a.rank[1] || (a.name < b.name ? -1 : 1),
+  const listed = first.map(
+    ({ name }) => leadership?.describeQueue(name) ?? describeOnFollower(state, name),
   );
-  return {
-    total: ranked.length,
-    late: ranked.filter(({ rank }) => rank[0] === Tier.late).length,
-    pending,
-    listed: ranked
-      .slice(0, MAX_LISTED_QUEUES)
-      .map(({ name }) => leadership?.describeQueue(name) ?? describeOnFollower(state, name)),
-  };
+  return { total, late, pending, listed };
+}
+
+interface Ranked {
+  readonly name: string;
+  readonly rank: Rank;
+}
+
+const compare = (a: Ranked, b: Ranked): number =>
+  b.rank[0] - a.rank[0] || b.rank[1] - a.rank[1] || (a.name < b.name ? -1 : 1);
+
+/** Adds a queue to the sorted list, if it is among the first MAX_LISTED_QUEUES. */
+function keepFirst(first: Ranked[], queue: Ranked): void {
+  const last = first[MAX_LISTED_QUEUES - 1];
+  if (last !== undefined && compare(last, queue) < 0) return;
+  first.push(queue);
+  first.sort(compare).splice(MAX_LISTED_QUEUES);
 }
 
 const Tier = { late: 4, paused: 3, busy: 2, waiting: 1, idle: 0 };

@@ -63,8 +63,10 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
     maxAttempts: 8,
   });
   t.has(await client.getQueue('mail'), { pendingReasons: { noSuchNode: 2 }, groups: 2 });
+  t.equal(await cli('tasks --queue mail --pending-reason paused --json'), '');
   await cli('queues pause mail');
   t.match(await cli('queues'), /^mail +paused +0 +2 +0 +0 .* paused( by .*)?$/m);
+  t.match(await cli('tasks --queue mail --pending-reason paused'), /^a +/m);
   t.has(await client.resetQueue('mail'), { paused: true, settings: { maxPending: null } });
 });
 

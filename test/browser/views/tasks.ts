@@ -264,6 +264,15 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   t.same((await list('pending')).slice(-6), ids.slice(0, 6), 'a group keeps its order');
   t.equal((await client.getTask('due')).state, 'pending', 'other tasks were left alone');
 
+  await client.updateTask('many-9', { runAt: new Date(Date.now() + 3_600_000) });
+  await button(page, 'Close').click();
+  await page.getByLabel('Select this page').check();
+  await button(page, 'Select all that match').click();
+  await button(page, 'Run now…').click();
+  await button(page, 'Run 1 task now').click();
+  await page.getByText('1 of 1 made due.').waitFor();
+  t.equal((await client.getTask('many-9')).pendingReason, 'noSuchNode', 'run now in bulk');
+
   await page.goto(`${demo.address}/tasks?queue=images`);
   await rows(page).first().waitFor();
   await demo.inspect(t, page, 'tasks');

@@ -146,7 +146,7 @@ async function checkKinds(t: Test, demo: Demo, show: Show): Promise<void> {
   const showFirst = async (filter: Parameters<typeof client.listTasks>[0]): Promise<Page> =>
     show((await client.listTasks({ ...filter, limit: 1 })).tasks[0]?.id ?? 'none');
   await showFirst({ label: 'schedule=heartbeat' });
-  t.match((await links(page)).join(' '), '/schedules');
+  t.ok((await links(page)).includes('/schedules/heartbeat'));
   await showFirst({ label: 'service=api', state: 'running' });
   t.ok((await links(page)).includes('/services/api'));
   await demo.inspect(t, page, 'task-instance');

@@ -34,7 +34,7 @@ function getLinks(task: TaskView): Row[] {
     ['Handler', filterLink({ handler }, handler)],
     ['Node', link('nodes', task.nodeId)],
     ['Workflow', link('workflows', task.workflowId)],
-    ['Schedule', schedule && <a href={linkTo(['schedules'])}>{schedule}</a>],
+    ['Schedule', link('schedules', schedule)],
     ['Service', link('services', serviceOf(task))],
     ['Group', filterLink({ queue, group }, group)],
     ['Unique key', unique && filterLink({ queue, key: unique.key }, unique.key)],

@@ -72,6 +72,11 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       load: () => import('./commands/tasks/list.js'),
     },
     {
+      name: 'failures',
+      summary: 'list failed tasks by error, show or retry a group',
+      load: () => import('./commands/tasks/failures.js'),
+    },
+    {
       name: 'logs',
       summary: 'show the output of a task',
       load: () => import('./commands/tasks/logs.js'),

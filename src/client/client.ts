@@ -14,7 +14,7 @@ import type { UnaryTransport } from '../protocol/transport.js';
 import type { AuditEvent } from '../protocol/event-schemas.js';
 import type { EventView } from '../protocol/events.js';
 import type { CreatedToken, CreateTokenBody } from '../protocol/access-schemas.js';
-import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
+import { ERROR_STATUS, type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { ResponseOf, RequestInput, QueryOf } from '../protocol/http.js';
 import type { ManagersResponse, ManagerView, Verification } from '../protocol/manager-schemas.js';
 import type { Overview, Throughput } from '../protocol/overview-schemas.js';
@@ -34,6 +34,7 @@ import type {
   TaskUpdate,
 } from '../protocol/schemas.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
+import { type ErrorGroup, ErrorGroupTotals } from '../model/error-groups.js';
 import { RUN_ID_LENGTH } from '../model/schedule.js';
 import type { QueueOptions, QueueView } from '../protocol/queue-schemas.js';
 import { type Random, systemRandom, randomString } from '../random.js';
@@ -84,6 +85,25 @@ export interface GetTaskOptions {
 }
 export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;
 export type TaskList = ResponseOf<'listTasks'>;
+export type FailureFilter<Name extends string = string> = ByHandler<
+  Omit<QueryOf<'listFailures'>, 'cursor'>,
+  Name
+>;
+export interface ErrorGroupList {
+  /** The largest first. */
+  readonly groups: ErrorGroup[];
+  /** The number of failed tasks in all groups. */
+  readonly count: number;
+  /** False if the search ended at `maxTasks`: older failures are not counted. */
+  readonly isComplete: boolean;
+}
+export interface ErrorGroupRetry {
+  /** The number of tasks that were found. */
+  readonly total: number;
+  readonly retried: number;
+  /** The tasks that the cluster refused to retry, such as those of a full queue. */
+  readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
+}
 export type NodeList = ResponseOf<'listNodes'>;
 
 /**
@@ -343,6 +363,62 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     // The task may have succeeded after an earlier attempt of this call.
     if (result.ambiguous && result.problem.code === 'taskFinished') return this.getTask(id);
     throw toError(result.problem);
+  }
+
+  /**
+   * Groups the failed tasks by their error. Reads the newest first, and stops at the end of the
+   * page that reaches `maxTasks` (default 20,000). `tasks({ fingerprint })` lists those of a group.
+   */
+  async listErrorGroups(
+    filter: FailureFilter<Name> = {},
+    options: { readonly maxTasks?: number } = {},
+  ): Promise<ErrorGroupList> {
+    checkOptions('listErrorGroups', options, { maxTasks: true });
+    const { maxTasks = 20_000 } = options;
+    if (!(maxTasks >= 1))
+      throw new QuorateError('invalidRequest', `maxTasks: expected at least 1, got ${maxTasks}`);
+    const totals = new ErrorGroupTotals();
+    for (let query = toQuery<QueryOf<'listFailures'>>(filter); ; ) {
+      const { groups, cursor } = await this.#request('listFailures', { params: {}, query, body: null });
+      for (const group of groups) totals.add(group);
+      if (cursor === null || totals.count >= maxTasks)
+        return { groups: totals.list(), count: totals.count, isComplete: cursor === null };
+      query = { ...query, cursor };
+    }
+  }
+
+  /**
+   * Retries the failed tasks of an error group that match `filter`, one by one in the order of their
+   * submits. A task that the cluster refuses is listed in `rejected`, and the others continue.
+   *
+   * @throws QuorateError if the search fails, the token is refused, or no leader responds. A
+   * repeated call continues with the tasks that are still failed.
+   */
+  async retryErrorGroup(
+    fingerprint: string,
+    filter: Omit<FailureFilter<Name>, 'fingerprint'> = {},
+    onProgress: (progress: ErrorGroupRetry) => void = () => {},
+  ): Promise<ErrorGroupRetry> {
+    // Without one, the search would find every failed task.
+    if (typeof fingerprint !== 'string')
+      throw new QuorateError('invalidRequest', `fingerprint: expected a string, got ${describeType(fingerprint)}`);
+    // Search first, or a task that fails again could be found again and again.
+    const found = new Map<string, number>();
+    for await (const task of this.tasks({ ...filter, fingerprint, state: 'failed', limit: 1000 }))
+      found.set(task.id, task.submittedRevision);
+    const rejected: { id: string; error: QuorateError }[] = [];
+    let progress = { total: found.size, retried: 0, rejected };
+    for (const [id] of [...found].reverse().sort((a, b) => a[1] - b[1])) {
+      try {
+        await this.retry(id);
+        progress = { ...progress, retried: progress.retried + 1 };
+      } catch (error) {
+        if (!(error instanceof QuorateError) || !concernsOneTask(error.code)) throw error;
+        rejected.push({ id, error });
+      }
+      onProgress(progress);
+    }
+    return progress;
   }
 
   /**
@@ -986,3 +1062,7 @@ function checkFinite<Value>(value: Value, path: readonly string[] = []): Value {
     for (const [name, field] of Object.entries(value)) checkFinite(field, [...path, name]);
   return value;
 }
+
+/** Whether a retry of another task may succeed after this error. */
+const concernsOneTask = (code: ErrorCode): boolean =>
+  code === 'queueFull' || [404, 409].includes(ERROR_STATUS[code]);

@@ -1,6 +1,7 @@
 export type { Clock, Timer } from '../clock.js';
 export type { Transport, RequestResult } from '../protocol/transport.js';
 export type { EventKind, EventType, EventAction } from '../model/event-types.js';
+export type { ErrorGroup, FailureCount } from '../model/error-groups.js';
 export type { AuditEvent } from '../protocol/event-schemas.js';
 export type { EventView } from '../protocol/events.js';
 export { CompactedError, QuorateError, type ErrorCode } from '../protocol/errors.js';
@@ -24,6 +25,9 @@ export type { Verification } from '../protocol/manager-schemas.js';
 export type { VerifyOptions } from './verify.js';
 export type { Random } from '../random.js';
 export type {
+  ErrorGroupList,
+  ErrorGroupRetry,
+  FailureFilter,
   GetTaskOptions,
   NodeList,
   TaskFilter,

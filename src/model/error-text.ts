@@ -93,4 +93,4 @@ const formatMessage = (error: ParsedError): string => withStatus(error).replace(
 
 /** The message, followed by the HTTP status unless it names that already. */
 export const withStatus = ({ message, status }: ParsedError): string =>
-  status === null || message.includes(String(status)) ? message : `${message} (HTTP ${status})`;
+  status === null || message.includes(String(status)) ? message : `${message} (status ${status})`;

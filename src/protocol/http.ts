@@ -111,6 +111,9 @@ const bySession = Type.Object({ session: Session }, closed);
 const RevisionSchema = Type.Object({ revision: Type.Integer() });
 const Consistency = Type.Optional(Type.Enum(['linearizable', 'stale']));
 const Limit = Type.Optional(Type.Integer({ minimum: 1, maximum: 1000 }));
+const Fingerprint = Type.Optional(
+  Type.String({ pattern: '^[0-9a-f]{12}$', description: 'Only failed tasks of this error group' }),
+);
 const Cursor = Type.Optional(Type.String({ maxLength: 512 }));
 const read = Type.Object({ consistency: Consistency }, closed);
 
@@ -142,6 +145,7 @@ const TaskQuerySchema = Type.Object(
         description: 'A text in the id, command, input, output, value or error',
       }),
     ),
+    fingerprint: Fingerprint,
     order: Type.Optional(Type.Enum(['newest', 'oldest'])),
     limit: Limit,
     cursor: Cursor,
@@ -511,7 +515,10 @@ export const contracts = {
     params: none,
     query: Type.Object(
       {
+        queue: Type.Optional(Id),
+        nodeId: Type.Optional(Id),
         handler: Type.Optional(Id),
+        fingerprint: Fingerprint,
         since: When,
         until: When,
         cursor: Cursor,

@@ -86,16 +86,34 @@ export const OverviewSchema = Type.Object({
 });
 export type Overview = Static<typeof OverviewSchema>;
 
-/** Failed tasks with similar errors, from one page. */
+const FailureCounts = Type.Array(Type.Object({ name: Type.String(), count: Type.Integer() }), {
+  description: 'Most failures first',
+});
+
+/** Failed tasks with the same error, from one page. Release 0.1.0 omits the optional fields. */
 export const ErrorGroupViewSchema = Type.Object({
-  what: Type.String({ description: 'The handler, or the name of the program' }),
-  error: Type.String({
-    description: 'The common text of the errors, with … for numbers, ids and quoted names',
-  }),
-  sample: Type.String({ description: 'The newest of these errors' }),
+  fingerprint: Type.Optional(Type.String({ description: 'Identifies the group, in every page' })),
+  what: Type.String({ description: 'The handler, or the name of the program or image' }),
+  error: Type.String({ description: '`sample`, with … for numbers, ids and quoted values' }),
+  sample: Type.String({ description: 'The newest error on one line' }),
+  stack: Type.Optional(Type.String({ description: 'The newest error with its causes and stacks' })),
+  output: Type.Optional(Type.String({ description: 'The last lines of the newest program' })),
+  code: Type.Optional(
+    Type.Union([Type.String(), Type.Number(), Type.Null()], {
+      description: 'The first code of the error or its causes, or a signal or exit code',
+    }),
+  ),
+  status: Type.Optional(
+    Type.Union([Type.Integer(), Type.Null()], { description: 'An HTTP or SMTP status' }),
+  ),
+  frame: Type.Optional(
+    Type.Union([Type.String(), Type.Null()], { description: "The first frame in the user's code" }),
+  ),
   count: Type.Integer(),
   firstSeenAt: Type.Number(),
   lastSeenAt: Type.Number(),
+  queues: Type.Optional(FailureCounts),
+  nodes: Type.Optional(FailureCounts),
   ids: Type.Array(Type.String(), { description: 'All of them, newest first' }),
 });
 export type ErrorGroupView = Static<typeof ErrorGroupViewSchema>;

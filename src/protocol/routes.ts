@@ -611,7 +611,7 @@ export const routes = {
     role: 'read',
     scoped: 'filter',
     summary:
-      'Failed tasks, newest first, grouped by similar errors. The search for a page ends after some milliseconds, so groups must be summed over all pages',
+      'Failed tasks grouped by their error. Pages go back in time, and the search for one ends after some milliseconds, so groups must be summed by fingerprint over all pages',
   },
   listTargets: {
     method: 'GET',

@@ -21,6 +21,7 @@ export interface FilterFlags {
   since?: string;
   until?: string;
   text?: string;
+  fingerprint?: string;
 }
 
 export function addFilterOptions(command: Command, states: readonly TaskView['state'][]): Command {
@@ -47,7 +48,8 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     .option(
       '--text <text>',
       'only tasks with this text in their id, command, input, output or error',
-    );
+    )
+    .option('--fingerprint <id>', 'only failed tasks of this error group: see quorate failures');
 }
 
 export function parseFilter(
@@ -56,6 +58,9 @@ export function parseFilter(
 ): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
   const { state, pendingReason, node, handler, queue, group, key, label, since, until, text } =
     flags;
+  const { fingerprint } = flags;
+  if (fingerprint !== undefined && !/^[0-9a-f]{12}$/.test(fingerprint))
+    throw new UsageError(`${JSON.stringify(fingerprint)} is not a fingerprint: take its 12 characters from quorate failures`);
   if (label !== undefined && label.indexOf('=') < 1)
     throw new UsageError(`--label ${label}: write it as NAME=VALUE`);
   return {
@@ -70,6 +75,7 @@ export function parseFilter(
     ...(since === undefined ? {} : { since: parseTime(since, '--since', wallMs) }),
     ...(until === undefined ? {} : { until: parseTime(until, '--until', wallMs) }),
     ...(text === undefined ? {} : { text }),
+    ...(fingerprint === undefined ? {} : { fingerprint }),
   };
 }
 

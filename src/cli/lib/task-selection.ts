@@ -42,6 +42,7 @@ export interface TaskAction<Flags extends SelectionFlags> {
 const MAX_CONCURRENT_REQUESTS = 64;
 /** How many errors are printed. Further ones are only counted. */
 const MAX_ERRORS_SHOWN = 20;
+const CHANGES_STAY = 'changes that were made stay, and the rest continues';
 
 /** Creates a command for the given tasks, or for all that match its flags. */
 export const createBulkCommand = <Flags extends SelectionFlags>(
@@ -65,16 +66,10 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
         );
       const requested = taskIds.map((each) => parseId(each, 'task'));
       await withClient(flags, async (client) => {
-        // Search first, or a task that fails again could be found again and again.
-        const tasks = hasFilter ? await find(client, filter, flags.dryRun === true) : [];
+        if (hasFilter) return void (await applyToMatches(client, filter, action, flags));
         if (flags.dryRun === true)
-          return show(
-            hasFilter ? tasks : await Promise.all(requested.map((each) => client.getTask(each))),
-            action.done,
-            flags,
-          );
-        continueOnOutputError('changes that were made stay, and the rest continues');
-        if (hasFilter) return applyToAll(client, tasks, action, flags);
+          return show(await Promise.all(requested.map((each) => client.getTask(each))), action.done, flags);
+        continueOnOutputError(CHANGES_STAY);
         return forEachId(requested, async (taskId) => {
           const task = await action.act(client, taskId, flags);
           if (flags.json === true) printJson(task);
@@ -82,6 +77,23 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
         });
       });
     });
+
+/** Applies the action to all tasks that match, and returns their number. */
+export async function applyToMatches<Flags extends SelectionFlags>(
+  client: Client,
+  filter: ReturnType<typeof parseFilter>,
+  action: TaskAction<Flags>,
+  flags: Flags,
+): Promise<number> {
+  // Search first, or a task that fails again could be found again and again.
+  const tasks = await find(client, filter, flags.dryRun === true);
+  if (flags.dryRun === true) show(tasks, action.done, flags);
+  else {
+    continueOnOutputError(CHANGES_STAY);
+    await applyToAll(client, tasks, action, flags);
+  }
+  return tasks.length;
+}
 
 async function find(
   client: Client,

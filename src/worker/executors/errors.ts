@@ -3,8 +3,9 @@ import { checkOptions } from '../../client/check-options.js';
 import { deserializeError } from '../../client/errors.js';
 import type { AttemptResult, SerializedError } from '../../model/model.js';
 import { parseDurationOption } from '../../client/duration.js';
+import { CAUSE_PREFIX, MEMBER_PREFIX, STATUS_PREFIX } from '../../model/error-text.js';
 import { MAX_POSTPONE_MS } from '../../model/attempts.js';
-import { type ExecutionOutcome, createOutcome, safeString } from './executor.js';
+import { type ExecutionOutcome, createOutcome, MAX_ERROR_CHARS, safeString } from './executor.js';
 
 /**
  * A handler throws this when a retry would fail, too. Its task then fails at once, even if it has
@@ -58,6 +59,8 @@ function toPostponement(error: unknown): ExecutionOutcome | null {
 
 /** How many errors are reported: the thrown one and its causes. */
 const MAX_CHAIN_LENGTH = 5;
+/** How many errors of an AggregateError are reported. */
+const MAX_MEMBERS = 3;
 const MAX_MESSAGE_CHARS = 4096;
 const MAX_NAME_CHARS = 256;
 
@@ -87,14 +90,14 @@ export function resultToError({ errors, error, exitCode, signal }: AttemptResult
   return originals.get(errors) ?? Object.assign(deserializeError(errors), { stack: error ?? '' });
 }
 
-/** Describes the error and its causes, with their stacks. */
+/** Describes the error and its causes, with their stacks. model/error-text.ts reads this text. */
 export function formatErrorChain(error: unknown): string {
   try {
-    if (!isError(error)) return `the handler threw ${safeString(error)}`;
-    let text = formatStack(error);
+    if (!isError(error)) return `the handler threw ${formatThrown(error)}`;
+    let text = formatStack(error) + formatMembers(error);
     let { cause } = error;
     for (let depth = 1; cause !== undefined && depth < MAX_CHAIN_LENGTH; depth++) {
-      text += `\ncaused by: ${formatCause(cause)}`;
+      text += `\n${CAUSE_PREFIX}${formatThrown(cause)}${formatMembers(cause)}`;
       cause = isError(cause) ? cause.cause : undefined;
     }
     return text;
@@ -106,14 +109,72 @@ export function formatErrorChain(error: unknown): string {
 function formatStack(error: Error): string {
   const head = `${error.name}: ${error.message}`;
   const stack = typeof error.stack === 'string' ? error.stack : head;
-  return stack.startsWith(error.name) ? stack : `${head}\n${stack}`;
+  const text = stack.startsWith(error.name) ? stack : `${head}\n${stack}`;
+  return shortenMessage(text) + formatStatus(error);
 }
 
-function formatCause(cause: unknown): string {
+/** Keeps the frames from being cut off. Drops only whole lines, so that secrets are still found. */
+function shortenMessage(stack: string): string {
+  if (stack.length <= MAX_ERROR_CHARS) return stack;
+  const cut = stack.lastIndexOf('\n', MAX_ERROR_CHARS / 2);
+  const frames = stack.indexOf('\n    at ');
+  return cut > 0 && frames > cut ? `${stack.slice(0, cut)}\n...${stack.slice(frames)}` : stack;
+}
+
+function formatThrown(value: unknown): string {
   try {
-    return isError(cause) ? formatStack(cause) : safeString(cause);
+    return isError(value) ? formatStack(value) : formatValue(value) + formatStatus(value);
   } catch {
-    return safeString(cause);
+    return safeString(value);
+  }
+}
+
+/** Of a plain object, only these fields are stored: others may be a request with its credentials. */
+const ERROR_FIELDS = ['name', 'type', 'code', 'error', 'reason', 'message'];
+
+function formatValue(value: unknown): string {
+  const text = safeString(value);
+  const fields = text === '[object Object]' ? JSON.stringify(value, ERROR_FIELDS) : '{}';
+  return fields === '{}' ? text : fields;
+}
+
+/** Where libraries put the status of an HTTP or SMTP response. */
+const STATUS_PATHS = [
+  ['status'],
+  ['statusCode'],
+  ['responseCode'],
+  ['response', 'status'],
+  ['response', 'statusCode'],
+  ['$metadata', 'httpStatusCode'],
+  ['output', 'statusCode'],
+];
+
+function formatStatus(error: unknown): string {
+  for (const path of STATUS_PATHS) {
+    const status = path.reduce(readProperty, error) as number;
+    if (Number.isInteger(status) && status >= 300 && status <= 599)
+      return `\n${STATUS_PREFIX}${status}`;
+  }
+  return '';
+}
+
+function formatMembers(error: unknown): string {
+  const members = readProperty(error, 'errors');
+  if (!Array.isArray(members)) return '';
+  // Validators have an `errors` too, which holds data.
+  const isAggregate = readProperty(error, 'name') === 'AggregateError';
+  return members
+    .slice(0, MAX_MEMBERS)
+    .filter((member) => isAggregate || isError(member))
+    .map((member) => `\n${MEMBER_PREFIX}${formatThrown(member)}`)
+    .join('');
+}
+
+function readProperty(value: unknown, name: string): unknown {
+  try {
+    return Reflect.get(Object(value), name);
+  } catch {
+    return undefined;
   }
 }
 

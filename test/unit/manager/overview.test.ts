@@ -1,6 +1,5 @@
 /**
- * The dashboard's overview: counts of finished tasks, failures by kind, and problems that need
- * attention.
+ * The dashboard's overview: counts of finished tasks, and problems that need attention.
  */
 import t from 'tap';
 import {
@@ -9,18 +8,13 @@ import {
   STEPS,
 } from '../../../src/manager/api/handlers/overview/finished-counts.js';
 import {
-  normalizeError,
-  groupErrors,
-} from '../../../src/manager/api/handlers/overview/error-groups.js';
-import {
   utilizationPercent,
   findUnschedulable,
 } from '../../../src/manager/api/handlers/overview/overview.js';
 import { computeAlerts } from '../../../src/manager/api/handlers/overview/alerts.js';
-import { taskView } from '../../../src/cluster/queries/views.js';
 import type { Overview } from '../../../src/protocol/overview-schemas.js';
 import { plan } from '../../../src/scheduler/plan.js';
-import { bareAt, Cluster, NOTHING, register, submit, readInline } from '../cluster/helpers.js';
+import { bareAt, Cluster, register, submit } from '../cluster/helpers.js';
 
 const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
 
@@ -73,63 +67,6 @@ t.test(
     t.equal(sum(read(looking).succeeded), 0, 'older tasks are not shown');
   },
 );
-
-t.test('failures are grouped by error, ignoring the numbers and names in it', async (t) => {
-  t.equal(
-    normalizeError(
-      'no user 3f2b8c1e-0000-4000-8000-1234567890ab at 10.0.0.1:80 in "a b" after 31.5 s',
-    ),
-    'no user … at … in … after … s',
-  );
-  t.equal(normalizeError('decade is no hash, deadbeef01 is'), 'decade is no hash, … is');
-  const c = new Cluster();
-  c.register('n');
-  const fail = (id: string, run: object, result: object): void => {
-    c.submit(id, { run: run as never, maxAttempts: 1 });
-    c.place();
-    c.wait(1000).report(id, 'failed', result);
-  };
-  const thrown = (message: string) => ({
-    error: 'long\nstack',
-    errors: [{ name: 'TypeError', message, code: null }],
-  });
-  fail('a', { type: 'handler', name: 'resize', input: null }, thrown('no image 17'));
-  fail('b', { type: 'handler', name: 'resize', input: null }, thrown('no image 18'));
-  fail(
-    'c',
-    {
-      type: 'exec',
-      argv: ['/usr/bin/rsync', '-a'],
-      env: {},
-      cwd: null,
-      stopSignal: null,
-      mergeOutput: false,
-      childTimeout: 0,
-    },
-    { ...NOTHING, exitCode: 23, output: 'x\ndisk 5 is full\n' },
-  );
-  fail(
-    'd',
-    { type: 'handler', name: 'fetch', input: null },
-    {
-      error: 'x',
-      errors: [{ name: 'Error', message: 'connect 10.0.0.1:80', code: 'ECONNREFUSED' }],
-    },
-  );
-  const found = groupErrors(['b', 'c', 'a', 'd'].map((id) => taskView(c.task(id), readInline)));
-  t.match(found, [
-    {
-      what: 'resize',
-      error: 'TypeError: no image …',
-      sample: 'TypeError: no image 18',
-      count: 2,
-      ids: ['b', 'a'],
-    },
-    { what: 'rsync', error: 'exit code 23: disk … is full', count: 1, ids: ['c'] },
-    { what: 'fetch', error: 'ECONNREFUSED: connect …' },
-  ]);
-  t.equal((found[0]?.lastSeenAt ?? 0) - (found[0]?.firstSeenAt ?? 0), 1000);
-});
 
 t.test('problems that need attention are listed worst first', async (t) => {
   const none = Array.from({ length: STEPS }, () => 0);

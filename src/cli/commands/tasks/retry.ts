@@ -1,11 +1,10 @@
 import type { Command } from 'commander';
 import { colorizeState, printStderr } from '../../lib/output.js';
-import { createBulkCommand, type SelectionFlags } from '../../lib/task-selection.js';
+import { createBulkCommand, type SelectionFlags, type TaskAction } from '../../lib/task-selection.js';
 
 const MAX_SHOWN = 10;
 
-export const command = (): Command =>
-  createBulkCommand<SelectionFlags & { dependents?: boolean }>({
+export const RETRY: TaskAction<SelectionFlags & { dependents?: boolean }> = {
     name: 'retry',
     description:
       'Run failed or cancelled tasks again, with all their attempts: the given ones, or all that match the flags. Of a workflow or array, only what did not succeed runs again.',
@@ -23,4 +22,6 @@ export const command = (): Command =>
       return task;
     },
     line: (task) => `${task.id}  ${colorizeState(task.state)}`,
-  }).option('--dependents', 'also run the tasks again that ended because of it');
+};
+
+export const command = (): Command => createBulkCommand(RETRY).option('--dependents', 'also run the tasks again that ended because of it');

@@ -16,7 +16,7 @@ import { managerHandlers } from './managers.js';
 import { queueHandlers } from './queues.js';
 import { nodeHandlers } from './nodes/nodes.js';
 import type { HandlersOptions } from './options.js';
-import { failureHandlers } from './overview/failures.js';
+import { failureHandlers } from './failures/failures.js';
 import { purgeHandlers } from './purge.js';
 import { throughputHandlers } from './overview/throughput.js';
 import { overviewHandlers } from './overview/overview.js';

@@ -33,6 +33,7 @@ import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
 import { MAX_PAGE_BYTES } from '../../shared/page-size.js';
 import { invalidCursor } from './cursors.js';
+import { getFingerprint } from './failures/fingerprint.js';
 import { inScope } from '../../../model/scope.js';
 
 export interface TaskPage {
@@ -68,6 +69,8 @@ export interface TaskPageOptions {
   readonly filter: TaskQuery;
   /** A further condition, for facts that are not stored with the task. */
   readonly accepts?: (task: Task) => boolean;
+  /** Only the failed tasks of this error group. */
+  readonly fingerprint?: string | undefined;
   readonly limit: number;
   /** Null: unfinished tasks in submission order, then finished ones newest first. */
   readonly order: 'newest' | 'oldest' | null;
@@ -169,7 +172,7 @@ class Page {
   add(task: Task): void {
     this.checked += 1;
     this.lastScannedAt = getTaskTime(task);
-    const { filter, accepts } = this.options;
+    const { filter, accepts, fingerprint } = this.options;
     const { readInput } = this.#source;
     if (!matches(filter, task) || accepts?.(task) === false) return;
     if (filter.text !== null) {
@@ -177,6 +180,11 @@ class Page {
       if (!containsText(task, filter.text, readInput)) return;
     }
     const view = taskView(task, readInput);
+    if (fingerprint !== undefined) {
+      if (task.state !== 'failed') return;
+      this.#searchedBytes += payloadBytes(task.spec) + (task.result?.output.length ?? 0);
+      if (getFingerprint(view) !== fingerprint) return;
+    }
     this.tasks.push(view);
     this.#shown?.add(view.id);
     this.#bytes += measureJson(view, MAX_JSON_DEPTH + VIEW_LEVELS);

@@ -97,6 +97,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         ...(pendingReason && {
           accepts: ({ spec }) => matchesPendingFilter(pendingReason, getPendingReason(spec.id)),
         }),
+        fingerprint: query.fingerprint,
         limit: query.limit ?? DEFAULT_PAGE_SIZE,
         order: query.order ?? null,
       };

@@ -1,0 +1,76 @@
+import type { TaskSnapshot } from '../../../../cluster/queries/views.js';
+import { toWallTime } from '../../../../model/dates.js';
+import { type ErrorGroup, ErrorGroupTotals } from '../../../../model/error-groups.js';
+import type { ClusterTime, WallTime } from '../../../../model/time.js';
+import type { ApiHandlers } from '../../api.js';
+import { formatCursor, parseCursor } from '../cursors.js';
+import { createListSource, readTaskPage } from '../list-tasks.js';
+import type { HandlersOptions } from '../options.js';
+import { untilConsistent } from '../reads.js';
+import { taskFilter } from '../task-filter.js';
+import { describeFailure, getFingerprint } from './fingerprint.js';
+import { normalizeMessage } from './message.js';
+
+/** The most tasks in one page. */
+const LIMIT = 1000;
+/** Other work runs after this many tasks are grouped. */
+const TASKS_PER_SLICE = 50;
+
+export function failureHandlers({
+  replica,
+  clock,
+}: HandlersOptions): Pick<ApiHandlers, 'listFailures'> {
+  const source = createListSource(replica, clock);
+  const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
+  return {
+    listFailures: async ({ query }, { caller }) => {
+      const { cursor, consistency, fingerprint, ...rest } = query;
+      await untilConsistent(replica, consistency);
+      const { queuedSeq, clockSegments } = replica.state;
+      const listOptions = {
+        filter: taskFilter({ ...rest, state: 'failed' }, clockSegments, caller?.queues),
+        fingerprint,
+        limit: LIMIT,
+        order: 'newest',
+      } as const;
+      const { tasks, next, lastScannedAt } = await readTaskPage(
+        source,
+        listOptions,
+        parseCursor(replica, cursor),
+        queuedSeq,
+      );
+      const totals = new ErrorGroupTotals(LIMIT);
+      for (const [index, task] of tasks.entries()) {
+        if (index > 0 && index % TASKS_PER_SLICE === 0) await source.yieldLoop();
+        totals.add(toGroup(task, date(task.finishedAt ?? task.submittedAt)));
+      }
+      return {
+        groups: totals.list().map((group) => ({ ...group, error: normalizeMessage(group.sample) })),
+        cursor: formatCursor(replica, next),
+        lastScannedAt: lastScannedAt === null ? null : date(lastScannedAt),
+      };
+    },
+  };
+}
+
+/** The group of one task. */
+function toGroup(task: TaskSnapshot, finishedAt: WallTime): ErrorGroup {
+  const failure = describeFailure(task);
+  const { what, chain, frame, text, summary, output } = failure;
+  return {
+    fingerprint: getFingerprint(task, failure),
+    what,
+    sample: summary,
+    stack: text,
+    output,
+    code: chain.find(({ code }) => code !== null)?.code ?? null,
+    status: chain.find(({ status }) => status !== null)?.status ?? null,
+    frame: frame?.text ?? null,
+    count: 1,
+    firstSeenAt: finishedAt,
+    lastSeenAt: finishedAt,
+    queues: [{ name: task.queue, count: 1 }],
+    nodes: task.nodeId === null ? [] : [{ name: task.nodeId, count: 1 }],
+    ids: [task.id],
+  };
+}

@@ -1,0 +1,107 @@
+import { STATUS_CODES } from 'node:http';
+
+/** Stands for a part that differs between occurrences of one error. */
+const BLANK = '…';
+/** The rest of a message is ignored, which also bounds the work of the patterns. */
+const MAX_CHARS = 1000;
+const MAX_WORDS = 24;
+
+const STATUS = String.raw`([45]\d\d)(?![\w/-]|[.,]\d| ?(?:ms|s|[kmg]?i?b|bytes|rows|items|records)\b)`;
+const STATUS_PATTERNS = [
+  String.raw`\b(?:http(?:/[\d.]+)?|status(?:[ _]?code)?|code|error|responded|response|replied|answered|returned|received|got|failed)(?: with| was| an?)?["':= ([]{1,3}${STATUS}`,
+  String.raw`\b(?:https?://|(?:GET|POST|PUT|PATCH|DELETE) /)\S* (?:[-=]>|→|-)? ?${STATUS}`,
+  String.raw`^\[?${STATUS}[\]:]?(?: |$)`,
+].map((source) => new RegExp(source, 'i'));
+const STATUS_BY_PHRASE = new Map(
+  Object.entries(STATUS_CODES).flatMap(([status, phrase = '']) =>
+    Number(status) >= 400 ? [[phrase, Number(status)] as const] : [],
+  ),
+);
+const PHRASE = new RegExp(
+  String.raw`(?:^|: |\b[45]\d\d\W{1,3})(${[...STATUS_BY_PHRASE.keys()].join('|')})(?! [a-z]|\w)`,
+);
+
+/** The HTTP status that a message names. A number counts only beside a word such as `status`. */
+export function findStatus(message: string): number | null {
+  const text = message.slice(0, MAX_CHARS);
+  for (const pattern of STATUS_PATTERNS) {
+    const status = pattern.exec(text)?.[1];
+    if (status !== undefined) return Number(status);
+  }
+  return STATUS_BY_PHRASE.get(PHRASE.exec(text)?.[1] ?? '') ?? null;
+}
+
+/** An HTML page, or a JSON array such as the issues of a validator. */
+const DOCUMENT = /(?:<!doctype|<html|(?:^|: )\[\s*\{).*/is;
+/** Quoted text that names the error, not its data: fields of a JSON error, and V8's property. */
+const NAMING_QUOTE =
+  /"(code|error|type|reason|message)": ?"([^"]*)"|\((reading|setting) '([^']*)'\)/g;
+const QUOTE = /(?<![\p{L}\p{N}])(?:"(?:[^"\\]|\\.)*"|'[^']*'|`[^`]*`|“[^”]*”|‘[^’]*’|«[^»]*»)/gu;
+/** The details of a database's error, such as `Key (name)=(Ann Lee)`, and `name=value`. */
+const ASSIGNED = /=(?:\([^)]*\)|[^\s,;)]+)/g;
+const DATE_WORDS =
+  /\b(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]*|(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)[a-z]*(?=,? \d)|(?<=GMT[+-]\d{4} )\([^)]*\))(?=,? (?:\d|[A-Z][a-z]{2,8} \d)|\W*$)/g;
+const UNITS =
+  /(?<=\d) (?:[mµn]?s|(?:milli)?sec(?:ond)?s?|min(?:ute)?s?|h|hours?|days?|bytes?|[kmgt]?i?b|[ap]m)\b/gi;
+const WORD = /[^\s"'`()[\]{}<>,;=]+/g;
+/** Numbers and ids, e-mail addresses, URLs and paths, host and file names, hashes without a digit. */
+const VARIABLE_WORD = /[\d@/\\]|\p{L}\.\p{L}|^[a-f]{7,}$/u;
+/** A number after these names the error. */
+const BEFORE_CODE = /(?:(?:exit|error|with) (?:code|status)|errno|signal):? $/i;
+/** A word before these is source code. */
+const AFTER_EXPRESSION = /^ is not (?:a function|a constructor|iterable|defined)/;
+const NAMES = /(?<=(?:^|\s)\p{L}*\p{Ll} )\p{Lu}\p{Ll}[\p{L}'-]*(?: \p{Lu}\p{Ll}[\p{L}'-]*)*/gu;
+const BLANKS = /[(<[]?…[)>\]]?(?:(?:[\s,;:]| and )*[(<[]?…[)>\]]?)*/g;
+
+/**
+ * Replaces the parts of a message that differ between occurrences of one error. `values` are those
+ * of the task, such as the strings in its input. With `hasNames`, capitalized words in a sentence
+ * are taken for names.
+ */
+export function normalizeMessage(
+  message: string,
+  values: readonly string[] = [],
+  hasNames = false,
+): string {
+  const text = blankValues(message.slice(0, MAX_CHARS).trim(), values)
+    .replace(DOCUMENT, ` ${BLANK}`)
+    .replace(NAMING_QUOTE, '$1$3 $2$4')
+    .replace(QUOTE, BLANK)
+    .replace(/\s+/g, ' ')
+    .replace(ASSIGNED, `=${BLANK}`)
+    .replace(DATE_WORDS, BLANK)
+    .replace(UNITS, '')
+    .replace(WORD, blankWord);
+  // In a title such as `Access Denied`, capitals mean nothing.
+  const isSentence = /(?:^| )\p{Ll}/u.test(text);
+  return (hasNames && isSentence ? text.replace(NAMES, BLANK) : text)
+    .replace(BLANKS, BLANK)
+    .trim()
+    .split(' ', MAX_WORDS)
+    .join(' ');
+}
+
+function blankWord(word: string, index: number, text: string): string {
+  if (!VARIABLE_WORD.test(word) && !isRandom(word) && !word.includes(BLANK)) return word;
+  const namesError = /^\d{1,4}[.:]?$/.test(word)
+    ? BEFORE_CODE.test(text.slice(Math.max(0, index - 16), index))
+    : AFTER_EXPRESSION.test(text.slice(index + word.length));
+  return namesError ? word : BLANK;
+}
+
+/** An id that happens to have no digit: it has more capitals than a name in camel case. */
+const isRandom = (word: string): boolean =>
+  word.length >= 10 && /[a-z]/.test(word) && word.replace(/[^A-Z]/g, '').length > word.length / 4;
+
+const isLetter = (char: string | undefined): boolean => /[\p{L}\p{N}]/u.test(char ?? '');
+
+/** Blanks whole words only. A value that is most of the message is the error, not its data. */
+function blankValues(message: string, values: readonly string[]): string {
+  let text = message;
+  for (const value of values)
+    if (value.length <= message.length * 0.7 && text.includes(value))
+      text = text.replaceAll(value, (found, index: number, whole: string) =>
+        isLetter(whole[index - 1]) || isLetter(whole[index + found.length]) ? found : BLANK,
+      );
+  return text;
+}

@@ -1,0 +1,101 @@
+import { stripVTControlCharacters } from 'node:util';
+import { type EncodedOutput, splitByStream } from '../../../../client/output.js';
+import { parseErrorText, type StackFrame } from '../../../../model/error-text.js';
+
+export type Frame = Pick<StackFrame, 'text' | 'functionName' | 'file'>;
+
+/** Why a program says that it failed. */
+export interface Diagnosis {
+  /** The type of its exception, or empty. */
+  readonly name: string;
+  readonly message: string;
+  readonly frame: Frame | null;
+}
+
+const MAX_CHARS = 8192;
+const MAX_LINE_CHARS = 500;
+/** A line that looks like an error counts only among this many last ones. */
+const LAST_LINES = 5;
+const ERROR_LINE = /\b(?:error|fatal|failed|cannot|denied|refused)\b/i;
+/** What tools write after the error itself. */
+const TRAILER =
+  /^(?:make(?:\[\d+\])?: |npm (?:error|ERR!) A complete log|exit status \d|Node\.js v\d|Aborted|Try '.* --help')/;
+
+/** The last lines that have text, without colours. */
+export const getLastLines = (output: string): string[] =>
+  stripVTControlCharacters(output.slice(-MAX_CHARS))
+    .split(/[\r\n]+/)
+    .map((line) => line.slice(0, MAX_LINE_CHARS).trimEnd())
+    .filter((line) => line !== '');
+
+/**
+ * Finds a crash report, or else the line that most likely has the error. After a signal only a
+ * crash report counts, because the other output ends at a random point.
+ */
+export function diagnose(output: EncodedOutput, wasKilled: boolean): Diagnosis | null {
+  // stdout is often buffered, and then follows the error.
+  const stderr = splitByStream(output).filter(({ stream }) => stream === 'stderr');
+  const streams = [Buffer.concat(stderr.map(({ bytes }) => bytes)).toString(), output.output]
+    .map(getLastLines)
+    .filter((lines) => lines.length > 0);
+  for (const lines of streams) {
+    const report = findPanic(lines) ?? (wasKilled ? null : findException(lines));
+    if (report !== null) return report;
+  }
+  if (wasKilled) return null;
+  const ends = streams.map((lines) => lines.filter((line) => !TRAILER.test(line)).slice(-LAST_LINES));
+  const message =
+    ends.map((lines) => lines.findLast((line) => ERROR_LINE.test(line))).find(Boolean) ??
+    ends.map((lines) => lines.at(-1)).find(Boolean);
+  return message === undefined ? null : { name: '', message: message.trim(), frame: null };
+}
+
+/** Go, V8 without memory, and C's assert. Rust has its message on the next line. */
+function findPanic(lines: readonly string[]): Diagnosis | null {
+  const rust = lines.findLastIndex((line) => /^thread .* panicked at /.test(line));
+  const message =
+    rust >= 0
+      ? lines[rust + 1]
+      : lines.findLast((line) => /^(?:panic|fatal error|FATAL ERROR): |: Assertion .* failed/.test(line));
+  if (message === undefined) return null;
+  // V8 has several ways to say it.
+  return { name: '', message: /JavaScript heap out of memory/.exec(message)?.[0] ?? message, frame: null };
+}
+
+const PYTHON_FRAME = /^ {2}File "(.*)", line \d+(?:, in (.*))?$/;
+const PYTHON_LIBRARY = /(?:site|dist)-packages|\/lib\/python\d|^<frozen/;
+/** Node.js and the JVM. */
+const AT_FRAME = /^(?: {4}|\t)at /;
+const EXCEPTION = /^(?:Exception in thread ".*" |Caused by: )?([\w.$]+)(?: \[\w+\])?(?:: (.*)|:?)$/;
+/** An exception with more unindented lines after it was handled, and is not the reason. */
+const MAX_LINES_AFTER = 5;
+
+function findException(lines: readonly string[]): Diagnosis | null {
+  const last = lines.findLastIndex((line) => PYTHON_FRAME.test(line) || AT_FRAME.test(line));
+  const after = lines.slice(last + 1).filter((line) => /^\S/.test(line));
+  if (last < 0 || after.length > MAX_LINES_AFTER) return null;
+  const before = lines.slice(0, last + 1);
+  if (!AT_FRAME.test(lines[last] as string))
+    return toDiagnosis(after[0] ?? '', findPythonFrame(before));
+  const head = before.findLastIndex((line) =>
+    /(?:Error|Exception)$/i.test(EXCEPTION.exec(line)?.[1] ?? ''),
+  );
+  if (head < 0) return null;
+  const [{ frames }] = parseErrorText(before.slice(head).join('\n'));
+  return toDiagnosis(before[head] as string, frames.find(({ isUser }) => isUser) ?? null);
+}
+
+function toDiagnosis(line: string, frame: Frame | null): Diagnosis {
+  const [, name = '', message = ''] = EXCEPTION.exec(line) ?? ['', '', line];
+  return { name, message, frame };
+}
+
+/** Python prints the innermost frame last. */
+function findPythonFrame(lines: readonly string[]): Frame | null {
+  for (const line of lines.toReversed()) {
+    const [, file, functionName = ''] = PYTHON_FRAME.exec(line) ?? [];
+    if (file !== undefined && !PYTHON_LIBRARY.test(file))
+      return { text: line.trim(), functionName, file };
+  }
+  return null;
+}

@@ -1,0 +1,99 @@
+/** How many failures of a group were in one queue, or on one node. */
+export interface FailureCount {
+  name: string;
+  count: number;
+}
+
+/** Failed tasks with the same error. Times are milliseconds since 1970. */
+export interface ErrorGroup {
+  /** Twelve hexadecimal digits that identify the group, also after a deploy or a failover. */
+  fingerprint: string;
+  /** The handler, or the name of the program or image. */
+  what: string;
+  /** The newest error on one line. */
+  sample: string;
+  /** The newest error with its causes and their stacks, like `result.error` of its task. */
+  stack: string;
+  /** The last lines that the newest task wrote, if it ran a program or container. */
+  output: string;
+  /** The first code of the error or its causes. For a program, its signal or exit code. */
+  code: string | number | null;
+  /** The HTTP or SMTP status of the error or a cause. */
+  status: number | null;
+  /** The first stack frame in your own code, of the newest error. */
+  frame: string | null;
+  count: number;
+  firstSeenAt: number;
+  lastSeenAt: number;
+  /** Most failures first. */
+  queues: FailureCount[];
+  /** Where the last attempts ran, most failures first. A task that never ran has no node. */
+  nodes: FailureCount[];
+  /** The newest tasks, newest first. */
+  ids: string[];
+}
+
+/** What managers of release 0.1.0 send too. */
+type BasicGroup = Pick<
+  ErrorGroup,
+  'what' | 'sample' | 'count' | 'firstSeenAt' | 'lastSeenAt' | 'ids'
+> & { readonly error?: string };
+
+interface Total {
+  readonly group: Omit<ErrorGroup, 'queues' | 'nodes'>;
+  readonly queues: Map<string, number>;
+  readonly nodes: Map<string, number>;
+}
+
+/** Sums up the parts of groups, which must be added newest first. */
+export class ErrorGroupTotals {
+  /** The number of failures in all groups. */
+  count = 0;
+  readonly #totals = new Map<string, Total>();
+  readonly #maxIds: number;
+
+  constructor(maxIds = 10) {
+    this.#maxIds = maxIds;
+  }
+
+  add({ error, queues = [], nodes = [], ...part }: BasicGroup & Partial<ErrorGroup>): void {
+    const key = part.fingerprint ?? `${part.what}\n${error}`;
+    const total = this.#totals.get(key) ?? createTotal(part);
+    this.#totals.set(key, total);
+    const { group } = total;
+    this.count += part.count;
+    group.count += part.count;
+    group.firstSeenAt = Math.min(group.firstSeenAt, part.firstSeenAt);
+    group.lastSeenAt = Math.max(group.lastSeenAt, part.lastSeenAt);
+    group.ids.push(...part.ids.slice(0, this.#maxIds - group.ids.length));
+    addCounts(total.queues, queues);
+    addCounts(total.nodes, nodes);
+  }
+
+  /** The largest group first. */
+  list(): ErrorGroup[] {
+    return [...this.#totals.values()]
+      .map(({ group, queues, nodes }) => ({
+        ...group,
+        queues: toCounts(queues),
+        nodes: toCounts(nodes),
+      }))
+      .sort((a, b) => b.count - a.count);
+  }
+}
+
+function createTotal(part: BasicGroup & Partial<ErrorGroup>): Total {
+  const unknown = { fingerprint: '', output: '', code: null, status: null, frame: null };
+  return {
+    group: { ...unknown, stack: part.sample, ...part, count: 0, ids: [] },
+    queues: new Map(),
+    nodes: new Map(),
+  };
+}
+
+function addCounts(totals: Map<string, number>, counts: readonly FailureCount[]): void {
+  for (const { name, count } of counts) totals.set(name, (totals.get(name) ?? 0) + count);
+}
+
+const toCounts = (totals: Map<string, number>): FailureCount[] =>
+  [...totals].map(([name, count]) => ({ name, count })).sort((a, b) => b.count - a.count);

@@ -379,7 +379,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       throw new QuorateError('invalidRequest', `maxTasks: expected at least 1, got ${maxTasks}`);
     const totals = new ErrorGroupTotals();
     for (let query = toQuery<QueryOf<'listFailures'>>(filter); ; ) {
-      const { groups, cursor } = await this.#request('listFailures', { params: {}, query, body: null });
+      const { groups, cursor } = await this.#request('listFailures', {
+        params: {},
+        query,
+        body: null,
+      });
       for (const group of groups) totals.add(group);
       if (cursor === null || totals.count >= maxTasks)
         return { groups: totals.list(), count: totals.count, isComplete: cursor === null };
@@ -401,7 +405,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   ): Promise<ErrorGroupRetry> {
     // Without one, the search would find every failed task.
     if (typeof fingerprint !== 'string')
-      throw new QuorateError('invalidRequest', `fingerprint: expected a string, got ${describeType(fingerprint)}`);
+      throw new QuorateError(
+        'invalidRequest',
+        `fingerprint: expected a string, got ${describeType(fingerprint)}`,
+      );
     // Search first, or a task that fails again could be found again and again.
     const found = new Map<string, number>();
     for await (const task of this.tasks({ ...filter, fingerprint, state: 'failed', limit: 1000 }))

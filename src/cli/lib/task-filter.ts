@@ -60,7 +60,9 @@ export function parseFilter(
     flags;
   const { fingerprint } = flags;
   if (fingerprint !== undefined && !/^[0-9a-f]{12}$/.test(fingerprint))
-    throw new UsageError(`${JSON.stringify(fingerprint)} is not a fingerprint: take its 12 characters from quorate failures`);
+    throw new UsageError(
+      `${JSON.stringify(fingerprint)} is not a fingerprint: take its 12 characters from quorate failures`,
+    );
   if (label !== undefined && label.indexOf('=') < 1)
     throw new UsageError(`--label ${label}: write it as NAME=VALUE`);
   return {

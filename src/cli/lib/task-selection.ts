@@ -68,7 +68,11 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
       await withClient(flags, async (client) => {
         if (hasFilter) return void (await applyToMatches(client, filter, action, flags));
         if (flags.dryRun === true)
-          return show(await Promise.all(requested.map((each) => client.getTask(each))), action.done, flags);
+          return show(
+            await Promise.all(requested.map((each) => client.getTask(each))),
+            action.done,
+            flags,
+          );
         continueOnOutputError(CHANGES_STAY);
         return forEachId(requested, async (taskId) => {
           const task = await action.act(client, taskId, flags);

@@ -97,7 +97,9 @@ export function formatErrorChain(error: unknown): string {
     let text = formatStack(error) + formatMembers(error);
     let { cause } = error;
     for (let depth = 1; cause !== undefined && depth < MAX_CHAIN_LENGTH; depth++) {
-      text += `\n${CAUSE_PREFIX}${formatThrown(cause)}${formatMembers(cause)}`;
+      const description = formatThrown(cause);
+      // got gives its errors an empty object as their cause.
+      if (description !== PLAIN_OBJECT) text += `\n${CAUSE_PREFIX}${description}${formatMembers(cause)}`;
       cause = isError(cause) ? cause.cause : undefined;
     }
     return text;
@@ -129,12 +131,13 @@ function formatThrown(value: unknown): string {
   }
 }
 
+const PLAIN_OBJECT = '[object Object]';
 /** Of a plain object, only these fields are stored: others may be a request with its credentials. */
 const ERROR_FIELDS = ['name', 'type', 'code', 'error', 'reason', 'message'];
 
 function formatValue(value: unknown): string {
   const text = safeString(value);
-  const fields = text === '[object Object]' ? JSON.stringify(value, ERROR_FIELDS) : '{}';
+  const fields = text === PLAIN_OBJECT ? JSON.stringify(value, ERROR_FIELDS) : '{}';
   return fields === '{}' ? text : fields;
 }
 

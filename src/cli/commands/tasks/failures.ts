@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import type { Client } from '../../../client/client.js';
 import type { ErrorGroup, FailureCount } from '../../../model/error-groups.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+import { type ClusterFlags, createListCommand, withClient } from '../../lib/command.js';
 import { clusterNowMs } from '../../lib/date.js';
 import { EXIT, ExitError, UsageError } from '../../lib/exit.js';
 import {
@@ -20,7 +20,9 @@ import { applyToMatches } from '../../lib/task-selection.js';
 import { sanitize } from '../../lib/text.js';
 import { RETRY } from './retry.js';
 
-interface Flags extends ClusterFlags, Pick<FilterFlags, 'queue' | 'node' | 'handler' | 'since' | 'until'> {
+interface Flags
+  extends ClusterFlags,
+    Pick<FilterFlags, 'queue' | 'node' | 'handler' | 'since' | 'until'> {
   limit: string;
   scan: string;
   retry?: boolean;
@@ -28,11 +30,11 @@ interface Flags extends ClusterFlags, Pick<FilterFlags, 'queue' | 'node' | 'hand
 }
 
 export const command = (): Command =>
-  createClusterCommand(
+  createListCommand(
     'failures',
     'List failed tasks grouped by their error, the largest group first. Or show one group with its stack, or retry it.',
   )
-    .argument('[fingerprint]', 'show this group')
+    .argument('[id]', 'show the group with this fingerprint')
     .option('--queue <name>', 'only tasks of this queue')
     .option('--node <id>', 'only tasks whose last attempt was on this node')
     .option('--handler <name>', 'only tasks of this handler')
@@ -51,7 +53,10 @@ export const command = (): Command =>
         throw new UsageError('--retry needs the fingerprint of a group: see quorate failures');
       if (flags.dryRun === true && flags.retry !== true)
         throw new UsageError('--dry-run needs --retry');
-      const filter = parseFilter({ ...flags, ...(fingerprint !== undefined && { fingerprint }) }, clusterNowMs());
+      const filter = parseFilter(
+        { ...flags, ...(fingerprint !== undefined && { fingerprint }) },
+        clusterNowMs(),
+      );
       await withClient(flags, async (client) => {
         if (flags.retry !== true) return list(client, filter, flags);
         if ((await applyToMatches(client, { ...filter, state: 'failed' }, RETRY, flags)) === 0)
@@ -80,7 +85,8 @@ async function list(
   else print(fingerprint === undefined ? formatGroups(shown) : shown.map(formatGroup).join('\n'));
   if (groups.length > max)
     printStderr(`the largest ${max} of ${pluralize(groups.length, 'group')}; --limit 0 for all`);
-  if (!isComplete) printStderr(`of the newest ${pluralize(count, 'failed task')}; --scan 0 for all`);
+  if (!isComplete)
+    printStderr(`of the newest ${pluralize(count, 'failed task')}; --scan 0 for all`);
 }
 
 const formatPlace = (counts: readonly FailureCount[], noun: string): string =>
@@ -111,7 +117,9 @@ const formatGroups = (groups: readonly ErrorGroup[]): string =>
 const MAX_NAMED = 10;
 
 function formatCounts(counts: readonly FailureCount[]): string {
-  const named = counts.slice(0, MAX_NAMED).map(({ name, count }) => `${name} (${formatCount(count)})`);
+  const named = counts
+    .slice(0, MAX_NAMED)
+    .map(({ name, count }) => `${name} (${formatCount(count)})`);
   const more = counts.length - named.length;
   return named.join(', ') + (more > 0 ? ` and ${formatCount(more)} more` : '');
 }

@@ -14,7 +14,7 @@ import { normalizeMessage } from './message.js';
 /** The most tasks in one page. */
 const LIMIT = 1000;
 /** Other work runs after this many tasks are grouped. */
-const TASKS_PER_SLICE = 50;
+const TASKS_PER_SLICE = 25;
 
 export function failureHandlers({
   replica,

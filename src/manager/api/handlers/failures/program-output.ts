@@ -43,7 +43,9 @@ export function diagnose(output: EncodedOutput, wasKilled: boolean): Diagnosis |
     if (report !== null) return report;
   }
   if (wasKilled) return null;
-  const ends = streams.map((lines) => lines.filter((line) => !TRAILER.test(line)).slice(-LAST_LINES));
+  const ends = streams.map((lines) =>
+    lines.filter((line) => !TRAILER.test(line)).slice(-LAST_LINES),
+  );
   const message =
     ends.map((lines) => lines.findLast((line) => ERROR_LINE.test(line))).find(Boolean) ??
     ends.map((lines) => lines.at(-1)).find(Boolean);
@@ -56,10 +58,16 @@ function findPanic(lines: readonly string[]): Diagnosis | null {
   const message =
     rust >= 0
       ? lines[rust + 1]
-      : lines.findLast((line) => /^(?:panic|fatal error|FATAL ERROR): |: Assertion .* failed/.test(line));
+      : lines.findLast((line) =>
+          /^(?:panic|fatal error|FATAL ERROR): |: Assertion .* failed/.test(line),
+        );
   if (message === undefined) return null;
   // V8 has several ways to say it.
-  return { name: '', message: /JavaScript heap out of memory/.exec(message)?.[0] ?? message, frame: null };
+  return {
+    name: '',
+    message: /JavaScript heap out of memory/.exec(message)?.[0] ?? message,
+    frame: null,
+  };
 }
 
 const PYTHON_FRAME = /^ {2}File "(.*)", line \d+(?:, in (.*))?$/;

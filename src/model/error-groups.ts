@@ -1,3 +1,6 @@
+export const FINGERPRINT_PATTERN = '^[0-9a-f]{12}$';
+export const isFingerprint = (text: string): boolean => new RegExp(FINGERPRINT_PATTERN).test(text);
+
 /** How many failures of a group were in one queue, or on one node. */
 export interface FailureCount {
   name: string;

@@ -1,4 +1,5 @@
 import { type Static, type TSchema, Type } from 'typebox';
+import { FINGERPRINT_PATTERN } from '../model/error-groups.js';
 import { PENDING_FILTERS } from '../model/queue.js';
 import { NODE_ORDERS } from '../model/node-order.js';
 import {
@@ -112,7 +113,10 @@ const RevisionSchema = Type.Object({ revision: Type.Integer() });
 const Consistency = Type.Optional(Type.Enum(['linearizable', 'stale']));
 const Limit = Type.Optional(Type.Integer({ minimum: 1, maximum: 1000 }));
 const Fingerprint = Type.Optional(
-  Type.String({ pattern: '^[0-9a-f]{12}$', description: 'Only failed tasks of this error group' }),
+  Type.String({
+    pattern: FINGERPRINT_PATTERN,
+    description: 'Only failed tasks of this error group',
+  }),
 );
 const Cursor = Type.Optional(Type.String({ maxLength: 512 }));
 const read = Type.Object({ consistency: Consistency }, closed);

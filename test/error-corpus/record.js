@@ -12,6 +12,7 @@ import { startServers } from './app/servers.js';
 const here = import.meta.dirname;
 const set = process.argv[2];
 const CUSTOMERS = ['acme', 'globex', 'Ann Lee', 'north-wind'];
+const isForPostgres = ([name]) => /^PG(?:HOST|PORT|USER|DATABASE)$/.test(name);
 const RELEASES = ['20261201', '20261208'];
 
 /** `{ a: { b: f }, c: g }` becomes `[['a b', f], ['c', g]]`. */
@@ -85,6 +86,7 @@ function neutralize(line) {
 const servers = await startServers();
 const directory = mkdtempSync(join(tmpdir(), 'corpus-'));
 const { env } = servers;
+const programEnv = { ...env, ...Object.fromEntries(Object.entries(process.env).filter(isForPostgres)) };
 const cluster = await LocalCluster.start({ managers: 1, workers: [], directory, env });
 try {
   await Promise.all(RELEASES.map(deploy));
@@ -95,7 +97,7 @@ try {
       ...(await fail(name, (input) => ({ type: 'handler', name: 'job', input: { ...input, cause } }))),
     );
   for (const [name, toArgv] of flatten(programs))
-    lines.push(...(await fail(name, (input) => ({ type: 'exec', argv: toArgv(input) }))));
+    lines.push(...(await fail(name, (input) => ({ type: 'exec', argv: toArgv(input), env: programEnv }))));
   writeFileSync(join(here, `${set}.ndjson`), lines.map(neutralize).join(''));
 } finally {
   await cluster.close();

@@ -1,6 +1,7 @@
 import { type Command, Option } from 'commander';
 import type { Client, TaskFilter } from '../../client/client.js';
 import type { TaskView } from '../../protocol/schemas.js';
+import { isFingerprint } from '../../model/error-groups.js';
 import { UsageError } from './exit.js';
 import { PENDING_FILTERS, type PendingFilter } from '../../model/queue.js';
 import type { WallTime } from '../../model/time.js';
@@ -59,7 +60,7 @@ export function parseFilter(
   const { state, pendingReason, node, handler, queue, group, key, label, since, until, text } =
     flags;
   const { fingerprint } = flags;
-  if (fingerprint !== undefined && !/^[0-9a-f]{12}$/.test(fingerprint))
+  if (fingerprint !== undefined && !isFingerprint(fingerprint))
     throw new UsageError(
       `${JSON.stringify(fingerprint)} is not a fingerprint: take its 12 characters from quorate failures`,
     );

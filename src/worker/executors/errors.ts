@@ -99,7 +99,8 @@ export function formatErrorChain(error: unknown): string {
     for (let depth = 1; cause !== undefined && depth < MAX_CHAIN_LENGTH; depth++) {
       const description = formatThrown(cause);
       // got gives its errors an empty object as their cause.
-      if (description !== PLAIN_OBJECT) text += `\n${CAUSE_PREFIX}${description}${formatMembers(cause)}`;
+      if (description !== PLAIN_OBJECT)
+        text += `\n${CAUSE_PREFIX}${description}${formatMembers(cause)}`;
       cause = isError(cause) ? cause.cause : undefined;
     }
     return text;

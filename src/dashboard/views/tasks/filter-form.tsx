@@ -57,7 +57,7 @@ const FIELDS: readonly FilterName[] = [
   'until',
 ];
 /** Shown only if the address has them. */
-const RARE_FIELDS: readonly FilterName[] = ['group', 'key'];
+const RARE_FIELDS: readonly FilterName[] = ['group', 'key', 'fingerprint'];
 
 /** The address has dates in UTC, so that it means the same to everybody. The form has local ones. */
 function convertDates(filter: Filter, format: (date: Date) => string): Filter {

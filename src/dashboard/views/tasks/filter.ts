@@ -1,3 +1,4 @@
+import { isFingerprint } from '../../../model/error-groups.js';
 import { isId } from '../../../model/ids.js';
 import { PENDING_FILTERS } from '../../../model/queue.js';
 import { parseDurationMs } from '../../../protocol/durations.js';
@@ -19,6 +20,7 @@ export const FILTER_TITLES = {
   until: 'Until',
   group: 'Group',
   key: 'Unique key',
+  fingerprint: 'Error group',
 } as const;
 export type FilterName = keyof typeof FILTER_TITLES;
 export type Filter = { readonly [Name in FilterName]?: string };
@@ -75,6 +77,7 @@ const RULES: { readonly [Name in FilterName]: Rule } = {
   until: TIME,
   group: atMost(128),
   key: atMost(256),
+  fingerprint: [isFingerprint, 'Take its 12 characters from the address of a group.'],
 };
 
 export interface FilterError {

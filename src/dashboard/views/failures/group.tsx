@@ -1,0 +1,114 @@
+import type { ErrorGroup, FailureCount } from '../../../model/error-groups.js';
+import { WORKFLOW_HANDLER } from '../../../model/workflow.js';
+import { Ago } from '../../components/common.js';
+import { ErrorView } from '../../components/error-view.js';
+import { linkTo } from '../../router.js';
+import { count, pluralize } from '../../text.js';
+import type { Filter } from '../tasks/filter.js';
+
+const MAX_NAMED = 3;
+
+export function Group({
+  group,
+  filter,
+  retry,
+}: {
+  readonly group: ErrorGroup;
+  readonly filter: Filter;
+  /** Null if the token cannot retry. */
+  readonly retry: (() => void) | null;
+}) {
+  const { fingerprint, code, output, frame, nodes, ids } = group;
+  const what = group.what === WORKFLOW_HANDLER ? 'Workflows' : group.what;
+  const isOnOneNode = group.count > 1 && nodes[0]?.count === group.count;
+  return (
+    <article class="error-group">
+      <b class="total">
+        {count(group.count)}
+        <span class="hidden"> failed</span>
+      </b>
+      <h2>
+        {what}{' '}
+        <small>
+          <Ago at={group.lastSeenAt} />
+          {group.count > 1 && (
+            <>
+              , first <Ago at={group.firstSeenAt} />
+            </>
+          )}
+        </small>
+      </h2>
+      <div class="body">
+        {/* The error of a program is in its output, from which the sample has taken it. */}
+        <ErrorView error={output === '' ? group.stack : group.sample} code={code} />
+        {output !== '' && (
+          <details>
+            <summary>Last output</summary>
+            <pre>{output}</pre>
+          </details>
+        )}
+        <dl>
+          <Places
+            title={group.queues.length > 1 ? 'Queues' : 'Queue'}
+            path="queues"
+            counts={group.queues}
+          />
+          <Places
+            title={isOnOneNode ? 'All on one node' : nodes.length > 1 ? 'Nodes' : 'Node'}
+            path="nodes"
+            counts={nodes}
+          />
+          {frame !== null && (
+            <div>
+              <dt>At</dt>
+              <dd>
+                <code>{shortenFrame(frame)}</code>
+              </dd>
+            </div>
+          )}
+        </dl>
+      </div>
+      <div class="buttons">
+        <a href={linkTo(['tasks', ids[0] as string])}>{group.count > 1 ? 'Newest task' : 'Task'}</a>
+        {group.count > 1 && fingerprint !== '' && (
+          <a href={linkTo(['tasks'], { ...filter, state: 'failed', fingerprint })}>All tasks</a>
+        )}
+        {retry !== null && fingerprint !== '' && (
+          <button type="button" onClick={retry}>
+            Retry
+            <span class="hidden">
+              {' '}
+              {pluralize(group.count, 'task')} of {what}
+            </span>
+          </button>
+        )}
+      </div>
+    </article>
+  );
+}
+
+/** Leaves out the folders, which the stack has. */
+const shortenFrame = (frame: string): string =>
+  frame.replace(/^async /, '').replace(/(^|[("])[^("]*[\\/]/, '$1');
+
+const Places = ({
+  title,
+  path,
+  counts,
+}: {
+  readonly title: string;
+  readonly path: 'queues' | 'nodes';
+  readonly counts: readonly FailureCount[];
+}) =>
+  counts.length === 0 ? null : (
+    <div>
+      <dt>{title}</dt>
+      {counts.slice(0, MAX_NAMED).map((each) => (
+        <dd key={each.name}>
+          <a href={linkTo([path, each.name])}>{each.name}</a>
+          {counts.length > 1 && ` (${count(each.count)})`}
+        </dd>
+      ))}
+      {counts.length > MAX_NAMED && <dd>and {count(counts.length - MAX_NAMED)} more</dd>}
+    </div>
+  );

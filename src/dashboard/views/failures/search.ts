@@ -1,0 +1,68 @@
+import { useEffect, useState } from 'preact/hooks';
+import { type ErrorGroup, ErrorGroupTotals } from '../../../model/error-groups.js';
+import type { QueryOf } from '../../../protocol/http.js';
+import { type ApiError, callApi } from '../../api.js';
+import { untilVisible } from '../../hooks.js';
+import { type Filter, toApiQuery } from '../tasks/filter.js';
+import { sleep } from '../tasks/search.js';
+
+/** One step of a search ends after this many failures or requests. */
+const MAX_FAILURES = 5000;
+const MAX_REQUESTS = 25;
+/** A search of many requests is repeated less often, so that an open page adds little load. */
+const POLL_MS_PER_REQUEST = 5000;
+
+export interface FoundGroups {
+  readonly groups: readonly ErrorGroup[];
+  readonly count: number;
+  /** False if older tasks were not searched. */
+  readonly isComplete: boolean;
+  readonly requests: number;
+}
+
+async function search(filter: Filter, steps: number, signal: AbortSignal): Promise<FoundGroups> {
+  const totals = new ErrorGroupTotals();
+  const query: QueryOf<'listFailures'> = toApiQuery(filter);
+  for (let requests = 1; ; requests++) {
+    const { groups, cursor } = await callApi('listFailures', { query });
+    for (const group of groups) totals.add(group);
+    const isEnough = totals.count >= steps * MAX_FAILURES || requests >= steps * MAX_REQUESTS;
+    if (cursor === null || isEnough || signal.aborted)
+      return { groups: totals.list(), count: totals.count, isComplete: cursor === null, requests };
+    query.cursor = cursor;
+  }
+}
+
+/** The groups that match the filter, kept up to date. `found` stays while later searches fail. */
+export function useErrorGroups(filter: Filter) {
+  const [found, setFound] = useState<FoundGroups | null>(null);
+  const [error, setError] = useState<ApiError | null>(null);
+  const [isSearching, setSearching] = useState(true);
+  const [depth, setDepth] = useState({ steps: 1 });
+  useEffect(() => {
+    const controller = new AbortController();
+    const { signal } = controller;
+    const poll = async (): Promise<void> => {
+      while (!signal.aborted) {
+        const result = await search(filter, depth.steps, signal).catch((error: ApiError) => error);
+        if (signal.aborted) return;
+        const hasFailed = result instanceof Error;
+        if (!hasFailed) setFound(result);
+        setError(hasFailed ? result : null);
+        setSearching(false);
+        await sleep((hasFailed ? 1 : result.requests) * POLL_MS_PER_REQUEST);
+        await untilVisible();
+      }
+    };
+    setSearching(true);
+    void poll();
+    return () => controller.abort();
+  }, [filter, depth]);
+  return {
+    found,
+    error,
+    isSearching,
+    reload: (): void => setDepth({ ...depth }),
+    searchFurther: (): void => setDepth({ steps: depth.steps * 4 }),
+  };
+}

@@ -1,0 +1,126 @@
+/** Which failures are one group. test/error-corpus has the recorded ones. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { runInThisContext } from 'node:vm';
+import { transformSync } from 'esbuild';
+import t from 'tap';
+import {
+  describeFailure,
+  type FailedTask,
+  getFingerprint,
+} from '../../../src/manager/api/handlers/failures/fingerprint.js';
+import { findStatus } from '../../../src/manager/api/handlers/failures/message.js';
+import { NO_RESULT } from '../../../src/model/model.js';
+import { errorToOutcome } from '../../../src/worker/executors/errors.js';
+import { packageRoot } from '../../package-root.js';
+
+/** The causes that are split into several groups, or share a group with another. */
+function findMisgrouped(set: string): string[] {
+  const lines = readFileSync(join(packageRoot(), `test/error-corpus/${set}.ndjson`), 'utf8');
+  const rows = lines
+    .trim()
+    .split('\n')
+    .map((line) => JSON.parse(line) as { cause: string; task: FailedTask })
+    .map(({ cause, task }) => ({ cause, fingerprint: getFingerprint(task) }));
+  const wrong = rows.filter((a) =>
+    rows.some((b) => (a.cause === b.cause) !== (a.fingerprint === b.fingerprint)),
+  );
+  return [...new Set(wrong.map(({ cause }) => cause))];
+}
+
+t.test('each cause of real libraries and programs is one group, in two releases', async (t) => {
+  t.same(findMisgrouped('first'), []);
+  t.same(findMisgrouped('second'), KNOWN_LIMITS);
+});
+/** docs/task-errors.md names these. */
+const KNOWN_LIMITS: string[] = [];
+
+const toTask = (fields: object): FailedTask => ({
+  id: 'task' as never,
+  run: { type: 'handler', name: 'job', input: null },
+  labels: {},
+  group: '',
+  nodeId: null,
+  result: NO_RESULT,
+  attempts: [],
+  finishedAt: 1,
+  ...fields,
+});
+
+function catchTask(run: () => void): FailedTask {
+  try {
+    run();
+  } catch (error) {
+    return toTask({ result: errorToOutcome(error).result });
+  }
+  throw new Error('it did not throw');
+}
+
+t.test(
+  'a group survives a new bundle, but another function or file is another group',
+  async (t) => {
+    const fail = (filename: string, name: string, before = '', minify = false): string => {
+      const source = `${before}; function ${name}(id) { throw new Error('no row ' + id); } ${name}(1); ${name}(2)`;
+      const { code } = transformSync(source, { minify, format: 'iife' });
+      return getFingerprint(catchTask(() => runInThisContext(code, { filename })));
+    };
+    const more = 'function other(a) { return [a, other] } other(other(1)); other(2)';
+    t.equal(
+      fail('/v1/main-3F2ABC1Q.js', 'load', '', true),
+      fail('/v2/main-ZZK7PQ2X.js', 'load', more, true),
+    );
+    t.equal(fail('/v1/app.5d41402abc4b.js', 'load'), fail('/v2/app.7b52009b64fd.js', 'load', more));
+    t.not(fail('/v1/app.js', 'load'), fail('/v1/app.js', 'save'));
+    t.not(fail('/v1/app.js', 'load'), fail('/v1/customer.js', 'load'));
+  },
+);
+
+t.test('a lost attempt is the failure, not the error of the attempt before it', async (t) => {
+  const { result } = errorToOutcome(new Error('earlier'));
+  const lose = (nodeId: string) =>
+    toTask({
+      nodeId,
+      result,
+      attempts: [
+        { outcome: 'lost', reason: `node ${nodeId} was lost: no heartbeat`, finishedAt: 1 },
+      ],
+    });
+  t.equal(describeFailure(lose('oak')).summary, 'node oak was lost: no heartbeat');
+  t.equal(getFingerprint(lose('oak')), getFingerprint(lose('birch')));
+  t.not(getFingerprint(lose('oak')), getFingerprint(toTask({ result })));
+});
+
+t.test(
+  'containers are grouped without their tag, and out of memory without their output',
+  async (t) => {
+    const fail = (image: string, output: string, code: string | null = null): string => {
+      const errors = code === null ? [] : [{ name: 'Error', message: 'it took too much', code }];
+      const result = { ...NO_RESULT, exitCode: 137, error: 'exited with code 137', output, errors };
+      return getFingerprint(toTask({ run: { type: 'container', image }, result }));
+    };
+    t.equal(
+      fail('host:5000/etl:1.2', 'reading', 'outOfMemory'),
+      fail('etl@sha256:ab', 'sorting', 'outOfMemory'),
+    );
+    t.equal(fail('etl:1', 'reading'), fail('etl:2', 'sorting'));
+    t.not(fail('etl', '', 'outOfMemory'), fail('etl', ''));
+    t.not(fail('etl', ''), fail('backup', ''));
+  },
+);
+
+t.test('a number is a status only where the message says so', async (t) => {
+  for (const text of ['HTTP/1.1 429', 'status=429', 'GET /a -> 429', 'hook: Too Many Requests'])
+    t.equal(findStatus(text), 429, text);
+  for (const text of [
+    'order 404 not found',
+    'failed with 500 rows',
+    'code 4040',
+    'Conflict of names',
+  ])
+    t.equal(findStatus(text), null, text);
+});
+
+t.test('of a thrown object, only the fields that describe an error are stored', async (t) => {
+  const { error } = errorToOutcome({ code: 'DENIED', status: 403, headers: { key: 'k' } }).result;
+  t.equal(error, 'the handler threw {"code":"DENIED"}\n    status: 403');
+});

@@ -1,0 +1,79 @@
+/** Error groups through the SDK, a manager and workers. */
+import t from 'tap';
+import { createTestCluster } from '../../../src/testing/index.js';
+
+function deliver({ status, to }: { status: number; to: string }): never {
+  throw Object.assign(new Error(`not delivered to ${to}`), { response: { status } });
+}
+
+t.test('groups are summed over pages, filtered, listed and retried', async (t) => {
+  const cluster = await createTestCluster();
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+  for (const nodeId of ['n1', 'n2'])
+    await cluster.startWorker({ nodeId, labels: { name: nodeId }, handlers: { deliver } });
+  const task = (id: string, status: number, node: string, queue = 'mail') => ({
+    id,
+    queue,
+    unique: id,
+    maxAttempts: 1,
+    run: { type: 'handler', name: 'deliver', input: { status, to: `${id}@example.com` } } as const,
+    constraints: [{ label: 'name', operator: 'in' as const, values: [node] }],
+  });
+  const start = cluster.now();
+  await client.submitMany([
+    task('a', 401, 'n1'),
+    task('b', 401, 'n1'),
+    task('c', 401, 'n2', 'sms'),
+  ]);
+  await cluster.advance('1m');
+  await client.submitMany(Array.from({ length: 1010 }, (_, at) => task(`t${at}`, 503, 'n2')));
+  await cluster.advance('1m');
+  await client.waitFor('t1009');
+
+  const { groups, ...totals } = await client.listErrorGroups();
+  t.same(totals, { count: 1013, isComplete: true });
+  t.match(groups, [
+    { what: 'deliver', status: 503, count: 1010, frame: /deliver/, ids: { length: 10 } },
+    {
+      status: 401,
+      count: 3,
+      sample: /^Error: not delivered to \S+ \(status 401\)$/,
+      stack: /\n {4}at /,
+    },
+  ]);
+  const [large, small] = groups as [(typeof groups)[0], (typeof groups)[0]];
+  t.same(large.nodes, [{ name: 'n2', count: 1010 }]);
+  t.same(small.queues, [
+    { name: 'mail', count: 2 },
+    { name: 'sms', count: 1 },
+  ]);
+  t.ok(start <= small.firstSeenAt && small.lastSeenAt < large.firstSeenAt);
+  t.match(await client.listErrorGroups({}, { maxTasks: 1 }), { isComplete: false });
+
+  const { fingerprint } = small;
+  const counts = async (filter: Parameters<typeof client.listErrorGroups>[0]) =>
+    (await client.listErrorGroups(filter)).groups.map((group) => [group.fingerprint, group.count]);
+  t.same(await counts({ nodeId: 'n1' }), [[fingerprint, 2]]);
+  t.same(await counts({ queue: 'sms' }), [[fingerprint, 1]]);
+  t.same(await counts({ until: new Date(start + 30_000) }), [[fingerprint, 3]]);
+  t.same(await counts({ fingerprint }), [[fingerprint, 3]]);
+  t.same(await counts({ handler: 'other' }), []);
+  await t.rejects(client.listErrorGroups({ fingerprint: 'x' }), { code: 'invalidRequest' });
+  await t.rejects(client.retryErrorGroup(undefined as never), { code: 'invalidRequest' });
+
+  await client.pause();
+  await client.submit({ ...task('holder', 401, 'n1'), unique: 'a' });
+  const steps: number[] = [];
+  const outcome = await client.retryErrorGroup(fingerprint, { queue: 'mail' }, ({ retried }) =>
+    steps.push(retried),
+  );
+  t.match(outcome, {
+    total: 2,
+    retried: 1,
+    rejected: [{ id: 'a', error: { code: 'uniqueConflict' } }],
+  });
+  t.same(steps, [0, 1]);
+  const left = await client.listTasks({ fingerprint });
+  t.same(left.tasks.map(({ id }) => id).sort(), ['a', 'c']);
+});

@@ -15,6 +15,7 @@ export const E2E_FILES: readonly string[] = [
   'disk-damage',
   'events',
   'exclusive',
+  'failures',
   'handler-faults',
   'logs',
   'lost-responses',

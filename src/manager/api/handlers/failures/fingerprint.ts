@@ -111,7 +111,9 @@ export function getFingerprint(task: FailedTask, failure = describeFailure(task)
     const isKnown = frame !== null && [link, ...causes].some(isSpecific);
     // The message of a failed dependency or workflow has only ids and counts.
     const isDerived = name === 'DependencyError' || what === WORKFLOW_HANDLER;
-    const words = isKnown || isDerived ? '' : normalizeMessage(message, values, frame !== null);
+    // After a code, further lines are an excerpt of the data, or a diff.
+    const text = typeof code === 'string' ? (message.split('\n', 1)[0] as string) : message;
+    const words = isKnown || isDerived ? '' : normalizeMessage(text, values, frame !== null);
     return JSON.stringify([name, code, status, findPort(message), words.replace(/s\b/g, '')]);
   };
   const parts = [

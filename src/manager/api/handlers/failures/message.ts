@@ -11,6 +11,7 @@ const STATUS_PATTERNS = [
   String.raw`\b(?:http(?:/[\d.]+)?|status(?:[ _]?code)?|code|error|responded|response|replied|answered|returned|received|got|failed)(?: with| was| an?)?["':= ([]{1,3}${STATUS}`,
   String.raw`\b(?:https?://|(?:GET|POST|PUT|PATCH|DELETE) /)\S* (?:[-=]>|→|-)? ?${STATUS}`,
   String.raw`^\[?${STATUS}[\]:]?(?: |$)`,
+  String.raw`(?:^| )[([]${STATUS}[)\]]`,
 ].map((source) => new RegExp(source, 'i'));
 const STATUS_BY_PHRASE = new Map(
   Object.entries(STATUS_CODES).flatMap(([status, phrase = '']) =>
@@ -31,8 +32,8 @@ export function findStatus(message: string): number | null {
   return STATUS_BY_PHRASE.get(PHRASE.exec(text)?.[1] ?? '') ?? null;
 }
 
-/** An HTML page, or a JSON array such as the issues of a validator. */
-const DOCUMENT = /(?:<!doctype|<html|(?:^|: )\[\s*\{).*/is;
+/** An HTML page, a validator's list of issues, and all but the first error in any other list. */
+const DOCUMENT = /(?:<!doctype|<html|^\[\s*\{|\}(?:,\s*\{|\s*\])).*/is;
 /** Quoted text that names the error, not its data: fields of a JSON error, and V8's property. */
 const NAMING_QUOTE =
   /"(code|error|type|reason|message)": ?"([^"]*)"|\((reading|setting) '([^']*)'\)/g;
@@ -50,7 +51,13 @@ const VARIABLE_WORD = /[\d@/\\]|\p{L}\.\p{L}|^[a-f]{7,}$/u;
 const BEFORE_CODE = /(?:(?:exit|error|with) (?:code|status)|errno|signal):? $/i;
 /** A word before these is source code. */
 const AFTER_EXPRESSION = /^ is not (?:a function|a constructor|iterable|defined)/;
-const NAMES = /(?<=(?:^|\s)\p{L}*\p{Ll} )\p{Lu}\p{Ll}[\p{L}'-]*(?: \p{Lu}\p{Ll}[\p{L}'-]*)*/gu;
+const NAMES = /(?<=\p{Ll} )\p{Lu}[\p{Ll}'][\p{L}'-]*(?: \p{Lu}[\p{Ll}'][\p{L}'-]*)*/gu;
+/** The word after these nouns, where a sentence has a name: `user ann is locked`, `for user ann`. */
+const ACCOUNT = '(?:user|customer|tenant|account)';
+const ACCOUNT_NAMES = new RegExp(
+  String.raw`(?<=\b${ACCOUNT} )(?!(?:is|has|was|does|did|could) )[\w-]+(?= (?:is|has|was|does|not)\b)|(?<=\b(?:for|such|unknown) ${ACCOUNT}:? )[\w-]+$`,
+  'gi',
+);
 const BLANKS = /[(<[]?…[)>\]]?(?:(?:[\s,;:]| and )*[(<[]?…[)>\]]?)*/g;
 
 /**
@@ -71,6 +78,7 @@ export function normalizeMessage(
     .replace(ASSIGNED, `=${BLANK}`)
     .replace(DATE_WORDS, BLANK)
     .replace(UNITS, '')
+    .replace(ACCOUNT_NAMES, BLANK)
     .replace(WORD, blankWord);
   // In a title such as `Access Denied`, capitals mean nothing.
   const isSentence = /(?:^| )\p{Ll}/u.test(text);

@@ -28,12 +28,15 @@ function findMisgrouped(set: string): string[] {
   return [...new Set(wrong.map(({ cause }) => cause))];
 }
 
-t.test('the causes of real libraries and programs are one group each, in two releases', async (t) => {
-  t.same(findMisgrouped('first'), []);
-  // One message does not show which of its plain words are data: see docs/task-errors.md.
-  const limits = ['text person', 'provider Stripe', 'provider PayPal', 'progress'];
-  t.same(findMisgrouped('second'), limits);
-});
+t.test(
+  'the causes of real libraries and programs are one group each, in two releases',
+  async (t) => {
+    t.same(findMisgrouped('first'), []);
+    // One message does not show which of its plain words are data: see docs/task-errors.md.
+    const limits = ['text person', 'provider Stripe', 'provider PayPal', 'progress'];
+    t.same(findMisgrouped('second'), limits);
+  },
+);
 
 const toTask = (fields: object): FailedTask => ({
   id: 'task' as never,

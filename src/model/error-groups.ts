@@ -13,6 +13,8 @@ export interface ErrorGroup {
   fingerprint: string;
   /** The handler, or the name of the program or image. */
   what: string;
+  /** What the newest task ran, or `instance` if it belongs to a service. Null from release 0.1.0. */
+  kind: 'handler' | 'exec' | 'container' | 'instance' | null;
   /** The newest error on one line. */
   sample: string;
   /** The newest error with its causes and their stacks, like `result.error` of its task. */
@@ -86,7 +88,14 @@ export class ErrorGroupTotals {
 }
 
 function createTotal(part: BasicGroup & Partial<ErrorGroup>): Total {
-  const unknown = { fingerprint: '', output: '', code: null, status: null, frame: null };
+  const unknown = {
+    fingerprint: '',
+    kind: null,
+    output: '',
+    code: null,
+    status: null,
+    frame: null,
+  };
   return {
     group: { ...unknown, stack: part.sample, ...part, count: 0, ids: [] },
     queues: new Map(),

@@ -94,6 +94,11 @@ const FailureCounts = Type.Array(Type.Object({ name: Type.String(), count: Type.
 export const ErrorGroupViewSchema = Type.Object({
   fingerprint: Type.Optional(Type.String({ description: 'Identifies the group, in every page' })),
   what: Type.String({ description: 'The handler, or the name of the program or image' }),
+  kind: Type.Optional(
+    Type.Union([Type.Enum(['handler', 'exec', 'container', 'instance']), Type.Null()], {
+      description: 'What the newest task ran, or `instance` if it belongs to a service',
+    }),
+  ),
   error: Type.String({ description: '`sample`, with … for numbers, ids and quoted values' }),
   sample: Type.String({ description: 'The newest error on one line' }),
   stack: Type.Optional(Type.String({ description: 'The newest error with its causes and stacks' })),

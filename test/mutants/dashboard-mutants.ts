@@ -35,6 +35,22 @@ export const DASHBOARD: readonly Mutant[] = [
     unit('a team works within its queues'),
   ),
   mutant(
+    'status-not-in-fingerprint',
+    'HTTP 401 and 503 from one line are one error group',
+    'src/manager/api/handlers/failures/fingerprint.ts',
+    '[name, code, status, findPort',
+    '[name, code, status && 0, findPort',
+    unit('the causes of real libraries and programs are one group each'),
+  ),
+  mutant(
+    'retry-of-all-groups',
+    'the retry of an error group takes every failed task',
+    'src/manager/api/handlers/tasks.ts',
+    'fingerprint: query.fingerprint,',
+    '',
+    unit('groups are summed over pages'),
+  ),
+  mutant(
     'ended-twice',
     'finished tasks are counted again on every request',
     'src/manager/api/handlers/overview/finished-counts.ts',

@@ -1,12 +1,13 @@
 import { useMemo, useState } from 'preact/hooks';
+import type { ErrorGroup } from '../../model/error-groups.js';
 import { inScope } from '../../model/scope.js';
 import { ErrorMessage } from '../components/common.js';
 import { linkTo, navigate, type Query } from '../router.js';
-import { hasRole, pluralize } from '../text.js';
+import { pluralize } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 import { Group } from './failures/group.js';
 import { useErrorGroups } from './failures/search.js';
-import { type Caller, RETRY } from './tasks/actions.js';
+import { type Caller, findRunDenial, RETRY } from './tasks/actions.js';
 import { BulkDialog } from './tasks/bulk-dialog.js';
 import { FILTER_TITLES, type Filter, findFilterError } from './tasks/filter.js';
 
@@ -107,6 +108,13 @@ function FilterForm({ filter }: { readonly filter: Filter }) {
   );
 }
 
+/** A service replaces its instances by itself. */
+function canRetry(caller: Caller, { kind, what, queues }: ErrorGroup): boolean {
+  if (kind === null || kind === 'instance') return false;
+  const run = kind === 'handler' ? { type: kind, name: what } : { type: kind };
+  return queues.some(({ name }) => findRunDenial(caller, name, run) === null);
+}
+
 function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: Caller }) {
   const { found, error, isSearching, reload, searchFurther } = useErrorGroups(filter);
   const [shown, setShown] = useState(GROUPS_PER_STEP);
@@ -114,13 +122,12 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
   if (found === null)
     return error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />;
   const { groups, count, isComplete } = found;
-  const canRetry = hasRole(caller.role, 'submit');
   return (
     <div class="error-groups">
       <ErrorMessage error={error} />
       <p class="quiet">
         {count === 0
-          ? 'No failed task matches.'
+          ? 'No failed task matches. A task counts only when it has no attempt left.'
           : `${pluralize(count, 'failed task')} in ${pluralize(groups.length, 'group')}, the largest first.`}
         {!isComplete && (
           <>
@@ -137,7 +144,7 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
           key={group.fingerprint || group.ids[0]}
           group={group}
           filter={filter}
-          retry={canRetry ? () => setRetried(group.fingerprint) : null}
+          retry={canRetry(caller, group) ? () => setRetried(group.fingerprint) : null}
         />
       ))}
       {groups.length > shown && (

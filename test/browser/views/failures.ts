@@ -78,7 +78,9 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.equal(await reader.getByRole('button', { name: 'Retry' }).count(), 0, 'a reader cannot retry');
 
   const team = await demo.open('scoped', '/failures');
-  await team.getByRole('button', { name: 'Retry' }).first().waitFor();
+  await team.locator('article').first().waitFor();
+  const buttons = await team.getByRole('button', { name: 'Retry' }).count();
+  t.equal(buttons, 0, 'nor can a token that is not for the handler');
   const queues = await team.locator('article a[href^="/queues/"]').allInnerTexts();
   t.same([...new Set(queues)], ['mail'], 'a token sees only its queues');
   await team.goto(`${demo.address}/failures?queue=webhooks`);

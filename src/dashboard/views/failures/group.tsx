@@ -73,7 +73,7 @@ export function Group({
         {group.count > 1 && fingerprint !== '' && (
           <a href={linkTo(['tasks'], { ...filter, state: 'failed', fingerprint })}>All tasks</a>
         )}
-        {retry !== null && fingerprint !== '' && (
+        {retry !== null && (
           <button type="button" onClick={retry}>
             Retry
             <span class="hidden">

@@ -1,5 +1,6 @@
 import { findOutOfScope } from '../../../model/scope.js';
 import { serviceOf } from '../../../model/service.js';
+import { WORKFLOW_HANDLER } from '../../../model/workflow.js';
 import type { RetriedTask, TaskView } from '../../../protocol/schemas.js';
 import { callApi } from '../../api.js';
 import { hasRole } from '../../text.js';
@@ -58,13 +59,20 @@ export const CANCEL: TaskAction = {
 };
 
 /** Why cluster/commands/permissions.ts would not let the token change the task, or null. */
-export function findDenial({ role, scope }: Caller, task: TaskView): string | null {
-  const run = runOf(task);
+export const findDenial = (caller: Caller, task: TaskView): string | null =>
+  findRunDenial(caller, task.queue, runOf(task));
+
+/** The same for any task of this queue that runs this. */
+export function findRunDenial(
+  { role, scope }: Caller,
+  queue: string,
+  run: { readonly type: string; readonly name?: string },
+): string | null {
   if (!hasRole(role, 'submit')) return 'Your token can only read.';
   if (run.type !== 'handler' && !hasRole(role, 'operate'))
     return 'Your token cannot change programs and containers.';
   // The view of a workflow does not name the handlers of its tasks.
-  const subject = isWorkflow(task) ? null : findOutOfScope(scope, { queue: task.queue, run });
+  const subject = run.name === WORKFLOW_HANDLER ? null : findOutOfScope(scope, { queue, run });
   return subject && `Your token cannot change this task: it is not for ${subject}.`;
 }
 

@@ -81,7 +81,7 @@ const MAX_SEARCH_MS = 40;
 const MAX_CHECKED_TASKS = 4000;
 const MAX_SEARCHED_BYTES = 8 << 20;
 /** The longest time without a pause for other work. */
-const TIME_SLICE_MS = 5;
+export const TIME_SLICE_MS = 5;
 
 /** The levels of a task's view around its input or result. */
 const VIEW_LEVELS = 4;

@@ -1,10 +1,11 @@
 import type { TaskSnapshot } from '../../../../cluster/queries/views.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { type ErrorGroup, ErrorGroupTotals } from '../../../../model/error-groups.js';
+import { serviceOf } from '../../../../model/service.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
 import type { ApiHandlers } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
-import { createListSource, readTaskPage } from '../list-tasks.js';
+import { createListSource, readTaskPage, TIME_SLICE_MS } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
 import { taskFilter } from '../task-filter.js';
@@ -13,8 +14,6 @@ import { normalizeMessage } from './message.js';
 
 /** The most tasks in one page. */
 const LIMIT = 1000;
-/** Other work runs after this many tasks are grouped. */
-const TASKS_PER_SLICE = 25;
 
 export function failureHandlers({
   replica,
@@ -40,8 +39,12 @@ export function failureHandlers({
         queuedSeq,
       );
       const totals = new ErrorGroupTotals(LIMIT);
-      for (const [index, task] of tasks.entries()) {
-        if (index > 0 && index % TASKS_PER_SLICE === 0) await source.yieldLoop();
+      let sliceStartedAt = clock.nowMs();
+      for (const task of tasks) {
+        if (clock.nowMs() - sliceStartedAt >= TIME_SLICE_MS) {
+          await source.yieldLoop();
+          sliceStartedAt = clock.nowMs();
+        }
         totals.add(toGroup(task, date(task.finishedAt ?? task.submittedAt)));
       }
       return {
@@ -60,6 +63,7 @@ function toGroup(task: TaskSnapshot, finishedAt: WallTime): ErrorGroup {
   return {
     fingerprint: getFingerprint(task, failure),
     what,
+    kind: serviceOf(task) === null ? task.run.type : 'instance',
     sample: summary,
     stack: text,
     output,

@@ -37,6 +37,8 @@ export interface Failure {
 }
 
 const MAX_OUTPUT_LINES = 20;
+/** A message can have any number of lines that look like causes. */
+const MAX_LINKS = 5;
 
 export function describeFailure(task: FailedTask): Failure {
   const { run, attempts, finishedAt } = task;
@@ -49,11 +51,13 @@ export function describeFailure(task: FailedTask): Failure {
     : (task.result ?? NO_RESULT);
   const text = result.error ?? 'failed';
   const parsed = parseErrorText(text);
-  const thrown = parsed.filter(({ relation }) => relation !== 'member');
+  const [thrown, members] = [false, true].map((isMember) =>
+    parsed.filter(({ relation }) => (relation === 'member') === isMember).slice(0, MAX_LINKS),
+  ) as [ParsedError[], ParsedError[]];
   const failure: Failure = {
     what: getSubject(run),
     chain: thrown.map((each, index) => toLink(each, result.errors[index])),
-    members: parsed.filter(({ relation }) => relation === 'member').map((each) => toLink(each)),
+    members: members.map((each) => toLink(each)),
     frame: thrown.flatMap(({ frames }) => frames).find(({ isUser }) => isUser) ?? null,
     text,
     summary: summarizeError(text),

@@ -59,6 +59,8 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     code: 1,
     stderr: /a:2 failed on w1/,
   });
+  t.match((await cli('workflows a --state failed')).stdout, /\nID .*\na:2 +failed .*\n$/);
+  t.match((await cli('workflows p --graph')).stdout, /^p:frames +array +3 succeeded /m);
   t.match(await cli('run --id b --depends-on a -- true'), {
     code: 1,
     stderr: /a has failed because of task a:2/,

@@ -38,7 +38,7 @@ t.test('screenshots', { timeout: TIMEOUT_MS }, async (t) => {
     id: 'resize-panorama',
     queue: 'images',
     run: { type: 'handler', name: 'resizeImage' },
-    resources: { memoryMiB: 512 * 1024 },
+    resources: { memoryMiB: 12 * 1024 },
   });
   await save(await open('admin', `/tasks/${id}`), 'scheduling', 'section[aria-label=Scheduling]');
 });

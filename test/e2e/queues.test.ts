@@ -67,7 +67,16 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
   await cli('queues pause mail');
   t.match(await cli('queues'), /^mail +paused +0 +2 +0 +0 .* paused( by .*)?$/m);
   t.match(await cli('tasks --queue mail --pending-reason paused'), /^a +/m);
+  t.match(
+    await cli('queues mail'),
+    /^held back by +paused.*\nthroughput +[\d.]+ a minute in the last /m,
+  );
   t.has(await client.resetQueue('mail'), { paused: true, settings: { maxPending: null } });
+  await client.cancel((await client.submit('mail', null)).id);
+  t.match(
+    await cli('queues mail --history 24h'),
+    /^FROM \(15m EACH\) +SUCCEEDED.*\d +[1-9]\d*\n$/s,
+  );
 });
 
 t.test('lists have pages, and metrics have bounded labels', async (t) => {

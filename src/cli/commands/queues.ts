@@ -195,7 +195,8 @@ async function showHistory(
     (title) => ({ title, align: 'right' }) as const,
   );
   if (rows.length === 0) printStderr(`no task that is still kept finished in the last ${range}`);
-  else print(formatTable([{ title: `${formatExactDuration(stepMs)} FROM` }, ...columns], rows));
+  else
+    print(formatTable([{ title: `FROM (${formatExactDuration(stepMs)} EACH)` }, ...columns], rows));
   if (completeSince > startAt) printStderr(`not counted before ${formatTime(completeSince)}`);
 }
 

@@ -103,7 +103,12 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
     ['Running', 'now', running + assigned, tasksIn('running')],
     ...waiting,
     ['Succeeded', 'in the last hour', lastHour(finished.succeeded), tasksIn('succeeded')],
-    ['Failed', 'in the last hour', lastHour(finished.failed), linkTo(['failures'])],
+    [
+      'Failed',
+      'in the last hour',
+      lastHour(finished.failed),
+      linkTo(['failures'], { since: '1h' }),
+    ],
   ];
   return (
     <dl class="figures">

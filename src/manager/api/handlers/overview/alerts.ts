@@ -98,7 +98,7 @@ export function computeAlerts(
     alerts.push({
       level: 'warn',
       text: `${failed === 1 ? 'A task' : `${failed} tasks`} failed in the last hour.`,
-      about: 'failures',
+      about: 'failures?since=1h',
     });
   return alerts;
 }

@@ -12,8 +12,8 @@ import {
 
 const ROUND_MS = 3000;
 const MINUTE_MS = 60_000;
-/** With more pending tasks in their queue, as during a pause, no workflow is added. */
-const MAX_PENDING_STEPS = 600;
+/** Of each series. It bounds their tasks during a pause. */
+const MAX_UNFINISHED_WORKFLOWS = 2;
 
 /**
  * Fills a cluster that has the workers of machines.ts, and keeps it busy until `signal` aborts. It
@@ -47,7 +47,7 @@ export async function runDemo(
   await Promise.all([
     repeat(ROUND_MS, taskRounds(client)),
     repeat(5 * MINUTE_MS, workflowSeries(client, 'release', release)),
-    persist(nextImport).then(() => repeat(10 * MINUTE_MS, nextImport)),
+    persist(nextImport).then(() => repeat(20 * MINUTE_MS, nextImport)),
     // The alert about a rollback lasts an hour.
     repeat(45 * MINUTE_MS, () => deployCrashingVersion(client, signal)),
   ]);
@@ -78,7 +78,7 @@ function taskRounds(client: QuorateClient): () => Promise<void> {
   };
 }
 
-/** Returns a step that submits the workflow `NAME-N`, with the next N that is not in use. */
+/** Returns a step that submits the workflow `NAME-N`, with the next N after all that exist. */
 function workflowSeries(
   client: QuorateClient,
   name: string,
@@ -86,11 +86,16 @@ function workflowSeries(
 ): () => Promise<void> {
   let last = 0;
   return async () => {
-    if ((await client.getQueue('default')).counts.pending > MAX_PENDING_STEPS) return;
-    for (let existing = true; existing; ) {
-      last++;
-      ({ existing } = await client.submitWorkflow({ ...define(last), id: `${name}-${last}` }));
+    let unfinished = 0;
+    for await (const { id, finishedAt } of client.workflows({ queue: 'default' })) {
+      const n = new RegExp(`^${name}-(\\d+)$`).exec(id)?.[1];
+      if (n === undefined) continue;
+      last = Math.max(last, Number(n));
+      if (finishedAt === null) unfinished++;
     }
+    if (unfinished >= MAX_UNFINISHED_WORKFLOWS) return;
+    last++;
+    await client.submitWorkflow({ ...define(last), id: `${name}-${last}` });
   };
 }
 

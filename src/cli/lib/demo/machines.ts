@@ -7,8 +7,11 @@ export const DEMO_DIRECTORY = join(packageRoot(), 'dist/src/cli/lib/demo');
 /** Its disk is full. */
 export const BROKEN_NODE = 'worker-7d9f8c6b5-x2k4p';
 
-/** More flags for each manager. They bound the history. */
-export const DEMO_MANAGER_ARGS = ['--task-retention', '2h', '--event-retention', '1d,32MiB'];
+/** More flags for each manager. They bound the history, and halve the heartbeats of managers. */
+export const DEMO_MANAGER_ARGS = [
+  ...['--task-retention', '2h', '--event-retention', '1d,32MiB'],
+  ...['--tick', '100ms'],
+];
 
 /** The workers by node id, each with its flags. */
 export const DEMO_WORKERS: ReadonlyMap<string, readonly string[]> = new Map([

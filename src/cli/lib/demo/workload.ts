@@ -155,7 +155,7 @@ export const importRows = (n: number): WorkflowDefinition => ({
     step('download', 500),
     {
       id: 'rows',
-      run: run('importRow', { ms: n === 1 ? 0 : 2000, brokenRows: n % 2 === 0 ? [2, 137] : [] }),
+      run: run('importRow', { ms: n === 1 ? 0 : 4000, brokenRows: n % 2 === 0 ? [2, 137] : [] }),
       queue: 'default',
       maxAttempts: 1,
       array: { from: 1, to: 500, maxParallel: n === 1 ? 50 : 2 },

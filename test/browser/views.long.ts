@@ -109,6 +109,35 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   t.same(wrong, []);
 });
 
+t.test('a lost node can be removed, and a drain can stop tasks at once', async (t) => {
+  const browser = await openBrowser(t);
+  if (browser === null) return;
+  const cluster = await TestCluster.start(t, {
+    plainText: 'the browser does not trust the CA',
+    managers: 1,
+  });
+  const { client } = cluster;
+  await cluster.killWorker('w1');
+  const { page, wrong } = await openPage(browser, `${cluster.local.addresses[0]}/`);
+  await page.getByRole('listitem').filter({ hasText: 'is lost: w1' }).getByRole('link').click();
+  await page.getByText('Its worker stopped responding').waitFor();
+  await page.getByRole('button', { name: 'Remove' }).click();
+  await page.getByRole('button', { name: 'are you sure' }).click();
+  await page.getByRole('link', { name: 'w2' }).click();
+  t.same(
+    (await client.listNodes()).map(({ id }) => id),
+    ['w2'],
+  );
+  const { id } = await client.submit({ run: { type: 'exec', argv: ['sleep', '600'] } });
+  await page.getByRole('row', { name: id }).getByText('running').waitFor();
+  await page.getByRole('combobox').selectOption('Stop tasks now');
+  await page.getByRole('button', { name: 'Drain' }).click();
+  await page.getByRole('button', { name: 'are you sure' }).click();
+  await page.getByText('It is empty.').waitFor();
+  t.match(await client.getTask(id), { state: 'pending', attempts: [{ outcome: 'released' }] });
+  t.same(wrong, []);
+});
+
 const NODES = 5000;
 const PENDING = 100_000;
 const QUEUES = 5000;

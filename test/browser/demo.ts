@@ -66,6 +66,9 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
     async open(as, path) {
       const { page, wrong } = await openPage(browser, 'about:blank', { ignoreHTTPSErrors: true });
       t.teardown(async () => {
+        // Shows where a failed test stood.
+        if (!t.passing())
+          await page.screenshot({ path: join(SCREENSHOTS, `failed-${t.name}-${as}.png`) });
         await page.context().close();
         if (wrong.length > 0) throw new Error(`${path} as ${as}: ${wrong.join('\n')}`);
       });

@@ -72,7 +72,7 @@ function Worker({ node }: { readonly node: NodeView }) {
   const facts = {
     Labels: Object.keys(labels).length > 0 && <Labels labels={labels} />,
     Devices: Object.entries(devices)
-      .map(([kind, ids]) => `${kind}: ${ids.join(', ')}`)
+      .map(([kind, ids]) => `${kind}: ${ids.join(', ') || 'none available'}`)
       .join('; '),
     Handlers: `${handlers.slice(0, MAX_HANDLERS).join(', ')}${more > 0 ? ` and ${more} more` : ''}`,
     [handlers.length > 0 ? 'Also runs' : 'Runs']: kinds.join(', '),

@@ -46,7 +46,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await expectRows(page, [GPU_NODE]);
 
   await page.getByRole('link', { name: GPU_NODE }).click();
-  await page.getByText('gpu: 0, 1').waitFor();
+  await page.getByText(/gpu: demo\d+-0, demo\d+-1/).waitFor();
   const ms = 600_000;
   const { id } = await client.submit(
     'resizeImage',

@@ -13,12 +13,15 @@ export const DEMO_MANAGER_ARGS = [
   ...['--tick', '100ms'],
 ];
 
+/** Made up, because a worker claims its devices on the whole machine. */
+const GPU = `demo${process.pid}`;
+
 /** The workers by node id, each with its flags. */
 export const DEMO_WORKERS: ReadonlyMap<string, readonly string[]> = new Map([
   worker('worker-7d9f8c6b5-b8wzn', 'a'),
   worker('worker-7d9f8c6b5-m5tqd', 'b'),
   worker(BROKEN_NODE, 'a'),
-  worker('worker-gpu-59c4d7f88-h7rvl', 'b', '--device', 'gpu=0,1'),
+  worker('worker-gpu-59c4d7f88-h7rvl', 'b', '--device', `gpu=${GPU}-0,${GPU}-1`),
 ]);
 
 function worker(node: string, zone: string, ...more: string[]): [string, string[]] {

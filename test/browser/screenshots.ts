@@ -16,12 +16,17 @@ t.setTimeout(TIMEOUT_MS);
 /** Saves the page from its top to the end of a section. */
 async function save(page: Page, name: string, lastSection: string): Promise<void> {
   await page.getByText(/live, .* leads/).waitFor();
+  await page.locator(lastSection).waitFor();
+  await page
+    .getByText(/Still counting|or more failed/)
+    .first()
+    .waitFor({ state: 'detached', timeout: 120_000 });
   const box = await page.locator(lastSection).boundingBox();
   if (box === null) throw new Error(`${name}: ${lastSection} is not visible`);
   await page.screenshot({
     path: join(packageRoot(), 'docs/images', `${name}.png`),
     fullPage: true,
-    clip: { x: 0, y: 0, width: WIDTH, height: box.y + box.height + 12 },
+    clip: { x: 0, y: 0, width: WIDTH, height: box.y + box.height + 8 },
   });
 }
 
@@ -30,9 +35,8 @@ t.test('screenshots', { timeout: TIMEOUT_MS }, async (t) => {
   if (browser === null) return;
   const { client, open } = (await startDemo(t, browser))(t);
   await sleep(systemClock, HISTORY_MS);
-  const chart = 'section:has(.chart canvas)';
-  await save(await open('admin', '/'), 'overview', chart);
-  await save(await open('admin', '/queues/mail'), 'queue', chart);
+  await save(await open('admin', '/'), 'overview', 'section[aria-label=Queues]');
+  await save(await open('admin', '/queues/mail'), 'queue', 'section:has(.chart canvas)');
   await save(await open('admin', '/failures'), 'failures', 'article >> nth=3');
   const { id } = await client.submit({
     id: 'resize-panorama',

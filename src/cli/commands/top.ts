@@ -6,6 +6,7 @@ import { formatError } from '../lib/exit.js';
 import {
   terminalWidth,
   formatCount,
+  formatDuration,
   isTerminal,
   colorize,
   colorizeState,
@@ -20,6 +21,7 @@ interface Flags extends ClusterFlags {
 }
 
 const REFRESH_MS = 2000;
+const HOUR_MS = 3_600_000;
 const HOUR_STEPS = 60;
 const MAX_WIDTH = 120;
 /** The number of rows without a terminal. */
@@ -110,7 +112,7 @@ const sum = (counts: readonly number[]): number => counts.reduce((all, each) => 
 
 /** The lines of the screen, with as many nodes as fit, fullest first. */
 export function formatTop(
-  { cluster, managers, nodes, finished, alerts, queues }: Overview,
+  { at, cluster, managers, nodes, finished, alerts, queues }: Overview,
   width: number,
   rows: number,
 ): string[] {
@@ -118,6 +120,7 @@ export function formatTop(
   const bold = (text: string): string => colorize(process.stdout, 'bold', text);
   const leader = cluster.managers.find(({ serverId }) => serverId === cluster.leader)?.name;
   const { tasks } = cluster;
+  const countedMs = at - finished.completeSince;
   const lines = [
     `${bold(cluster.clusterName ?? cluster.clusterId)}  ${leader === undefined ? colorize(process.stdout, 'red', 'no manager leads') : `${leader} leads ${formatCount(cluster.managers.length)} managers`}`,
     '',
@@ -127,7 +130,7 @@ export function formatTop(
     })
       .map(([name, count]) => `${name} ${bold(formatCount(count))}`)
       .join('   '),
-    `in the last hour: succeeded ${bold(formatCount(sum(finished.succeeded.slice(-HOUR_STEPS))))}, failed ${bold(formatCount(sum(finished.failed.slice(-HOUR_STEPS))))}`,
+    `in the last ${countedMs < HOUR_MS ? formatDuration(countedMs) : 'hour'}: succeeded ${bold(formatCount(sum(finished.succeeded.slice(-HOUR_STEPS))))}, failed ${bold(formatCount(sum(finished.failed.slice(-HOUR_STEPS))))}`,
     '',
     ...(alerts.length === 0
       ? [colorize(process.stdout, 'green', 'No problems.')]

@@ -12,6 +12,7 @@ import { Section, State, TaskLink } from '../components/common.js';
 import { formatTime, count, pluralize, describeEvent } from '../text.js';
 
 const MAX_EVENTS = 6;
+const HOUR_MS = 3_600_000;
 const HOUR_STEPS = 60;
 const lastHour = (counts: readonly number[]): number =>
   counts.slice(-HOUR_STEPS).reduce((sum, each) => sum + each, 0);
@@ -85,7 +86,7 @@ const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview
     </ul>
   );
 
-function Figures({ overview: { cluster, finished, queues } }: { readonly overview: Overview }) {
+function Figures({ overview: { at, cluster, finished, queues } }: { readonly overview: Overview }) {
   const { running, assigned, pending } = cluster.tasks;
   const tasksIn = (state: string): string => linkTo(['tasks'], { state });
   const waitingFor = (pendingReason: string): string =>
@@ -99,16 +100,16 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
           ['Delayed', 'due later', queues.pending.delayed, waitingFor('scheduled')],
           ['Blocked', 'by other tasks', queues.pending.blocked, waitingFor('dependency')],
         ];
+  // After a start or a failover, the manager needs several requests to count the past.
+  const hour =
+    finished.completeSince > at - HOUR_MS
+      ? `since ${formatTime(finished.completeSince)}`
+      : 'in the last hour';
   const rows: FigureRow[] = [
     ['Running', 'now', running + assigned, tasksIn('running')],
     ...waiting,
-    ['Succeeded', 'in the last hour', lastHour(finished.succeeded), tasksIn('succeeded')],
-    [
-      'Failed',
-      'in the last hour',
-      lastHour(finished.failed),
-      linkTo(['failures'], { since: '1h' }),
-    ],
+    ['Succeeded', hour, lastHour(finished.succeeded), tasksIn('succeeded')],
+    ['Failed', hour, lastHour(finished.failed), linkTo(['failures'], { since: '1h' })],
   ];
   return (
     <dl class="figures">

@@ -89,6 +89,10 @@ t.test('problems that need attention are listed worst first', async (t) => {
     },
   };
   t.same(computeAlerts(well), []);
+  const partial = { ...well.finished, completeSince: 1, failed: [...none.slice(1), 2] };
+  t.match(computeAlerts({ ...well, at: 2, finished: partial }), [
+    { text: '2 tasks or more failed' },
+  ]);
   const service = (id: string, healthy: number, fields: object = {}) =>
     ({
       id,

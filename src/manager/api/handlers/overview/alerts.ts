@@ -94,10 +94,11 @@ export function computeAlerts(
   const failed = finished.failed
     .slice(-Math.ceil(HOUR_MS / finished.stepMs))
     .reduce((sum, count) => sum + count, 0);
+  const isCounted = finished.completeSince <= Math.max(finished.startAt, at - HOUR_MS);
   if (failed > 0)
     alerts.push({
       level: 'warn',
-      text: `${failed === 1 ? 'A task' : `${failed} tasks`} failed in the last hour.`,
+      text: `${failed === 1 ? 'A task' : `${failed} tasks`}${isCounted ? '' : ' or more'} failed in the last hour.`,
       about: 'failures?since=1h',
     });
   return alerts;

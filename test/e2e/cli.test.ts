@@ -554,7 +554,7 @@ t.test('the CLI commands', async (t) => {
   await t.test('nodes: list, drain, undrain, remove', async (t) => {
     t.match(
       (await cluster.cli('nodes')).stdout,
-      /^NODE +STATE +TASKS +SLOTS +CORES[\s\S]*w1 +ready +0 +0\/4 +0\/4 [\s\S]*zone=a/,
+      /^NODE +STATE +TASKS +FAILURES +SLOTS +CORES[\s\S]*w1 +ready +0 +\S+ +0\/4 +0\/4 [\s\S]*zone=a/,
     );
     t.match(await cluster.cli('nodes', 'drain', 'w1'), {
       code: 0,

@@ -33,7 +33,7 @@ export function OverviewPage(props: ViewProps) {
       <BusiestQueues {...props} title="Queues" />
       <FinishedTasks query={query} />
       {scope === undefined && (
-        <Section title="Nodes" aside={formatNodeCounts(cluster.nodes)}>
+        <Section title="Nodes" aside={formatNodeCounts(cluster.nodes, nodes.degraded?.length ?? 0)}>
           {nodes.ids.length === 0 ? (
             <p class="quiet">
               None yet. Start a worker: <code>quorate worker --managers {location.origin}</code>
@@ -121,9 +121,12 @@ function Figures({ overview: { at, cluster, finished, queues } }: { readonly ove
 }
 type FigureRow = readonly [name: string, note: string, value: number, link: string];
 
-const formatNodeCounts = ({ ready, draining, lost }: Overview['cluster']['nodes']): string =>
+const formatNodeCounts = (
+  { ready, draining, lost }: Overview['cluster']['nodes'],
+  degraded: number,
+): string =>
   [
-    `${count(ready)} ready`,
+    `${count(ready)} ready${degraded > 0 ? ` (${count(degraded)} degraded)` : ''}`,
     draining > 0 && `${count(draining)} draining`,
     lost > 0 && `${count(lost)} lost`,
   ]

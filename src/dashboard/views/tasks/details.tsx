@@ -2,6 +2,7 @@ import type { ComponentChildren } from 'preact';
 import { serviceOf } from '../../../model/service.js';
 import type { TaskView } from '../../../protocol/schemas.js';
 import { Ago, Section, TaskLink } from '../../components/common.js';
+import { FactList } from '../../components/fact-list.js';
 import { linkTo } from '../../router.js';
 import { count, duration, formatDateTime, memory, pluralize } from '../../text.js';
 import { dueAt, handlerOf, isDelayed, isWorkflow, runOf } from './facts.js';
@@ -117,15 +118,12 @@ function getOptions(task: TaskView): Row[] {
 
 export const Details = ({ task }: { readonly task: TaskView }) => (
   <Section title="Details">
-    <dl class="facts">
-      {[...getLinks(task), ...getTimes(task), ...(isWorkflow(task) ? [] : getOptions(task))]
-        .filter(([, value]) => value)
-        .map(([name, value]) => (
-          <div key={name}>
-            <dt>{name}</dt>
-            <dd>{value}</dd>
-          </div>
-        ))}
-    </dl>
+    <FactList
+      facts={Object.fromEntries([
+        ...getLinks(task),
+        ...getTimes(task),
+        ...(isWorkflow(task) ? [] : getOptions(task)),
+      ])}
+    />
   </Section>
 );

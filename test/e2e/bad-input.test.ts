@@ -13,6 +13,7 @@ import { silentLogger } from '../../src/logger.js';
 import type { RunningManager } from '../../src/manager/manager.js';
 import { openManager } from '../../src/manager/open.js';
 import type { ManagerOptions } from '../../src/manager/options.js';
+import { getNewestVersion, VERSIONS } from '../../src/model/versions.js';
 import type { ClusterView, NodeView, SubmitResult, TaskView } from '../../src/protocol/schemas.js';
 import type {
   AssignmentUpdate,
@@ -498,6 +499,7 @@ t.test('unknown callers on the peer port', async (t) => {
         clusterId: manager.config.clusterId,
         serverId: 2,
         name: 'two',
+        maxVersion: getNewestVersion(VERSIONS),
         to: 1,
         start: { number: 1, nonce: 'x' },
         addresses: { peer: 'a:1', api: 'http://a:2' },

@@ -1,6 +1,6 @@
 /**
  * The dashboard in a real browser: a failed task is seen, and tried again. All views:
- * test/browser/views.long.ts.
+ * test/browser/demo.long.ts.
  */
 import t from 'tap';
 import { openBrowser, openPage } from '../browser/browser.js';
@@ -25,12 +25,11 @@ t.test('a user finds a failed task and retries it', async (t) => {
   await cluster.client.waitFor('broken');
   const { page, wrong } = await openPage(browser, cluster.local.addresses[0] as string);
   await page.getByRole('link', { name: 'See why' }).click();
-  await page.getByText('exit code 3: no disk …').waitFor();
-  await page.locator('summary').click();
-  await page.getByRole('link', { name: 'broken' }).click();
+  await page.getByText('exited with code 3: no disk 7').waitFor();
+  await page.getByRole('link', { name: 'Task', exact: true }).click();
   await page.getByRole('heading', { name: 'broken' }).waitFor();
-  await page.getByRole('button', { name: 'Try again' }).click();
-  await page.locator('tbody tr').nth(1).waitFor();
+  await page.getByRole('button', { name: 'Retry', exact: true }).click();
+  await page.locator('.task-attempts > li').nth(1).waitFor();
   t.equal((await cluster.client.getTask('broken')).attempts.length, 2);
   t.same(wrong, [], 'no script failed, and the content security policy blocked nothing');
 });

@@ -200,7 +200,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     },
     {
       name: 'settings',
-      summary: 'show or change the size limit of the cluster state',
+      summary: 'show or change the name and the size limits of the cluster',
       load: () => import('./commands/settings.js'),
     },
     {

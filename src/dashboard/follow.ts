@@ -4,18 +4,21 @@ import { routes } from '../protocol/routes.js';
 import { formatQuery } from './api.js';
 import { untilVisible } from './hooks.js';
 
-/** A stream without data for this long is broken, because a heartbeat comes every 5 s. */
+/** A response without data for this long is broken. */
 const SILENCE_MS = 12_000;
-const RETRY_MS = 1000;
+const POLL_MS = 1000;
 
 export interface StreamListener {
   /** Called with new events, in order. */
   onEvents(events: readonly EventView[]): void;
-  /** Called with true when data arrives, and with false when the stream breaks. */
+  /** Called after each request, with whether it has succeeded. */
   live(now: boolean): void;
 }
 
-/** Reads events until `signal` aborts, reconnecting after errors. Skips only compacted events. */
+/**
+ * Reads events until `signal` aborts, and skips only compacted ones. It polls, because all windows
+ * of a browser share six connections to a host, which open streams would use up.
+ */
 export async function follow(
   filter: { readonly type?: string; readonly task?: string },
   listener: StreamListener,
@@ -32,9 +35,10 @@ export async function follow(
     signal.addEventListener('abort', stop);
     document.addEventListener('visibilitychange', hidden);
     let silence = setTimeout(stop, SILENCE_MS);
+    let isLive = false;
     try {
       const response = await fetch(
-        `${routes.watchEvents.path}${formatQuery({ ...filter, after })}`,
+        `${routes.watchEvents.path}${formatQuery({ ...filter, after, follow: 'no' })}`,
         { signal: broken.signal },
       );
       if (response.status === 410)
@@ -54,10 +58,10 @@ export async function follow(
             .map(({ text }) => JSON.parse(text as string) as EventLine);
           if (lines.length === 0) continue;
           after = lines.at(-1)?.cursor ?? after;
-          listener.live(true);
           const events = lines.filter(isEvent);
           if (events.length > 0) listener.onEvents(events);
         }
+        isLive = true;
       }
     } catch {
       // Every error is followed by another try.
@@ -68,7 +72,7 @@ export async function follow(
     }
     if (signal.aborted) return;
     if (document.hidden) continue;
-    listener.live(false);
-    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    listener.live(isLive);
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }

@@ -31,5 +31,13 @@ t.test('a user finds a failed task and retries it', async (t) => {
   await page.getByRole('button', { name: 'Retry', exact: true }).click();
   await page.locator('.task-attempts > li').nth(1).waitFor();
   t.equal((await cluster.client.getTask('broken')).attempts.length, 2);
+  // All windows share six connections, so none of them may be held.
+  await cluster.client.submit({ id: 'long', run: { type: 'exec', argv: ['sleep', '300'] } });
+  for (let windows = 1; windows < 8; windows++) {
+    const next = await page.context().newPage();
+    await next.goto(`${cluster.local.addresses[0]}/tasks/long`);
+    await next.getByText('live, ').waitFor();
+  }
+  await cluster.client.cancel('long');
   t.same(wrong, [], 'no script failed, and the content security policy blocked nothing');
 });

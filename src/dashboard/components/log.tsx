@@ -5,8 +5,8 @@ import { untilVisible } from '../hooks.js';
 import { count, stripColours } from '../text.js';
 import { Section } from './common.js';
 
-const WAIT_MS = 10_000;
-const RETRY_MS = 1000;
+/** A request that waited for output would hold one of the browser's six connections. */
+const POLL_MS = 500;
 /** Only the end of longer output is shown: `quorate logs` prints all of it. */
 const MAX_CHARS = 200_000;
 
@@ -59,7 +59,7 @@ async function read(
     await untilVisible();
     const page: LogPage | 'deleted' | null = await callApi('getLog', {
       params: { id },
-      query: { ...position, wait: WAIT_MS },
+      query: position,
     }).catch(({ code }: ApiError) => (code === 'taskNotFound' ? 'deleted' : null));
     if (signal.aborted || page === 'deleted') return;
     if (page !== null) {
@@ -76,8 +76,8 @@ async function read(
       if (next === null) return;
       const same = next.epoch === position.epoch && next.from === position.from;
       position = next;
-      if (!same || missing === null) continue;
+      if (!same) continue;
     }
-    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }

@@ -47,6 +47,11 @@ function QueueInScope({ id, role, scope, query }: DetailProps) {
       <ErrorMessage error={error} />
       {queue !== null && (
         <>
+          {Object.values(queue.counts).every((tasks) => tasks === 0) && (
+            <p class="quiet">
+              This queue has no tasks. Any name is a queue, so check its spelling.
+            </p>
+          )}
           <Cause queue={queue} seesNodes={scope === undefined} />
           <Figures queue={queue} />
           <FinishedTasks queue={id} query={query} />

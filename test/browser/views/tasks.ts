@@ -273,6 +273,22 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   await page.getByText('1 of 1 made due.').waitFor();
   t.equal((await client.getTask('many-9')).pendingReason, 'noSuchNode', 'run now in bulk');
 
+  const second = createGate();
+  await page.route(/many-2\/cancel/, (route) => second.opened.then(() => route.continue()));
+  await page.goto(`${demo.address}/queues`);
+  await page.evaluate(
+    `history.pushState(null, '', '${LIST}&handler=absent'); dispatchEvent(new Event('popstate'))`,
+  );
+  await begin('Cancel', MANY);
+  await button(page, `Cancel ${MANY} tasks`).click();
+  await page.getByText(`2 of ${MANY} cancelled…`).waitFor();
+  const warning = page.waitForEvent('dialog');
+  await page.goBack();
+  await page.getByRole('heading', { name: 'Queues', level: 1 }).waitFor();
+  second.open();
+  t.match((await warning).message(), `stopped: 3 of ${MANY} tasks cancelled`, 'Back says so');
+  await (await warning).dismiss();
+
   await page.goto(`${demo.address}/tasks?queue=images`);
   await rows(page).first().waitFor();
   await demo.inspect(t, page, 'tasks');

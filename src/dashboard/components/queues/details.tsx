@@ -76,7 +76,13 @@ const REASONS: { readonly [Reason in PendingReason]: string } = {
 };
 
 export function TaskCounts({ queue }: { readonly queue: QueueView }) {
-  const { name, counts, pendingReasons } = queue;
+  const { name, counts, bottleneck } = queue;
+  const { limit, capacity } = queue.pendingReasons;
+  // In the moment in which the rate allows a start, the manager counts all tasks as free to start.
+  const pendingReasons =
+    bottleneck?.code === 'rateLimit'
+      ? { ...queue.pendingReasons, limit: limit + capacity, capacity: 0 }
+      : queue.pendingReasons;
   const row = (state: keyof typeof counts, label: string) => (
     <tr>
       <th scope="row">

@@ -27,12 +27,13 @@ export function LimitsDialog({
     onChange();
   });
   useEffect(() => dialog.current?.showModal(), []);
-  const input = (path: string, label: string, placeholder: string) => (
+  const input = (path: string, label: string, placeholder: string, disabled = false) => (
     <label>
       {label}
       <input
         value={fields[path]}
         placeholder={placeholder}
+        disabled={disabled}
         autocomplete="off"
         onInput={({ currentTarget: { value } }) =>
           setFields((before) => ({ ...before, [path]: value }))
@@ -45,8 +46,8 @@ export function LimitsDialog({
       <legend>{legend}</legend>
       {input(`${prefix}concurrency`, 'Concurrency', 'no limit')}
       {input(`${prefix}max`, 'Rate: starts', 'no limit')}
-      {input(`${prefix}per`, 'Per', '1s')}
-      {input(`${prefix}burst`, 'Burst', 'as starts')}
+      {input(`${prefix}per`, 'Per', '1s', fields[`${prefix}max`] === '')}
+      {input(`${prefix}burst`, 'Burst', 'as starts', fields[`${prefix}max`] === '')}
     </fieldset>
   );
   return (
@@ -112,7 +113,7 @@ function toOptions(fields: Fields): Record<string, unknown> {
     const burst = number(`${prefix}burst`) ?? undefined;
     return {
       concurrency: number(`${prefix}concurrency`),
-      rateLimit: max === null ? null : { max, per: text(`${prefix}per`) || '1s', burst },
+      rateLimit: max === null ? null : { max, per: number(`${prefix}per`) ?? '1s', burst },
     };
   };
   return {

@@ -8,7 +8,7 @@ import { sleep } from '../tasks/search.js';
 
 /** One step of a search ends after this many failures or requests. */
 const MAX_FAILURES = 5000;
-const MAX_REQUESTS = 25;
+const MAX_REQUESTS = 100;
 /** A search of many requests is repeated less often, so that an open page adds little load. */
 const POLL_MS_PER_REQUEST = 5000;
 

@@ -59,7 +59,14 @@ export function BulkDialog(props: BulkProps) {
     const onProgress = (progress: Progress): void => setStep({ name: 'run', plan, progress });
     onProgress({ done: 0, failed: 0, errors: [], fatal: null });
     exit.current?.focus();
+    const warn = (event: Event): void => event.preventDefault();
+    addEventListener('beforeunload', warn);
     const progress = await applyToAll(action, plan.targets, onProgress, signal);
+    removeEventListener('beforeunload', warn);
+    if (dialog.current === null)
+      alert(
+        `You have left the page, so the action has stopped: ${count(progress.done)} of ${pluralize(plan.targets.length, 'task')} ${action.done}.`,
+      );
     setStep({ name: 'report', plan, progress });
   };
   const total = step.name === 'search' ? null : step.plan.targets.length;

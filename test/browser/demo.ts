@@ -67,7 +67,7 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
       const { page, wrong } = await openPage(browser, 'about:blank', { ignoreHTTPSErrors: true });
       t.teardown(async () => {
         // Shows where a failed test stood.
-        if (!t.passing())
+        if (!t.passing() && !page.isClosed())
           await page.screenshot({ path: join(SCREENSHOTS, `failed-${t.name}-${as}.png`) });
         await page.context().close();
         if (wrong.length > 0) throw new Error(`${path} as ${as}: ${wrong.join('\n')}`);

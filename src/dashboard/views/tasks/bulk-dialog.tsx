@@ -45,14 +45,16 @@ export function BulkDialog(props: BulkProps) {
   const [controller] = useState(() => new AbortController());
   const dialog = useRef<HTMLDialogElement>(null);
   const { signal } = controller;
-  useLayoutEffect(() => dialog.current?.showModal(), []);
+  useLayoutEffect(() => {
+    dialog.current?.showModal();
+    return () => controller.abort();
+  }, []);
   useEffect(() => {
     if (rows === null)
       findTargets(props, (found) => setStep({ name: 'search', found, error: null }), signal).then(
         (plan) => setStep({ name: 'confirm', plan }),
         ({ message }: Error) => setStep({ name: 'search', found: 0, error: message }),
       );
-    return () => controller.abort();
   }, []);
   const exit = useRef<HTMLButtonElement>(null);
   const run = async (plan: Plan): Promise<void> => {

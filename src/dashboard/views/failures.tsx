@@ -66,7 +66,7 @@ function FilterForm({ filter }: { readonly filter: Filter }) {
   const spans = new Map([[since, `since ${since}`], ...SPANS]);
   return (
     <form
-      class="failure-filters"
+      class="filter"
       aria-label="Filters"
       onSubmit={(event) => {
         event.preventDefault();

@@ -11,6 +11,8 @@ import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';
 import { BLOCKS } from './pages.js';
 
+t.setTimeout(0);
+
 const SERVER = join(import.meta.dirname, 'instance-server.js');
 const NO_TRAEFIK =
   spawnSync('traefik', ['version']).error !== undefined &&
@@ -170,7 +172,6 @@ if (NO_ENGINE === false && !hasOwnNetwork()) {
   const child = spawn('unshare', ['--net', ...command, import.meta.filename], { stdio: 'inherit' });
   process.exitCode = (await once(child, 'exit'))[0] ?? 1;
 } else {
-  t.setTimeout(0);
   // The tests mostly wait for the shutdown delay.
   t.jobs = 2;
   t.test('programs', { skip: NO_TRAEFIK, timeout: 0 }, (t) =>

@@ -41,7 +41,15 @@ export function faults(verdict: Verdict): Record<string, readonly string[]> {
 /** A directory that is gone after the test. */
 export function temporary(t: Test): string {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-e2e-'));
-  t.teardown(() => rmSync(directory, { recursive: true, force: true, maxRetries: 3 }));
+  const remove = (): void => rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
+  t.teardown(() => {
+    try {
+      remove();
+    } catch {
+      // A task still writes here. An error would skip the teardown that stops its cluster.
+      process.once('exit', remove);
+    }
+  });
   return directory;
 }
 

@@ -170,6 +170,7 @@ t.test('cut links', { timeout: 0, skip: NO_NAMESPACES }, async (t) => {
   t.equal(journal.overlaps, 0, 'no quorum');
   t.match((await client.getTask('cut')).attempts, [{ outcome: 'lost' }, { outcome: 'lost' }]);
   await client.cancel('cut');
+  await client.waitFor('cut');
 });
 
 t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {

@@ -274,7 +274,8 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   t.equal((await client.getTask('many-9')).pendingReason, 'noSuchNode', 'run now in bulk');
 
   const second = createGate();
-  await page.route(/many-2\/cancel/, (route) => second.opened.then(() => route.continue()));
+  // The third one, because the retried tasks now come last.
+  await page.route(/many-8\/cancel/, (route) => second.opened.then(() => route.continue()));
   await page.goto(`${demo.address}/queues`);
   await page.evaluate(
     `history.pushState(null, '', '${LIST}&handler=absent'); dispatchEvent(new Event('popstate'))`,

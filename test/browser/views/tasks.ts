@@ -277,6 +277,7 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   // The third one, because the retried tasks now come last.
   await page.route(/many-8\/cancel/, (route) => second.opened.then(() => route.continue()));
   await page.goto(`${demo.address}/queues`);
+  await page.getByRole('heading', { name: 'Queues', level: 1 }).waitFor();
   await page.evaluate(
     `history.pushState(null, '', '${LIST}&handler=absent'); dispatchEvent(new Event('popstate'))`,
   );

@@ -3,7 +3,7 @@
  * these types, and this test checks arithmetic.
  */
 import { join, relative } from 'node:path';
-import t from 'tap';
+import t from './exact-tap.js';
 import { type Expression, type Node, type SourceFile, SyntaxKind } from 'typescript/unstable/ast';
 import * as is from 'typescript/unstable/ast/is';
 import { API, type Project, type Type } from 'typescript/unstable/sync';

@@ -1,7 +1,7 @@
 /** Documents and comments may refer only to files, headings and decisions that exist. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, normalize, relative } from 'node:path';
-import t from 'tap';
+import t from './exact-tap.js';
 import { E2E_FILES } from './e2e-files.js';
 import { packageRoot } from './package-root.js';
 

@@ -4,7 +4,7 @@
  */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
-import t from 'tap';
+import t from './exact-tap.js';
 import { packageRoot } from './package-root.js';
 
 const root = packageRoot();
@@ -348,6 +348,30 @@ t.test('every file is imported somewhere: unused files must be deleted', async (
   for (const source of sources)
     if (!read.has(source.path) && !entryPoints.includes(source.path))
       broken.push(`${source.path} is imported by nothing`);
+  t.same(broken, []);
+});
+
+t.test('tests compare exactly: a loose assertion passes on a wrong result', async (t) => {
+  const loose: readonly [RegExp, string][] = [
+    [
+      /\bt\.(?:has|notHas|matchOnly|matchStrict|notMatchOnly|notMatchStrict)\w*\(/,
+      'use t.match, t.notMatch or t.same',
+    ],
+    // tap takes a string in this place for the title, and then accepts any error.
+    [
+      /\bt\.(?:throws|rejects)\((?:[^(),]|\((?:[^()]|\([^()]*\))*\))*(?:,\s*'')?,?\s*\)/,
+      'give a pattern for the error',
+    ],
+  ];
+  const broken: string[] = [];
+  for (const { path, code, imports } of walk(join(root, 'test')).map(readSource)) {
+    if (path !== 'test/exact-tap.ts' && imports.some(({ from }) => from === 'tap'))
+      broken.push(`${path} imports tap: import test/exact-tap.ts in its place`);
+    for (const [pattern, advice] of loose) {
+      const found = pattern.exec(code);
+      if (found !== null) broken.push(`${path} has "${found[0]}": ${advice}`);
+    }
+  }
   t.same(broken, []);
 });
 

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core';
-import type { Test } from 'tap';
+import type { Test } from '../exact-tap.js';
 
 const BROWSER_PATHS = [
   process.env['CHROMIUM'] ?? '',

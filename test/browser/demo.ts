@@ -3,7 +3,7 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import type { AxeResults } from 'axe-core';
 import type { Browser, Page } from 'playwright-core';
-import type { Test } from 'tap';
+import type { Test } from '../exact-tap.js';
 import { runDemo } from '../../src/cli/lib/demo/demo.js';
 import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../../src/cli/lib/demo/machines.js';
 import type { QuorateClient } from '../../src/client/index.js';

@@ -1,7 +1,7 @@
 /** `make screenshots`: takes the pictures of docs/images from the demo, once it has some history. */
 import { join } from 'node:path';
 import type { Page } from 'playwright-core';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import { packageRoot } from '../package-root.js';
 import { openBrowser } from './browser.js';

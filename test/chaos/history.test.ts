@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { runHistory } from './history.js';
 
 /** The short form of `make chaos`: two faults. `make test-long` runs them all. */

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { MAX_GROWTH_MIB, runHostile } from './hostile.js';
 
 // Fixed, because not every seed meets each status. `make test-long` tries other seeds.

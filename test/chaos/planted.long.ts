@@ -1,7 +1,8 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from 'tap';
+import { containing } from '../pattern.js';
+import t from '../exact-tap.js';
 import { ask } from '../mutants/check.js';
 import { type Mutant, unit } from '../mutants/mutant.js';
 import { MUTANTS } from '../mutants/mutants.js';
@@ -19,7 +20,7 @@ t.test(
     await slot.break(MUTANTS.find(({ id }) => id === 'leader-reads-alone') as Mutant);
     t.match(await ask(slot, unit('a frozen leader that wakes up partitioned')), {
       kind: 'seen',
-      text: 'linearizable',
+      text: containing('linearizable'),
     });
   },
 );

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { runPrograms } from './programs.js';
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);

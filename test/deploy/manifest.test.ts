@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { parseAllDocuments } from 'yaml';
 import { packageRoot } from '../package-root.js';
 import { resolveEnv } from './pod-env.js';

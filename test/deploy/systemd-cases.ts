@@ -2,7 +2,7 @@
  * Follows the systemd section of docs/deploy.md in the guest, with a worker beside a manager.
  * systemd-guest.ts starts this file.
  */
-import t, { type Test } from 'tap';
+import t, { type Test } from '../exact-tap.js';
 import { QuorateClient } from '../../src/client/index.js';
 import type { TaskRequest } from '../../src/protocol/schemas.js';
 import { eventually, Guest, GUEST_ADDRESS, STEP_TIMEOUT_MS } from './guest.js';
@@ -181,7 +181,7 @@ t.test(
     await guest.reboot();
     t.match(
       await finished(id),
-      { state: 'succeeded', result: { output: 'quorate-task' } },
+      { state: 'succeeded', result: { output: /^quorate-task\b/ } },
       'it has not lost its only attempt',
     );
     t.match(await client.getTask('task-1'), { state: 'succeeded' });

@@ -6,7 +6,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../exact-tap.js';
 import { packageRoot } from '../package-root.js';
 import { startCli } from '../e2e/cluster.js';
 import { freePort, until } from '../unit/manager/process-helpers.js';

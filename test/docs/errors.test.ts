@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { ERROR_STATUS, type ErrorCode } from '../../src/protocol/errors.js';
 import { ERRORS, SECTIONS } from './error-table.js';
 import { checkPage, formatTable } from './generated.js';

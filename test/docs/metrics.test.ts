@@ -1,5 +1,5 @@
 import { Registry } from 'prom-client';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { Trio } from '../unit/manager/trio.js';
 import { setUp } from '../unit/worker/helpers.js';
 import { checkPage, formatTable } from './generated.js';

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { packageVersion } from '../../src/package.js';
 import { createOpenApi } from '../../src/protocol/openapi.js';
 import { checkFile } from './generated.js';

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { checkPage } from './generated.js';
 import { renderSdkReference } from './sdk-reference.js';
 

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { checkFile } from './generated.js';
 import { drawSpeedChart } from './speed-chart.js';
 

@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { environmentFor, startCli, temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
@@ -82,7 +82,10 @@ t.test('attempts on real processes', async (t) => {
     for (const node of ['plain', 'threads']) {
       const file = join(directory, node);
       const [first] = await runMany(3, 'limited', { file }, { ...on(node), maxAttempts: 1 });
-      t.match(first, { attempts: [{ outcome: 'postponed' }], result: { value: 1 } });
+      t.match(first, {
+        attempts: [{ outcome: 'postponed' }, { outcome: 'succeeded' }],
+        result: { value: 1 },
+      });
       t.equal(readFileSync(file, 'utf8'), '()()()()');
     }
   });
@@ -102,7 +105,7 @@ t.test('attempts on real processes', async (t) => {
     t.match(await client.getTask('stuck'), {
       state: 'cancelled',
       attempt: 1,
-      result: { output: 'started' },
+      result: { output: 'started\n' },
     });
 
     await client.submit(

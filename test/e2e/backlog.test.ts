@@ -2,7 +2,7 @@
  * Real managers with a heap of 256 MiB are filled with each kind of task until they reject submits.
  * LONG=1 runs all kinds, and KIND=NAME one.
  */
-import t from 'tap';
+import t from '../exact-tap.js';
 import type { TaskRequest } from '../../src/protocol/schemas.js';
 import { submitUntil } from './fill.js';
 import { TestCluster, waitFor } from './cluster.js';

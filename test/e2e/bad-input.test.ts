@@ -7,7 +7,7 @@ import { request as httpRequest } from 'node:http';
 import { connect, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { type Clock, systemClock } from '../../src/clock.js';
 import { silentLogger } from '../../src/logger.js';
 import type { RunningManager } from '../../src/manager/manager.js';

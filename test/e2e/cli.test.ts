@@ -1,6 +1,7 @@
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import { containing } from '../pattern.js';
+import t from '../exact-tap.js';
 import { freePort } from '../../src/cli/lib/local/children.js';
 import {
   type CliCall,
@@ -91,7 +92,7 @@ t.test('the CLI commands', async (t) => {
     t.match(await cluster.cli('run', '--quiet', '--', 'sh', '-c', turns), {
       code: 0,
       stdout: '1\n3\n',
-      stderr: '2\n\ufffd',
+      stderr: containing('2\n\ufffd'),
     });
     t.match(
       await cluster.cli(
@@ -668,7 +669,7 @@ t.test('the CLI commands', async (t) => {
     });
     t.match(
       await leftBy(['cancel', 'with-env', 'nobody']),
-      { code: /[45]/, stderr: /nobody/ },
+      { code: 5, stderr: /nobody/ },
       'the second is reported too',
     );
   });

@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, existsSync, mkdirSync, mkdtempSync, openSync, rmSync } from 'node:fs';
 import { devNull, tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Test } from 'tap';
+import type { Test } from '../exact-tap.js';
 import { everyView, readJournals, sameRevision } from '../../bench/demo/evidence.js';
 import { type Evidence, judge, type Verdict } from '../../bench/demo/verdict.js';
 import { formatExit } from '../../src/cli/lib/local/children.js';

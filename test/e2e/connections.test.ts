@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);

@@ -3,7 +3,7 @@ import { execSync, spawnSync } from 'node:child_process';
 import { existsSync, mkdtempSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas.js';
 import { systemClock } from '../../src/clock.js';

@@ -4,7 +4,7 @@
  */
 import { chmodSync, existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../exact-tap.js';
 import type { Child } from '../../src/cli/lib/local/children.js';
 import { systemClock } from '../../src/clock.js';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas.js';

@@ -8,7 +8,7 @@ import type { ClientRequest, IncomingMessage } from 'node:http';
 import { Agent, request } from 'node:https';
 import type { Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { systemClock } from '../../src/clock.js';
 import { type CertificateAuthority, ROLES, type Role } from '../../src/model/access.js';

@@ -2,7 +2,7 @@
  * The dashboard in a real browser: a failed task is seen, and tried again. All views:
  * test/browser/demo.long.ts.
  */
-import t from 'tap';
+import t from '../exact-tap.js';
 import { openBrowser, openPage } from '../browser/browser.js';
 import { TestCluster } from './cluster.js';
 

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { waitUntilFilled } from '../browser/filled.js';
 import { isAlive, startCli, temporary, waitFor } from './cluster.js';
@@ -42,7 +42,8 @@ t.test('dev --demo: live work through a failover and a restart, and nothing left
   const urls = endpoints.map(({ host, ports }) => `http://${host}:${ports['http']}/`);
   t.equal(await (await fetch(urls[0] as string)).text(), 'release 1.18.2\n');
   await stop();
-  for (const url of urls) await t.rejects(fetch(url), 'no instance is left');
+  for (const url of urls)
+    await t.rejects(fetch(url), { message: 'fetch failed' }, 'no instance is left');
 
   const again = await start();
   await waitFor('the next release', () => again.client.getWorkflow('release-2').catch(() => null));

@@ -9,7 +9,7 @@ import {
   writeSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { faults, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);

@@ -1,5 +1,5 @@
 /** Reads events while real leaders are killed, and compares them with the record of changes. */
-import t from 'tap';
+import t from '../exact-tap.js';
 import {
   type AuditEvent,
   type EventView,

@@ -1,7 +1,8 @@
 /** Inputs and results pass the command line, followers, workers and disks unchanged. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import { containing } from '../pattern.js';
+import t from '../exact-tap.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
@@ -23,8 +24,11 @@ t.test('large numbers and unusual files', { timeout: 0 }, async (t) => {
 
   t.equal(await cli('run', '--quiet', '--id', 'run', ...echo), `${INTEGERS}\n`);
   t.equal((await cli('tasks', 'run')).split(INTEGERS).length, 3, 'as input and as value');
-  t.hasStrict((await client.getTask('run')).result?.value, { id: 9007199254740993n });
-  t.match(await cli('schedules', 'add', 'often', '--json', '--every', '1s', ...echo), INTEGERS);
+  t.match((await client.getTask('run')).result?.value, { id: 9007199254740993n });
+  t.match(
+    await cli('schedules', 'add', 'often', '--json', '--every', '1s', ...echo),
+    containing(INTEGERS),
+  );
   await waitFor(
     'a scheduled run with the same result',
     async () =>
@@ -35,7 +39,10 @@ t.test('large numbers and unusual files', { timeout: 0 }, async (t) => {
   const file = join(temporary(t), 'tasks');
   for (const encoding of ['utf8', 'utf16le'] as const) {
     writeFileSync(file, `\ufeff${line(encoding, FRACTION)}\r\n\r\n`, encoding);
-    t.match(await cli('submit', '--file', file, '--wait', '--json'), `"input":${FRACTION}`);
+    t.match(
+      await cli('submit', '--file', file, '--wait', '--json'),
+      containing(`"input":${FRACTION}`),
+    );
   }
   writeFileSync(file, line('latin1', '"café"'), 'latin1');
   t.match(await cli('submit', '--file', file), /not valid for encoding utf-8/);
@@ -61,5 +68,5 @@ t.test('large numbers and unusual files', { timeout: 0 }, async (t) => {
   await cluster.restart(follower);
   for (const id of ['run', 'json', 'x-ndjson'])
     t.equal((await get(`${api}/tasks/${id}?consistency=stale`)).split(INTEGERS).length, 3, id);
-  t.match(await cli('schedules', '--json'), INTEGERS);
+  t.match(await cli('schedules', '--json'), containing(INTEGERS));
 });

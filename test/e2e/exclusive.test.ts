@@ -5,7 +5,7 @@ import { chmodSync, cpSync, existsSync, readFileSync, rmSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../exact-tap.js';
 import type { Child } from '../../src/cli/lib/local/children.js';
 import type { TaskRequest } from '../../src/protocol/schemas.js';
 import { Links } from '../chaos/links.js';
@@ -168,7 +168,10 @@ t.test('cut links', { timeout: 0, skip: NO_NAMESPACES }, async (t) => {
   links.heal();
   await journal.untilNextAttempt();
   t.equal(journal.overlaps, 0, 'no quorum');
-  t.match((await client.getTask('cut')).attempts, [{ outcome: 'lost' }, { outcome: 'lost' }]);
+  t.match((await client.getTask('cut')).attempts.slice(0, 2), [
+    { outcome: 'lost' },
+    { outcome: 'lost' },
+  ]);
   await client.cancel('cut');
   await client.waitFor('cut');
 });

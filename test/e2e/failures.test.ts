@@ -1,5 +1,5 @@
 /** `quorate failures` on a real cluster. */
-import t from 'tap';
+import t from '../exact-tap.js';
 import { type ErrorGroup, QuorateClient } from '../../src/client/index.js';
 import { TestCluster } from './cluster.js';
 

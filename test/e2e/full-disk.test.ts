@@ -1,7 +1,7 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import type { Child } from '../../src/cli/lib/local/children.js';
 import { TestCluster, waitFor } from './cluster.js';
 import { enterMountNamespace } from './mounts.js';
@@ -76,7 +76,7 @@ t.test(
     rmSync(other);
     await cluster.restart(1);
     for (const id of acknowledged)
-      t.has(await cluster.client.getTask(id), { state: 'pending', run: { input: INPUT } }, id);
+      t.match(await cluster.client.getTask(id), { state: 'pending', run: { input: INPUT } }, id);
     await submitUntil(200);
   },
 );

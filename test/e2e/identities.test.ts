@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../exact-tap.js';
 import { environmentFor, temporary, TestCluster, waitFor } from './cluster.js';
 import { fetchWith } from './http.js';
 

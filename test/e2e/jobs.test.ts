@@ -15,7 +15,7 @@ import {
   TaskFailedError,
   Worker,
 } from 'quorate';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { type Static, type TSchema, Type } from 'typebox';
 import { Value } from 'typebox/value';
 import * as v from 'valibot';

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../exact-tap.js';
 import { getRecord } from '../../bench/demo/evidence.js';
 import { type Acknowledgement, longestGap, type TaskRecord } from '../../bench/demo/verdict.js';
 import { QuorateClient } from '../../src/client/index.js';

@@ -1,7 +1,7 @@
 /** Logs of real programs on real workers, with dying leaders, dying workers and slow readers. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../exact-tap.js';
 import type { LogChunk } from '../../src/client/index.js';
 import { EXIT } from '../../src/cli/lib/exit.js';
 import { TestCluster, temporary, waitFor } from './cluster.js';

@@ -1,7 +1,7 @@
 /** Writes that were carried out, but whose response never arrived. */
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { cli, startCli, TestCluster, temporary, waitFor } from './cluster.js';
 import { startProxy } from './proxy.js';

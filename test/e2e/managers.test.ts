@@ -5,7 +5,7 @@
 import type { ChildProcess } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../exact-tap.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { freePort } from '../unit/manager/process-helpers.js';
 import { type CliCall, type CliResult, cli, startCli, temporary, waitFor } from './cluster.js';

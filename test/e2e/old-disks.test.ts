@@ -5,7 +5,7 @@
  */
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { serverId } from '../../raft/ids.js';
 import { PeerStore } from '../../storage/peer-book.js';
 import { sameRevision } from '../../bench/demo/evidence.js';

@@ -5,7 +5,8 @@
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import { containing } from '../pattern.js';
+import t from '../exact-tap.js';
 import { freePort, type LocalManager, allocateManagers } from '../../src/cli/lib/local/children.js';
 import { readKeyring } from '../../src/manager/keys/keyring.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
@@ -280,7 +281,7 @@ t.test(
       (await terminal.run('quorate tasks --state succeeded')).includes('kept'),
     );
     t.match(await terminal.run('quorate nodes'), /^build-1 +ready .* workers/m);
-    t.notMatch(await terminal.run('quorate ca --json'), oldCa);
+    t.notMatch(await terminal.run('quorate ca --json'), containing(oldCa.trim()));
     for (const place of [m1, m2]) t.same(await statuses(place), ['401', '401', '401', '401']);
   },
 );

@@ -5,7 +5,7 @@
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { packageRoot } from '../package-root.js';
 import { promtool } from '../unit/metrics/rules.js';
 import { TestCluster } from './cluster.js';

@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import type { Test } from 'tap';
+import type { Test } from '../exact-tap.js';
 import { packageRoot } from '../package-root.js';
 import { CLI, temporary, waitFor } from './cluster.js';
 

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import { TestCluster } from './cluster.js';
 

@@ -6,7 +6,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { freePort } from '../../src/cli/lib/local/children.js';
 import { RULES } from '../unit/metrics/rules.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';

@@ -1,6 +1,6 @@
 import { createServer, type IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import type { Test } from 'tap';
+import type { Test } from '../exact-tap.js';
 import { type Credentials, fetchWith } from './http.js';
 
 /**

@@ -1,5 +1,6 @@
 /** Queues through the SDK, the API, the command line and Prometheus, on real managers with TLS. */
-import t from 'tap';
+import { containing } from '../pattern.js';
+import t from '../exact-tap.js';
 import type { QueueOptions } from '../../src/client/index.js';
 import { Worker } from '../../src/worker/index.js';
 import { TestCluster, waitFor } from './cluster.js';
@@ -16,7 +17,7 @@ t.test('invalid settings are rejected with their field, and change nothing', asy
     retention: { succeeded: '1h', failed: '30d' },
     defaults: { maxAttempts: 8, timeout: '30s' },
   });
-  t.has(settings, {
+  t.match(settings, {
     rateLimit: { per: 1000 },
     retention: { succeeded: 3_600_000 },
     defaults: { timeout: 30_000 },
@@ -58,11 +59,11 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
     code: 'queueFull',
     message: /queue mail .* maxPending of 2/,
   });
-  t.has(JSON.parse(await cli('tasks --queue mail --group cron --json')), {
+  t.match(JSON.parse(await cli('tasks --queue mail --group cron --json')), {
     queue: 'mail',
     maxAttempts: 8,
   });
-  t.has(await client.getQueue('mail'), { pendingReasons: { noSuchNode: 2 }, groups: 2 });
+  t.match(await client.getQueue('mail'), { pendingReasons: { noSuchNode: 2 }, groups: 2 });
   t.equal(await cli('tasks --queue mail --pending-reason paused --json'), '');
   await cli('queues pause mail');
   t.match(await cli('queues'), /^mail +paused +0 +2 +0 +0 .* paused( by .*)?$/m);
@@ -71,7 +72,7 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
     await cli('queues mail'),
     /^held back by +paused.*\nthroughput +[\d.]+ a minute in the last /m,
   );
-  t.has(await client.resetQueue('mail'), { paused: true, settings: { maxPending: null } });
+  t.match(await client.resetQueue('mail'), { paused: true, settings: { maxPending: null } });
   await client.cancel((await client.submit('mail', null)).id);
   t.match(
     await cli('queues mail --history 24h'),
@@ -93,9 +94,9 @@ t.test('lists have pages, and metrics have bounded labels', async (t) => {
     );
     return pages.find((page) => page.includes('quorate_queue_tasks{'));
   });
-  t.match(text, 'quorate_queue_pending_tasks{queue="mail",reason="paused"} 2\n');
-  t.match(text, 'quorate_queue_tasks{queue="(others)",state="pending"} 21\n');
-  t.match(text, 'quorate_queue_oldest_due_age_seconds{queue="(others)"} 0\n');
+  t.match(text, containing('quorate_queue_pending_tasks{queue="mail",reason="paused"} 2\n'));
+  t.match(text, containing('quorate_queue_tasks{queue="(others)",state="pending"} 21\n'));
+  t.match(text, containing('quorate_queue_oldest_due_age_seconds{queue="(others)"} 0\n'));
 });
 
 t.test('a bulk retry keeps the order of a group', async (t) => {
@@ -144,7 +145,7 @@ t.test('limits and order hold across two workers and a failover', async (t) => {
   );
   await waitFor('two starts', () => started.length >= 2);
   await cluster.killLeader();
-  t.has(await client.getQueue('step'), { pendingReasons: { limit: 28 } });
+  t.match(await client.getQueue('step'), { pendingReasons: { limit: 28 } });
   await client.updateQueue('step', { concurrency: 9 });
   await waitFor('the third group', () => started.includes(2));
   t.match((await client.explain('s3')).summary, /\bs0\b/, 'explain names the task ahead');

@@ -4,7 +4,7 @@
  */
 import { chmodSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { cli, startCli, temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);

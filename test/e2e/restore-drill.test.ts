@@ -1,7 +1,7 @@
 /** A backup is restored beside the live cluster, and started with the live flags. */
 import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { type Child, type LocalManager, managerArgs } from '../../src/cli/lib/local/children.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { freePort } from '../unit/manager/process-helpers.js';

@@ -1,7 +1,7 @@
 /** Runs the commands in docs/runbook.md verbatim, with the placeholders filled in. */
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../exact-tap.js';
 import type { LocalManager } from '../../src/cli/lib/local/children.js';
 import { packageRoot } from '../package-root.js';
 import { type CliCall, type CliResult, startCli, TestCluster, waitFor } from './cluster.js';

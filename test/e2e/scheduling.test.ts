@@ -1,5 +1,6 @@
 /** Reservations and parking at a real manager. */
-import t from 'tap';
+import { containing } from '../pattern.js';
+import t from '../exact-tap.js';
 import { Worker } from '../../src/worker/index.js';
 import { cli, environmentFor, TestCluster, waitFor } from './cluster.js';
 
@@ -40,7 +41,7 @@ t.test('a large urgent task starts next, beside a parked backlog', { timeout: 0 
     t.match(await client.getTask('s0'), { state: 'pending', pendingReason: 'capacity' });
     const { stdout } = await cli(t, ['explain', 'large'], { managers });
     t.match(stdout, /pending \(capacity\).*number 1 .*160 more pending.*n is reserved for it/s);
-    t.notMatch(stdout, '--priority');
+    t.notMatch(stdout, containing('--priority'));
     await finish('d');
     await waitFor('all tasks to start', () => started.length === 161);
     t.equal(started[0], 'large');

@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { QuorateClient, Worker } from '../../src/index.js';
 import { silentLogger } from '../../src/logger.js';
 import { packageRoot } from '../package-root.js';

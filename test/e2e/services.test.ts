@@ -1,7 +1,7 @@
 /** Services through the command line, with real programs. traefik.long.ts adds load and containers. */
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';
 import { BLOCKS } from './pages.js';
 

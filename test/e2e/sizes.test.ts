@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { createHash } from 'node:crypto';
 import { faults, TestCluster } from './cluster.js';
 

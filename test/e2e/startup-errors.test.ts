@@ -4,7 +4,8 @@
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import { containing } from '../pattern.js';
+import t from '../exact-tap.js';
 import { freePort } from '../unit/manager/process-helpers.js';
 import { type CliCall, type CliResult, cli, startCli, temporary, waitFor } from './cluster.js';
 
@@ -90,7 +91,10 @@ const FAILURES: readonly (readonly [name: string, args: string[], code: number, 
   ];
 for (const [name, args, code, error] of FAILURES)
   await t.test(`${name} exits with ${error}`, async (t) => {
-    t.match(await getExit(startCli(t, args, { env })), { code, stderr: `error [${error}]` });
+    t.match(await getExit(startCli(t, args, { env })), {
+      code,
+      stderr: containing(`error [${error}]`),
+    });
   });
 
 const WAITS: readonly (readonly [name: string, args: string[], output: string])[] = [

@@ -1,4 +1,5 @@
-import t from 'tap';
+import { containing } from '../pattern.js';
+import t from '../exact-tap.js';
 import { startCli, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
@@ -41,7 +42,7 @@ t.test('the CLI joins, updates and deletes tasks, and limits tokens', async (t) 
     await cluster.cli('purge', '--older-than', '0', '--queue', 'default', '--state', 'cancelled'),
     { stdout: /^1 finished task deleted/ },
   );
-  t.match(await cluster.cli('delete', 'new'), { code: 0, stdout: 'new  deleted' });
+  t.match(await cluster.cli('delete', 'new'), { code: 0, stdout: containing('new  deleted') });
   t.same((await client.listTasks()).tasks, []);
 
   await cluster.cli('tokens', 'create', 'team', '--role', 'read', '--queue', 'a-*', '--queue', 'b');

@@ -3,7 +3,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { appendFileSync, existsSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../exact-tap.js';
 import { freePort } from '../../src/cli/lib/local/children.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import type { ServiceDefinition } from '../../src/protocol/service-schemas.js';

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { QuorateClient, type TaskList } from '../../src/client/index.js';
 import { systemClock } from '../../src/clock.js';
 import { faults, TestCluster, waitFor } from './cluster.js';

@@ -3,7 +3,8 @@ import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import t from 'tap';
+import { containing } from '../pattern.js';
+import t from '../exact-tap.js';
 import type { QuorateClient, WorkflowView } from '../../src/client/index.js';
 import { packageRoot } from '../package-root.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';
@@ -51,7 +52,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
   t.match((await cli('workflows p')).stdout, /^p:merge +succeeded +w1 .* p:frames, p:number$/m);
   t.match(
     (await cli(`submit --id p --max-attempts 1 --file ${file} --json`)).stdout,
-    '"existing":true',
+    containing('"existing":true'),
   );
 
   const failSecond = ['sh', '-c', 'echo $QUORATE_ARRAY_INDEX; [ $QUORATE_ARRAY_INDEX != 2 ]'];
@@ -66,7 +67,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     stderr: /a has failed because of task a:2/,
   });
   const { stdout } = await cli('run --depends-on a=failed -- sh -c', 'cat $QUORATE_RESULTS_FILE');
-  t.has(
+  t.match(
     stdout
       .trim()
       .split('\n')
@@ -74,20 +75,26 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     [{ id: 'a:1', output: '1\n' }, { state: 'failed', exitCode: 1 }, { id: 'a:3' }],
   );
   t.match((await cli('retry a:2')).stderr, /or --dependents: b\n/);
-  t.match(await cli('run --depends-on nothing -- true'), { code: 4, stderr: 'dependencyNotFound' });
-  t.match(await cli('submit --array 5 -- true'), { code: 2, stderr: 'FROM-TO' });
+  t.match(await cli('run --depends-on nothing -- true'), {
+    code: 4,
+    stderr: containing('dependencyNotFound'),
+  });
+  t.match(await cli('submit --array 5 -- true'), { code: 2, stderr: containing('FROM-TO') });
   t.match((await cli('workflows')).stdout, /^p +succeeded +5\/5 /m);
-  t.match((await cli(`schedules add s --every 1h --file ${file}`)).stdout, 'a workflow of 5 tasks');
+  t.match(
+    (await cli(`schedules add s --every 1h --file ${file}`)).stdout,
+    containing('a workflow of 5 tasks'),
+  );
   const { taskId } = await cluster.client.runSchedule('s');
-  t.has(await cluster.client.waitFor(taskId), { state: 'succeeded' });
+  t.match(await cluster.client.waitFor(taskId), { state: 'succeeded' });
   const metrics = await (await cluster.fetch(`${cluster.local.addresses[0]}/metrics`)).text();
-  t.match(metrics, 'quorate_workflows_finished_total{outcome="succeeded"} 4\n');
+  t.match(metrics, containing('quorate_workflows_finished_total{outcome="succeeded"} 4\n'));
 
   const interrupted = cluster.startCli(...'run --id c --array 1-2 -- sleep 1000'.split(' '));
   await waitFor('a running element', () => interrupted.stderr().includes('c:1 running'));
   interrupted.process.kill('SIGINT');
-  t.has(await interrupted.done, { code: 130 });
-  t.has(await cluster.client.getWorkflow('c'), { counts: { cancelled: 2 } });
+  t.match(await interrupted.done, { code: 130 });
+  t.match(await cluster.client.getWorkflow('c'), { counts: { cancelled: 2 } });
 });
 
 const until = (client: QuorateClient, id: string, test: (view: WorkflowView) => boolean) =>
@@ -108,17 +115,17 @@ t.test('an array of 100,000 and a chain of 10,000 cause no election', async (t) 
     /held up by task chain:step-1, through 9998 more/,
   );
   await client.cancel('chain:step-1');
-  t.has(await flow.wait(), { counts: { cancelled: 10_000 }, causedBy: 'chain:step-1' });
+  t.match(await flow.wait(), { counts: { cancelled: 10_000 }, causedBy: 'chain:step-1' });
   await client.cancel('array');
   await until(client, 'array', ({ counts }) => counts.cancelled > 50_000);
   t.equal((await client.leader()).term, term);
   await cluster.killLeader();
-  t.has(
+  t.match(
     await client.waitFor('after'),
     { state: 'cancelled', causedBy: 'array' },
     'the next leader continues',
   );
-  t.has(await client.getWorkflow('array'), { counts: { cancelled: 100_000, pending: 0 } });
+  t.match(await client.getWorkflow('array'), { counts: { cancelled: 100_000, pending: 0 } });
 });
 
 t.test(
@@ -149,6 +156,6 @@ t.test(
       tasks.some(({ attempts }) => attempts.length > 1),
       'a part was compressed again',
     );
-    t.has(await client.waitFor(id), { state: 'succeeded' });
+    t.match(await client.waitFor(id), { state: 'succeeded' });
   },
 );

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { seededRandom } from '../seeded-random.js';
 import { fromLine, type Operation, readHistory, toLine } from './history.js';
 import { judge } from './judge.js';

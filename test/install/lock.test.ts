@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../exact-tap.js';
 import { packageRoot } from '../package-root.js';
 import { NODES } from './fetch-node.js';
 

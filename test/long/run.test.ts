@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { PARTS } from './parts.js';
 import { CANNOT_RUN, type Part, runParts } from './run.js';
 

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { BUGS } from './bugs.js';
 import { explore, type Result } from './explore.js';
 import { begin, FAMILIES, type Family } from './families.js';

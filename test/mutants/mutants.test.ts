@@ -1,7 +1,7 @@
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../exact-tap.js';
 import { packageRoot } from '../package-root.js';
 import { campaign, faultsOf } from './campaign.js';
 import { type Mutant, mutant, unit } from './mutant.js';

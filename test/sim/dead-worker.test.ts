@@ -2,7 +2,7 @@
  * How soon a dead worker's task runs elsewhere when leaders die as well (docs/decisions/0013).
  * Whole managers and workers, virtual time.
  */
-import t from 'tap';
+import t from '../exact-tap.js';
 import { Scenario } from './story.js';
 
 t.setTimeout(0);

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import type { LogIndex } from '../../raft/ids.js';
 import type { Message } from '../../raft/message.js';
 import { getPlan } from './profiles.js';

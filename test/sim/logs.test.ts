@@ -2,7 +2,7 @@
  * A client follows a task's log while managers crash and connections break. No byte is repeated or
  * skipped. Runs in virtual time.
  */
-import t from 'tap';
+import t from '../exact-tap.js';
 import { type LogChunk, QuorateClient, type TaskView } from '../../src/client/index.js';
 import { fail } from './failure.js';
 import { Scenario } from './story.js';

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import type { StorageBatch, Storage } from '../../storage/storage.js';
 import type { Plan } from './profiles.js';
 import { runSeed } from './run.js';

@@ -1,5 +1,5 @@
 /** Rate limits with real managers and workers in virtual time, measured where the handlers start. */
-import t from 'tap';
+import t from '../exact-tap.js';
 import type { QueueOptions } from '../../src/protocol/queue-schemas.js';
 import type { SimManager } from './box.js';
 import { Scenario } from './story.js';

@@ -1,5 +1,5 @@
 /** Services under the usual faults (checkers/services.ts). The load of tasks is light. */
-import t from 'tap';
+import t from '../exact-tap.js';
 import type { ProfileName } from './profiles.js';
 import { runSeed } from './run.js';
 

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { type SnapshotStage, type Storage, StorageError } from '../../storage/storage.js';
 import { RunTotals, failureText, SOMETIMES } from './campaign.js';
 import { RaftChecker } from './checkers/raft.js';

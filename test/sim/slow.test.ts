@@ -1,5 +1,5 @@
 /** Whole managers with slow disks, and the replacement of a leader, in virtual time. */
-import t from 'tap';
+import t from '../exact-tap.js';
 import type { SimManager } from './box.js';
 import { PROFILES } from './profiles.js';
 import { Scenario } from './story.js';

@@ -2,7 +2,7 @@
  * Two builds in one cluster, the second supporting one more cluster version. Runs complete managers
  * in virtual time.
  */
-import t from 'tap';
+import t from '../exact-tap.js';
 import { type ClusterVersion, getNewestVersion } from '../../src/model/versions.js';
 import type { SimManager } from './box.js';
 import { NEXT_BUILD, THIS_BUILD } from './builds.js';

@@ -1,4 +1,4 @@
-import type { Test } from 'tap';
+import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 
 export default async (t: Test, demo: Demo): Promise<void> => {

@@ -1,4 +1,4 @@
-import type { Test } from 'tap';
+import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 
 export default async (t: Test, demo: Demo): Promise<void> => {
@@ -45,7 +45,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await client.updateQueue('billing', { weight: 3, perGroup: { concurrency: 2 } });
   await page.keyboard.press('Enter');
   await dialog.waitFor({ state: 'detached' });
-  t.has(
+  t.match(
     (await client.getQueue('billing')).settings,
     {
       concurrency: 7,
@@ -61,7 +61,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await whole.getByLabel('Rate').fill('');
   await dialog.getByRole('button', { name: 'Save' }).click();
   await dialog.waitFor({ state: 'detached' });
-  t.has((await client.getQueue('billing')).settings, { concurrency: 7, rateLimit: null });
+  t.match((await client.getQueue('billing')).settings, { concurrency: 7, rateLimit: null });
   await client.upsertQueue('billing', before);
 
   await client.pause();

@@ -1,5 +1,5 @@
 import type { Page } from 'playwright-core';
-import type { Test } from 'tap';
+import type { Test } from '../../exact-tap.js';
 import { service } from '../../../src/cli/lib/demo/workload.js';
 import type { Demo } from '../demo.js';
 

@@ -1,6 +1,7 @@
 /** The page of one task: its data, errors, links and actions, for every kind of task. */
 import type { Locator, Page } from 'playwright-core';
-import type { Test } from 'tap';
+import { containing } from '../../pattern.js';
+import type { Test } from '../../exact-tap.js';
 import { waitFor } from '../../e2e/cluster.js';
 import type { Demo } from '../demo.js';
 import { button, deleteTasks, handler, isAbsent } from '../task-helpers.js';
@@ -53,7 +54,7 @@ async function checkData(t: Test, demo: Demo, show: Show, page: Page): Promise<v
   await section(page, 'Scheduling').getByText('Due in 3 d').waitFor();
   const text = section(page, 'Input').locator('pre');
   const lines = async (): Promise<number> => (await text.innerText()).split('\n').length;
-  t.match(await text.innerText(), `{\n  "cents": ${BIG},\n  "invoice": "<b>7</b>"`);
+  t.match(await text.innerText(), containing(`{\n  "cents": ${BIG},\n  "invoice": "<b>7</b>"`));
   t.equal(await lines(), 16, 'a large input is folded');
   await demo.inspect(t, page, 'task-delayed');
   await button(page, 'Show more').click();
@@ -66,11 +67,11 @@ async function checkData(t: Test, demo: Demo, show: Show, page: Page): Promise<v
 
   await button(page, 'Run now').click();
   await untilState(page, 'succeeded');
-  t.match(await section(page, 'Result').innerText(), `"chargedCents": ${BIG}`);
+  t.match(await section(page, 'Result').innerText(), containing(`"chargedCents": ${BIG}`));
   await page.evaluate('navigator.clipboard.writeText = undefined');
   await button(page, 'Copy result').click();
   await section(page, 'Result').getByText('Copied').waitFor();
-  t.match(await pasted(), 'chargedCents', 'also without the clipboard API');
+  t.match(await pasted(), containing('chargedCents'), 'also without the clipboard API');
   t.same(await links(page), [
     '/queues/page-test',
     '/tasks?handler=chargeInvoice',
@@ -91,10 +92,10 @@ async function checkErrors(t: Test, demo: Demo, show: Show): Promise<void> {
   await button(page, 'Run now').click();
   await untilState(page, 'failed');
   t.match(await section(page, 'Error').innerText(), /fetch failed.*Caused by.*ECONNREFUSED/s);
-  t.notMatch(await page.getByRole('main').innerText(), 'jobs.js', 'stacks are folded');
+  t.notMatch(await page.getByRole('main').innerText(), containing('jobs.js'), 'stacks are folded');
   t.equal(await section(page, 'Attempts').locator('.error-view').count(), 2);
   await section(page, 'Error').getByText('Stack trace').click();
-  t.match(await section(page, 'Error').innerText(), 'syncCrm');
+  t.match(await section(page, 'Error').innerText(), containing('syncCrm'));
   await section(page, 'Output').getByText('attempt 2').waitFor();
   await demo.inspect(t, page, 'task');
   t.same((await section(page, 'Output').innerText()).match(/attempt \d/g), ['attempt 2']);
@@ -121,7 +122,10 @@ async function checkKinds(t: Test, demo: Demo, show: Show): Promise<void> {
   await client.waitFor('follower');
   const page = await show('program');
   await section(page, 'Output').getByText('out of cheese').waitFor();
-  t.match(await section(page, 'Command').innerText(), "sh -c 'echo out of cheese; exit 3'");
+  t.match(
+    await section(page, 'Command').innerText(),
+    containing("sh -c 'echo out of cheese; exit 3'"),
+  );
   t.match(await section(page, 'Details').innerText(), /exit code 3\s+Environment\s+KEY\s+Res/);
   await button(page, 'Retry').click();
   await button(page, 'Retry dependents too').click();

@@ -1,6 +1,7 @@
 /** The list of tasks: filters, rows, paging, selection and bulk actions. */
 import type { Locator, Page } from 'playwright-core';
-import type { Test } from 'tap';
+import { containing } from '../../pattern.js';
+import type { Test } from '../../exact-tap.js';
 import { waitFor } from '../../e2e/cluster.js';
 import type { Demo } from '../demo.js';
 import { button, createGate, deleteTasks, handler, isAbsent } from '../task-helpers.js';
@@ -58,8 +59,8 @@ export default async (t: Test, demo: Demo): Promise<void> => {
 
 async function checkRows(t: Test, page: Page): Promise<void> {
   await expectIds(t, page, ['due', 'later', 'refused', 'retrying', 'done'], 'all of the queue');
-  t.match(await row(page, 'due').innerText(), 'No node can run it');
-  t.match(await row(page, 'later').innerText(), 'Due in 3 d');
+  t.match(await row(page, 'due').innerText(), containing('No node can run it'));
+  t.match(await row(page, 'later').innerText(), containing('Due in 3 d'));
   t.match(await row(page, 'retrying').innerText(), /1\/5\s+Next attempt in \d+ min.*503/s);
   t.equal(
     await row(page, 'refused').locator('.summary').textContent(),
@@ -206,7 +207,7 @@ async function checkSelection(t: Test, demo: Demo, page: Page): Promise<void> {
   await page.getByText('2 of 2 cancelled.').waitFor();
   await page.keyboard.press('Enter');
   await row(page, 'new').waitFor();
-  t.match(await row(page, 'due').innerText(), 'cancelled in the dashboard');
+  t.match(await row(page, 'due').innerText(), containing('cancelled in the dashboard'));
   t.equal((await client.getTask('new')).state, 'pending', 'only the selected ones');
 
   await page.getByLabel('Select due').check();
@@ -288,7 +289,11 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   await page.goBack();
   await page.getByRole('heading', { name: 'Queues', level: 1 }).waitFor();
   second.open();
-  t.match((await warning).message(), `stopped: 3 of ${MANY} tasks cancelled`, 'Back says so');
+  t.match(
+    (await warning).message(),
+    containing(`stopped: 3 of ${MANY} tasks cancelled`),
+    'Back says so',
+  );
   await (await warning).dismiss();
 
   await page.goto(`${demo.address}/tasks?queue=images`);

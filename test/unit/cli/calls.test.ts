@@ -1,7 +1,7 @@
 /** Usage errors that are detected before any request is sent to a cluster. */
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { program } from '../../../src/cli/program.js';
 
 const call = async (...argv: string[]): Promise<void> => {

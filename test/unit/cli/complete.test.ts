@@ -1,6 +1,6 @@
 /** What completion offers. test/e2e/completion.test.ts presses Tab in real shells. */
 import type { Command } from 'commander';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { COMMANDS } from '../../../src/cli/commands.js';
 import { complete } from '../../../src/cli/complete.js';
 

@@ -7,7 +7,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { devNull, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Command } from 'commander';
-import t, { type Test } from 'tap';
+import { containing } from '../../pattern.js';
+import t, { type Test } from '../../exact-tap.js';
 import { command as manager } from '../../../src/cli/commands/manager.js';
 import { command as worker } from '../../../src/cli/commands/worker.js';
 import {
@@ -277,11 +278,13 @@ t.test('quorate config check prints the effective settings, and no token', async
   t.match(quorate(t, ['config', 'check', bad]), {
     status: 2,
     stdout: new RegExp(`\nlease +2s +${bad}:3\n`),
-    stderr: `error [invalidConfig]: ${bad}:3: lease 2s must be at least twice --worker-heartbeat 1500ms`,
+    stderr: containing(
+      `error [invalidConfig]: ${bad}:3: lease 2s must be at least twice --worker-heartbeat 1500ms`,
+    ),
   });
   t.match(
     quorate(t, ['manager', '--config', bad]),
-    { status: 2, stdout: '', stderr: `error [invalidConfig]: ${bad}:3: lease 2s` },
+    { status: 2, stdout: '', stderr: containing(`error [invalidConfig]: ${bad}:3: lease 2s`) },
     'a real start reports the same error',
   );
   const mistaken = file(`tokenFile: ${secret}\nmanagers: http://127.0.0.1:7101`);

@@ -1,7 +1,7 @@
 /** The help and the docs agree with the code. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { EXIT } from '../../../src/cli/lib/exit.js';
 import { parseDurationFlag } from '../../../src/cli/lib/parse.js';
 import { taskId } from '../../../src/model/ids.js';

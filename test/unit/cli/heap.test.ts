@@ -1,5 +1,5 @@
 /** How much a manager's heap may grow between two full garbage collections. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { growingPercent } from '../../../src/cli/lib/heap.js';
 
 const MIB = 1 << 20;

@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { waitUntil } from '../worker/programs.js';
 
 t.setTimeout(200_000);

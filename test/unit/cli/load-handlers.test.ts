@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { loadHandlers } from '../../../src/worker/executors/handler/handler.js';
 
 t.test('the error for a handler file that cannot be loaded says how to fix it', async (t) => {

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { COMMANDS } from '../../../src/cli/commands.js';
 import { ListCommand } from '../../../src/cli/lib/list-command.js';
 

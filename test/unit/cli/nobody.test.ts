@@ -1,7 +1,7 @@
 /** What the user sees when the cluster cannot be reached. */
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { packageRoot } from '../../package-root.js';
 
 t.test('a command that finds no leader says so while it retries', async (t) => {

@@ -4,7 +4,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command } from 'commander';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { program } from '../../../src/cli/program.js';
 import { routes } from '../../../src/protocol/routes.js';
 import { packageRoot } from '../../package-root.js';

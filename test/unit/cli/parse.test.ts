@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { EXIT, ExitError, formatError, toExitCode, UsageError } from '../../../src/cli/lib/exit.js';
 import {
   parseConstraint,

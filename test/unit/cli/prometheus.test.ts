@@ -1,7 +1,7 @@
 import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { configuration } from '../../../src/cli/commands/prometheus.js';
 import { promtool, RULES } from '../metrics/rules.js';
 

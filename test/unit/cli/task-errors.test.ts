@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { CLI_CODES } from '../../../src/cli/lib/exit.js';
 import { packageRoot } from '../../package-root.js';
 import { ENDING_CODES } from '../../../src/model/workflow.js';

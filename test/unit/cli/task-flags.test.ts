@@ -1,5 +1,5 @@
 /** Mistakes in a task's flags, and a token without the required role, are reported early. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { buildTaskRequest } from '../../../src/cli/lib/task-flags.js';
 import { ANONYMOUS, permissionDenied } from '../../../src/manager/api/access/roles.js';
 
@@ -25,7 +25,7 @@ t.test('a submit with a read-only token reports which role programs need', async
 
 t.test('the entry point, /dev/shm and the pull timeout of a container', async (t) => {
   const toRun = (flags: object) => buildTaskRequest({ image: 'a', ...flags }, [], () => 'id').run;
-  t.has(toRun({ shmSize: '1GiB', pullTimeout: '1m' }), { shmSizeMiB: 1024, pullTimeout: 60_000 });
+  t.match(toRun({ shmSize: '1GiB', pullTimeout: '1m' }), { shmSizeMiB: 1024, pullTimeout: 60_000 });
   for (const [text, entrypoint] of Object.entries({ '': [], sh: ['sh'], '["a","b"]': ['a', 'b'] }))
     t.same(toRun({ entrypoint: text }), { type: 'container', image: 'a', entrypoint });
   t.throws(() => toRun({ image: undefined, entrypoint: 'sh' }), /is for containers/);

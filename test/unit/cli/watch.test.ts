@@ -1,7 +1,7 @@
 /**
  * `quorate dashboard`, a proxy for a local browser, and `quorate top`, the overview in a terminal.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { sparkline, formatTop } from '../../../src/cli/commands/top.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';

@@ -1,5 +1,5 @@
 /** Invalid flags are refused before the worker starts. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { command as worker, check } from '../../../src/cli/commands/worker.js';
 
 /** The result of `quorate config check` for a worker with these flags. */

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { QuorateClient, QuorateError, WaitTimeoutError } from '../../../src/client/index.js';
 import { SubmitBatcher, estimateBytes, prepareTask } from '../../../src/client/submit-batcher.js';
 import { Managers } from '../../../src/client/managers.js';

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/quorate-client.js';
 
 /** Nothing listens on this port. */

@@ -2,7 +2,7 @@ import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { computeFingerprint } from '../../../src/client/fetch-ca.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { issueCertificate, createCa } from '../../../src/manager/keys/certificates.js';

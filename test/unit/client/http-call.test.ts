@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { Managers } from '../../../src/client/managers.js';
 import { encodeTarget } from '../../../src/client/request.js';

@@ -1,5 +1,5 @@
 /** What each end of an attempt costs its task. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { describeTrouble } from '../../../src/cluster/queries/trouble.js';
 import { toAssignment } from '../../../src/cluster/queries/views.js';
 import type { ReportItem } from '../../../src/model/command.js';

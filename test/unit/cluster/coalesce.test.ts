@@ -1,5 +1,5 @@
 /** Unique keys where they meet retries, limits and bulk calls. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { Unique } from '../../../src/model/model.js';

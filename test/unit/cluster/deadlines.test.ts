@@ -2,7 +2,7 @@
  * Delays and deadlines take effect at the time of a batch, identically on every replica and across
  * restarts.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { checkInvariants } from '../../invariants.js';
 import { MAX_RELEASED_PER_BATCH } from '../../../src/cluster/state/queue.js';

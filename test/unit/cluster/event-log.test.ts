@@ -1,5 +1,5 @@
 /** The event log: what it contains, what it never contains, and how much of it is kept. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { EventReader } from '../../../src/cluster/codec/event-reader.js';
 import {
   eventPackKey,

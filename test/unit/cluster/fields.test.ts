@@ -3,7 +3,7 @@
  * each table, then loads the rest of src/cluster, and checks that the field appears wherever tasks,
  * attempts, results and nodes do.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/entries.js';
 import {
   BLANK_SPEC,

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { MAX_STEPS_PER_BATCH } from '../../../src/cluster/commands/workflows.js';
@@ -61,7 +61,11 @@ t.test(
     apply(linked('array', { array: { from: 1, to: size } }));
     t.ok(live.state.tasks.size < size);
     const bytes = stateBytes(live.state);
-    t.has(apply(submit(`array:${size}`)).outcomes, [{ code: 'taskConflict' }], 'ids are reserved');
+    t.match(
+      apply(submit(`array:${size}`)).outcomes,
+      [{ code: 'taskConflict' }],
+      'ids are reserved',
+    );
     t.ok(Math.abs(stateBytes(live.state) - bytes) < size, 'and so is space');
     finish(cancel('array'));
     t.equal(live.state.counts.cancelled, size + 1);
@@ -225,7 +229,7 @@ t.test('a purge keeps the large input of a member only while that can be retried
   c.wait(1e7).one({ type: 'purge', upTo: 2 }, 'ok');
   c.one(retry('w'), 'ok');
   c.wait(1e7).one({ type: 'purge', upTo: 3 }, 'ok');
-  t.has(taskView(c.task('w:bad'), c.leader.readInput).run, { input });
+  t.match(taskView(c.task('w:bad'), c.leader.readInput).run, { input });
   c.place();
   c.report('w:bad', 'failed');
   c.one({ type: 'purge', upTo: c.state.finishedSeq }, 'ok');
@@ -241,8 +245,8 @@ t.test(
     const array = { from: 1, to: 30 };
     const limitBytes = array.to * (input.length + 2);
     c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes - 1 } }, 'ok');
-    t.has(c.one(linked('a', { array, input }), 'stateFull'), { of: 'payloads' });
-    t.has(c.one(workflow('w', [[':a', { array, input }]]), 'stateFull'), { of: 'payloads' });
+    t.match(c.one(linked('a', { array, input }), 'stateFull'), { of: 'payloads' });
+    t.match(c.one(workflow('w', [[':a', { array, input }]]), 'stateFull'), { of: 'payloads' });
     c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes } }, 'ok');
     c.one(linked('a', { array, input }), 'submitted');
     t.ok(c.state.tasks.size < array.to / 2);
@@ -281,7 +285,7 @@ t.test('a queue does not become ordered while a task waits for one behind it', a
   c.apply(cancel('a'), retry('a'));
   t.same(c.apply(order), [{ code: 'orderConflict', queue: handler.name, waiting: 1 }]);
   t.equal(c.state.queues.byName.get(handler.name)?.settings.ordered, false);
-  t.has(c.apply(cancel('b'), order), [{ code: 'ok' }, { code: 'ok' }]);
+  t.match(c.apply(cancel('b'), order), [{ code: 'ok' }, { code: 'ok' }]);
 });
 
 t.test('nor while an array has grouped elements that are yet to be created', async (t) => {
@@ -305,8 +309,8 @@ t.test('retries in any order cannot close a cycle through an ordered group', asy
     { type: 'submit', task: withLinks(last, { run: handler, dependsOn: ['b'] }, null) },
   );
   c.apply(cancel('a'));
-  t.has(c.apply(retry('c'), retry('a')), [{ code: 'ok' }, { code: 'ok' }]);
+  t.match(c.apply(retry('c'), retry('a')), [{ code: 'ok' }, { code: 'ok' }]);
   c.one(retry('b'), 'retryRejected');
   c.wait(100_000).apply({ type: 'tick' });
-  t.has(c.apply(retry('b'), retry('c')), [{ code: 'ok' }, { code: 'ok' }]);
+  t.match(c.apply(retry('b'), retry('c')), [{ code: 'ok' }, { code: 'ok' }]);
 });

@@ -1,6 +1,6 @@
 /** Broken nodes and rejections, over the real `apply` and a leader's scheduler. */
 import assert from 'node:assert/strict';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { describeTrouble, findDegradedNodes } from '../../../src/cluster/queries/trouble.js';

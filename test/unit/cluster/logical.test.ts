@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import * as codec from '../../../src/cluster/codec/records.js';
 import { COMPARED_RANGES } from '../../../src/cluster/state/logical.js';
 import { RESTORE_RANGES } from '../../../src/cluster/state/restore.js';

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { MAX_NODE_OWNERS, type Token } from '../../../src/model/access.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId } from '../../../src/model/ids.js';

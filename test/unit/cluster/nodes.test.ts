@@ -1,5 +1,5 @@
 /** The life cycle of nodes: registration, draining, loss, return and removal. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, session } from '../../../src/model/ids.js';
 import { nodeView } from '../../../src/cluster/queries/views.js';

@@ -1,5 +1,5 @@
 /** Paused tasks are never started. Running attempts continue. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';

@@ -2,7 +2,7 @@
  * Large inputs. Each step runs on a leader, a follower and a replica that restarts. They must read
  * the same inputs, and the restart checks that no record is lost or left behind.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
 import { payloadKey } from '../../../src/cluster/codec/records.js';
 import { taskView } from '../../../src/cluster/queries/views.js';

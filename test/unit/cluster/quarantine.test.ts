@@ -1,5 +1,5 @@
 /** Workers that crash, and the tasks suspected of causing it. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { nodeId, session } from '../../../src/model/ids.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
@@ -59,7 +59,7 @@ t.test(
       state: 'failed',
       attempt: 2,
       result: { error: /^poisonous: / },
-      attempts: [{}, { outcome: 'lost', reason: /^poisonous: / }],
+      attempts: [{ outcome: 'lost' }, { outcome: 'lost', reason: /^poisonous: / }],
     });
     t.match(why(c, 'poison').summary, /poisonous/);
 

@@ -1,6 +1,6 @@
 /** Settings, limits, order and counts of queues. Each step runs on three replicas; one restarts. */
 import assert from 'node:assert/strict';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { queueView } from '../../../src/cluster/queries/queues.js';
 import { findHold } from '../../../src/cluster/state/queues/holds.js';
@@ -391,7 +391,7 @@ t.test(
       submit('gone'),
       cancel('gone'),
     );
-    t.has(c.wait(500).view(), {
+    t.match(c.wait(500).view(), {
       counts: { pending: 7, assigned: 1, running: 1, cancelled: 1 },
       pendingReasons: {
         scheduled: 1,
@@ -406,7 +406,7 @@ t.test(
       oldestDueAgeMs: 2500,
     });
     c.apply({ type: 'pause', queue: 'work' }, cancel('a1'), cancel('a2'));
-    t.has(c.view(), {
+    t.match(c.view(), {
       pendingReasons: { scheduled: 1, paused: 2, capacity: 0 },
       oldestDueAgeMs: 500,
     });

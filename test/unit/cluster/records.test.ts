@@ -1,5 +1,5 @@
 /** Which state records are written, when, and how they are read back. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import { markDurable, dirtyCount, takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import {

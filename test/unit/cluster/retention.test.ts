@@ -1,4 +1,5 @@
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { taskRetentionController } from '../../../src/manager/leadership/controllers/retention.js';
@@ -82,7 +83,7 @@ t.test('each queue and outcome has its own retention, of at least the retry wind
   };
   t.same(keptAfter(WINDOW_MS - 1), ['good', 'bad', 'other']);
   t.same(keptAfter(1), ['bad', 'other']);
-  t.notMatch(readPacks(c), 'good');
+  t.notMatch(readPacks(c), containing('good'));
   t.same(keptAfter(200 * HOUR_MS), ['bad']);
   c.one(
     {

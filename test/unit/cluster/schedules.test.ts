@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { scheduleId, taskId } from '../../../src/model/ids.js';
 import { BLANK_SPEC } from '../../../src/model/model.js';
 import { NEW_SCHEDULE, type Schedule, type ScheduleSpec } from '../../../src/model/schedule.js';

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Command } from '../../../src/model/command.js';
 import { Cluster, register, submit } from './helpers.js';

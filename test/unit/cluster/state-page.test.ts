@@ -1,7 +1,7 @@
 /** docs/state.md shows a task exactly as it is stored in the log and in the state. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { encodeBatch } from '../../../src/cluster/codec/command-batch.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { StickyMap } from '../../../src/cluster/state/sticky-map.js';
 import { seededRandom } from '../../seeded-random.js';
 

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { Command } from '../../../src/model/command.js';
 import { hashString } from '../../../src/cluster/state/id-hash.js';
 import { type TaskId, taskId } from '../../../src/model/ids.js';

@@ -1,5 +1,5 @@
 /** The table of unfinished tasks finds exactly the tasks that it holds, by id. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import {
   createTaskEntry,
   type SchedulingClass,

@@ -2,7 +2,7 @@
  * The life cycle of tasks. Each test runs on a leader, a follower and a replica that restarts after
  * every batch; see helpers.ts.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { type Token, MAX_TOKENS } from '../../../src/model/access.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';

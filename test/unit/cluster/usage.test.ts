@@ -1,7 +1,7 @@
 /**
  * The size limit of the state. Each step runs on a leader, a follower and a replica that restarts.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import { nodeId, scheduleId, taskId } from '../../../src/model/ids.js';
 import { BLANK_SPEC } from '../../../src/model/model.js';

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { parseErrorText, summarizeError } from '../../../src/model/error-text.js';
 import { formatErrorChain } from '../../../src/worker/executors/errors.js';
 

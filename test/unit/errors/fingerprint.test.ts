@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { runInThisContext } from 'node:vm';
 import { transformSync } from 'esbuild';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import {
   describeFailure,
   type FailedTask,

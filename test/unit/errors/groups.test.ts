@@ -1,5 +1,5 @@
 /** Error groups through the SDK, a manager and workers. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 
 function deliver({ status, to }: { status: number; to: string }): never {

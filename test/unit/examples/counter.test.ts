@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 
 t.test('examples/counter: it runs, and its servers agree', (t) => {
   const out = execFileSync(

@@ -2,7 +2,7 @@
  * Every change that a person can make through the API is in the event log, with its author.
  * Uses virtual time.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { systemRandom } from '../../../src/random.js';
 import { createCa } from '../../../src/manager/keys/certificates.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';

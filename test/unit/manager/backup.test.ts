@@ -5,7 +5,7 @@ import { mkdtemp, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { download } from '../../../src/client/http-call.js';
 import { openBackup, packBackup, saveBackup } from '../../../src/manager/backup/file.js';

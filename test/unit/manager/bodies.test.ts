@@ -1,7 +1,7 @@
 /** Large JSON bodies are parsed in parts, with the same outcome as in one go. */
 import { EventEmitter } from 'node:events';
 import type { ServerResponse } from 'node:http';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { JsonBody, PART_BYTES } from '../../../src/manager/api/http/bodies.js';
 import { ParseBudget } from '../../../src/manager/api/http/parse-budget.js';
 import { MAX_TEXT_DEPTH } from '../../../src/manager/api/http/validate.js';

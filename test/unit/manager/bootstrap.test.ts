@@ -3,7 +3,7 @@
  * any order.
  */
 import fc from 'fast-check';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { createJoinIntent } from '../../../src/manager/bootstrap/join-intent.js';
 import type { Transport } from '../../../src/protocol/transport.js';
 import { systemRandom } from '../../../src/random.js';

@@ -1,6 +1,6 @@
 import { generateKeyPairSync } from 'node:crypto';
 import { setImmediate as nextPass } from 'node:timers/promises';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { createState } from '../../../src/cluster/state/state.js';
 import { ANONYMOUS } from '../../../src/manager/api/access/roles.js';
 import { certificateHandlers } from '../../../src/manager/api/handlers/certificates.js';

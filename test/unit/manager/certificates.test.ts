@@ -1,7 +1,7 @@
 /** Certificates are checked by OpenSSL, in real TLS handshakes. */
 import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import type { AddressInfo } from 'node:net';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { connect, createServer } from 'node:tls';
 import type { CertificateAuthority } from '../../../src/model/access.js';
 import { issueCertificate, createCa } from '../../../src/manager/keys/certificates.js';

@@ -1,7 +1,8 @@
 /** The dashboard that managers serve: its files, its content security policy, and its login. */
 import { get } from 'node:http';
 import { gunzipSync } from 'node:zlib';
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { MAX_LOGINS_PER_TOKEN } from '../../../src/model/access.js';
 import { readSession } from '../../../src/manager/api/http/session.js';
@@ -122,7 +123,11 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   const [set = ''] = entered.headers['set-cookie'] ?? [];
   t.match(set, /; Path=\/; HttpOnly; SameSite=Strict$/);
   const cookie = set.split(';')[0] as string;
-  t.notMatch(cookie, token.slice(-40), "the cookie does not contain the token's secret");
+  t.notMatch(
+    cookie,
+    containing(token.slice(-40)),
+    "the cookie does not contain the token's secret",
+  );
   isProblem(
     t,
     await sendRequest(base, 'POST', '/v1/login', '{}', { cookie, origin: base }),

@@ -2,7 +2,7 @@
  * Durations are independent of wall clocks, and dates follow the majority of them
  * (docs/decisions/0002-cluster-time.md). Uses virtual time.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { serverId } from '../../../raft/ids.js';
 import { toWallTime, downtimeSince, toClusterTime } from '../../../src/model/dates.js';
 import { WallClocks } from '../../../src/manager/leadership/wall-clocks.js';
@@ -110,6 +110,7 @@ t.test(
       );
       t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings, [
         /clock of manager .* 691200 s ahead/,
+        /no node is ready/,
       ]);
     }
   },

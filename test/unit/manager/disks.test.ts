@@ -2,7 +2,7 @@
 import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { systemClock } from '../../../src/clock.js';
 import { DiskWatch } from '../../../src/manager/disk-watch.js';
 import { serverId } from '../../../raft/ids.js';

@@ -1,5 +1,6 @@
 /** Every duration in a request takes a string or milliseconds. Uses virtual time. */
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { VirtualCluster } from './helpers.js';
 
 const run = { type: 'exec' as const, argv: ['true'] };
@@ -23,12 +24,12 @@ t.test('both notations give the same task, and an invalid one names its field', 
     for (const [id, option] of Object.entries(options(text)))
       await t.rejects(submit('a', option), {
         code: 'invalidRequest',
-        message: `${id} is "${text}"`,
+        message: containing(`${id} is "${text}"`),
       });
   await t.rejects(submit('a', { stopTimeout: '61m' }), /1h at most/);
   for (const [id, option] of Object.entries(options('30s'))) await submit(id, option);
   for (const [id, option] of Object.entries(options(30_000))) {
-    t.hasStrict(await get(id), option);
+    t.match(await get(id), option);
     t.match(await submit(id, option), { existing: true });
   }
   t.same((await get('backoff.delay')).backoff, { delay: 30_000, maxDelay: 1_800_000, jitter: 0 });
@@ -53,7 +54,7 @@ t.test('long polls, purges, schedules and tokens take strings', async (t) => {
   t.match(await purge('1h'), { purged: 0 });
 
   const body = { id: 's', every: '1h', task: { run, timeout: '1m', backoff: { delay: '2s' } } };
-  t.hasStrict(await sim.wait(sim.call(leader, 'upsertSchedule', { body })), {
+  t.match(await sim.wait(sim.call(leader, 'upsertSchedule', { body })), {
     task: { timeout: 60_000, backoff: { delay: 2000 } },
   });
 

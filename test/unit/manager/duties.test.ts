@@ -2,7 +2,7 @@
  * The leader's duties when its decisions cannot be written, and when clocks are wrong. Uses virtual
  * time.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { Command } from '../../../src/model/command.js';
 import { VERSIONS } from '../../../src/model/versions.js';
 import { HandoffCache } from '../../../src/manager/leadership/handoff-cache.js';

@@ -1,6 +1,7 @@
 /** A manager's event stream, as HTTP clients see it. */
 import { get, type IncomingMessage } from 'node:http';
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import type { EventLine, EventView } from '../../../src/protocol/events.js';
 import type { Problem } from '../../../src/protocol/errors.js';
@@ -73,7 +74,7 @@ t.test(
     const sse = await sendRequest(base, 'GET', path({ since: '0', task: 'a-1' }), undefined, {
       accept: 'text/event-stream',
     });
-    t.match(sse.headers['content-type'], 'text/event-stream');
+    t.match(sse.headers['content-type'], containing('text/event-stream'));
     const messages = sse.text
       .split('\n\n')
       .map(

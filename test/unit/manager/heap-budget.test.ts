@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { setImmediate } from 'node:timers/promises';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { systemClock } from '../../../src/clock.js';
 import { type NdjsonSubmitOptions, submitLines } from '../../../src/manager/api/http/ndjson.js';
 import { ParseBudget } from '../../../src/manager/api/http/parse-budget.js';

@@ -1,5 +1,5 @@
 import { request as httpRequest, type IncomingHttpHeaders } from 'node:http';
-import type t from 'tap';
+import type t from '../../exact-tap.js';
 import { systemClock } from '../../../src/clock.js';
 import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
 import { WorkQueue } from '../../../src/manager/shared/work-queue.js';

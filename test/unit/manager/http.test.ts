@@ -1,6 +1,7 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { MAX_FULL_SIZE_BODIES } from '../../../src/manager/api/http/body-budget.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
@@ -97,7 +98,8 @@ t.test(
       });
       const actual = calls.at(-1);
       t.equal(actual?.name, name);
-      t.same(actual?.input, provided, `${name}: input`);
+      // The clone gives objects without a prototype the usual one.
+      t.same(structuredClone(actual?.input), provided, `${name}: input`);
       t.equal(actual?.context.forwarded, name === 'submitTasks', `${name}: forwarded`);
       if (name === 'getTask')
         t.match(result, { kind: 'rejected', problem: { code: 'taskNotFound', status: 404 } });
@@ -604,7 +606,11 @@ t.test(
     await closing;
     t.ok(performance.now() - startedAt < graceMs / 2, 'no waiting for the idle connection');
     await until(() => idleEnded, 'the idle connection is closed');
-    await t.rejects(sendRequest(base, 'GET', '/v1/leader'), 'the port is closed');
+    await t.rejects(
+      sendRequest(base, 'GET', '/v1/leader'),
+      { code: 'ECONNREFUSED' },
+      'the port is closed',
+    );
     await call.close();
   },
 );
@@ -708,7 +714,7 @@ t.test('a handler that never answers delays closing only by the grace period', a
   hanging.catch(() => {});
   await until(() => calls.length === 1, 'it hangs');
   await server.close(100);
-  await t.rejects(hanging);
+  await t.rejects(hanging, { code: 'ECONNRESET' });
 });
 
 t.test('invalid HTTP gets an HTTP error, and the number of connections is limited', async (t) => {
@@ -850,12 +856,12 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
   const bodies = JSON.stringify(page);
   t.match(
     bodies,
-    '"propertyNames":{"pattern":"^[^=\\\\x00-\\\\x1f\\\\x7f]{1,256}$"',
+    containing('"propertyNames":{"pattern":"^[^=\\\\x00-\\\\x1f\\\\x7f]{1,256}$"'),
     'the pattern of env names',
   );
   t.match(
     bodies,
-    '"propertyNames":{"pattern":"^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$"',
+    containing('"propertyNames":{"pattern":"^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$"'),
     'the pattern of label names',
   );
   const { ok, rejected, failed } = server.stats.responses['other'] as {

@@ -2,7 +2,7 @@
  * Runs every API read on an idle cluster: no response may wait for the next write. Uses virtual
  * time.
  */
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import type { routes } from '../../../src/protocol/routes.js';
 import { type VirtualManager, VirtualCluster } from './helpers.js';
 

@@ -1,6 +1,6 @@
 import type { Histogram } from 'prom-client';
 /** The metrics of a leader. Uses virtual time. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { serverId } from '../../../raft/ids.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
 import { LeaderCounts } from '../../../src/manager/leadership/leader-counts.js';

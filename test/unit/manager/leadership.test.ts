@@ -2,7 +2,8 @@
  * What happens to reads and writes when leaders die, stop, stall or transfer leadership. Uses
  * virtual time.
  */
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import { type VirtualManager, VirtualCluster, running, succeeded } from './helpers.js';
 
@@ -151,7 +152,9 @@ t.test(
       reported,
       {
         code: 'noLeader',
-        message: `the leader is m${first.replica.leaderId} at http://m${first.replica.leaderId}`,
+        message: containing(
+          `the leader is m${first.replica.leaderId} at http://m${first.replica.leaderId}`,
+        ),
       },
       'writes during the transfer are rejected once there is a new leader',
     );

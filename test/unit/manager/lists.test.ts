@@ -1,5 +1,5 @@
 /** Filtered task lists match a full scan, in both orders, and skip packs that cannot match. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { Task } from '../../../src/model/model.js';
 import { ANY_TASK, getTaskTime } from '../../../src/cluster/queries/pages.js';
 import { findTask } from '../../../src/cluster/queries/views.js';

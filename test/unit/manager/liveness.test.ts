@@ -1,5 +1,5 @@
 /** How the leader decides which nodes are alive: leases, stalls, and the brake on mass loss. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { type NodeId, nodeId, session } from '../../../src/model/ids.js';
 import { Liveness, MAX_LOSSES_AT_ONCE } from '../../../src/manager/leadership/liveness.js';
 

@@ -2,7 +2,7 @@
  * How managers serve the log of a task: from workers (here over in-memory lines), and from the
  * state.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type {
   LogResponse,
   LogPage,

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { lostMajority } from './lost-majority.js';
 
 t.setTimeout(1_800_000);

@@ -4,7 +4,7 @@
  * ends by putting the two old disks back.
  */
 import { rename } from 'node:fs/promises';
-import type { Test } from 'tap';
+import type { Test } from '../../exact-tap.js';
 import { Recovery } from '../../../src/manager/bootstrap/recover.js';
 import { openManager } from '../../../src/manager/open.js';
 import type { RunningManager } from '../../../src/manager/manager.js';

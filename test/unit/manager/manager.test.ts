@@ -1,7 +1,7 @@
 import { mkdtemp, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { systemClock } from '../../../src/clock.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { silentLogger } from '../../../src/logger.js';
@@ -268,7 +268,11 @@ t.test(
     );
     t.not(result.kind, 'ok', 'a failed write is not acknowledged');
     t.equal(await manager.failed, broken);
-    await t.rejects(fetch(`${manager.apiAddress}/healthz`), 'it no longer serves requests');
+    await t.rejects(
+      fetch(`${manager.apiAddress}/healthz`),
+      { message: 'fetch failed' },
+      'it no longer serves requests',
+    );
     await manager.stop();
 
     await trio.start(1);

@@ -6,7 +6,8 @@ import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:cryp
 import { once } from 'node:events';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import { containing } from '../../pattern.js';
+import t, { type Test } from '../../exact-tap.js';
 import { WebSocket } from 'ws';
 import { logIndex } from '../../../raft/ids.js';
 import { formatForwardedCaller } from '../../../src/manager/api/access/client-certificate.js';
@@ -176,7 +177,7 @@ t.test(
       { params: {}, query: {}, body: null },
       { timeoutMs: 30_000, authorization: forge('manager', '3') },
     );
-    t.match(JSON.stringify(own), '"name":"manager 3"');
+    t.match(JSON.stringify(own), containing('"name":"manager 3"'));
     const joins = new Set<string>();
     for await (const { action, id, actor } of admin.audit({ actor: 'managers' }))
       if (action === 'joinCluster') joins.add(`${id} by ${actor}`);

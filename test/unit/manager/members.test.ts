@@ -2,7 +2,7 @@
  * The members of the cluster: how the leader reconciles the membership, and which requests it
  * rejects.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { Configuration, TargetMembership } from '../../../raft/entry.js';
 import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
 import { plainConfiguration } from '../../../raft/membership.js';

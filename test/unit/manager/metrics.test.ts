@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { MetricsPage } from '../../../src/metrics/page.js';
 import { packageRoot } from '../../package-root.js';
 import { DEPLOY, faultsOf, missingIn, promtool, RULES } from '../metrics/rules.js';
@@ -74,7 +75,8 @@ t.test(
     ].map(([, name]) => name);
     t.same(sections, alerts);
     const tested = readFileSync(join(DEPLOY, 'prometheus/quorate.test.yml'), 'utf8');
-    for (const name of alerts) t.match(tested, `alertname="${name}"`, `${name} is tested`);
+    for (const name of alerts)
+      t.match(tested, containing(`alertname="${name}"`), `${name} is tested`);
   },
 );
 

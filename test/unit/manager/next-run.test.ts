@@ -2,7 +2,7 @@
  * Cron patterns across daylight saving changes. The reference is Debian's cron 3.0, with at most
  * one run per instant.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { nextRun } from '../../../src/manager/cron/next-run.js';
 
 const HOUR = 3_600_000;

@@ -1,5 +1,5 @@
 /** What operators learn about nodes and schedules: failures, lists, and alerts that link to them. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { listTrouble } from '../../../src/cluster/queries/trouble.js';
 import { computeStateAlerts } from '../../../src/manager/api/handlers/overview/state-alerts.js';
 import { NodeFailures } from '../../../src/manager/leadership/node-failures.js';

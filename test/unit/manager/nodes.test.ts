@@ -1,5 +1,5 @@
 /** Nodes that fall silent or return, clock jumps, and the assignment stream. Uses virtual time. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { VirtualCluster } from './helpers.js';
 
 t.test(

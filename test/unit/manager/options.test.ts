@@ -1,5 +1,5 @@
 import { resolve } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { command } from '../../../src/cli/commands/manager.js';
 import { type ManagerOptions, parseManagerOptions } from '../../../src/manager/options.js';
 import {
@@ -224,6 +224,6 @@ t.test('every duration flag has no unit in its name, and takes one in its value'
     if (!name.endsWith('Ms')) continue;
     manager.parseOptions([toFlag(name), `${ms / 500}s`]);
     const { timing, limits } = parseManagerOptions({ ...GOOD, ...manager.opts() }).settings;
-    t.has({ ...timing, ...limits }, { [name]: 2 * ms }, name);
+    t.match({ ...timing, ...limits }, { [name]: 2 * ms }, name);
   }
 });

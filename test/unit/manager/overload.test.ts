@@ -1,5 +1,5 @@
 /** What keeps a busy leader in office, and a failover cheap. Uses virtual time. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { MAX_NODES_WITH_HEARTBEATS } from '../../../src/manager/leadership/watches.js';
 import { nodeId, session as toSession, taskId } from '../../../src/model/ids.js';
 import { VirtualCluster } from './helpers.js';

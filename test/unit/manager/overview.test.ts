@@ -1,7 +1,7 @@
 /**
  * The dashboard's overview: counts of finished tasks, and problems that need attention.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import {
   FinishedCounts,
   STEP_MS,
@@ -91,7 +91,7 @@ t.test('problems that need attention are listed worst first', async (t) => {
   t.same(computeAlerts(well), []);
   const partial = { ...well.finished, completeSince: 1, failed: [...none.slice(1), 2] };
   t.match(computeAlerts({ ...well, at: 2, finished: partial }), [
-    { text: '2 tasks or more failed' },
+    { text: '2 tasks or more failed in the last hour.' },
   ]);
   const service = (id: string, healthy: number, fields: object = {}) =>
     ({

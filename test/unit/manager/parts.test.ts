@@ -1,7 +1,7 @@
 /**
  * Small parts of a manager: watches, timeouts, clocks, queues, size estimates and assignment lines.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { LazyHandlerRun } from '../../../src/cluster/queries/views.js';
 import { serializeUpdate } from '../../../src/manager/leadership/assignment-update.js';
 import type {

@@ -1,5 +1,5 @@
 /** Large inputs, and submits that wait for results, in a cluster on virtual time. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { payloadKey } from '../../../src/cluster/codec/records.js';
 import type { SubmitResult, TaskView } from '../../../src/protocol/schemas.js';
 import { succeeded, VirtualCluster, type VirtualManager } from './helpers.js';

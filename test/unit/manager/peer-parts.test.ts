@@ -1,6 +1,6 @@
 import { connect, createServer } from 'node:net';
 import fc from 'fast-check';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { PeerConnection } from '../../../src/manager/peers/connection.js';
 import { FrameReader, type FrameType, PREAMBLE } from '../../../src/manager/peers/frames.js';
 import { parseEndpoint } from '../../../src/endpoint.js';

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import fc from 'fast-check';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { encodeMessage } from '../../../raft/codec.js';
 import { logIndex, type ServerId, serverId, term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';

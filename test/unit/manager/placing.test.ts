@@ -2,7 +2,7 @@
  * A leader reassigns a slot in the batch that frees it, and assigns a new task in the batch that
  * submits it.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { VirtualManager } from './helpers.js';
 import { VirtualCluster } from './helpers.js';
 

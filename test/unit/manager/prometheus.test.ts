@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { freePort, until } from './process-helpers.js';
 import { Trio } from './trio.js';
 

@@ -1,5 +1,5 @@
 /** Queued proposals and reads: batching, limits, and their outcomes when leadership is lost. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { logIndex, term } from '../../../raft/ids.js';
 import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import { revision } from '../../../src/model/ids.js';

@@ -1,5 +1,5 @@
 /** What the leader says about queues: what holds them back, their activity, and their alerts. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { QueueActivity } from '../../../src/manager/leadership/queues/activity.js';
 import { taskId } from '../../../src/model/ids.js';
 import { MAX_QUEUES } from '../../../src/model/queue.js';
@@ -68,9 +68,9 @@ t.test('a rate limit is named also between its opening and the next start', asyn
   await set('mail', { rateLimit: { max: 1, per: 200 } });
   await submit('mail', 3);
   await sim.elapse(400);
-  t.has(await view('mail'), { pendingReasons: { limit: 0 }, bottleneck: { code: 'rateLimit' } });
+  t.match(await view('mail'), { pendingReasons: { limit: 0 }, bottleneck: { code: 'rateLimit' } });
   await sim.elapse(1000);
-  t.has(await view('mail'), { bottleneck: { code: 'capacity' } }, 'but not for long');
+  t.match(await view('mail'), { bottleneck: { code: 'capacity' } }, 'but not for long');
 });
 
 t.test('the overview splits the pending tasks, and names late and paused queues', async (t) => {
@@ -85,7 +85,11 @@ t.test('the overview splits the pending tasks, and names late and paused queues'
   await overview();
   await call(sim.leader, 'pause', { body: { queue: 'reports' } }, ANN);
   const { queues, alerts } = await overview();
-  t.has(queues, { total: 16, late: 1, pending: { backlog: 3, paused: 5, delayed: 7, blocked: 2 } });
+  t.match(queues, {
+    total: 16,
+    late: 1,
+    pending: { backlog: 3, paused: 5, delayed: 7, blocked: 2 },
+  });
   t.same(queues?.listed.map(({ name }) => name).slice(0, 4), [
     'mail',
     'reports',
@@ -95,7 +99,7 @@ t.test('the overview splits the pending tasks, and names late and paused queues'
   t.equal(queues?.listed.length, 10);
   t.match(alerts, [
     { text: /^Queue mail is late \(rate limit: 1 a minute\): 3 tasks wait/, about: 'queues/mail' },
-    { text: 'Queue mail is full with 3 pending tasks', about: 'queues/mail' },
+    { text: 'Queue mail is full with 3 pending tasks, and rejects submits.', about: 'queues/mail' },
     { text: 'Queue reports is paused by ann, and 5 tasks wait.', about: 'queues/reports' },
   ]);
   t.equal(alerts.length, 3);
@@ -123,13 +127,13 @@ t.test('figures ignore retention, and say how far they reach after a failover', 
   await sim.wait(sim.report(sim.leader, 'n', session, items));
   await call(sim.leader, 'pause', { body: { queue: 'kept' } }, ANN);
   await sim.until(() => !sim.leader.replica.state.finished.byQueue.has('gone'), 'a purge', 120_000);
-  t.has(await view('gone'), { counts: { succeeded: 0 }, recent: { started: 1, succeeded: 1 } });
-  t.has((await view('kept')).recent, { started: 3, failed: 1, failureRate: 1 / 3 });
+  t.match(await view('gone'), { counts: { succeeded: 0 }, recent: { started: 1, succeeded: 1 } });
+  t.match((await view('kept')).recent, { started: 3, failed: 1, failureRate: 1 / 3 });
 
   sim.crash(sim.leader);
   await sim.until(() => sim.leading !== null, 'a new leader');
   const { recent, bottleneck } = await view('kept');
-  t.has(recent, { succeeded: 0, failureRate: null, meanWaitMs: null });
+  t.match(recent, { succeeded: 0, failureRate: null, meanWaitMs: null });
   t.ok((recent?.windowMs ?? Number.NaN) < 1000);
   t.equal(bottleneck?.detail, 'paused by ann');
   for (const range of ['15m', '1h', '6h', '24h']) {
@@ -150,18 +154,18 @@ t.test('activity covers five minutes, and a bounded number of queues', async (t)
   activity.started('a', 100, 1000);
   for (let at = 0; at < 6; at++) activity.finished('a', at < 3 ? 'succeeded' : 'failed', at * 1000);
   activity.started('a', 300, 40_000);
-  t.has(activity.summarize('a', 120_000), {
+  t.match(activity.summarize('a', 120_000), {
     windowMs: 120_000,
     perMinute: 3,
     failureRate: 0.5,
     meanWaitMs: 200,
     maxWaitMs: 300,
   });
-  t.has(activity.summarize('a', 310_000), { windowMs: 280_000, succeeded: 0, meanWaitMs: 300 });
+  t.match(activity.summarize('a', 310_000), { windowMs: 280_000, succeeded: 0, meanWaitMs: 300 });
   for (let at = 0; at <= MAX_QUEUES; at++) activity.finished(`q${at}`, 'failed', 310_000);
   t.same(
     ['q0', `q${MAX_QUEUES}`].map((name) => activity.countEvents(name, 311_000)),
     [0, 1],
   );
-  t.has(activity.summarize('a', 311_000), { windowMs: 1000, failed: 0 });
+  t.match(activity.summarize('a', 311_000), { windowMs: 1000, failed: 0 });
 });

@@ -2,7 +2,8 @@
  * ok-to-stop, /readyz and the end of a repair, in clusters where nothing else happens. Uses virtual
  * time.
  */
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { Readiness } from '../../../src/manager/replica/readiness.js';
 import { VirtualCluster, type VirtualManager } from './helpers.js';
 
@@ -64,7 +65,7 @@ t.test(
       t.match(await mayStop(manager), {
         ok: false,
         code: 'quorumAtRisk',
-        reason: `; ${faulty.config.name} `,
+        reason: containing(`; ${faulty.config.name} `),
       });
     for (const route of ['removeManager', 'demoteManager'] as const)
       t.equal(
@@ -119,7 +120,7 @@ t.test('a follower under repair does not count, even without lag', async (t) => 
   t.match(await problemOf(faulty), /damaged/);
   t.match(
     (await sim.wait(sim.call(faulty, 'getCluster', {}))).warnings.join(),
-    `Manager ${faulty.config.name} does not vote`,
+    containing(`Manager ${faulty.config.name} does not vote`),
   );
 });
 
@@ -129,6 +130,6 @@ t.test('the warning about a silent manager gives its name', async (t) => {
   await sim.elapse(3000);
   t.match(
     (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).warnings.join(),
-    `Manager ${faulty.config.name} does not respond`,
+    containing(`Manager ${faulty.config.name} does not respond`),
   );
 });

@@ -5,7 +5,7 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { serverId } from '../../../raft/ids.js';
 import { systemRandom } from '../../../src/random.js';
 import { Recovery } from '../../../src/manager/bootstrap/recover.js';

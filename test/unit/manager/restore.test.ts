@@ -7,7 +7,7 @@ import { readdir } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { readIdentity } from '../../../storage/peek.js';
 import { createHttpTransport, download } from '../../../src/client/http-call.js';
 import { Client } from '../../../src/client/client.js';

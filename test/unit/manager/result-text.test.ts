@@ -1,5 +1,5 @@
 /** Submit answers have a hand-written serializer, which must match JSON.stringify. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { serializeResponse } from '../../../src/manager/api/http/result-text.js';
 import type { SubmitResult } from '../../../src/protocol/schemas.js';
 

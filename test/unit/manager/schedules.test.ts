@@ -1,5 +1,5 @@
 /** Schedules on managers in virtual time. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { silentLogger } from '../../../src/logger.js';
 import { nextRun } from '../../../src/manager/cron/next-run.js';
 import { countRunsByHour } from '../../../src/manager/cron/calendar.js';

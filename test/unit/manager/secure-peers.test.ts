@@ -1,6 +1,6 @@
 /** The peer port over TLS: the transport contract, and which certificates are rejected. */
 import { generateKeyPairSync } from 'node:crypto';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { logIndex, serverId, term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { CertificateAuthority } from '../../../src/model/access.js';

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import { type LogIndex, type ServerId, type Term, serverId, term } from '../../../raft/ids.js';
 import type { InstallSnapshot } from '../../../raft/message.js';

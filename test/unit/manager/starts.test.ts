@@ -1,5 +1,5 @@
 /** Managers track the latest start of each other's disks, and share what they have seen. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import { decodeBoots, encodeBoots } from '../../../src/manager/peers/handshake.js';
 import {

@@ -1,5 +1,5 @@
 /** The size limit of the state in a cluster on virtual time. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { ParseBudget } from '../../../src/manager/api/http/parse-budget.js';
 import { VirtualCluster } from './helpers.js';
 

@@ -1,5 +1,5 @@
 /** When the state is persisted, and how much of the log can then be compacted. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { encodeConfiguration } from '../../../raft/codec.js';
 import type { EntryKind } from '../../../raft/entry.js';
 import { logIndex, serverId, term } from '../../../raft/ids.js';

@@ -1,5 +1,5 @@
 /** Bounded queues, failed writes, compaction, snapshots and restarts. Uses virtual time. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { QuorateError } from '../../../src/protocol/errors.js';
 import { VirtualCluster, succeeded } from './helpers.js';
 

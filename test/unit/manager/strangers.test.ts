@@ -1,7 +1,7 @@
 /** Limits on unauthenticated clients, on a manager that requires tokens. */
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import type { Authorizer } from '../../../src/manager/api/access/authorizer.js';
 import { ANONYMOUS } from '../../../src/manager/api/access/roles.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';

@@ -2,7 +2,7 @@
  * Submitting, reading, listing, cancelling, retrying and forgetting tasks through the API handlers.
  * Uses virtual time.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { LogIndex } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
 import { VirtualCluster, Reader, running, succeeded } from './helpers.js';

@@ -1,7 +1,8 @@
 /** Scoped tokens, on a real leader, follower and witness with TLS. */
 import { once } from 'node:events';
 import { join } from 'node:path';
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { liveRecords } from '../../../src/cluster/state/dirty-set.js';
 import { silentLogger } from '../../../src/logger.js';
@@ -307,7 +308,7 @@ t.test('a live log comes only from a worker with the token that owns its node', 
   const { id } = await team.submit('billing-log');
   for await (const { bytes } of team.logs(id, { follow: true })) {
     if (bytes.length === 0) continue;
-    t.match(Buffer.from(bytes).toString(), 'live');
+    t.match(Buffer.from(bytes).toString(), containing('live'));
     break;
   }
   await team.cancel(id);

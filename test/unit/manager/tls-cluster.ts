@@ -1,6 +1,6 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Test } from 'tap';
+import type { Test } from '../../exact-tap.js';
 import { tmpdir } from 'node:os';
 import { QuorateClient } from '../../../src/client/index.js';
 import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.js';

@@ -6,7 +6,7 @@ import { request } from 'node:https';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { QuorateClient } from '../../../src/client/index.js';

@@ -6,7 +6,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import fastify from 'fastify';
-import t, { type Test } from 'tap';
+import { containing } from '../../pattern.js';
+import t, { type Test } from '../../exact-tap.js';
 import { ROLES, type Role } from '../../../src/model/access.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import type { Authorizer } from '../../../src/manager/api/access/authorizer.js';
@@ -250,7 +251,7 @@ t.test('malformed, foreign and expired tokens are rejected', async (t) => {
   const listed = await sendRequest(leader, 'GET', '/v1/tokens', undefined, {
     authorization: `Bearer ${admin}`,
   });
-  t.notMatch(listed.text, admin.slice(-40), 'the list shows no secrets');
+  t.notMatch(listed.text, containing(admin.slice(-40)), 'the list shows no secrets');
   t.notMatch(listed.text, /hash/);
 });
 
@@ -431,6 +432,6 @@ t.test("an expired token's schedules and env do not pass to a token with its nam
   for (const path of ['tasks', 'tasks/a', 'schedules', 'schedules/s'])
     t.match(await send(next.token, 'GET', path), /"PASSWORD":"\(hidden\)"/, path);
   t.match(await send(old.token, 'GET', 'tasks'), /tokenInvalid/);
-  t.match(await send(admin, 'DELETE', `tokens/${next.id}`), '"schedules":[]');
-  t.match(await send(admin, 'DELETE', `tokens/${old.id}`), '"schedules":["s"]');
+  t.match(await send(admin, 'DELETE', `tokens/${next.id}`), containing('"schedules":[]'));
+  t.match(await send(admin, 'DELETE', `tokens/${old.id}`), containing('"schedules":["s"]'));
 });

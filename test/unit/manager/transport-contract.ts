@@ -1,5 +1,5 @@
 import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.js';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import {
   logIndex,

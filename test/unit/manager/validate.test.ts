@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { scanJson } from '../../../src/manager/api/http/parse-budget.js';
 import { compileValidator, queryCoercion } from '../../../src/manager/api/http/validate.js';
 import { contracts } from '../../../src/protocol/http.js';

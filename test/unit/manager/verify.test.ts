@@ -1,4 +1,5 @@
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import type { Storage } from '../../../storage/storage.js';
 import { verifyState } from '../../../src/client/verify.js';
 import { Readiness } from '../../../src/manager/replica/readiness.js';
@@ -146,7 +147,7 @@ for (const role of ['leader', 'follower'])
           leader: null,
         });
         const { warnings } = await sim.wait(sim.call(sim.leader, 'getCluster', {}));
-        t.match(warnings.join(), `manager m${odd.id} differs`);
+        t.match(warnings.join(), containing(`manager m${odd.id} differs`));
         t.notOk(await sim.wait(sim.leader.replica.transferTo(odd.config.serverId)));
         const other = sim.followers.find((each) => each !== odd) as VirtualManager;
         t.match(

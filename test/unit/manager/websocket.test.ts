@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import t from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { WebSocket } from 'ws';
 import { systemClock } from '../../../src/clock.js';
 import type { ApiHandlers } from '../../../src/manager/api/api.js';
@@ -16,10 +16,7 @@ import { directoryOf, founded } from '../../bootstrapped.js';
 import { serve } from './http-helpers.js';
 import { until } from './process-helpers.js';
 
-async function setUp(
-  t: Pick<typeof import('tap').t, 'teardown'>,
-  overrides: Partial<ApiHandlers> = {},
-) {
+async function setUp(t: Pick<Test, 'teardown'>, overrides: Partial<ApiHandlers> = {}) {
   const { server, port, logger } = await serve(overrides);
   const work = new WorkQueue(systemClock);
   const lines = new WorkerGateway({

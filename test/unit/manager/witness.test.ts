@@ -1,7 +1,7 @@
 /**
  * A witness manager, on virtual time, with the real loop, Raft core, handlers and storage engine.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { ManagerConfig } from '../../../src/manager/shared/config.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
 

@@ -1,7 +1,7 @@
 /**
  * How the leader uses a worker's line: placement, undelivered attempts, node takeover, and leaving.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { nodeId, session as toSession } from '../../../src/model/ids.js';
 import type { Watch } from '../../../src/manager/leadership/watches.js';
 import { type VirtualManager, VirtualCluster } from './helpers.js';

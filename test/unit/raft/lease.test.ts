@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { Raft } from '../../../raft/index.js';
 import { Network, OPTIONS, sid } from './network.js';
 import { initOf, Solo, type SoloStart } from './solo.js';

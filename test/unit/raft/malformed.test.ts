@@ -1,5 +1,5 @@
 import fc from 'fast-check';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import {
   DEFAULT_OPTIONS,
   encodeConfiguration,

@@ -1,4 +1,4 @@
-import type { Test } from 'tap';
+import type { Test } from '../../exact-tap.js';
 import {
   type Configuration,
   type Entry,

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { DEFAULT_OPTIONS, InvariantError, createEffects, Raft } from '../../../raft/index.js';
 import { entry, ix, Network, OPTIONS, sid, text, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';

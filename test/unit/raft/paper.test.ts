@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { getNumbers } from '../../model/core.js';
 import { Network, OPTIONS, sid, text, getText } from './network.js';
 import { Solo } from './solo.js';

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { Configuration, RaftOptions } from '../../../raft/index.js';
 import { Network, type NetworkSettings, Prng, sid, voters } from './network.js';
 

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { isVoter, members, UNKNOWN_CLUSTER } from '../../../raft/index.js';
 import { appendEntries, configurationEntry, ids, joint, of, T } from './membership-helpers.js';
 import { Network, Prng, sid, voters } from './network.js';

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { Raft, type RaftOptions } from '../../../raft/index.js';
 import { CONTEXT_SPACING } from '../../../raft/state.js';
 import { ix, Network, OPTIONS, Prng, tm } from './network.js';

@@ -1,5 +1,5 @@
 /** Elections and commits on slow disks, and reports of a dead leader (decision 0035). */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { Network, OPTIONS, sid, text } from './network.js';
 import { Solo } from './solo.js';
 

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { DEFAULT_OPTIONS, NO_SERVER, type StepResult } from '../../../raft/index.js';
 import { Network, OPTIONS, sid, text } from './network.js';
 import { Solo } from './solo.js';

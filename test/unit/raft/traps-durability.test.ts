@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { Raft } from '../../../raft/index.js';
 import { entry, ix, Network, OPTIONS, sid, text, tm, getText, voters } from './network.js';
 import { initOf, Solo } from './solo.js';

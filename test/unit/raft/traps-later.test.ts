@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { appendEntries, configurationEntry, of, T } from './membership-helpers.js';
 import { entry, ix, Network, tm } from './network.js';
 import { Solo } from './solo.js';

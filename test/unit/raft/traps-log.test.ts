@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { Entry } from '../../../raft/index.js';
 import { entryCost, RaftLog } from '../../../raft/log.js';
 import {

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { type Configuration, validateTarget } from '../../../raft/index.js';
 import { appendEntries, ids, of, T } from './membership-helpers.js';
 import { entry, ix, Network, sid, text, voters } from './network.js';

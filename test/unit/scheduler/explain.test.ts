@@ -1,5 +1,6 @@
 /** The facts in an explanation. */
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { PENDING_REASONS } from '../../../src/model/queue.js';
 import { explain, type ExplainContext } from '../../../src/scheduler/explain.js';
 import { findPendingReason } from '../../../src/scheduler/pending-reason.js';
@@ -37,7 +38,7 @@ t.test('a pending task has one reason, on leader and follower', async (t) => {
   }
   t.equal(why(c, 'first').pendingReason, null);
   t.equal(why(c, 'capacity').reservation?.taskId, 'capacity', 'none of the others reserves');
-  t.match(why(c, 'limit').summary, 'The limit concurrency of queue one holds it back.');
+  t.match(why(c, 'limit').summary, containing('The limit concurrency of queue one holds it back.'));
 });
 
 t.test('explain names the task ahead in an ordered group', async (t) => {
@@ -46,7 +47,7 @@ t.test('explain names the task ahead in an ordered group', async (t) => {
   c.apply({ type: 'upsertQueue', name: 'work', settings: { ordered: true }, merge: false });
   c.apply(submit('a', { group: 'g', delay: 1000 }), submit('b', { group: 'g' }));
   t.same(c.place(), {});
-  t.match(why(c, 'b').summary, 'task a must finish first');
+  t.match(why(c, 'b').summary, containing('task a must finish first'));
   t.same(why(c, 'b').unblock, ['Wait for task a, or cancel it.']);
   c.submit('c', { group: 'g', priority: 9 });
   c.place();
@@ -88,7 +89,10 @@ t.test('explain lists all work that competes for the same nodes, and no other', 
     'On the same nodes, queue mail has 0 running and 2 more pending, up to priority 0.',
     'Waits of the last 100 starts in its queue: median 50 s, longest 100 s.',
   ]);
-  t.notMatch(JSON.stringify(why(c, 'mail1', { canSee: (name) => name === 'mail' })), 'transcode');
+  t.notMatch(
+    JSON.stringify(why(c, 'mail1', { canSee: (name) => name === 'mail' })),
+    containing('transcode'),
+  );
 });
 
 t.test('explain shows the reservation, and advises a priority only if it helps', async (t) => {

@@ -1,7 +1,7 @@
 /** Placement that accounts for batches in flight. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command, Outcome } from '../../../src/model/command.js';
 import { nodeId, revision, session } from '../../../src/model/ids.js';

@@ -1,6 +1,6 @@
 /** Random workloads with queues and groups, against a naive order and against their own variants. */
 import assert from 'node:assert/strict';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { TaskEntry } from '../../../src/cluster/state/entries.js';
 import { findHold } from '../../../src/cluster/state/queues/holds.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';

@@ -1,5 +1,5 @@
 /** Which node a task gets. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import {
   gpuNode,
   loadBuild,

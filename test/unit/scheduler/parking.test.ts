@@ -1,6 +1,6 @@
 /** Parked tasks cost nothing, and start as soon as they can. */
 import assert from 'node:assert/strict';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { gpuNode, loadBuild, ReplayCluster } from '../../../bench/scheduler/cluster.js';
 import { createBacklog, runUnrelated } from '../../../bench/scheduler/cost.js';
 import type { Command } from '../../../src/model/command.js';

@@ -1,5 +1,6 @@
 /** Large tasks do not starve, and cost the others as little as possible. */
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { loadBuild, ReplayCluster, type Request } from '../../../bench/scheduler/cluster.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
@@ -194,8 +195,8 @@ t.test('the holder keeps only one start, and not from a higher priority', async 
   c.submit('large', { ...LARGE, queue });
   for (const id of ['s0', 's1', 's2', 's3']) c.submit(id, { queue });
   t.same([after(), after('s0')], [['s0'], ['s1']]);
-  t.match(why('s2').summary, 'kept for task large');
-  t.notMatch(why('s2').unblock.join(), 'Nothing is needed');
+  t.match(why('s2').summary, containing('kept for task large'));
+  t.notMatch(why('s2').unblock.join(), containing('Nothing is needed'));
   c.submit('urgent', { queue, priority: 1 });
   t.same([after(), after('urgent')], [['urgent'], []]);
   c.cancel('large');

@@ -1,5 +1,5 @@
 /** What the SDK promises, on `quorate/testing` (testing.test.ts) and a real cluster (e2e/sdk.test.ts). */
-import type { Test } from 'tap';
+import type { Test } from '../../exact-tap.js';
 import { z } from 'zod';
 import {
   defineHandlers,
@@ -197,7 +197,7 @@ export async function sdkContract(
       [{ runAt }, { runAt: runAt.getTime() }],
       [{ backoff: { delay: '1m' } }, { backoff: { maxDelay: 3_600_000 } }],
     ] as const)
-      t.hasStrict(await client.getTask((await client.submit('nobody', null, options)).id), stored);
+      t.match(await client.getTask((await client.submit('nobody', null, options)).id), stored);
   });
 
   await t.test(

@@ -1,5 +1,5 @@
 import { readFile } from 'node:fs/promises';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import type { Handlers } from '../../../src/index.js';
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
 import { VirtualClock } from '../../../src/testing/virtual-clock.js';

@@ -1,5 +1,6 @@
 /** Workflows and arrays through the SDK and the API. D1 to D13 are cases that other systems get wrong. */
-import t, { type Test } from 'tap';
+import { containing } from '../../pattern.js';
+import t, { type Test } from '../../exact-tap.js';
 import {
   defineHandlers,
   type HandlerContext,
@@ -63,11 +64,11 @@ t.test(
       return { flow, sum: flow.add('sum', undefined, { dependsOn: sides }) };
     };
     const { flow, sum } = build();
-    t.has(await flow.submit(), { id: 'w', size: 4, existing: false });
+    t.match(await flow.submit(), { id: 'w', size: 4, existing: false });
     const total: number = (await sum.result()).total;
     t.equal(total, 3);
-    t.has(await flow.wait(), { state: 'succeeded', counts: { succeeded: 4, pending: 0 } });
-    t.has(await build().flow.submit(), { existing: true });
+    t.match(await flow.wait(), { state: 'succeeded', counts: { succeeded: 4, pending: 0 } });
+    t.match(await build().flow.submit(), { existing: true });
     t.strictSame(started, ['w:top', 'w:step-2', 'w:step-3']);
     t.strictSame(Object.values(seconds), [0, 0, 0]);
     const other = build().flow;
@@ -75,13 +76,13 @@ t.test(
     await t.rejects(other.submit(), { code: 'taskConflict' });
     // @ts-expect-error: the input has a wrong type
     t.throws(() => flow.add('split', 'three'), /cannot grow/);
-    t.has((await collect(client.workflowTasks('w'))).at(-1), {
+    t.match((await collect(client.workflowTasks('w'))).at(-1), {
       id: 'w:sum-4',
       dependsOn: [{ id: 'w:step-2', on: 'succeeded' }, { id: 'w:step-3' }],
       nodeId: 'worker-1',
       finishedAt: 2e12,
     });
-    t.has(await collect(client.workflows({ label: 'team=a' })), [{ id: 'w' }]);
+    t.match(await collect(client.workflows({ label: 'team=a' })), [{ id: 'w' }]);
     const events = await collect(client.events({ since: 0, follow: false, types: ['workflow'] }));
     t.strictSame(
       events.map(({ type }) => type),
@@ -168,7 +169,7 @@ t.test('D1, D5: an end passes down the graph by the conditions, and names its ca
   await client.waitFor('w:cleanup');
   await client.deleteTask('w:bad');
   await client.cancel('w:held');
-  t.has(await flow.wait(), {
+  t.match(await flow.wait(), {
     state: 'failed',
     causedBy: 'w:bad',
     counts: { succeeded: 3, failed: 3, cancelled: 2, skipped: 2 },
@@ -181,10 +182,10 @@ t.test('D1, D5: an end passes down the graph by the conditions, and names its ca
     message: /w:child has failed because of task w:bad/,
     task: { causedBy: 'w:bad' },
   });
-  t.has(await client.getTask('w:after-held'), { state: 'cancelled', causedBy: 'w:held' });
+  t.match(await client.getTask('w:after-held'), { state: 'cancelled', causedBy: 'w:held' });
   await flow.retry();
   await client.cancel('w:held');
-  t.has(
+  t.match(
     await flow.wait(),
     { notRetried: 1, counts: { failed: 3 } },
     'a deleted task has no input to run with',
@@ -196,7 +197,7 @@ t.test('a workflow whose failure handler is not needed succeeds', async (t) => {
   const flow = client.workflow();
   flow.add('step', undefined, { dependsOn: [{ task: flow.add('step'), on: 'failed' }] });
   await flow.submit();
-  t.has(await flow.wait(), { state: 'succeeded', counts: { succeeded: 1, skipped: 1 } });
+  t.match(await flow.wait(), { state: 'succeeded', counts: { succeeded: 1, skipped: 1 } });
 });
 
 t.test(
@@ -217,12 +218,12 @@ t.test(
       await t.rejects(client.getTask(id), { code: 'taskNotFound' });
     await t.rejects(client.submit('step', { value: 6 }, { id: 'b' }), { code: 'taskConflict' });
     await cluster.advance('3h');
-    t.has((await client.getTask('reader')).result?.value, [
+    t.match((await client.getTask('reader')).result?.value, [
       { id: 'b', state: 'succeeded', value: 5 },
       { id: 'array:2', value: 4 },
       { id: 'array:3', value: 9 },
     ]);
-    t.notMatch(JSON.stringify((await client.getTask('reader')).result), 'unwanted');
+    t.notMatch(JSON.stringify((await client.getTask('reader')).result), containing('unwanted'));
     for (const id of ['b', 'array:2'])
       t.equal(await client.run('step', { value: 6 }, { id }), 6, 'then they are gone');
   },
@@ -267,7 +268,7 @@ t.test('D7: retry reports what ended because of a task, and can include it', asy
   await client.waitFor('a');
   t.strictSame(await statesOf('b', 'c'), ['failed', 'failed']);
   await client.retry('a', { dependents: true });
-  t.has(await client.waitFor('c'), { state: 'succeeded' });
+  t.match(await client.waitFor('c'), { state: 'succeeded' });
 });
 
 t.test(
@@ -285,14 +286,14 @@ t.test(
     );
     const sum = flow.add('sum', undefined, { dependsOn: [first, parts] });
     await flow.submit();
-    t.has(await flow.wait(), { state: 'failed', causedBy: 'w:parts:2' });
+    t.match(await flow.wait(), { state: 'failed', causedBy: 'w:parts:2' });
     await cluster.advance('3h');
     await t.rejects(client.getTask('w:parts:2'), { code: 'taskNotFound' });
     failing.clear();
     await flow.retry();
     t.strictSame(await sum.result(), { total: 13 });
     t.strictSame(started, ['w:first', 'w:parts:1', 'w:parts:2', 'w:parts:3', 'w:parts:2']);
-    t.has(await flow.wait(), {
+    t.match(await flow.wait(), {
       state: 'succeeded',
       causedBy: null,
       counts: { succeeded: 3, failed: 0 },
@@ -313,7 +314,10 @@ t.test(
       { id: 'a', array: { from: 1, to: 5, maxParallel: 2 } },
     );
     await cluster.advance(0);
-    t.has(await client.getWorkflow('a'), { state: 'running', counts: { running: 2, pending: 3 } });
+    t.match(await client.getWorkflow('a'), {
+      state: 'running',
+      counts: { running: 2, pending: 3 },
+    });
     t.match(await client.explain('a:5'), {
       summary: /at most 2 .* task a:1: Running/,
       pendingReason: 'dependency',
@@ -321,7 +325,7 @@ t.test(
     await client.cancel('a:4');
     await cluster.advance('5s');
     t.strictSame(seconds, { 'a:1': 0, 'a:2': 0, 'a:3': 1, 'a:5': 1 });
-    t.has(await client.getWorkflow('a'), {
+    t.match(await client.getWorkflow('a'), {
       state: 'failed',
       size: 5,
       counts: { succeeded: 3, failed: 1, cancelled: 1 },
@@ -332,9 +336,9 @@ t.test(
       ['a:4', 'succeeded'],
     ] as const) {
       await client.retry(id);
-      t.has(await client.getWorkflow('a'), { state: 'running', finishedAt: null });
+      t.match(await client.getWorkflow('a'), { state: 'running', finishedAt: null });
       await cluster.advance('2s');
-      t.has(await client.getWorkflow('a'), { state });
+      t.match(await client.getWorkflow('a'), { state });
     }
   },
 );
@@ -355,7 +359,7 @@ t.test('D13: dependents attach to the task that holds the unique key', async (t)
   const flow = client.workflow('w');
   const shared = flow.add('step', { value: 8 }, { id: 'shared', unique });
   const sum = flow.add('sum', undefined, { dependsOn: [shared] });
-  t.has(await flow.submit(), { size: 1, attached: { shared: 'holder' } });
+  t.match(await flow.submit(), { size: 1, attached: { shared: 'holder' } });
   await cluster.advance('1s');
   t.strictSame([await shared.result(), await sum.result(), started], [7, { total: 7 }, ['holder']]);
 });
@@ -378,7 +382,7 @@ t.test('a cancel stops running tasks first, and explain follows the chain', asyn
   );
   await cluster.advance(0);
   await flow.cancel({ reason: 'enough' });
-  t.has(await flow.get(), {
+  t.match(await flow.get(), {
     state: 'running',
     cancelRequested: true,
     counts: { cancelled: 21, running: 1 },
@@ -394,7 +398,7 @@ t.test('a handler submits a fan-out of its own, once, although it runs twice', a
   cluster.loseWorkerAfter('split');
   await client.submit('split', 4, { id: 'job' });
   await cluster.advance('1m');
-  t.has(await client.getTask('job'), { attempt: 2, result: { value: 'job:parts' } });
+  t.match(await client.getTask('job'), { attempt: 2, result: { value: 'job:parts' } });
   t.strictSame((await client.getTask('job:parts:sum')).result?.value, { total: 6 });
   t.equal(started.length, 4);
 });
@@ -415,13 +419,13 @@ t.test('the graph collapses a fan-out and an array, and names what has failed', 
   });
   const ids = async (items: AsyncIterable<{ id: string }>) =>
     (await collect(items)).map(({ id }) => id);
-  t.has((await client.getWorkflowGraph('w')).steps.at(-1), { readyAt: null, startedAt: null });
+  t.match((await client.getWorkflowGraph('w')).steps.at(-1), { readyAt: null, startedAt: null });
   t.strictSame(await ids(client.workflows({ state: 'pending' })), ['w:rows']);
   t.strictSame(await ids(client.workflows({ state: 'running' })), ['w']);
   await cluster.advance('10s');
   const at = (seconds: number) => 2e12 + seconds * 1000;
   const { steps } = await client.getWorkflowGraph('w');
-  t.has(steps, [
+  t.match(steps, [
     { id: 'w:split', type: 'task', readyAt: at(0), startedAt: at(0), finishedAt: at(5) },
     {
       id: 'w:part-0',
@@ -509,8 +513,10 @@ t.test('schedules start workflows and arrays, and overlap applies to a whole run
     { every: '1m', overlap: 'replace', array },
   );
   await cluster.advance('230s');
-  t.has(await client.getSchedule('skip'), { recentOutcomes: ['overlap', 'overlap', 'succeeded'] });
-  t.has(await client.getSchedule('replace'), {
+  t.match(await client.getSchedule('skip'), {
+    recentOutcomes: ['overlap', 'overlap', 'succeeded'],
+  });
+  t.match(await client.getSchedule('replace'), {
     recentOutcomes: ['cancelled', 'cancelled'],
     task: { array },
   });
@@ -568,10 +574,10 @@ t.test('an array keeps its place in an ordered group, also in a retry', async (t
   const tasks = [array('a', 2), { id: 'b', run: step, group: 'g', dependsOn: ['a'] }];
   failing.add('w:a:1');
   await client.submitWorkflow({ id: 'w', tasks });
-  t.has(await client.getWorkflow('w', { wait: '10s' }), { state: 'failed' });
+  t.match(await client.getWorkflow('w', { wait: '10s' }), { state: 'failed' });
   failing.clear();
   await client.retry('w');
-  t.has(await client.getWorkflow('w', { wait: '10s' }), { state: 'succeeded' });
+  t.match(await client.getWorkflow('w', { wait: '10s' }), { state: 'succeeded' });
   t.strictSame(started, ['w:a:1', 'w:a:2', 'w:a:1', 'w:b']);
   await t.rejects(client.submit(array('x', 1001)), /in ordered groups/);
   await t.rejects(

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { callerOf, ServiceCluster } from './helpers.js';
 
 const MANIFEST = {
@@ -29,7 +29,7 @@ t.test('maxInstances keeps the instances that are not healthy, and all counts', 
     view.instances.map(({ state }) => state),
     ['pending', 'healthy'],
   );
-  t.has(view.counts, { healthy: 3, total: 4 });
+  t.match(view.counts, { healthy: 3, total: 4 });
 });
 
 t.test('nothing of an invalid file is applied', async (t) => {

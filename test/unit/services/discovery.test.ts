@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { VirtualCluster } from '../manager/helpers.js';
 import { ServiceCluster } from './helpers.js';
 

@@ -1,7 +1,7 @@
 /** The worker's side of an instance, with an executor that the test controls. */
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { InstanceOptions } from '../../../src/model/service.js';
 import { systemRandom } from '../../../src/random.js';
 import {

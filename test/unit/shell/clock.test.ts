@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { systemClock } from '../../../src/clock.js';
 
 /** Replaces the real timers and records their delays. The test fires them. */

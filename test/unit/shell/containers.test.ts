@@ -5,7 +5,7 @@ import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { ContainerRun } from '../../../src/model/model.js';
 import type { Logger } from '../../../src/logger.js';
 import { validateImageName } from '../../../src/protocol/image-name.js';
@@ -147,23 +147,27 @@ t.test("registry credentials and the engine's socket are found", async (t) => {
   const login = { username: 'ann', password: 'a:b' };
   for (const key of ['https://index.docker.io/v1/', 'docker.io', 'registry-1.docker.io'])
     for (const host of ['', 'docker.io/', 'index.docker.io/', 'registry-1.docker.io/'])
-      t.has(await find(`${host}team/app`, { auths: { [key]: { auth } } }), login, `${key} ${host}`);
+      t.match(
+        await find(`${host}team/app`, { auths: { [key]: { auth } } }),
+        login,
+        `${key} ${host}`,
+      );
   const auths = { 'https://ghcr.io': { auth: btoa('old:x') }, 'ghcr.io': { auth } };
-  t.has(await find('ghcr.io/a', { auths }), login, 'the exact key comes first');
+  t.match(await find('ghcr.io/a', { auths }), login, 'the exact key comes first');
   for (const image of ['ghcr.io:444/a', 'ghcr.io.example/a', 'team/ghcr.io', 'ghcr.io'])
     t.equal(await find(image, { auths }), null, `${image} gets no other registry's login`);
-  t.has(await find('ghcr.io/a', '', { DOCKER_AUTH_CONFIG: JSON.stringify({ auths }) }), login);
-  t.has(await find('ghcr.io/a', `\ufeff${JSON.stringify({ auths })}`), login);
+  t.match(await find('ghcr.io/a', '', { DOCKER_AUTH_CONFIG: JSON.stringify({ auths }) }), login);
+  t.match(await find('ghcr.io/a', `\ufeff${JSON.stringify({ auths })}`), login);
   const token = { identitytoken: 'a.io' };
-  t.has(await find('a.io/a', { auths: { 'a.io': token } }), token);
+  t.match(await find('a.io/a', { auths: { 'a.io': token } }), token);
   const withHelper = (script: string) => {
     writeFileSync(join(folder, 'docker-credential-secretservice'), `#!/bin/sh\n${script}`, {
       mode: 0o755,
     });
     return find('a.io/a', { credsStore: 'secretservice' });
   };
-  t.has(await withHelper(`read h; printf '{"Username":"<token>","Secret":"%s"}' $h`), token);
-  if (process.platform === 'linux') t.has(await find('a.io/a', {}), token, 'the default helper');
+  t.match(await withHelper(`read h; printf '{"Username":"<token>","Secret":"%s"}' $h`), token);
+  if (process.platform === 'linux') t.match(await find('a.io/a', {}), token, 'the default helper');
   t.equal(await withHelper('echo credentials not found in native keychain; exit 1'), null);
   await t.rejects(withHelper('echo private; exit 3'), /get' failed \(3\)$/);
   await t.rejects(withHelper('echo private'), /secretservice is not valid JSON$/);

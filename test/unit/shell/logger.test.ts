@@ -1,5 +1,5 @@
 import { Writable } from 'node:stream';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { stderrLogger } from '../../../src/logger.js';
 
 /** A stream that fails while `state.full` is set. */

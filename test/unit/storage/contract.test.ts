@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { systemClock } from '../../../src/clock.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { SimDisk } from '../../sim/disk.js';

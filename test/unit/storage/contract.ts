@@ -1,4 +1,4 @@
-import type { Test } from 'tap';
+import type { Test } from '../../exact-tap.js';
 import { encodeConfiguration } from '../../../raft/codec.js';
 import type { EngineOptions } from '../../../storage/recover.js';
 import { logIndex, serverId } from '../../../raft/ids.js';

@@ -1,6 +1,6 @@
 import { deepStrictEqual } from 'node:assert';
 import { isDeepStrictEqual } from 'node:util';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import type { SnapshotReader, Storage, StorageError } from '../../../storage/storage.js';
 import { decodePosition } from '../../../storage/position.js';
 import { ManualClock } from '../../manual-clock.js';

@@ -15,7 +15,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { crc32 } from 'node:zlib';
 import { Level } from 'level';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { serverId } from '../../../raft/ids.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import {

@@ -9,7 +9,7 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { crc32c, findTableDamage } from '../../../storage/leveldb-files.js';
 import { flip, footerMeaning, makeSpecimen } from './rot.js';
 

@@ -1,7 +1,7 @@
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { serverId } from '../../../raft/ids.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { writeBufferBytes } from '../../../storage/write-buffer.js';

@@ -2,7 +2,7 @@
  * The path from a batch to bytes: validation, the head record, the sealer's buffer, and device
  * failures.
  */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import type { HardState } from '../../../raft/entry.js';
 import { logIndex, term } from '../../../raft/ids.js';
 import { type Head, serializeHead, encodeHead, decodeHead } from '../../../storage/head.js';

@@ -1,5 +1,5 @@
 import { type } from 'arktype';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import * as v from 'valibot';
 import { z } from 'zod';
 import { InvalidInputError } from '../../../src/protocol/handlers.js';

@@ -1,4 +1,4 @@
-import type { Test } from 'tap';
+import type { Test } from '../../exact-tap.js';
 import type { Logger } from '../../../src/logger.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
 import {

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { toLogger, silentLogger } from '../../../src/logger.js';
 import { systemRandom } from '../../../src/random.js';
 import { lockFolder } from '../../../src/worker/folder-lock.js';

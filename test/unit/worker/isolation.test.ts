@@ -5,7 +5,8 @@ import { execFileSync } from 'node:child_process';
 import { chmodSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from 'tap';
+import { containing } from '../../pattern.js';
+import t, { type Test } from '../../exact-tap.js';
 import { systemClock } from '../../../src/clock.js';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { type Logger, silentLogger } from '../../../src/logger.js';
@@ -199,7 +200,7 @@ t.test('a worker switches users by default, or warns that it cannot', async (t) 
       null,
     );
     chmodSync(secrets, 0o711);
-    t.match((await open({ secrets })).warnings, `can read ${secrets}`);
+    t.match((await open({ secrets })).warnings, containing(`can read ${secrets}`));
     t.capture(process as { getuid(): number }, 'getuid', () => 1000);
   }
   t.match(await open({}), { user: null, warnings: /can read its key/ });

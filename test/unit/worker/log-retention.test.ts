@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { silentLogger } from '../../../src/logger.js';
 import { LogStore } from '../../../src/worker/task/log-store.js';
 import { ManualClock } from '../../manual-clock.js';

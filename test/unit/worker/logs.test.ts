@@ -1,6 +1,6 @@
 /** The output of attempts: in memory, on disk, and when it is read. */
 import { readdirSync } from 'node:fs';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { splitByStream } from '../../../src/client/output.js';
 import type { LogResponse } from '../../../src/protocol/log-schemas.js';
 import { silentLogger } from '../../../src/logger.js';

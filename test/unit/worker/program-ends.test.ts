@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import { waitUntil, folder, launcher, processes, uniqueSleep, written } from './programs.js';
 

@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { folder, launcher, written } from './programs.js';
 
 /** The output, exit status and start failures of real programs. */

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { createOutcome } from '../../../src/worker/executors/executor.js';
 import { FinishedEpochs, isOlder, reconcile } from '../../../src/worker/task/reconcile.js';
 import { Outbox } from '../../../src/worker/task/reports.js';

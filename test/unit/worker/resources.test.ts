@@ -2,7 +2,8 @@
 import { chmodSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
-import t from 'tap';
+import { containing } from '../../pattern.js';
+import t from '../../exact-tap.js';
 import { systemClock } from '../../../src/clock.js';
 import type { Logger } from '../../../src/logger.js';
 import { Devices } from '../../../src/worker/resources/devices.js';
@@ -100,8 +101,8 @@ t.test('a worker uses only the GPUs that its environment shows', async (t) => {
     );
   for (const [ids, expected] of Object.entries({ '0,1': '2,3', 3: '3', 7: '7' }))
     t.equal(resolveGpuIds(ids.split(','), { CUDA_VISIBLE_DEVICES: '2,3' }).join(), expected);
-  t.has(toGpuVariables(['3'], { HIP_VISIBLE_DEVICES: '2,3' }), { HIP_VISIBLE_DEVICES: '3' });
-  t.has(toGpuVariables(['3'], { ROCR_VISIBLE_DEVICES: '2,3' }), {
+  t.match(toGpuVariables(['3'], { HIP_VISIBLE_DEVICES: '2,3' }), { HIP_VISIBLE_DEVICES: '3' });
+  t.match(toGpuVariables(['3'], { ROCR_VISIBLE_DEVICES: '2,3' }), {
     ROCR_VISIBLE_DEVICES: '3',
     HIP_VISIBLE_DEVICES: '0',
   });
@@ -384,7 +385,12 @@ t.test(
     ] as const)
       t.match(mask.outcome(createOutcome('succeeded', { value, output: 'kept' })), {
         state: 'failed',
-        result: { value: null, output: 'kept', nonRetryable: true, error: `the secret ${name},` },
+        result: {
+          value: null,
+          output: 'kept',
+          nonRetryable: true,
+          error: containing(`the secret ${name},`),
+        },
       });
     const error = { name: 'postgresError', message: 'port 5432', code: 54321 };
     const errors = [error, { ...error, code: '123456789012' }];

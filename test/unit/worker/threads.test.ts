@@ -1,5 +1,5 @@
 /** Handlers in threads have the same interface, and are isolated from each other. */
-import t, { type Test } from 'tap';
+import t, { type Test } from '../../exact-tap.js';
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';

@@ -1,7 +1,7 @@
 /** The worker's own metrics and health endpoints. */
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { settle } from '../../manual-clock.js';
 import { faultsOf, missingIn, promtool } from '../metrics/rules.js';
 import { handler, setUp } from './helpers.js';
@@ -49,7 +49,11 @@ t.test(
     const stopped = worker.close({ stopTimeout: 0 });
     await clock.advance(30_000);
     await stopped;
-    await t.rejects(ask('/healthz'), 'a worker that was stopped serves nothing');
+    await t.rejects(
+      ask('/healthz'),
+      { message: 'fetch failed' },
+      'a worker that was stopped serves nothing',
+    );
   },
 );
 

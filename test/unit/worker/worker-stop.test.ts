@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { settle } from '../../manual-clock.js';
 import { handler, setUp, started } from './helpers.js';
 

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { failure as failed } from '../../../src/worker/executors/executor.js';
 import type { HeartbeatConfig } from '../../../src/worker/connection/port.js';
 import { type ExecutionOutcome, type Executor, Worker } from '../../../src/worker/index.js';

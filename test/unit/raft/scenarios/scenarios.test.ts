@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../../exact-tap.js';
 import { packageRoot } from '../../../package-root.js';
 import { play } from './stage.js';
 

@@ -21,7 +21,8 @@ BASE ?= HEAD
 LOAD ?= submit
 # `baseline` is the revision in bench/baseline: a tag does not travel with every clone.
 BASE_REVISION = $(if $(filter baseline,$(BASE)),$(shell cat bench/baseline),$(BASE))
-RUN_TESTS := node --test --test-reporter=./dist/test/reporter.js
+# tap's default limit of 30 s per file is too short for slow machines.
+RUN_TESTS := TAP_TIMEOUT=400 node --test --test-reporter=./dist/test/reporter.js
 
 .PHONY: $(shell grep -oE '^[a-z0-9-]+:' Makefile | tr -d ':')
 
@@ -53,9 +54,8 @@ build: $(DIST) $(DASHBOARD) ## compile to dist/
 demo: build ## hash node_modules on a cluster while its leader and a worker are killed
 	node dist/bench/demo/demo.js
 
-# tap's default limit of 30 s per file is too short for slow machines.
 test: build ## run the quick tests (about 5 minutes; FILES='dist/test/unit/raft/*.test.js' selects files)
-	@TAP_TIMEOUT=400 $(RUN_TESTS) --test-concurrency=2 --test-timeout=900000 $(or $(FILES),$$(node dist/test/groups.js))
+	@$(RUN_TESTS) --test-concurrency=2 --test-timeout=900000 $(or $(FILES),$$(node dist/test/groups.js))
 
 docs: build ## regenerate the reference pages in docs/
 	@UPDATE_DOCS=1 $(RUN_TESTS) dist/test/docs/*.test.js

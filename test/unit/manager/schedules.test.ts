@@ -152,7 +152,10 @@ t.test('a schedule can be shown, run, paused, resumed, changed, listed and remov
     sim.wait(sim.call(sim.leader, name, { params: { id: 'nightly' } }) as Promise<unknown>);
   t.match(await change('pauseSchedule'), { paused: true, next: [] });
   await sim.elapse(3 * ten);
-  t.match(await change('resumeSchedule'), { paused: false, next: [first + 4 * ten] });
+  t.match(await change('resumeSchedule'), {
+    paused: false,
+    next: [4, 5, 6, 7, 8].map((n) => first + n * ten),
+  });
   await sim.elapse(ten);
   t.same(
     await tasks(sim),

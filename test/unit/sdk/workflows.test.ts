@@ -260,7 +260,7 @@ t.test('D7: retry reports what ended because of a task, and can include it', asy
   ]);
   await client.waitFor('c');
   await client.retry('b');
-  t.match((await client.explain('b')).unblock, ['quorate retry a']);
+  t.match((await client.explain('b')).unblock, ['Retry the dependency: quorate retry a.']);
   await cluster.advance('61s');
   t.strictSame(await statesOf('b'), ['failed'], 'alone, it does not wait for ever');
   failing.clear();

@@ -334,8 +334,8 @@ t.test("explain names no other team's work on a shared worker", async (t) => {
     'a busy node',
   );
   const { id } = await team.submit('billing-echo', null, options);
-  t.match(JSON.stringify(await admin.explain(id)), FOREIGN);
-  t.notMatch(JSON.stringify(await team.explain(id)), FOREIGN);
+  t.match(JSON.stringify(await admin.explain(id)), containing(FOREIGN));
+  t.notMatch(JSON.stringify(await team.explain(id)), containing(FOREIGN));
   await admin.cancel('foreign-running');
   await team.waitFor(id);
 });

@@ -106,7 +106,7 @@ t.test(
     for (const manager of [first, sim.manager(3 - first.id)])
       t.match(
         await sim.wait(sim.call(manager, 'getCluster', {})),
-        { managers: [{}, {}, { role: 'witness' }] },
+        { managers: [{ serverId: 1 }, { serverId: 2 }, { role: 'witness' }] },
         'the others list it as a witness',
       );
 

@@ -42,6 +42,7 @@ $(DIST): $(NODE_MODULES) $(SOURCES)
 	GOGC=400 npx --no-install tsc --checkers 1 --incremental --tsBuildInfoFile dist/.tsbuildinfo
 	@npm run --silent bundle
 	@npm run --silent library
+	@node dist/test/groups.js
 	@touch $@
 
 # The static files of the dashboard.
@@ -55,7 +56,7 @@ demo: build ## hash node_modules on a cluster while its leader and a worker are 
 	node dist/bench/demo/demo.js
 
 test: build ## run the quick tests (about 5 minutes; FILES='dist/test/unit/raft/*.test.js' selects files)
-	@$(RUN_TESTS) --test-concurrency=2 --test-timeout=900000 $(or $(FILES),$$(node dist/test/groups.js))
+	@$(RUN_TESTS) --test-concurrency=2 --test-timeout=900000 $(or $(FILES),dist/groups/*.test.js)
 
 docs: build ## regenerate the reference pages in docs/
 	@UPDATE_DOCS=1 $(RUN_TESTS) dist/test/docs/*.test.js
@@ -66,7 +67,7 @@ coverage: build ## run the quick tests under c8, and write .out/coverage/index.h
 		--reporter text-summary --reporter html $(MAKE) --no-print-directory test
 
 test-times: build ## rank the quick tests by CPU time (FILES='dist/test/unit/raft/*.test.js' selects files)
-	@TIMEFORMAT='%U %S'; for file in $(or $(FILES),$$(node dist/test/groups.js)); do \
+	@TIMEFORMAT='%U %S'; for file in $(or $(FILES),dist/groups/*.test.js); do \
 		times=$$({ time TAP_TIMEOUT=400 node $$file >/dev/null 2>&1; } 2>&1); echo "$$times $$file" | tee -a /dev/stderr; \
 	done | awk '{ printf "%7.1f  %s\n", $$1 + $$2, $$3; sum += $$1 + $$2 } END { printf "%7.1f  in all\n", sum }' | sort -n
 

@@ -1,0 +1,9 @@
+/** A module hook: `npx tap test/x.test.ts` runs the compiled file, whose neighbours tests start. */
+import type { ResolveHook } from 'node:module';
+
+const ROOT = new URL('../../../', import.meta.url).href;
+
+export const resolve: ResolveHook = (specifier, context, next) =>
+  specifier.startsWith(`${ROOT}test/`) && specifier.endsWith('.ts')
+    ? next(`${ROOT}dist/${specifier.slice(ROOT.length, -'.ts'.length)}.js`, context)
+    : next(specifier, context);

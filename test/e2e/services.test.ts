@@ -62,7 +62,10 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     t.match(await apply(api('1.10')), { code: 0, stdout: /^\+ service api/ });
     t.same(await ask(), ['1.10', '1.10']);
     const { revision } = await client.getService('api');
-    t.match(await apply(api('1.10')), { code: 0, stdout: '= service api (unchanged)\n    fits: 2 of 2 instances fit\n' });
+    t.match(await apply(api('1.10')), {
+      code: 0,
+      stdout: '= service api (unchanged)\n    fits: 2 of 2 instances fit\n',
+    });
     t.match(await client.getService('api'), { revision });
     t.match((await cluster.cli('services')).stdout, /api +ready +2\/2 +1 +complete/);
     t.match((await cluster.cli('services', 'api')).stdout, /healthy +w\d .*http=127\.0\.0\.1:\d+/);

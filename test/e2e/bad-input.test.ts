@@ -684,7 +684,7 @@ t.test('a stop ends streams with their last line, and the port is free again', a
   const polling = ask(manager.apiAddress, 'GET', '/v1/tasks/t1?wait=60000');
   await until(() => manager.replica.stats.waiters === 1, 'somebody waits');
   await Promise.all([manager.stop(), manager.stop()]);
-  t.match((await polling).status, /200|503/, 'the long poll was answered, not cut off');
+  t.ok([200, 503].includes((await polling).status), 'the long poll was answered, not cut off');
   const lines = ((await watching).body as string)
     .trim()
     .split('\n')

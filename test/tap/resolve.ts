@@ -1,4 +1,4 @@
-/** A module hook: `npx tap test/x.test.ts` runs the compiled file, whose neighbours tests start. */
+/** A module hook: given the source of a test, tap runs its compiled file. */
 import type { ResolveHook } from 'node:module';
 
 const ROOT = new URL('../../../', import.meta.url).href;

@@ -21,6 +21,8 @@ export function putToken({ state, index }: ApplyContext, token: Token): Outcome 
     if (expiresAt !== null && expiresAt <= date) expired.add(id);
   const scheduling = new Set(Array.from(state.schedules.values(), ({ task }) => task.tokenId));
   for (const id of expired) if (!scheduling.has(id)) tokens.delete(id);
+  // The deletions stay even if the new token is rejected.
+  state.dirty.access = true;
   if (!tokens.has(token.id)) {
     for (const { id, name } of tokens.values())
       if (name === token.name && !expired.has(id)) return { code: 'tokenNameConflict', name };
@@ -28,7 +30,6 @@ export function putToken({ state, index }: ApplyContext, token: Token): Outcome 
     tokens.set(token.id, token);
     state.recorder.record('token', token.name, null, token.role);
   }
-  state.dirty.access = true;
   return { code: 'ok', revision: index };
 }
 

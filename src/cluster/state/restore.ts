@@ -1,12 +1,15 @@
 import { invariant } from '../../model/invariant.js';
 import { ENTITY_KINDS, type Loader } from './entities.js';
-import { settleQueues } from './queues/queue-table.js';
+import { indexQueues } from './queues/queue-table.js';
 import { type ClusterState, createState } from './state.js';
 
 /** The records that a restart reads, in this order. */
 export const RESTORE_RANGES = ENTITY_KINDS.map(({ range }) => range);
 
-/** Rebuilds the state from the records of RESTORE_RANGES, which must be added in that order. */
+/**
+ * Rebuilds the state from the records of RESTORE_RANGES, which must be added in that order. Loading
+ * changes no record, and the result behaves like a state that was never stored (test/restarts).
+ */
 export class StateRestorer {
   readonly #state: ClusterState;
   readonly #loaders: readonly Loader[];
@@ -25,7 +28,7 @@ export class StateRestorer {
 
   finish(): ClusterState {
     for (const loader of this.#loaders) loader.finish?.();
-    settleQueues(this.#state.queues, this.#state.nowMs, 0);
+    indexQueues(this.#state.queues, this.#state.nowMs);
     return this.#state;
   }
 }

@@ -180,15 +180,11 @@ export const nextLimitOpensAt = ({ throttled, throttledGroups }: Queues): Cluste
 const MAX_GROUP_TIMERS_PER_BATCH = 5000;
 
 /**
- * Ends a batch or a restart: updates the indexes of changed queues and groups, opens those whose
+ * Ends a batch: updates the indexes of changed queues and groups, opens those whose
  * time has come, and drops unused ones. Returns whether a task may have become placeable.
- * A restart passes `maxTimers` 0, because it must drop no group that other replicas still have.
  */
-export function settleQueues(
-  queues: Queues,
-  nowMs: ClusterTime,
-  maxTimers = MAX_GROUP_TIMERS_PER_BATCH,
-): boolean {
+export function settleQueues(queues: Queues, nowMs: ClusterTime): boolean {
+  const maxTimers = MAX_GROUP_TIMERS_PER_BATCH;
   const { touched, touchedGroups, throttled, throttledGroups, idleGroups } = queues;
   let opened = false;
   for (const group of touchedGroups) opened = settleGroup(queues, group, nowMs) || opened;
@@ -204,6 +200,24 @@ export function settleQueues(
   return opened;
 }
 
+/**
+ * Ends a restart: only builds the indexes. What has expired stays until a batch removes it, as it
+ * does on the replicas that have not restarted.
+ */
+export function indexQueues(queues: Queues, nowMs: ClusterTime): void {
+  for (const group of queues.touchedGroups.splice(0)) settleGroup(queues, group, nowMs);
+  for (const queue of queues.touched) updateThrottle(queues, queue, nowMs);
+  queues.touched.clear();
+}
+
+/** Returns whether a hold or the rate limit closes the queue. */
+function updateThrottle({ throttled }: Queues, queue: QueueEntry, nowMs: ClusterTime): boolean {
+  queue.wakeAt = Math.max(queue.heldUntil, rateOpensAt(queue.bucket, queue.settings.rateLimit));
+  if (queue.wakeAt > nowMs) throttled.upsert(queue, queue.heapIndex);
+  else throttled.delete(queue.heapIndex);
+  return queue.wakeAt > nowMs;
+}
+
 const isDue = <Timer extends { readonly wakeAt: ClusterTime }>(
   timer: Timer | undefined,
   nowMs: ClusterTime,
@@ -214,12 +228,7 @@ function settleQueue(queues: Queues, queue: QueueEntry, nowMs: ClusterTime): boo
     queue.heldUntil = 0;
     markQueue(queues, queue);
   }
-  queue.wakeAt = Math.max(queue.heldUntil, rateOpensAt(queue.bucket, queue.settings.rateLimit));
-  if (queue.wakeAt > nowMs) {
-    queues.throttled.upsert(queue, queue.heapIndex);
-    return false;
-  }
-  queues.throttled.delete(queue.heapIndex);
+  if (updateThrottle(queues, queue, nowMs)) return false;
   queues.observer?.queueOpened(queue.name);
   if (
     queue.settings === QUEUE_SETTINGS &&

@@ -1,0 +1,417 @@
+import type { Caller } from '../../src/manager/api/access/roles.js';
+import type { BodyOf, RequestInput, ResponseOf } from '../../src/protocol/http.js';
+import type { JsonRoute } from '../../src/protocol/routes.js';
+import type { Assignment } from '../../src/protocol/worker-schemas.js';
+import type { SimRandom } from '../sim/random.js';
+
+/** What a call may know: only what clients and workers were told. */
+export interface Scene {
+  readonly random: SimRandom;
+  /** Milliseconds since 1970. */
+  dateMs(): number;
+  /** The last session of each node. */
+  readonly sessions: Map<string, number>;
+  /** The attempts that were assigned, and whose end was not reported. */
+  readonly attempts: Map<number, Assignment & { readonly nodeId: string }>;
+  readonly tokens: Caller[];
+  /** Reads the assignments of a session into `attempts`. */
+  watch(nodeId: string, session: number): void;
+}
+
+export interface Call<Name extends JsonRoute> {
+  /** How often it is made, relative to the others. */
+  readonly weight: number;
+  /** Returns a valid request, or null if there is nothing to ask for. */
+  request(scene: Scene, draw: Draw): Partial<RequestInput<Name>> | null;
+  onResponse?(scene: Scene, response: ResponseOf<Name>): void;
+}
+
+const QUEUES = ['a', 'b', 'default'];
+const HANDLERS = ['a', 'b'];
+const NODES = ['n1', 'n2', 'n3'];
+const TASKS = ['t1', 't2', 't3', 't4', 't5', 't6', 't7', 't8'];
+const WORKFLOWS = ['w1', 'w2', 'w3'];
+const STEPS = ['x', 'y', 'z'];
+const SCHEDULES = ['s1', 's2'];
+const SERVICES = ['web', 'db'];
+/** Large enough to be stored in a record of its own, even when compressed. */
+const LARGE_TEXT = Array.from({ length: 3000 }, (_, at) => (at ** 3 % 99_991).toString(36)).join();
+
+type TaskRequest = Extract<BodyOf<'submitTasks'>, { run: unknown }>;
+type Makers<Value> = { [Name in keyof Value]?: () => Exclude<Value[Name], undefined> };
+
+/** Random parts of requests. They name few ids, so that the calls meet. */
+export class Draw {
+  readonly #scene: Scene;
+  readonly #random: SimRandom;
+  /** How many of the optional fields a request has. It differs between seeds. */
+  readonly #density: number;
+  #newIds = 0;
+
+  constructor(scene: Scene) {
+    this.#scene = scene;
+    this.#random = scene.random;
+    this.#density = scene.random.pick([0.05, 0.12, 0.25]);
+  }
+
+  one = <const Items extends unknown[]>(...items: Items): Items[number] => this.#random.pick(items);
+  many = <Item>(max: number, make: () => Item): Item[] =>
+    Array.from({ length: this.#random.between(1, max) }, make);
+  flag = (): boolean => this.#random.chance(0.5);
+  duration = (): number => this.one(1000, 1000, 3000, 10_000, 3_600_000);
+  date = (): number => Math.round(this.#scene.dateMs()) + this.duration();
+  queue = (): string => this.one(...QUEUES);
+  node = (): string => this.one(...NODES);
+  schedule = (): string => this.one(...SCHEDULES);
+  service = (): string => this.one(...SERVICES);
+
+  /** Some of the fields, each with the given chance. */
+  some<Value>(makers: Makers<Value>, chance = this.#density): Partial<Value> {
+    const fields: Partial<Value> = {};
+    for (const name in makers) if (this.#random.chance(chance)) fields[name] = makers[name]?.();
+    return fields;
+  }
+
+  /** The id of a task, workflow, array or member that may exist. */
+  taskId = (): string =>
+    this.one(
+      ...this.many(3, () => this.one(...TASKS)),
+      this.one(...WORKFLOWS),
+      `${this.one(...WORKFLOWS)}:${this.one(...STEPS)}`,
+      `${this.one(...TASKS)}:${this.one(0, 1)}`,
+      `new${Math.max(0, this.#newIds - this.one(0, 1, 2, 5))}`,
+      this.one(...TASKS, ...Array.from(this.#scene.attempts.values(), ({ taskId }) => taskId)),
+    );
+
+  newId = (): string => `new${++this.#newIds}`;
+
+  dependencies = (id: () => string) =>
+    [...new Set(this.many(2, id))].map((id) => ({
+      id,
+      on: this.one('succeeded', 'succeeded', 'failed', 'finished'),
+    }));
+
+  /** A task as a schedule can have it. */
+  template(): Omit<TaskRequest, 'id' | 'runAt' | 'delay' | 'deadline' | 'startDeadline'> {
+    const { one, duration } = this;
+    const input = this.#random.chance(0.05) ? LARGE_TEXT : one(null, 1);
+    return {
+      ...(this.#random.chance(0.85)
+        ? { run: { type: 'handler', name: one(...HANDLERS), input } }
+        : { run: { type: 'exec', argv: ['true'] }, exclusive: this.flag() }),
+      ...this.some<TaskRequest>({ group: () => one('g1', 'g2') }, 2 * this.#density),
+      ...this.some<TaskRequest>({
+        queue: this.queue,
+        priority: () => one(-1, 1),
+        resources: () => ({ slots: one(0, 2), cpuMillis: one(0, 500) }),
+        constraints: () => [{ label: 'zone', operator: 'in', values: [one('east', 'west')] }],
+        maxAttempts: () => one(1, 2, 20),
+        maxLostAttempts: () => one(0, 1, 5),
+        backoff: () => ({ delay: one(0, 1000, 3000) }),
+        unique: () => ({
+          key: one('k1', 'k2'),
+          onConflict: one('reject', 'ignore', 'replace', 'coalesce'),
+          ...(this.flag() && { ttl: duration() }),
+        }),
+        labels: () => ({ team: one('red', 'blue') }),
+        timeout: duration,
+        stopTimeout: duration,
+        array: () => ({
+          from: 0,
+          to: one(0, 2, 5),
+          ...(this.flag() && { maxParallel: one(1, 2) }),
+        }),
+      }),
+      ...this.some<TaskRequest>({ devices: () => ({ gpu: 1 }) }, this.#density / 4),
+    };
+  }
+
+  task = (): TaskRequest => ({
+    id: this.flag() ? this.one(...TASKS) : this.newId(),
+    ...this.template(),
+    ...this.some<TaskRequest>({
+      ...(this.flag() ? { delay: this.duration } : { runAt: this.date }),
+      ...(this.flag() ? { deadline: this.date } : { startDeadline: this.date }),
+      dependsOn: () => this.dependencies(this.taskId),
+    }),
+  });
+
+  steps = () =>
+    STEPS.slice(0, this.one(1, 2, 3)).map((id, at) => ({
+      id,
+      ...this.template(),
+      ...(at > 0 &&
+        this.flag() && { dependsOn: this.dependencies(() => this.one(...STEPS.slice(0, at))) }),
+    }));
+
+  queueOptions = (): BodyOf<'upsertQueue'> => {
+    const { one, duration } = this;
+    const limits = {
+      concurrency: () => one(1, 2, null),
+      rateLimit: () => ({ max: one(1, 1, 3), per: duration() }),
+    };
+    return this.some<BodyOf<'upsertQueue'>>(
+      {
+        ...limits,
+        perGroup: () => this.some(limits, 0.5),
+        ordered: this.flag,
+        maxPending: () => one(3, 20, null),
+        weight: () => one(1, 2),
+        retention: () => ({ succeeded: one(0, 3000), failed: duration(), cancelled: duration() }),
+        defaults: () => ({ maxAttempts: one(1, 3), priority: one(0, 1) }),
+      },
+      0.35,
+    );
+  };
+
+  scheduleOptions = (): Omit<BodyOf<'upsertSchedule'>, 'id'> => ({
+    ...this.one({ every: this.one(2000, 10_000) }, { cron: '*/5 * * * * *' }, { at: this.date() }),
+    ...(this.#random.chance(0.7)
+      ? { task: this.template() }
+      : { workflow: { tasks: this.steps() } }),
+    overlap: this.one('allow', 'skip', 'replace'),
+    catchUp: this.one('latest', 'all'),
+    ...this.some({ startWithin: this.duration }),
+  });
+
+  serviceOptions = () => ({
+    command: [this.one('v1', 'v2')],
+    ...this.one({ replicas: this.one(1, 2) }, { mode: 'global' }, { exclusive: true }),
+    update: { minHealthyTime: this.one(0, 1000), healthyDeadline: this.one(3000, 60_000) },
+    ...this.some({ ports: () => ['http'], queue: this.queue, shutdownDelay: this.duration }, 0.3),
+  });
+
+  /** A report about the attempt. Forgets it if that is its end. */
+  report({ taskId, epoch, instance }: Assignment): BodyOf<'reportNode'>['items'][number] {
+    const { one } = this;
+    const attempt = { taskId, epoch };
+    if (this.#random.chance(instance === undefined ? 0.3 : 0.8)) {
+      const running = { ...attempt, state: 'running', progress: null } as const;
+      const health = one('starting', 'healthy', 'healthy', 'healthy', 'unhealthy');
+      return instance === undefined
+        ? one(
+            running,
+            { ...running, progress: { fraction: 0.5, message: null } },
+            { ...running, stuck: {} },
+          )
+        : { ...running, instance: { health, message: null, host: 'host', ports: { http: 80 } } };
+    }
+    this.#scene.attempts.delete(epoch);
+    return {
+      ...attempt,
+      ...one(
+        { state: 'succeeded' },
+        { state: 'succeeded', result: { value: one(1, 2, 3, LARGE_TEXT) } },
+        { state: 'failed', result: { error: 'broken', nonRetryable: this.flag() } },
+        { state: 'failed', ...one({ rejected: true }, { lease: one('expired', 'held') }, {}) },
+        { state: one('timedOut', 'cancelled', 'released') },
+        { state: 'released', postpone: { delay: one(0, 1000, 3000), queue: this.flag() } },
+      ),
+    };
+  }
+}
+
+const byId = (id: string) => ({ params: { id } });
+const attemptsOf = ({ attempts }: Scene, id: string) =>
+  [...attempts.values()].filter(({ nodeId }) => nodeId === id);
+const held = (scene: Scene, id: string) =>
+  attemptsOf(scene, id).map(({ taskId, epoch }) => ({ taskId, epoch }));
+
+/** The calls, by route. To cover a new route add a row; for a new option, a line in `Draw`. */
+export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
+  submitTasks: {
+    weight: 20,
+    request(_, { one, many, task, newId }) {
+      const first = task();
+      const backlog = () => many(40, () => ({ id: newId(), run: first.run }));
+      return { body: one(...Array(12).fill(() => first), () => many(4, task), backlog)() };
+    },
+  },
+  submitWorkflow: {
+    weight: 6,
+    request: (_, draw) => ({
+      body: {
+        id: draw.one(...WORKFLOWS, draw.newId()),
+        tasks: draw.steps(),
+        ...draw.some({ dependsOn: () => draw.dependencies(draw.taskId) }),
+      },
+    }),
+  },
+  cancelTask: {
+    weight: 6,
+    request: (_, { taskId, flag }) => ({ ...byId(taskId()), body: { force: flag() } }),
+  },
+  retryTask: {
+    weight: 8,
+    request: (_, { taskId, one }) => ({
+      ...byId(taskId()),
+      query: { dependents: one('report', 'retry') },
+    }),
+  },
+  updateTask: {
+    weight: 3,
+    request: (_, { taskId, one, date }) => ({
+      ...byId(taskId()),
+      body: one({ priority: one(0, 2) }, { runAt: one('now', date()) }),
+    }),
+  },
+  deleteTask: { weight: 5, request: (_, { taskId }) => byId(taskId()) },
+  purgeTasks: {
+    weight: 2,
+    request: (_, draw) => ({
+      body: {
+        olderThan: draw.one(0, 3000),
+        ...draw.some({ queue: draw.queue, state: () => draw.one('failed', 'succeeded') }, 0.3),
+      },
+    }),
+  },
+
+  pause: { weight: 1, request: (_, draw) => ({ body: draw.some({ queue: draw.queue }, 0.8) }) },
+  resume: { weight: 4, request: (_, draw) => ({ body: draw.some({ queue: draw.queue }, 0.7) }) },
+  upsertQueue: {
+    weight: 3,
+    request: (_, { queue, queueOptions }) => ({ ...byId(queue()), body: queueOptions() }),
+  },
+  updateQueue: {
+    weight: 2,
+    request: (_, { queue, queueOptions }) => ({ ...byId(queue()), body: queueOptions() }),
+  },
+  resetQueue: { weight: 1, request: (_, { queue }) => byId(queue()) },
+
+  upsertSchedule: {
+    weight: 2,
+    request: (_, draw) => ({ body: { id: draw.schedule(), ...draw.scheduleOptions() } }),
+  },
+  removeSchedule: { weight: 1, request: (_, { schedule }) => byId(schedule()) },
+  pauseSchedule: { weight: 1, request: (_, { schedule }) => byId(schedule()) },
+  resumeSchedule: { weight: 1, request: (_, { schedule }) => byId(schedule()) },
+  triggerSchedule: {
+    weight: 1,
+    request: (_, { schedule, one, newId }) => ({
+      ...byId(schedule()),
+      body: { runId: one('r1', newId()) },
+    }),
+  },
+
+  apply: {
+    weight: 3,
+    request: (_, draw) => ({
+      body: {
+        services: { [draw.service()]: draw.serviceOptions() },
+        ...draw.some({
+          queues: () => ({ [draw.queue()]: draw.queueOptions() }),
+          schedules: () => ({ [draw.schedule()]: draw.scheduleOptions() }),
+        }),
+      },
+    }),
+  },
+  scaleService: {
+    weight: 1,
+    request: (_, { service, one }) => ({ ...byId(service()), body: { replicas: one(0, 1, 3) } }),
+  },
+  restartService: {
+    weight: 1,
+    request: (_, { service, newId }) => ({ ...byId(service()), body: { requestId: newId() } }),
+  },
+  rollbackService: {
+    weight: 1,
+    request: (_, { service, one, newId }) => ({
+      ...byId(service()),
+      body: { requestId: newId(), ...one({}, { version: 1 }) },
+    }),
+  },
+  removeService: { weight: 1, request: (_, { service }) => byId(service()) },
+
+  registerNode: {
+    weight: 6,
+    request(scene, draw) {
+      const id = draw.node();
+      const isRestart = scene.random.chance(0.3);
+      return {
+        body: {
+          id,
+          incarnation: isRestart ? draw.newId() : 'first',
+          held: isRestart ? [] : held(scene, id),
+          capacity: { cpuMillis: 1000, memoryMiB: 1000, slots: draw.one(2, 4, 8) },
+          labels: { zone: draw.one('east', 'west') },
+          capabilities: {
+            programs: true,
+            services: true,
+            handlers: HANDLERS,
+            ...draw.some({ concurrency: () => ({ a: 1 }) }),
+          },
+          ...draw.some({ devices: () => ({ gpu: ['0'] }), stopping: draw.flag }, 0.2),
+        },
+      };
+    },
+    onResponse(scene, { id, session }) {
+      scene.sessions.set(id, session);
+      scene.watch(id, session);
+    },
+  },
+  reportNode: {
+    weight: 40,
+    request(scene, draw) {
+      const id = draw.node();
+      const session = scene.sessions.get(id);
+      if (session === undefined) return null;
+      const items = attemptsOf(scene, id)
+        .filter(draw.flag)
+        .map((attempt) => draw.report(attempt));
+      return { ...byId(id), body: { session, items } };
+    },
+  },
+  renewLeases: {
+    weight: 2,
+    request(scene, { node }) {
+      const id = node();
+      return { ...byId(id), body: { attempts: held(scene, id) } };
+    },
+  },
+  drainNode: {
+    weight: 1,
+    request: (_, draw) => ({
+      ...byId(draw.node()),
+      query: draw.some({ deadline: draw.duration }, 0.5),
+    }),
+  },
+  undrainNode: { weight: 2, request: (_, { node }) => byId(node()) },
+  removeNode: { weight: 0.5, request: (_, { node }) => byId(node()) },
+  leaveNode: {
+    weight: 0.5,
+    request({ sessions }, { node }) {
+      const id = node();
+      return { ...byId(id), body: { session: sessions.get(id) ?? 1 } };
+    },
+  },
+
+  createToken: {
+    weight: 1,
+    request: (_, draw) => ({
+      body: {
+        name: draw.one('ann', 'bob', 'eve'),
+        role: draw.one('submit', 'operate', 'worker'),
+        ...draw.some({ queues: () => [draw.queue()], ttl: draw.duration }, 0.5),
+      },
+    }),
+    onResponse({ tokens }, { id, name, role, queues }) {
+      tokens.push({
+        name,
+        role,
+        token: id,
+        boundTo: null,
+        authorization: null,
+        ...(queues && { queues }),
+      });
+    },
+  },
+  revokeToken: {
+    weight: 0.5,
+    request: ({ tokens }, { one }) => (tokens.length === 0 ? null : byId(one(...tokens).token)),
+  },
+  createLogin: { weight: 2, request: () => ({}) },
+  updateSettings: {
+    weight: 0.5,
+    request: (_, { one }) => ({ body: { maxStateBytes: one(1 << 20, 1 << 30) } }),
+  },
+};

@@ -1,0 +1,15 @@
+import t from 'tap';
+import { getSeeds } from '../sim/seeds.js';
+import { Coverage, runSeed } from './run.js';
+
+t.setTimeout(0);
+
+const SEEDS = process.env['SEEDS'] ?? '1..200';
+const STEPS = Number(process.env['STEPS'] ?? '200');
+
+t.test(`no restart shows in the state, with SEEDS=${SEEDS} STEPS=${STEPS}`, async (t) => {
+  const coverage = new Coverage();
+  for (const seed of getSeeds(SEEDS))
+    await t.resolves(runSeed(seed, STEPS, coverage), `seed ${seed}`);
+  t.comment(`${coverage.entries} entries`);
+});

@@ -1,0 +1,43 @@
+import t from 'tap';
+import { running } from '../unit/manager/helpers.js';
+import { CALLS } from './calls.js';
+import { Coverage, Run, runSeed } from './run.js';
+
+t.setTimeout(300_000);
+
+t.test('after random calls, replicas that restart equal one that does not', async (t) => {
+  const coverage = new Coverage();
+  for (const seed of [1, 2, 3]) await t.resolves(runSeed(seed, 100, coverage), `seed ${seed}`);
+  t.ok(coverage.routes.size > Object.keys(CALLS).length / 2, 'most routes have accepted a call');
+});
+
+t.test('loading keeps an expired hold of a queue whose rate limit is still closed', async (t) => {
+  const run = await Run.open(1);
+  const { cluster } = run;
+  const { leader } = cluster;
+  const body = { rateLimit: { max: 1, per: '1h' } };
+  await cluster.wait(cluster.call(leader, 'upsertQueue', { params: { id: 'work' }, body }));
+  const { session } = await cluster.wait(cluster.register(leader, 'n1', { reads: false }));
+  run.watch('n1', session);
+  await cluster.wait(cluster.submit(leader, { id: 't1' }));
+  await cluster.until(() => run.attempts.has(1), 'the task is assigned');
+  const postpone = { delay: 1000, queue: true };
+  const items = [running('t1', 1), { taskId: 't1', epoch: 1, state: 'released', postpone }];
+  const { verdicts } = await cluster.wait(cluster.report(leader, 'n1', session, items));
+  t.strictSame(verdicts, ['accepted', 'accepted']);
+  await cluster.elapse(2000);
+  await cluster.wait(cluster.submit(leader, { id: 't2' }));
+  await t.resolves(run.finish());
+});
+
+t.test('expired tokens that a rejected createToken deletes are deleted on disk too', async (t) => {
+  const run = await Run.open(1);
+  const { cluster } = run;
+  const create = (body: object) =>
+    cluster.codeOf(cluster.call(cluster.leader, 'createToken', { body: { role: 'read', ...body } }));
+  t.equal(await create({ name: 'ann', ttl: '1s' }), 'ok');
+  t.equal(await create({ name: 'bob' }), 'ok');
+  await cluster.elapse(2000);
+  t.equal(await create({ name: 'bob' }), 'nameConflict');
+  await t.resolves(run.finish());
+});

@@ -1,0 +1,171 @@
+import assert from 'node:assert/strict';
+import { type LogIndex, plus } from '../../raft/ids.js';
+import { decodeBatch } from '../../src/cluster/codec/command-batch.js';
+import { decodeMeta, META_KEY } from '../../src/cluster/codec/records.js';
+import { allows } from '../../src/manager/api/access/roles.js';
+import { QuorateError } from '../../src/protocol/errors.js';
+import { type JsonRoute, routes } from '../../src/protocol/routes.js';
+import { SimRandom } from '../sim/random.js';
+import { requestViolation } from '../sim/validation.js';
+import { VirtualCluster, type VirtualManager } from '../unit/manager/helpers.js';
+import { CALLS, type Call, Draw, type Scene } from './calls.js';
+import { Replicas } from './replicas.js';
+
+/** What runs have reached, so that a test can tell that they do not only collect rejections. */
+export class Coverage {
+  /** The routes that have accepted a call. */
+  readonly routes = new Set<string>();
+  readonly commands = new Set<string>();
+  readonly recordKinds = new Set<string>();
+  entries = 0;
+}
+
+/** A real manager on virtual time, whose log is also applied by `Replicas`. */
+export class Run implements Scene {
+  readonly random: SimRandom;
+  readonly sessions: Scene['sessions'] = new Map();
+  readonly attempts: Scene['attempts'] = new Map();
+  readonly tokens: Scene['tokens'] = [];
+  readonly cluster: VirtualCluster;
+  readonly #manager: VirtualManager;
+  readonly #replicas: Replicas;
+  readonly #coverage: Coverage;
+  #comparedIndex;
+
+  private constructor(cluster: VirtualCluster, seed: number, coverage: Coverage) {
+    this.cluster = cluster;
+    this.random = new SimRandom(seed, 'calls');
+    this.#manager = cluster.manager(1);
+    this.#coverage = coverage;
+    const { recovered } = this.#manager.replica.storagePort;
+    this.#replicas = new Replicas(recovered, new SimRandom(seed, 'replicas'));
+    this.#comparedIndex = recovered.applied.index;
+  }
+
+  static async open(seed: number, coverage = new Coverage()): Promise<Run> {
+    const random = new SimRandom(seed, 'limits');
+    const cluster = await VirtualCluster.open({
+      seed,
+      timing: { tickMs: 200, leaseMs: random.pick([6000, 30_000]) },
+      limits: {
+        maxFinishedTasks: random.pick([10, 100]),
+        taskRetentionMs: random.pick([10_000, 3_600_000]),
+        retryWindowMs: random.pick([1000, 10_000]),
+        lostNodeRetentionMs: 10_000,
+      },
+    });
+    return new Run(cluster, seed, coverage);
+  }
+
+  dateMs(): number {
+    return this.#manager.replica.dateMs();
+  }
+
+  watch(nodeId: string, session: number): void {
+    const read = async (): Promise<void> => {
+      const updates = await this.#manager.handlers.watchAssignments(
+        { params: { id: nodeId }, query: { session }, body: null },
+        { forwarded: false, signal: new AbortController().signal },
+      );
+      for await (const update of updates) {
+        if (update.type !== 'set' && update.type !== 'change') continue;
+        for (const assignment of update.type === 'set' ? update.assignments : update.start)
+          this.attempts.set(assignment.epoch, { ...assignment, nodeId });
+      }
+    };
+    read().catch(ignoreRejection);
+  }
+
+  /** Makes the call of this row of `CALLS`. The API may reject it. */
+  async call(name: JsonRoute, draw: Draw): Promise<void> {
+    const call = CALLS[name] as Call<JsonRoute>;
+    const request = call.request(this, draw);
+    if (request === null) return;
+    const input = { params: {}, query: {}, body: null, ...request };
+    assert.equal(requestViolation(name, input), null);
+    // The HTTP server makes these checks before it calls a handler.
+    const callers = this.tokens.filter(
+      ({ role, queues }) =>
+        allows(role, routes[name].role) && (queues === undefined || routes[name].scoped !== 'deny'),
+    );
+    const caller = this.random.pick([null, null, ...callers.slice(-2)]);
+    try {
+      const response = await this.cluster.call(this.#manager, name, input, { caller });
+      this.#coverage.routes.add(name);
+      call.onResponse?.(this, response);
+    } catch (error) {
+      ignoreRejection(error);
+    }
+  }
+
+  /** Restarts the manager, so that its controllers also work on a loaded state. */
+  async restart(downtimeMs: number): Promise<void> {
+    const { cluster } = this;
+    cluster.crash(this.#manager);
+    await cluster.elapse(downtimeMs);
+    await cluster.wait(cluster.boot(this.#manager));
+    await cluster.until(() => cluster.leading !== null, 'the manager leads again');
+    for (const [nodeId, session] of this.sessions) this.watch(nodeId, session);
+  }
+
+  /** Applies the manager's new entries to the replicas. Throws if they differ. */
+  async compare(lastIndex: number = this.#manager.replica.stats.appliedIndex): Promise<void> {
+    const { replica, fatal } = this.#manager;
+    const end = plus(lastIndex as LogIndex, 1);
+    const from = plus(this.#comparedIndex, 1);
+    const entries =
+      from < end
+        ? await this.cluster.wait(replica.storagePort.readEntries(from, end, 1 << 30))
+        : [];
+    for (const entry of entries) {
+      const commands = entry.kind === 'command' ? decodeBatch(entry.data).commands : [];
+      for (const { type } of commands) this.#coverage.commands.add(type);
+      this.#coverage.entries += 1;
+      this.#comparedIndex = entry.index;
+      await this.#replicas.apply(entry).catch((error: Error) => {
+        const text = JSON.stringify(commands).slice(0, 2000);
+        throw new Error(`entry ${entry.index} ${text}\n${error.stack}`);
+      });
+    }
+    if (fatal !== null) throw fatal;
+  }
+
+  /** Stops the manager, and compares its disk too. */
+  async finish(): Promise<void> {
+    const { replica } = this.#manager;
+    await this.cluster.wait(replica.flush());
+    const stored = new Map<string, Uint8Array>();
+    const all = { gte: '', lt: '\u{10ffff}', limit: 1e9, reverse: false };
+    for await (const [key, value] of replica.storagePort.scanState(all)) stored.set(key, value);
+    // Controllers may have proposed more meanwhile.
+    await this.compare(decodeMeta(stored.get(META_KEY) as Uint8Array).revision);
+    this.cluster.crash(this.#manager);
+    this.#replicas.finish(stored);
+    for (const kind of this.#replicas.kinds) this.#coverage.recordKinds.add(kind);
+  }
+}
+
+function ignoreRejection(error: unknown): void {
+  if (!(error instanceof QuorateError) || error.code === 'internal') throw error;
+}
+
+/** Makes `steps` rounds of random calls. Throws at the first difference between the replicas. */
+export async function runSeed(seed: number, steps: number, coverage: Coverage): Promise<void> {
+  const run = await Run.open(seed, coverage);
+  const { random, cluster } = run;
+  const draw = new Draw(run);
+  // Each seed favours other calls, which reaches states that an even mix rarely does.
+  const weights = Object.fromEntries(
+    Object.entries(CALLS).map(([name, { weight }]) => [name, weight * random.pick([0.2, 1, 1, 3])]),
+  ) as Record<JsonRoute, number>;
+  for (let count = 0; count < 3; count++) await cluster.wait(run.call('registerNode', draw));
+  for (let step = 0; step < steps; step++) {
+    // Calls that are made together share an entry.
+    const calls = draw.many(3, () => run.call(random.weighted(weights), draw));
+    await cluster.wait(Promise.all(calls));
+    if (random.chance(0.3)) await cluster.elapse(random.pick([10, 300, 1000, 4000]));
+    await run.compare();
+    if (random.chance(0.01)) await run.restart(random.pick([0, 20_000]));
+  }
+  await run.finish();
+}

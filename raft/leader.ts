@@ -65,7 +65,7 @@ export function propose(state: RaftState, commands: readonly Uint8Array[]): Step
  * A leader with a hung disk must not prevent an election by its heartbeats (trap A22). If the other
  * disks are no further, an election would probably wait for them too, so it holds on for longer.
  */
-function hasHungDisk(state: RaftState): boolean {
+export function hasHungDisk(state: RaftState): boolean {
   const { maxWriteTicks } = state.options;
   const limit = state.commit > state.writes.durableIndex ? maxWriteTicks : 4 * maxWriteTicks;
   return oldestWriteTicks(state) >= limit && !isQuorum(state.configuration, [state.id]);

@@ -28,6 +28,7 @@ import {
   onHeartbeatResponse,
   onPeerFetched,
   onSnapshotSent,
+  hasHungDisk,
   onTailLost,
   onUnreachable,
   propose,
@@ -122,6 +123,15 @@ export class Raft {
   }
   get isLeader(): boolean {
     return this.#state.role.name === 'leader';
+  }
+  /** Whether it is asking for pre-votes or votes. */
+  get isCampaigning(): boolean {
+    const { name } = this.#state.role;
+    return name === 'preCandidate' || name === 'candidate';
+  }
+  /** Whether a write has been pending for so long that a leader steps down. */
+  get hasHungDisk(): boolean {
+    return hasHungDisk(this.#state);
   }
   get term(): Term {
     return this.#state.term;

@@ -224,6 +224,21 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     () => replica.stats.leaderships,
   );
   counter(
+    'raft_campaigns_total',
+    'Times this manager began to campaign, by how it lost its leader; retries do not count',
+    ['reason'],
+    () => toSamples('reason', replica.leaderChanges.campaigns),
+  );
+  counter(
+    'raft_elections_won_total',
+    'Campaigns that made this manager the leader',
+    ['reason'],
+    () => toSamples('reason', replica.leaderChanges.electionsWon),
+  );
+  counter('raft_step_downs_total', 'Times this manager ceased to lead', ['reason'], () =>
+    toSamples('reason', replica.leaderChanges.stepDowns),
+  );
+  counter(
     'raft_transfers_total',
     'Times this manager handed leadership over, or tried to',
     ['outcome'],

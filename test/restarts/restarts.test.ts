@@ -34,7 +34,9 @@ t.test('expired tokens that a rejected createToken deletes are deleted on disk t
   const run = await Run.open(1);
   const { cluster } = run;
   const create = (body: object) =>
-    cluster.codeOf(cluster.call(cluster.leader, 'createToken', { body: { role: 'read', ...body } }));
+    cluster.codeOf(
+      cluster.call(cluster.leader, 'createToken', { body: { role: 'read', ...body } }),
+    );
   t.equal(await create({ name: 'ann', ttl: '1s' }), 'ok');
   t.equal(await create({ name: 'bob' }), 'ok');
   await cluster.elapse(2000);

@@ -24,6 +24,7 @@ export interface GroupCommitHost {
     state: StateWrite | null,
     compacted: SnapshotMeta | null,
   ): void;
+  writeStarted(): void;
   /** Called once. Nothing is written after a failed write. */
   writeFailed(error: unknown): void;
 }
@@ -84,6 +85,7 @@ export class GroupCommit {
       compact,
       force: forced.length > 0,
     };
+    this.#host.writeStarted();
     this.#writing = this.#storage.write(batch).then(
       () => {
         this.#writing = null;

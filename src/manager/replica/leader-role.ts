@@ -16,6 +16,7 @@ import type { HandoffState, PeerTransport } from '../peers/transport.js';
 import type { ManagerConfig } from '../shared/config.js';
 import type { WorkQueue } from '../shared/work-queue.js';
 import type { ReplicaCounters } from './replica-stats.js';
+import type { CampaignReason, HandoverReason } from './leader-changes.js';
 import type { MachineMonitor } from './machine-monitor.js';
 import type { LeadershipHost } from '../leadership/controllers/controller.js';
 import type { InputReader } from '../../model/model.js';
@@ -35,10 +36,13 @@ export interface LeaderRoleOptions {
   readonly voters: () => readonly ServerId[];
   /** Proposes commands of the leader itself, which no limit rejects. */
   readonly propose: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
-  readonly handOver: () => void;
+  readonly handOver: (reason: HandoverReason) => void;
+  readonly campaignReason: () => CampaignReason;
   /** Called with the lag that the leader reports, on the leader too. */
   readonly onLag: (lagMs: number) => void;
 }
+
+const UNFIT_TO_LEAD = { clockWrong: 'its clock is wrong', diskFull: 'its disk is nearly full' };
 
 /** Begins and ends the leaderships of this manager, and keeps what outlives them. */
 export class LeaderRole {
@@ -90,10 +94,14 @@ export class LeaderRole {
   }
 
   begin(term: Term): void {
-    const { logger, counters, state } = this.#options;
+    const { logger, counters, state, campaignReason } = this.#options;
     this.leadership = new Leadership(this.#host, term, this.#handoffCache);
     counters.leaderships += 1;
-    logger.log('info', 'this manager is the leader', { term, revision: state().revision });
+    logger.log('info', 'this manager is the leader', {
+      reason: campaignReason(),
+      term,
+      revision: state().revision,
+    });
   }
 
   /** Ends a leadership that Raft has lost. `leaderApi` returns the new leader's address, if any. */
@@ -101,10 +109,6 @@ export class LeaderRole {
     const { leadership } = this;
     if (leadership === null || (raft.isLeader && raft.term === leadership.term)) return;
     this.leadership = null;
-    this.#options.logger.log('warn', 'this manager is no longer the leader', {
-      term: raft.term,
-      leader: this.#options.members.entry(raft.leader)?.name ?? null,
-    });
     leadership.end({ type: 'end', reason: 'leadershipMoved', leader: leaderApi() });
   }
 
@@ -144,11 +148,11 @@ export class LeaderRole {
   }
 
   /** Hands over only once until healthy again: if re-elected, there is no better leader. */
-  #stepDown(reason: string): void {
+  #stepDown(reason: keyof typeof UNFIT_TO_LEAD): void {
     const { voters, logger, handOver } = this.#options;
     if (this.#steppedDown || voters().length === 1) return;
     this.#steppedDown = true;
-    logger.log('warn', `this manager hands leadership over: ${reason}`);
-    handOver();
+    logger.log('warn', `this manager hands leadership over: ${UNFIT_TO_LEAD[reason]}`);
+    handOver(reason);
   }
 }

@@ -23,6 +23,7 @@ import { Failover } from './failover.js';
 import { HeartbeatDelay } from './heartbeat-delay.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
 import { GroupCommit, type StateWrite } from './group-commit.js';
+import { type HandoverReason, LeaderChanges } from './leader-changes.js';
 import { LeaderRole } from './leader-role.js';
 import { canStageSnapshot, type DiskSpace, isAtLeast } from '../shared/disk-space.js';
 import type { Leadership } from '../leadership/leadership.js';
@@ -94,6 +95,7 @@ export class Loop {
   /** diverged: takes no part in Raft and writes nothing, but still reports its status. */
   phase: 'new' | 'running' | 'diverged' | 'stopping' | 'stopped' | 'failed' = 'new';
   readonly role: LeaderRole;
+  readonly leaderChanges: LeaderChanges;
   readonly machine: StateMachine;
   readonly groupCommit: GroupCommit;
   readonly proposals: Proposals;
@@ -191,6 +193,14 @@ export class Loop {
     this.ticker = new Ticker(clock, timing.tickMs, (ticks, nowMs, stalledMs) =>
       this.#tick(ticks, nowMs, stalledMs),
     );
+    this.leaderChanges = new LeaderChanges({
+      self: config.serverId,
+      tickMs: timing.tickMs,
+      clock,
+      logger,
+      members: this.members,
+      transport,
+    });
     this.#failover = new Failover(clock, (event) => this.step(event));
     this.#heartbeatDelay = new HeartbeatDelay(timing);
     this.#transfer = new LeadershipTransfer(
@@ -202,6 +212,7 @@ export class Loop {
     this.groupCommit = new GroupCommit(storage, {
       takeState: () => this.machine.takeWrite(),
       takeCompaction: () => this.machine.takeCompaction(this.snapshots.sending),
+      writeStarted: () => this.leaderChanges.writes.start(),
       written: (seq, snapshot, state, compacted) =>
         this.#onWritten(seq, snapshot, state, compacted),
       writeFailed: (error) => this.#writeFailed(error),
@@ -290,7 +301,8 @@ export class Loop {
       readInput: this.readInput,
       voters: () => this.core.status().configuration.voters,
       propose: (commands, bytes) => this.propose(commands, bytes, 'internal'),
-      handOver: () => void this.handOver(),
+      handOver: (reason) => void this.handOver(reason),
+      campaignReason: () => this.leaderChanges.campaignReason,
       onLag: (lagMs) => this.#heartbeatDelay.recordLag(lagMs, clock.nowMs()),
     });
     this.#effectRunner = new EffectRunner({
@@ -459,7 +471,8 @@ export class Loop {
   }
 
   /** Transfers leadership to `to` or the best successor. Resolves with whether it moved. */
-  async handOver(to: ServerId = NO_SERVER): Promise<boolean> {
+  async handOver(reason: HandoverReason, to: ServerId = NO_SERVER): Promise<boolean> {
+    this.leaderChanges.expectHandover(reason);
     const done = await this.#transfer.run(
       { raft: this.core, step: (event) => this.step(event), alive: () => this.alive },
       to,
@@ -480,6 +493,7 @@ export class Loop {
 
   /** Resolves when no write is in progress and the connections are closed. */
   async close(): Promise<void> {
+    if (this.#raft !== null) this.leaderChanges.leave(this.#raft, 'shutdown');
     this.role.leadership = null;
     if (this.phase !== 'failed') this.phase = 'stopped';
     this.ticker.stop();
@@ -494,6 +508,7 @@ export class Loop {
     if (!this.alive || this.#raft === null) return { code: 'halted' };
     try {
       const outcome = this.#raft.step(event);
+      this.leaderChanges.observe(this.#raft, event);
       this.wake();
       return outcome;
     } catch (error) {
@@ -642,6 +657,7 @@ export class Loop {
     state: StateWrite | null,
     compacted: SnapshotMeta | null,
   ): void {
+    this.leaderChanges.writes.end();
     if (seq !== null) this.step({ type: 'persisted', seq });
     if (state !== null) this.machine.writer.written(state);
     if (state?.isCheckpoint === true) this.verifier.hashStoredState(state.applied.index);
@@ -671,6 +687,7 @@ export class Loop {
       this.membership.tick();
     }
     if (!this.alive) return;
+    this.leaderChanges.ticks.start();
     if (stalledMs > 0) {
       this.counters.stalls += 1;
       this.counters.stallMs += stalledMs;
@@ -720,10 +737,11 @@ export class Loop {
     this.#logger.log('error', formatDivergence(divergence), { ...divergence });
     this.#failover.stop();
     this.monitor.broadcastSoon();
-    this.#stopWork();
+    this.#stopWork('diverged');
   }
 
-  #stopWork(): void {
+  #stopWork(reason: 'diverged' | 'fatalError'): void {
+    if (this.#raft !== null) this.leaderChanges.leave(this.#raft, reason);
     this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
     this.role.leadership = null;
     this.#rejectAll();
@@ -748,7 +766,7 @@ export class Loop {
     this.#logger.log('error', 'this manager stops because of a fatal error', {
       error: error.stack ?? error.message,
     });
-    this.#stopWork();
+    this.#stopWork('fatalError');
     this.#transport.close().catch(() => undefined);
     this.#onFatal(error);
   }

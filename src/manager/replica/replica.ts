@@ -19,6 +19,7 @@ import type { Leadership } from '../leadership/leadership.js';
 import type { LeaderCounts } from '../leadership/leader-counts.js';
 import { Loop, type ReplicaOptions } from './loop.js';
 import type { ProposalClass } from './proposals.js';
+import type { LeaderChanges } from './leader-changes.js';
 import type { Membership } from './membership.js';
 import { bootstrappingError, nearlyFullError, noDiskSpaceError } from './errors.js';
 import { type ReplicaStats, collectStats } from './replica-stats.js';
@@ -176,6 +177,10 @@ export class Replica {
     return this.#loop.leader;
   }
 
+  get leaderChanges(): LeaderChanges['counts'] {
+    return this.#loop.leaderChanges.counts;
+  }
+
   get members(): Members {
     return this.#loop.members;
   }
@@ -323,19 +328,21 @@ export class Replica {
   }
 
   /**
-   * Hands leadership over, if this manager leads. Resolves with whether it no longer leads: after a
-   * round trip or two, at most after two election timeouts. Keeps serving meanwhile: writes wait,
-   * and are then rejected with noLeader.
+   * Hands leadership over before a shutdown, if this manager leads. Resolves with whether it no
+   * longer leads: after a round trip or two, at most after two election timeouts. Keeps serving
+   * meanwhile: writes wait, and are then rejected with noLeader.
    */
   async handOver(): Promise<boolean> {
     if (this.#loop.phase !== 'running' || !this.#loop.isLeader) return true;
-    return this.#loop.handOver();
+    return this.#loop.handOver('shutdown');
   }
 
   /** Hands leadership to the manager `to`. Resolves with whether that succeeded. */
   async transferTo(to: ServerId): Promise<boolean> {
     if (to === this.config.serverId) return this.isLeader;
-    return this.#loop.phase === 'running' && this.#loop.isLeader && this.#loop.handOver(to);
+    return (
+      this.#loop.phase === 'running' && this.#loop.isLeader && this.#loop.handOver('transfer', to)
+    );
   }
 
   /** Hands leadership over, waits up to a second for commits, persists the state and closes. */

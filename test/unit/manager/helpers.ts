@@ -445,6 +445,11 @@ class Link implements PeerTransport {
     this.#trace('flush');
   }
 
+  /** Reports that the server's port is closed. */
+  refuse(server: ServerId): void {
+    if (this.#process.alive) this.#events?.refused(server);
+  }
+
   silentMs(): number {
     return 0;
   }

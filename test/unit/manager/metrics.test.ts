@@ -27,6 +27,9 @@ t.test(
     t.match(text, /^quorate_tasks_finished_total\{handler="noop",outcome="cancelled"\} 1$/m);
     t.match(text, /^quorate_http_request_duration_seconds_count\{route="submitTasks"\} 1$/m);
     t.match(text, /^quorate_raft_is_leader 1$/m);
+    t.match(text, /^quorate_raft_campaigns_total\{reason="startup"\} 1$/m);
+    t.match(text, /^quorate_raft_elections_won_total\{reason="electionTimeout"\} 0$/m);
+    t.match(text, /^quorate_raft_step_downs_total\{reason="quorumLost"\} 0$/m);
     t.match(text, /^quorate_http_requests_total\{route="submitTasks",class="2xx"\} 1$/m);
     t.match(text, /^quorate_storage_write_duration_seconds_count [1-9]/m);
     for (const name of [

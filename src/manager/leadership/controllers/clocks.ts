@@ -23,7 +23,7 @@ export function dateController({ host, time }: ControllerContext): Controller {
             manager: host.nameOf(skewed.server),
             skewMs: Math.round(skewed.skewMs),
           });
-        if (skewed.server === host.config.serverId) host.stepDown('its clock is wrong');
+        if (skewed.server === host.config.serverId) host.stepDown('clockWrong');
       }
       const command = time.synchronize(date, lastClockSegment(clockSegments));
       if (command === null) return;

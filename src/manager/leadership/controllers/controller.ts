@@ -96,7 +96,7 @@ export interface LeadershipHost {
   voters(): readonly ServerId[];
   nameOf(server: ServerId): string;
   /** Hands leadership over, if another manager can lead. */
-  stepDown(reason: string): void;
+  stepDown(reason: 'clockWrong' | 'diskFull'): void;
   /** The cluster versions that this build knows, and those that each manager knows. */
   readonly versions: Versions;
   versionsKnown(): readonly VersionReport[];

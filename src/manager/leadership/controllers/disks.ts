@@ -32,7 +32,7 @@ export function diskController(context: ControllerContext): Controller {
           isAtLeast(getDiskLevel(space), 'short') &&
           !isAtLeast(context.diskLevel, 'short')
         )
-          host.stepDown('its disk is nearly full');
+          host.stepDown('diskFull');
       }
       if (isAtLeast(context.diskLevel, 'short'))
         warnings.push(

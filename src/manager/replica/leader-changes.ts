@@ -1,0 +1,176 @@
+import type { RaftEvent } from '../../../raft/event.js';
+import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
+import type { Raft } from '../../../raft/raft.js';
+import type { Clock } from '../../clock.js';
+import type { Logger } from '../../logger.js';
+import type { MonotonicTime } from '../../model/time.js';
+import type { Members } from '../members/members.js';
+import type { PeerTransport } from '../peers/transport.js';
+import { RecentDurations } from './recent-durations.js';
+
+/** Why a manager campaigns: how it lost its last leader. docs/runbook.md explains each. */
+export const CAMPAIGN_REASONS = [
+  'startup',
+  'electionTimeout',
+  'connectionLost',
+  'connectionRefused',
+  'transfer',
+  'higherTerm',
+  'steppedDown',
+] as const;
+export type CampaignReason = (typeof CAMPAIGN_REASONS)[number];
+
+/** Why a leader hands over by itself. `transfer` is the request of an operator. */
+const HANDOVER_REASONS = ['transfer', 'shutdown', 'removal', 'clockWrong', 'diskFull'] as const;
+export type HandoverReason = (typeof HANDOVER_REASONS)[number];
+
+export const STEP_DOWN_REASONS = [
+  ...HANDOVER_REASONS,
+  'quorumLost',
+  'diskStalled',
+  'higherTerm',
+  'diverged',
+  'fatalError',
+] as const;
+export type StepDownReason = (typeof STEP_DOWN_REASONS)[number];
+
+const zeros = <Name extends string>(names: readonly Name[]): Record<Name, number> =>
+  Object.fromEntries(names.map((name) => [name, 0])) as Record<Name, number>;
+
+export interface LeaderChangesOptions {
+  readonly self: ServerId;
+  readonly tickMs: number;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly members: Members;
+  readonly transport: PeerTransport;
+}
+
+/** Logs and counts why this manager campaigns, wins and steps down. It decides nothing. */
+export class LeaderChanges {
+  /** Since the process started. All rounds until a leader is known count as one campaign. */
+  readonly counts = {
+    campaigns: zeros(CAMPAIGN_REASONS),
+    electionsWon: zeros(CAMPAIGN_REASONS),
+    stepDowns: zeros(STEP_DOWN_REASONS),
+  };
+  /** The reason of the current or next campaign. On a leader, that of the one which it won. */
+  campaignReason: CampaignReason = 'startup';
+  /** The times between two ticks, and those of synced writes. */
+  readonly ticks: RecentDurations;
+  readonly writes: RecentDurations;
+  readonly #options: LeaderChangesOptions;
+  /** The leader after the previous event, and the last one that was known. */
+  #leader: ServerId = NO_SERVER;
+  #lastLeader: ServerId = NO_SERVER;
+  #hasCampaigned = false;
+  #isHandingOver = false;
+  #handoverReason: HandoverReason = 'transfer';
+  /** When the last message of each manager arrived. */
+  readonly #heardAt = new Map<ServerId, MonotonicTime>();
+
+  constructor(options: LeaderChangesOptions) {
+    this.#options = options;
+    this.ticks = new RecentDurations(options.clock);
+    this.writes = new RecentDurations(options.clock);
+  }
+
+  /** Called before a `transferLeadership` event. A transfer in progress keeps its reason. */
+  expectHandover(reason: HandoverReason): void {
+    if (!this.#isHandingOver) this.#handoverReason = reason;
+  }
+
+  /** Called after the core has handled the event. */
+  observe(raft: Raft, event: RaftEvent): void {
+    const { self, clock, members } = this.#options;
+    const { leader } = raft;
+    if (leader !== this.#leader) {
+      if (this.#leader === self)
+        this.#recordStepDown(raft, this.#explainStepDown(raft, event), event);
+      else if (this.#leader !== NO_SERVER) this.campaignReason = this.#explainLoss(event);
+    }
+    if (!this.#hasCampaigned && (raft.isCampaigning || (leader === self && this.#leader !== self)))
+      this.#recordCampaign(raft);
+    if (leader !== this.#leader && leader !== NO_SERVER) {
+      if (leader === self) this.counts.electionsWon[this.campaignReason] += 1;
+      this.#lastLeader = leader;
+      this.#hasCampaigned = false;
+    }
+    this.#leader = leader;
+    const isHandingOver = raft.transferringTo !== NO_SERVER;
+    // The core starts a transfer by itself only if its leader is no longer a voter.
+    if (isHandingOver && !this.#isHandingOver && event.type !== 'transferLeadership')
+      this.#handoverReason = 'removal';
+    this.#isHandingOver = isHandingOver;
+    if (event.type === 'message' && members.entry(event.message.from) !== null)
+      this.#heardAt.set(event.message.from, clock.nowMs());
+  }
+
+  /** Called when this manager leaves Raft, of which the core knows nothing. */
+  leave(raft: Raft, reason: StepDownReason): void {
+    if (this.#leader === this.#options.self) this.#recordStepDown(raft, reason, null);
+    this.#leader = NO_SERVER;
+  }
+
+  #explainStepDown(raft: Raft, event: RaftEvent): StepDownReason {
+    if (event.type !== 'message') return raft.hasHungDisk ? 'diskStalled' : 'quorumLost';
+    const { message } = event;
+    if (message.type === 'removed') return 'removal';
+    // A slow successor may campaign after the transfer has expired.
+    return this.#isHandingOver || (message.type === 'voteRequest' && message.transfer)
+      ? this.#handoverReason
+      : 'higherTerm';
+  }
+
+  #explainLoss(event: RaftEvent): CampaignReason {
+    if (event.type === 'down') return 'connectionRefused';
+    if (event.type === 'message')
+      return event.message.type === 'timeoutNow' ? 'transfer' : 'higherTerm';
+    return this.#options.transport.silentMs(this.#leader) > 0
+      ? 'connectionLost'
+      : 'electionTimeout';
+  }
+
+  #recordCampaign({ term }: Raft): void {
+    const { logger, members } = this.#options;
+    const reason = this.campaignReason;
+    this.#hasCampaigned = true;
+    this.counts.campaigns[reason] += 1;
+    const isPlanned = reason === 'startup' || reason === 'transfer';
+    logger.log(isPlanned ? 'info' : 'warn', 'this manager campaigns to become the leader', {
+      reason,
+      term,
+      lastLeader: members.entry(this.#lastLeader)?.name ?? null,
+      leaderSilentMs: this.#getSilentMs(this.#lastLeader),
+      ...this.#getStalls(),
+    });
+  }
+
+  #recordStepDown({ term }: Raft, reason: StepDownReason, event: RaftEvent | null): void {
+    const { logger, members, self } = this.#options;
+    this.campaignReason = 'steppedDown';
+    this.counts.stepDowns[reason] += 1;
+    const others = members.managers.filter(({ id }) => id !== self);
+    const isPlanned = reason === 'transfer' || reason === 'shutdown' || reason === 'removal';
+    logger.log(isPlanned ? 'info' : 'warn', 'this manager is no longer the leader', {
+      reason,
+      term,
+      ...(event?.type === 'message' && { learnedFrom: members.getName(event.message.from) }),
+      silentMs: Object.fromEntries(others.map(({ id, name }) => [name, this.#getSilentMs(id)])),
+      ...this.#getStalls(),
+    });
+  }
+
+  /** Returns null if no message of the server has arrived. */
+  #getSilentMs(server: ServerId): number | null {
+    const heardAt = this.#heardAt.get(server);
+    return heardAt === undefined ? null : Math.round(this.#options.clock.nowMs() - heardAt);
+  }
+
+  #getStalls(): { eventLoopDelayMs: number; diskWriteMs: number } {
+    return {
+      eventLoopDelayMs: Math.round(Math.max(0, this.ticks.longestMs - this.#options.tickMs)),
+      diskWriteMs: Math.round(this.writes.longestMs),
+    };
+  }
+}

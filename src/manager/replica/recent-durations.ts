@@ -1,0 +1,40 @@
+import type { Clock } from '../../clock.js';
+import type { MonotonicTime } from '../../model/time.js';
+
+const WINDOW_MS = 5000;
+
+/** Measures something that happens again and again, one at a time. */
+export class RecentDurations {
+  readonly #clock: Clock;
+  #startedAt: MonotonicTime | null = null;
+  /** Those that no later one has exceeded, so the first is the longest. */
+  readonly #peaks: { readonly endedAt: MonotonicTime; readonly ms: number }[] = [];
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** Ends the one in progress, if any, and starts the next. */
+  start(): void {
+    this.end();
+    this.#startedAt = this.#clock.nowMs();
+  }
+
+  end(): void {
+    if (this.#startedAt === null) return;
+    const endedAt = this.#clock.nowMs();
+    const ms = endedAt - this.#startedAt;
+    const peaks = this.#peaks;
+    this.#startedAt = null;
+    while ((peaks.at(-1)?.ms ?? Number.POSITIVE_INFINITY) <= ms) peaks.pop();
+    peaks.push({ endedAt, ms });
+    while ((peaks[0]?.endedAt ?? endedAt) < endedAt - WINDOW_MS) peaks.shift();
+  }
+
+  /** The longest of those that ended in the last 5 s, and of the one in progress. 0 if none. */
+  get longestMs(): number {
+    const nowMs = this.#clock.nowMs();
+    const peak = this.#peaks.find(({ endedAt }) => endedAt >= nowMs - WINDOW_MS);
+    return Math.max(peak?.ms ?? 0, nowMs - (this.#startedAt ?? nowMs));
+  }
+}

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { getSeeds } from '../sim/seeds.js';
 import { Coverage, runSeed } from './run.js';
 

@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../exact-tap.js';
 import { running } from '../unit/manager/helpers.js';
 import { CALLS } from './calls.js';
 import { Coverage, Run, runSeed } from './run.js';

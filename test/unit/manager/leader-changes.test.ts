@@ -1,4 +1,4 @@
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { serverId } from '../../../raft/ids.js';
 import { RecentDurations } from '../../../src/manager/replica/recent-durations.js';
 import { ManualClock } from '../../manual-clock.js';

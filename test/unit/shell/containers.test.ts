@@ -79,6 +79,9 @@ t.test("a container's access to the host is checked against the worker's rules",
   writeFileSync(join(folder, 'secret'), '');
   symlinkSync(join(folder, 'secret'), join(data, 'way-out'));
   symlinkSync(join(data, 'in'), join(data, 'way-in'));
+  symlinkSync('..', join(data, 'up'));
+  symlinkSync('loop', join(data, 'loop'));
+  symlinkSync(data, join(folder, 'alias'));
   const run = (more: Partial<ContainerRun>): ContainerRun => ({
     type: 'container',
     image: 'a',
@@ -91,22 +94,19 @@ t.test("a container's access to the host is checked against the worker's rules",
   };
   const nothing: ContainerPolicy = { mounts: [], users: [], networks: [] };
   const mount = (source: string) => run({ mounts: [{ source, target: '/x', readOnly: false }] });
-  const code = (what: ContainerRun, rules: ContainerPolicy): string => {
-    try {
-      applyPolicy(what, rules);
-      return 'allowed';
-    } catch (error) {
-      return (error as { readonly code: string }).code;
-    }
-  };
+  const code = (what: ContainerRun, rules: ContainerPolicy): Promise<string> =>
+    applyPolicy(what, rules).then(
+      () => 'allowed',
+      (error: { readonly code: string }) => error.code,
+    );
   t.equal(
-    applyPolicy(run({}), strict).user,
+    (await applyPolicy(run({}), strict)).user,
     '1000:1000',
     'a task without a user gets the first allowed one',
   );
-  t.equal(applyPolicy(run({}), nothing).user, null);
+  t.equal((await applyPolicy(run({}), nothing)).user, null);
   t.equal(
-    applyPolicy(mount(join(data, 'way-in')), strict).mounts?.[0]?.source,
+    (await applyPolicy(mount(join(data, 'way-in')), strict)).mounts?.[0]?.source,
     join(data, 'in'),
     'the engine gets the resolved path',
   );
@@ -124,12 +124,22 @@ t.test("a container's access to the host is checked against the worker's rules",
     [mount(`${data}-of-others`), strict, 'mountNotAllowed'],
     [mount(join(data, 'way-out')), strict, 'mountNotAllowed'],
     [mount(join(data, 'absent')), strict, 'mountMissing'],
+    // The answer does not tell whether a file outside exists.
+    [mount(join(data, 'up/secret')), strict, 'mountNotAllowed'],
+    [mount(join(data, 'up/absent')), strict, 'mountNotAllowed'],
+    [mount(join(data, 'up/data/in')), strict, 'allowed'],
+    [mount(join(data, 'loop')), strict, 'mountMissing'],
+    [
+      mount(join(folder, 'alias/way-in')),
+      { ...strict, mounts: [join(folder, 'alias')] },
+      'allowed',
+    ],
     [mount('/absent'), strict, 'mountNotAllowed'],
     [mount('/etc'), nothing, 'mountNotAllowed'],
     [mount('/etc'), ALLOW_ALL, 'allowed'],
     [mount(join(data, 'absent')), ALLOW_ALL, 'mountMissing'],
   ] as const)
-    t.equal(code(what, rules), expected, JSON.stringify([what, rules]));
+    t.equal(await code(what, rules), expected, JSON.stringify([what, rules]));
 });
 
 t.test("registry credentials and the engine's socket are found", async (t) => {

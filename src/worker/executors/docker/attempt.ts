@@ -271,7 +271,7 @@ export class ContainerAttempt implements RunningAttempt {
   /** Returns the id of the container, or null if the attempt was stopped meanwhile. */
   async #create(): Promise<string | null> {
     const { docker, policy, containerName } = this.#context;
-    const run = applyPolicy(this.#run, policy);
+    const run = await applyPolicy(this.#run, policy);
     if (run.pull === 'always' && !this.#pulled) await this.#pull(run.image);
     let logConfig: object = LOG_CONFIG;
     for (;;) {

@@ -1,5 +1,5 @@
-import { existsSync, realpathSync } from 'node:fs';
-import { resolve, sep } from 'node:path';
+import { access, readlink, realpath } from 'node:fs/promises';
+import { join, relative, resolve, sep } from 'node:path';
 import type { ContainerRun } from '../../../model/model.js';
 
 /** What the containers of tasks may use on this machine. They never get privileges. */
@@ -21,8 +21,11 @@ export class PolicyError extends Error {
   }
 }
 
-/** Checks a run against the rules, and fills in the default user. Throws PolicyError. */
-export function applyPolicy(run: ContainerRun, policy: ContainerPolicy): ContainerRun {
+/** Checks a run against the rules, and fills in the default user. Rejects with PolicyError. */
+export async function applyPolicy(
+  run: ContainerRun,
+  policy: ContainerPolicy,
+): Promise<ContainerRun> {
   const { mounts = [], user = null, network = null } = run;
   if (
     network !== null &&
@@ -39,47 +42,82 @@ export function applyPolicy(run: ContainerRun, policy: ContainerPolicy): Contain
       'userNotAllowed',
       `user ${user} is not allowed on this node: ${formatAllowed(policy.users, `its worker needs --allow-user ${user}`)}`,
     );
-  return {
-    ...run,
-    mounts: mounts.map((mount) => ({
-      ...mount,
-      source: resolveMountSource(mount.source, policy.mounts),
-    })),
-    user: user ?? policy.users?.[0] ?? null,
-  };
+  const resolved = [];
+  for (const mount of mounts)
+    resolved.push({ ...mount, source: await resolveMountSource(mount.source, policy.mounts) });
+  return { ...run, mounts: resolved, user: user ?? policy.users?.[0] ?? null };
 }
 
 const formatAllowed = (allowed: readonly string[], otherwise: string): string =>
   allowed.length === 0 ? otherwise : `allowed are ${allowed.join(', ')}`;
 
-/** Resolves symbolic links, so that none leads out of the allowed directories. */
-function resolveMountSource(source: string, directories: readonly string[] | null): string {
-  const missing = (): PolicyError =>
-    new PolicyError('mountMissing', `${source} cannot be mounted: it does not exist on this node`);
-  if (directories === null) {
-    // Podman would create an empty directory.
-    if (!existsSync(source)) throw missing();
-    return source;
+/** The limit of Linux for one path, see path_resolution(7). */
+const MAX_LINKS = 40;
+
+/**
+ * Resolves symbolic links one at a time, and looks at no path outside of the allowed directories.
+ * So no link leads out of them, and a task cannot find out which files exist elsewhere.
+ */
+async function resolveMountSource(
+  source: string,
+  directories: readonly string[] | null,
+): Promise<string> {
+  const missing = (): never => {
+    throw new PolicyError(
+      'mountMissing',
+      `${source} cannot be mounted: it does not exist on this node`,
+    );
+  };
+  // Podman would create an empty directory.
+  if (directories === null) return access(source).then(() => source, missing);
+  let path = resolve(source);
+  for (let links = 0; links <= MAX_LINKS; links++) {
+    const start = await findAllowedStart(path, directories);
+    if (start === null)
+      throw new PolicyError(
+        'mountNotAllowed',
+        `${source} may not be mounted on this node: ${formatAllowed(directories, 'its worker needs --allow-mount DIRECTORY')}`,
+      );
+    const step = await followFirstLink(start.directory, start.rest.split(sep)).catch(missing);
+    if (!step.hadLink) return step.path;
+    path = step.path;
   }
-  const message = `${source} may not be mounted on this node: ${formatAllowed(directories, 'its worker needs --allow-mount DIRECTORY')}`;
-  // Checked before the disk is read, so that a task cannot find out which files exist outside of
-  // the allowed directories.
-  if (!directories.some((directory) => isBelow(resolve(source), resolve(directory))))
-    throw new PolicyError('mountNotAllowed', message);
-  const real = tryRealpath(source);
-  if (real === null) throw missing();
-  if (!directories.some((directory) => isBelow(real, tryRealpath(directory) ?? resolve(directory))))
-    throw new PolicyError('mountNotAllowed', message);
-  return real;
+  return missing();
+}
+
+/** Splits a path into the real path of an allowed directory and the rest. Null if it is in none. */
+async function findAllowedStart(
+  path: string,
+  directories: readonly string[],
+): Promise<{ readonly directory: string; readonly rest: string } | null> {
+  // The longest first: an allowed directory can be a link in another one.
+  for (const given of directories
+    .map((each) => resolve(each))
+    .sort((a, b) => b.length - a.length)) {
+    const directory = await realpath(given).catch(() => given);
+    const prefix = [given, directory].find((each) => isBelow(path, each));
+    if (prefix !== undefined) return { directory, rest: relative(prefix, path) };
+  }
+  return null;
+}
+
+/** Walks down from `directory`, and replaces the first link by its target. Rejects like readlink. */
+async function followFirstLink(
+  directory: string,
+  names: readonly string[],
+): Promise<{ readonly path: string; readonly hadLink: boolean }> {
+  let path = directory;
+  for (const [index, name] of names.entries()) {
+    const target = await readlink(join(path, name)).catch((error: NodeJS.ErrnoException) => {
+      // EINVAL: it exists, and is not a link.
+      if (error.code !== 'EINVAL') throw error;
+    });
+    if (target !== undefined)
+      return { path: resolve(path, target, ...names.slice(index + 1)), hadLink: true };
+    path = join(path, name);
+  }
+  return { path, hadLink: false };
 }
 
 const isBelow = (path: string, directory: string): boolean =>
   path === directory || path.startsWith(directory.endsWith(sep) ? directory : `${directory}${sep}`);
-
-function tryRealpath(path: string): string | null {
-  try {
-    return realpathSync(path);
-  } catch {
-    return null;
-  }
-}

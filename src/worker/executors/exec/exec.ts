@@ -1,6 +1,6 @@
 import { closeSync, fchmodSync, openSync } from 'node:fs';
 import { userInfo } from 'node:os';
-import { join } from 'node:path';
+import { isAbsolute, join } from 'node:path';
 import type { Clock, Timer } from '../../../clock.js';
 import { PROGRAM_OPTIONS, type ProgramOptions } from '../../../model/model.js';
 import type { Logger } from '../../../logger.js';
@@ -33,7 +33,7 @@ import type {
   ProgramEvents,
   ProgramExit,
   ProcessLauncher,
-  StartStep,
+  StartFailure,
 } from './launcher.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import type { ExecUser } from './exec-user.js';
@@ -139,9 +139,13 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
             `cannot start ${run.argv[0]}: its arguments, environment and directory must not contain NUL`,
           ),
         );
+      // Another user does not start in the worker's directory, and must be able to reach it by name.
+      const cwd =
+        user !== null && run.cwd && !isAbsolute(run.cwd) ? `${process.cwd()}/${run.cwd}` : run.cwd;
       const { resources = { cpuMillis: 0, memoryMiB: 0 } } = assignment;
       let group: AttemptCgroup | null;
       let scratch: string;
+      let resultsFile: number | undefined;
       try {
         const key = allocated.isCheck ? -assignment.epoch : assignment.epoch;
         group = options.limits?.create(key, resources) ?? null;
@@ -153,8 +157,12 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         );
       }
       try {
-        scratch = scratches.create();
+        scratch = scratches.create((path) => {
+          if (readResults !== undefined)
+            resultsFile = openSync(join(path, RESULTS_FILE), 'wx', 0o444);
+        });
       } catch (error) {
+        if (resultsFile !== undefined) closeSync(resultsFile);
         group?.remove();
         return finishedAttempt(
           failure(
@@ -174,8 +182,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
           ...variables,
           ...toWorkflowVariables(assignment, scratch),
         },
-        // Another user has no business in the worker's directory.
-        cwd: user === null ? run.cwd : run.cwd || scratch,
+        cwd: user === null ? cwd : cwd || scratch,
         scratch,
         user,
         oomScoreAdj: oomScoreAdjFor(resources.memoryMiB),
@@ -191,7 +198,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
           onStarted,
           group,
           watchdog,
-          prepared: readResults && prepareResults(readResults, scratch),
+          prepared: readResults && prepareResults(readResults, resultsFile as number),
         },
         options,
         launchers,
@@ -210,9 +217,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
   };
 }
 
-async function prepareResults(read: ResultReader, scratch: string): Promise<void> {
-  // At once and exclusively, because the directory may belong to another user.
-  const descriptor = openSync(join(scratch, RESULTS_FILE), 'wx', 0o444);
+async function prepareResults(read: ResultReader, descriptor: number): Promise<void> {
   try {
     fchmodSync(descriptor, 0o444);
     await writeResults(read, descriptor);
@@ -329,8 +334,8 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.#output.write(stream, chunk);
   }
 
-  onStartError(step: StartStep, errno: number): void {
-    this.#startError = explainStartError(this.#program, step, errno);
+  onStartError(startFailure: StartFailure): void {
+    this.#startError = explainStartError(this.#program, startFailure);
   }
 
   onInterrupted(): void {

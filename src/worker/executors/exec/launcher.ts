@@ -5,7 +5,7 @@ export interface Program {
   readonly argv: readonly string[];
   /** The complete environment. Nothing else is inherited. */
   readonly environment: Readonly<Record<string, string>>;
-  /** null for the directory of the worker. */
+  /** null for the directory of the worker. With a `user`, it is an absolute path. */
   readonly cwd: string | null;
   /** The attempt's temporary directory. */
   readonly scratch: string;
@@ -30,10 +30,25 @@ export interface ProgramExit {
 /** The steps of a start, in their order. group: join the control groups. */
 export type StartStep = 'fork' | 'group' | 'user' | 'chdir' | 'exec';
 
+/**
+ * Why a program did not start. The process that was to become the program finds this out, as the
+ * program's user. The worker never looks at a path of a task: it could block, and has more rights.
+ */
+export interface StartFailure {
+  readonly step: StartStep;
+  /** The name of the errno, such as ENOENT. */
+  readonly code: string;
+  /** The file of the program, if one was found. */
+  readonly file?: string | undefined;
+  readonly isDirectory?: boolean;
+  /** The path after `#!` in that file. */
+  readonly interpreter?: string | undefined;
+}
+
 export interface ProgramEvents {
   output(stream: OutputStream, chunk: Uint8Array): void;
-  /** `step` failed with this positive errno. `onEmpty` follows. */
-  onStartError(step: StartStep, errno: number): void;
+  /** `onEmpty` follows. */
+  onStartError(failure: StartFailure): void;
   /** The stop signal went to a process that may react to it. */
   onInterrupted(): void;
   /** The program itself has ended. Processes that it started may still run. */

@@ -1,18 +1,20 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, writeFileSync } from 'node:fs';
 import { constants } from 'node:os';
+import type { Readable } from 'node:stream';
 import type { Clock, Timer } from '../../../clock.js';
+import { maskDescriptors } from './descriptors.js';
 import type { ProcessReaper } from './reaper.js';
 import type { Program, ProgramEvents, ProcessLauncher } from './launcher.js';
 import { OutputPipes, type WriteEnds } from './output-pipes.js';
+import { parseStartFailure, toStartCommand } from './start-script.js';
 
 /** How often to check whether the group has processes left after its program has ended. */
 const CHECK_MS = 20;
 /** How long to poll after SIGKILL. Without an init process, zombies may never disappear. */
 const KILL_WAIT_MS = 1000;
-
-/** Waits until the worker has moved the shell into its cgroups, which needs privileges. */
-const AWAIT_GROUPS = 'read -r _ || exit 126; exec "$@" </dev/null';
+/** Enough for two paths. */
+const MAX_REPORT_LENGTH = 10_000;
 
 /** The fallback without a supervisor. Serves one attempt; misses processes that leave the group. */
 export class ProcessGroup implements ProcessLauncher {
@@ -39,32 +41,30 @@ export class ProcessGroup implements ProcessLauncher {
   }
 
   run(program: Program, events: ProgramEvents): void {
-    const { environment, cwd, user, mergeOutput, groups } = program;
-    // With control groups, a shell runs first. If the program does not start, the error is that of
-    // the shell.
-    const argv =
-      groups.length === 0 ? program.argv : ['/bin/sh', '-c', AWAIT_GROUPS, 'sh', ...program.argv];
+    const { environment, user, mergeOutput } = program;
     this.#events = events;
     const ends = this.#ends as WriteEnds;
     this.#pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
     const failed = (error: NodeJS.ErrnoException): void => {
-      const errno = constants.errno[error.code as keyof typeof constants.errno] ?? 0;
       this.close();
-      events.onStartError('exec', errno);
+      events.onStartError({
+        step: error.code === 'E2BIG' ? 'exec' : 'fork',
+        code: String(error.code),
+      });
       events.onEmpty();
     };
     try {
-      const child = spawn(argv[0] as string, argv.slice(1), {
+      const stderr = mergeOutput ? ends.stdout : ends.stderr;
+      const { stdio, masked } = maskDescriptors(['pipe', ends.stdout, 'ignore', 'pipe', stderr]);
+      const [shell, ...args] = toStartCommand(program, masked);
+      const child = spawn(shell as string, args, {
         env: environment,
-        ...(cwd === null ? {} : { cwd }),
+        // The worker's directory can be below one that the user may not enter.
+        cwd: user === null ? undefined : '/',
         detached: true,
         uid: user?.uid,
         gid: user?.gid,
-        stdio: [
-          groups.length === 0 ? 'ignore' : 'pipe',
-          ends.stdout,
-          mergeOutput ? ends.stdout : ends.stderr,
-        ],
+        stdio,
       });
       this.#child = child;
       child.on('error', (error) => {
@@ -74,11 +74,21 @@ export class ProcessGroup implements ProcessLauncher {
       if (child.pid === undefined) return;
       this.#reaper.add(child.pid);
       confine(child, program, events);
-      child.on('exit', (code, signal) => {
-        events.onExit({
-          code: signal === null ? code : null,
-          signal: signal === null ? null : constants.signals[signal],
+      let report = '';
+      (child.stdio[3] as Readable)
+        .setEncoding('utf8')
+        .on('error', () => {})
+        .on('data', (text: string) => {
+          report = (report + text).slice(0, MAX_REPORT_LENGTH);
         });
+      // 'close' comes after the report was read.
+      child.on('close', (code, signal) => {
+        if (report !== '') events.onStartError(parseStartFailure(report));
+        else
+          events.onExit({
+            code: signal === null ? code : null,
+            signal: signal === null ? null : constants.signals[signal],
+          });
         this.#checkGroup(events);
       });
     } catch (error) {
@@ -162,7 +172,7 @@ function confine(
     for (const group of groups) writeFileSync(`${group}/cgroup.procs`, String(pid));
     stdin?.end('\n');
   } catch (error) {
-    events.onStartError('group', -((error as NodeJS.ErrnoException).errno ?? 0));
+    events.onStartError({ step: 'group', code: String((error as NodeJS.ErrnoException).code) });
     stdin?.end();
   }
 }

@@ -1,11 +1,12 @@
-import { execFile } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
+import { once } from 'node:events';
 import { lchownSync, mkdtempSync, rmdirSync } from 'node:fs';
 import { lstat, readdir } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { promisify } from 'node:util';
 import type { Logger } from '../../../logger.js';
+import { maskDescriptors } from './descriptors.js';
 import type { ExecUser } from './exec-user.js';
 import { isAlive, OWN_PROCESS_KEY } from './processes.js';
 
@@ -34,13 +35,17 @@ export class ScratchDirectories {
     void this.#removeOrphans();
   }
 
-  /** Returns the path of a new directory with mode 0700. Throws the system's error. */
-  create(): string {
+  /**
+   * Returns the path of a new directory with mode 0700. Throws the system's error. `fill` is called
+   * while the directory is still the worker's. Later, any program could swap it for a link.
+   */
+  create(fill: (path: string) => void = () => {}): string {
     const path = mkdtempSync(join(this.#parent, `${this.#prefix}${OWN_PROCESS_KEY}-`));
     try {
+      fill(path);
       if (this.#user !== null) lchownSync(path, this.#user.uid, this.#user.gid);
     } catch (error) {
-      removeEmpty(path);
+      void this.remove(path);
       throw error;
     }
     return path;
@@ -53,21 +58,25 @@ export class ScratchDirectories {
       const { uid, gid } = await lstat(path);
       // The owner of an orphan differs from the current user if that setting has changed.
       const owner = uid === process.getuid?.() ? this.#user : { uid, gid };
-      await promisify(execFile)('/bin/sh', ['-c', REMOVE_SCRATCH, path], {
+      const shell = spawn('/bin/sh', ['-c', REMOVE_SCRATCH, path], {
         uid: owner?.uid,
         gid: owner?.gid,
         cwd: '/',
         env: { PATH: process.env['PATH'] },
+        stdio: maskDescriptors(['ignore', 'ignore', 'pipe']).stdio,
       });
+      let stderr = '';
+      shell.stderr?.on('data', (chunk) => {
+        stderr = (stderr + chunk).slice(0, 500);
+      });
+      const [exitCode] = await once(shell, 'close');
+      if (exitCode !== 0) throw new Error(stderr || 'something is mounted in it');
     } catch (error) {
       if (removeEmpty(path)) return;
-      const { stderr, message } = error as Error & { stderr?: string };
-      const reason =
-        stderr === '' ? 'something is mounted in it' : (stderr ?? message).slice(0, 500);
       this.#logger.log(
         'warn',
         `the scratch directory ${path} could not be removed: remove it by hand`,
-        { reason },
+        { reason: (error as Error).message },
       );
     }
   }

@@ -1,7 +1,4 @@
-import { closeSync, existsSync, openSync, readSync, statSync } from 'node:fs';
-import { constants } from 'node:os';
-import { isAbsolute, join, resolve } from 'node:path';
-import type { Program, StartStep } from './launcher.js';
+import type { Program, StartFailure } from './launcher.js';
 
 /** The exit codes of shells for commands that they cannot start. */
 const NOT_FOUND = 127;
@@ -12,13 +9,9 @@ export interface StartError {
   readonly error: string;
 }
 
-const { ENOENT, EACCES, ENOTDIR, E2BIG, ENOEXEC } = constants.errno;
-
-const errnoName = (errno: number): string =>
-  Object.entries(constants.errno).find(([, value]) => value === errno)?.[0] ?? `errno ${errno}`;
-
 /** Explains a failed start. ENOENT can mean a missing program, directory, interpreter or loader. */
-export function explainStartError(program: Program, step: StartStep, errno: number): StartError {
+export function explainStartError(program: Program, failure: StartFailure): StartError {
+  const { step, code, file, interpreter } = failure;
   const { argv, cwd } = program;
   const name = argv[0] as string;
   const toError = (exitCode: number, reason: string): StartError => ({
@@ -26,34 +19,29 @@ export function explainStartError(program: Program, step: StartStep, errno: numb
     error: `cannot start ${name}: ${reason}`,
   });
   if (step === 'fork')
-    return toError(NOT_RUNNABLE, `this node could not create a process (${errnoName(errno)})`);
+    return toError(NOT_RUNNABLE, `this node could not create a process (${code})`);
   if (step === 'group')
-    return toError(
-      NOT_RUNNABLE,
-      `its memory and processor time could not be limited (${errnoName(errno)})`,
-    );
+    return toError(NOT_RUNNABLE, `its memory and processor time could not be limited (${code})`);
   if (step === 'user')
     return toError(
       NOT_RUNNABLE,
-      `the worker could not switch to the user ${program.user?.name} (${errnoName(errno)})`,
+      `the worker could not switch to the user ${program.user?.name} (${code})`,
     );
-  if (cwd !== null) {
-    const problem =
-      directoryProblem(cwd) ?? (step === 'chdir' ? `cannot be used (${errnoName(errno)})` : null);
-    if (problem !== null) return toError(NOT_RUNNABLE, `the working directory ${cwd} ${problem}`);
-  }
-  const file = find(program);
-  switch (errno) {
-    case ENOENT: {
-      if (file === null) {
+  if (step === 'chdir')
+    return toError(
+      NOT_RUNNABLE,
+      `the working directory ${cwd} ${code === 'ENOTDIR' ? 'is not a directory' : 'cannot be used'} (${code})`,
+    );
+  switch (code) {
+    case 'ENOENT': {
+      if (file === undefined) {
         const line =
           argv.length === 1 && /\s/.test(name)
             ? `; if it is a line for the shell, run sh -c '${name}'`
             : '';
         return toError(NOT_FOUND, `not found on this node (ENOENT)${line}`);
       }
-      const interpreter = readInterpreter(file);
-      if (interpreter === null)
+      if (interpreter === undefined)
         return toError(
           NOT_RUNNABLE,
           `${file} is there, but the loader or library that it needs is not (ENOENT)`,
@@ -65,61 +53,24 @@ export function explainStartError(program: Program, step: StartStep, errno: numb
         `${file} is there, but its interpreter ${written} is not found (ENOENT)${hint}`,
       );
     }
-    case EACCES:
+    case 'EACCES':
       // execvp(3) reports EACCES for a missing program if PATH has a directory that the user cannot
       // search.
-      if (file === null && !name.includes('/')) return explainStartError(program, step, ENOENT);
-      if (file !== null && directoryProblem(file) === null)
+      if (file === undefined && !name.includes('/'))
+        return explainStartError(program, { step, code: 'ENOENT' });
+      if (failure.isDirectory === true)
         return toError(NOT_RUNNABLE, `${file} is a directory (EACCES)`);
       return toError(
         NOT_RUNNABLE,
         `not allowed${program.user === null ? '' : ` for the user ${program.user.name}`}, or not executable (EACCES)`,
       );
-    case ENOTDIR:
+    case 'ENOTDIR':
       return toError(NOT_FOUND, 'a part of its path is not a directory (ENOTDIR)');
-    case E2BIG:
+    case 'E2BIG':
       return toError(NOT_RUNNABLE, 'arguments and environment are too long (E2BIG)');
-    case ENOEXEC:
+    case 'ENOEXEC':
       return toError(NOT_RUNNABLE, 'it is not a program for this machine (ENOEXEC)');
     default:
-      return toError(NOT_RUNNABLE, errnoName(errno));
+      return toError(NOT_RUNNABLE, code);
   }
-}
-
-function directoryProblem(cwd: string): string | null {
-  try {
-    return statSync(cwd).isDirectory() ? null : 'is not a directory (ENOTDIR)';
-  } catch (problem) {
-    return `cannot be used (${(problem as NodeJS.ErrnoException).code})`;
-  }
-}
-
-/** Finds the file of a program like execvp(3). */
-function find({ argv, cwd, environment }: Program): string | null {
-  const name = argv[0] as string;
-  const from = cwd ?? process.cwd();
-  const directories = name.includes('/')
-    ? ['']
-    : (environment['PATH'] ?? '/bin:/usr/bin').split(':');
-  for (const directory of directories) {
-    const path = isAbsolute(name) ? name : resolve(from, join(directory, name));
-    if (existsSync(path)) return path;
-  }
-  return null;
-}
-
-/** The path after `#!` in the first line, or null if the file is not a script or cannot be read. */
-function readInterpreter(file: string): string | null {
-  const start = Buffer.alloc(256);
-  try {
-    const fd = openSync(file, 'r');
-    try {
-      readSync(fd, start);
-    } finally {
-      closeSync(fd);
-    }
-  } catch {
-    return null;
-  }
-  return /^#![ \t]*([^\n \t\0]+)/.exec(start.toString('latin1'))?.[1] ?? null;
 }

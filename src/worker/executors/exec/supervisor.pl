@@ -21,7 +21,9 @@
 #   kill          sends SIGKILL to every process, until none is left
 # A response is a line:
 #   ready               the first response
-#   failed STEP ERRNO   the program was not started; STEP is fork, group, user, chdir or exec
+#   failed STEP ERRNO   the program was not started; STEP is fork, group, user, chdir or exec. If
+#                       the program's file was found, three fields follow: its path in hex;
+#                       `directory` or `file`; its interpreter in hex, or nothing
 #   stdout LENGTH       LENGTH bytes of output follow; likewise stderr
 #   interrupted         the stop signal went to a process that does not ignore it
 #   exit STATUS         the program has exited, with this wait status
@@ -34,6 +36,7 @@ use strict;
 
 my ($prctl, $grace, $name) = @ARGV;
 $0 = $name;
+close_inherited();
 syscall $prctl + 0, 36, 1, 0, 0, 0 if $prctl;
 my ($program, $group, $busy, $killing, $orphaned, $deadline, $poll_interval, $commands) = (0, 0, 0, 0, 0, 0, 0, '');
 # While an attempt is being stopped: the signal, the processes that got it, those that get it later, and when.
@@ -45,6 +48,14 @@ my %output;
 my @streams = ('stdout', 'stderr');
 $SIG{CHLD} = sub {};
 $SIG{PIPE} = 'IGNORE';
+
+# Closes what the worker has inherited, such as the descriptor of its token file. Perl opens its own
+# descriptors with close-on-exec, so a program gets only 0, 1 and 2.
+sub close_inherited {
+  my @descriptors = 3 .. 1023;
+  if (opendir my $listing, '/proc/self/fd') { @descriptors = grep { /^\d+$/ && $_ > 2 } readdir $listing }
+  for (@descriptors) { open my $handle, '<&=', $_ or next; close $handle }
+}
 
 sub respond {
   my ($line, $bytes) = @_;
@@ -207,9 +218,24 @@ sub exec_program {
   my ($groups, $oom_score_adj, $directory, @argv) = @_;
   write_file('/proc/self/oom_score_adj', $oom_score_adj);
   for (@$groups) { join_group($_) or return 'group' }
+  # The worker's directory can be below one that the user may not enter.
+  chdir '/' if defined $uid;
   switch_user() or return 'user';
   $directory eq '' or chdir $directory or return 'chdir';
   exec { $argv[0] } @argv or return 'exec';
+}
+
+# Finds the file of a program like execvp(3), and returns the last fields of `failed`. Only the
+# forked process calls this: it has the program's user, and can be killed if a path blocks.
+sub describe_program {
+  my ($name) = @_;
+  my @paths = $name =~ m{/} ? $name
+    : map { ($_ eq '' ? '.' : $_) . "/$name" } split /:/, $ENV{PATH} // '/bin:/usr/bin', -1;
+  my ($path) = grep { -e } @paths or return;
+  my $start = '';
+  if (-f $path && open my $file, '<', $path) { sysread $file, $start, 256 }
+  my ($interpreter) = $start =~ /^#![ \t]*([^\n \t\0]+)/;
+  return unpack('H*', $path), -d $path ? 'directory' : 'file', unpack('H*', $interpreter // '');
 }
 
 # The worker is gone, so it cannot remove the last scratch directory.
@@ -246,7 +272,9 @@ sub run {
     # Perl ignores SIGFPE.
     $SIG{$_} = 'DEFAULT' for 'PIPE', 'CHLD', 'FPE';
     my $step = exec_program(\@groups, $oom_score_adj, $directory, @rest);
-    syswrite $responses, "failed $step " . ($! + 0) . "\n";
+    my @failure = ($step, $! + 0);
+    push @failure, describe_program($rest[0]) if $step eq 'exec';
+    syswrite $responses, "failed @failure\n";
     kill 'KILL', $$;
   }
   setpgrp $pid, $pid;

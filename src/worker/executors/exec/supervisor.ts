@@ -1,5 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Writable } from 'node:stream';
+import { getSystemErrorName } from 'node:util';
 import type { Clock } from '../../../clock.js';
 import { readScript } from '../../assets.js';
 import type {
@@ -51,6 +52,8 @@ export interface SupervisorOptions {
 }
 
 const NEWLINE = 0x0a;
+
+const fromHex = (hex = ''): string | undefined => Buffer.from(hex, 'hex').toString() || undefined;
 
 /**
  * The source of supervisor.pl. It is read once, because an upgrade replaces the file under a
@@ -189,7 +192,7 @@ export class Supervisor implements ProcessLauncher {
     }
   }
 
-  #onResponse([response, first, second]: string[]): void {
+  #onResponse([response, first, ...rest]: string[]): void {
     switch (response) {
       case 'ready':
         this.#onReady();
@@ -198,10 +201,18 @@ export class Supervisor implements ProcessLauncher {
       case 'stderr':
         this.#expected = { stream: response, bytes: Number(first) };
         break;
-      case 'failed':
+      case 'failed': {
+        const [errno, file, kind, interpreter] = rest;
         this.#notStarted = true;
-        this.#events?.onStartError(first as StartStep, Number(second));
+        this.#events?.onStartError({
+          step: first as StartStep,
+          code: Number(errno) > 0 ? getSystemErrorName(-Number(errno)) : 'no errno',
+          file: fromHex(file),
+          isDirectory: kind === 'directory',
+          interpreter: fromHex(interpreter),
+        });
         break;
+      }
       case 'interrupted':
         this.#events?.onInterrupted();
         break;

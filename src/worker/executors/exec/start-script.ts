@@ -1,0 +1,84 @@
+import { existsSync } from 'node:fs';
+import type { Program, StartFailure, StartStep } from './launcher.js';
+
+/**
+ * Starts a program without a supervisor. Node.js cannot do that alone: it would enter the working
+ * directory with the worker's rights, and block the event loop while the kernel looks up the paths.
+ *
+ * Arguments: the working directory or '', the program, its arguments. Descriptors: a line on 0 says
+ * that the limits are in place, 1 and 4 become stdout and stderr, and 3 takes the fields of a
+ * StartFailure, each ended by NUL. A shell reports no errno, so the script checks the paths first.
+ */
+const SCRIPT = `
+fail() { printf '%s\\0' "$@" >&3; exit 126; }
+
+# Fails step $1, with the reason why the path $2 cannot be reached. More fields may follow.
+fail_lookup() {
+  step=$1 path=$2 code=ENOENT
+  shift 2
+  until [ -e "$path" ]; do
+    case $path in ?*/*) path=\${path%/*} ;; *) fail "$step" ENOENT "$@" ;; esac
+  done
+  if [ ! -d "$path" ]; then code=ENOTDIR; elif [ ! -x "$path" ]; then code=EACCES; fi
+  fail "$step" $code "$@"
+}
+
+is_runnable() { [ -f "$1" ] && [ -x "$1" ]; }
+
+check_program() {
+  local file= each= rest="$PATH:" line=
+  case $1 in
+    */*) file=$1; [ -e "$file" ] || fail_lookup exec "$file" ;;
+    *) while [ -n "$rest" ]; do
+         each=\${rest%%:*} rest=\${rest#*:}
+         each=\${each:-.}/$1
+         if is_runnable "$each"; then file=$each; break; fi
+         if [ -z "$file" ] && [ -e "$each" ]; then file=$each; fi
+       done ;;
+  esac
+  [ -n "$file" ] || fail exec ENOENT
+  [ ! -d "$file" ] || fail exec EACCES "$file" directory
+  is_runnable "$file" || fail exec EACCES "$file"
+  IFS= read -r line <"$file"
+  case $line in '#!'*) ;; *) return ;; esac
+  read -r each rest <<END
+\${line#??}
+END
+  [ -z "$each" ] || is_runnable "$each" && return
+  [ -e "$each" ] || fail_lookup exec "$each" "$file" '' "$each"
+  fail exec EACCES "$file"
+}
+
+read -r _ || exit 126
+[ -z "$1" ] || cd -P "$1" || fail_lookup chdir "$1"
+unset OLDPWD
+shift
+check_program "$1"
+exec "$@" </dev/null 2>&4 3>&- 4>&-`;
+
+/**
+ * bash is preferred, because dash drops variables with dots in their names, and cannot close
+ * descriptors above 9. Its options keep the task's environment from changing the script.
+ */
+const SHELL = existsSync('/bin/bash') ? ['/bin/bash', '--norc', '-p'] : ['/bin/sh'];
+
+/** The command that closes the descriptors `masked`, and then becomes the program. */
+export function toStartCommand({ cwd, argv }: Program, masked: readonly number[]): string[] {
+  // The subshell tries first, because a shell that cannot close the descriptor exits.
+  const close = masked.map((each) => `(exec ${each}<&-) >&2 && exec ${each}<&-\n`).join('');
+  // Without "./", cd would search CDPATH, and read "-" as an option.
+  const directory = !cwd || cwd.startsWith('/') ? (cwd ?? '') : `./${cwd}`;
+  return [...SHELL, '-c', close + SCRIPT, 'sh', directory, ...argv];
+}
+
+/** Reads what the script has written to descriptor 3. */
+export function parseStartFailure(report: string): StartFailure {
+  const [step, code = '', file, kind, interpreter] = report.split('\0');
+  return {
+    step: step as StartStep,
+    code,
+    file: file || undefined,
+    isDirectory: kind === 'directory',
+    interpreter: interpreter || undefined,
+  };
+}

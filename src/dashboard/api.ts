@@ -2,6 +2,7 @@ import type { Problem } from '../protocol/errors.js';
 import type { ResponseOf, BodyOf, ParamsOf, QueryOf } from '../protocol/http.js';
 import { type JsonRoute, routes } from '../protocol/routes.js';
 import { parseDocument, stringifyJson } from '../model/json-numbers.js';
+import { forgetLogin, getLoginHeaders, storeLogin } from './stored-login.js';
 
 /** `code` is `unreachable` without a response, otherwise one from protocol/errors.ts. */
 export class ApiError extends Error {
@@ -41,13 +42,35 @@ export async function callApi<Name extends JsonRoute>(
   ) as Promise<ResponseOf<Name>>;
 }
 
-export async function request(method: string, url: string, body?: unknown): Promise<unknown> {
+/** Exchanges a token or a key for a login, which all tabs of this origin then use. */
+export async function logIn(authorization: string): Promise<void> {
+  const { method, path } = routes.createLogin;
+  const login = await request(method, path, undefined, { authorization });
+  storeLogin((login as ResponseOf<'createLogin'>).credential);
+}
+
+/** Resolves once the login is invalid. */
+export async function logOut(): Promise<void> {
+  await callApi('deleteLogin').catch((error: ApiError) => {
+    const hasEnded = error.code === 'tokenInvalid' || error.code === 'tokenMissing';
+    if (!hasEnded) throw error;
+  });
+  forgetLogin();
+}
+
+async function request(
+  method: string,
+  url: string,
+  body: unknown,
+  headers = getLoginHeaders(),
+): Promise<unknown> {
   const json =
     body === undefined
       ? {}
-      : { headers: { 'content-type': 'application/json' }, body: stringifyJson(body) };
+      : { headers: { ...headers, 'content-type': 'application/json' }, body: stringifyJson(body) };
   const response = await fetch(url, {
     method,
+    headers,
     ...json,
     signal: AbortSignal.timeout(TIMEOUT_MS),
   }).catch((error: Error) => {

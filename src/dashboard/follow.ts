@@ -3,6 +3,7 @@ import { LineSplitter } from '../protocol/ndjson.js';
 import { routes } from '../protocol/routes.js';
 import { formatQuery } from './api.js';
 import { untilVisible } from './hooks.js';
+import { getLoginHeaders } from './stored-login.js';
 
 /** A response without data for this long is broken. */
 const SILENCE_MS = 12_000;
@@ -39,7 +40,7 @@ export async function follow(
     try {
       const response = await fetch(
         `${routes.watchEvents.path}${formatQuery({ ...filter, after, follow: 'no' })}`,
-        { signal: broken.signal },
+        { headers: getLoginHeaders(), signal: broken.signal },
       );
       if (response.status === 410)
         after = ((await response.json()) as { readonly cursor?: string }).cursor;

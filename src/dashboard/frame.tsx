@@ -2,7 +2,7 @@ import type { ComponentChildren } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 import { PAGES } from '../protocol/pages.js';
 import type { ClusterView } from '../protocol/schemas.js';
-import { type ApiError, request } from './api.js';
+import { type ApiError, logOut } from './api.js';
 import { linkTo } from './router.js';
 import { duration } from './text.js';
 
@@ -93,7 +93,7 @@ function LogoutButton({ name }: { readonly name: string }) {
       class="plain"
       title="End this login"
       onClick={() =>
-        void request('DELETE', '/session').then(
+        void logOut().then(
           () => location.reload(),
           (error: Error) => alert(`You are still logged in: ${error.message}`),
         )

@@ -1,4 +1,15 @@
 import { render } from 'preact';
+import { KEY_PARAMETER, keyHeader } from '../protocol/pages.js';
+import { logIn } from './api.js';
 import { App } from './app.js';
 
-render(<App />, document.body);
+/** Uses the key in an address from `quorate dashboard`, and removes it from the address bar. */
+async function redeemKey(): Promise<void> {
+  const key = new URLSearchParams(location.search).get(KEY_PARAMETER);
+  if (key === null) return;
+  history.replaceState(null, '', location.pathname);
+  // After a failure, an earlier login still counts. Without one, the page says what to do.
+  await logIn(keyHeader(key)).catch(() => {});
+}
+
+void redeemKey().then(() => render(<App />, document.body));

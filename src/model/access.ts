@@ -37,7 +37,7 @@ export interface Token {
 
 /** A browser's login. It has the rights of its token, and ends with it at the latest. */
 export interface Login {
-  /** SHA-256 of the secret in the cookie, as base64url. */
+  /** SHA-256 of the secret that the browser holds, as base64url. */
   readonly hash: string;
   /** Milliseconds since 1970. */
   readonly expiresAt: WallTime;

@@ -13,3 +13,16 @@ export const PAGES = [
   { path: 'nodes', title: 'Nodes', detail: true },
 ] as const;
 export type PagePath = (typeof PAGES)[number]['path'];
+
+/** The files that a page loads, with their media types. */
+export const PAGE_ASSETS = {
+  'app.js': 'text/javascript; charset=utf-8',
+  'app.css': 'text/css; charset=utf-8',
+  'icon.svg': 'image/svg+xml',
+} as const;
+
+/** The query parameter with the key, in an address from `quorate dashboard`. */
+export const KEY_PARAMETER = 'login';
+
+/** The authorization header with which the page exchanges that key for a login. */
+export const keyHeader = (key: string): string => `Key ${key}`;

@@ -665,7 +665,7 @@ export const routes = {
     role: 'read',
     scoped: 'allow',
     summary:
-      "Exchange the request's token for a credential that expires after a day, for the dashboard's cookie",
+      "Exchange the request's token for a credential that expires after a day, for the dashboard. It is sent as `authorization: Login CREDENTIAL`",
   },
   deleteLogin: {
     method: 'DELETE',

@@ -31,3 +31,6 @@ export const formatToken = ({ role, cluster, id, secret, caFingerprint }: Parsed
 
 /** The authorization header with a token (RFC 6750). */
 export const bearer = (token: string): string => `Bearer ${token}`;
+
+/** The authorization header with the credential of a dashboard login. */
+export const loginHeader = (credential: string): string => `Login ${credential}`;

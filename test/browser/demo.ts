@@ -72,8 +72,16 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
         await page.context().close();
         if (wrong.length > 0) throw new Error(`${path} as ${as}: ${wrong.join('\n')}`);
       });
-      const login = await page.request.post(`${address}/session`, { data: { token: tokens[as] } });
+      const login = await page.request.post(`${address}/v1/login`, {
+        headers: { authorization: `Bearer ${tokens[as]}` },
+      });
       if (!login.ok()) throw new Error(`the login as ${as} failed: ${await login.text()}`);
+      const { credential } = (await login.json()) as { credential: string };
+      await page
+        .context()
+        .addInitScript(
+          `if (origin !== 'null') localStorage.setItem('quorate-login', '${credential}')`,
+        );
       await page.goto(new URL(path, address).href);
       return page;
     },

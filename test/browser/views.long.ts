@@ -2,10 +2,13 @@
  * The dashboard in Chromium, in clusters that the demo cannot be: a leader's death, a login, and a
  * large cluster. demo.long.ts tests the views.
  */
+import { once } from 'node:events';
 import { mkdirSync } from 'node:fs';
+import { createServer, type IncomingHttpHeaders } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { Browser, Page } from 'playwright-core';
-import t from '../exact-tap.js';
+import t, { type Test } from '../exact-tap.js';
 import { createHttpTransport } from '../../src/client/http-call.js';
 import { readConsoleKey } from '../../src/manager/keys/console.js';
 import { TestCluster, waitFor } from '../e2e/cluster.js';
@@ -19,6 +22,32 @@ const SCREENSHOTS = join(packageRoot(), '.out/screenshots');
 mkdirSync(SCREENSHOTS, { recursive: true });
 const screenshot = (page: Page, name: string): Promise<unknown> =>
   page.screenshot({ path: join(SCREENSHOTS, `${name}.png`), fullPage: true });
+
+/** Checks that a new tab shares the login of `page`, and that another port gets no part of it. */
+async function checkLoginScope(t: Test, page: Page): Promise<void> {
+  const received: IncomingHttpHeaders[] = [];
+  const other = createServer(({ headers }, reply) => {
+    received.push(headers);
+    reply.end('another user');
+  }).listen(0, '127.0.0.1');
+  await once(other, 'listening');
+  const tab = await page.context().newPage();
+  await tab.goto(page.url());
+  await tab.getByText(/live, .* leads/).waitFor();
+  await tab.goto(`http://127.0.0.1:${(other.address() as AddressInfo).port}/`);
+  const stored = await tab.evaluate('localStorage.length');
+  await tab.close();
+  other.close().closeAllConnections();
+  t.strictSame(
+    [
+      received.length > 0,
+      received.flatMap((each) => each.cookie ?? each.authorization ?? []),
+      stored,
+    ],
+    [true, [], 0],
+    'another port gets nothing',
+  );
+}
 
 t.test(
   'when the leader dies, an open page reports it, continues with another manager, and misses nothing',
@@ -44,6 +73,11 @@ t.test(
     const before = await local.leader();
     const { page: direct } = await openPage(browser, local.addressOf(before));
     for (const page of [passed, direct]) await page.getByText(/live, .* leads/).waitFor();
+    t.equal(passed.url(), new URL('/', address).href, 'the key has left the address bar');
+    await checkLoginScope(t, passed);
+    const { page: stranger } = await openPage(browser, passed.url());
+    await stranger.getByText('open the address that').waitFor();
+    await stranger.close();
     await cluster.killLeader();
     await direct.getByText('This manager does not respond.').waitFor();
     t.equal(await direct.getByRole('status').getByRole('link').count(), 2, 'it names the others');
@@ -99,11 +133,7 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   await page.getByRole('heading', { name: 'Scheduling' }).waitFor();
   t.match(page.url(), /\/tasks\/a$/, 'the address outlasts the login');
   t.equal(await page.getByRole('button', { name: 'Cancel' }).count(), 0);
-  t.notMatch(
-    String(await page.evaluate('document.cookie')),
-    /quorate/,
-    'no script can read the token',
-  );
+  await checkLoginScope(t, page);
   await page.getByRole('button', { name: 'log out' }).click();
   await page.getByLabel('Token').waitFor();
   t.same(wrong, []);

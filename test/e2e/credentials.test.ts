@@ -143,11 +143,15 @@ async function issue(node: string, server: string, ttlMs: number) {
       ),
     };
   };
-  const { headers } = await send(joiner, managers[2] as RunningManager, 'POST', '/session', {
-    token: getToken('execute').token,
-  });
+  const { body } = await send(
+    withToken('execute', getToken('execute').token),
+    managers[2] as RunningManager,
+    'POST',
+    routes.createLogin.path,
+    {},
+  );
   const login = credential('login', 'execute', {
-    cookie: String(headers['set-cookie']).split(';')[0] as string,
+    authorization: `Login ${JSON.parse(body).credential}`,
   });
   const all = [
     ...tokens.map(({ role, token }) => withToken(role, token)),
@@ -411,7 +415,8 @@ const STATES: readonly State[] = [
   },
   {
     name: 'logged out',
-    enter: ({ login }) => send(login, managers[1] as RunningManager, 'DELETE', '/session'),
+    enter: ({ login }) =>
+      send(login, managers[1] as RunningManager, 'DELETE', routes.deleteLogin.path, {}),
     rejected: { login: 'tokenInvalid' },
   },
   { name: 'CA rotated', enter: rotateCa, rejected: ofCertificates('certificateUntrusted') },

@@ -3,19 +3,11 @@ import { type Mutant, mutant, unit } from './mutant.js';
 /** Bugs in the dashboard's access control and figures. */
 export const DASHBOARD: readonly Mutant[] = [
   mutant(
-    'cookie-for-any-port',
-    "a page on another port of the same host can read data with the viewer's cookie",
-    'src/manager/api/http/session.ts',
-    "(site !== undefined && site !== 'same-origin' && site !== 'none')",
-    'false',
-    unit('a browser logs in with a token'),
-  ),
-  mutant(
-    'doorway-without-a-cookie',
+    'doorway-without-a-login',
     'any local user can use the token of the user who runs quorate dashboard',
     'src/cli/lib/dashboard-proxy.ts',
-    'if (!this.#isAllowed(headers))',
-    'if (headers.host === undefined)',
+    'headers.authorization === loginHeader(this.#secret)',
+    'headers.authorization !== loginHeader(this.#secret.slice(1))',
     unit('the dashboard proxy admits only the browser that opened its link'),
   ),
   mutant(

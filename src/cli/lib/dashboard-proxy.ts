@@ -1,6 +1,5 @@
 import {
   createServer,
-  type IncomingHttpHeaders,
   type IncomingMessage,
   type Server,
   type ServerResponse,
@@ -8,11 +7,12 @@ import {
 } from 'node:http';
 import { request as secureRequest } from 'node:https';
 import type { AddressInfo } from 'node:net';
-import { parseCookie, stringifySetCookie } from 'cookie';
 import { type Trust, createTrust } from '../../client/trust.js';
 import { systemClock } from '../../clock.js';
 import { type ErrorCode, problem } from '../../protocol/errors.js';
-import { bearer } from '../../protocol/token.js';
+import { KEY_PARAMETER, keyHeader, PAGE_ASSETS, PAGES } from '../../protocol/pages.js';
+import { type Route, routes } from '../../protocol/routes.js';
+import { bearer, loginHeader } from '../../protocol/token.js';
 import { systemRandom, randomString } from '../../random.js';
 import type { Credentials } from './token-file.js';
 
@@ -27,16 +27,17 @@ const DROPPED = new Set(['connection', 'keep-alive', 'transfer-encoding', 'set-c
 /**
  * A proxy on loopback between a browser and the managers. It adds the token of the login, and uses
  * TLS. If a manager fails, it uses another one. Other users and web pages can reach the port, so it
- * accepts only a browser that has opened an address with a key.
+ * accepts only a page that was opened with a key, and has exchanged it for a login. It sets no
+ * cookie, which a browser would also send to the servers on all other ports.
  */
 export class DashboardProxy {
   readonly #managers: readonly string[];
   readonly #authorization: string | null;
   readonly #trust: Trust;
   readonly #server: Server;
-  /** The value of the cookie that a browser must send. */
+  /** The credential that a page must send. */
   #secret = randomString(systemRandom, KEY_LENGTH);
-  /** The keys in addresses that set this cookie. Some work only once. */
+  /** The authorization headers that are exchanged for this credential. Some work only once. */
   readonly #keys = new Map<string, 'reusable' | 'once'>();
   #managerIndex = 0;
 
@@ -62,8 +63,8 @@ export class DashboardProxy {
   /** Returns a login URL. Use `once` for a process argument, which other users can see. */
   address(validity: 'reusable' | 'once'): string {
     const key = randomString(systemRandom, KEY_LENGTH);
-    this.#keys.set(key, validity);
-    return `http://${this.#host}${LOGIN_PATH}${key}`;
+    this.#keys.set(keyHeader(key), validity);
+    return `http://${this.#host}/?${KEY_PARAMETER}=${key}`;
   }
 
   close(): void {
@@ -75,12 +76,8 @@ export class DashboardProxy {
     return `127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
   }
 
-  get #cookie(): string {
-    return `quorate-dashboard-${(this.#server.address() as AddressInfo).port}`;
-  }
-
   async #serve(request: IncomingMessage, reply: ServerResponse): Promise<void> {
-    const { url = '/', headers } = request;
+    const { url = '/', method, headers } = request;
     if (headers.host !== this.#host)
       return sendError(reply, 'invalidRequest', `header host: this is http://${this.#host}`);
     if (!ORIGIN_FORM.test(url))
@@ -89,25 +86,23 @@ export class DashboardProxy {
         'invalidRequest',
         'the request target must be a path, such as /v1/tasks',
       );
-    if (url.startsWith(LOGIN_PATH)) return this.#logIn(url.slice(LOGIN_PATH.length), reply);
-    if (!this.#isAllowed(headers))
-      return sendError(
-        reply,
-        'tokenMissing',
-        'open the address that quorate dashboard has printed, which contains a key',
-      );
-    if (request.method === 'DELETE' && url === '/session') return this.#logOut(reply);
+    const isRoute = (route: Route): boolean => method === route.method && url === route.path;
+    if (isRoute(routes.createLogin)) return this.#logIn(headers.authorization ?? '', reply);
+    const isLoggedIn = headers.authorization === loginHeader(this.#secret);
+    if (!isLoggedIn && !(method === 'GET' && isPageFile(url))) return sendNotLoggedIn(reply);
+    if (isRoute(routes.deleteLogin)) return this.#logOut(reply);
+    const authorization = isLoggedIn ? this.#authorization : null;
     const body = await readBody(request);
     if (body === null)
       return sendError(reply, 'bodyTooLarge', `the body is larger than ${MAX_BODY_BYTES} bytes`);
     let reason = '';
     for (let tries = 0; tries < this.#managers.length; tries++) {
       const manager = this.#managers[this.#managerIndex % this.#managers.length] as string;
-      const failed = await this.#forward(manager, request, body, reply);
+      const failed = await this.#forward(manager, request, authorization, body, reply);
       if (failed === null) return;
       reason = `${manager}: ${failed.reason}`;
       this.#managerIndex++;
-      if (failed.sent && request.method !== 'GET')
+      if (failed.sent && method !== 'GET')
         return sendError(
           reply,
           'outcomeUnknown',
@@ -117,30 +112,19 @@ export class DashboardProxy {
     sendError(reply, 'noLeader', `no manager responds (${reason})`);
   }
 
-  #logIn(key: string, reply: ServerResponse): void {
-    const validity = this.#keys.get(key);
+  #logIn(authorization: string, reply: ServerResponse): void {
+    const validity = this.#keys.get(authorization);
     if (validity === undefined) {
-      sendError(
-        reply,
-        'tokenInvalid',
-        'this address was used already, or belongs to an earlier start: open the one that quorate dashboard has printed',
-      );
+      sendNotLoggedIn(reply);
       return;
     }
-    if (validity === 'once') this.#keys.delete(key);
-    const cookie = stringifySetCookie({
-      name: this.#cookie,
-      value: this.#secret,
-      path: '/',
-      httpOnly: true,
-      sameSite: 'strict',
-    });
+    if (validity === 'once') this.#keys.delete(authorization);
     reply
-      .writeHead(303, { location: '/', 'set-cookie': cookie, 'cache-control': 'no-store' })
-      .end();
+      .writeHead(200, { 'content-type': 'application/json', 'cache-control': 'no-store' })
+      .end(JSON.stringify({ credential: this.#secret }));
   }
 
-  /** Invalidates the cookie, and ends the streams that were opened with it. */
+  /** Invalidates the credential, and ends the streams that were opened with it. */
   #logOut(reply: ServerResponse): void {
     this.#secret = randomString(systemRandom, KEY_LENGTH);
     reply
@@ -148,22 +132,11 @@ export class DashboardProxy {
       .end('{}', () => this.#server.closeAllConnections());
   }
 
-  /** Also checks the origin: SameSite=Strict does not keep out pages on other local ports. */
-  #isAllowed({
-    cookie = '',
-    origin,
-    'sec-fetch-site': site = 'same-origin',
-  }: IncomingHttpHeaders): boolean {
-    const own =
-      (origin === undefined || origin === `http://${this.#host}`) &&
-      (site === 'same-origin' || site === 'none');
-    return own && parseCookie(cookie)[this.#cookie] === this.#secret;
-  }
-
   /** Returns null if the manager responded. `sent` means that it may have received the request. */
   async #forward(
     manager: string,
     request: IncomingMessage,
+    authorization: string | null,
     body: Buffer,
     reply: ServerResponse,
   ): Promise<{ readonly sent: boolean; readonly reason: string } | null> {
@@ -176,7 +149,7 @@ export class DashboardProxy {
         request.headers[name],
       ]),
     );
-    if (this.#authorization !== null) headers['authorization'] = this.#authorization;
+    if (authorization !== null) headers['authorization'] = authorization;
     if (body.length > 0) headers['content-length'] = String(body.length);
     let tls: object;
     try {
@@ -223,9 +196,23 @@ export class DashboardProxy {
   }
 }
 
-const LOGIN_PATH = '/enter/';
 /** RFC 9112, section 3.2.1, without the paths that a URL parser reads as a host. */
 const ORIGIN_FORM = /^\/(?![/\\])/;
+
+/** A browser loads these without a login. They are the same for everybody, and get no token. */
+function isPageFile(url: string): boolean {
+  const [, first = ''] = url.split(/[/?]/);
+  // A server in front of the managers could resolve "..".
+  const isPlain = new URL(url, 'http://host').pathname === url.split('?')[0];
+  return isPlain && (Object.hasOwn(PAGE_ASSETS, first) || PAGES.some(({ path }) => path === first));
+}
+
+const sendNotLoggedIn = (reply: ServerResponse): void =>
+  sendError(
+    reply,
+    'tokenInvalid',
+    'open the address that the running quorate dashboard has printed, which contains a key',
+  );
 
 function sendError(reply: ServerResponse, code: ErrorCode, detail: string): void {
   if (reply.headersSent) return void reply.destroy();

@@ -1,9 +1,19 @@
 import { useState } from 'preact/hooks';
-import { type ApiError, request } from '../api.js';
+import { bearer, parseToken } from '../../protocol/token.js';
+import { ApiError, logIn } from '../api.js';
 import { useAction } from '../hooks.js';
 import { ErrorMessage } from '../components/common.js';
 
-/** Asks for a token. The manager exchanges it for a cookie that scripts cannot read. */
+async function logInWith(token: string): Promise<void> {
+  if (parseToken(token) === null)
+    throw new ApiError(
+      'invalidRequest',
+      'this is not a valid token: a token is a line that begins with quorate_',
+    );
+  await logIn(bearer(token));
+}
+
+/** Asks for a token. The manager exchanges it for a login, so the browser does not keep it. */
 export function Login({ error, done }: { readonly error: ApiError; readonly done: () => void }) {
   const [token, setToken] = useState('');
   const login = useAction(done);
@@ -14,7 +24,7 @@ export function Login({ error, done }: { readonly error: ApiError; readonly done
       <form
         onSubmit={(event) => {
           event.preventDefault();
-          login.run(() => request('POST', '/session', { token }));
+          login.run(() => logInWith(token.trim()));
         }}
       >
         <label>

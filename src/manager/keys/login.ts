@@ -2,7 +2,7 @@ import { type Random, randomString } from '../../random.js';
 import { hashSecret } from './token.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 
-/** `credential` is `TOKEN_ID.SECRET`, for the browser's cookie. The cluster stores only `hash`. */
+/** `credential` is `TOKEN_ID.SECRET`, for the browser. The cluster stores only `hash`. */
 export function newLogin(
   random: Random,
   tokenId: string,
@@ -10,9 +10,6 @@ export function newLogin(
   const secret = randomString(random, SECRET_LENGTH);
   return { credential: `${tokenId}.${secret}`, hash: hashSecret(secret) };
 }
-
-/** The `authorization` header that carries a login's credential between managers. */
-export const loginHeader = (credential: string): string => `Login ${credential}`;
 
 /** Returns null if the `authorization` header does not carry a login. */
 export function parseLogin(

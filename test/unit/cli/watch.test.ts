@@ -37,53 +37,32 @@ t.test(
     t.teardown(() => doorway.close());
     const [lasting, once] = [doorway.address('reusable'), doorway.address('once')];
     const base = new URL(lasting).origin;
-    const enter = (address: string) => sendRequest(base, 'GET', new URL(address).pathname);
-    isProblem(
-      t,
-      await sendRequest(base, 'GET', '/v1/overview'),
-      'tokenMissing',
-      /open the address/,
-    );
-    isProblem(t, await enter(`${base}/enter/letmein`), 'tokenInvalid', /earlier start/);
+    const enter = (address: string) =>
+      sendRequest(base, 'POST', '/v1/login', undefined, {
+        authorization: `Key ${new URL(address).searchParams.get('login')}`,
+      });
+    for (const path of ['/v1/overview', '/metrics', '/tasks/../v1/overview', '/%761/overview'])
+      isProblem(t, await sendRequest(base, 'GET', path), 'tokenInvalid', /open the address/, path);
+    isProblem(t, await enter(`${base}/?login=letmein`), 'tokenInvalid', /open the address/);
     const entered = await enter(once);
-    t.match(entered, { status: 303, headers: { location: '/' } });
-    isProblem(t, await enter(once), 'tokenInvalid', /used already/);
-    t.match(await enter(lasting), { status: 303 });
-    t.match(await enter(lasting), { status: 303 }, 'a lasting link can be used repeatedly');
-    const [set = ''] = entered.headers['set-cookie'] ?? [];
-    t.match(set, /; Path=\/; HttpOnly; SameSite=Strict$/);
-    const headers = { cookie: set.split(';')[0] as string };
+    t.strictSame([entered.status, entered.headers['set-cookie']], [200, undefined]);
+    isProblem(t, await enter(once), 'tokenInvalid', /open the address/, 'used already');
+    t.equal((await enter(lasting)).status, 200);
+    t.equal((await enter(lasting)).status, 200, 'a lasting link can be used repeatedly');
+    const headers = { authorization: `Login ${JSON.parse(entered.text).credential}` };
     isProblem(
       t,
       await sendRequest(base, 'GET', '/v1/tasks', undefined, { ...headers, host: 'evil.example' }),
       'invalidRequest',
       /header host/,
     );
-    isProblem(
-      t,
-      await sendRequest(base, 'GET', '/v1/tasks', undefined, {
-        ...headers,
-        origin: 'http://127.0.0.1:1',
-      }),
-      'tokenMissing',
-      /./,
-    );
-    isProblem(
-      t,
-      await sendRequest(base, 'GET', '/v1/tasks', undefined, {
-        ...headers,
-        'sec-fetch-site': 'same-site',
-      }),
-      'tokenMissing',
-      /./,
-    );
     t.match(
-      await sendRequest(base, 'GET', '/', undefined, headers),
+      await sendRequest(base, 'GET', '/'),
       { status: 200, text: /<title>Quorate/ },
       'it works although the first address in its list is not a manager',
     );
     t.match(
-      await sendRequest(base, 'GET', '/queues/mail?range=6h', undefined, headers),
+      await sendRequest(base, 'GET', '/queues/mail?range=6h'),
       { status: 200, text: /<title>Quorate/ },
       'the address of a page can be reloaded',
     );
@@ -123,7 +102,7 @@ t.test(
       /./,
     );
     t.match(
-      await sendRequest(base, 'DELETE', '/session', undefined, { ...headers, origin: base }),
+      await sendRequest(base, 'DELETE', '/v1/login', undefined, { ...headers, origin: base }),
       {
         status: 200,
       },
@@ -131,7 +110,7 @@ t.test(
     isProblem(
       t,
       await sendRequest(base, 'GET', '/v1/tasks', undefined, headers),
-      'tokenMissing',
+      'tokenInvalid',
       /open the address/,
       'after a logout',
     );

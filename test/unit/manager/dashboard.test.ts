@@ -5,7 +5,6 @@ import { containing } from '../../pattern.js';
 import t from '../../exact-tap.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { MAX_LOGINS_PER_TOKEN } from '../../../src/model/access.js';
-import { readSession } from '../../../src/manager/api/http/session.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import { sendRequest, isProblem, serve } from './http-helpers.js';
 import { Trio } from './trio.js';
@@ -99,132 +98,67 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   const { token } = created.response;
   t.equal((await sendRequest(base, 'GET', '/tasks/a')).status, 200, 'a page needs no login');
   isProblem(t, await sendRequest(base, 'GET', '/v1/overview'), 'tokenMissing', /requires a token/);
-  isProblem(
-    t,
-    await sendRequest(base, 'POST', '/session', '{"token":"letmein"}', { origin: base }),
-    'invalidRequest',
-    /not a valid token/,
-  );
-  isProblem(
-    t,
-    await sendRequest(
-      base,
-      'POST',
-      '/session',
-      JSON.stringify({ token: `${token.slice(0, -1)}${token.endsWith('a') ? 'b' : 'a'}` }),
-    ),
-    'tokenInvalid',
-    /./,
-  );
-  const entered = await sendRequest(base, 'POST', '/session', JSON.stringify({ token }), {
-    origin: base,
+  const exchange = (bearer: string) =>
+    sendRequest(base, 'POST', '/v1/login', undefined, {
+      authorization: `Bearer ${bearer}`,
+      origin: base,
+    });
+  const logIn = async () => ({
+    authorization: `Login ${JSON.parse((await exchange(token)).text).credential}`,
   });
-  t.match(entered, { status: 200, text: '{"name":"ann","role":"submit"}' });
-  const [set = ''] = entered.headers['set-cookie'] ?? [];
-  t.match(set, /; Path=\/; HttpOnly; SameSite=Strict$/);
-  const cookie = set.split(';')[0] as string;
+  const wrong = `${token.slice(0, -1)}${token.endsWith('a') ? 'b' : 'a'}`;
+  isProblem(t, await exchange(wrong), 'tokenInvalid', /./);
+  t.equal((await exchange(token)).headers['set-cookie'], undefined, 'other ports would get it');
+  const login = await logIn();
   t.notMatch(
-    cookie,
+    login.authorization,
     containing(token.slice(-40)),
-    "the cookie does not contain the token's secret",
+    "it does not contain the token's secret",
   );
   isProblem(
     t,
-    await sendRequest(base, 'POST', '/v1/login', '{}', { cookie, origin: base }),
+    await sendRequest(base, 'POST', '/v1/login', '{}', login),
     'invalidRequest',
     /use a token/,
     'a login cannot extend itself',
   );
-  t.match(
-    await sendRequest(base, 'GET', '/v1/overview', undefined, {
-      cookie: `other=1; ${cookie}`,
-      'sec-fetch-site': 'same-origin',
-    }),
-    { status: 200 },
-  );
   const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
   isProblem(
     t,
-    await sendRequest(base, 'POST', '/v1/tasks', task, { cookie }),
-    'tokenMissing',
-    /./,
-    'no word of which page asks',
-  );
-  isProblem(
-    t,
-    await sendRequest(base, 'POST', '/v1/tasks', task, { cookie, origin: 'http://127.0.0.1:1' }),
+    await sendRequest(base, 'POST', '/v1/tasks', task, { ...login, origin: 'http://127.0.0.1:1' }),
     'invalidRequest',
     /web pages/,
     'another port of this host',
   );
-  isProblem(
-    t,
-    await sendRequest(base, 'GET', '/v1/tasks', undefined, {
-      cookie,
-      'sec-fetch-site': 'same-site',
-    }),
-    'tokenMissing',
-    /./,
-    'the same',
+  t.equal(
+    (await sendRequest(base, 'POST', '/v1/tasks', task, { ...login, origin: base })).status,
+    200,
   );
   t.match(
-    await sendRequest(base, 'POST', '/v1/tasks', task, {
-      cookie,
-      origin: base,
-      'sec-fetch-site': 'same-origin',
-    }),
-    { status: 200 },
-  );
-  t.match(
-    (await sendRequest(base, 'GET', '/v1/tasks/a', undefined, { cookie })).text,
+    (await sendRequest(base, 'GET', '/v1/tasks/a', undefined, login)).text,
     /"submittedBy":"ann"/,
   );
-  const left = await sendRequest(base, 'DELETE', '/session', undefined, { cookie, origin: base });
-  t.match(left.headers['set-cookie'], [/=; .*Max-Age=0/]);
+  t.equal((await sendRequest(base, 'DELETE', '/v1/login', undefined, login)).status, 200);
   isProblem(
     t,
-    await sendRequest(base, 'GET', '/v1/tasks', undefined, { cookie }),
+    await sendRequest(base, 'GET', '/v1/tasks', undefined, login),
     'tokenInvalid',
     /login has ended/,
-    'a copy of the cookie',
-  );
-  t.match(
-    await sendRequest(base, 'DELETE', '/session', undefined, { cookie }),
-    { status: 200 },
-    'a second logout',
+    'a copy of the login',
   );
 
-  const cookies: string[] = [];
-  while (cookies.length <= MAX_LOGINS_PER_TOKEN)
-    cookies.push(
-      String(
-        (await sendRequest(base, 'POST', '/session', JSON.stringify({ token }))).headers[
-          'set-cookie'
-        ],
-      ).split(';')[0] as string,
-    );
-  await sendRequest(base, 'DELETE', '/session', undefined, { cookie: cookies[1] as string });
+  const logins: (typeof login)[] = [];
+  while (logins.length <= MAX_LOGINS_PER_TOKEN) logins.push(await logIn());
+  await sendRequest(base, 'DELETE', '/v1/login', undefined, logins[1]);
   await trio.stop(1);
   await trio.start(1);
   await trio.leads();
   const responses = await Promise.all(
-    cookies
-      .slice(0, 3)
-      .map((each) => sendRequest(base, 'GET', '/v1/tasks', undefined, { cookie: each })),
+    logins.slice(0, 3).map((each) => sendRequest(base, 'GET', '/v1/tasks', undefined, each)),
   );
   t.match(
     responses,
     [{ status: 401 }, { status: 401 }, { status: 200 }],
     'after a restart: evicted, logged out, logged in',
   );
-});
-
-t.test('the cookie of another cluster on the same host is ignored', async (t) => {
-  const request = {
-    method: 'GET',
-    headers: { cookie: 'quorate-11111111=theirs; quorate-22222222=ours' },
-  };
-  t.equal(readSession(request, '22222222'), 'Login ours');
-  t.equal(readSession(request, '33333333'), undefined);
-  t.equal(readSession({ method: 'GET', headers: {} }, '22222222'), undefined);
 });

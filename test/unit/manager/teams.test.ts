@@ -6,7 +6,7 @@ import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { liveRecords } from '../../../src/cluster/state/dirty-set.js';
 import { silentLogger } from '../../../src/logger.js';
-import { loginHeader } from '../../../src/manager/keys/login.js';
+import { loginHeader } from '../../../src/protocol/token.js';
 import type { Role } from '../../../src/model/access.js';
 import { type JsonRoute, type RouteName, routes } from '../../../src/protocol/routes.js';
 import { Worker } from '../../../src/worker/index.js';

@@ -2,7 +2,6 @@
 import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { request } from 'node:https';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
@@ -578,34 +577,19 @@ t.test(
   },
 );
 
-t.test(
-  "a browser's cookie is sent only over TLS, and quorate dashboard proxies to a manager that only token holders trust",
-  async (t) => {
-    const { manager, make } = await open(t);
-    const { token } = await make('admin', 'ann');
-    const entered = await new Promise<string[]>((resolve, reject) => {
-      const options = {
-        method: 'POST',
-        agent: false,
-        rejectUnauthorized: false,
-        headers: { 'content-type': 'application/json' },
-      } as const;
-      const requested = request(new URL('/session', manager.apiAddress), options, (response) => {
-        response.resume();
-        resolve(response.headers['set-cookie'] ?? []);
-      });
-      requested.on('error', reject).end(JSON.stringify({ token }));
-    });
-    t.match(entered, [/; HttpOnly; Secure; SameSite=Strict$/]);
-    const proxy = new DashboardProxy([manager.apiAddress], { token });
-    await proxy.listen(0);
-    t.teardown(() => proxy.close());
-    const address = new URL(proxy.address('reusable'));
-    const { headers } = await sendRequest(address.origin, 'GET', address.pathname);
-    const cookie = headers['set-cookie']?.[0]?.split(';')[0] ?? '';
-    t.match(await sendRequest(address.origin, 'GET', '/v1/whoami', undefined, { cookie }), {
-      status: 200,
-      text: '{"name":"ann","role":"admin"}',
-    });
-  },
-);
+t.test('quorate dashboard proxies to a manager that only token holders trust', async (t) => {
+  const { manager, make } = await open(t);
+  const { token } = await make('admin', 'ann');
+  const proxy = new DashboardProxy([manager.apiAddress], { token });
+  await proxy.listen(0);
+  t.teardown(() => proxy.close());
+  const address = new URL(proxy.address('reusable'));
+  const login = await sendRequest(address.origin, 'POST', '/v1/login', undefined, {
+    authorization: `Key ${address.searchParams.get('login')}`,
+  });
+  const authorization = `Login ${JSON.parse(login.text).credential}`;
+  t.match(await sendRequest(address.origin, 'GET', '/v1/whoami', undefined, { authorization }), {
+    status: 200,
+    text: '{"name":"ann","role":"admin"}',
+  });
+});

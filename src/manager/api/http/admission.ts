@@ -8,7 +8,6 @@ import {
 } from '../../../protocol/routes.js';
 import type { Authorizer } from '../access/authorizer.js';
 import { type Caller, outOfScope } from '../access/roles.js';
-import { readSession } from './session.js';
 
 type Admitted = FastifyRequest & {
   caller: Caller | null;
@@ -30,7 +29,7 @@ export function admitRequests(app: FastifyInstance, authorizer: Authorizer | nul
   if (authorizer === null) return;
   app.addHook('onRequest', (request, _reply, done) => {
     const requiredRole = getRequiredRole(request);
-    const authorization = request.headers.authorization ?? readSession(request, authorizer.cluster);
+    const { authorization } = request.headers;
     const { socket } = request.raw;
     (request as Admitted).authorize = () => authorizer.admit(requiredRole, authorization, socket);
     admit(request as Admitted, done);

@@ -5,7 +5,7 @@ import { gzipSync } from 'node:zlib';
 import type { FastifyInstance } from 'fastify';
 import { packageRoot } from '../../../package.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import { PAGES } from '../../../protocol/pages.js';
+import { PAGE_ASSETS, PAGES } from '../../../protocol/pages.js';
 
 /** The output of the build of src/dashboard. */
 const FOLDER = join(packageRoot(), 'dist/src/dashboard');
@@ -20,9 +20,9 @@ export const DASHBOARD_FILES: {
   ...Object.fromEntries(
     PAGE_PATHS.map((path) => [path, { file: 'index.html', type: 'text/html; charset=utf-8' }]),
   ),
-  '/app.js': { file: 'app.js', type: 'text/javascript; charset=utf-8' },
-  '/app.css': { file: 'app.css', type: 'text/css; charset=utf-8' },
-  '/icon.svg': { file: 'icon.svg', type: 'image/svg+xml' },
+  ...Object.fromEntries(
+    Object.entries(PAGE_ASSETS).map(([file, type]) => [`/${file}`, { file, type }]),
+  ),
 };
 
 /** The page can run only its own script, and connect only to its own manager. */

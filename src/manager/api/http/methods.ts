@@ -3,7 +3,6 @@ import { QuorateError } from '../../../protocol/errors.js';
 import { type Route, routes } from '../../../protocol/routes.js';
 import { DASHBOARD_FILES } from './dashboard.js';
 import type { Replies } from './replies.js';
-import { SESSION_PATH } from './session.js';
 
 /** The paths outside of the table of routes. */
 const OTHER_PATHS = [
@@ -20,7 +19,6 @@ function methodsByPath(): Map<string, Set<string>> {
   const byPath = new Map<string, Set<string>>(
     OTHER_PATHS.map((path) => [path, new Set(['GET', 'HEAD'])]),
   );
-  byPath.set(SESSION_PATH, new Set(['POST', 'DELETE']));
   for (const route of Object.values(routes) as Route[])
     byPath.set(route.path, (byPath.get(route.path) ?? new Set()).add(route.method));
   return byPath;

@@ -27,7 +27,6 @@ import { type ResponseCounts, Replies } from './replies.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
 import { queueRequests } from './queueing.js';
 import { registerRoutes } from './routes.js';
-import { registerSession } from './session.js';
 
 export interface HttpOptions extends OperationsOptions {
   readonly handlers: ApiHandlers;
@@ -153,7 +152,6 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   });
   registerOperations(app, options, count);
   registerDashboard(app, count);
-  registerSession(app, handlers, authorizer, tls !== null, count);
   registerFallbacks(app, replies);
   const reauthorization = reauthorizePeriodically(clock, inFlight, (context) =>
     reauthorize(context.reply.request).catch((error: unknown) => {

@@ -3,6 +3,7 @@ import type { LogIndex } from '../raft/ids.js';
 import type { Device } from './device.js';
 import { type Head, serializeHead, decodeHead } from './head.js';
 import { generationEnd, HEAD_KEY, describeKey, logKey, stateKey, parseStateKey } from './keys.js';
+import { Overlay } from './overlay.js';
 import { assert, planWrite, type WritePlan } from './plan.js';
 import {
   encodePosition,
@@ -299,7 +300,11 @@ class Engine implements Storage {
     return decodePages(pages);
   }
 
-  async openSnapshot({ bare = false, mapValue }: SnapshotOptions = {}): Promise<LocalSnapshot> {
+  async openSnapshot({
+    bare = false,
+    mapValue,
+    overlay,
+  }: SnapshotOptions = {}): Promise<LocalSnapshot> {
     this.#assertUsable();
     const device = this.#device;
     const {
@@ -320,24 +325,27 @@ class Engine implements Storage {
     // The same id always means the same state: the incarnation names the directory, the sequence
     // its batch.
     const id = `${incarnation}/${head.sequence}`;
+    const meta = overlay?.applied ?? head.applied;
+    const records =
+      overlay === undefined ? device : new Overlay(device, head.generation, overlay.changes);
     const source = new ChunkSource(
-      { clusterId, meta: head.applied, id, ...(bare ? { bare } : {}) },
+      { clusterId, meta, id, ...(bare ? { bare } : {}) },
       range,
-      (gte) => (bare ? noPages() : readPages(device.pages({ ...range, gte }, view), 'the state')),
+      (gte) => (bare ? noPages() : readPages(records.pages({ ...range, gte }, view), 'the state')),
       mapValue,
     );
     let closed: Promise<void> | null = null;
     return {
-      meta: head.applied,
+      meta,
       chunks: (from = 0) => source.chunks(from),
       get: (name) => {
         const key = stateKey(head.generation, name);
-        const encoded = device.get(key, view);
+        const encoded = records.get(key, view);
         return encoded === undefined ? undefined : decodeRecord(key, encoded);
       },
       scan: ({ gte, lt }) =>
         decodePages(
-          device.pages(
+          records.pages(
             { ...range, gte: stateKey(head.generation, gte), lt: stateKey(head.generation, lt) },
             view,
           ),

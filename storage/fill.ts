@@ -12,7 +12,7 @@ const UNFINISHED = 'filling';
 /**
  * Fills an empty directory from the chunks of a snapshot and the write that makes it live;
  * `createWrite` is called after the last chunk. If it rejects or is interrupted, the directory
- * still counts as empty.
+ * still counts as empty. The state at index 0 is empty, so its write must name no snapshot.
  */
 export async function fillDirectory(
   options: Omit<LevelStorageOptions, 'maxTailBytes'>,
@@ -36,9 +36,11 @@ export async function fillDirectory(
   try {
     const storage = await openLevelStorage({ ...options, directory: filling, maxTailBytes: 0 });
     try {
-      const stage = await storage.stageSnapshot(state.meta, state.source);
-      for await (const chunk of state.chunks) await stage.add(chunk);
-      await stage.finish();
+      if (state.meta.index > 0) {
+        const stage = await storage.stageSnapshot(state.meta, state.source);
+        for await (const chunk of state.chunks) await stage.add(chunk);
+        await stage.finish();
+      }
       await storage.write({
         writes: [state.createWrite()],
         state: [],

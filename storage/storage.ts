@@ -71,6 +71,8 @@ export interface SnapshotOptions {
   readonly bare?: boolean;
   /** Replaces the value of a record in the chunks. Must be deterministic. */
   readonly mapValue?: (key: string, value: Uint8Array) => Uint8Array;
+  /** Shows the state as if these changes had been written, with `applied` as its position. */
+  readonly overlay?: { readonly changes: readonly StateChange[]; readonly applied: SnapshotMeta };
 }
 
 /** A snapshot of this manager's own state. */

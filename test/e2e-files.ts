@@ -33,6 +33,7 @@ export const E2E_FILES: readonly string[] = [
   'startup-errors',
   'tls',
   'tokens',
+  'way-back',
   'witness',
   'worker-kills',
   'workflows',

@@ -4,7 +4,9 @@ import type { Retention } from '../cluster/state/event-log.js';
 import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
 import { isId } from '../model/ids.js';
 import {
+  CONTROLLER_NAMES,
   ConfigError,
+  type ControllerName,
   DEFAULT_LIMITS,
   DEFAULT_TIMING,
   type Endpoint,
@@ -50,6 +52,7 @@ export type ManagerOptions = {
   readonly tlsKey?: string | undefined;
   /** Further host names under which the API may be called. */
   readonly allowHost?: readonly string[] | undefined;
+  readonly disableController?: readonly string[] | undefined;
   /** Require a token from every caller of the API. */
   readonly tokens?: boolean | undefined;
   readonly replaceAfter?: string | undefined;
@@ -192,6 +195,9 @@ export function parseManagerOptions(options: ManagerOptions): {
     ...(tls ? { tls } : {}),
     ...(options.insecure === true ? { insecure: true } : {}),
     ...(options.allowHost === undefined ? {} : { allowHosts: options.allowHost }),
+    ...(options.disableController === undefined
+      ? {}
+      : { disabledControllers: options.disableController.map(parseControllerName) }),
     ...(tls || options.tokens === true ? { tokens: true } : {}),
     ...parseApiCertificate(options, tls),
     ...parseBackupPlan(options, resolve(options.dataDir)),
@@ -397,3 +403,11 @@ function parseNumbers<Of extends object>(
 
 const quote = (text: unknown): string =>
   text === undefined ? 'nothing' : JSON.stringify(String(text).slice(0, 200));
+
+function parseControllerName(text: string): ControllerName {
+  const name = CONTROLLER_NAMES.find((each) => each === text);
+  if (name !== undefined) return name;
+  throw new ConfigError(
+    `--disable-controller ${text}: there is no such controller. There are ${CONTROLLER_NAMES.join(', ')}`,
+  );
+}

@@ -43,10 +43,11 @@ export type ManagerAction =
   | 'demoteManager'
   | 'moveManager'
   | 'transferLeadership';
-/** The type of a command that can change something, a ManagerAction, `deadline` or `workflow`. */
+/** The type of a command that can change something, a ManagerAction, or another cause. */
 export type EventAction =
   | Exclude<Command['type'], 'note' | 'setClock' | 'planVersion' | 'expireOldLeases' | 'tick'>
   | ManagerAction
+  | 'voidCommand'
   | 'deadline'
   | 'workflow';
 
@@ -100,6 +101,7 @@ const ACTIONS: Readonly<Record<EventAction, true>> = {
   demoteManager: true,
   moveManager: true,
   transferLeadership: true,
+  voidCommand: true,
   deadline: true,
   workflow: true,
 };

@@ -387,6 +387,21 @@ export const ERRORS: Record<CliCode, Entry> = {
     'The cluster was upgraded, and this manager runs an older release. Its data is not changed',
     'Start the release that the message names, or a newer one: [upgrade.md](upgrade.md#how-to-go-back)',
   ],
+  applyFailed: [
+    'startup',
+    'A bug: applying a log entry threw an error',
+    'Follow the [runbook](runbook.md#a-command-cannot-be-applied), and report it',
+  ],
+  stateEncodingFailed: [
+    'startup',
+    'A bug: encoding the state for the disk threw an error',
+    'Follow the [runbook](runbook.md#the-state-cannot-be-written), and report it',
+  ],
+  controllerFailed: [
+    'startup',
+    'A bug: a controller of the leader threw an error',
+    'Follow the [runbook](runbook.md#a-controller-fails), and report it',
+  ],
   backupDamaged: ['startup', 'The backup is truncated or corrupted', 'Use another backup'],
   clusterRunning: [
     'startup',

@@ -22,6 +22,8 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/deploy/systemd-cases.ts': /^docs\/deploy.md, A worker without root:/,
   'run by test/e2e/runbook.long.ts':
     /^docs\/runbook.md, Quorate(NoLeader|ManagerDown|StateDiverged|DiskFull|HighQueueLatency):/,
+  'run by test/e2e/way-back.test.ts':
+    /^docs\/runbook.md, (A command cannot be applied|A controller fails):/,
   'not run: they build, test and publish this repository':
     /^(README.md, Two commands:|docs\/releasing.md,)/,
   'not run: a global install changes the machine (test/install/ installs into a project)':

@@ -1,42 +1,14 @@
 /** Runs the commands in docs/runbook.md verbatim, with the placeholders filled in. */
-import { readFileSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { rmSync } from 'node:fs';
 import t, { type Test } from '../exact-tap.js';
 import type { LocalManager } from '../../src/cli/lib/local/children.js';
-import { packageRoot } from '../package-root.js';
 import { type CliCall, type CliResult, startCli, TestCluster, waitFor } from './cluster.js';
+import { getCommands } from './runbook.js';
 
 t.setTimeout(0);
 
-const RUNBOOK = readFileSync(join(packageRoot(), 'docs/runbook.md'), 'utf8');
 /** A wall clock that is eight days ahead, for a whole process. */
 const AHEAD = `data:text/javascript,const now = Date.now; Date.now = () => now() + ${8 * 86_400_000};`;
-
-/**
- * The commands of a section, without `quorate`. Flags whose placeholder is not in `names` are
- * dropped, because the token comes from the environment.
- */
-function getCommands(section: string, names: Readonly<Record<string, string>>): string[][] {
-  const text = RUNBOOK.split(`\n## ${section}\n`)[1]?.split('\n## ')[0] ?? '';
-  const lines = [...text.matchAll(/```sh\n([\s\S]*?)```/g)].flatMap(([, block]) =>
-    (block as string).trim().split('\n'),
-  );
-  return lines.map((line) => {
-    const words = line
-      .replace(/ {2,}#.*/, '')
-      .trim()
-      .split(' ');
-    if (words.shift() !== 'quorate')
-      throw new Error(`${section}: ${line} is not a quorate command`);
-    return words.flatMap((word, at) => {
-      const isLeftOut = (each: string | undefined): boolean =>
-        each !== undefined && /^[A-Z:]{2,}$/.test(each) && names[each] === undefined;
-      return isLeftOut(word) || (word.startsWith('--') && isLeftOut(words[at + 1]))
-        ? []
-        : [names[word] ?? word];
-    });
-  });
-}
 
 /** Managers that were started by hand, by their names. */
 const byHand = new Map<string, CliCall>();

@@ -5,6 +5,7 @@ import { openBackup, saveBackup } from '../../manager/backup/file.js';
 import type { BackupHeader } from '../../manager/backup/header.js';
 import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
 import { QuorateError } from '../../protocol/errors.js';
+import { sanitize } from '../lib/text.js';
 import { createTokenFile } from '../lib/token-file.js';
 import {
   type ClusterFlags,
@@ -21,6 +22,11 @@ import { parseDurationFlag } from '../lib/parse.js';
 import { ProgressBar } from '../lib/progress.js';
 import { recoveryKeyOption } from '../lib/recovery-key.js';
 
+interface Flags extends ClusterFlags {
+  readonly force?: boolean;
+  readonly dataDir?: string;
+}
+
 export const command = (): Command =>
   createClusterCommand(
     'backup',
@@ -28,13 +34,16 @@ export const command = (): Command =>
   )
     .argument('<file>', 'the file; it appears under this name when it is complete')
     .option('--force', 'overwrite an existing file')
-    .action(async (file: string, flags: ClusterFlags & { readonly force?: boolean }) => {
+    .option('--data-dir <directory>', 'read the data directory of a stopped manager instead')
+    .action(async (file: string, flags: Flags) => {
       if (flags.force !== true && existsSync(file))
         throw new UsageError(
           `${file} exists already: choose another name, or overwrite it with --force`,
         );
       const bytes = await withProgress('backup', async (onBytes) =>
-        saveBackup(file, await downloadBackup(flags), onBytes),
+        flags.dataDir === undefined
+          ? saveBackup(file, await downloadBackup(flags), onBytes)
+          : backUpDirectory(flags.dataDir, file, onBytes),
       );
       const { header } = await openBackup(file);
       if (flags.json === true) printJson(toJson(file, bytes, header));
@@ -99,6 +108,18 @@ const newKey = (): Command =>
 
 const NO_KEY =
   'this cluster has no recovery key, so the backup does not contain its CA, and after a restore every worker must join again. Make a key with quorate backup key';
+
+async function backUpDirectory(
+  directory: string,
+  file: string,
+  onBytes: (bytes: number) => void,
+): Promise<number> {
+  // Loaded only here, because it takes time.
+  const { backUpStopped } = await import('../../manager/bootstrap/offline-backup.js');
+  const { bytes, warnings } = await backUpStopped(directory, file, onBytes);
+  for (const warning of warnings) printStderr(sanitize(warning));
+  return bytes;
+}
 
 /** Tries one manager after the other, because a witness has no backup, and others can be down. */
 async function downloadBackup(flags: ClusterFlags): Promise<AsyncIterable<Uint8Array>> {

@@ -118,6 +118,11 @@ export function command(): Command {
       'the directory for these backups, which the managers may share',
     )
     .option('--backup-keep <n>', 'how many of these backups to keep (default: 24)')
+    .option(
+      '--disable-controller <name>',
+      'as the leader, do not run this controller, while you remove what makes it fail; may be repeated',
+      collect,
+    )
     .option('--tokens', 'callers of the API need a token: see quorate tokens')
     .addOption(
       new Option('--log-level <level>', 'the lowest level that is logged on stderr')

@@ -1,6 +1,7 @@
 import type { StorageError } from '../../../storage/storage.js';
 import type { BackupError } from '../../manager/backup/header.js';
 import type { ConfigError } from '../../manager/shared/config.js';
+import type { FatalError } from '../../manager/shared/fatal-error.js';
 import type { FatalCode } from '../../manager/peers/handshake.js';
 import type { ListenError } from '../../manager/shared/listen-error.js';
 import { ERROR_STATUS, type ErrorCode, QuorateError } from '../../protocol/errors.js';
@@ -129,7 +130,11 @@ const OWN_CODES = [
   'versionTooOld',
 ] as const;
 const OTHER_CODES: Record<
-  StorageError['code'] | ConfigError['code'] | ListenError['code'] | BackupError['code'],
+  | StorageError['code']
+  | ConfigError['code']
+  | ListenError['code']
+  | BackupError['code']
+  | FatalError['code'],
   true
 > = {
   invalidConfig: true,
@@ -146,6 +151,9 @@ const OTHER_CODES: Record<
   storageWriteFailed: true,
   storageOpenFailed: true,
   storageClosed: true,
+  applyFailed: true,
+  stateEncodingFailed: true,
+  controllerFailed: true,
 };
 export type CliCode = ErrorCode | (typeof OWN_CODES)[number] | keyof typeof OTHER_CODES;
 /** Every code that can appear in `error [code]`. docs/errors.md lists them. */

@@ -43,13 +43,15 @@ export type { ApplyResult, ClusterEvent, RecordLookup } from '../state/state.js'
 /**
  * Applies the commands of one log entry. It is pure and deterministic, and gives every command an
  * outcome. It throws only if the state itself is broken. `index` is the log index of the batch and
- * becomes the revision.
+ * becomes the revision. After a throw, `progress.position` is the command that was being applied,
+ * counted from 1: it is 0 before the first, and one more than their number after the last.
  */
 export function applyBatch(
   state: ClusterState,
   batch: CommandBatch,
   index: Revision,
   lookup: RecordLookup,
+  progress = { position: 0 },
 ): ApplyResult {
   invariant(index > state.revision, 'a batch is applied once, and in order', index, state.revision);
   state.tasks.compact();
@@ -64,11 +66,13 @@ export function applyBatch(
   if (releaseDue(state.queues, state.nowMs)) context.placeable = true;
   const outcomes: Outcome[] = [];
   for (const command of batch.commands) {
+    progress.position += 1;
     recorder.beginCommand(command);
     const outcome = applyCommand(context, command);
     if ('revision' in outcome) recorder.endCommand(command);
     outcomes.push(outcome);
   }
+  progress.position += 1;
   advanceGraph(context);
   if (settleQueues(state.queues, state.nowMs)) context.placeable = true;
   if (context.placeable && anyPlaceable(state.queues)) context.events.push({ type: 'placeable' });

@@ -1,4 +1,4 @@
-import type { LocalSnapshot } from '../../../storage/storage.js';
+import type { LocalSnapshot, SnapshotOptions, Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
 import {
   ACCESS_KEY,
@@ -44,12 +44,21 @@ export async function createBackup({
     );
   await replica.read();
   await replica.flush();
-  const snapshot = await replica.storagePort.openSnapshot({ mapValue: withoutKeys });
+  return packStorage(replica.storagePort, { name: replica.config.name, clock, version });
+}
+
+/** Returns the bytes of a backup of the stored state, or of that state with an overlay. */
+export async function packStorage(
+  storage: Storage,
+  { name, clock, version }: Omit<BackupSource, 'replica'> & { readonly name: string },
+  options: Pick<SnapshotOptions, 'overlay'> = {},
+): Promise<AsyncIterable<Uint8Array>> {
+  const snapshot = await storage.openSnapshot({ ...options, mapValue: withoutKeys });
   try {
     return packBackup(
       createHeader(snapshot, {
-        clusterId: replica.config.clusterId,
-        createdBy: replica.config.name,
+        clusterId: storage.recovered.identity.clusterId,
+        createdBy: name,
         createdAt: clock.wallMs(),
         version,
       }),

@@ -1,18 +1,24 @@
+import { join } from 'node:path';
+import type { Entry } from '../../../raft/entry.js';
 import type { LogIndex } from '../../../raft/ids.js';
-import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { DEFAULT_OPTIONS } from '../../../raft/raft-types.js';
-import { openLevelStorage } from '../../../storage/level-storage.js';
-import { readIdentity } from '../../../storage/peek.js';
+import { RETIRED } from '../../../storage/directory.js';
 import { type DiskRejection, type Divergence, PeerStore } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
-import { createState } from '../../cluster/state/state.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import type { Random } from '../../random.js';
 import { hasJoined, type ManagerEntry } from '../members/address-book.js';
-import { restoreState } from '../replica/snapshots.js';
-import { ConfigError } from '../shared/config.js';
-import { beginTimeline, inspectRecoverable } from './timeline.js';
+import { beginTimeline } from './timeline.js';
 import { requireNoQuorum } from './live-cluster.js';
+import { type ReplayFailure, readUnapplied, replayLog } from './replay.js';
+import { copyStopped, openStopped } from './stopped.js';
+import {
+  type CommandRef,
+  findEffects,
+  type ListedCommand,
+  type RejectedCommand,
+  type VoidEffects,
+  voidCommands,
+} from './void.js';
 
 /** A summary of a surviving manager's disk, for the operator who decides on recovery. */
 export interface Survivor {
@@ -23,7 +29,9 @@ export interface Survivor {
   readonly timeline: string;
   /** The last entry in its log. Later ones are lost. */
   readonly lastIndex: LogIndex;
-  /** Counts in the applied state: unfinished tasks, finished tasks, nodes. */
+  /** The last entry that the counts include: `lastIndex`, unless a later one fails. */
+  readonly countedIndex: number;
+  /** The numbers of unfinished tasks, finished tasks and nodes. */
   readonly tasks: number;
   readonly finished: number;
   readonly nodes: number;
@@ -33,68 +41,104 @@ export interface Survivor {
   readonly rejection: DiskRejection | null;
   /** Set if its state differed from that of a majority. */
   readonly divergence: Divergence | null;
+  readonly voided: readonly ListedCommand[];
+  /** The commands after a voided one that are rejected, in whole or in part. */
+  readonly rejected: readonly RejectedCommand[];
+  /** The tasks whose attempts began after a voided command, and therefore end. */
+  readonly released: readonly string[];
+}
+
+/** What `begin` needs to void commands. */
+interface VoidPlan extends VoidEffects {
+  /** The entries after the stored state: as they are, and without the voided commands. */
+  readonly original: readonly Entry[];
+  readonly rewritten: readonly Entry[];
 }
 
 /** A survivor's data directory, open for `quorate recover`. The caller must close it. */
 export class Recovery {
   readonly survivor: Survivor;
+  /** Set if a manager would stop on this log, even without the voided commands. */
+  readonly failure: ReplayFailure | null;
   readonly #directory: string;
   readonly #storage: Storage;
+  readonly #plan: VoidPlan | null;
 
-  private constructor(directory: string, storage: Storage, survivor: Survivor) {
+  private constructor(
+    directory: string,
+    storage: Storage,
+    survivor: Survivor,
+    failure: ReplayFailure | null,
+    plan: VoidPlan | null,
+  ) {
     this.#directory = directory;
     this.#storage = storage;
     this.survivor = survivor;
+    this.failure = failure;
+    this.#plan = plan;
   }
 
-  /** Changes nothing. Rejects with ClusterRunningError, ConfigError or StorageError (if locked). */
-  static async open(directory: string): Promise<Recovery> {
-    const identity = await readIdentity(directory);
-    if (identity === null)
-      throw new ConfigError(
-        `${directory} belongs to no cluster: give the data directory of a surviving manager`,
-      );
-    const { clusterId, serverId } = identity;
-    const storage = await openLevelStorage({
-      directory,
-      clusterId,
-      serverId,
-      bootstrap: UNKNOWN_CLUSTER,
-      maxTailBytes: DEFAULT_OPTIONS.maxTailBytes,
-      randomIncarnation: () => 'none',
-    });
+  /**
+   * Replays the log in memory, without the commands in `toVoid`. Changes nothing. Rejects with
+   * ClusterRunningError, ConfigError, TooOldError or StorageError (if locked).
+   */
+  static async open(directory: string, toVoid: readonly CommandRef[] = []): Promise<Recovery> {
+    const { storage, configuration, book, self } = await openStopped(directory);
     try {
-      const inspected = inspectRecoverable(storage);
-      if ('error' in inspected)
-        throw new ConfigError(
-          `${directory} ${inspected.error}: recover from another manager if there is one`,
-        );
-      const { configuration, book, self } = inspected;
-      await requireNoQuorum(clusterId, configuration);
-      const { tasks, nodes, counts } = await restoreState(storage, createState());
+      const { identity, lastIndex, applied } = storage.recovered;
+      await requireNoQuorum(identity.clusterId, configuration);
+      const original = await readUnapplied(storage);
+      const { entries, voided } = voidCommands(original, applied.index, toVoid);
+      const { state, failure } = await replayLog(storage, entries);
+      const { counts } = state;
+      const plan =
+        voided[0] === undefined || failure !== null
+          ? null
+          : { original, rewritten: entries, ...(await findEffects(storage, entries, voided[0])) };
       const { rejection, divergence } = new PeerStore(directory);
-      return new Recovery(directory, storage, {
-        clusterId,
+      const survivor: Survivor = {
+        clusterId: identity.clusterId,
         name: self.name,
         api: self.api,
         timeline: formatTimeline(book.timeline),
-        lastIndex: storage.recovered.lastIndex,
-        tasks: tasks.size,
+        lastIndex,
+        countedIndex: failure === null ? lastIndex : failure.index - 1,
+        tasks: counts.pending + counts.assigned + counts.running,
         finished: counts.succeeded + counts.failed + counts.cancelled,
-        nodes: nodes.size,
+        nodes: state.nodes.size,
         others: book.managers.filter((entry) => entry !== self && hasJoined(entry)),
         rejection,
         divergence,
-      });
+        voided,
+        rejected: plan?.rejected ?? [],
+        released: plan?.releases.flatMap(({ items }) => items.map(({ taskId }) => taskId)) ?? [],
+      };
+      return new Recovery(directory, storage, survivor, failure, plan);
     } catch (error) {
       await storage.close();
       throw error;
     }
   }
 
-  /** Begins a new timeline, in which this manager is the only one. Returns the timeline. */
+  /** The subdirectory in which `begin` keeps a copy of the data; null if it voids nothing. */
+  get backup(): string | null {
+    return this.#plan && join(this.#directory, `${RETIRED}timeline-${this.survivor.timeline}`);
+  }
+
+  /**
+   * Begins a new timeline, in which this manager is the only one. Returns the timeline. Rejects
+   * with the error of `failure`, if there is one.
+   */
   async begin(random: Random): Promise<string> {
-    const { timeline, known } = await beginTimeline(this.#storage, random);
+    if (this.failure !== null) throw this.failure.error;
+    const plan = this.#plan;
+    if (plan !== null)
+      await copyStopped(this.#directory, this.#storage, plan.original, this.backup as string);
+    const { timeline, known } = await beginTimeline(
+      this.#storage,
+      random,
+      plan === null ? {} : { rewritten: plan.rewritten, commands: plan.releases },
+    );
     new PeerStore(this.#directory).reset(known);
     return formatTimeline(timeline);
   }

@@ -51,10 +51,17 @@ export function inspectRecoverable({ recovered }: Pick<Storage, 'recovered'>): R
  * Begins a new timeline, in which this manager is the only one: appends a configuration with it
  * alone, in a new term. Keeps the whole log. Nothing else may write to the storage while it is
  * open. The caller must save the returned address book.
+ *
+ * In the same write, `rewritten` replaces the end of the log, entry for entry. That is safe only
+ * here, because no manager of the old timeline can join the new one. `commands` are its first.
  */
 export async function beginTimeline(
   storage: Storage,
   random: Random,
+  {
+    rewritten = [],
+    commands = [],
+  }: { readonly rewritten?: readonly Entry[]; readonly commands?: readonly Command[] } = {},
 ): Promise<{ readonly timeline: Timeline; readonly known: KnownBook }> {
   const inspected = inspectRecoverable(storage);
   if ('error' in inspected)
@@ -71,16 +78,16 @@ export async function beginTimeline(
   const newTerm = term(hardState.term + 1);
   const entries = createTimelineEntries(
     { after: lastIndex, term: newTerm, self: self.id, book },
-    [],
+    commands,
   );
   await storage.write({
     writes: [
       {
         seq: 1 as WriteSeq,
         hardState: { term: newTerm, vote: self.id, commit: hardState.commit },
-        truncateFrom: null,
+        truncateFrom: rewritten[0]?.index ?? null,
         snapshot: null,
-        entries,
+        entries: [...rewritten, ...entries],
       },
     ],
     state: [],
@@ -122,7 +129,7 @@ export function createTimelineEntries(
 }
 
 /** The audit log's actor for someone with access to a manager's files (keys/console.ts). */
-const CONSOLE = 'console';
+export const CONSOLE = 'console';
 
 const createEntry = (
   index: LogIndex,

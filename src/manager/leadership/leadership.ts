@@ -28,7 +28,13 @@ import { dateController, timerController } from './controllers/clocks.js';
 import { versionController } from './controllers/version.js';
 import { NodeFailures } from './node-failures.js';
 import { PlacementController } from './controllers/placement.js';
-import { ControllerRunner } from './controllers/runner.js';
+import type { ControllerName } from '../shared/config.js';
+import {
+  callController,
+  controllerError,
+  ControllerRunner,
+  type NamedController,
+} from './controllers/runner.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controllers/controller.js';
 import { unreachable } from '../../model/invariant.js';
 import { QueueActivity } from './queues/activity.js';
@@ -44,24 +50,25 @@ const MAX_REPORT_DELAY_MS = 100;
 
 const NEVER_SENT = { ...NO_RESULT, error: 'it was never sent to its worker' };
 
-/** The duties of a leader besides placement, in the order in which they run. */
-const CONTROLLERS = [
-  leaseController,
-  diskController,
-  dateController,
-  versionController,
-  timerController,
-  rateLimitController,
-  workflowController,
-  scheduleController,
-  serviceController,
-  timeoutController,
-  revocationController,
-  taskRetentionController,
-  nodeRetentionController,
-  stateLimitController,
-  handoffController,
-];
+/** The duties of a leader, in the order in which they run. */
+const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller> = {
+  leases: leaseController,
+  disks: diskController,
+  date: dateController,
+  version: versionController,
+  timers: timerController,
+  'rate-limits': rateLimitController,
+  workflows: workflowController,
+  schedules: scheduleController,
+  services: serviceController,
+  timeouts: timeoutController,
+  exclusive: revocationController,
+  'task-retention': taskRetentionController,
+  'node-retention': nodeRetentionController,
+  'state-limit': stateLimitController,
+  handoff: handoffController,
+  placement: ({ placement }) => placement,
+};
 
 /**
  * The work of a leader. Created when the first entry of its own term is applied, so that the state
@@ -83,9 +90,10 @@ export class Leadership implements ControllerContext {
   readonly activity: QueueActivity;
   diskLevel: DiskLevel = 'ample';
   readonly #pauseActors = new PauseActors();
-  readonly #controllers: readonly Controller[];
+  readonly #controllers: readonly NamedController[];
   /** PERF: the controllers with `onEvent`. Each task causes several events. */
-  readonly #listeners: readonly Controller[];
+  readonly #listeners: readonly NamedController[];
+  readonly #isPlacing: boolean;
   readonly #runner: ControllerRunner;
   #isIterationScheduled = false;
 
@@ -112,16 +120,36 @@ export class Leadership implements ControllerContext {
     const alive = [...state.nodes.values()].filter((node) => node.state !== 'lost');
     this.liveness.begin(alive, handoffCache.silent(nowMs, config.timing.leaseMs), nowMs);
     for (const node of alive) this.handlerHistory.update(node.id, node, state.nowMs);
-    this.placement = new PlacementController(this, () => this.#iterateSoon());
-    this.#controllers = [...CONTROLLERS.map((create) => create(this)), this.placement];
-    this.#listeners = this.#controllers.filter(({ onEvent }) => onEvent !== undefined);
+    this.placement = callController(
+      'placement',
+      () => new PlacementController(this, () => this.#iterateSoon()),
+    );
+    const enabled = (Object.keys(CONTROLLERS) as ControllerName[]).filter(
+      (name) => config.disabledControllers?.includes(name) !== true,
+    );
+    this.#isPlacing = enabled.includes('placement');
+    if (!this.#isPlacing) this.placement.scheduler.detach();
+    this.#controllers = enabled.map((name) => ({
+      name,
+      controller: callController(name, () => CONTROLLERS[name](this)),
+    }));
+    this.#listeners = this.#controllers.filter(
+      ({ controller }) => controller.onEvent !== undefined,
+    );
     this.#runner = new ControllerRunner(this, this.#controllers);
   }
 
   /** Handles an event of a batch that was just applied. */
   onEvent(event: ClusterEvent): void {
     const nowMs = this.host.clock.nowMs();
-    for (const controller of this.#listeners) controller.onEvent?.(event, nowMs);
+    for (const { name, controller } of this.#listeners) {
+      // PERF: `callController` would allocate a function for each event.
+      try {
+        controller.onEvent?.(event, nowMs);
+      } catch (error) {
+        throw controllerError(name, error);
+      }
+    }
     switch (event.type) {
       case 'placeable':
       case 'progressed':
@@ -182,6 +210,18 @@ export class Leadership implements ControllerContext {
     }
   }
 
+  /** Returns the assignments to add to a batch of these commands, or null. */
+  completeBatch(commands: readonly Command[], maxBytes: number): Command | null {
+    return this.#isPlacing
+      ? callController('placement', () => this.placement.complete(commands, maxBytes))
+      : null;
+  }
+
+  /** Called when a batch that went through `completeBatch` was applied. */
+  batchApplied(commands: readonly Command[]): void {
+    if (this.#isPlacing) callController('placement', () => this.placement.applied(commands));
+  }
+
   /** Called in each iteration of the replica's loop. */
   iterate(): void {
     this.#runner.iterate();
@@ -195,7 +235,7 @@ export class Leadership implements ControllerContext {
 
   /** The event loop was blocked for the last `ms`, so no heartbeat could be read. */
   onStall(ms: number, nowMs: MonotonicTime): void {
-    for (const controller of this.#controllers) controller.onStall?.(ms, nowMs);
+    for (const { controller } of this.#controllers) controller.onStall?.(ms, nowMs);
   }
 
   watch(nodeId: NodeId, session: Session): Watch {
@@ -214,7 +254,7 @@ export class Leadership implements ControllerContext {
     this.#isIterationScheduled = true;
     this.host.clock.soon(() => {
       this.#isIterationScheduled = false;
-      this.iterate();
+      this.#runner.failOnThrow(() => this.iterate());
     });
   }
 
@@ -298,7 +338,14 @@ export class Leadership implements ControllerContext {
   }
 
   warnings(): string[] {
-    return this.#controllers.flatMap((controller) => controller.warnings?.() ?? []);
+    const { name, disabledControllers = [] } = this.host.config;
+    return [
+      ...disabledControllers.map(
+        (disabled) =>
+          `The controller ${disabled} is disabled on the leader, ${name}, so its work is not done. Restart the manager without --disable-controller.`,
+      ),
+      ...this.#controllers.flatMap(({ controller }) => controller.warnings?.() ?? []),
+    ];
   }
 
   end(update: AssignmentUpdate & { readonly type: 'end' }): void {

@@ -145,7 +145,7 @@ export class EffectRunner {
     if (machine.writer.needsCheckpoint) verifier.begin(entry.index);
     const { leadership } = role;
     if (inFlight !== null) {
-      leadership?.placement.applied(inFlight.batch.commands);
+      leadership?.batchApplied(inFlight.batch.commands);
       proposals.resolve(inFlight, outcomes);
     }
     for (const event of events) {

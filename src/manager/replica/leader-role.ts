@@ -38,6 +38,7 @@ export interface LeaderRoleOptions {
   readonly propose: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
   readonly handOver: (reason: HandoverReason) => void;
   readonly campaignReason: () => CampaignReason;
+  readonly fail: (error: unknown) => void;
   /** Called with the lag that the leader reports, on the leader too. */
   readonly onLag: (lagMs: number) => void;
 }
@@ -79,6 +80,7 @@ export class LeaderRole {
       voters,
       nameOf: (server) => members.getName(server),
       stepDown: (reason) => this.#stepDown(reason),
+      fail: options.fail,
       versions: members.versions.own,
       versionsKnown: () => this.versionsKnown,
       counts: this.counts,

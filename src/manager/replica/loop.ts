@@ -303,6 +303,7 @@ export class Loop {
       propose: (commands, bytes) => this.propose(commands, bytes, 'internal'),
       handOver: (reason) => void this.handOver(reason),
       campaignReason: () => this.leaderChanges.campaignReason,
+      fail: (error) => this.#fail(error),
       onLag: (lagMs) => this.#heartbeatDelay.recordLag(lagMs, clock.nowMs()),
     });
     this.#effectRunner = new EffectRunner({
@@ -577,7 +578,7 @@ export class Loop {
     this.#clock.soon(() => {
       this.#compactionScheduled = false;
       try {
-        this.machine.state.tasks.compact();
+        this.machine.writer.compactTasks(this.machine.state);
       } catch (error) {
         this.#fail(error);
       }
@@ -621,7 +622,7 @@ export class Loop {
           ? 'busy'
           : 'rejected';
       },
-      (commands, maxBytes) => leadership.placement.complete(commands, maxBytes),
+      (commands, maxBytes) => leadership.completeBatch(commands, maxBytes),
     );
   }
 

@@ -4,11 +4,8 @@ import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
 import type { Retention } from '../../cluster/state/event-log.js';
-import { applyBatch } from '../../cluster/commands/apply.js';
-import { decodeBatch } from '../../cluster/codec/command-batch.js';
 import type { CommandBatch } from '../../model/command.js';
 import { VERSIONS, type Versions } from '../../model/versions.js';
-import { revision } from '../../model/ids.js';
 import {
   type ApplyResult,
   type ClusterState,
@@ -17,7 +14,7 @@ import {
 } from '../../cluster/state/state.js';
 import type { Random } from '../../random.js';
 import type { StateWrite } from './group-commit.js';
-import { asTooOld } from '../shared/too-old.js';
+import { applyEntry, readBatch } from './apply-entry.js';
 import { requireSupportedVersion, restoreState } from './snapshots.js';
 import { StateWriter } from './state-writer.js';
 
@@ -76,7 +73,7 @@ export class StateMachine {
   /**
    * Applies the next entry. `batch` is its decoded content, or null to decode it. Returns no
    * outcomes and events unless it has commands. Throws TooOldError if a newer build wrote the
-   * entry.
+   * entry, or FatalError.
    */
   apply(entry: Entry, batch: CommandBatch | null): ApplyResult {
     if (entry.index !== this.index + 1)
@@ -85,11 +82,11 @@ export class StateMachine {
     this.term = entry.term;
     this.writer.applied(entry);
     if (entry.kind !== 'command') return NOTHING;
-    const commands = batch ?? readBatch(entry.data);
+    const commands = batch ?? readBatch(entry);
     this.entriesApplied += 1;
     this.commandsApplied += commands.commands.length;
     const { version } = this.state;
-    const applied = applyBatch(this.state, commands, revision(entry.index), this.finished);
+    const applied = applyEntry(this.state, entry.index, commands, this.finished);
     if (this.state.version !== version) requireSupportedVersion(this.state, this.#versions);
     if (commands.commands.some(({ type }) => type === 'verify')) this.writer.requestCheckpoint();
     return applied;
@@ -113,13 +110,5 @@ export class StateMachine {
     this.writer.replaced(meta);
     while ((this.queued.peekFront()?.index ?? Number.POSITIVE_INFINITY) <= meta.index)
       this.queued.shift();
-  }
-}
-
-function readBatch(data: Uint8Array): CommandBatch {
-  try {
-    return decodeBatch(data);
-  } catch (error) {
-    throw asTooOld(error);
   }
 }

@@ -5,6 +5,7 @@ import type { Clock } from '../../clock.js';
 import { markDurable, dirtyCount, takeChanges } from '../../cluster/state/dirty-set.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { fraction, type Random } from '../../random.js';
+import { toFatalError } from '../shared/fatal-error.js';
 import { SLICE_MS } from '../shared/work-queue.js';
 import type { StateWrite } from './group-commit.js';
 import { LogCompaction } from './log-compaction.js';
@@ -134,7 +135,7 @@ export class StateWriter {
 
   #takeChanges(state: ClusterState, index: LogIndex, term: Term): StateWrite {
     this.#packsToEncode = null;
-    const { changes, writeSeq } = takeChanges(state);
+    const { changes, writeSeq } = this.#encode(() => takeChanges(state));
     this.#firstUnwrittenAt = null;
     this.#urgent = false;
     this.#share = randomShare(this.#random);
@@ -150,10 +151,25 @@ export class StateWriter {
     if (this.#packsToEncode === null || this.#packsToEncode <= 0) return false;
     const deadline = this.#clock.nowMs() + SLICE_MS;
     do {
-      tasks.encodeDirty(PACKS_PER_STEP);
+      this.#encode(() => tasks.encodeDirty(PACKS_PER_STEP));
       this.#packsToEncode -= PACKS_PER_STEP;
     } while (this.#packsToEncode > 0 && this.#clock.nowMs() < deadline);
     return true;
+  }
+
+  /** Packs tasks in memory, which encodes them. */
+  compactTasks({ tasks }: ClusterState): void {
+    this.#encode(() => tasks.compact());
+  }
+
+  /** Throws a FatalError that names the entries whose changes are not written yet. */
+  #encode<T>(work: () => T): T {
+    try {
+      return work();
+    } catch (error) {
+      const what = `the state cannot be written after log entries ${this.durable.index + 1} to ${this.#changedIndex}`;
+      throw toFatalError('stateEncodingFailed', what, error);
+    }
   }
 
   #overBudget(state: ClusterState): boolean {

@@ -35,6 +35,8 @@ export interface ManagerSettings {
   readonly apiCertificate?: PemFiles;
   /** Further host names under which the API is called, such as a proxy's. */
   readonly allowHosts?: readonly string[];
+  /** The controllers that do not run while this manager leads. */
+  readonly disabledControllers?: readonly ControllerName[];
   /** Whether callers of the API need a token. Default false. */
   readonly tokens?: boolean;
   /** How much of the event log this manager keeps. Default: a week, or a gibibyte. */
@@ -146,3 +148,24 @@ export function formatDurationFlag(ms: number): string {
     if (ms > 0 && ms % unitMs === 0) return `${ms / unitMs}${unit}`;
   return `${ms}ms`;
 }
+
+/** The duties of a leader (leadership/controllers/). */
+export const CONTROLLER_NAMES = [
+  'leases',
+  'disks',
+  'date',
+  'version',
+  'timers',
+  'rate-limits',
+  'workflows',
+  'schedules',
+  'services',
+  'timeouts',
+  'exclusive',
+  'task-retention',
+  'node-retention',
+  'state-limit',
+  'handoff',
+  'placement',
+] as const;
+export type ControllerName = (typeof CONTROLLER_NAMES)[number];

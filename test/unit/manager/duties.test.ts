@@ -82,6 +82,7 @@ t.test(
         voters: () => [],
         nameOf: () => '',
         stepDown: () => {},
+        fail: (error) => t.error(error),
         versions: VERSIONS,
         versionsKnown: () => [],
         counts: new LeaderCounts(),

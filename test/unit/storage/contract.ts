@@ -588,6 +588,37 @@ function snapshots(check: Check): void {
     },
   );
 
+  check('a snapshot with an overlay equals the state once it is written', async (t, home) => {
+    const from = await home.open();
+    await fill(from);
+    const changes = [
+      put('z', 'after the last'),
+      put('t/0800', 'replaced, then deleted'),
+      put('t/0500', 'replaced'),
+      put('t/0500a', 'between two'),
+      put('a', 'before the first'),
+      { key: 't/0800', value: null },
+      { key: 'never there', value: null },
+    ];
+    const applied = meta(45, 4);
+    const before = await state(from);
+    const reader = await from.openSnapshot({ overlay: { changes, applied } });
+    t.strictSame(
+      ['t/0500', 't/0800', 'empty'].map((key) => text(reader.get(key))),
+      ['replaced', undefined, ''],
+    );
+    const to = await home.another().open({ serverId: serverId(2) });
+    const stage = await to.stageSnapshot(applied);
+    for (const chunk of await chunksOf(reader)) await stage.add(chunk);
+    await stage.finish();
+    await to.write(batch({ hardState: hard(4, 0, 45), snapshot: applied }));
+    await reader.close();
+    t.strictSame(await state(from), before, 'nothing was written');
+    await from.write(batch({ state: changes, applied }));
+    t.strictSame(await state(to), await state(from));
+    await Promise.all([from.close(), to.close()]);
+  });
+
   check(
     'the chunks of a snapshot are the same from any starting chunk, and a stage accepts them from another reader of that snapshot',
     async (t, home) => {

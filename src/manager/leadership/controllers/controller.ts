@@ -97,6 +97,8 @@ export interface LeadershipHost {
   nameOf(server: ServerId): string;
   /** Hands leadership over, if another manager can lead. */
   stepDown(reason: 'clockWrong' | 'diskFull'): void;
+  /** Stops this manager because of an error. */
+  fail(error: unknown): void;
   /** The cluster versions that this build knows, and those that each manager knows. */
   readonly versions: Versions;
   versionsKnown(): readonly VersionReport[];

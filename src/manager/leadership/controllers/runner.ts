@@ -1,9 +1,28 @@
 import type { Outcome } from '../../../model/command.js';
 import type { MonotonicTime } from '../../../model/time.js';
+import type { ControllerName } from '../../shared/config.js';
+import { toFatalError } from '../../shared/fatal-error.js';
 import type { Controller, ControllerContext } from './controller.js';
 
-interface Slot {
+export interface NamedController {
+  readonly name: ControllerName;
   readonly controller: Controller;
+}
+
+/** Names the controller that threw. */
+export const controllerError = (name: ControllerName, cause: unknown): Error =>
+  toFatalError('controllerFailed', `the controller ${name} failed`, cause);
+
+/** Calls code of a controller. Throws `controllerError`. */
+export function callController<T>(name: ControllerName, call: () => T): T {
+  try {
+    return call();
+  } catch (error) {
+    throw controllerError(name, error);
+  }
+}
+
+interface Slot extends NamedController {
   inFlight: number;
   nextAt: MonotonicTime;
 }
@@ -14,10 +33,11 @@ export class ControllerRunner {
   readonly #slots: readonly Slot[];
   stopped = false;
 
-  constructor(context: ControllerContext, controllers: readonly Controller[]) {
+  constructor(context: ControllerContext, controllers: readonly NamedController[]) {
     const nowMs = context.host.clock.nowMs();
     this.#context = context;
-    this.#slots = controllers.map((controller) => ({
+    this.#slots = controllers.map(({ name, controller }) => ({
+      name,
       controller,
       inFlight: 0,
       nextAt: Number.NEGATIVE_INFINITY,
@@ -33,7 +53,8 @@ export class ControllerRunner {
       if (trigger === undefined) this.#run(slot, nowMs);
       // One pass of the event loop reads all sockets. The second is for requests that arrived in
       // two parts.
-      else if (trigger === 'afterIo') clock.soon(() => clock.soon(() => this.#run(slot, nowMs)));
+      else if (trigger === 'afterIo')
+        clock.soon(() => clock.soon(() => this.failOnThrow(() => this.#run(slot, nowMs))));
     }
   }
 
@@ -43,22 +64,36 @@ export class ControllerRunner {
         this.#run(slot, this.#context.host.clock.nowMs());
   }
 
+  /** For callbacks: the replica's loop, which stops the manager on a throw, is not their caller. */
+  failOnThrow(work: () => void): void {
+    try {
+      work();
+    } catch (error) {
+      this.#context.host.fail(error);
+    }
+  }
+
   #run(slot: Slot, nowMs: MonotonicTime): void {
-    const { host, time } = this.#context;
     const { intervalMs, maxInFlight = 1 } = slot.controller;
     if (this.stopped || slot.inFlight >= maxInFlight || nowMs < slot.nextAt) return;
     if (intervalMs !== undefined) slot.nextAt = nowMs + intervalMs;
+    callController(slot.name, () => this.#reconcile(slot, nowMs, maxInFlight));
+  }
+
+  #reconcile(slot: Slot, nowMs: MonotonicTime, maxInFlight: number): void {
+    const { host, time } = this.#context;
     for (const decision of slot.controller.reconcile(host.state, {
       monotonic: nowMs,
       cluster: time.nowMs(),
     })) {
       const { commands, bytes = commands.length * 128 } = decision;
-      const settle = (outcomes: Outcome[] | null): void => {
-        slot.inFlight -= 1;
-        decision.settled?.(outcomes);
-        this.iterate();
-        if (outcomes !== null && decision.requeue === true) this.#run(slot, host.clock.nowMs());
-      };
+      const settle = (outcomes: Outcome[] | null): void =>
+        this.failOnThrow(() => {
+          slot.inFlight -= 1;
+          callController(slot.name, () => decision.settled?.(outcomes));
+          this.iterate();
+          if (outcomes !== null && decision.requeue === true) this.#run(slot, host.clock.nowMs());
+        });
       slot.inFlight += 1;
       host.proposeInternal(commands, bytes).then(settle, () => settle(null));
       if (slot.inFlight >= maxInFlight) return;

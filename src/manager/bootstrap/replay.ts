@@ -1,0 +1,157 @@
+import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
+import { decodeConfiguration } from '../../../raft/codec.js';
+import { type LogIndex, plus } from '../../../raft/ids.js';
+import type { StateChange, Storage } from '../../../storage/storage.js';
+import { takeChanges } from '../../cluster/state/dirty-set.js';
+import { type ClusterState, createState } from '../../cluster/state/state.js';
+import type { Command, CommandBatch, Outcome } from '../../model/command.js';
+import type { Epoch } from '../../model/ids.js';
+import { applyEntry, formatCommand, readBatch } from '../replica/apply-entry.js';
+import { requireSupportedVersion, restoreState } from '../replica/snapshots.js';
+import { FatalError, toFatalError } from '../shared/fatal-error.js';
+import { VERSIONS } from '../../model/versions.js';
+
+/** The manager's own `--event-retention` is not known here, so no event is deleted. */
+const KEEP_EVENTS = { ageMs: Number.POSITIVE_INFINITY, maxBytes: Number.POSITIVE_INFINITY };
+const READ_BYTES = 16 << 20;
+
+/** The stored state of a stopped manager with later entries applied. It exists only in memory. */
+export interface Replay {
+  readonly state: ClusterState;
+  /** The last entry that was applied. */
+  readonly applied: SnapshotMeta;
+  /** How the state differs from the stored one. */
+  readonly changes: readonly StateChange[];
+}
+
+/** An entry that a replay has applied. */
+export interface AppliedEntry {
+  readonly index: LogIndex;
+  readonly commands: readonly Command[];
+  readonly outcomes: readonly Outcome[];
+  /** The highest epoch before the entry. */
+  readonly epochBefore: Epoch;
+}
+
+/** The first entry that cannot be applied, or after which the state cannot be encoded. */
+export interface ReplayFailure {
+  readonly index: LogIndex;
+  /** The command that causes it, counted from 1. Null if the entry fails without its commands. */
+  readonly position: number | null;
+  readonly error: FatalError;
+}
+
+/** Reads the entries after the stored state. Any of them may have been acknowledged. */
+export async function readUnapplied(storage: Storage): Promise<Entry[]> {
+  const { applied, lastIndex } = storage.recovered;
+  const entries: Entry[] = [];
+  while (applied.index + entries.length < lastIndex) {
+    const from = plus(applied.index, entries.length + 1);
+    for (const entry of await storage.readEntries(from, plus(lastIndex, 1), READ_BYTES))
+      entries.push(entry);
+  }
+  return entries;
+}
+
+/**
+ * Applies `entries`, which follow the stored state, and encodes the result as a manager would. If
+ * that fails, returns the failure, and the state before its entry. Writes nothing. Rejects with
+ * StorageError or TooOldError.
+ */
+export async function replayLog(
+  storage: Storage,
+  entries: readonly Entry[],
+): Promise<Replay & { readonly failure: ReplayFailure | null }> {
+  const whole = await tryReplay(storage, entries);
+  if (!(whole instanceof FatalError)) return { ...whole, failure: null };
+  if (entries.length === 0) throw whole;
+  // A record is encoded long after the command that changed it, so only a search finds the command.
+  const found = await bisect(entries.length, whole, (count) =>
+    tryReplay(storage, entries.slice(0, count)),
+  );
+  const before = entries.slice(0, found.count - 1);
+  const failure = await findCommand(storage, before, entries[before.length] as Entry, found.error);
+  return { ...(await replay(storage, before)), failure };
+}
+
+async function findCommand(
+  storage: Storage,
+  before: readonly Entry[],
+  entry: Entry,
+  entryError: FatalError,
+): Promise<ReplayFailure> {
+  const { index } = entry;
+  const withFirst = (count: number) =>
+    tryReplay(storage, [...before, entry], {
+      edit: (batch, at) =>
+        at === index ? { ...batch, commands: batch.commands.slice(0, count) } : batch,
+    });
+  if ((await withFirst(0)) instanceof FatalError)
+    return { index, position: null, error: entryError };
+  const { commands } = readBatch(entry);
+  const { count: position, error } = await bisect(commands.length, entryError, withFirst);
+  const command = formatCommand(index, commands, position);
+  const what =
+    error.code === 'applyFailed'
+      ? `${command} cannot be applied`
+      : `the state cannot be written after ${command}`;
+  return { index, position, error: new FatalError(error.code, what, error.cause) };
+}
+
+/** Finds a count that fails while the one below does not. 0 must succeed, and `max` has failed. */
+async function bisect(
+  max: number,
+  maxError: FatalError,
+  attempt: (count: number) => Promise<Replay | FatalError>,
+): Promise<{ readonly count: number; readonly error: FatalError }> {
+  let good = 0;
+  let bad = { count: max, error: maxError };
+  while (bad.count - good > 1) {
+    const count = Math.floor((good + bad.count) / 2);
+    const result = await attempt(count);
+    if (result instanceof FatalError) bad = { count, error: result };
+    else good = count;
+  }
+  return bad;
+}
+
+const tryReplay = (...args: Parameters<typeof replay>): Promise<Replay | FatalError> =>
+  replay(...args).catch((error: unknown) => {
+    if (error instanceof FatalError) return error;
+    throw error;
+  });
+
+/** Like `replayLog`, but rejects with a FatalError too. `edit` changes the batch of an entry. */
+export async function replay(
+  storage: Storage,
+  entries: readonly Entry[],
+  {
+    edit = (batch) => batch,
+    onApplied,
+  }: {
+    readonly edit?: (batch: CommandBatch, index: LogIndex) => CommandBatch;
+    readonly onApplied?: (entry: AppliedEntry) => void;
+  } = {},
+): Promise<Replay> {
+  const state = await restoreState(storage, createState(undefined, KEEP_EVENTS));
+  let { applied } = storage.recovered;
+  for (const entry of entries) {
+    const { index, term, kind, data } = entry;
+    const configuration =
+      kind === 'configuration' ? decodeConfiguration(data) : applied.configuration;
+    applied = { index, term, configuration };
+    if (kind !== 'command') continue;
+    const batch = edit(readBatch(entry), index);
+    const epochBefore = state.epoch;
+    const { outcomes } = applyEntry(state, index, batch, (key) => storage.getState(key));
+    requireSupportedVersion(state, VERSIONS);
+    onApplied?.({ index, commands: batch.commands, outcomes, epochBefore });
+  }
+  try {
+    state.tasks.compact();
+    return { state, applied, changes: takeChanges(state).changes };
+  } catch (error) {
+    const what = `the state cannot be written after log entry ${applied.index}`;
+    throw toFatalError('stateEncodingFailed', what, error);
+  }
+}

@@ -1,0 +1,64 @@
+import type { Entry } from '../../../raft/entry.js';
+import type { LogIndex } from '../../../raft/ids.js';
+import { decodeBatch } from '../../cluster/codec/command-batch.js';
+import { applyBatch } from '../../cluster/commands/apply.js';
+import type { ApplyResult, ClusterState, RecordLookup } from '../../cluster/state/state.js';
+import type { Command, CommandBatch } from '../../model/command.js';
+import { revision } from '../../model/ids.js';
+import { toFatalError } from '../shared/fatal-error.js';
+import { asTooOld } from '../shared/too-old.js';
+
+/** Decodes an entry with commands. Throws TooOldError if a newer build wrote it, or FatalError. */
+export function readBatch({ index, data }: Entry): CommandBatch {
+  try {
+    return decodeBatch(data);
+  } catch (error) {
+    throw toFatalError('applyFailed', `log entry ${index} cannot be decoded`, asTooOld(error));
+  }
+}
+
+/** Applies a batch. Throws a FatalError that names the entry and the command, or StorageError. */
+export function applyEntry(
+  state: ClusterState,
+  index: LogIndex,
+  batch: CommandBatch,
+  lookup: RecordLookup,
+): ApplyResult {
+  const progress = { position: 0 };
+  try {
+    return applyBatch(state, batch, revision(index), lookup, progress);
+  } catch (error) {
+    const { position } = progress;
+    const what =
+      position === 0 || position > batch.commands.length
+        ? `log entry ${index} cannot be applied, in the work ${position === 0 ? 'before' : 'after'} its commands`
+        : `${formatCommand(index, batch.commands, position)} cannot be applied`;
+    throw toFatalError('applyFailed', what, error);
+  }
+}
+
+/** Names a command as `recover --void` takes it, without its data. `position` counts from 1. */
+export function formatCommand(
+  index: LogIndex,
+  commands: readonly Command[],
+  position: number,
+): string {
+  const command = describeCommand(commands[position - 1] as Command);
+  return `command ${index}:${position} (${command}; number ${position} of ${commands.length} in log entry ${index})`;
+}
+
+/** The type of a command, and the id of what it concerns. */
+export function describeCommand(command: Command): string {
+  const id = getSubjectId(command);
+  return id === null ? command.type : `${command.type} ${id}`;
+}
+
+function getSubjectId(command: Command): string | null {
+  if (command.type === 'submit') return command.task.id;
+  if (command.type === 'upsertSchedule') return command.schedule.id;
+  if (command.type === 'upsertService') return command.settings.id;
+  if ('taskId' in command) return command.taskId;
+  if ('nodeId' in command) return command.nodeId;
+  if ('id' in command) return command.id;
+  return 'name' in command ? command.name : null;
+}

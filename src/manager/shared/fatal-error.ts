@@ -1,0 +1,28 @@
+import { StorageError } from '../../../storage/storage.js';
+import { TooOldError } from './too-old.js';
+
+/** The ways back, by the code of the error. */
+const RUNBOOK_SECTIONS = {
+  applyFailed: 'a-command-cannot-be-applied',
+  stateEncodingFailed: 'the-state-cannot-be-written',
+  controllerFailed: 'a-controller-fails',
+} as const;
+
+/** A bug that stops this manager. If the log or the state triggers it, it stops the others too. */
+export class FatalError extends Error {
+  readonly code: keyof typeof RUNBOOK_SECTIONS;
+
+  /** `what` says what failed. It is logged, so it must not contain the data of a command. */
+  constructor(code: FatalError['code'], what: string, cause: unknown) {
+    super(`${what}: ${String(cause)}. See docs/runbook.md#${RUNBOOK_SECTIONS[code]}`, { cause });
+    this.name = 'FatalError';
+    this.code = code;
+    if (cause instanceof Error) this.stack = `${this.message}\n${cause.stack}`;
+  }
+}
+
+/** Says where `cause` was thrown. Errors that have a cure of their own are returned unchanged. */
+export const toFatalError = (code: FatalError['code'], what: string, cause: unknown): Error =>
+  cause instanceof StorageError || cause instanceof TooOldError || cause instanceof FatalError
+    ? cause
+    : new FatalError(code, what, cause);

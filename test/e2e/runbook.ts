@@ -1,0 +1,31 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { packageRoot } from '../package-root.js';
+
+const RUNBOOK = readFileSync(join(packageRoot(), 'docs/runbook.md'), 'utf8');
+
+/**
+ * The commands of a section, without `quorate`. Flags whose placeholder is not in `names` are
+ * dropped, because the token comes from the environment.
+ */
+export function getCommands(section: string, names: Readonly<Record<string, string>>): string[][] {
+  const text = RUNBOOK.split(`\n## ${section}\n`)[1]?.split('\n## ')[0] ?? '';
+  const lines = [...text.matchAll(/```sh\n([\s\S]*?)```/g)].flatMap(([, block]) =>
+    (block as string).trim().split('\n'),
+  );
+  return lines.map((line) => {
+    const words = line
+      .replace(/ {2,}#.*/, '')
+      .trim()
+      .split(' ');
+    if (words.shift() !== 'quorate')
+      throw new Error(`${section}: ${line} is not a quorate command`);
+    return words.flatMap((word, at) => {
+      const isLeftOut = (each: string | undefined): boolean =>
+        each !== undefined && /^[A-Z:]{2,}$/.test(each) && names[each] === undefined;
+      return isLeftOut(word) || (word.startsWith('--') && isLeftOut(words[at + 1]))
+        ? []
+        : [names[word] ?? word];
+    });
+  });
+}

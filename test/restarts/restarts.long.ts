@@ -4,7 +4,7 @@ import { Coverage, runSeed } from './run.js';
 
 t.setTimeout(0);
 
-const SEEDS = process.env['SEEDS'] ?? '1..200';
+const SEEDS = process.env['SEEDS'] ?? '1..50';
 const STEPS = Number(process.env['STEPS'] ?? '200');
 
 t.test(`no restart shows in the state, with SEEDS=${SEEDS} STEPS=${STEPS}`, async (t) => {

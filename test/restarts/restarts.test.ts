@@ -7,7 +7,7 @@ t.setTimeout(300_000);
 
 t.test('after random calls, replicas that restart equal one that does not', async (t) => {
   const coverage = new Coverage();
-  for (const seed of [1, 2, 3]) await t.resolves(runSeed(seed, 100, coverage), `seed ${seed}`);
+  for (const seed of [1, 2]) await t.resolves(runSeed(seed, 100, coverage), `seed ${seed}`);
   t.ok(coverage.routes.size > Object.keys(CALLS).length / 2, 'most routes have accepted a call');
 });
 

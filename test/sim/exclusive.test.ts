@@ -142,7 +142,10 @@ t.test('an attempt outlives failovers, but not the quorum', async (t) => {
     await s.until('the end of the attempt', () => world.exclusive.running.size === 0);
     world.heal();
     await s.untilRuns(2);
-    t.match(s.task('a'), { lostAttempts: 1, attempts: [{ outcome: 'lost', reason: /lease/ }, {}] });
+    t.match(s.task('a'), {
+      lostAttempts: 1,
+      attempts: [{ outcome: 'lost', reason: /lease/ }, { attempt: 2 }],
+    });
   });
 });
 

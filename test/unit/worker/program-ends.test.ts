@@ -2,6 +2,7 @@ import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { containing } from '../../pattern.js';
 import t, { type Test } from '../../exact-tap.js';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import { waitUntil, folder, launcher, processes, uniqueSleep, written } from './programs.js';
@@ -211,7 +212,8 @@ t.test('a process that starts during the grace period also gets the stop signal'
   const attempt = sh(`trap "${late} & exit" TERM; echo > ${at}/up; while :; do sleep 0.02; done`);
   await waitUntil('it runs', () => written(`${at}/up`) !== '');
   attempt.stop('timeout', 100_000);
-  t.match(await attempt.done, { state: 'timedOut', result: { output: 'heard\n' } });
+  // The shell also prints a line if the signal kills its `sleep`.
+  t.match(await attempt.done, { state: 'timedOut', result: { output: /^heard$/m } });
 });
 
 t.test('programs suspended by SIGSTOP receive the stop signal', async (t) => {
@@ -222,7 +224,7 @@ t.test('programs suspended by SIGSTOP receive the stop signal', async (t) => {
   );
   await waitUntil('it stands still', () => written(`${at}/up`) !== '');
   attempt.stop('cancelled', 60_000);
-  t.match(await attempt.done, { state: 'cancelled', result: { output: 'heard\n' } });
+  t.match(await attempt.done, { state: 'cancelled', result: { output: /^heard$/m } });
 });
 
 t.test('--stop-signal sets the signal that stops programs', async (t) => {
@@ -240,7 +242,10 @@ t.test('--stop-signal sets the signal that stops programs', async (t) => {
     );
     await waitUntil('it runs', () => written(`${at}/${caught}`) !== '');
     attempt.stop('cancelled', 60_000);
-    t.match(await attempt.done, { state: 'cancelled', result: { output: `${caught}\n` } });
+    t.match(await attempt.done, {
+      state: 'cancelled',
+      result: { output: containing(`${caught}\n`) },
+    });
   }
 });
 

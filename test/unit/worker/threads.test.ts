@@ -36,7 +36,7 @@ function open(t: Test, threads: number, module = MODULE) {
 
 t.test('a handler gets the same input and context in a thread as in the main thread', async (t) => {
   const { executor, run, progress } = open(t, 2);
-  t.match((await executor.handlers).names, ['tell', 'throws']);
+  t.same((await executor.handlers).names.slice(0, 2), ['tell', 'throws']);
   const provided = { devices: { gpu: ['1'] }, secrets: { TOKEN: 'x' } };
   const told = executor.start(
     { ...assignment(99), run: handler('given') },

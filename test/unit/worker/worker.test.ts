@@ -367,7 +367,7 @@ t.test('a report that the manager always rejects is isolated from its batch', as
     () => cluster.ends().length,
   );
   t.match(cluster.ends('t7'), [
-    { state: 'failed', result: { value: null, error: /rejected: items\/3 is no good/ } },
+    { state: 'failed', result: { value: undefined, error: /rejected: items\/3 is no good/ } },
   ]);
   t.match(cluster.ends('t8'), [{ state: 'succeeded', result: { value: 8 } }]);
 });

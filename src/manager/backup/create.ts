@@ -44,20 +44,27 @@ export async function createBackup({
     );
   await replica.read();
   await replica.flush();
-  return packStorage(replica.storagePort, { name: replica.config.name, clock, version });
+  const { clusterId, name } = replica.config;
+  return packStorage(replica.storagePort, { clusterId, name, clock, version });
+}
+
+/** The manager whose storage is backed up. */
+interface BackupOrigin extends Omit<BackupSource, 'replica'> {
+  readonly clusterId: string;
+  readonly name: string;
 }
 
 /** Returns the bytes of a backup of the stored state, or of that state with an overlay. */
 export async function packStorage(
   storage: Storage,
-  { name, clock, version }: Omit<BackupSource, 'replica'> & { readonly name: string },
+  { clusterId, name, clock, version }: BackupOrigin,
   options: Pick<SnapshotOptions, 'overlay'> = {},
 ): Promise<AsyncIterable<Uint8Array>> {
   const snapshot = await storage.openSnapshot({ ...options, mapValue: withoutKeys });
   try {
     return packBackup(
       createHeader(snapshot, {
-        clusterId: storage.recovered.identity.clusterId,
+        clusterId,
         createdBy: name,
         createdAt: clock.wallMs(),
         version,

@@ -19,7 +19,8 @@ export async function backUpStopped(
   const { storage, self } = await openStopped(directory);
   try {
     const { changes, applied, failure } = await replayLog(storage, await readUnapplied(storage));
-    const source = { name: self.name, clock: systemClock, version: packageVersion() };
+    const { clusterId } = storage.recovered.identity;
+    const source = { clusterId, name: self.name, clock: systemClock, version: packageVersion() };
     const content = await packStorage(storage, source, { overlay: { changes, applied } });
     const { rejection, divergence } = new PeerStore(directory);
     const warnings: string[] = [];

@@ -27,6 +27,7 @@ import {
 import {
   RegisterResponseSchema,
   RegisterBodySchema,
+  RegistrationSchema,
   ReportsResponseSchema,
   RenewLeasesBodySchema,
   RenewLeasesResponseSchema,
@@ -435,6 +436,7 @@ export const contracts = {
     body: RegisterBodySchema,
     response: RegisterResponseSchema,
   },
+  getRegistration: { params: byId, query: none, body: null, response: RegistrationSchema },
   drainNode: {
     params: byId,
     query: Type.Object(

@@ -389,6 +389,14 @@ export const routes = {
     scoped: 'filter',
     summary: 'A worker registers its node',
   },
+  getRegistration: {
+    method: 'GET',
+    path: '/v1/nodes/:id/registration',
+    where: 'leader',
+    role: 'worker',
+    scoped: 'filter',
+    summary: 'A worker asks who has registered its node last',
+  },
   drainNode: {
     method: 'POST',
     path: '/v1/nodes/:id/drain',

@@ -16,7 +16,7 @@ export const WORKER_ROUTES = [
   'reportNode',
   'renewLeases',
   'listResults',
-  'getNode',
+  'getRegistration',
   'leaveNode',
   'watchAssignments',
 ] as const;

@@ -20,7 +20,7 @@ import {
 
 /**
  * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
- * Unknown fields are ignored, because the other side can be newer.
+ * Unknown fields are dropped, because the other side can be newer.
  */
 
 export const HeldAttemptSchema = Type.Object({
@@ -76,6 +76,12 @@ export const RegisterResponseSchema = Type.Object({
   keep: Type.Array(HeldAttemptSchema),
 });
 export type RegisterResponse = Static<typeof RegisterResponseSchema>;
+
+export const RegistrationSchema = Type.Object({
+  id: Type.String(),
+  session: Type.Integer(),
+  incarnation: Type.String(),
+});
 
 /** The result of an attempt in a report. A missing field is null, empty or false. */
 export const ReportedResultSchema = Type.Partial(AttemptResultSchema);

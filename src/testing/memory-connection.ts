@@ -1,11 +1,10 @@
-import type { TSchema } from 'typebox';
 import { encodeRequest } from '../client/request.js';
 import type { CallContext } from '../manager/api/api.js';
-import { compileValidator, type Validator } from '../manager/api/http/validate.js';
+import { getInputParser } from '../manager/api/http/input.js';
 import { serializeUpdate } from '../manager/leadership/assignment-update.js';
 import { parseDocument, stringifyJson, toBigInt, toRawNumber } from '../model/json-numbers.js';
 import { problem, QuorateError } from '../protocol/errors.js';
-import { contracts, type RequestInput } from '../protocol/http.js';
+import type { RequestInput } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
 import type { RequestResult } from '../protocol/transport.js';
 import type { ManagerRequest, Socket } from '../protocol/worker-messages.js';
@@ -44,11 +43,7 @@ export function connectInMemory(
     if (route === 'submitTasks') Object.assign(sent, { query: {} });
     const handle = handlers[route] as (input: unknown, context: CallContext) => Promise<never>;
     try {
-      const { params, query, body } = contracts[route];
-      validate(params, 'path', sent.params);
-      validate(query, 'query', sent.query);
-      if (body !== null) validate(body, 'body', sent.body ?? {});
-      const pending = handle(sent, {
+      const pending = handle(getInputParser(route)(sent), {
         forwarded: false,
         signal: signal ?? new AbortController().signal,
       });
@@ -113,18 +108,4 @@ async function* flatMap<From, To>(
   map: (item: From) => readonly To[],
 ): AsyncGenerator<To> {
   for await (const item of items) yield* map(item);
-}
-
-/** Compiled at first use, so that a cluster starts quickly. */
-const validators = {
-  path: new Map<TSchema, Validator>(),
-  query: new Map<TSchema, Validator>(),
-  body: new Map<TSchema, Validator>(),
-};
-
-function validate(schema: TSchema, part: keyof typeof validators, value: unknown): void {
-  const validator = validators[part].get(schema) ?? compileValidator(schema, part);
-  validators[part].set(schema, validator);
-  const error = validator(value);
-  if (error !== null) throw new QuorateError('invalidRequest', error);
 }

@@ -50,23 +50,25 @@ export async function readWorkflowFile(
 }
 
 async function parseFile(path: string): Promise<unknown> {
-  const { isScalar, isSeq, parseDocument } = await import('./config/yaml.js');
+  const { isScalar, isSeq, YamlFile } = await import('./config/yaml.js');
+  const file = new YamlFile(
+    readText(path),
+    (line, reason) => new UsageError(`--file ${path}:${line}: ${reason}`),
+  );
+  const { document } = file;
+  // The words of a command stay as they were written: [sleep, 1.50], [false].
+  const tasks = document.get('tasks');
+  for (const index of isSeq(tasks) ? tasks.items.keys() : []) {
+    const run = document.getIn(['tasks', index, 'run']);
+    for (const word of isSeq(run) ? run.items : [])
+      if (isScalar(word)) word.value = word.source ?? word.value;
+  }
+  return file.toJson();
+}
+
+function readText(path: string): string {
   try {
-    const text = readFileSync(path === '-' ? 0 : path, 'utf8');
-    const document = parseDocument(text, { intAsBigInt: true, merge: true });
-    const [problem] = [...document.errors, ...document.warnings];
-    if (problem !== undefined) throw problem;
-    // The words of a command stay as they were written: [sleep, 1.50], [false].
-    const tasks = document.get('tasks');
-    for (const index of isSeq(tasks) ? tasks.items.keys() : []) {
-      const run = document.getIn(['tasks', index, 'run']);
-      for (const word of isSeq(run) ? run.items : [])
-        if (isScalar(word)) word.value = word.source ?? word.value;
-    }
-    // An integer that a double would change keeps its value.
-    const reviver = (_: unknown, value: unknown): unknown =>
-      typeof value === 'bigint' && Number.isSafeInteger(Number(value)) ? Number(value) : value;
-    return document.toJS({ reviver, maxAliasCount: 100_000 });
+    return readFileSync(path === '-' ? 0 : path, 'utf8');
   } catch (error) {
     throw new UsageError(`--file ${path}: ${(error as Error).message}`);
   }

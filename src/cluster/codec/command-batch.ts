@@ -106,6 +106,7 @@ function packCommand(command: Command): unknown {
       return ['a', ids];
     }
     default:
+      assertJson(command, command.type);
       return command;
   }
 }

@@ -27,6 +27,7 @@ import { type HandoverReason, LeaderChanges } from './leader-changes.js';
 import { LeaderRole } from './leader-role.js';
 import { canStageSnapshot, type DiskSpace, isAtLeast } from '../shared/disk-space.js';
 import type { Leadership } from '../leadership/leadership.js';
+import { LimitedLog } from '../shared/log-limit.js';
 import { type AppendResult, Proposals, type ProposalClass } from './proposals.js';
 import { Membership } from './membership.js';
 import { Reads } from './reads.js';
@@ -217,11 +218,15 @@ export class Loop {
         this.#onWritten(seq, snapshot, state, compacted),
       writeFailed: (error) => this.#writeFailed(error),
     });
-    this.proposals = new Proposals({
-      maxCommands: limits.maxPendingCommands,
-      maxBytes: limits.maxPendingBytes,
-      timeoutMs: timing.writeTimeoutMs,
-    });
+    const limitedLog = new LimitedLog(logger, this.#clock);
+    this.proposals = new Proposals(
+      {
+        maxCommands: limits.maxPendingCommands,
+        maxBytes: limits.maxPendingBytes,
+        timeoutMs: timing.writeTimeoutMs,
+      },
+      ({ message }) => limitedLog.log('unencodable', 'error', message),
+    );
     this.reads = new Reads(
       Math.min(timing.writeTimeoutMs, 5000),
       2 * timing.electionTicks * timing.tickMs,

@@ -72,13 +72,16 @@ export class Proposals {
   /** The number of pending proposals of the class `worker`. */
   pendingOfWorkers = 0;
   readonly #limits: ProposalLimits;
+  readonly #onUnencodable: (error: QuorateError) => void;
   readonly #queue = new Denque<Proposal>();
   readonly #inFlight = new Denque<InFlightBatch>();
   /** A batch that the log was too busy for. It must be proposed before all others. */
   #deferred: { batch: CommandBatch; data: Uint8Array; proposals: Proposal[] } | null = null;
 
-  constructor(limits: ProposalLimits) {
+  /** `onUnencodable` is called with each error that a proposal gets because of its content. */
+  constructor(limits: ProposalLimits, onUnencodable: (error: QuorateError) => void = () => {}) {
     this.#limits = limits;
+    this.#onUnencodable = onUnencodable;
   }
 
   get queued(): number {
@@ -206,7 +209,36 @@ export class Proposals {
       proposals.push(this.#leaderProposal(last));
     }
     const batch: CommandBatch = { at: now(), commands };
-    return { batch, data: encode(batch), proposals };
+    try {
+      return { batch, data: encode(batch), proposals };
+    } catch {
+      const rest = proposals.filter((proposal) => this.#checkEncodable(proposal, batch.at, encode));
+      // In place, because the scheduler knows the batch by this array. An assignment that counted on
+      // a rejected command is checked again when it is applied.
+      commands.length = 0;
+      for (const proposal of rest) for (const command of proposal.commands) commands.push(command);
+      return { batch, data: encode(batch), proposals: rest };
+    }
+  }
+
+  /** Rejects the proposal and returns false if its commands cannot be encoded. */
+  #checkEncodable(
+    proposal: Proposal,
+    at: ClusterTime,
+    encode: (batch: CommandBatch) => Uint8Array,
+  ): boolean {
+    try {
+      encode({ at, commands: proposal.commands });
+      return true;
+    } catch (cause) {
+      const error = new QuorateError(
+        'invalidRequest',
+        `a ${proposal.commands[0]?.type} command cannot be stored, and had no effect: ${(cause as Error).message}`,
+      );
+      this.#onUnencodable(error);
+      this.#reject(proposal, error);
+      return false;
+    }
   }
 
   /** A command that the leader adds to a batch. Nobody waits for its outcome. */

@@ -1,4 +1,13 @@
 import { RawNumber, stringifyJson } from '../../model/json-numbers.js';
+import { QuorateError } from '../../protocol/errors.js';
+
+/**
+ * The deepest request that is parsed or forwarded: JSON.parse takes seconds for megabytes of nesting,
+ * and JSON.stringify overflows the stack. Handlers allow far fewer levels in a task.
+ */
+export const MAX_TEXT_DEPTH = 1000;
+export const tooDeep = (): QuorateError =>
+  new QuorateError('invalidRequest', `body: nests deeper than ${MAX_TEXT_DEPTH} levels`);
 
 /** Returned by `measureJson` instead of a size. */
 export const TOO_DEEP = -1;

@@ -526,7 +526,7 @@ export class WorkerSession {
       if (leader === null) return;
       const result = await this.#connection.call(
         leader,
-        'getNode',
+        'getRegistration',
         { params: { id: nodeId }, query: {}, body: null },
         { timeoutMs: CALL_TIMEOUT_MS, signal },
       );
@@ -536,7 +536,9 @@ export class WorkerSession {
           this.#stopTakenOver(result.response.incarnation);
         return;
       }
-      if (result.kind === 'rejected' && result.problem.code === 'nodeNotFound') return;
+      // The node is gone, or belongs to other credentials: a registration takes nothing away.
+      const code = result.kind === 'rejected' ? result.problem.code : null;
+      if (code === 'nodeNotFound' || code === 'nodeConflict') return;
       this.#connection.markFailed(
         leader,
         result.kind === 'unreachable'

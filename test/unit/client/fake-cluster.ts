@@ -313,7 +313,7 @@ export class FakeCluster {
         task.state = 'cancelled';
         return answer({ id: params.id, state: task.state });
       }
-      case 'getNode': {
+      case 'getRegistration': {
         const node = this.nodes.get(params.id);
         return node === undefined
           ? refuse('nodeNotFound', params.id)

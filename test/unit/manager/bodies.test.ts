@@ -4,7 +4,7 @@ import type { ServerResponse } from 'node:http';
 import t from '../../exact-tap.js';
 import { JsonBody, PART_BYTES } from '../../../src/manager/api/http/bodies.js';
 import { ParseBudget } from '../../../src/manager/api/http/parse-budget.js';
-import { MAX_TEXT_DEPTH } from '../../../src/manager/api/http/validate.js';
+import { MAX_TEXT_DEPTH } from '../../../src/manager/shared/json-size.js';
 import { stringifyJson } from '../../../src/model/json-numbers.js';
 
 const createResponse = () => Object.assign(new EventEmitter(), { destroyed: false });

@@ -196,7 +196,7 @@ t.test(
   async (t) => {
     const seen: unknown[] = [];
     const { connect, logger } = setUp({
-      getNode: async (input: unknown) => {
+      getRegistration: async (input: unknown) => {
         seen.push(input);
         throw new QuorateError('nodeNotFound', 'there is no node n');
       },
@@ -205,7 +205,7 @@ t.test(
       },
     });
     const { heard: received, say, state, line } = connect();
-    say({ id: 1, call: 'getNode', input: { params: { id: 'n' } } });
+    say({ id: 1, call: 'getRegistration', input: { params: { id: 'n' } } });
     say({ id: 2, call: 'submitTasks', input: {} });
     say({ id: 3, call: 'registerNode', input: { params: {}, query: {}, body: { id: 'n' } } });
     say({

@@ -45,6 +45,7 @@ const getRequests = (
   listWorkflowTasks: eachConsistency((query) =>
     sim.call(manager, 'listWorkflowTasks', { params: { id: 'a' }, query }),
   ),
+  getRegistration: [() => sim.call(manager, 'getRegistration', { params: { id: 'never' } })],
   listResults: [
     () =>
       sim.call(manager, 'listResults', { params: { id: 'never' }, query: { task: 'a', epoch: 1 } }),
@@ -134,6 +135,7 @@ async function readAll(
     getWorkflowGraph: 'workflowNotFound',
     listWorkflowTasks: 'workflowNotFound',
     listResults: 'nodeNotFound',
+    getRegistration: 'nodeNotFound',
     ...others,
   };
   for (const manager of sim.managers.filter(({ up }) => up)) {

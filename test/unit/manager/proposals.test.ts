@@ -3,7 +3,13 @@ import t from '../../exact-tap.js';
 import { logIndex, term } from '../../../raft/ids.js';
 import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import { revision } from '../../../src/model/ids.js';
-import { type AppendResult, Proposals } from '../../../src/manager/replica/proposals.js';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/codec/command-batch.js';
+import type { QuorateError } from '../../../src/protocol/errors.js';
+import {
+  type AppendResult,
+  type InFlightBatch,
+  Proposals,
+} from '../../../src/manager/replica/proposals.js';
 import { Reads } from '../../../src/manager/replica/reads.js';
 import { track, tick } from './promises.js';
 
@@ -277,3 +283,40 @@ t.test(
     t.equal(requested.length, 7, 'at most four rounds at once');
   },
 );
+
+t.test('proposals: a command that cannot be encoded fails only its own request', async (t) => {
+  const logged: string[] = [];
+  const proposals = new Proposals({ maxCommands: 9, maxBytes: 1000, timeoutMs: 100 }, (error) =>
+    logged.push(error.code),
+  );
+  const withExtra = (text: string): Command => Object.assign(submit('x'), { x: JSON.parse(text) });
+  const add = (...commands: Command[]) =>
+    proposals.add(commands, 10, 'client', 0).catch((error: QuorateError) => error.code);
+  const results = [
+    add(submit('a')),
+    add(submit('b'), withExtra('1e999')),
+    add(withExtra(`${'['.repeat(4180)}${']'.repeat(4180)}`)),
+    add(submit('c')),
+  ];
+  const written: Command[] = [];
+  let completed: readonly Command[] = [];
+  proposals.pack(
+    () => 1,
+    encodeBatch,
+    (data) => {
+      written.push(...decodeBatch(data).commands);
+      return { index: logIndex(1), term: term(1) };
+    },
+    (commands) => {
+      completed = commands;
+      return submit('leader');
+    },
+  );
+  t.strictSame(written, [submit('a'), submit('c'), submit('leader')]);
+  const inFlight = proposals.take(logIndex(1), term(1)) as InFlightBatch;
+  t.equal(inFlight.batch.commands, completed, 'the scheduler will recognise the batch');
+  proposals.resolve(inFlight, [ok(1), ok(2), ok(3)]);
+  t.strictSame(await Promise.all(results), [[ok(1)], 'invalidRequest', 'invalidRequest', [ok(2)]]);
+  t.strictSame(logged, ['invalidRequest', 'invalidRequest']);
+  t.strictSame([proposals.pendingCommands, proposals.pendingBytes], [0, 0]);
+});

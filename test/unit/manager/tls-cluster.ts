@@ -35,14 +35,18 @@ export async function startTlsCluster(
     return thing;
   }
 
+  /** Each manager keeps its ports over a restart. */
+  const ports = new Map<string, readonly [api: number, peer: number]>();
   async function startManager(name: string, token?: string): Promise<RunningManager> {
+    const [apiPort, peerPort] = ports.get(name) ?? [await freePort(), await freePort()];
+    ports.set(name, [apiPort, peerPort]);
     const flags = {
       dataDir: join(root, name),
       name,
       tls: true,
       ...options,
-      listen: `127.0.0.1:${await freePort()}`,
-      listenPeer: `127.0.0.1:${await freePort()}`,
+      listen: `127.0.0.1:${apiPort}`,
+      listenPeer: `127.0.0.1:${peerPort}`,
     };
     const manager = (await openManager(flags, {
       logger: () => silentLogger,
@@ -88,6 +92,7 @@ export async function startTlsCluster(
     managerToken,
     withToken,
     joinManager,
+    startManager,
     m1,
     managers,
   };

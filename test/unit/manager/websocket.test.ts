@@ -21,7 +21,10 @@ async function setUp(t: Pick<Test, 'teardown'>, overrides: Partial<ApiHandlers> 
   const work = new WorkQueue(systemClock);
   const lines = new WorkerGateway({
     work,
-    handlers: { getNode: async () => ({ id: 'n' }), ...overrides } as unknown as ApiHandlers,
+    handlers: {
+      getRegistration: async () => ({ id: 'n' }),
+      ...overrides,
+    } as unknown as ApiHandlers,
     checkCluster: () => {},
     leader: () => ({ term: 3, address: 'http://a:1', ready: false }),
     onWaiting: () => {},
@@ -75,7 +78,9 @@ t.test('a line is a WebSocket on the API port, and carries calls', async (t) => 
   // The line also announces the leader between answers.
   const response = await new Promise<unknown>((resolve, reject) => {
     socket.on('error', reject);
-    socket.on('open', () => socket.send('{"id":1,"call":"getNode","input":{"params":{"id":"n"}}}'));
+    socket.on('open', () =>
+      socket.send('{"id":1,"call":"getRegistration","input":{"params":{"id":"n"}}}'),
+    );
     socket.on('message', (data: Buffer) => {
       const message = JSON.parse(data.toString()) as { id?: number };
       if (message.id === 1) resolve(message);
@@ -177,8 +182,9 @@ t.test(
 
 t.test('long calls are rejected while others fill the heap budget', async (t) => {
   const held: (() => void)[] = [];
-  const getNode = () => new Promise<never>((resolve) => held.push(() => resolve({} as never)));
-  const { port } = await setUp(t, { getNode });
+  const getRegistration = () =>
+    new Promise<never>((resolve) => held.push(() => resolve({} as never)));
+  const { port } = await setUp(t, { getRegistration });
   const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/workers/connect`);
   const responses = new Map<unknown, unknown>();
   socket.on('message', (data: Buffer) => {
@@ -190,7 +196,7 @@ t.test('long calls are rejected while others fill the heap budget', async (t) =>
   const isAccepted = async (numbers: number): Promise<boolean> => {
     const before = held.length;
     socket.send(
-      `{"id":${++id},"call":"getNode","input":{"params":{"id":"n"}},"padding":[${'0,'.repeat(numbers)}0]}`,
+      `{"id":${++id},"call":"getRegistration","input":{"params":{"id":"n"}},"padding":[${'0,'.repeat(numbers)}0]}`,
     );
     await until(() => held.length > before || responses.has(id), 'the call to arrive');
     return held.length > before;

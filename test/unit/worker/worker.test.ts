@@ -523,7 +523,7 @@ t.test(
   async (t) => {
     const first = await started(t);
     const { clock, cluster } = first;
-    cluster.intercept = ({ name }) => (name === 'getNode' ? refusal('noLeader') : null);
+    cluster.intercept = ({ name }) => (name === 'getRegistration' ? refusal('noLeader') : null);
     const second = await setUp(t, { cluster, clock, seed: 100 });
     await clock.until(
       () => second.worker.start() !== null && cluster.count('registerNode') === 2,
@@ -532,7 +532,10 @@ t.test(
     );
     await clock.advance(10_000);
     t.equal(cluster.count('registerNode'), 2);
-    t.ok(cluster.count('getNode') < 250, `${cluster.count('getNode')} requests in ten seconds`);
+    t.ok(
+      cluster.count('getRegistration') < 250,
+      `${cluster.count('getRegistration')} requests in ten seconds`,
+    );
     cluster.intercept = () => null;
     await clock.until(() => first.failure.error !== null, 'the first gives up', 5000);
     t.equal(cluster.count('registerNode'), 2);

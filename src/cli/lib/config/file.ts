@@ -22,27 +22,16 @@ export async function readSettings(
   const text = read(path);
   if (text === null || text.trim() === '') return text === null ? null : new Map();
   // The parser is loaded only if there is a file.
-  const { isAlias, isMap, isScalar, isSeq, LineCounter, parseDocument } = await import('./yaml.js');
-  const lineCounter = new LineCounter();
-  const document = parseDocument(text, { lineCounter, prettyErrors: false });
+  const { isAlias, isMap, isScalar, isSeq, YamlFile } = await import('./yaml.js');
+  const file = new YamlFile(
+    text,
+    (line, reason) => new UsageError(`${path}:${line}: ${reason}`, 'invalidConfig'),
+  );
+  const { document } = file;
   const fail = (offset: number | undefined, reason: string): never => {
-    throw new UsageError(
-      `${path}:${lineCounter.linePos(offset ?? 0).line}: ${reason}`,
-      'invalidConfig',
-    );
+    throw file.errorAt(offset, reason);
   };
-  const [syntaxError] = [...document.errors, ...document.warnings];
-  if (syntaxError !== undefined) fail(syntaxError.pos[0], `not YAML: ${syntaxError.message}`);
-  const resolved = (node: unknown): unknown => {
-    if (!isAlias(node)) return node;
-    return (
-      node.resolve(document) ??
-      fail(
-        node.range?.[0],
-        'there is no anchor with this name; put a value that begins with * in quotes',
-      )
-    );
-  };
+  const resolved = (node: unknown): unknown => (isAlias(node) ? node.resolve(document) : node);
   const root = document.contents;
   const settings = new Map<string, FileSetting>();
   if (root === null || (isScalar(root) && root.value === null)) return settings;
@@ -74,7 +63,7 @@ export async function readSettings(
       : isMap(content)
         ? content.items.map((pair) => `${toText(pair.key)}=${toText(pair.value)}`)
         : [toText(content)];
-    settings.set(name, { texts, line: lineCounter.linePos(offset ?? 0).line });
+    settings.set(name, { texts, line: file.lineAt(offset) });
   }
   return settings;
 }

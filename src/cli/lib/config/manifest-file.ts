@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Manifest } from '../../../protocol/service-schemas.js';
 import { UsageError } from '../exit.js';
-import { isMap, isScalar, isSeq, LineCounter, type Node, parseDocument } from './yaml.js';
+import { isMap, isScalar, isSeq, type Node, YamlFile } from './yaml.js';
 
 export interface ManifestFile {
   readonly manifest: Manifest;
@@ -15,30 +15,25 @@ const TEXT_FIELDS = ['command', 'entrypoint', 'argv', 'env', 'labels'];
 
 /** Reads YAML or JSON; `-` is stdin. The manager checks the content. Throws UsageError. */
 export function readManifestFile(path: string): ManifestFile {
-  const lineCounter = new LineCounter();
   const name = path === '-' ? 'stdin' : path;
-  const position = (offset: number): string => `${name}:${lineCounter.linePos(offset).line}`;
-  const fail = (offset: number, text: string): UsageError =>
-    new UsageError(`${position(offset)}: ${text}; nothing was applied`, 'invalidRequest');
-  const options = { lineCounter, merge: true, intAsBigInt: true, prettyErrors: false };
-  const document = parseDocument(readText(path), options);
-  const [problem] = [...document.errors, ...document.warnings];
-  if (problem !== undefined) throw fail(problem.pos[0], problem.message);
-  const root = document.contents;
-  if (!isMap(root)) throw fail(0, 'expected services, queues or schedules');
+  const file = new YamlFile(
+    readText(path),
+    (line, reason) =>
+      new UsageError(`${name}:${line}: ${reason}; nothing was applied`, 'invalidRequest'),
+  );
+  const root = file.document.contents;
+  if (!isMap(root)) throw file.errorAt(0, 'expected services, queues or schedules');
   for (const [, section] of listChildren(root))
     for (const [, definition] of listChildren(section)) keepText(definition);
-  const reviver = (_: unknown, value: unknown): unknown =>
-    typeof value === 'bigint' && Number.isSafeInteger(Number(value)) ? Number(value) : value;
   return {
-    manifest: document.toJS({ reviver, maxAliasCount: 100_000 }),
+    manifest: file.toJson() as Manifest,
     locate(error) {
       if (!(error instanceof QuorateError)) return error;
       const text = error.message.replace(/^body\.?:? ?/, '');
       if (text === error.message) return error;
       const offset = findOffset(root, text, 0);
-      if (error.code === 'invalidRequest') return fail(offset, text);
-      return new QuorateError(error.code, `${position(offset)}: ${text}`);
+      if (error.code === 'invalidRequest') return file.errorAt(offset, text);
+      return new QuorateError(error.code, `${name}:${file.lineAt(offset)}: ${text}`);
     },
   };
 }

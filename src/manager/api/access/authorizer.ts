@@ -3,7 +3,7 @@ import type { Role, Token } from '../../../model/access.js';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Transport } from '../../../protocol/transport.js';
 import { TOKEN_HINT, QuorateError } from '../../../protocol/errors.js';
-import type { RequiredRole } from '../../../protocol/routes.js';
+import type { RequiredRole, Route } from '../../../protocol/routes.js';
 import { parseToken } from '../../../protocol/token.js';
 import type { Keyring } from '../../keys/keyring.js';
 import { hasJoined } from '../../members/address-book.js';
@@ -12,7 +12,7 @@ import { clusterDigest } from '../../../client/fetch-ca.js';
 import { hasSecret } from '../../keys/token.js';
 import type { Replica } from '../../replica/replica.js';
 import { CertificateVerifier } from './client-certificate.js';
-import { allows, ANONYMOUS, type Caller, permissionDenied } from './roles.js';
+import { allows, ANONYMOUS, type Caller, outOfScope, permissionDenied } from './roles.js';
 import { NO_INPUT, fromProblem } from '../../shared/calls.js';
 import type { NodeId } from '../../../model/ids.js';
 
@@ -28,6 +28,9 @@ export interface AuthorizerOptions {
   /** null if this manager does not use TLS, so that there are no certificates. */
   readonly ring: Keyring | null;
 }
+
+/** Who may use a route. */
+export type AccessRule = Pick<Route, 'role' | 'scoped' | 'path'> & { readonly method: string };
 
 interface CacheEntry {
   readonly caller: Caller;
@@ -75,15 +78,19 @@ export class Authorizer {
 
   /** Returns the caller. Throws a QuorateError, or rejects with it after a remote lookup. */
   admit(
-    requiredRole: RequiredRole,
+    rule: AccessRule,
     authorization: string | undefined,
     socket: Socket,
   ): Caller | Promise<Caller> {
-    if (requiredRole === 'anybody') return ANONYMOUS;
-    const caller = this.#authenticate(requiredRole, authorization, socket);
-    if (!(caller instanceof Promise)) this.#known.add(socket);
-    else caller.then(() => this.#known.add(socket)).catch(() => {});
-    return caller;
+    if (rule.role === 'anybody') return ANONYMOUS;
+    const caller = this.#authenticate(rule.role, authorization, socket);
+    const accept = (known: Caller): Caller => {
+      this.#known.add(socket);
+      if (known.queues !== undefined && rule.scoped === 'deny')
+        throw outOfScope(known, `${rule.method} ${rule.path}`);
+      return known;
+    };
+    return caller instanceof Promise ? caller.then(accept) : accept(caller);
   }
 
   #authenticate(

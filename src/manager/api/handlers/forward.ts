@@ -6,6 +6,13 @@ import type { CallContext } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { requireDuration } from './task-options.js';
 import { fromProblem } from '../../shared/calls.js';
+import {
+  MAX_TEXT_DEPTH,
+  measureJson,
+  NOT_A_NUMBER,
+  TOO_DEEP,
+  tooDeep,
+} from '../../shared/json-size.js';
 
 /** Forwards a call to the leader. Rejects if it was forwarded already or no leader is known. */
 export async function forward<Name extends JsonRoute>(
@@ -19,6 +26,7 @@ export async function forward<Name extends JsonRoute>(
   const { leader } = replica;
   if (context.forwarded || leader === null || leader.id === config.serverId)
     throw replica.noLeader();
+  requireForwardable(input.body);
   // A long poll: the leader can take this long to respond.
   const waitMs = requireDuration('wait', (input.query as { wait?: number | string }).wait);
   const result = await call.call(leader.api, name, input, {
@@ -46,4 +54,15 @@ export async function forward<Name extends JsonRoute>(
         `the write was forwarded to manager ${leader.name}, which did not respond (${result.reason}); send it again with the same ids`,
       );
   }
+}
+
+/** Throws unless the leader would get the same value. JSON.stringify turns 1e999 into null. */
+function requireForwardable(body: unknown): void {
+  const size = measureJson(body, MAX_TEXT_DEPTH);
+  if (size === TOO_DEEP) throw tooDeep();
+  if (size === NOT_A_NUMBER)
+    throw new QuorateError(
+      'invalidRequest',
+      'body: it has a number that is too large for JSON (like 1e999): send it as a string',
+    );
 }

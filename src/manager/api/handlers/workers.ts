@@ -33,7 +33,12 @@ import { splitReport } from './reports.js';
 
 type WorkerHandlers = Pick<
   ApiHandlers,
-  'registerNode' | 'reportNode' | 'renewLeases' | 'leaveNode' | 'watchAssignments'
+  | 'registerNode'
+  | 'getRegistration'
+  | 'reportNode'
+  | 'renewLeases'
+  | 'leaveNode'
+  | 'watchAssignments'
 >;
 
 /** The routes for workers. The leader handles them. */
@@ -110,6 +115,13 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         managers: replica.members.managers.map(({ api }) => api),
         keep: outcome.keep.map((attempt) => ({ taskId: attempt.taskId, epoch: attempt.epoch })),
       };
+    },
+
+    getRegistration: async ({ params }, { caller }) => {
+      requireOwnNode(caller, params.id);
+      await replica.read('worker');
+      const { id, session, incarnation } = requireOwnedNode(replica, params.id, caller);
+      return { id, session, incarnation };
     },
 
     reportNode: async ({ params, body }, { caller }) => {

@@ -1,13 +1,7 @@
 import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
-import {
-  type RequiredRole,
-  type Route,
-  type RouteName,
-  routes,
-  type ScopePolicy,
-} from '../../../protocol/routes.js';
-import type { Authorizer } from '../access/authorizer.js';
-import { type Caller, outOfScope } from '../access/roles.js';
+import { type RequiredRole, type Route, type RouteName, routes } from '../../../protocol/routes.js';
+import type { AccessRule, Authorizer } from '../access/authorizer.js';
+import type { Caller } from '../access/roles.js';
 
 type Admitted = FastifyRequest & {
   caller: Caller | null;
@@ -28,10 +22,10 @@ export function admitRequests(app: FastifyInstance, authorizer: Authorizer | nul
   app.decorateRequest('authorize', null);
   if (authorizer === null) return;
   app.addHook('onRequest', (request, _reply, done) => {
-    const requiredRole = getRequiredRole(request);
+    const rule = getAccessRule(request);
     const { authorization } = request.headers;
     const { socket } = request.raw;
-    (request as Admitted).authorize = () => authorizer.admit(requiredRole, authorization, socket);
+    (request as Admitted).authorize = () => authorizer.admit(rule, authorization, socket);
     admit(request as Admitted, done);
   });
   app.addHook('preHandler', (request, _reply, done) => {
@@ -44,8 +38,7 @@ export function admitRequests(app: FastifyInstance, authorizer: Authorizer | nul
 function admit(request: Admitted, done: HookHandlerDoneFunction): void {
   const accept = (caller: Caller | null): void => {
     request.caller = caller;
-    if (caller?.queues === undefined || getScopePolicy(request) !== 'deny') done();
-    else done(outOfScope(caller, `${request.method} ${request.routeOptions.url}`));
+    done();
   };
   try {
     const caller = request.authorize?.() ?? null;
@@ -56,19 +49,16 @@ function admit(request: Admitted, done: HookHandlerDoneFunction): void {
   }
 }
 
-/** Routes outside the table declare their role, by default admin. Unknown paths are no secret. */
-function getRequiredRole({ is404, routeOptions }: FastifyRequest): RequiredRole {
-  if (is404) return 'anybody';
-  const { name, need: requiredRole } = (routeOptions.config ?? {}) as {
+/**
+ * Routes outside the table, such as /metrics, declare their role, by default admin, and deny scoped
+ * tokens. Unknown paths are no secret.
+ */
+function getAccessRule({ is404, method, routeOptions }: FastifyRequest): AccessRule {
+  const { name, need = 'admin' } = (routeOptions.config ?? {}) as {
     readonly name?: string;
     readonly need?: RequiredRole;
   };
   const route: Route | undefined = routes[name as RouteName];
-  return requiredRole ?? route?.role ?? 'admin';
-}
-
-/** Routes outside the table, such as /metrics, deny scoped tokens. */
-function getScopePolicy({ routeOptions }: FastifyRequest): ScopePolicy {
-  const { name } = routeOptions.config as { readonly name?: string };
-  return (routes[name as RouteName] as Route | undefined)?.scoped ?? 'deny';
+  const path = routeOptions.url ?? '';
+  return route ?? { method, path, role: is404 ? 'anybody' : need, scoped: 'deny' };
 }

@@ -4,13 +4,13 @@ import type { IncomingHttpHeaders, ServerResponse } from 'node:http';
 import { QuorateError } from '../../../protocol/errors.js';
 import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import { getRouteName } from './replies.js';
-import { MAX_TEXT_DEPTH } from './validate.js';
+import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
 import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from './parse-budget.js';
 import { parseDocument } from '../../../model/json-numbers.js';
 
 const BYTE_ORDER_MARK = '\ufeff';
 /** Shorter texts are always parsed quickly, however deep they nest. */
-const MIN_SCANNED_LENGTH = 256 << 10;
+export const MIN_SCANNED_LENGTH = 256 << 10;
 /** Parsing this much takes about one slice of the work queue. */
 export const PART_BYTES = 512 << 10;
 
@@ -92,10 +92,6 @@ function parseText(whole: string, where: string): unknown {
     throw new QuorateError('invalidRequest', `${where}: not JSON: ${(error as Error).message}`);
   }
 }
-
-/** Checked before parsing: JSON.parse takes seconds for megabytes of nesting. */
-const tooDeep = (): QuorateError =>
-  new QuorateError('invalidRequest', `body: nests deeper than ${MAX_TEXT_DEPTH} levels`);
 
 /** An NDJSON body, which is read as a stream. */
 export class NdjsonBody {

@@ -1,8 +1,7 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
-import { Type } from 'typebox';
 import type { Clock } from '../../../clock.js';
 import { problem, QuorateError } from '../../../protocol/errors.js';
-import { type RequestInput, type Contract, contracts } from '../../../protocol/http.js';
+import { type RequestInput, contracts } from '../../../protocol/http.js';
 import { FORWARDED_HEADER, type Route, type RouteName, routes } from '../../../protocol/routes.js';
 import {
   type SubmitResult,
@@ -16,6 +15,7 @@ import { NdjsonBody } from './bodies.js';
 import type { EventStreams } from './events.js';
 import { getCaller, reauthorize } from './admission.js';
 import { drained, RequestContext } from './context.js';
+import { getInputParser } from './input.js';
 import { submitLines } from './ndjson.js';
 import type { Replies } from './replies.js';
 import { compileValidator, queryCoercion } from './validate.js';
@@ -37,14 +37,13 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
   const { handlers, replies, assignments, events, inFlight, clock } = options;
   for (const name of Object.keys(routes) as RouteName[]) {
     const route: Route = routes[name];
-    const contract: Contract = contracts[name];
+    const parseInput = getInputParser(name);
+    const coerceQuery = queryCoercion(contracts[name].query);
     const handle = handlers[name] as (input: unknown, context: CallContext) => Promise<unknown>;
     app.route({
       method: route.method,
       url: route.path,
       config: { name },
-      schema: toRouteSchema(contract),
-      validatorCompiler: ({ httpPart }) => createValidator(contract, httpPart),
       // PERF: if the reply were returned, fastify would watch it with `finished` (3 us of 45).
       handler: (request, reply) => {
         const context = new RequestContext(
@@ -53,8 +52,11 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
           reply,
           inFlight,
         );
-        if (request.body instanceof NdjsonBody) {
-          if ('wait' in (request.query as object))
+        const { params, query, body } = request;
+        coerceQuery(query as { [name: string]: unknown });
+        const input = parseInput({ params, query, body }, body instanceof NdjsonBody);
+        if (body instanceof NdjsonBody) {
+          if ('wait' in input.query)
             return replies.fail(
               new QuorateError(
                 'invalidRequest',
@@ -63,18 +65,9 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
               request,
               reply,
             );
-          void submitStream(request, reply, request.body, context, options);
+          void submitStream(request, reply, body, context, options);
           return;
         }
-        const validationError =
-          contract.body === null && request.body !== undefined ? noBody(request.body) : null;
-        if (validationError !== null)
-          return replies.fail(new QuorateError('invalidRequest', validationError), request, reply);
-        const input = {
-          params: request.params,
-          query: request.query,
-          body: contract.body === null ? null : (request.body ?? null),
-        };
         if (name === 'watchAssignments')
           void assignments.serve(
             request,
@@ -175,43 +168,3 @@ async function sendBytes(
 }
 
 const validTask = compileValidator(TaskRequestSchema, 'task');
-/** For routes without a body, which also accept `{}`. */
-const noBody = compileValidator(
-  Type.Union([Type.Null(), Type.Object({}, { additionalProperties: false })]),
-  'body',
-);
-
-function toRouteSchema({ params, query, body }: Contract): Record<string, unknown> {
-  return { params, querystring: query, ...(body === null ? {} : { body }) };
-}
-
-type ValidationResult = { readonly value: unknown } | { readonly error: Error };
-
-function createValidator(
-  { params, query, body }: Contract,
-  httpPart: string | undefined,
-): (value: unknown) => ValidationResult {
-  const check = (value: unknown, validationError: string | null): ValidationResult =>
-    validationError === null
-      ? { value }
-      : { error: new QuorateError('invalidRequest', validationError) };
-  if (httpPart === 'querystring') {
-    const coerce = queryCoercion(query);
-    const valid = compileValidator(query, 'query');
-    return (value) => {
-      coerce(value as { [name: string]: unknown });
-      return check(value, valid(value));
-    };
-  }
-  if (httpPart !== 'body' || body === null) {
-    const valid = compileValidator(params, 'path');
-    return (value) => check(value, valid(value));
-  }
-  const valid = compileValidator(body, 'body');
-  const emptyIsFine = valid({}) === null;
-  return (value) => {
-    if (value instanceof NdjsonBody) return { value };
-    const actual = (value === undefined || value === null) && emptyIsFine ? {} : value;
-    return check(actual, valid(actual));
-  };
-}

@@ -4,9 +4,6 @@ import { Compile } from 'typebox/compile';
 /** Returns null if the value is valid, else a message with the path, expected and actual value. */
 export type Validator = (value: unknown) => string | null;
 
-/** Limits the time of JSON.parse. Handlers allow far fewer levels in a task. */
-export const MAX_TEXT_DEPTH = 1000;
-
 /** PERF: the compiled check takes 0.8 us for a 360-byte task. Only failures are explained. */
 export function compileValidator(
   schema: TSchema,
@@ -19,6 +16,41 @@ export function compileValidator(
     if (found !== null) return `${where}${found.path}: ${found.text}`;
     const first = compiled.Errors(value)[0];
     return `${where}${first?.instancePath ?? ''}: ${first?.message ?? 'is not valid'}`;
+  };
+}
+
+/** Deletes the fields that a schema does not name, at every level. Takes invalid values too. */
+export type Pruner = (value: unknown) => void;
+
+/** Returns null if the schema has no object with named fields. */
+export function compilePruner(schema: TSchema): Pruner | null {
+  const { anyOf, items, properties, patternProperties = {} } = schema as JsonSchema;
+  if (anyOf !== undefined) {
+    const pruners = anyOf.map(compilePruner);
+    if (pruners.every((prune) => prune === null)) return null;
+    const fits = (branch: JsonSchema, value: unknown): boolean =>
+      matchesType(branch, value) && (!isObject(value) || tagsMatch(branch, value));
+    return (value) => pruners[anyOf.findIndex((branch) => fits(branch, value))]?.(value);
+  }
+  if (properties !== undefined) {
+    const known = new Map(
+      Object.entries(properties).map(([name, field]) => [name, compilePruner(field)]),
+    );
+    return (value) => {
+      if (!isObject(value)) return;
+      for (const name in value) {
+        const prune = known.get(name);
+        if (prune === undefined) Reflect.deleteProperty(value, name);
+        else prune?.(value[name]);
+      }
+    };
+  }
+  // An array or a record.
+  const element = items ?? Object.values(patternProperties)[0];
+  const prune = element === undefined ? null : compilePruner(element);
+  if (prune === null) return null;
+  return (value) => {
+    if (typeof value === 'object' && value !== null) Object.values(value).forEach(prune);
   };
 }
 

@@ -1,12 +1,20 @@
-import type { TSchema } from 'typebox';
 import type { Clock, Timer } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
-import { ERROR_STATUS, isPermanent, problem, QuorateError } from '../../../protocol/errors.js';
-import { type RequestInput, type Contract, contracts } from '../../../protocol/http.js';
+import {
+  ERROR_STATUS,
+  isPermanent,
+  type Problem,
+  problem,
+  QuorateError,
+} from '../../../protocol/errors.js';
+import type { RequestInput } from '../../../protocol/http.js';
+import { routes } from '../../../protocol/routes.js';
+import { ClusterRefSchema, Id } from '../../../protocol/schemas.js';
 import {
   parseHeartbeat,
   type WorkerHeartbeat,
+  WORKER_CONNECT_PATH,
   WORKER_ROUTES,
   type LeaderInfo,
   type WorkerRoute,
@@ -16,11 +24,13 @@ import type { AssignmentUpdate } from '../../../protocol/worker-schemas.js';
 import { serializeUpdate } from '../../leadership/assignment-update.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
+import type { AccessRule } from '../access/authorizer.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import { type Caller, requireOwnNode } from '../access/roles.js';
 import type { CallContext, ApiHandlers } from '../api.js';
 import { toProblem } from '../http/errors.js';
-import { compileValidator, type Validator } from '../http/validate.js';
+import { getInputParser } from '../http/input.js';
+import { compileValidator } from '../http/validate.js';
 import type { WorkerRequests } from './requests.js';
 import { parseDocument, stringifyJson } from '../../../model/json-numbers.js';
 import { toWorkerCredential } from '../access/node-owners.js';
@@ -63,6 +73,21 @@ const HEARTBEAT_BATCH_MS = 100;
 /** A witness asks the leader about each worker: at most 200 idle connections per second. */
 const WITNESS_BATCH_SIZE = 10;
 
+/** Who may keep a connection open. Each call on it must also pass the rule of its route. */
+export const CONNECT_RULE: AccessRule = {
+  method: 'GET',
+  path: WORKER_CONNECT_PATH,
+  role: 'worker',
+  scoped: 'filter',
+};
+/** The route of each call. Workers of 0.1.0 ask for their registration under the name getNode. */
+const CALLS: ReadonlyMap<unknown, WorkerRoute> = new Map<unknown, WorkerRoute>([
+  ...WORKER_ROUTES.map((name) => [name, name] as const),
+  ['getNode', 'getRegistration'],
+]);
+const validateCluster = compileValidator(ClusterRefSchema, 'body');
+const validateId = compileValidator(Id, 'body');
+
 /** PERF: without a reason, abort() builds an exception with a stack. */
 const ENDED = new Error('the stream has ended');
 
@@ -85,10 +110,10 @@ interface Connection {
   node: string | null;
 }
 
-/** A connected worker. `admit` throws or rejects if its credentials are no longer valid. */
+/** A connected worker. `admit` throws or rejects if its credentials do not satisfy the rule. */
 export interface RemotePeer {
   readonly caller: Caller | null;
-  readonly admit: (() => Caller | Promise<Caller>) | null;
+  readonly admit: ((rule: AccessRule) => Caller | Promise<Caller>) | null;
 }
 /** The peer of a cluster without authentication. */
 export const ANONYMOUS_PEER: RemotePeer = { caller: null, admit: null };
@@ -105,7 +130,6 @@ export class WorkerGateway {
   readonly #options: GatewayOptions;
   readonly #clock: Clock;
   readonly #log: LimitedLog;
-  readonly #validators = new Map<WorkerRoute, Validator>();
   readonly #connections = new Set<Connection>();
   /** Connections not yet notified of the current leader. */
   readonly #waiting = new Set<Connection>();
@@ -125,7 +149,6 @@ export class WorkerGateway {
     this.#options = options;
     this.#clock = options.clock;
     this.#log = new LimitedLog(options.logger, options.clock);
-    for (const name of WORKER_ROUTES) this.#validators.set(name, inputValidator(contracts[name]));
     this.#reauthorization = reauthorizePeriodically(
       this.#clock,
       this.#connections,
@@ -154,7 +177,13 @@ export class WorkerGateway {
     else this.#connections.add(connection);
     return {
       onMessage: (text, onHandled) => {
-        const call = this.#onMessage(connection, text);
+        let call: Promise<void> | undefined;
+        try {
+          call = this.#onMessage(connection, text);
+        } catch (error) {
+          // Only a call has a response that could carry the error.
+          this.#disconnect(connection, this.#problem('a message', error).detail);
+        }
         if (onHandled !== undefined) void Promise.resolve(call).finally(onHandled);
       },
       closed: () => this.#onClose(connection),
@@ -263,19 +292,9 @@ export class WorkerGateway {
   }
 
   #onHello(connection: Connection, cluster: unknown, node: unknown): void {
-    const { id, timeline, proof } = (cluster ?? {}) as Partial<ClusterRef>;
-    try {
-      if (typeof id === 'string' && typeof timeline === 'string')
-        this.#options.checkCluster({
-          id,
-          timeline,
-          ...(typeof proof === 'string' ? { proof } : {}),
-        });
-      if (typeof node === 'string' && node !== connection.node) this.#bindNode(connection, node);
-    } catch (error) {
-      this.#disconnect(connection, (error as Error).message);
-      return;
-    }
+    if (validateCluster(cluster) === null) this.#options.checkCluster(cluster as ClusterRef);
+    if (validateId(node) === null && node !== connection.node)
+      this.#bindNode(connection, node as string);
     if (this.#leader.ready && connection.registeredTerm !== this.#leader.term) {
       this.#waiting.add(connection);
       this.#notifyBatch();
@@ -302,12 +321,7 @@ export class WorkerGateway {
       return;
     }
     if (typeof ack === 'number') confirm(connection, ack);
-    try {
-      requireOwnNode(connection.peer.caller, heartbeat.nodeId);
-    } catch (error) {
-      this.#disconnect(connection, (error as Error).message);
-      return;
-    }
+    requireOwnNode(connection.peer.caller, heartbeat.nodeId);
     if (this.#options.isWitness === true) void this.#recheck(connection);
     const isFirst = this.#heartbeats.size === 0;
     this.#heartbeats.set(connection, heartbeat);
@@ -319,33 +333,35 @@ export class WorkerGateway {
     });
   }
 
-  async #call(connection: Connection, id: number, name: unknown, input: unknown): Promise<void> {
-    const validate = this.#validators.get(name as WorkerRoute);
-    const validationError =
-      validate === undefined
-        ? `call: expected one of ${WORKER_ROUTES.join(', ')}`
-        : validate(input);
+  /** Sends the response or a problem. Never rejects. */
+  async #call(connection: Connection, id: number, call: unknown, raw: unknown): Promise<void> {
+    const name = CALLS.get(call);
     const registers = name === 'registerNode';
     if (registers) {
       this.#invited.delete(connection);
       this.#registering.add(connection);
     }
     try {
-      if (validationError !== null) throw new QuorateError('invalidRequest', validationError);
-      const admitted = connection.peer.admit?.();
-      if (admitted instanceof Promise) await admitted;
+      if (name === undefined)
+        throw new QuorateError(
+          'invalidRequest',
+          `call: expected one of ${WORKER_ROUTES.join(', ')}`,
+        );
+      const admitted = connection.peer.admit?.(routes[name]) ?? null;
+      const caller = admitted instanceof Promise ? await admitted : admitted;
+      const input = getInputParser(name)(raw ?? {});
       if (name === 'watchAssignments') {
-        await this.#stream(connection, id, input as RequestInput<'watchAssignments'>);
+        await this.#stream(connection, id, input as RequestInput<'watchAssignments'>, caller);
         return;
       }
-      const handle = this.#options.handlers[name as Exclude<WorkerRoute, 'watchAssignments'>] as (
+      const handle = this.#options.handlers[name] as (
         input: unknown,
         context: CallContext,
       ) => Promise<unknown>;
       let response: unknown;
       connection.calls += 1;
       try {
-        response = await handle(input, createContext(connection.peer.caller));
+        response = await handle(input, createContext(caller));
       } finally {
         connection.calls -= 1;
       }
@@ -353,7 +369,7 @@ export class WorkerGateway {
       connection.socket.send(`{"id":${id},"response":${stringifyJson(response)}}`);
     } catch (error) {
       connection.socket.send(
-        `{"id":${id},"problem":${JSON.stringify(this.#problem(String(name), error))}}`,
+        `{"id":${id},"problem":${JSON.stringify(this.#problem(name ?? 'a call', error))}}`,
       );
       if (error instanceof QuorateError && isPermanent(error.code)) void this.#recheck(connection);
     } finally {
@@ -364,7 +380,7 @@ export class WorkerGateway {
   /** Disconnects a worker with revoked credentials. It gets the reason when it reconnects. */
   async #recheck(connection: Connection): Promise<void> {
     try {
-      await connection.peer.admit?.();
+      await connection.peer.admit?.(CONNECT_RULE);
     } catch (error) {
       if (error instanceof QuorateError && ERROR_STATUS[error.code] < 500)
         this.#disconnect(connection, error.message);
@@ -382,9 +398,9 @@ export class WorkerGateway {
     connection: Connection,
     id: number,
     input: RequestInput<'watchAssignments'>,
+    caller: Caller | null,
   ): Promise<void> {
     const { handlers, relay, leader } = this.#options;
-    const { caller } = connection.peer;
     const controller = new AbortController();
     connection.streams.get(id)?.abort();
     connection.streams.set(id, controller);
@@ -414,7 +430,7 @@ export class WorkerGateway {
     }
   }
 
-  #problem(name: string, error: unknown): object {
+  #problem(name: string, error: unknown): Problem {
     const known = toProblem(error, this.#options.limits.maxBodyBytes);
     if (known !== null) return known;
     const { message, stack } = error as Error;
@@ -438,24 +454,6 @@ const createContext = (caller: Caller | null): CallContext => ({
   signal: NEVER,
   caller,
 });
-
-function inputValidator(contract: Contract): Validator {
-  const part = (schema: TSchema | null, where: 'body' | 'query' | 'path'): Validator =>
-    schema === null ? () => null : compileValidator(schema, where);
-  const params = part(contract.params, 'path');
-  const query = part(contract.query, 'query');
-  const body = part(contract.body, 'body');
-  return (input) => {
-    if (typeof input !== 'object' || input === null)
-      return 'input: expected an object with params, query and body';
-    const parts = input as {
-      readonly params?: unknown;
-      readonly query?: unknown;
-      readonly body?: unknown;
-    };
-    return params(parts.params ?? {}) ?? query(parts.query ?? {}) ?? body(parts.body);
-  };
-}
 
 const getJoinToken = ({ peer }: Connection): string | undefined =>
   toWorkerCredential(peer.caller)?.tokenId;

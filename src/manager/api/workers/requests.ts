@@ -5,7 +5,7 @@ import {
   LogResponseSchema,
   type LogRequest,
 } from '../../../protocol/log-schemas.js';
-import { compileValidator } from '../http/validate.js';
+import { compilePruner, compileValidator } from '../http/validate.js';
 
 /** `unconnected`: no connection here. `silent`: timed out, perhaps blocked by a handler. */
 export type NoResponse = 'unconnected' | 'silent';
@@ -18,6 +18,7 @@ interface PendingRequest {
 
 /** How much longer than its `waitMs` a response may take. */
 const RESPONSE_GRACE_MS = 2000;
+const pruneResponse = compilePruner(LogResponseSchema);
 const validateResponse = compileValidator(LogResponseSchema, 'body');
 
 /** Without TLS a worker can name any node, so its claim counts only if its token owns that node. */
@@ -76,6 +77,7 @@ export class WorkerRequests {
     const pending = this.#pending.get(id as number);
     // It came too late.
     if (pending === undefined || pending.socket !== socket) return null;
+    pruneResponse?.(log);
     const validationError = validateResponse(log);
     pending.settle(validationError === null ? (log as LogResponse) : 'silent');
     return validationError === null ? null : `invalid log response: ${validationError}`;

@@ -6,12 +6,14 @@ import { type Problem, problem, QuorateError } from '../../../protocol/errors.js
 import { WORKER_CONNECT_PATH } from '../../../protocol/worker-messages.js';
 import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
-import { MIN_COUNTED_BYTES, ParseBudget } from '../http/parse-budget.js';
+import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from '../http/parse-budget.js';
+import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
+import { MIN_SCANNED_LENGTH } from '../http/bodies.js';
 import { PROBLEM_TYPE } from '../http/errors.js';
-import type { Authorizer } from '../access/authorizer.js';
+import type { AccessRule, Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 import type { HostCheck } from '../http/host-check.js';
-import { ANONYMOUS_PEER, type WorkerGateway, type RemotePeer } from './gateway.js';
+import { ANONYMOUS_PEER, CONNECT_RULE, type WorkerGateway, type RemotePeer } from './gateway.js';
 
 /** Enough for any result of 1 MiB. */
 const MIN_BUDGET_BYTES = 40 << 20;
@@ -67,9 +69,9 @@ export function acceptWorkerConnections(
       );
     else if (authorizer === null) open(request, socket, head, ANONYMOUS_PEER);
     else {
-      const admit = (): Caller | Promise<Caller> =>
-        authorizer.admit('worker', request.headers.authorization, request.socket);
-      Promise.resolve()
+      const admit = (rule: AccessRule): Caller | Promise<Caller> =>
+        authorizer.admit(rule, request.headers.authorization, request.socket);
+      Promise.resolve(CONNECT_RULE)
         .then(admit)
         .then(
           (caller) => open(request, socket, head, { caller, admit }),
@@ -122,7 +124,11 @@ export function acceptWorkerConnections(
           return connection.onMessage(text);
         }
         if (data.length < MIN_COUNTED_BYTES) return enqueue(data);
-        const reserved = budget.reserve(data);
+        const scan = data.length >= MIN_SCANNED_LENGTH ? scanJson(data) : null;
+        const reserved =
+          scan !== null && scan.depth > MAX_TEXT_DEPTH
+            ? tooDeep()
+            : budget.reserve(data, scan?.heapBytes);
         if (typeof reserved === 'number') return enqueue(data, () => budget.release(reserved));
         // A long message without an id is part of a log, whose request then times out.
         const id = CALL_PREFIX.exec(data.toString('latin1', 0, 32))?.[1];

@@ -56,10 +56,7 @@ export async function toWorkflowSpec(
   const totals = { bytes: 0, edges: 0, elements: 0, orderedSteps: 0 };
   let digest = '';
   for (const [index, task] of tasks.entries()) {
-    if (index % SLICE_TASKS === 0) {
-      if (index > 0) await deps.replica.work.resume('submit');
-      digest = digestRequests(tasks.slice(index, index + SLICE_TASKS), digest);
-    }
+    if (index > 0 && index % SLICE_TASKS === 0) await deps.replica.work.resume('submit');
     const fullId = taskId(`${id}:${task.id}`);
     check(
       indexes.get(task.id) === index ? validateIdLength(fullId) : `two tasks are named ${task.id}`,
@@ -84,6 +81,9 @@ export async function toWorkflowSpec(
         check(`task ${task.id} repeats the unique key ${JSON.stringify(spec.unique.key)}`);
       keys.add(key);
     }
+    // At the end of a slice, because the digest recurses into inputs, which must be validated first.
+    if ((index + 1) % SLICE_TASKS === 0 || index === tasks.length - 1)
+      digest = digestRequests(tasks.slice(index - (index % SLICE_TASKS), index + 1), digest);
     totals.bytes += bytes;
     totals.edges += own.length;
     totals.elements += task.array === undefined ? 0 : arraySize(task.array);

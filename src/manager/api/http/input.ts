@@ -1,0 +1,61 @@
+import type { TSchema } from 'typebox';
+import { QuorateError } from '../../../protocol/errors.js';
+import { type Contract, contracts, type RequestInput } from '../../../protocol/http.js';
+import { type RouteName, routes } from '../../../protocol/routes.js';
+import { compilePruner, compileValidator } from './validate.js';
+
+/** The parts of a call as they arrived. A missing part counts as empty. */
+export interface RawInput {
+  readonly params?: unknown;
+  readonly query?: unknown;
+  readonly body?: unknown;
+}
+
+/**
+ * Returns the input for the handler, and may change `raw`. Throws `invalidRequest`. A streamed body
+ * is left out: its lines are validated as they arrive.
+ */
+export type InputParser<Name extends RouteName> = (
+  raw: RawInput,
+  isBodyStreamed?: boolean,
+) => RequestInput<Name>;
+
+/** Routes without a body also accept `{}`. */
+const EMPTY = contracts.getCluster.params;
+const parsers = new Map<RouteName, InputParser<RouteName>>();
+
+/**
+ * The validation of a route, whether it is called over HTTP, a WebSocket or in memory. An unknown
+ * field from a client is probably a typing error, and is rejected. One from a worker is dropped,
+ * because the worker may be newer. Either way, handlers see only fields that the schema bounds.
+ */
+export function getInputParser<Name extends RouteName>(name: Name): InputParser<Name> {
+  const parser = parsers.get(name) ?? compileInputParser(name);
+  parsers.set(name, parser);
+  return parser as InputParser<Name>;
+}
+
+function compileInputParser(name: RouteName): InputParser<RouteName> {
+  const contract: Contract = contracts[name];
+  const compilePart = (schema: TSchema, where: 'path' | 'query' | 'body') => {
+    const prune = routes[name].role === 'worker' ? compilePruner(schema) : null;
+    const validate = compileValidator(schema, where);
+    const mayBeEmpty = where !== 'body' || validate({}) === null;
+    return (part: unknown): unknown => {
+      const value = mayBeEmpty ? (part ?? {}) : part;
+      prune?.(value);
+      const validationError = validate(value);
+      if (validationError !== null) throw new QuorateError('invalidRequest', validationError);
+      return value;
+    };
+  };
+  const parseParams = compilePart(contract.params, 'path');
+  const parseBody = compilePart(contract.body ?? EMPTY, 'body');
+  const parseQuery = compilePart(contract.query, 'query');
+  return (raw, isBodyStreamed = false) => {
+    const params = parseParams(raw.params);
+    const body = isBodyStreamed ? null : parseBody(raw.body);
+    const query = parseQuery(raw.query);
+    return { params, query, body: contract.body === null ? null : body } as RequestInput<RouteName>;
+  };
+}

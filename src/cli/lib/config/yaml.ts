@@ -52,7 +52,7 @@ export class YamlFile {
       }
       const target = anchors.get(node.source);
       if (target === undefined)
-        return 'there is no anchor with this name before the alias; put a value that begins with * in quotes';
+        return 'there is no anchor with this name; put a value that begins with * in quotes';
       return ancestors.includes(target) ? 'this alias is inside of the value that it names' : null;
     });
   }

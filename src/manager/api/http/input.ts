@@ -1,4 +1,4 @@
-import type { TSchema } from 'typebox';
+import { type TSchema, Type } from 'typebox';
 import { QuorateError } from '../../../protocol/errors.js';
 import { type Contract, contracts, type RequestInput } from '../../../protocol/http.js';
 import { type RouteName, routes } from '../../../protocol/routes.js';
@@ -21,7 +21,7 @@ export type InputParser<Name extends RouteName> = (
 ) => RequestInput<Name>;
 
 /** Routes without a body also accept `{}`. */
-const EMPTY = contracts.getCluster.params;
+const EMPTY = Type.Union([Type.Null(), Type.Object({}, { additionalProperties: false })]);
 const parsers = new Map<RouteName, InputParser<RouteName>>();
 
 /**

@@ -212,7 +212,7 @@ t.test(
 t.test('a route without a declared role is for admins only', async (t) => {
   const app = fastify();
   const needs: RequiredRole[] = [];
-  const barrier = { admit: (need: RequiredRole) => needs.push(need) && ANONYMOUS };
+  const barrier = { admit: ({ role }: { role: RequiredRole }) => needs.push(role) && ANONYMOUS };
   admitRequests(app, barrier as unknown as Authorizer);
   app.get('/forgotten', async () => 'ok');
   await app.inject('/forgotten');

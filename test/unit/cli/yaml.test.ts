@@ -1,7 +1,7 @@
 /** Faulty YAML gives a usage error with file and line, in each kind of file that the CLI reads. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { readSettings } from '../../../src/cli/lib/config/file.js';
 import { readManifestFile } from '../../../src/cli/lib/config/manifest-file.js';
 import { UsageError } from '../../../src/cli/lib/exit.js';

@@ -1,5 +1,5 @@
 /** The long run of fuzz/fuzz.ts. SEED=N runs only that seed. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { fuzz } from './fuzz/fuzz.js';
 
 t.setTimeout(0);

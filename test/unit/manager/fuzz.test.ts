@@ -1,5 +1,5 @@
 /** The short run of fuzz/fuzz.ts. fuzz.long.ts has more seeds and rounds. */
-import t from 'tap';
+import t from '../../exact-tap.js';
 import { fuzz } from './fuzz/fuzz.js';
 
 t.setTimeout(300_000);

@@ -1,5 +1,5 @@
 /** Sends hostile input to a leader, a follower and a witness by every way in, and restarts them. */
-import type { Test } from 'tap';
+import type { Test } from '../../../exact-tap.js';
 import { createTrust } from '../../../../src/client/trust.js';
 import { systemClock } from '../../../../src/clock.js';
 import { liveRecords } from '../../../../src/cluster/state/dirty-set.js';

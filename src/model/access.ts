@@ -33,6 +33,8 @@ export interface Token {
   readonly labels?: { readonly [label: string]: string };
   /** If present, it is limited to these queues (scope.ts). */
   readonly queues?: readonly string[];
+  /** With `queues`: the hosts that the routes of its services may have (service.ts). */
+  readonly hosts?: readonly string[];
 }
 
 /** A browser's login. It has the rights of its token, and ends with it at the latest. */

@@ -22,6 +22,8 @@ export interface Event {
   readonly handler: string | null;
   /** The queue itself, or that of the task or schedule; null for other entities. */
   readonly queue: string | null;
+  /** The other queues of a workflow that has several. A limited reader needs all of them. */
+  readonly otherQueues?: readonly string[];
   /** null while the entity does not exist. Both null if it is stateless or nothing changed. */
   readonly before: string | null;
   readonly after: string | null;

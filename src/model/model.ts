@@ -68,6 +68,8 @@ export interface Mount {
   readonly source: string;
   readonly target: string;
   readonly readOnly: boolean;
+  /** Several instances of a service may write to it at once. */
+  readonly shared?: true;
 }
 /** Defaults for containers. Stored runs omit them, so a released default must never change. */
 export const CONTAINER_OPTIONS = {
@@ -280,6 +282,8 @@ export const STORED_OPTIONS = {
   explicitMask: 0,
   /** Options that the task got from its queue. */
   inheritedMask: 0,
+  /** The schedule that has submitted it, or empty. Unlike its label, no caller can set this. */
+  scheduleId: '',
   /** null for a task that is in no workflow and has no dependencies. */
   links: null as TaskLinks | null,
 };

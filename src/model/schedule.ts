@@ -1,6 +1,6 @@
 import type { Revision, ScheduleId, TaskId } from './ids.js';
 import type { ClusterTime, WallTime } from './time.js';
-import { BLANK_SPEC, type TaskSpec } from './model.js';
+import { BLANK_SPEC, type Task, type TaskSpec } from './model.js';
 import { toWallTime, type ClockSegment } from './dates.js';
 
 /** When tasks come due. Times are milliseconds since 1970. */
@@ -85,6 +85,10 @@ export function isFailing({ paused, dueAt, recentOutcomes, runsSinceSuccess }: S
   if (dueAt === null) return last !== undefined && last !== 'succeeded';
   return !paused && (last === 'failed' || runsSinceSuccess > MAX_RUNS_WITHOUT_SUCCESS);
 }
+
+/** Whether this schedule has submitted the task, and not an earlier one with the same id. */
+export const isRunOf = ({ id, createdAt }: Schedule, { spec, submittedAt }: Task): boolean =>
+  spec.scheduleId === id && submittedAt >= createdAt;
 
 /** The missed due time whose turn it is, if any. */
 export const getWaitingRun = (schedule: Schedule): number | undefined =>

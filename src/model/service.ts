@@ -1,5 +1,5 @@
 import type { Epoch, NodeId, Revision, TaskId } from './ids.js';
-import type { Constraint, TaskSpec, TaskTemplate } from './model.js';
+import type { Constraint, Mount, TaskSpec, TaskTemplate } from './model.js';
 import type { ClusterTime } from './time.js';
 import { fromTemplate } from './workflow.js';
 
@@ -78,14 +78,46 @@ export const DEFAULT_UPDATE = {
   maxFailures: 1,
 };
 
-/** A router of Traefik. */
+/** The first mount to which only one instance at a time may write, if there is one. */
+export const findSingleWriterMount = ({ run }: Pick<TaskTemplate, 'run'>): Mount | undefined =>
+  run.type === 'container'
+    ? run.mounts?.find(({ readOnly, shared }) => !readOnly && !shared)
+    : undefined;
+
+/** The settings of an update in which each instance stops before its replacement starts. */
+export const withoutSurge = (update: ServiceSettings['update']): ServiceSettings['update'] => ({
+  ...update,
+  maxSurge: 0,
+  maxUnavailable: Math.max(1, update.maxUnavailable),
+});
+
+/* A host and a path prefix become part of a rule, so they can hold nothing of its syntax. */
+const HOST_NAME = '[a-z0-9-]{1,63}(\\.[a-z0-9-]{1,63})*';
+export const ROUTE_HOST_PATTERN = `^${HOST_NAME}$`;
+export const PATH_PREFIX_PATTERN = '^/[A-Za-z0-9._~/-]*$';
+/** A host, or `*.` and a domain for all hosts below that domain. */
+export const HOST_GRANT_PATTERN = `^(\\*\\.)?${HOST_NAME}$`;
+
+export const isHostGranted = (grants: readonly string[], host: string): boolean =>
+  grants.some((grant) => (grant.startsWith('*.') ? host.endsWith(grant.slice(1)) : host === grant));
+
+/** A router of Traefik. It has either a `rule`, or a `host`, a `pathPrefix` or both. */
 export interface ServiceRoute {
-  readonly rule: string;
+  readonly rule?: string;
+  readonly host?: string;
+  readonly pathPrefix?: string;
   readonly port?: string;
   readonly entryPoints?: readonly string[];
   readonly middlewares?: readonly string[];
   readonly tls?: { readonly certResolver?: string };
 }
+
+/** The rule of a route, in the syntax of Traefik. */
+export const toRule = ({ rule, host, pathPrefix }: ServiceRoute): string =>
+  rule ??
+  [host && `Host(\`${host}\`)`, pathPrefix && `PathPrefix(\`${pathPrefix}\`)`]
+    .filter(Boolean)
+    .join(' && ');
 
 /** The settings of a service that apply to all its versions. */
 export interface ServiceSettings {

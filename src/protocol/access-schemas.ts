@@ -1,5 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { ROLES } from '../model/access.js';
+import { MAX_SCOPE_PATTERNS } from '../model/scope.js';
+import { HOST_GRANT_PATTERN } from '../model/service.js';
 import { Duration, Id, Labels, QueuePatterns } from './schemas.js';
 
 const closed = { additionalProperties: false } as const;
@@ -8,6 +10,15 @@ const TimeOrNull = Type.Union([
   Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
   Type.Null(),
 ]);
+
+const HostGrants = Type.Unsafe<readonly string[]>(
+  Type.Array(Type.String({ pattern: HOST_GRANT_PATTERN, maxLength: 253 }), {
+    minItems: 1,
+    maxItems: MAX_SCOPE_PATTERNS,
+    description:
+      'With `queues`: the hosts that routes of its services may have, such as pay.example or *.billing.example',
+  }),
+);
 
 /** Times are milliseconds since 1970. A token with `expiresAt` null does not expire. */
 export const TokenViewSchema = Type.Object({
@@ -18,6 +29,7 @@ export const TokenViewSchema = Type.Object({
   expiresAt: TimeOrNull,
   labels: Type.Optional(Labels),
   queues: Type.Optional(QueuePatterns),
+  hosts: Type.Optional(HostGrants),
   reservedNodes: Type.Optional(
     Type.Array(Type.String(), {
       description: 'In lists: the node names that this token holds without a node',
@@ -42,6 +54,7 @@ export const CreateTokenBodySchema = Type.Object(
     secret: Type.Optional(TokenSecret),
     labels: Type.Optional(Labels),
     queues: Type.Optional(QueuePatterns),
+    hosts: Type.Optional(HostGrants),
   },
   closed,
 );

@@ -112,7 +112,14 @@ export const ContainerSchemas = {
   cwd: AbsolutePath,
   mounts: Type.Array(
     Type.Object(
-      { source: AbsolutePath, target: AbsolutePath, readOnly: Type.Optional(Type.Boolean()) },
+      {
+        source: AbsolutePath,
+        target: AbsolutePath,
+        readOnly: Type.Optional(Type.Boolean()),
+        shared: Type.Optional(
+          Type.Boolean({ description: 'For a service: several instances may write to it at once' }),
+        ),
+      },
       {
         ...closed,
         description: "A file or folder of the worker's machine, and its path in the container",
@@ -508,6 +515,7 @@ const TaskLinksSchema = Type.Partial(
   Type.Object({
     dependsOn: Type.Array(DependencyViewSchema),
     workflowId: Type.String({ description: 'The workflow or array to which it belongs' }),
+    scheduleId: Type.String({ description: 'The schedule of which it is a run' }),
     causedBy: Type.String({ description: 'The root cause, if it ended because of another task' }),
   }),
 );

@@ -4,8 +4,10 @@ import {
   INSTANCE_STATES,
   MAX_REPLICAS,
   MAX_SERVICES,
+  PATH_PREFIX_PATTERN,
   PORT_NAME_PATTERN,
   ROLLOUT_STATES,
+  ROUTE_HOST_PATTERN,
   SERVICE_ID_PATTERN,
 } from '../model/service.js';
 import { MAX_IMAGE_CHARS } from './image-name.js';
@@ -81,7 +83,11 @@ export const ServiceDefinitionSchema = Optional(
     spreadBy: { ...Label, description: 'A label of nodes, such as zone' } as typeof Label,
     update: Optional(
       {
-        maxSurge: Count(0, MAX_REPLICAS, 'Instances beyond `replicas`. Default: 1'),
+        maxSurge: Count(
+          0,
+          MAX_REPLICAS,
+          'Instances beyond `replicas`. Default: 1, or 0 with a writable mount that is not shared',
+        ),
         maxUnavailable: Count(0, MAX_REPLICAS, 'Default: 0, or 1 if maxSurge is 0'),
         minHealthyTime: Duration(
           'service',
@@ -102,11 +108,28 @@ export const ServiceDefinitionSchema = Optional(
     exclusive: Type.Boolean({ description: 'Its one instance never overlaps with another' }),
     route: Type.Object(
       {
-        rule: Type.String({
-          minLength: 1,
-          maxLength: 1024,
-          description: 'Such as Host(`a.example`)',
-        }),
+        host: Type.Optional(
+          Type.String({
+            pattern: ROUTE_HOST_PATTERN,
+            maxLength: 253,
+            description: 'In lower case, such as shop.example',
+          }),
+        ),
+        pathPrefix: Type.Optional(
+          Type.String({
+            pattern: PATH_PREFIX_PATTERN,
+            maxLength: 512,
+            description: 'Such as /api/',
+          }),
+        ),
+        rule: Type.Optional(
+          Type.String({
+            minLength: 1,
+            maxLength: 1024,
+            description:
+              'A rule of Traefik, instead of host and pathPrefix. Not for a token that is limited to queues',
+          }),
+        ),
         port: Type.Optional(PortName),
         entryPoints: Type.Optional(Names),
         middlewares: Type.Optional(Names),

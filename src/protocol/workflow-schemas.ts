@@ -91,6 +91,7 @@ export const WorkflowViewSchema = Type.Object({
   causedBy: CausedBy,
   error: Nullable(Type.String()),
   notRetried: Type.Integer({ description: 'How many tasks its last retry could not run again' }),
+  scheduleId: Type.Optional(Type.String({ description: 'The schedule of which it is a run' })),
   submittedBy: Type.String(),
   submittedAt: Type.Number(),
   finishedAt: TimeOrNull,

@@ -1,6 +1,6 @@
 /** Tasks in containers of a real engine, on a real worker of a real cluster. */
 import { execSync, spawnSync } from 'node:child_process';
-import { existsSync, mkdtempSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
@@ -408,6 +408,38 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       t.match(await client.waitFor('waits', WAIT), { state: 'succeeded' });
     },
   );
+
+  await t.test('the instances of a service never write to one mount at once', async (t) => {
+    const source = join(folder, 'database');
+    mkdirSync(source);
+    // Like a database, it goes on writing for a while after its stop signal.
+    const script = (name: string): string =>
+      `trap 'sleep 2; echo stop ${name} >> /data/log; exit' TERM; echo start ${name} >> /data/log; while :; do sleep 0.1; done`;
+    const apply = (name: string) =>
+      client.upsertService('db', {
+        image: IMAGE,
+        network: 'none',
+        command: ['sh', '-c', script(name)],
+        mounts: [{ source, target: '/data' }],
+        stopTimeout: '1m',
+        update: { minHealthyTime: 0 },
+      });
+    for (const change of [
+      () => apply('a'),
+      () => apply('b'),
+      () => client.rollbackService('db'),
+      () => client.restartService('db'),
+    ]) {
+      await change();
+      await client.waitForService('db', WAIT);
+    }
+    await client.removeService('db');
+    await until('it is removed', async () => (await client.listServices()).length === 0);
+    t.equal(
+      readFileSync(join(source, 'log'), 'utf8'),
+      [...'abaa'].map((name) => `start ${name}\nstop ${name}\n`).join(''),
+    );
+  });
 
   await t.test('a task survives a crash of the engine', async (t) => {
     await client.submit(

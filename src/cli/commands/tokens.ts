@@ -25,6 +25,7 @@ interface CreateFlags {
   readonly role: Role;
   readonly label?: string[];
   readonly queue?: string[];
+  readonly host?: string[];
   readonly ttl?: string;
   readonly out?: string;
 }
@@ -50,6 +51,7 @@ export function command(): Command {
               { title: 'EXPIRES' },
               { title: 'LABELS' },
               { title: 'QUEUES' },
+              { title: 'HOSTS' },
             ],
             found.map(toRow),
           ),
@@ -62,7 +64,8 @@ export function command(): Command {
   return tokens;
 }
 
-function toRow({ id, name, role, createdAt, expiresAt, labels = {}, queues }: TokenView): string[] {
+function toRow(token: TokenView): string[] {
+  const { id, name, role, createdAt, expiresAt, labels = {}, queues, hosts = [] } = token;
   const nowMs = clusterNowMs();
   const expires =
     expiresAt === null
@@ -78,6 +81,7 @@ function toRow({ id, name, role, createdAt, expiresAt, labels = {}, queues }: To
     expires,
     formatLabels(labels),
     queues?.join(',') ?? 'all',
+    queues === undefined ? 'all' : hosts.join(',') || 'none',
   ];
 }
 
@@ -100,13 +104,19 @@ const create = (): Command =>
       "limit it to these queues and handlers: a name, or a prefix like 'billing-*'; may be repeated",
       collect,
     )
+    .option(
+      '--host <name>',
+      "with --queue: a host that routes of its services may have, or all below a domain, like '*.billing.example'; may be repeated",
+      collect,
+    )
     .addOption(outOption())
-    .action(async (name: string, { role, ttl, label, queue, out }: CreateFlags, self: Command) => {
+    .action(async (name: string, options: CreateFlags, self: Command) => {
+      const { role, ttl, label, queue, host, out } = options;
       const flags = mergeFlags(self);
       const expiresAt =
         ttl === undefined ? null : Math.round(clusterNowMs() + parseDurationFlag(ttl, '--ttl'));
       const fixed = label === undefined ? {} : { labels: parsePairs(label, '--label') };
-      await withPendingSecret([flags.managers, name, role, ttl, label, queue], (secret) =>
+      await withPendingSecret([flags.managers, name, role, ttl, label, queue, host], (secret) =>
         withClient(flags, (client) =>
           show(flags.json === true, out, () =>
             client.createToken({
@@ -115,6 +125,7 @@ const create = (): Command =>
               expiresAt,
               ...fixed,
               ...(queue && { queues: queue }),
+              ...(host && { hosts: host }),
               secret,
             }),
           ),

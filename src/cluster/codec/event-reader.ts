@@ -7,6 +7,7 @@ import {
   OTHER,
   OTHER_ON_NODE,
   POSITION,
+  QUEUE_SEPARATOR,
   SUBMITTED,
   WORKER_OF_NODE,
 } from './event-writer.js';
@@ -131,6 +132,7 @@ export class EventReader {
       actor,
       action: this.#action,
       ...subject,
+      ...(subject.queue?.includes(QUEUE_SEPARATOR) && splitQueues(subject.queue)),
     });
   }
 
@@ -158,6 +160,11 @@ export class EventReader {
     this.#offset = found.end;
     return found.value;
   }
+}
+
+function splitQueues(list: string): Required<Pick<Event, 'queue' | 'otherQueues'>> {
+  const [queue = null, ...otherQueues] = list.split(QUEUE_SEPARATOR);
+  return { queue, otherQueues };
 }
 
 /** `end` is where the previous pack ended; `revision` and `at` are those of the first event. */

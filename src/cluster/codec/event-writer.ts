@@ -7,7 +7,7 @@ import type { TaskState } from '../../model/model.js';
  * index), and a list of operations. The first operation is a position. Numbers are LEB128 varints.
  * A text that repeats is interned: a pack holds it once, and refers to it by its number afterwards.
  * A task that was queued within the pack is named by its ordinal among those, any other by its id.
- * Its queue is null if it has the name of the handler.
+ * Its queue is null if it has the name of the handler. For a workflow, the queue is a list of names.
  *
  *   operation              lead byte                     then
  *   a task was queued      0 | before << 3 | after       id, handler, queue
@@ -26,6 +26,9 @@ export const POSITION = 0xc0;
 export const ACTOR = 0xc1;
 export const OTHER = 0xc2;
 export const OTHER_ON_NODE = 0xc3;
+
+/** Stands between the names of a list of queues. */
+export const QUEUE_SEPARATOR = ' ';
 
 /** A value of `actor`: the worker of the node that the event names. */
 export const WORKER_OF_NODE = '*';

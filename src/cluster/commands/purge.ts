@@ -23,6 +23,7 @@ import {
 import { hashString } from '../state/id-hash.js';
 import { getSlot } from '../state/pack-header.js';
 import { deleteInput } from '../state/payloads.js';
+import { getEventQueues } from '../state/event-recorder.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { workflowOf } from '../../model/workflow.js';
 
@@ -57,8 +58,8 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
     return { code: 'taskNotFinished', taskId: id, state: unfinished.state };
   const slot = findSlot(state.finished, id, lookup);
   if (slot === null || slot.isDeleted) return { code: 'taskNotFound', taskId: id };
-  const { state: outcome, queue } = getSlot(slot.pack.header, slot.offset);
-  state.recorder.record('task', id, outcome, null, queue);
+  const { state: outcome, spec } = slot.pack.getTask(slot.offset);
+  state.recorder.record('task', id, outcome, null, getEventQueues(spec));
   clearSlots(state, slot.pack, [slot.offset], retryWindowMs, new Needs(context, false));
   return { code: 'ok', revision: index };
 }

@@ -5,6 +5,7 @@ import { type ScheduleId, type TaskId, taskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import {
   getWaitingRun,
+  isRunOf,
   MAX_CATCH_UP_RUNS,
   type SkipReason,
   toTriggerTime,
@@ -20,7 +21,7 @@ import { toWallTime, toClusterTime } from '../../model/dates.js';
 import { appendOutcome } from '../state/schedules.js';
 import { scheduleBytes } from '../state/sizes.js';
 import { checkRunSpace, checkSpace } from '../state/usage.js';
-import { queueOf } from '../../model/queue.js';
+import { getEventQueues } from '../state/event-recorder.js';
 
 /** A single run that is later than this counts as missed. */
 const MISSED_AFTER_MS = 5000;
@@ -160,11 +161,9 @@ export function catchUpSchedule(
   if ('code' in result) {
     if (result.code === 'stateFull') return result;
     // An earlier run was retried. Its end wakes the schedule.
-    if (
-      result.code === 'uniqueConflict' &&
-      state.tasks.get(result.holder)?.spec.labels['schedule'] === id
-    ) {
-      state.schedules.update(id, { activeTaskId: result.holder });
+    const holder = result.code === 'uniqueConflict' ? state.tasks.get(result.holder) : undefined;
+    if (holder !== undefined && isRunOf(existing, holder)) {
+      state.schedules.update(id, { activeTaskId: holder.spec.id });
       return changed(id);
     }
     skip(context, id, getSkipReason(result));
@@ -180,7 +179,7 @@ export function triggerSchedule(
 ): Outcome {
   const existing = context.state.schedules.get(id);
   if (existing === undefined) return notFound(id);
-  const spec = { ...existing.task, id: taskId };
+  const spec = { ...existing.task, id: taskId, scheduleId: id };
   const outcome = submit(context, spec);
   if (outcome.code !== 'submitted') return outcome;
   recordSubmit(context, id, taskId, existing.lastDueAt);
@@ -199,7 +198,7 @@ function submitRun(
   for (let count = 1; ; count++) {
     // If another task already has this id, the next free one is used.
     const runId = count === 1 ? run.taskId : taskId(`${run.taskId}.${count}`);
-    const spec = { ...task, id: runId, startDeadline };
+    const spec = { ...task, id: runId, scheduleId: id, startDeadline };
     const outcome = submit(context, spec);
     if (outcome.code === 'submitted') {
       recordSubmit(context, id, runId, run.dueAt);
@@ -241,7 +240,7 @@ function skip(
     recentOutcomes: appendOutcome(schedule, reason),
   });
   for (let recorded = 0; recorded < Math.min(count, MAX_CATCH_UP_RUNS); recorded++)
-    state.recorder.record('schedule', id, reason, 'skipped', queueOf(schedule.task));
+    state.recorder.record('schedule', id, reason, 'skipped', getEventQueues(schedule.task));
   events.push({ type: 'runsSkipped', reason, count });
 }
 
@@ -253,7 +252,7 @@ const recordEvent = (
   { id, task }: ScheduleSpec,
   before: Pausable,
   after: Pausable,
-): void => recorder.record('schedule', id, getState(before), getState(after), queueOf(task));
+): void => recorder.record('schedule', id, getState(before), getState(after), getEventQueues(task));
 const getState = (schedule: Pausable): string | null =>
   schedule === undefined ? null : schedule.paused ? 'paused' : 'active';
 

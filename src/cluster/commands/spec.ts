@@ -50,7 +50,10 @@ export interface SpecRequest
     | (Partial<Omit<ContainerOptions, 'mounts'>> & {
         readonly type: 'container';
         readonly image: string;
-        readonly mounts?: readonly (Omit<Mount, 'readOnly'> & Partial<Mount>)[];
+        readonly mounts?: readonly (Pick<Mount, 'source' | 'target'> & {
+          readonly readOnly?: boolean;
+          readonly shared?: boolean;
+        })[];
       })
     | { readonly type: 'handler'; readonly name: string; readonly input?: unknown };
   readonly backoff?: Partial<TaskSpecOptions['backoff']>;
@@ -77,8 +80,8 @@ export function specFromRequest(
     request as Partial<TaskSpecOptions>,
   );
   if (spec.queue !== '' && spec.queue === queueOf({ run: spec.run })) spec.queue = '';
-  if (submittedBy !== '') spec.submittedBy = submittedBy;
-  if (tokenId !== '') spec.tokenId = tokenId;
+  spec.submittedBy = submittedBy;
+  spec.tokenId = tokenId;
   if (backoff !== undefined) spec.backoff = pickFields(TASK_OPTIONS.backoff, backoff);
   if (resources !== undefined) spec.resources = pickFields(TASK_OPTIONS.resources, resources);
   if (constraints !== undefined)
@@ -107,7 +110,12 @@ function runFromRequest(run: SpecRequest['run']): StoredRun {
     const requested = {
       ...run,
       env: sortedStrings(env),
-      mounts: mounts.map(({ source, target, readOnly = false }) => ({ source, target, readOnly })),
+      mounts: mounts.map(({ source, target, readOnly = false, shared }) => ({
+        source,
+        target,
+        readOnly,
+        ...(shared && { shared }),
+      })),
     };
     return {
       type: 'container',

@@ -1,4 +1,5 @@
 import { onInstanceFinished } from './instances.js';
+import { getEventQueues } from '../state/event-recorder.js';
 import { markTask } from '../state/dirty-set.js';
 import { describeWork } from '../state/health.js';
 import { excludesNode } from '../queries/avoid.js';
@@ -135,7 +136,7 @@ export function stopWorkflow(context: ApplyContext, task: TaskEntry, ending: For
 
 function recordWorkflow({ state }: ApplyContext, task: TaskEntry, before: string | null): void {
   if (workflowOf(task.spec) !== undefined)
-    state.recorder.record('workflow', task.spec.id, before, task.state, task.spec.queue);
+    state.recorder.record('workflow', task.spec.id, before, task.state, getEventQueues(task.spec));
 }
 
 /** Asks the worker to stop. The task keeps its slots, key and limits until the attempt ends. */

@@ -1,6 +1,6 @@
 import { getStopCause } from '../../model/attempts.js';
 import type { NodeId } from '../../model/ids.js';
-import type { Task } from '../../model/model.js';
+import type { Task, TaskSpec } from '../../model/model.js';
 import {
   getVersion,
   type Instance,
@@ -11,7 +11,7 @@ import {
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { NodeLoad, Requirements } from '../state/entries.js';
-import { addUsage, createLoad, isSuitable } from '../state/fit.js';
+import { addUsage, canPlace, createLoad, isSuitable } from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 /** An instance with what follows from its task. */
@@ -63,6 +63,12 @@ export function getInstanceLoad(node: NodeEntry, exceptService?: string): NodeLo
   }
   return load;
 }
+
+/** Whether an instance fits once ordinary tasks, and the other instances of its service, have ended. */
+export const fitsSomeNode = (state: ClusterState, serviceId: string, spec: TaskSpec): boolean =>
+  findEligibleNodes(state, spec).some((node) =>
+    canPlace(node, spec, getInstanceLoad(node, serviceId)),
+  );
 
 export const hasInstances = ({ services }: ClusterState, node: NodeEntry): boolean =>
   services.instances.size > 0 && [...node.assigned.keys()].some((id) => services.instances.has(id));

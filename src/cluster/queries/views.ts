@@ -89,6 +89,8 @@ type StatusView = Omit<TaskStatus, 'finishedSeq' | 'original' | 'inheritsSeq'>;
 export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   id: string;
   run: Run;
+  /** Only a run of a schedule has it. */
+  scheduleId?: string;
   /** Set by the API, because it depends on more than the task. */
   pendingReason: PendingReason | null;
   submittedAt: ClusterTime;
@@ -100,7 +102,7 @@ const { finishedSeq: _, original: _original, inheritsSeq: _inheritsSeq, ...VIEW_
 
 export function taskView(task: Task, readInput: InputReader): TaskSnapshot {
   const { spec, submittedAt, revision, submittedRevision } = task;
-  const view = {
+  const view: TaskSnapshot = {
     id: spec.id,
     run: runView(spec.run, readInput),
     pendingReason: null,
@@ -112,6 +114,7 @@ export function taskView(task: Task, readInput: InputReader): TaskSnapshot {
     revision,
     submittedRevision,
   };
+  if (spec.scheduleId !== '') view.scheduleId = spec.scheduleId;
   return spec.links === null ? view : Object.assign(view, linksView(spec, getCause(task)));
 }
 

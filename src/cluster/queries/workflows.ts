@@ -60,7 +60,7 @@ export function countActiveMembers({ nodes, graph }: ClusterState): Map<TaskId, 
 
 /** The WorkflowView (src/protocol) of a task that stands for a workflow. */
 export function workflowView(state: ClusterState, task: Task, active: ReadonlyMap<TaskId, number>) {
-  const { id, links, labels, submittedBy } = task.spec;
+  const { id, links, labels, scheduleId, submittedBy } = task.spec;
   const workflow = workflowOf(task.spec) as WorkflowSpec;
   const tally = state.graph.workflows.get(id)?.record ?? (task.result?.value as Tally);
   const { succeeded, failed, cancelled, skipped, notRetried, causedBy } = tally;
@@ -82,6 +82,7 @@ export function workflowView(state: ClusterState, task: Task, active: ReadonlyMa
     causedBy,
     error: task.result?.error ?? null,
     notRetried,
+    ...(scheduleId !== '' && { scheduleId }),
     submittedBy,
     submittedAt: toDate(state, task.submittedAt) as number,
     finishedAt: toDate(state, task.finishedAt),

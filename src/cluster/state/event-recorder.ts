@@ -1,4 +1,4 @@
-import { WORKER_OF_NODE } from '../codec/event-writer.js';
+import { QUEUE_SEPARATOR, WORKER_OF_NODE } from '../codec/event-writer.js';
 import {
   encodeEventLog,
   EVENT_LOG_KEY,
@@ -10,7 +10,9 @@ import { ANONYMOUS_ACTOR, isUserActor } from '../../model/event.js';
 import type { Command } from '../../model/command.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Revision } from '../../model/ids.js';
-import type { TaskState } from '../../model/model.js';
+import type { TaskSpec, TaskState } from '../../model/model.js';
+import { queueOf } from '../../model/queue.js';
+import { partsOf } from '../../model/scope.js';
 import { EventLog, type Retention } from './event-log.js';
 import type { NodeEntry, TaskEntry } from './entries.js';
 import type { RecordLookup } from './finished.js';
@@ -83,9 +85,9 @@ export class EventRecorder {
     const node = getNodeId(task, before);
     // The writer would take an inherited queuedSeq for the replaced task.
     const seq = task.inheritsSeq ? -1 : task.queuedSeq;
-    this.all.writer.task(spec.id, seq, handler, schedulingClass.queue, node, before, state);
-    if (this.#byUser)
-      this.users.writer.task(spec.id, seq, handler, schedulingClass.queue, node, before, state);
+    const queue = spec.links === null ? schedulingClass.queue : getEventQueues(spec);
+    this.all.writer.task(spec.id, seq, handler, queue, node, before, state);
+    if (this.#byUser) this.users.writer.task(spec.id, seq, handler, queue, node, before, state);
   }
 
   recordNode(node: NodeEntry): void {
@@ -154,6 +156,10 @@ export class EventRecorder {
     log.writer.actor(this.#actor, this.#action);
   }
 }
+
+/** The `queue` to record for a task. For a workflow it lists all its queues, its own first. */
+export const getEventQueues = (spec: TaskSpec): string =>
+  [...new Set([spec, ...partsOf(spec)].map(queueOf))].join(QUEUE_SEPARATOR);
 
 /** The action of events that a deadline caused. */
 const DEADLINE = 'deadline';

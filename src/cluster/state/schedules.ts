@@ -2,8 +2,13 @@ import { Heap } from './heap.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
 import type { ScheduleId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
-import { queueOf } from '../../model/queue.js';
-import { getWaitingRun, isFailing, type RunOutcome, type Schedule } from '../../model/schedule.js';
+import {
+  getWaitingRun,
+  isFailing,
+  isRunOf,
+  type RunOutcome,
+  type Schedule,
+} from '../../model/schedule.js';
 import { scheduleBytes } from './sizes.js';
 
 interface Entry {
@@ -76,13 +81,11 @@ export class Schedules {
   }
 
   /** Records the outcome of a finished task, if it is a run of a schedule. */
-  onFinished({ spec, state, finishedAt }: Task): void {
-    const schedule = this.size === 0 ? undefined : this.get(spec.labels['schedule'] as ScheduleId);
-    if (schedule === undefined || spec.links?.parent !== undefined) return;
-    const { id, activeTaskId, task } = schedule;
-    // Any caller can set the label.
-    const isRun = spec.id.startsWith(`${id}:`) && queueOf(spec) === queueOf(task);
-    if (!isRun && spec.id !== activeTaskId) return;
+  onFinished(task: Task): void {
+    const { spec, state, finishedAt } = task;
+    const schedule = spec.scheduleId === '' ? undefined : this.get(spec.scheduleId as ScheduleId);
+    if (schedule === undefined || !isRunOf(schedule, task)) return;
+    const { id, activeTaskId } = schedule;
     this.update(id, {
       activeTaskId: spec.id === activeTaskId ? null : activeTaskId,
       recentOutcomes: appendOutcome(schedule, state as RunOutcome),

@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks';
+import { toRule } from '../../model/service.js';
 import type { ServiceView } from '../../protocol/service-schemas.js';
 import { callApi } from '../api.js';
 import { Ago, ConfirmButton, ErrorMessage, Section } from '../components/common.js';
@@ -149,7 +150,7 @@ function Details({ service }: Pick<Props, 'service'>) {
               ? (healthCheck.command?.join(' ') ?? 'TCP')
               : `GET ${healthCheck.http}`),
           'Spread by': spreadBy,
-          Route: route?.rule,
+          Route: route && toRule(route),
           Failures: `${count(failureCount)} in all`,
           Created: formatDateTime(createdAt),
         }}

@@ -22,9 +22,10 @@ export function newToken(
   token: Omit<Token, 'id' | 'hash'>,
   secret = randomString(random, SECRET_LENGTH),
 ): NewToken {
+  const limits = [...(token.queues ?? []), ...(token.hosts ?? []).map((host) => `host=${host}`)];
   // A repeated request gets the same id, and so finds its token.
   const digest = createHash('sha256')
-    .update([token.name, token.role, secret, ...(token.queues ?? [])].join(' '))
+    .update([token.name, token.role, secret, ...limits].join(' '))
     .digest();
   const id = digest.readUIntBE(0, 5).toString(32).padStart(ID_LENGTH, '0');
   return {

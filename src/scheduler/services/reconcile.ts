@@ -1,5 +1,6 @@
 import {
   findEligibleNodes,
+  fitsSomeNode,
   getRestartTime,
   isAvailable,
   isLeaving,
@@ -13,11 +14,13 @@ import { hasRoomForInstance } from '../../cluster/state/usage.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import type { Task, TaskSpec } from '../../model/model.js';
 import {
+  findSingleWriterMount,
   getVersion,
   type InstancePlacement,
   type Service,
   type ServiceStep,
   toInstanceSpec,
+  withoutSurge,
 } from '../../model/service.js';
 import { type ServiceContext, Spread } from './spread.js';
 
@@ -33,7 +36,7 @@ const AVOID_MS = 300_000;
 /**
  * The next step towards what a service should be (docs/services.md), or null if there is none now.
  * It follows from the state alone, so a new leader continues a rollout. PERF: O(instances), and
- * O(nodes) for a global service or a start.
+ * O(nodes) for a global service, a single writer or a start.
  */
 export function planService(context: ServiceContext, service: Service): ServiceStep | null {
   return new Planner(context, service).plan();
@@ -48,6 +51,12 @@ class Planner {
   readonly #forget: TaskId[] = [];
   readonly #start: InstancePlacement[] = [];
   readonly #maxStarts: number;
+  /**
+   * Whether the desired version, or one that still has an instance, has a mount for a single writer.
+   * Then there is no surge, and no instance starts on a node that has another.
+   */
+  readonly #isSingleWriter: boolean;
+  readonly #update: Service['update'];
   /** How many must stay healthy, if that many are. */
   #minHealthy = 0;
 
@@ -57,6 +66,13 @@ class Planner {
     this.#service = service;
     this.#spec = toInstanceSpec(service, getVersion(service));
     this.#all = observeAll(state, service.id);
+    this.#isSingleWriter = service.versions.some(
+      ({ number, template }) =>
+        findSingleWriterMount(template.task) !== undefined &&
+        (number === service.version ||
+          this.#live().some(({ instance }) => instance.version === number)),
+    );
+    this.#update = this.#isSingleWriter ? withoutSurge(service.update) : service.update;
     this.#maxStarts = hasRoomForInstance(state, this.#spec)
       ? Math.min(MAX_CHANGES, Math.ceil(MAX_NODE_VISITS / state.nodes.size))
       : 0;
@@ -92,7 +108,7 @@ class Planner {
 
   /** Returns whether the service is as it should be. */
   #planReplicated(replicas: number): boolean {
-    const { update, spreadBy } = this.#service;
+    const update = this.#update;
     // An exclusive instance never exists beside another, whichever of the two is the exclusive one.
     const isExclusive =
       this.#spec.exclusive ||
@@ -100,8 +116,18 @@ class Planner {
         ({ instance }) => getVersion(this.#service, instance.version).template.task.exclusive,
       );
     const desired = isExclusive ? Math.min(1, replicas) : replicas;
-    const spread = new Spread(this.#context, this.#spec, spreadBy);
+    const spread = new Spread(this.#context, this.#spec, this.#service.spreadBy);
     this.#minHealthy = isExclusive ? 0 : Math.max(0, desired - update.maxUnavailable);
+    if (this.#isSingleWriter) {
+      const taken = new Set(this.#live().map(({ nodeId }) => nodeId));
+      spread.exclude(taken);
+      // An update that ends the restriction must not wait for the replicas that it keeps out.
+      if (spread.nodeCount === 0 && findSingleWriterMount(this.#spec) === undefined)
+        this.#minHealthy = Math.min(
+          this.#minHealthy,
+          Math.max(0, taken.size - update.maxUnavailable),
+        );
+    }
 
     const avoided = new Set<NodeId | null>();
     /** The `restarts` that the next instances inherit. */
@@ -126,7 +152,8 @@ class Planner {
     );
 
     const due = failed.filter(({ instance }) => getRestartTime(instance) <= this.#context.nowMs);
-    const counted = this.#live().filter((each) => isExclusive || !this.#isMoving(each)).length;
+    const stopsFirst = isExclusive || this.#isSingleWriter;
+    const counted = this.#live().filter((each) => stopsFirst || !this.#isMoving(each)).length;
     const failing = this.#all.filter(
       (each) =>
         each.state !== 'failed' &&
@@ -141,6 +168,7 @@ class Planner {
       desired - kept.length - looping - (failed.length - due.length),
       desired + (isExclusive ? 0 : update.maxSurge) - counted,
       this.#maxStarts,
+      this.#isSingleWriter ? spread.nodeCount : Number.POSITIVE_INFINITY,
     );
     if (starts > 0) {
       for (const { instance, nodeId } of kept) spread.add(nodeId, instance.zone);
@@ -151,8 +179,10 @@ class Planner {
         inherited.push(instance.restarts + 1);
       }
       for (let left = failing.length - looping; left > 0; left--) inherited.unshift(1);
-      while (this.#start.length < starts)
-        this.#start.push({ ...spread.place(avoided), restarts: inherited.pop() ?? 0 });
+      while (this.#start.length < starts) {
+        const place = this.#isSingleWriter ? spread.placeAlone(avoided) : spread.place(avoided);
+        this.#start.push({ ...place, restarts: inherited.pop() ?? 0 });
+      }
     }
     return (
       this.#all.length === desired &&
@@ -183,10 +213,12 @@ class Planner {
     ).length;
     const spread = this.#count(healthy);
     const moving = serving.filter((each) => this.#isMoving(each));
-    const old = serving.filter((each) => !this.#isMoving(each));
-    // A drain leaves none unavailable, whatever an update may.
+    const isHopeless =
+      this.#isSingleWriter && !fitsSomeNode(this.#context.state, this.#service.id, this.#spec);
+    const old = isHopeless ? [] : serving.filter((each) => !this.#isMoving(each));
+    // A drain leaves none unavailable, whatever an update may, unless an instance must stop first.
     for (const [candidates, min] of [
-      [moving, desired],
+      [moving, this.#isSingleWriter ? this.#minHealthy : desired],
       [old, this.#minHealthy],
     ] as const)
       for (
@@ -228,7 +260,12 @@ class Planner {
     if (instance.nodeId !== null && isLeaving(state.nodes.get(instance.nodeId))) return true;
     if (findHold(state, state.tasks.get(instance.id) as Task, nowMs) !== null) return false;
     const waitedMs = nowMs - instance.createdAt;
-    if (instance.nodeId !== null) return waitedMs >= NODE_PATIENCE_MS;
+    // A single writer always waits for a certain node, so it gives way only to one with room.
+    if (instance.nodeId !== null)
+      return (
+        waitedMs >= NODE_PATIENCE_MS &&
+        (!this.#isSingleWriter || spread.findNode(new Set()) !== null)
+      );
     if (instance.zone === null || waitedMs < ZONE_PATIENCE_MS) return false;
     return !spread.feasibleZones.includes(instance.zone) || spread.findNode(new Set()) !== null;
   }
@@ -236,7 +273,7 @@ class Planner {
   /** Returns whether the service is as it should be. */
   #planGlobal(): boolean {
     const { state, nowMs } = this.#context;
-    const { maxSurge, maxUnavailable } = this.#service.update;
+    const { maxSurge, maxUnavailable } = this.#update;
     const byNode = new Map<NodeId | null, ObservedInstance[]>(
       findEligibleNodes(state, this.#spec).map(({ id }) => [id, []]),
     );

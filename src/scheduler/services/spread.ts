@@ -43,6 +43,16 @@ export class Spread {
     return this.#eligible;
   }
 
+  /** How many nodes may get an instance, if they have room. */
+  get nodeCount(): number {
+    return this.#nodes.length;
+  }
+
+  /** No instance is placed on these nodes from now on. */
+  exclude(nodeIds: ReadonlySet<NodeId | null>): void {
+    this.#eligible = this.#nodes.filter(({ id }) => !nodeIds.has(id));
+  }
+
   /** The zones in which an instance fits once ordinary tasks have ended. */
   get feasibleZones(): readonly string[] {
     this.#feasibleZones ??= [
@@ -92,19 +102,34 @@ export class Spread {
   /** Without room anywhere, it takes the first capacity that becomes free in its zone. */
   place(avoided: ReadonlySet<NodeId | null>): Omit<InstancePlacement, 'restarts'> {
     const node = this.findNode(avoided);
-    if (node !== null) {
-      const load = createLoad(node);
-      addLoad(load, this.#context.loads.get(node) ?? node);
-      addUsage(load, this.#spec, 1);
-      this.#context.loads.set(node, load);
-      this.add(node.id, null);
-      return { nodeId: node.id, zone: null };
-    }
+    if (node !== null) return this.#placeOn(node);
     const count = (zone: string): number => this.#byZone.get(zone) ?? 0;
     const zones = this.#label === null ? [] : this.feasibleZones;
     const zone = zones.reduce((a, b) => (count(b) < count(a) ? b : a), zones[0] ?? '') || null;
     this.add(null, zone);
     return { nodeId: null, zone };
+  }
+
+  /**
+   * Chooses a node, and excludes it. `nodeCount` must not be 0. Without room anywhere, the instance
+   * waits for one node, because the scheduler could put it beside another instance.
+   */
+  placeAlone(avoided: ReadonlySet<NodeId | null>): Omit<InstancePlacement, 'restarts'> {
+    const node =
+      this.findNode(avoided) ??
+      this.#nodes.find((each) => canPlace(each, this.#spec, getInstanceLoad(each))) ??
+      (this.#nodes[0] as NodeEntry);
+    this.exclude(new Set([node.id]));
+    return this.#placeOn(node);
+  }
+
+  #placeOn(node: NodeEntry): Omit<InstancePlacement, 'restarts'> {
+    const load = createLoad(node);
+    addLoad(load, this.#context.loads.get(node) ?? node);
+    addUsage(load, this.#spec, 1);
+    this.#context.loads.set(node, load);
+    this.add(node.id, null);
+    return { nodeId: node.id, zone: null };
   }
 
   #zoneOf(id: NodeId | null): string {

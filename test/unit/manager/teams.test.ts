@@ -9,6 +9,7 @@ import { silentLogger } from '../../../src/logger.js';
 import { loginHeader } from '../../../src/protocol/token.js';
 import type { Role } from '../../../src/model/access.js';
 import { type JsonRoute, type RouteName, routes } from '../../../src/protocol/routes.js';
+import type { ServiceDefinition } from '../../../src/protocol/service-schemas.js';
 import { Worker } from '../../../src/worker/index.js';
 import { fetchWith } from '../../e2e/http.js';
 import { until } from './process-helpers.js';
@@ -338,4 +339,159 @@ t.test("explain names no other team's work on a shared worker", async (t) => {
   t.notMatch(JSON.stringify(await team.explain(id)), containing(FOREIGN));
   await admin.cancel('foreign-running');
   await team.waitFor(id);
+});
+
+t.test('a team gets the events of a workflow only if it may read it', async (t) => {
+  const own = { id: 'a', run: handler('billing-idle') };
+  for (const [id, other] of [
+    ['flow-mixed', FOREIGN],
+    ['flow-own', 'billing-other'],
+  ] as const) {
+    const tasks = [own, { id: 'b', run: handler(other) }];
+    await admin.submitWorkflow({ id, tasks });
+    await admin.cancel(id);
+    await admin.waitFor(id);
+    await admin.deleteTask(id);
+    await admin.upsertSchedule({ id, every: '1h', workflow: { tasks } });
+    await admin.removeSchedule(id);
+  }
+  const read = async (client: QuorateClient, of: string): Promise<string[]> => {
+    const streamed: string[] = [];
+    for await (const { id, type } of client.events({ since: 0, follow: false }))
+      if (id === of) streamed.push(type);
+    const listed: string[] = [];
+    for await (const { id, type } of client.audit()) if (id === of) listed.push(type);
+    t.strictSame(listed.reverse(), streamed);
+    return streamed;
+  };
+  t.strictSame(await read(team, 'flow-mixed'), []);
+  const all = await read(admin, 'flow-own');
+  t.ok(['workflow.cancelled', 'task.removed', 'schedule.active'].every((x) => all.includes(x)));
+  t.strictSame(await read(team, 'flow-own'), all);
+});
+
+t.test('only its own runs make a schedule healthy', async (t) => {
+  const submitter = closing(
+    new QuorateClient({ managers: [m1.apiAddress], token: await createToken('forger', 'submit') }),
+  );
+  const run = handler('billing-echo');
+  // No worker has this handler, and a cancelled run leaves a schedule without a success.
+  const task = { run: handler('billing-idle'), queue: 'billing-echo' };
+  await admin.upsertSchedule({ id: 'report', every: '1h', task });
+  const forged = { run, labels: { schedule: 'report' } };
+  await submitter.submit({ ...forged, id: 'report:forged' });
+  await submitter.submit({ ...forged, id: 'report:array', array: { from: 1, to: 2 } });
+  await submitter.submitWorkflow({
+    id: 'report:flow',
+    labels: forged.labels,
+    tasks: [{ ...forged, id: 'a' }],
+  });
+  for (const id of ['report:forged', 'report:array', 'report:flow'])
+    t.equal((await admin.waitFor(id)).state, 'succeeded');
+  const health = async () => {
+    const { recentOutcomes, lastSucceededAt } = await admin.getSchedule('report');
+    return [recentOutcomes, lastSucceededAt];
+  };
+  t.strictSame(await health(), [[], null]);
+
+  const { taskId } = await admin.runSchedule('report');
+  t.equal((await admin.getTask(taskId)).scheduleId, 'report');
+  await admin.updateTask(taskId, { priority: 1 });
+  await admin.cancel(taskId);
+  await admin.retry(taskId);
+  await admin.cancel(taskId);
+  t.strictSame(await health(), [['cancelled', 'cancelled'], null], 'also after update and retry');
+
+  await admin.removeSchedule('report');
+  await admin.upsertSchedule({ id: 'report', every: '1h', task });
+  await admin.retry(taskId);
+  await admin.cancel(taskId);
+  t.strictSame(await health(), [[], null], 'not the runs of an earlier schedule of that name');
+});
+
+t.test('no request sets the origin of a task', async (t) => {
+  const run = handler('billing-idle');
+  const post = async (path: string, body: unknown) => {
+    const route = path as 'submitTasks';
+    const input = { params: {}, query: {}, body } as never;
+    const result = await transport.call(m1.apiAddress, route, input, { timeoutMs: 30_000 });
+    return result.kind === 'rejected' ? result.problem.code : JSON.stringify(result);
+  };
+  for (const field of [{ scheduleId: 'x' }, { submittedBy: 'service x' }, { tokenId: 'x' }]) {
+    const task = { run, ...field };
+    const tasks = [{ id: 'a', ...task }];
+    for (const [route, body] of [
+      ['submitTasks', [task]],
+      ['submitWorkflow', { tasks }],
+      ['submitWorkflow', { tasks: [{ id: 'a', run }], ...field }],
+      ['upsertSchedule', { id: 'origin', every: '1h', task }],
+      ['upsertSchedule', { id: 'origin', every: '1h', workflow: { tasks } }],
+    ] as const)
+      t.match(await post(route, body), /invalidRequest/, `${route} ${Object.keys(field)}`);
+  }
+});
+
+t.test('a team routes only the hosts that its token was granted', async (t) => {
+  const hosts = ['pay.example', '*.billing.example'];
+  const request = { name: 'deploy', role: 'execute', queues: ['billing-*'], hosts } as const;
+  const secret = 'b'.repeat(40);
+  const created = await admin.createToken({ ...request, secret });
+  t.strictSame(created.hosts, hosts);
+  await t.rejects(admin.createToken({ ...request, secret, hosts: ['other.example'] }), {
+    code: 'nameConflict',
+  });
+  const INVALID = { code: 'invalidRequest' };
+  await t.rejects(admin.createToken({ name: 'x', role: 'execute', hosts }), INVALID);
+  for (const host of ['*', '*example', 'a.*', 'a`b'])
+    await t.rejects(admin.createToken({ ...request, name: 'x', hosts: [host] }), INVALID);
+
+  // The first is a follower, which forwards.
+  const addresses = managers.map(({ apiAddress }) => apiAddress).slice(1);
+  const deployer = closing(new QuorateClient({ managers: addresses, token: created.token }));
+  const apply = (client: QuorateClient, route?: ServiceDefinition['route'], version = '1') => {
+    const definition = { command: ['serve', version], ports: ['http'], replicas: 0 };
+    return client.apply({
+      services: { 'billing-web': { ...definition, ...(route && { route }) } },
+    });
+  };
+  const getRouters = async () => {
+    const input = { params: {}, query: {}, body: null };
+    const result = await transport.call(m1.apiAddress, 'getTraefikConfig', input, {
+      timeoutMs: 30_000,
+    });
+    return result.kind === 'ok' ? result.response.http?.routers : result;
+  };
+  const service = 'billing-web';
+  await apply(deployer, { host: 'pay.example' });
+  t.strictSame(await getRouters(), { [service]: { rule: 'Host(`pay.example`)', service } });
+  await apply(deployer, { host: 'a.billing.example', pathPrefix: '/v1/', entryPoints: ['web'] });
+  const rule = 'Host(`a.billing.example`) && PathPrefix(`/v1/`)';
+  t.strictSame(await getRouters(), { [service]: { rule, entryPoints: ['web'], service } });
+
+  await t.rejects(apply(team, { host: 'pay.example' }), DENIED, 'a token without hosts');
+  for (const route of [
+    { rule: 'Host(`pay.example`)' },
+    { pathPrefix: '/' },
+    ...['shop.example', 'a.pay.example', 'billing.example', 'xbilling.example'].map((host) => ({
+      host,
+    })),
+  ])
+    await t.rejects(apply(deployer, route), DENIED, JSON.stringify(route));
+  for (const route of [
+    {},
+    { host: 'pay.example', rule: 'PathPrefix(`/`)' },
+    ...['shop.example`) || Host(`a', '*', 'A', 'a\n', '{x:.*}'].map((start) => ({
+      host: `${start}.billing.example`,
+    })),
+    ...['/`) || PathPrefix(`/', '/"', '/a\n', '/{x:.*}', '/a\\', 'a'].map((pathPrefix) => ({
+      host: 'pay.example',
+      pathPrefix,
+    })),
+  ])
+    await t.rejects(apply(deployer, route), INVALID, JSON.stringify(route));
+
+  await apply(admin, { rule: 'Host(`shop.example`)' }, '2');
+  await apply(admin, undefined, '3');
+  await deployer.rollbackService(service, 2);
+  t.equal(await getRouters(), undefined, 'a rollback brings back no route that was taken away');
 });

@@ -148,3 +148,33 @@ t.test('the events of an instance name its node and worker', async (t) => {
     { type: 'instance.healthy', node: 'w1', actor: 'worker w1' },
   ]);
 });
+
+t.test('apply shows no value of env, however deep it lies', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  for (const PASSWORD of ['hunter2', 'hunter3']) {
+    const run = { type: 'exec', argv: ['true'], env: { PASSWORD } };
+    const schedules = {
+      task: { every: '1h', task: { run } },
+      array: { every: '1h', task: { run, array: { from: 1, to: 2 } } },
+      workflow: { every: '1h', workflow: { tasks: [{ id: 'a', run }] } },
+    };
+    const { changes } = await c.call('apply', { body: { schedules } });
+    t.notMatch(JSON.stringify(changes), /hunter/);
+    if (changes[2]?.action === 'create')
+      t.strictSame(changes[2].fields.find(({ field }) => field === 'workflow.tasks')?.after, [
+        { id: 'a', run: { ...run, env: { PASSWORD: '(hidden)' } } },
+      ]);
+  }
+});
+
+t.test("no error of apply names the queue of another team's service", async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  for (const id of ['other', 'team-taken']) {
+    await c.apply(id, { queue: 'merger' });
+    for (const definition of [{}, { queue: 'team' }, { cwd: 'relative' }]) {
+      const error = await c.apply(id, definition, callerOf('execute', ['team*'])).catch(String);
+      t.type(error, 'string');
+      t.notMatch(error, /merger/);
+    }
+  }
+});

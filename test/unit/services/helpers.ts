@@ -69,7 +69,7 @@ export class ServiceCluster {
       body: {
         id,
         labels: { zone },
-        capabilities: { programs: true, services: true, handlers: ['work'] },
+        capabilities: { programs: true, containers: true, services: true, handlers: ['work'] },
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
         incarnation: 'i1',
         held: [],
@@ -139,9 +139,9 @@ export class ServiceCluster {
           continue;
         }
         attempts.set(epoch, assignment);
-        if (run.type !== 'exec') items.push(running(taskId, epoch));
-        else
-          items.push(toHealth(worker, assignment, run.argv[0] === 'slow' ? 'starting' : 'healthy'));
+        const isSlow = run.type === 'exec' && run.argv[0] === 'slow';
+        if (run.type === 'handler') items.push(running(taskId, epoch));
+        else items.push(toHealth(worker, assignment, isSlow ? 'starting' : 'healthy'));
       }
       for (const { epoch } of line.stop) stopping.add(epoch);
     }

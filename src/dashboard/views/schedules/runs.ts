@@ -20,6 +20,12 @@ export interface Run extends Pick<TaskView, 'id' | 'state' | 'submittedAt' | 'fi
 
 export const labelOf = ({ id }: ScheduleView): string => `schedule=${id}`;
 
+/** The label finds the runs, but any caller can set it on other tasks. */
+const keepRuns = <View extends Pick<TaskView, 'scheduleId'>>(
+  { id }: ScheduleView,
+  found: readonly View[],
+): View[] => found.filter(({ scheduleId }) => scheduleId === id);
+
 const toRun = (task: TaskView): Run => ({
   ...task,
   error: errorOf(task),
@@ -40,29 +46,31 @@ async function collect(
 }
 
 /** With a state, the manager does not have to search the backlog. */
-const listTasks = (label: string, state: FinishedState, limit: number): Promise<Run[]> =>
+const listTasks = (schedule: ScheduleView, state: FinishedState, limit: number): Promise<Run[]> =>
   collect(limit, async (page) => {
-    const { tasks, cursor } = await callApi('listTasks', { query: { ...page, label, state } });
-    return [tasks.map(toRun), cursor];
+    const query = { ...page, label: labelOf(schedule), state };
+    const { tasks, cursor } = await callApi('listTasks', { query });
+    return [keepRuns(schedule, tasks).map(toRun), cursor];
   });
 
-const listWorkflows = (label: string): Promise<Run[]> =>
+const listWorkflows = (schedule: ScheduleView): Promise<Run[]> =>
   collect(MAX_RUNS, async (page) => {
-    const { workflows, cursor } = await callApi('listWorkflows', { query: { ...page, label } });
-    return [workflows.map((each) => ({ ...each, link: linkTo(['workflows', each.id]) })), cursor];
+    const query = { ...page, label: labelOf(schedule) };
+    const { workflows, cursor } = await callApi('listWorkflows', { query });
+    const runs = keepRuns(schedule, workflows);
+    return [runs.map((each) => ({ ...each, link: linkTo(['workflows', each.id]) })), cursor];
   });
 
 /** Newest first. `failed` asks only for the last failure, and may return more. */
 async function listRuns(schedule: ScheduleView, which: 'all' | 'failed'): Promise<Run[]> {
   const { workflow, task, lastTaskId: id } = schedule;
-  const label = labelOf(schedule);
-  if (workflow !== undefined || task.array !== undefined) return listWorkflows(label);
-  if (which === 'failed') return listTasks(label, 'failed', 1);
+  if (workflow !== undefined || task.array !== undefined) return listWorkflows(schedule);
+  if (which === 'failed') return listTasks(schedule, 'failed', 1);
   const lists = await Promise.all([
     // It may be unfinished, or deleted.
     id === null ? [] : callApi('getTask', { params: { id } }).then(toRun, () => []),
     ...(['succeeded', 'failed', 'cancelled'] as const).map((state) =>
-      listTasks(label, state, MAX_RUNS),
+      listTasks(schedule, state, MAX_RUNS),
     ),
   ]);
   const unique = new Map(lists.flat().map((run) => [run.id, run]));

@@ -27,7 +27,6 @@ const formatOptionalTime = (at: number) => at > 0 && formatDateTime(at);
 
 function getLinks(task: TaskView): Row[] {
   const { queue, group, unique, labels, dependsOn = [] } = task;
-  const { schedule } = labels;
   const handler = isWorkflow(task) ? '' : (handlerOf(task) ?? '');
   const hidden = dependsOn.length - MAX_DEPENDENCIES_SHOWN;
   return [
@@ -35,7 +34,7 @@ function getLinks(task: TaskView): Row[] {
     ['Handler', filterLink({ handler }, handler)],
     ['Node', link('nodes', task.nodeId)],
     ['Workflow', link('workflows', task.workflowId)],
-    ['Schedule', link('schedules', schedule)],
+    ['Schedule', link('schedules', task.scheduleId)],
     ['Service', link('services', serviceOf(task))],
     ['Group', filterLink({ queue, group }, group)],
     ['Unique key', unique && filterLink({ queue, key: unique.key }, unique.key)],

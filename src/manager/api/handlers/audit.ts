@@ -132,7 +132,10 @@ function requireKnown(subject: 'type' | 'action', value: string, all: readonly s
   );
 }
 
-export const toEventView = ({ clockSegments }: ClusterState, event: Event): AuditEvent => ({
+export const toEventView = (
+  { clockSegments }: ClusterState,
+  { otherQueues: _, ...event }: Event,
+): AuditEvent => ({
   type: getEventType(event) as EventType,
   ...event,
   ...(event.after === 'skipped' ? { before: null, reason: event.before as string } : null),
@@ -140,8 +143,11 @@ export const toEventView = ({ clockSegments }: ClusterState, event: Event): Audi
 });
 
 /** Only admins see events of tokens and CAs, as in their lists. */
-export function mayRead(caller: Caller | null, { kind, queue }: Event): boolean {
-  if (caller?.queues !== undefined) return queue !== null && inScope(caller.queues, queue);
+export function mayRead(caller: Caller | null, { kind, queue, otherQueues }: Event): boolean {
+  if (caller?.queues !== undefined) {
+    const isVisible = (name: string): boolean => inScope(caller.queues, name);
+    return queue !== null && isVisible(queue) && (otherQueues?.every(isVisible) ?? true);
+  }
   return caller === null || caller.role === 'admin' || !ADMIN_ONLY_KINDS.has(kind);
 }
 const ADMIN_ONLY_KINDS: ReadonlySet<string> = new Set([

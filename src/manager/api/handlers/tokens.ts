@@ -5,7 +5,7 @@ import type { TokenView } from '../../../protocol/access-schemas.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';
-import type { Caller } from '../access/roles.js';
+import { allows, type Caller } from '../access/roles.js';
 import type { ApiHandlers } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { newestCaFingerprint } from './certificates.js';
@@ -67,7 +67,7 @@ export function tokenHandlers({
     },
 
     createToken: async (
-      { body: { name, role, secret, expiresAt = null, ttl, labels, queues } },
+      { body: { name, role, secret, expiresAt = null, ttl, labels, queues, hosts } },
       { caller },
     ) => {
       if (ttl !== undefined && expiresAt !== null)
@@ -83,6 +83,11 @@ export function tokenHandlers({
           'invalidRequest',
           `body.queues: the role ${role} is for the whole cluster; only ${SCOPABLE_ROLES.join(', ')} can be limited to queues`,
         );
+      if (hosts !== undefined && (queues === undefined || !allows(role, 'execute')))
+        throw new QuorateError(
+          'invalidRequest',
+          'body.hosts: only a token with queues and the role execute or operate can have hosts. Without queues, it may route any host',
+        );
       const { text, token } = newToken(
         random,
         {
@@ -96,6 +101,7 @@ export function tokenHandlers({
           expiresAt: ttl === undefined ? expiresAt : createdAt + requireDuration('ttl', ttl),
           ...(labels === undefined ? {} : { labels }),
           ...(queues && { queues }),
+          ...(hosts && { hosts }),
         },
         secret,
       );
@@ -125,6 +131,7 @@ const toView = ({
   expiresAt,
   labels,
   queues,
+  hosts,
 }: JoinToken): TokenView => ({
   id,
   name,
@@ -133,6 +140,7 @@ const toView = ({
   expiresAt,
   ...(labels === undefined ? {} : { labels }),
   ...(queues && { queues }),
+  ...(hosts && { hosts }),
 });
 
 const LOGIN_TTL_MS = 86_400_000;

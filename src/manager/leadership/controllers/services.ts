@@ -1,5 +1,5 @@
 import type { Command } from '../../../model/command.js';
-import type { Service } from '../../../model/service.js';
+import { findSingleWriterMount, getVersion, type Service } from '../../../model/service.js';
 import { planService } from '../../../scheduler/services/reconcile.js';
 import type { ServiceContext } from '../../../scheduler/services/spread.js';
 import type { Controller, ControllerContext } from './controller.js';
@@ -33,7 +33,9 @@ export function serviceController({ watches }: ControllerContext): Controller {
         }
         const { id, revision, replicas } = service;
         const step = planService(context, service);
-        visits += 10 + services.instancesOf(id).size + (replicas === null ? nodes.size : 0);
+        const visitsNodes =
+          replicas === null || findSingleWriterMount(getVersion(service).template.task);
+        visits += 10 + services.instancesOf(id).size + (visitsNodes ? nodes.size : 0);
         if (step === null) continue;
         commands.push({ type: 'reconcileService', id, revision, step });
         changes += 1 + step.start.length + step.stop.length + step.forget.length;

@@ -12,7 +12,12 @@ import type { Command, Outcome } from '../../../../model/command.js';
 import type { Json } from '../../../../model/model.js';
 import { QUEUE_SETTINGS } from '../../../../model/queue.js';
 import type { ScheduleSpec } from '../../../../model/schedule.js';
-import { getVersion, serviceOf, toInstanceSpec } from '../../../../model/service.js';
+import {
+  findSingleWriterMount,
+  getVersion,
+  serviceOf,
+  toInstanceSpec,
+} from '../../../../model/service.js';
 import { workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { QueueOptions } from '../../../../protocol/queue-schemas.js';
@@ -32,7 +37,7 @@ import { requireLeadership } from '../reads.js';
 import { parseSchedule, toUpsertCommand } from '../schedules.js';
 import { type ParsedService, parseService, toDefinition } from './definition.js';
 import { diff } from './diff.js';
-import { requireServices, toServiceError } from './errors.js';
+import { describeNodeShortage, requireServices, toServiceError } from './errors.js';
 
 type Change = ApplyResult['changes'][number];
 
@@ -236,7 +241,11 @@ function checkFit(
     loads.set(node, getLoad(node));
     addUsage(getLoad(node), task.spec, -1);
   }
-  const count = fitInstances(nodes, spec, loads, desired, replicas === null ? 1 : desired);
+  const mount = findSingleWriterMount(spec);
+  if (mount !== undefined && nodes.length < desired)
+    return { fits: false, detail: describeNodeShortage(mount) };
+  const perNode = replicas === null || mount !== undefined ? 1 : desired;
+  const count = fitInstances(nodes, spec, loads, desired, perNode);
   if (count < desired)
     return {
       fits: false,

@@ -1,13 +1,23 @@
 import { nonDefaultFields } from '../../../../cluster/codec/fields.js';
 import type { TaskId } from '../../../../model/ids.js';
-import { CONTAINER_OPTIONS, TASK_OPTIONS, type TaskSpecOptions } from '../../../../model/model.js';
+import {
+  CONTAINER_OPTIONS,
+  type Mount,
+  TASK_OPTIONS,
+  type TaskSpecOptions,
+} from '../../../../model/model.js';
+import { inScope } from '../../../../model/scope.js';
 import {
   DEFAULT_UPDATE,
+  findSingleWriterMount,
   type HealthCheck,
   type InstanceTemplate,
+  isHostGranted,
   type Port,
   type Service,
+  type ServiceRoute,
   type ServiceSettings,
+  withoutSurge,
 } from '../../../../model/service.js';
 import { MAX_DURATIONS, toMilliseconds } from '../../../../protocol/durations.js';
 import { QuorateError } from '../../../../protocol/errors.js';
@@ -59,23 +69,48 @@ export function parseService(
   definition: ServiceDefinition,
   caller: Caller | null,
 ): ParsedService {
-  const existing = replica.state.services.byId.get(id);
+  const found = replica.state.services.byId.get(id);
+  // Another team's service gives no defaults, which an error could show. Its command is rejected.
+  const existing = found && inScope(caller?.queues, found.queue) ? found : undefined;
   const { queue = existing?.queue ?? id, route = null, spreadBy = null } = definition;
   const ports = parsePorts(definition);
-  if (route !== null) requirePort(ports, route.port, 'route');
+  if (route !== null) {
+    requirePort(ports, route.port, 'route');
+    checkRoute(replica, route, caller);
+  }
   if (spreadBy !== null && definition.mode === 'global')
     throw invalid('spreadBy', 'a global service runs on every matching node: remove it');
   const defaultDelayMs = ports.length > 0 && !definition.exclusive ? DEFAULT_SHUTDOWN_DELAY_MS : 0;
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
+  const task = parseTask(replica, id, queue, definition, caller);
+  const update = parseUpdate(definition, findSingleWriterMount(task));
   return {
-    settings: { id, queue, replicas, spreadBy, update: parseUpdate(definition), route },
+    settings: { id, queue, replicas, spreadBy, update, route },
     template: {
-      task: parseTask(replica, id, queue, definition, caller),
+      task,
       ports,
       healthCheck: parseHealthCheck(definition, ports),
       shutdownDelay: parseDuration('shutdownDelay', definition.shutdownDelay, defaultDelayMs),
     },
   };
+}
+
+/** All teams share the proxy, so a limited token can only have the hosts that it was granted. */
+function checkRoute({ state }: Replica, route: ServiceRoute, caller: Caller | null): void {
+  const { rule, host, pathPrefix } = route;
+  if ((rule === undefined) === ((host ?? pathPrefix) === undefined))
+    throw invalid('route', 'give either a host and pathPrefix, or one of them, or else a rule');
+  if (caller?.queues === undefined) return;
+  const grants = state.access.tokens.get(caller.token)?.hosts ?? [];
+  if (host !== undefined && isHostGranted(grants, host)) return;
+  const problem =
+    host === undefined
+      ? 'its route must have a host, and cannot have a rule'
+      : `it was not granted the host ${host}`;
+  throw new QuorateError(
+    'permissionDenied',
+    `route: ${caller.name} is limited to queues, and ${problem}. Its hosts: ${grants.join(', ') || 'none'}. For others, ask for another token (quorate tokens create --host)`,
+  );
 }
 
 function parseReplicas({ mode, replicas, exclusive }: ServiceDefinition, existing?: Service) {
@@ -90,14 +125,22 @@ function parseReplicas({ mode, replicas, exclusive }: ServiceDefinition, existin
   return replicas ?? Math.min(existing?.replicas ?? 1, exclusive ? 1 : Number.POSITIVE_INFINITY);
 }
 
-function parseUpdate({ update = {}, exclusive }: ServiceDefinition): ServiceSettings['update'] {
+function parseUpdate(
+  { update = {}, exclusive }: ServiceDefinition,
+  singleWriterMount: Mount | undefined,
+): ServiceSettings['update'] {
+  if (singleWriterMount !== undefined && (update.maxSurge || update.maxUnavailable === 0))
+    throw invalid(
+      update.maxSurge ? 'update.maxSurge' : 'update.maxUnavailable',
+      `an instance stops before its replacement starts, because both would write to ${singleWriterMount.source}: remove it, or give the mount readOnly: true or shared: true`,
+    );
   if (exclusive && update.maxSurge)
     throw invalid(
       'update.maxSurge',
       'an exclusive instance stops before its replacement starts: remove it',
     );
   const {
-    maxSurge = exclusive ? 0 : DEFAULT_UPDATE.maxSurge,
+    maxSurge = exclusive || singleWriterMount ? 0 : DEFAULT_UPDATE.maxSurge,
     maxUnavailable = maxSurge === 0 ? 1 : DEFAULT_UPDATE.maxUnavailable,
     maxFailures = DEFAULT_UPDATE.maxFailures,
   } = update;
@@ -264,7 +307,8 @@ export function toDefinition({ settings, template }: ParsedService): ServiceDefi
       ...pick(healthCheck, Object.keys(DEFAULT_CHECK)),
     },
     spreadBy,
-    update,
+    // A rollback can bring back a mount, but leaves the settings.
+    update: findSingleWriterMount(task) ? withoutSurge(update) : update,
     shutdownDelay,
     route,
     queue,

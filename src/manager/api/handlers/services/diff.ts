@@ -23,7 +23,16 @@ export function diff(before: unknown, after: unknown, path: readonly string[] = 
     // An empty section means nothing, but for these.
     if (fields.length > 0 || !(field === 'route.tls' || path.includes('input'))) return fields;
   }
-  const show = (value: unknown): unknown =>
-    value == null ? null : path.at(-2) === 'env' ? HIDDEN : value;
+  const show = (value: unknown): unknown => (value == null ? null : hideEnv(value, path));
   return [{ field, before: show(before), after: show(after) }];
+}
+
+/** An array is shown whole, so an `env` can lie deep within a field, as in the tasks of a workflow. */
+function hideEnv(value: unknown, path: readonly string[]): unknown {
+  if (path.at(-2) === 'env') return HIDDEN;
+  if (Array.isArray(value)) return value.map((each) => hideEnv(each, []));
+  if (!isSection(value)) return value;
+  return Object.fromEntries(
+    Object.entries(value).map(([name, each]) => [name, hideEnv(each, [...path, name])]),
+  );
 }

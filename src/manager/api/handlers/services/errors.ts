@@ -1,5 +1,6 @@
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { Outcome } from '../../../../model/command.js';
+import type { Mount } from '../../../../model/model.js';
 import { SERVICES_VERSION } from '../../../../model/service.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { type Caller, outOfScope, permissionDenied } from '../../access/roles.js';
@@ -8,6 +9,9 @@ import { unexpected } from '../outcomes.js';
 
 export const serviceNotFound = (id: string): QuorateError =>
   new QuorateError('serviceNotFound', `there is no service ${id}: quorate services lists them`);
+
+export const describeNodeShortage = ({ source }: Mount): string =>
+  `each instance writes to ${source}, so it needs a matching node of its own: add a node, or give the mount shared: true`;
 
 /** Managers of the previous release could not apply the commands of services. */
 export function requireServices({ version }: ClusterState): void {

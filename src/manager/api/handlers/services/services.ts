@@ -1,6 +1,6 @@
 import type { Command } from '../../../../model/command.js';
 import { inScope } from '../../../../model/scope.js';
-import { getVersion, type Service } from '../../../../model/service.js';
+import { getVersion, type Service, toRule } from '../../../../model/service.js';
 import { formatEndpoint } from '../../../shared/config.js';
 import { randomString } from '../../../../random.js';
 import type { Caller } from '../../access/roles.js';
@@ -125,7 +125,7 @@ export function serviceHandlers(options: HandlersOptions): ServiceHandlers {
       const services: Record<string, unknown> = {};
       for (const service of listVisible(caller)) {
         const { id, route } = service;
-        const { port: named, ...router } = route ?? {};
+        const { port: named, host: _host, pathPrefix: _prefix, ...router } = route ?? {};
         const servers = listEndpoints(replica, id).flatMap(({ version, host, ports }) => {
           // An older version may have other ports.
           const [first] = getVersion(service, version).template.ports;
@@ -135,7 +135,7 @@ export function serviceHandlers(options: HandlersOptions): ServiceHandlers {
         });
         if (servers.length === 0 && getVersion(service).template.ports.length === 0) continue;
         services[id] = { loadBalancer: { servers } };
-        if (route !== null) routers[id] = { ...router, service: id };
+        if (route !== null) routers[id] = { ...router, rule: toRule(route), service: id };
       }
       if (Object.keys(services).length === 0) return {};
       return { http: Object.keys(routers).length === 0 ? { services } : { routers, services } };

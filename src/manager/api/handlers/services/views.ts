@@ -1,5 +1,7 @@
 import {
   countDesired,
+  findEligibleNodes,
+  fitsSomeNode,
   getRestartTime,
   isAvailable,
   type ObservedInstance,
@@ -9,6 +11,7 @@ import { hasRoomForInstance } from '../../../../cluster/state/usage.js';
 import { HIDDEN } from '../../../../model/access.js';
 import { toWallTime } from '../../../../model/dates.js';
 import {
+  findSingleWriterMount,
   getVersion,
   type InstanceFailure,
   isRollingOut,
@@ -27,6 +30,7 @@ import { findPendingReason } from '../../../../scheduler/pending-reason.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { toDefinition } from './definition.js';
+import { describeNodeShortage } from './errors.js';
 
 /** Every new instance is pending for a moment. */
 const MIN_BLOCKED_MS = 1000;
@@ -90,11 +94,14 @@ function findObstacle(
   const nowMs = replica.clusterMs();
   if (service.replicas === null && desired === 0)
     return 'no ready node matches it: check its constraints, or start a worker';
-  if (
-    updated < desired &&
-    total <= desired &&
-    !hasRoomForInstance(state, toInstanceSpec(service, getVersion(service)))
-  )
+  const spec = toInstanceSpec(service, getVersion(service));
+  const mount = findSingleWriterMount(spec);
+  if (mount !== undefined && updated < desired) {
+    if (!fitsSomeNode(state, service.id, spec))
+      return `no ready node can run version ${service.version}: check its resources, constraints and secrets`;
+    if (findEligibleNodes(state, spec).length < desired) return describeNodeShortage(mount);
+  }
+  if (updated < desired && total <= desired && !hasRoomForInstance(state, spec))
     return 'the state of the cluster is full: raise it with quorate settings --max-state-size';
   const id = all.find(
     ({ state, instance }) => state === 'pending' && nowMs - instance.createdAt >= MIN_BLOCKED_MS,

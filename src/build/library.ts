@@ -19,14 +19,17 @@ const ENTRIES: Record<string, string> = {
 
 const UNUSED = 'unused';
 const ABSENT = 'throw new Error("not part of this build");';
+/** A module that loads the package in a way that bundlers do not follow. */
+const requireAtRunTime = (name: string): string => `
+  const from = typeof __filename === 'string' ? __filename : process.argv[1];
+  module.exports = require('module')['create'.concat('Require')](from)('${name}');`;
 /** Modules that an application's bundler would stumble over, and their replacements. */
 const REPLACED: Record<string, string> = {
   bufferutil: ABSENT,
   'utf-8-validate': ABSENT,
-  // It has native addons, so it is loaded in a way that bundlers do not follow.
-  dockerode: `
-    const from = typeof __filename === 'string' ? __filename : process.argv[1];
-    module.exports = require('module')['create'.concat('Require')](from)('dockerode');`,
+  // dockerode has native addons. tar-stream is needed only together with it.
+  dockerode: requireAtRunTime('dockerode'),
+  'tar-stream': requireAtRunTime('tar-stream'),
   'node_modules/pino/lib/transport.js': `module.exports = () => { ${ABSENT} };`,
   'dist/src/package.js': `export const packageVersion = () => '${packageVersion()}';`,
 };

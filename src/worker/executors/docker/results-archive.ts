@@ -21,7 +21,9 @@ export async function copyResults(
     const { size } = await file.stat();
     const { default: tar } = await import('tar-stream');
     const archive = tar.pack();
-    const entry = archive.entry({ name: RESULTS_FILE, size, mode: 0o444 }, () => archive.finalize());
+    const entry = archive.entry({ name: RESULTS_FILE, size, mode: 0o444 }, () =>
+      archive.finalize(),
+    );
     const content = file.createReadStream({ start: 0, autoClose: false });
     // The archive ends with an error if the file cannot be read, and so does the request.
     content.on('error', (error) => archive.destroy(error)).pipe(entry);
